@@ -48,7 +48,7 @@ ENTRYPOINT ["/usr/bin/ottla-broker"]
 
 FROM source AS build-verify
 # For librdkafka.
-RUN apt-get update && apt-get install -y --no-install-recommends g++ make
+RUN apt-get update && apt-get install -y --no-install-recommends g++ make libssl-dev pkg-config
 RUN cargo build --release --locked --bin ottla-verify && \
     tools/stage-image.sh /image/ottla-verify target/release/ottla-verify && cp LICENSE /image/ottla-verify/
 

@@ -28,6 +28,7 @@ test:
 	TARGET=$(TARGET) VERSION=$(VERSION) tools/test.sh
 
 bench:
+	tools/openssl.sh
 	cargo build --release --locked --bin ottla-broker --bin ottla-bench
 	$(TARGET)/release/ottla-bench run --peers "$$(tests/setup.sh)" --output $(TARGET)/bench-results --disk $(TARGET)/bench-data $(BENCH)
 
@@ -35,6 +36,7 @@ lint:
 	TARGET=$(TARGET) tools/lint.sh
 
 images:
+	tools/openssl.sh
 	kind/engine.sh
 	tools/images.sh $(TARGET) $(VERSION)
 

@@ -95,6 +95,8 @@ def files():
 
 def logins():
     yield "login", b"\0\0ada\0lovelace"
+    yield "login", b"\3n,a=ada,\1auth=Bearer eyJhbGciOiJFZERTQSJ9.e30.AAAA\1\1"
+    yield "login", b'\4{"keys": [{"kty": "RSA", "kid": "a", "n": "AQAB", "e": "AQAB"}]}'
     for mechanism in (b"\1", b"\2"):
         yield (
             "login",
@@ -103,7 +105,7 @@ def logins():
         )
     yield (
         "login",
-        b"\3" + struct.pack(">III", 0xFEEDFEED, 2, 1) + struct.pack(">I", 2) + piece(b"a") + b"\0" * 8 + piece(b"X.509"),
+        b"\4" + struct.pack(">III", 0xFEEDFEED, 2, 1) + struct.pack(">I", 2) + piece(b"a") + b"\0" * 8 + piece(b"X.509"),
     )
 
 

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Fetches what the tests run against: kcat, Apache Kafka's jars (Maven Central; in kafka, those of the release before in kafka-earlier), Python clients (PyPI), franz-go's own tests (Go modules;
+# Fetches what the tests run against: kcat, Apache Kafka's jars (Maven Central; in kafka, those of the release before in kafka-earlier), Python clients (PyPI), kafkajs (npm), Sarama, franz-go and its own tests (Go modules;
 # left out, and their scenario skipped, where there is no Go), promtool, which judges alerts, and a browser for the operator's page.
 # Kept in ${XDG_CACHE_HOME:-~/.cache}/ottla/peers, keyed by the lists beside this file. Prints that directory.
 set -euo pipefail
@@ -15,6 +15,7 @@ mark() { cp "$1" "$2/.from"; }
 packages=()
 command -v kcat >/dev/null || packages+=(kcat)
 command -v chromium-headless-shell >/dev/null || packages+=(chromium-headless-shell)
+command -v npm >/dev/null || packages+=(npm)
 command -v openssl >/dev/null || packages+=(openssl)
 command -v java >/dev/null || packages+=(openjdk-17-jre-headless)
 command -v mvn >/dev/null || { current "$here/apache/pom.xml" "$cache/kafka" && current "$here/apache/earlier.xml" "$cache/kafka-earlier"; } ||
@@ -62,5 +63,17 @@ if command -v go >/dev/null && ! current "$here/franz-go/go.mod" "$cache/franz-g
   rm -rf "$cache/franz-go"
   retry go -C "$here/franz-go" test -mod=readonly -c -o "$cache/franz-go/kgo.test" github.com/twmb/franz-go/pkg/kgo >&2
   mark "$here/franz-go/go.mod" "$cache/franz-go"
+fi
+if command -v go >/dev/null && ! current <(cat "$here"/go-clients/*) "$cache/go-clients"; then
+  echo "tests: building the programs on franz-go and Sarama" >&2
+  retry go -C "$here/go-clients" build -mod=readonly -buildvcs=false -o "$cache/go-clients/go-clients" . >&2
+  cat "$here"/go-clients/* >"$cache/go-clients/.from"
+fi
+
+if ! current "$here/kafkajs/package.json" "$cache/kafkajs"; then
+  echo "tests: installing kafkajs" >&2
+  install -D -m 644 "$here/kafkajs/package.json" "$cache/kafkajs/package.json"
+  retry npm install --silent --ignore-scripts --no-audit --prefix "$cache/kafkajs" >&2
+  mark "$here/kafkajs/package.json" "$cache/kafkajs"
 fi
 echo "$cache"

@@ -3,7 +3,7 @@
 # each machine. Prints nothing where the clone has no such history.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-release=a3e9c75038225c937edb03de35398270dc5163d2
+release=7d9062347cf15e83d649acb297499e79e37f1f0b
 broker=${XDG_CACHE_HOME:-$HOME/.cache}/ottla/releases/$release/ottla-broker
 work=$(mktemp -d); trap 'rm -rf "$work"' EXIT
 

@@ -44,6 +44,7 @@ python() { # also that pytest can load them
 
 alerts() { "$(tests/setup.sh)/promtool" test rules tests/alerts.yaml; }
 
+tools/openssl.sh
 check "format" cargo fmt --all --check
 check "length of files" file_lengths
 check "width of comments" comments

@@ -52,6 +52,7 @@ ended() { cat "$logs/$1"; return "$(cat "$logs/$1.status")"; }
 peers_ready() { wait "$peers"; status=$?; peers=; cat "$logs/peers.log"; return $status; }
 images() { BUILT=1 tools/images.sh "$CARGO_TARGET_DIR" "$VERSION"; }
 
+tools/openssl.sh
 tests/setup.sh >"$logs/peers" 2>"$logs/peers.log" & peers=$!
 check "build" build || { summary; exit 1; }
 lint; read -r p f <"$logs/lint"; passed=$((passed + p)) failed=$((failed + f)) failures+=$(tail -n +2 "$logs/lint")

@@ -1,5 +1,6 @@
 //! librdkafka, set up as our loads need it.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
@@ -9,6 +10,7 @@ use rdkafka::config::{ClientConfig, FromClientConfigAndContext as _};
 use rdkafka::consumer::{BaseConsumer, Consumer as _, ConsumerContext};
 use rdkafka::error::KafkaError;
 use rdkafka::{ClientContext, Offset, TopicPartitionList};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 
 /// How many of a client's complaints are shown.
 const SHOWN: u32 = 3;
@@ -78,6 +80,30 @@ impl Target {
             config.set(key, value);
         }
         config
+    }
+
+    /// TLS for connections without librdkafka, from its keys `ssl.ca.location`, `ssl.certificate.location`
+    /// and `ssl.key.location`. Each connection shakes hands in full, as a client of its own would.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be read.
+    pub fn tls(&self) -> anyhow::Result<Option<Arc<rustls::ClientConfig>>> {
+        let file = |key: &str| self.settings.iter().find(|(name, _)| name == key).map(|(_, path)| path);
+        let certificates =
+            |path: &String| CertificateDer::pem_file_iter(path)?.collect::<Result<Vec<_>, _>>();
+        let Some(authorities) = file("ssl.ca.location") else { return Ok(None) };
+        let mut roots = rustls::RootCertStore::empty();
+        roots.add_parsable_certificates(certificates(authorities)?);
+        let config = rustls::ClientConfig::builder().with_root_certificates(roots);
+        let mut config = match file("ssl.certificate.location").zip(file("ssl.key.location")) {
+            Some((own, key)) => {
+                config.with_client_auth_cert(certificates(own)?, PrivateKeyDer::from_pem_file(key)?)?
+            }
+            None => config.with_no_client_auth(),
+        };
+        config.resumption = rustls::client::Resumption::disabled();
+        Ok(Some(Arc::new(config)))
     }
 
     /// A consumer that joins no group: [`assign`] gives it its partitions.

@@ -4,12 +4,15 @@
 use std::fs::File;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpStream};
+use std::os::unix::fs::FileExt as _;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
 use bytes::Bytes;
 use ottla_wire::messages::ResponseHeader;
 use ottla_wire::{Decoder, Message as _, Request, Str, encode_request};
+use rustls::{ClientConfig, ClientConnection, Stream};
 
 /// How long an answer may take.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -21,6 +24,9 @@ const LONGEST_ANSWER: usize = 64 << 20;
 pub struct Connection {
     socket: TcpStream,
     client_id: Str,
+    tls: Option<Box<ClientConnection>>,
+    /// What is read of a file to be encrypted.
+    plain: Vec<u8>,
 }
 
 impl Connection {
@@ -34,7 +40,27 @@ impl Connection {
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(PATIENCE))?;
         socket.set_write_timeout(Some(PATIENCE))?;
-        Ok(Self { socket, client_id: Str::from(client_id) })
+        Ok(Self { socket, client_id: Str::from(client_id), tls: None, plain: Vec::new() })
+    }
+
+    /// Speaks TLS from the first request on, if there are `settings`.
+    ///
+    /// # Errors
+    ///
+    /// They cannot be used.
+    pub fn encrypted(mut self, settings: Option<&Arc<ClientConfig>>) -> anyhow::Result<Self> {
+        if let Some(settings) = settings {
+            let host = self.socket.peer_addr()?.ip().into();
+            self.tls = Some(Box::new(ClientConnection::new(Arc::clone(settings), host)?));
+        }
+        Ok(self)
+    }
+
+    fn read(&mut self, bytes: &mut [u8]) -> std::io::Result<()> {
+        match &mut self.tls {
+            Some(tls) => Stream::new(&mut **tls, &mut self.socket).read_exact(bytes),
+            None => self.socket.read_exact(bytes),
+        }
     }
 
     /// Encodes a request, with its length before it.
@@ -56,7 +82,10 @@ impl Connection {
     ///
     /// The connection is gone, or takes nothing for two minutes.
     pub fn send(&mut self, frame: &[u8]) -> anyhow::Result<()> {
-        self.socket.write_all(frame).context("send")
+        match &mut self.tls {
+            Some(tls) => Stream::new(&mut **tls, &mut self.socket).write_all(frame).context("send"),
+            None => self.socket.write_all(frame).context("send"),
+        }
     }
 
     /// Sends `len` bytes of a file from `position` on. The kernel does not copy them, so they must not change
@@ -66,6 +95,11 @@ impl Connection {
     ///
     /// As [`Connection::send`]; or the file is shorter.
     pub fn send_file(&mut self, file: &File, mut position: u64, len: usize) -> anyhow::Result<()> {
+        if let Some(tls) = &mut self.tls {
+            self.plain.resize(len, 0);
+            file.read_exact_at(&mut self.plain, position)?;
+            return Stream::new(&mut **tls, &mut self.socket).write_all(&self.plain).context("send");
+        }
         let end = position + len as u64;
         while position < end {
             let left = usize::try_from(end - position)?;
@@ -82,11 +116,11 @@ impl Connection {
     /// The connection is gone, no answer comes within two minutes, or it cannot be decoded.
     pub fn receive<R: Request>(&mut self, version: i16) -> anyhow::Result<R::Response> {
         let mut length = [0; 4];
-        self.socket.read_exact(&mut length).context("receive")?;
+        self.read(&mut length).context("receive")?;
         let length = usize::try_from(i32::from_be_bytes(length))?;
         anyhow::ensure!(length <= LONGEST_ANSWER, "an answer of {length} bytes");
         let mut answer = vec![0; length];
-        self.socket.read_exact(&mut answer).context("receive")?;
+        self.read(&mut answer).context("receive")?;
         let mut decoder = Decoder::new(Bytes::from(answer));
         ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(version))?;
         Ok(R::Response::decode(&mut decoder, version)?)

@@ -51,10 +51,10 @@ async fn it_says_what_it_serves_and_nothing_of_brokers() {
     let response = controller.client.call(&request, 4).await;
     let mut keys: Vec<i16> = response.api_keys.iter().map(|range| range.api_key).collect();
     keys.sort_unstable();
-    // Kafka's, less what is not there yet: SASL, tokens.
+    // Kafka's, less what only our brokers answer.
     let kafkas = [
-        1, 18, 19, 20, 29, 30, 31, 32, 33, 37, 43, 44, 45, 46, 49, 51, 52, 53, 54, 55, 56, 57, 58, 59, 60,
-        62, 63, 64, 67, 70, 73, 80, 81, 82, 94,
+        1, 17, 18, 19, 20, 29, 30, 31, 32, 33, 36, 37, 38, 39, 40, 43, 44, 45, 46, 49, 51, 52, 53, 54, 55,
+        56, 57, 58, 59, 60, 62, 63, 64, 67, 70, 73, 80, 81, 82, 94,
     ];
     assert_eq!(keys, kafkas);
     assert!(response.finalized_features.iter().any(|feature| &*feature.name == "metadata.version"));

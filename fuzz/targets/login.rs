@@ -3,10 +3,15 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
+use ottla_broker::security::oauth::KeySet;
 use ottla_broker::security::sasl::{Credentials, Exchange, ScramCredential, Step};
 use ottla_broker::security::tls::read_store;
 use ottla_config::Mechanism;
 use ottla_fuzz::flags;
+
+/// The public key of RFC 8037, A.2.
+const KEYS: &[u8] =
+    br#"{"keys": [{"kty": "OKP", "crv": "Ed25519", "x": "11qYAYKxCrfVS_7TyWQHOg7hcvPapiMlrwIaaPcHURo"}]}"#;
 
 /// Everybody has a password, which nothing here is made from.
 struct Unknown;
@@ -24,6 +29,7 @@ impl Credentials for Unknown {
 fuzz_target!(|data: &[u8]| {
     let Some((flags, data)) = flags(data) else { return };
     let Some(mechanism) = Mechanism::EACH.get(usize::from(flags)) else {
+        drop(KeySet::read(data));
         if let Err(reason) = read_store(data, Some("changeit"), None) {
             assert!(!reason.to_string().is_empty());
         }
@@ -33,7 +39,8 @@ fuzz_target!(|data: &[u8]| {
     for message in data.split(|byte| *byte == b'\n') {
         match exchange.take(message, &Unknown) {
             Ok(Step::Challenge(_)) => {}
-            Ok(Step::Authenticated(user, _)) => panic!("{user} is let in"),
+            Ok(Step::Authenticated(user, _)) => panic!("{user:?} is let in"),
+            Ok(Step::Check(bearer)) => assert!(KeySet::read(KEYS).unwrap().verify(&bearer.token.0).is_err()),
             Err(reason) => return assert!(!reason.to_string().is_empty()),
         }
     }

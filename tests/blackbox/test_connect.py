@@ -15,10 +15,11 @@ CONNECTORS = "org.apache.kafka.connect.file.FileStream"
 
 
 class Worker(Program):
-    def __init__(self, home: Path, bootstrap: str, name: str):
+    def __init__(self, home: Path, bootstrap: str, name: str, security: dict[str, str] | None = None):
         self.address = f"http://127.0.0.1:{nodes.free_port()}"
         internal = {f"{what}.storage.topic": f"{name}-{what}" for what in INTERNAL}
         internal |= {f"{what}.storage.replication.factor": str(nodes.REPLICAS) for what in INTERNAL}
+        internal |= {of + key: value for key, value in (security or {}).items() for of in ("", "producer.", "consumer.")}
         super().__init__(
             home,
             "org.apache.kafka.connect.cli.ConnectDistributed",

@@ -17,11 +17,12 @@ LINES = ["all streams lead to Kafka", "Hello Kafka Streams", "Join Kafka Summit"
 class WordCount(Program):
     """Apache's example. Its topics' names are fixed, its store is in memory."""
 
-    def __init__(self, home: Path, bootstrap: str, application: str):
+    def __init__(self, home: Path, bootstrap: str, application: str, security: dict[str, str] | None = None):
         super().__init__(
             home,
             "org.apache.kafka.streams.examples.wordcount.WordCountDemo",
             {
+                **(security or {}),
                 "bootstrap.servers": bootstrap,
                 "application.id": application,
                 "replication.factor": str(REPLICAS),

@@ -1,6 +1,7 @@
 """Nodes of both kinds that ask each other who they are: controllers for certificates, brokers for passwords over TLS. Access control is on,
 and nobody but the nodes and the scenario, which comes in plain text, may do anything."""
 
+import apache
 import faults
 import pytest
 from certificates import CLIENT, SERVER, Authority
@@ -31,6 +32,18 @@ def settings(authority):
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super.users": "User:CN=node;User:node;User:ANONYMOUS",
     }
+
+
+def test_controllers_can_ask_for_passwords(tmp_path):
+    module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+    common = {
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.mechanism.controller.protocol": "PLAIN",
+        "listener.name.controller.plain.sasl.jaas.config": f'{module} username="node" password="x" user_node="x";',
+    }
+    cluster = Cluster(tmp_path, separate([Ottla], [Ottla]), common).start()
+    assert "Created topic" in apache.topics(cluster.brokers[0].bootstrap, "--create", "--topic", "forwarded")
 
 
 @pytest.mark.parametrize("controllers", ["ottla-controllers", pytest.param("apache-controllers", marks=pytest.mark.long)])

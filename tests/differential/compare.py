@@ -17,7 +17,7 @@ from brokers import UNKNOWN_ID, UUID, Step
 from nodes import Node
 
 TEXTS = {"error_message", "batch_index_error_message", "documentation"}
-IDS = {"topic_id", "replica_directory_id", "voter_directory_id"}
+IDS = {"token_id", "topic_id", "replica_directory_id", "voter_directory_id"}
 SESSIONS = {"session_id"}
 DAY_MS = 24 * 3600 * 1000
 # Fields that name an element of a list where the schema has no key, most telling first.
@@ -53,6 +53,8 @@ class Normal:
             return self._text(value, name)
         if isinstance(value, bytes) and name == "records":
             return self.of(batches.parse(value), "batches")
+        if isinstance(value, bytes) and name == "hmac":
+            return f"<{len(value)} bytes>"
         if isinstance(value, bytes):
             return value.hex()
         if isinstance(value, int) and not isinstance(value, bool):

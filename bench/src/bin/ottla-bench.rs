@@ -19,6 +19,8 @@ enum Command {
     Run(compare::Options),
     /// Three of ours that acknowledge what is on disk, on its own syncs and on slow ones
     Durable(compare::durable::Options),
+    /// What TLS and access control cost
+    Closed(compare::closed::Options),
     /// A node with many partitions
     Partitions(compare::partitions::Options),
     /// One load: writes; prints JSON
@@ -35,6 +37,7 @@ fn main() -> ExitCode {
     let done = match Cli::parse().command {
         Command::Run(options) => compare::run(options).map(|results| print!("{}", results.table())),
         Command::Durable(options) => compare::durable::run(&options).map(|table| print!("{table}")),
+        Command::Closed(options) => compare::closed::run(&options).map(|table| print!("{table}")),
         Command::Partitions(options) => compare::partitions::run(&options).map(|figures| print!("{figures}")),
         Command::Pour(options) => load::pour(&options).and_then(|outcome| print(&outcome)),
         Command::Drain(options) => load::drain(&options).and_then(|outcome| print(&outcome)),

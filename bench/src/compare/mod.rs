@@ -1,5 +1,6 @@
 //! Measures Apache Kafka and Ottla in turn, under the same load.
 
+pub mod closed;
 mod cluster;
 pub mod durable;
 mod first_ack;

@@ -25,8 +25,8 @@ pub(super) struct Phase {
 }
 
 impl Phase {
-    /// Runs this program with `arguments` and the cluster's addresses, for `bound` seconds at the most. The
-    /// program's output goes to a file in the directory `files`.
+    /// Runs this program with `arguments` and, unless they name others, the cluster's addresses, for `bound`
+    /// seconds at the most. The program's output goes to a file in the directory `files`.
     pub(super) fn of(
         cluster: &mut Cluster,
         arguments: &[String],
@@ -36,7 +36,9 @@ impl Phase {
     ) -> anyhow::Result<Self> {
         let mut command = vec![std::env::current_exe()?.display().to_string()];
         command.extend_from_slice(arguments);
-        command.extend(["--bootstrap".to_owned(), cluster.bootstrap()]);
+        if !arguments.iter().any(|it| it.starts_with("--bootstrap")) {
+            command.extend(["--bootstrap".to_owned(), cluster.bootstrap()]);
+        }
         let (memory, since) = (MemoryPeak::follow(cluster.pids()?), Instant::now());
         let (brokers, machine) = (cluster.cpu_seconds()?, usage::machine_seconds()?);
 

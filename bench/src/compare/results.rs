@@ -302,7 +302,7 @@ impl Results {
     }
 }
 
-fn median(values: &[f64]) -> Option<f64> {
+pub(super) fn median(values: &[f64]) -> Option<f64> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
     let (low, high) = (sorted.get((sorted.len().max(1) - 1) / 2)?, sorted.get(sorted.len() / 2)?);
@@ -310,7 +310,7 @@ fn median(values: &[f64]) -> Option<f64> {
 }
 
 /// The median, and in brackets from least to most.
-fn spread(median: f64, values: &[f64]) -> String {
+pub(super) fn spread(median: f64, values: &[f64]) -> String {
     let least = values.iter().copied().fold(f64::INFINITY, f64::min);
     let most = values.iter().copied().fold(f64::NEG_INFINITY, f64::max);
     format!("{} ({}–{})", short(median), short(least), short(most))

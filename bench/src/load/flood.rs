@@ -103,7 +103,8 @@ struct Run<'a> {
 
 impl Run<'_> {
     fn produce(&self, partitions: &[i32]) -> anyhow::Result<()> {
-        let mut connection = Connection::open(self.address, "flood")?;
+        let tls = self.options.load.target.tls()?;
+        let mut connection = Connection::open(self.address, "flood")?.encrypted(tls.as_ref())?;
         let producer = self.producer(&mut connection)?;
         let batches = partitions.iter().map(|index| Batch::new(self.options, &connection, *index, producer));
         let mut batches = batches.collect::<anyhow::Result<Vec<_>>>()?;

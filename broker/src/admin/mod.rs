@@ -24,7 +24,7 @@ use tracing::warn;
 use crate::broker::Broker;
 use crate::broker::NodeContext;
 
-use metrics::{BrokerState, ControllerState, GroupState};
+use metrics::{AccessState, BrokerState, ControllerState, GroupState};
 
 pub use questions::Questions;
 
@@ -43,6 +43,7 @@ impl Admin {
         let mut registry = broker.metrics.registry();
         registry.register_collector(Box::new(BrokerState(Arc::downgrade(broker))));
         registry.register_collector(Box::new(GroupState(Arc::downgrade(broker))));
+        registry.register_collector(Box::new(AccessState(Arc::clone(&broker.node))));
         if broker.config.roles.controller {
             registry.register_collector(Box::new(ControllerState(Arc::clone(&broker.node))));
         }
@@ -54,6 +55,7 @@ impl Admin {
     pub fn of_controller(node: &Arc<NodeContext>) -> Self {
         let leader = node.controller.leader();
         let mut registry = node.metrics.registry();
+        registry.register_collector(Box::new(AccessState(Arc::clone(node))));
         registry.register_collector(Box::new(ControllerState(Arc::clone(node))));
         Self { is_ready: Box::new(move || leader.borrow().id.is_some()), registry }
     }

@@ -10,7 +10,7 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use ottla_client::admin::{
-    ADDRESSES, AT_MOST, Addresses, Blocker, BrokerState, CAUGHT_UP, CaughtUp, Cost, Logs, NodeState,
+    ACCESS, ADDRESSES, AT_MOST, Addresses, Blocker, BrokerState, CAUGHT_UP, CaughtUp, Cost, Logs, NodeState,
     NotActive, PERMIT, Permit, PermitRequest, QuorumState, STATE,
 };
 use ottla_quorum::image::PartitionImage;
@@ -57,13 +57,17 @@ impl Questions {
 
     /// Serves until `stopping`, to clients with a valid certificate.
     pub async fn serve(self, listener: TcpListener, stopping: CancellationToken) {
-        let certificate = self.0.node.links.certificate().cloned().unwrap_or_default();
+        let certificate = self.0.node.access.links.certificate().cloned().unwrap_or_default();
         let app = Router::new()
             .route(PERMIT, post(ask_permit))
             .route(&format!("{PERMIT}/{{node}}"), delete(return_permit))
             .route(CAUGHT_UP, get(async |State(it): State<Self>| json(StatusCode::OK, &it.caught_up())))
             .route(ADDRESSES, get(registered_addresses).put(set_addresses))
             .route(STATE, get(async |State(it): State<Self>| json(StatusCode::OK, &it.state())))
+            .route(
+                ACCESS,
+                get(async |State(it): State<Self>| json(StatusCode::OK, &it.0.node.access.report())),
+            )
             .layer(DefaultBodyLimit::max(LONGEST_QUESTION))
             .with_state(self);
         port::serve(listener, certificate, app, stopping).await;
@@ -187,7 +191,7 @@ async fn set_addresses(State(it): State<Questions>, body: Bytes) -> Response {
         Ok(asked) => asked,
         Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
     };
-    let endpoints = match addresses::endpoints(&it.0.node.config, &asked) {
+    let endpoints = match addresses::endpoints(&it.0.node.access.config(), &asked) {
         Ok(endpoints) => endpoints,
         Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
     };

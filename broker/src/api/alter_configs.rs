@@ -5,27 +5,24 @@ use std::sync::Arc;
 use ottla_wire::messages::alter_configs_request::AlterConfigsResource;
 use ottla_wire::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
-use super::altered_resource::{not_to_be_cordoned, refusal, warn_of_set};
+use super::altered_resource::{not_to_be_cordoned, refusal, unusable_by_listeners, warn_of_set};
 use super::{RequestContext, forward};
 use crate::broker::Broker;
 use crate::broker::NodeContext;
-use crate::controller::refused_replacement;
+use crate::controller::{TopicError, refused_replacement};
 
 /// Sends the request to the controller, except for resources that this broker refuses itself: only it knows
-/// which directories it can cordon.
+/// its directories and key stores.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     mut request: AlterConfigsRequest,
 ) -> AlterConfigsResponse {
-    let fate = |resource: &AlterConfigsResource| {
-        let id = (resource.resource_type, &*resource.resource_name);
-        let values =
-            resource.configs.iter().filter_map(|config| Some((&config.name, config.value.as_ref()?)));
-        let error = not_to_be_cordoned(&broker.node, context, id, values)?;
-        Some(refused_replacement(resource, Some(&error)))
-    };
-    let fates: Vec<_> = request.resources.iter().map(fate).collect();
+    let mut fates = Vec::new();
+    for resource in &request.resources {
+        let error = own_refusal(&broker.node, context, resource).await;
+        fates.push(error.map(|error| refused_replacement(resource, Some(&error))));
+    }
     if fates.iter().all(Option::is_none) {
         return forward::handle(broker, context, request).await;
     }
@@ -35,6 +32,18 @@ pub async fn handle(
     let mut others = decided.responses.into_iter();
     let responses = fates.into_iter().filter_map(|fate| fate.or_else(|| others.next())).collect();
     AlterConfigsResponse { responses, ..decided }
+}
+
+async fn own_refusal(
+    node: &Arc<NodeContext>,
+    context: &RequestContext,
+    resource: &AlterConfigsResource,
+) -> Option<TopicError> {
+    let id = (resource.resource_type, &*resource.resource_name);
+    let values = || resource.configs.iter().filter_map(|config| Some((&config.name, config.value.as_ref()?)));
+    let after = || values().map(|(key, value)| (key.clone(), value.clone())).collect();
+    let unusable = unusable_by_listeners(node, context, id, after).await;
+    unusable.or_else(|| not_to_be_cordoned(node, context, id, values()))
 }
 
 /// Replaces the configs of the resources that the principal may alter. Answers in the order of the request.

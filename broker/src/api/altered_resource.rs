@@ -1,6 +1,9 @@
 //! The checks that AlterConfigs and IncrementalAlterConfigs have in common: what they refuse before they ask
 //! the controller, and what they warn of afterwards.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
 use ottla_quorum::image::resource_type;
 use ottla_wire::{ErrorCode, Str};
 use tracing::warn;
@@ -8,7 +11,7 @@ use tracing::warn;
 use super::RequestContext;
 use crate::broker::NodeContext;
 use crate::config::keys::{self, Scope, Status};
-use crate::config::{Config, has_repeats};
+use crate::config::{Config, has_repeats, is_security_by_request};
 use crate::controller::TopicError;
 use crate::net::ConnectionLimits;
 use crate::security::{Operation, Resource};
@@ -46,17 +49,37 @@ pub(super) async fn refusal<'a>(
 pub(super) fn not_to_be_cordoned<'a>(
     node: &NodeContext,
     context: &RequestContext,
-    (resource_type, name): (i8, &str),
+    resource: (i8, &str),
     mut configs: impl Iterator<Item = (&'a Str, &'a Str)>,
 ) -> Option<TopicError> {
-    let is_own = resource_type == resource_type::BROKER && name.parse() == Ok(node.node_id);
-    // The controller refuses principals that may not change it.
-    if !is_own || !node.would_allow(context, Operation::AlterConfigs, Resource::Cluster) {
+    if !is_judged_here(node, context, resource) {
         return None;
     }
     let (key, value) = configs.find(|(key, value)| &***key == CORDONED && !node.config.may_cordon(value))?;
     let message = format!("{key} must be * alone, or name directories of log.dirs: {value}");
     Some(TopicError { code: ErrorCode::InvalidRequest, message: message.into() })
+}
+
+/// An error if this broker's listeners could not use its dynamic configs as they are `after` a change. Only
+/// the broker itself has the files that they name.
+pub(super) async fn unusable_by_listeners(
+    node: &Arc<NodeContext>,
+    context: &RequestContext,
+    resource: (i8, &str),
+    after: impl FnOnce() -> BTreeMap<Str, Str>,
+) -> Option<TopicError> {
+    let after = is_judged_here(node, context, resource).then(after)?;
+    let before = node.controller.image().configs.broker(node.node_id);
+    let changes = |key: &Str| is_security_by_request(key) && before.get(key) != after.get(key);
+    let node = before.keys().chain(after.keys()).any(changes).then(|| Arc::clone(node))?;
+    let error = tokio::task::spawn_blocking(move || node.access.check(&after)).await.ok()?.err()?;
+    Some(TopicError::new(ErrorCode::InvalidRequest, error.to_string()))
+}
+
+/// Whether the resource is this broker. The controller refuses principals that may not change it.
+fn is_judged_here(node: &NodeContext, context: &RequestContext, (resource_type, name): (i8, &str)) -> bool {
+    let is_own = resource_type == resource_type::BROKER && name.parse() == Ok(node.node_id);
+    is_own && node.would_allow(context, Operation::AlterConfigs, Resource::Cluster)
 }
 
 /// Warns of configs that were set, but have no effect here, and of lists with repeated entries.
@@ -72,7 +95,7 @@ pub(super) fn warn_of_set<'a>(
     };
     for (name, value) in set {
         let key = keys::find(scope, name);
-        if key.is_none_or(|key| key.status == Status::NoEffect) {
+        if key.map_or(!is_security_by_request(name), |key| key.status == Status::NoEffect) {
             warn!(%resource, "{name} has no effect");
         }
         let value = value.as_deref().unwrap_or_default();

@@ -1,5 +1,6 @@
 //! SaslHandshake (17) and SaslAuthenticate (36): a client says who it is before it may ask for anything else.
 
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -7,14 +8,17 @@ use ottla_wire::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use ottla_wire::{ApiKey, Decoder, ErrorCode, Parts, Str};
+use tracing::info;
 
 use super::Refusal;
 use super::call::Call;
 use crate::broker::NodeContext;
-use crate::config::{ListenerSasl, Mechanism};
+use crate::clock;
+use crate::config::{ListenerName, ListenerSasl, Mechanism};
 use crate::net::{Answer, ConnectionContext, Frame, Handling, Response};
-use crate::security::sasl::{Credentials, Denied, ScramCredential, scram_mechanism};
-use crate::security::{Authentication, Choice};
+use crate::security::oauth::TokenError;
+use crate::security::sasl::{Bearer, Credentials, Denied, Identity, ScramCredential, scram_code};
+use crate::security::{Authentication, Choice, Next, Policy};
 use crate::telemetry::Timing;
 
 /// Answers one of the two requests.
@@ -22,7 +26,7 @@ use crate::telemetry::Timing;
 /// # Errors
 /// The request cannot be read.
 pub(super) fn start(
-    node: &NodeContext,
+    node: &Arc<NodeContext>,
     peer: &mut ConnectionContext,
     call: Call,
     body: Decoder,
@@ -32,7 +36,7 @@ pub(super) fn start(
         handshake(node, peer, call, &request)
     } else {
         let request = call.decode(body)?;
-        authenticate(node, peer, call, &request)
+        authenticate(node, peer, call, request)
     }
 }
 
@@ -54,72 +58,110 @@ fn handshake(
         Choice::Unknown => {
             let response = call.encode(&answer(ErrorCode::UnsupportedSaslMechanism, mechanisms))?;
             let reason = format!("Unsupported SASL mechanism {}", request.mechanism);
-            Ok(denied(node, peer, Some(response), reason))
+            Ok(denied(node, &peer.listener, Some(response), reason))
         }
     }
 }
 
 fn authenticate(
-    node: &NodeContext,
+    node: &Arc<NodeContext>,
     peer: &mut ConnectionContext,
     call: Call,
-    request: &SaslAuthenticateRequest,
+    request: SaslAuthenticateRequest,
 ) -> Result<Handling, Refusal> {
     let failed = |code: ErrorCode, message: &str| SaslAuthenticateResponse {
         error_code: code.code(),
         error_message: Some(Str::from(message)),
         ..Default::default()
     };
-    if peer.authentication.as_ref().is_none_or(Authentication::is_over) {
+    let Some(mut login) = Login::of(node, peer) else {
         let message = "SaslAuthenticate request received after successful authentication";
         return now(call.encode(&failed(ErrorCode::IllegalSaslState, message))?);
-    }
-    match take(node, peer, &request.auth_bytes) {
-        Ok((message, lifetime)) => now(call.encode(&SaslAuthenticateResponse {
-            auth_bytes: message.into(),
-            session_lifetime_ms: i64::try_from(lifetime.as_millis()).unwrap_or(i64::MAX),
-            ..Default::default()
-        })?),
-        Err(Denied(reason)) => {
-            let response = call.encode(&failed(ErrorCode::SaslAuthenticationFailed, &reason))?;
-            Ok(denied(node, peer, Some(response), reason))
+    };
+    Ok(Box::pin(async move {
+        match login.take(&request.auth_bytes).await? {
+            Ok((message, lifetime)) => Ok(login.answer(call.encode(&SaslAuthenticateResponse {
+                auth_bytes: message.into(),
+                session_lifetime_ms: i64::try_from(lifetime.as_millis()).unwrap_or(i64::MAX),
+                ..Default::default()
+            })?)),
+            Err(Denied(reason)) => {
+                let response = call.encode(&failed(ErrorCode::SaslAuthenticationFailed, &reason))?;
+                denied(&login.node, &login.listener, Some(response), reason).await
+            }
         }
-    }
+    }))
 }
 
 /// Answers a message that came without a header, as after version 0 of SaslHandshake.
-pub(super) fn bare_message(node: &NodeContext, peer: &mut ConnectionContext, frame: &Frame) -> Handling {
-    let timing = Timing {
-        api: ApiKey::SaslAuthenticate,
-        version: 0,
-        arrived: frame.arrived,
-        bytes: frame.bytes.len(),
-    };
-    match take(node, peer, &frame.bytes) {
-        Ok((message, _)) => {
-            let parts = Parts::from(Bytes::from(message));
-            Box::pin(std::future::ready(Ok(Answer::Now(Response { parts, timing, payer: None, end: None }))))
+pub(super) fn bare_message(
+    node: &Arc<NodeContext>,
+    peer: &mut ConnectionContext,
+    frame: Frame,
+) -> Result<Handling, Refusal> {
+    let api = ApiKey::SaslAuthenticate;
+    let timing = Timing { api, version: 0, arrived: frame.arrived, bytes: frame.bytes.len() };
+    let mut login = Login::of(node, peer).ok_or(Refusal::NotAuthenticated(api))?;
+    Ok(Box::pin(async move {
+        let Frame { bytes, share: _memory, .. } = frame;
+        match login.take(&bytes).await? {
+            Ok((message, _)) => Ok(login.answer(Response::new(Parts::from(Bytes::from(message)), timing))),
+            Err(Denied(reason)) => denied(&login.node, &login.listener, None, reason).await,
         }
-        Err(Denied(reason)) => denied(node, peer, None, reason),
-    }
+    }))
 }
 
-/// Takes a message of the mechanism. Once the client has proven who it is, the connection is that
-/// principal's.
-fn take(
-    node: &NodeContext,
-    peer: &mut ConnectionContext,
-    message: &[u8],
-) -> Result<(Vec<u8>, Duration), Denied> {
-    let Some(authentication) = &mut peer.authentication else { return Ok((Vec::new(), Duration::ZERO)) };
-    let known = Known { node, listener: node.config.sasl.listeners.get(&peer.listener) };
-    let proof = authentication.take(message, &known, Instant::now())?;
-    let lifetime = proof.proven.map(|(principal, lifetime)| {
-        peer.principal = principal;
-        node.metrics.network.authenticated(&peer.listener);
-        lifetime
-    });
-    Ok((proof.message, lifetime.unwrap_or_default()))
+/// A connection's state of SASL while one message is judged.
+struct Login {
+    node: Arc<NodeContext>,
+    listener: ListenerName,
+    policy: Arc<Policy>,
+    authentication: Authentication,
+}
+
+impl Login {
+    /// `None` if the client has nothing to prove.
+    fn of(node: &Arc<NodeContext>, peer: &mut ConnectionContext) -> Option<Self> {
+        let policy = peer.policy.load_full()?;
+        let authentication = peer.authentication.as_mut().filter(|it| !it.is_over())?.lend();
+        Some(Self { node: Arc::clone(node), listener: peer.listener.clone(), policy, authentication })
+    }
+
+    /// Takes a message of the mechanism. Returns the next one, and how long the client is believed.
+    async fn take(&mut self, message: &[u8]) -> Result<Result<(Vec<u8>, Duration), Denied>, Refusal> {
+        let known = Known { node: &self.node, listener: self.policy.sasl.as_deref() };
+        let mut next = self.authentication.take(message, &known, Instant::now());
+        loop {
+            let verdict = match next {
+                Ok(Next::Tell(message, lifetime)) => return Ok(Ok((message, lifetime))),
+                Ok(Next::Check(bearer)) => self.check(&bearer).await?,
+                Err(denied) => return Ok(Err(denied)),
+            };
+            next = self.authentication.judged(verdict, Instant::now());
+        }
+    }
+
+    /// Whose token it is. If the provider cannot say, the connection ends without an answer: clients try
+    /// again after that, and give up after a denial.
+    async fn check(&self, bearer: &Bearer) -> Result<Option<Identity>, Refusal> {
+        let Some(validator) = &self.policy.validator else { return Ok(None) };
+        match validator.validate(bearer).await {
+            Ok(identity) => Ok(Some(identity)),
+            Err(error @ TokenError::Provider(_)) => Err(Refusal::Unauthenticated(error.to_string())),
+            Err(reason) => {
+                info!(listener = %self.listener, %reason, "token refused");
+                Ok(None)
+            }
+        }
+    }
+
+    /// Gives the state back to the connection, with the response.
+    fn answer(self, response: Response) -> Answer {
+        if self.authentication.is_over() {
+            self.node.metrics.network.authenticated(&self.listener);
+        }
+        Answer::Now(Response { authentication: Some(Box::new(self.authentication)), ..response })
+    }
 }
 
 /// Who there is: users of PLAIN in the configuration, those of SCRAM in the metadata.
@@ -135,14 +177,18 @@ impl Credentials for Known<'_> {
 
     fn scram(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential> {
         let image = self.node.controller.image();
-        let code = (1..=2).find(|code| scram_mechanism(*code) == Some(mechanism))?;
-        let stored = image.security.scram.get(&(code, user.into()))?;
+        let stored = image.security.scram.get(&(scram_code(mechanism), user.into()))?;
         Some(ScramCredential {
             salt: stored.salt.to_vec(),
             stored_key: stored.stored_key.to_vec(),
             server_key: stored.server_key.to_vec(),
             iterations: stored.iterations,
         })
+    }
+
+    fn delegated(&self, mechanism: Mechanism, id: &str) -> Option<(ScramCredential, Identity)> {
+        let image = self.node.controller.image();
+        self.node.access.tokens.as_ref()?.login(&image.security, mechanism, id, clock::now().0)
     }
 }
 
@@ -155,11 +201,11 @@ fn now(response: Response) -> Result<Handling, Refusal> {
 /// tried quickly (KIP-306).
 fn denied(
     node: &NodeContext,
-    peer: &ConnectionContext,
+    listener: &ListenerName,
     response: Option<Response>,
     reason: String,
 ) -> Handling {
-    node.metrics.network.authentication_failed(&peer.listener);
+    node.metrics.network.authentication_failed(listener);
     let delay = node.config.sasl.failure_delay;
     Box::pin(async move {
         tokio::time::sleep(delay).await;

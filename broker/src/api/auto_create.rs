@@ -29,7 +29,7 @@ pub async fn create(
     names: Vec<Str>,
 ) -> Vec<(Str, ErrorCode)> {
     let allowed = |name: &Str| {
-        broker.allows(context, Operation::Create, Resource::Cluster)
+        broker.allows_everywhere(context, Operation::Create)
             || broker.allows(context, Operation::Create, Resource::Topic(name))
     };
     let (allowed, forbidden): (Vec<_>, Vec<_>) = names.into_iter().partition(allowed);

@@ -13,7 +13,7 @@ use crate::broker::NodeContext;
 use crate::group::record::owned;
 use crate::net::{Answer, ConnectionContext, Frame, Handling, Payer, Response, Share};
 use crate::quota::Mute;
-use crate::security::{Authentication, Principal};
+use crate::security::{Authentication, Evidence, Principal};
 use crate::telemetry::Timing;
 
 /// A frame whose header was read.
@@ -43,12 +43,12 @@ impl Call {
     /// The request ends its connection instead of being answered.
     pub(crate) fn open(
         served: &[ApiKey],
-        node: &NodeContext,
+        node: &Arc<NodeContext>,
         peer: &mut ConnectionContext,
         frame: Frame,
     ) -> Result<Opened, Refusal> {
         if peer.authentication.as_ref().is_some_and(Authentication::takes_bare_messages) {
-            return Ok(Opened::Answered(authentication::bare_message(node, peer, &frame)));
+            return Ok(Opened::Answered(authentication::bare_message(node, peer, frame)?));
         }
         let length = frame.bytes.len();
         let (header, body) = ottla_wire::decode_request_header(frame.bytes).map_err(Refusal::Header)?;
@@ -58,22 +58,22 @@ impl Call {
         if !served.contains(&api) {
             return Err(Refusal::UnknownApi(key));
         }
-        let now = frame.arrived;
-        if peer.authentication.as_mut().is_some_and(|authentication| !authentication.permits(api, now)) {
-            return Err(Refusal::NotAuthenticated(api));
-        }
         if !api.versions().contains(&version) {
             if api == ApiKey::ApiVersions {
                 return Ok(Opened::Answered(unsupported_api_versions(header.correlation_id, timing)));
             }
             return Err(Refusal::UnsupportedVersion { api, version });
         }
+        // Not before: a client that has asked for a newer ApiVersions than ours asks again.
+        let client_id = header.client_id.as_deref().unwrap_or_default();
+        peer.admit(api, client_id, &node.access.trial, frame.arrived)?;
         let context = RequestContext {
             api,
             api_version: version,
             correlation_id: header.correlation_id,
             client_id: header.client_id,
             principal: peer.principal.clone(),
+            evidence: peer.evidence,
             listener: peer.listener.clone(),
             client_address: peer.address,
             client_host: peer.host.clone(),
@@ -94,7 +94,7 @@ impl Call {
         &self,
         api: ApiKey,
         header: RequestHeader,
-        principal: Principal,
+        (principal, evidence): (Principal, Evidence),
         address: IpAddr,
         bytes: usize,
     ) -> Self {
@@ -105,6 +105,7 @@ impl Call {
             correlation_id: header.correlation_id,
             client_id: header.client_id,
             principal,
+            evidence,
             listener: self.context.listener.clone(),
             client_address: address,
             client_host: Str::from(format!("/{address}")),
@@ -161,7 +162,7 @@ fn encode<M: Message>(
 ) -> Result<Response, Refusal> {
     let parts = ottla_wire::encode_response(response, api, version, correlation_id)
         .map_err(|reason| Refusal::Unencodable { api, version, reason })?;
-    Ok(Response { parts, timing, payer: None, end: None })
+    Ok(Response::new(parts, timing))
 }
 
 /// The answer to an unknown version of ApiVersions. It is in version 0, which every client reads (KIP-511).

@@ -7,9 +7,10 @@ use std::future::Future;
 use futures::future::BoxFuture;
 use ottla_wire::messages::{
     AddRaftVoterRequest, AlterClientQuotasRequest, AlterConfigsRequest, AlterPartitionReassignmentsRequest,
-    AlterUserScramCredentialsRequest, CreateAclsRequest, CreatePartitionsRequest, CreateTopicsRequest,
-    DeleteAclsRequest, DeleteTopicsRequest, DescribeQuorumRequest, ElectLeadersRequest,
-    IncrementalAlterConfigsRequest, ListPartitionReassignmentsRequest, RemoveRaftVoterRequest,
+    AlterUserScramCredentialsRequest, CreateAclsRequest, CreateDelegationTokenRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest,
+    DescribeQuorumRequest, ElectLeadersRequest, ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest,
+    ListPartitionReassignmentsRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest,
     UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest,
 };
 use ottla_wire::{ApiKey, Decoder, ErrorCode, Request};
@@ -17,9 +18,9 @@ use ottla_wire::{ApiKey, Decoder, ErrorCode, Request};
 use super::call::Call;
 use super::{
     Refusal, RequestContext, alter_client_quotas, alter_configs, alter_partition_reassignments,
-    alter_user_scram_credentials, create_acls, create_partitions, create_topics, delete_acls, delete_topics,
-    describe_quorum, elect_leaders, incremental_alter_configs, list_partition_reassignments, raft_voters,
-    unregister_broker, unregister_controller, update_features,
+    alter_user_scram_credentials, create_acls, create_partitions, create_topics, delegation_tokens,
+    delete_acls, delete_topics, describe_quorum, elect_leaders, incremental_alter_configs,
+    list_partition_reassignments, raft_voters, unregister_broker, unregister_controller, update_features,
 };
 use crate::broker::NodeContext;
 use crate::controller::{TopicError, refused};
@@ -185,6 +186,24 @@ controlled! {
         decide: alter_user_scram_credentials::decide,
         refused: alter_user_scram_credentials::refused,
         codes: |response| response.results.iter().map(|result| result.error_code),
+        throttle: throttle_time_ms,
+    }
+    CreateDelegationToken: CreateDelegationTokenRequest changes {
+        decide: delegation_tokens::create,
+        refused: delegation_tokens::not_created,
+        codes: |response| [response.error_code],
+        throttle: throttle_time_ms,
+    }
+    RenewDelegationToken: RenewDelegationTokenRequest changes {
+        decide: delegation_tokens::renew,
+        refused: delegation_tokens::not_renewed,
+        codes: |response| [response.error_code],
+        throttle: throttle_time_ms,
+    }
+    ExpireDelegationToken: ExpireDelegationTokenRequest changes {
+        decide: delegation_tokens::expire,
+        refused: delegation_tokens::not_expired,
+        codes: |response| [response.error_code],
         throttle: throttle_time_ms,
     }
     DescribeQuorum: DescribeQuorumRequest reads {

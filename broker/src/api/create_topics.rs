@@ -39,7 +39,7 @@ fn take_forbidden(
     context: &RequestContext,
     request: &mut CreateTopicsRequest,
 ) -> BTreeSet<Str> {
-    if node.allows(context, Operation::Create, Resource::Cluster) {
+    if node.allows_everywhere(context, Operation::Create) {
         return BTreeSet::new();
     }
     let mut forbidden = BTreeSet::new();
@@ -56,7 +56,7 @@ fn take_forbidden(
 /// Hides the topic's configs from principals that may not see them.
 fn hide_configs(node: &NodeContext, context: &RequestContext, topic: &mut CreatableTopicResult) {
     let made = topic.error_code == ErrorCode::None.code();
-    if made && !node.allows(context, Operation::DescribeConfigs, Resource::Topic(&topic.name)) {
+    if made && !node.would_allow(context, Operation::DescribeConfigs, Resource::Topic(&topic.name)) {
         topic.topic_config_error_code = ErrorCode::TopicAuthorizationFailed.code();
         topic.configs = Some(Vec::new());
         topic.num_partitions = -1;

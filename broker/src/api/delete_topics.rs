@@ -48,7 +48,7 @@ fn take_forbidden(
         let by_id = || image.topics.by_id(&state.topic_id).map(|topic| topic.name.clone());
         state.name.clone().or_else(by_id)
     };
-    if node.would_allow(context, Operation::Delete, Resource::Cluster) {
+    if node.allows_everywhere(context, Operation::Delete) {
         return Vec::new();
     }
     let allows = |operation: Operation, name: &str| node.allows(context, operation, Resource::Topic(name));

@@ -1,5 +1,6 @@
 //! DescribeConfigs (32): the configs of topics and brokers, and where each value comes from (KIP-226).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_quorum::MetadataImage;
@@ -15,7 +16,8 @@ use crate::broker::Broker;
 use crate::broker::NodeContext;
 use crate::config::keys::{self, Key, Scope, UpdateMode, Visibility};
 use crate::config::{
-    BrokerLayers, ConfigSource, Lookup, Synonym, is_dynamic, passes_through, topic_synonyms, topic_value,
+    BrokerLayers, ConfigSource, Lookup, Synonym, is_dynamic, is_security_by_request, passes_through,
+    topic_synonyms, topic_value,
 };
 use crate::controller::check_topic_name;
 use crate::security::{Operation, Resource};
@@ -56,7 +58,8 @@ pub(crate) fn answer(
         };
         node.allows(context, Operation::DescribeConfigs, resource)
     };
-    let layers = BrokerLayers { broker: &*own, cluster: &*cluster, fixed: &node.config.settings };
+    let config = node.access.config();
+    let layers = BrokerLayers { broker: &*own, cluster: &*cluster, fixed: &config.settings };
     let (node_id, loggers) = (node.node_id, &node.loggers);
     describe(&View { node_id, layers, topic: &topic, loggers, allowed: &allowed }, &request)
 }
@@ -239,17 +242,19 @@ fn broker_value(key: &Key, found: &[Synonym]) -> Option<String> {
 
 /// Settings that plugins read have no known type. They may be secret, so their values are not shown.
 fn plugin_entries(view: &View<'_>, asked: &RequestedKeys<'_>) -> Vec<DescribeConfigsResourceResult> {
-    let settings = view.layers.fixed.iter().filter(|(name, _)| passes_through(name) && asked.wants(name));
-    let entry = |name: &str| DescribeConfigsResourceResult {
+    let fixed = view.layers.fixed.iter().map(|(name, _)| (name, ConfigSource::StaticBroker));
+    let dynamic = view.layers.broker.keys().into_iter().map(|name| (name, ConfigSource::DynamicBroker));
+    let sources: BTreeMap<_, _> = fixed.chain(dynamic).collect();
+    let entry = |(name, source): (&str, ConfigSource)| DescribeConfigsResourceResult {
         name: name.into(),
         value: None,
-        read_only: true,
-        config_source: ConfigSource::StaticBroker as i8,
+        read_only: !is_security_by_request(name),
+        config_source: source as i8,
         is_sensitive: true,
         documentation: None,
         ..Default::default()
     };
-    settings.map(|(name, _)| entry(name)).collect()
+    sources.into_iter().filter(|(name, _)| passes_through(name) && asked.wants(name)).map(entry).collect()
 }
 
 /// The dynamic configs that hold for all brokers.

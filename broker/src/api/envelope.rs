@@ -8,7 +8,7 @@ use ottla_wire::messages::{DefaultPrincipalData, EnvelopeRequest, ResponseHeader
 use ottla_wire::{DecodeError, Decoder, EncodeError, Encoder, Message as _, Request, encode_request};
 
 use super::RequestContext;
-use crate::security::Principal;
+use crate::security::{Evidence, Principal};
 
 /// The version of the encoded principal. It stands before the principal's bytes.
 const PRINCIPAL_VERSION: i16 = 0;
@@ -40,7 +40,7 @@ pub(super) fn wrap<R: Request>(
     };
     Ok(EnvelopeRequest {
         request_data: parts.into_bytes().unwrap_or_default(),
-        request_principal: Some(write_principal(&context.principal)?),
+        request_principal: Some(write_principal(&context.principal, context.evidence)?),
         client_host_address,
         ..Default::default()
     })
@@ -63,10 +63,11 @@ pub(super) fn response<R: Request>(
     Ok(R::Response::decode(&mut decoder, context.api_version)?)
 }
 
-fn write_principal(principal: &Principal) -> Result<Bytes, EncodeError> {
+fn write_principal(principal: &Principal, evidence: Evidence) -> Result<Bytes, EncodeError> {
     let data = DefaultPrincipalData {
         r#type: principal.kind.clone(),
         name: principal.name.clone(),
+        token_authenticated: evidence == Evidence::Delegated,
         ..Default::default()
     };
     let mut encoder = Encoder::new();
@@ -76,11 +77,13 @@ fn write_principal(principal: &Principal) -> Result<Bytes, EncodeError> {
 }
 
 /// The principal of the client; `None` if the bytes cannot be read.
-pub(crate) fn read_principal(bytes: Bytes) -> Option<Principal> {
+pub(crate) fn read_principal(bytes: Bytes) -> Option<(Principal, Evidence)> {
     let mut decoder = Decoder::new(bytes);
     let version = decoder.i16().ok()?;
     let data = DefaultPrincipalData::decode(&mut decoder, version).ok()?;
-    Some(Principal { kind: data.r#type, name: data.name })
+    // The broker has refused what needs a proof where the client had none.
+    let evidence = if data.token_authenticated { Evidence::Delegated } else { Evidence::Own };
+    Some((Principal { kind: data.r#type, name: data.name }, evidence))
 }
 
 /// The address of the client; `None` if `bytes` is not as long as an address.
@@ -96,10 +99,12 @@ mod tests {
     #[test]
     fn a_principal_is_written_as_kafka_writes_it() {
         let principal = Principal::anonymous();
-        let bytes = write_principal(&principal).unwrap();
+        let bytes = write_principal(&principal, Evidence::Own).unwrap();
         // Version, type and name with compact lengths, no token, no tags.
         assert_eq!(&*bytes, b"\0\0\x05User\x0aANONYMOUS\0\0");
-        assert_eq!(read_principal(bytes), Some(principal));
+        assert_eq!(read_principal(bytes), Some((principal.clone(), Evidence::Own)));
+        let by_token = write_principal(&principal, Evidence::Delegated).unwrap();
+        assert_eq!(read_principal(by_token), Some((principal, Evidence::Delegated)));
     }
 
     #[test]

@@ -78,7 +78,7 @@ async fn the_controller_gets_the_request_as_the_client_sent_it() {
     let envelope = controller.sent.lock().remove(0);
     assert_eq!(&*envelope.client_host_address, [10, 1, 2, 3]);
     let principal = envelope::read_principal(envelope.request_principal.expect("a principal"));
-    assert_eq!(principal.expect("readable").to_string(), "User:ada");
+    assert_eq!(principal.expect("readable").0.to_string(), "User:ada");
     let (header, mut body) = decode_request_header(envelope.request_data).expect("a header");
     assert_eq!((header.request_api_key, header.request_api_version, header.correlation_id), (19, 7, 77));
     assert_eq!(header.client_id.as_deref(), Some("their client"));

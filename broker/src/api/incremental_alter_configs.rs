@@ -9,12 +9,16 @@ use ottla_wire::messages::incremental_alter_configs_request::AlterConfigsResourc
 use ottla_wire::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use ottla_wire::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
 
-use super::altered_resource::{not_to_be_cordoned, refusal, warn_of_set};
+use super::altered_resource::{not_to_be_cordoned, refusal, unusable_by_listeners, warn_of_set};
 use super::{RequestContext, forward, logger_levels};
 use crate::broker::Broker;
 use crate::broker::NodeContext;
 use crate::controller::{TopicError, refused_change, twice};
 
+/// The operation that sets a key.
+const SET: i8 = 0;
+/// The operation that unsets a key.
+const DELETE: i8 = 1;
 /// The operation that removes entries from a list.
 const SUBTRACT: i8 = 3;
 
@@ -24,10 +28,13 @@ pub async fn handle(
     context: &RequestContext,
     mut request: IncrementalAlterConfigsRequest,
 ) -> IncrementalAlterConfigsResponse {
-    // The controller does not know this broker's loggers and log directories.
+    // The controller does not know this broker's loggers, log directories and key stores.
     let mut fates = alter_loggers(&broker.node, context, &request).await;
     for (resource, fate) in request.resources.iter().zip(&mut fates) {
         *fate = fate.take().or_else(|| cannot_cordon(&broker.node, context, resource));
+        if fate.is_none() {
+            *fate = cannot_listen(&broker.node, context, resource).await;
+        }
     }
     if fates.iter().all(Option::is_none) {
         return forward::handle(broker, context, request).await;
@@ -39,6 +46,26 @@ pub async fn handle(
     }
     let decided = forward::handle(broker, context, request).await;
     IncrementalAlterConfigsResponse { responses: merged(fates, decided.responses), ..decided }
+}
+
+async fn cannot_listen(
+    node: &Arc<NodeContext>,
+    context: &RequestContext,
+    resource: &AlterConfigsResource,
+) -> Option<AlterConfigsResourceResponse> {
+    let after = || {
+        let mut configs = Arc::unwrap_or_clone(node.controller.image().configs.broker(node.node_id));
+        for change in &resource.configs {
+            match (change.config_operation, &change.value) {
+                (SET, Some(value)) => configs.insert(change.name.clone(), value.clone()),
+                (DELETE, _) => configs.remove(&change.name),
+                _ => None,
+            };
+        }
+        configs
+    };
+    let id = (resource.resource_type, &*resource.resource_name);
+    Some(refused_change(resource, Some(&unusable_by_listeners(node, context, id, after).await?)))
 }
 
 fn cannot_cordon(

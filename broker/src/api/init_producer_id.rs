@@ -11,7 +11,7 @@ use tracing::warn;
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::security::{Operation, Resource, ResourceType};
+use crate::security::{Operation, ResourceType};
 
 /// No producer id, or no epoch.
 const NONE: i64 = -1;
@@ -33,7 +33,7 @@ pub async fn handle(
         return refused(ErrorCode::InvalidRequest);
     }
     // Who may write to any topic may do so idempotently (KIP-679).
-    if !broker.allows(context, Operation::IdempotentWrite, Resource::Cluster)
+    if !broker.allows_everywhere(context, Operation::IdempotentWrite)
         && !broker.allows_some(context, Operation::Write, ResourceType::Topic)
     {
         return refused(ErrorCode::ClusterAuthorizationFailed);

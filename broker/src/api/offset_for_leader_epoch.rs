@@ -22,7 +22,7 @@ pub async fn handle(
     context: &RequestContext,
     request: OffsetForLeaderEpochRequest,
 ) -> OffsetForLeaderEpochResponse {
-    let as_broker = broker.allows(context, Operation::ClusterAction, Resource::Cluster);
+    let as_broker = broker.allows_everywhere(context, Operation::ClusterAction);
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let allowed = as_broker || broker.allows(context, Operation::Describe, Resource::Topic(&topic.topic));

@@ -113,7 +113,7 @@ async fn keeps_silent(broker: &Broker, left: &BrokerImage) -> bool {
         client_id: Str::from(format!("broker-{}-looking", broker.node_id)),
         deadline: PATIENCE,
         longest_answer: LONGEST_ANSWER,
-        security: broker.links.to_brokers(),
+        security: broker.access.links.to_brokers(),
     };
     matches!(
         Connection::open(&address(&endpoint.host, endpoint.port), options).await,

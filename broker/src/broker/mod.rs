@@ -191,6 +191,7 @@ impl Broker {
             self.resources.connections.limit(ConnectionLimits::of(&config.network));
             self.replication.set_fetchers(config.replication.fetchers, &new);
             self.partitions.context().quotas.limit(&config.replication);
+            self.access.configure(new.configs.broker(self.node_id));
             self.cleaner.configure(config.cleaner);
             self.lifecycle.cordon(self.partitions.cordoned());
         }

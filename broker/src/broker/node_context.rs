@@ -8,7 +8,7 @@ use crate::config::Config;
 use crate::controller::ControllerHandle;
 use crate::quota::Quotas;
 use crate::request::RequestContext;
-use crate::security::{Authoriser, NodeLinks, Operation, Purpose, Resource, ResourceType};
+use crate::security::{Access, Operation, Purpose, Resource, ResourceType};
 use crate::telemetry::Metrics;
 use crate::telemetry::loggers::Loggers;
 
@@ -29,16 +29,19 @@ pub struct NodeContext {
     pub loggers: Arc<Loggers>,
     /// Everything that is counted.
     pub metrics: Arc<Metrics>,
-    /// How it and other nodes reach each other.
-    pub links: NodeLinks,
-    /// Decides what principals may do; without one everybody may do everything.
-    pub authoriser: Option<Authoriser>,
+    /// Who gets in, and what they may do.
+    pub access: Access,
 }
 
 impl NodeContext {
     /// Whether the client may do this, which it wants to do now.
     pub fn allows(&self, context: &RequestContext, operation: Operation, resource: Resource<'_>) -> bool {
         self.answer(context, operation, resource, Purpose::Access)
+    }
+
+    /// Whether the client has a right on the cluster that spares it those on single resources.
+    pub fn allows_everywhere(&self, context: &RequestContext, operation: Operation) -> bool {
+        self.answer(context, operation, Resource::Cluster, Purpose::Shortcut)
     }
 
     /// Whether the client may do this, to tell it so or to choose what it is shown.
@@ -53,7 +56,7 @@ impl NodeContext {
 
     /// Whether the client may do this to some resource of a type, whichever that is.
     pub fn allows_some(&self, context: &RequestContext, operation: Operation, kind: ResourceType) -> bool {
-        let Some(authoriser) = &self.authoriser else { return true };
+        let Some(authoriser) = &*self.access.authoriser() else { return true };
         let image = self.controller.image();
         authoriser.allows_some(&image.security, context.requester(), operation, kind)
     }
@@ -61,7 +64,7 @@ impl NodeContext {
     /// Whether the client may see and change access control entries. Where nobody decides by them they are of
     /// no use, but to the operator: they are to be there before somebody does.
     pub fn takes_acls(&self, context: &RequestContext) -> bool {
-        self.authoriser.is_some() || context.principal.is_node()
+        self.access.authoriser().is_some() || context.principal.is_node()
     }
 
     fn answer(
@@ -71,7 +74,7 @@ impl NodeContext {
         resource: Resource<'_>,
         purpose: Purpose,
     ) -> bool {
-        let Some(authoriser) = &self.authoriser else { return true };
+        let Some(authoriser) = &*self.access.authoriser() else { return true };
         let image = self.controller.image();
         authoriser.allows(&image.security, context.requester(), operation, resource, purpose)
     }

@@ -1,7 +1,6 @@
 //! One connection: it reads requests, and sends the responses in the same order.
 
 use std::collections::VecDeque;
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,11 +14,9 @@ use super::slots::Slot;
 use super::stream::Stream;
 use super::timed::timed;
 use super::writer::ResponseWriter;
-use super::{Handling, Service, SocketOptions};
-use crate::config::ListenerName;
-use crate::quota::Mute;
-use crate::request::{Lifetime, Refusal};
-use crate::security::{Authentication, Principal};
+use super::{ConnectionContext, Handling, Service, SocketOptions};
+use crate::request::Refusal;
+use crate::security::Authentication;
 use crate::telemetry::Timing;
 
 /// The most answers that queue up on one connection; its requests are not read meanwhile. A librdkafka
@@ -55,6 +52,15 @@ pub struct Response {
     pub payer: Option<Payer>,
     /// Why the connection ends once it is sent; `None` if it goes on.
     pub end: Option<Refusal>,
+    /// How far the client has come with SASL once it has this response; `None` if that stays as it is.
+    pub authentication: Option<Box<Authentication>>,
+}
+
+impl Response {
+    /// One that changes nothing about its connection.
+    pub fn new(parts: Parts, timing: Timing) -> Self {
+        Self { parts, timing, payer: None, end: None, authentication: None }
+    }
 }
 
 /// A client, as quotas know it.
@@ -64,25 +70,6 @@ pub struct Payer {
     pub user: Str,
     /// What the client calls itself.
     pub client: Str,
-}
-
-/// What all requests of a connection have in common.
-#[derive(Debug)]
-pub struct ConnectionContext {
-    /// The listener that accepted it.
-    pub listener: ListenerName,
-    /// Who it is. On a listener with SASL this is known once the client has proven it.
-    pub principal: Principal,
-    /// How far the client has come with that; `None` where it need not say who it is.
-    pub authentication: Option<Authentication>,
-    /// Its address.
-    pub address: IpAddr,
-    /// Its address as Kafka prints it.
-    pub host: Str,
-    /// Until when the connection is not read.
-    pub mute: Mute,
-    /// Ends when the client leaves.
-    pub lifetime: Arc<Lifetime>,
 }
 
 /// Why this node ends a connection.
@@ -203,7 +190,7 @@ impl<S: Service> Connection<S> {
 
     async fn run(&mut self) -> Result<(), End> {
         let stopping = self.service.resources().stopping.clone();
-        let idle = tokio::time::sleep(self.options.max_idle);
+        let idle = tokio::time::sleep(self.options.patience(&self.peer));
         tokio::pin!(idle);
         loop {
             let quiet = self.handling.is_none() && self.answers.is_empty();
@@ -226,7 +213,7 @@ impl<S: Service> Connection<S> {
                     Some(frame) => self.start(frame)?,
                 },
                 () = &mut idle => {
-                    let until = self.last_use + self.options.max_idle;
+                    let until = self.last_use + self.options.patience(&self.peer);
                     if quiet && until <= Instant::now() {
                         return Err(End::Idle);
                     }
@@ -247,7 +234,11 @@ impl<S: Service> Connection<S> {
     /// Writes a response. The request in hand goes on meanwhile, so that a client that reads slowly does not
     /// keep the locks of its next request.
     async fn send(&mut self, response: Option<Response>) -> Result<(), End> {
-        let Some(Response { parts, timing, payer, end }) = response else { return Ok(()) };
+        let Some(Response { parts, timing, payer, end, authentication }) = response else { return Ok(()) };
+        if let Some(authentication) = authentication {
+            self.peer.resume(*authentication);
+            self.reader.limit(self.options.longest_request(&self.peer));
+        }
         let Self { writer, stream, handling, answers, .. } = self;
         let mut write = std::pin::pin!(timed(writer.write(stream, parts, answers.memory)));
         let spent = loop {

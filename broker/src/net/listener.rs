@@ -6,21 +6,18 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_wire::Str;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
-use super::connection::{Connection, ConnectionContext};
-use super::encryption::{Encryption, Handshakes};
+use super::connection::Connection;
 use super::slots::Slot;
-use super::stream::Stream;
-use super::{Service, SocketOptions};
+use super::{ConnectionContext, Service, SocketOptions, encryption};
 use crate::config::ListenerName;
-use crate::quota::Mute;
-use crate::security::{Authentication, Principal};
+use crate::security::Policy;
+use crate::security::tls::InForce;
 
 /// How long to wait after a failed accept: the process is usually out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
@@ -49,7 +46,6 @@ pub struct Reserved {
     socket: TcpSocket,
     options: SocketOptions,
     protected: bool,
-    encryption: Option<Encryption>,
 }
 
 /// A socket that listens; clients queue in its backlog until [`Listener::serve`].
@@ -59,7 +55,6 @@ pub struct Listener {
     socket: TcpListener,
     options: SocketOptions,
     protected: bool,
-    encryption: Option<Encryption>,
 }
 
 impl Reserved {
@@ -75,7 +70,7 @@ impl Reserved {
         let mut last = io::Error::new(io::ErrorKind::NotFound, "host has no address");
         for address in addresses.map_err(failed)? {
             match reserve(address, &options) {
-                Ok(socket) => return Ok(Self { name, socket, options, protected: false, encryption: None }),
+                Ok(socket) => return Ok(Self { name, socket, options, protected: false }),
                 Err(e) => last = e,
             }
         }
@@ -85,11 +80,6 @@ impl Reserved {
     /// Accepts connections even when there are as many as `max.connections` allows.
     pub fn protect(&mut self) {
         self.protected = true;
-    }
-
-    /// Has its clients speak TLS.
-    pub fn encrypt(&mut self, encryption: Encryption) {
-        self.encryption = Some(encryption);
     }
 
     /// The address. If port 0 was asked for, the system has chosen the port.
@@ -107,11 +97,11 @@ impl Reserved {
     /// # Errors
     /// Another process has bound the same address and listened first.
     pub fn listen(self) -> Result<Listener, BindError> {
-        let Self { name, socket, options, protected, encryption } = self;
+        let Self { name, socket, options, protected } = self;
         let address =
             socket.local_addr().map_or_else(|_| "its address".into(), |address| address.to_string());
         match socket.listen(options.backlog) {
-            Ok(socket) => Ok(Listener { name, socket, options, protected, encryption }),
+            Ok(socket) => Ok(Listener { name, socket, options, protected }),
             Err(source) => Err(BindError { listener: name, address, source }),
         }
     }
@@ -128,32 +118,15 @@ impl Listener {
         &self.name
     }
 
-    /// Accepts connections until the service stops. `connections` tracks their tasks.
-    pub async fn serve<S: Service>(mut self, service: Arc<S>, connections: TaskTracker) {
-        match self.encryption.take() {
-            None => self.accept_all(&service, &connections, None).await,
-            Some(Encryption { files: None, handshakes }) => {
-                self.accept_all(&service, &connections, Some(&handshakes)).await;
-            }
-            Some(Encryption { files: Some(files), handshakes }) => tokio::select! {
-                () = files.run() => {}
-                () = self.accept_all(&service, &connections, Some(&handshakes)) => {}
-            },
-        }
-    }
-
-    async fn accept_all<S: Service>(
-        &self,
-        service: &Arc<S>,
-        connections: &TaskTracker,
-        handshakes: Option<&Handshakes>,
-    ) {
+    /// Accepts connections under the `policy` of each moment, until the service stops. `connections` tracks
+    /// their tasks.
+    pub async fn serve<S: Service>(self, service: Arc<S>, policy: InForce<Policy>, connections: TaskTracker) {
         let stopping = service.resources().stopping.clone();
         loop {
             let accepted = tokio::select! {
                 biased;
                 () = stopping.cancelled() => return,
-                accepted = self.accept(&**service, connections) => accepted,
+                accepted = self.accept(&*service, &connections) => accepted,
             };
             match accepted {
                 Ok(Some((socket, address, slot))) => {
@@ -161,14 +134,14 @@ impl Listener {
                     let gauge = service.resources().metrics.network.connection_opened(&self.name);
                     let client = Client {
                         socket,
-                        context: self.context(address),
+                        context: ConnectionContext::new(self.name.clone(), Arc::clone(&policy), address.ip()),
                         slot,
                         options: self.options.clone(),
                     };
-                    let (handshakes, service) = (handshakes.cloned(), Arc::clone(service));
+                    let service = Arc::clone(&service);
                     connections.spawn(async move {
                         tokio::select! {
-                            () = client.serve(handshakes, service) => {}
+                            () = client.serve(service) => {}
                             () = evicted.cancelled() => {
                                 info!(client = %address.ip(), "connection closed: above max.connections");
                             }
@@ -208,19 +181,6 @@ impl Listener {
         }
         Ok(Some((socket, address, slot)))
     }
-
-    fn context(&self, address: SocketAddr) -> ConnectionContext {
-        let address = address.ip().to_canonical();
-        ConnectionContext {
-            listener: self.name.clone(),
-            principal: Principal::anonymous(),
-            authentication: self.options.sasl.clone().map(Authentication::new),
-            address,
-            host: Str::from(format!("/{address}")),
-            mute: Mute::default(),
-            lifetime: Arc::default(),
-        }
-    }
 }
 
 /// An accepted client.
@@ -233,24 +193,18 @@ struct Client {
 
 impl Client {
     /// Shakes hands, if the listener has TLS, and serves the client.
-    async fn serve<S: Service>(self, handshakes: Option<Handshakes>, service: Arc<S>) {
+    async fn serve<S: Service>(self, service: Arc<S>) {
         let Self { socket, mut context, slot, options } = self;
-        let stream = match handshakes {
-            None => Stream::new(socket),
-            Some(handshakes) => match handshakes.accept(socket).await {
-                Ok(Some((stream, principal))) => {
-                    context.principal = principal;
-                    stream
-                }
-                Ok(None) => return,
-                Err(error) => {
-                    info!(client = %context.address, listener = %context.listener, %error, "TLS handshake failed");
-                    service.resources().metrics.network.authentication_failed(&context.listener);
-                    return;
-                }
-            },
-        };
-        Connection::new(stream, context, slot, service, options).serve().await;
+        let accepted = encryption::accept(socket, &mut context, options.max_idle);
+        let accepted = service.resources().stopping.run_until_cancelled(accepted).await;
+        match accepted {
+            Some(Ok(Some(stream))) => Connection::new(stream, context, slot, service, options).serve().await,
+            Some(Ok(None)) | None => {}
+            Some(Err(error)) => {
+                info!(client = %context.address, listener = %context.listener, %error, "TLS handshake failed");
+                service.resources().metrics.network.authentication_failed(&context.listener);
+            }
+        }
     }
 }
 
@@ -301,7 +255,7 @@ mod tests {
     #[tokio::test]
     async fn clients_are_refused_until_the_node_serves() {
         let plaintext = ListenerName::new("PLAINTEXT");
-        let options = SocketOptions::of(&crate::config::Config::from_overrides(&[]).unwrap(), &plaintext);
+        let options = SocketOptions::of(&crate::config::Config::from_overrides(&[]).unwrap());
         let bind = |port| Reserved::bind(plaintext.clone(), "127.0.0.1", port, options.clone());
         let reserved = bind(0).await.unwrap();
         let address = reserved.local_addr().unwrap();

@@ -7,6 +7,7 @@
 
 mod budget;
 mod connection;
+mod context;
 mod encryption;
 mod frame;
 mod limits;
@@ -17,21 +18,22 @@ mod stream;
 mod timed;
 mod writer;
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use crate::config::{Config, ListenerName, ListenerSasl};
-use crate::security::Authentication;
+use crate::config::Config;
 
 pub use budget::{MemoryBudget, Share};
-pub use connection::{Answer, ConnectionContext, Payer, Response};
-pub use encryption::{Encryption, ListenError};
+pub use connection::{Answer, Payer, Response};
+pub use context::ConnectionContext;
 pub use frame::{Frame, FrameError};
 pub use limits::{ConnectionLimits, UnknownHost};
 pub use listener::{BindError, Listener, Reserved};
 pub use service::{Handling, Resources, Service};
 pub use slots::ConnectionSlots;
 pub use timed::timed;
+
+/// How long a client may be silent before it has said who it is.
+const UNAUTHENTICATED_IDLE: Duration = Duration::from_secs(30);
 
 /// Socket and frame limits of one listener, in bytes unless said otherwise.
 #[derive(Debug, Clone)]
@@ -40,8 +42,6 @@ pub struct SocketOptions {
     pub max_request_bytes: usize,
     /// `sasl.server.max.receive.size`, for clients that have not said who they are.
     pub max_unauthenticated_bytes: usize,
-    /// How clients say who they are, if the listener asks for that.
-    pub sasl: Option<Arc<ListenerSasl>>,
     /// `socket.send.buffer.bytes`; `None` leaves it to the system.
     pub send_buffer_bytes: Option<usize>,
     /// `socket.receive.buffer.bytes`; `None` leaves it to the system.
@@ -54,13 +54,12 @@ pub struct SocketOptions {
 
 impl SocketOptions {
     /// The configured options of a listener.
-    pub fn of(config: &Config, listener: &ListenerName) -> Self {
+    pub fn of(config: &Config) -> Self {
         let network = &config.network;
         let size = |bytes: Option<i32>| bytes.and_then(|bytes| usize::try_from(bytes).ok());
         Self {
             max_request_bytes: size(Some(network.max_request_bytes)).unwrap_or(0),
             max_unauthenticated_bytes: config.sasl.max_receive_bytes,
-            sasl: config.sasl.listeners.get(listener).cloned().map(Arc::new),
             send_buffer_bytes: size(network.send_buffer_bytes),
             receive_buffer_bytes: size(network.receive_buffer_bytes),
             backlog: u32::try_from(network.backlog).unwrap_or(50),
@@ -70,8 +69,12 @@ impl SocketOptions {
 
     /// The longest request that the client may send now, in bytes.
     fn longest_request(&self, client: &ConnectionContext) -> usize {
-        let is_known = client.authentication.as_ref().is_none_or(Authentication::is_over);
-        let limit = if is_known { usize::MAX } else { self.max_unauthenticated_bytes };
+        let limit = if client.is_authenticating() { self.max_unauthenticated_bytes } else { usize::MAX };
         self.max_request_bytes.min(limit)
+    }
+
+    /// How long the client may be silent now.
+    fn patience(&self, client: &ConnectionContext) -> Duration {
+        if client.is_authenticating() { self.max_idle.min(UNAUTHENTICATED_IDLE) } else { self.max_idle }
     }
 }

@@ -1,7 +1,8 @@
 //! What a broker and a controller share: the node's directories, its part in the quorum, the controller's
 //! listeners.
 
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use ottla_log::LogError;
 use ottla_log::disk::{BoundedDisk, Disk};
@@ -17,13 +18,15 @@ use crate::broker::NodeContext;
 use crate::clock;
 use crate::config::Config;
 use crate::controller::{ControllerError, ControllerHandle, ControllerIdentity, ControllerSettings};
-use crate::net::{ConnectionLimits, ListenError, Listener, UnknownHost};
+use crate::net::{BindError, ConnectionLimits, Listener, UnknownHost};
 use crate::partition::LogDirectory;
 use crate::quota::Quotas;
-use crate::security::tls::TlsError;
-use crate::security::{Authoriser, NodeLinks, Principal};
+use crate::security::{Access, AccessError};
 use crate::storage::{self, Directories, FileSystem, StorageError};
 use crate::telemetry::loggers::Loggers;
+
+/// Pause between two readings of keys, certificates and the security file.
+const RELOAD: Duration = Duration::from_secs(2);
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
@@ -43,12 +46,12 @@ pub enum StartError {
     /// This node's controller has failed.
     #[error("controller: {0}")]
     Controller(#[from] ControllerError),
-    /// A listener's address cannot be bound, or it cannot have TLS.
+    /// A listener's address cannot be bound.
     #[error(transparent)]
-    Listen(#[from] ListenError),
-    /// Other nodes cannot be called.
-    #[error("other nodes cannot be called: {0}")]
-    Links(TlsError),
+    Listen(#[from] BindError),
+    /// Keys, certificates or the security file cannot be used.
+    #[error(transparent)]
+    Access(#[from] AccessError),
     /// A host in the connection limits has no address.
     #[error(transparent)]
     UnknownHost(#[from] UnknownHost),
@@ -105,15 +108,15 @@ impl SharedServer {
     ) -> Result<Self, StartError> {
         let disk: Arc<dyn Disk> = Arc::new(BoundedDisk::new(disk, storage::descriptors::log_files()));
         check_hosts(&config).await?;
+        let access = Access::load(&config)?;
         let storage = prepare(&config, &disk)?;
         let http = bind_http(&config).await.map_err(StartError::Http)?;
         let control = Control::new()?;
-        let (links, following) = NodeLinks::of(&config).map_err(StartError::Links)?;
-        following.into_iter().for_each(|files| drop(control.handle().spawn(files)));
-        let (config, listeners) = bind_controller(config, &links, &control).await?;
+        let (config, listeners) = bind_controller(config, &control).await?;
         let config = Arc::new(config);
         let identity = storage.identity.clone();
-        let settings = ControllerSettings { config: Arc::clone(&config), identity, links: links.clone() };
+        let settings =
+            ControllerSettings { config: Arc::clone(&config), identity, links: access.links.clone() };
         let admin = bind_admin(&config, &control).await.map_err(StartError::Admin)?;
         let controller = ControllerHandle::start(
             settings.clone(),
@@ -128,10 +131,10 @@ impl SharedServer {
             quotas: Arc::new(Quotas::new(&config.quotas)),
             loggers,
             metrics: Arc::default(),
-            links,
-            authoriser: authoriser(&config),
+            access,
             config,
         });
+        control.handle().spawn(follow_files(Arc::downgrade(&context)));
         let server = controllers::start(Arc::clone(&context), listeners, &control.handle());
         Ok(Self { storage, settings, disk, context, control, server, http, admin })
     }
@@ -143,11 +146,15 @@ impl SharedServer {
     }
 }
 
-/// What decides about access, as the node is configured.
-fn authoriser(config: &Config) -> Option<Authoriser> {
-    let settings = config.authoriser.as_ref()?;
-    let super_users = settings.super_users.iter().filter_map(|user| Principal::parse(user));
-    Some(Authoriser::new(super_users, settings.allows_without_acls))
+/// Keeps the node's security up to date with its files. Ends with the runtime, or with the node.
+async fn follow_files(node: Weak<NodeContext>) {
+    loop {
+        tokio::time::sleep(RELOAD).await;
+        let Some(node) = node.upgrade().filter(|node| node.access.has_files()) else { return };
+        if tokio::task::spawn_blocking(move || node.access.reload()).await.is_err_and(|it| it.is_panic()) {
+            error!("reading the files of security panicked");
+        }
+    }
 }
 
 /// The node's directories, and who it is.
@@ -186,15 +193,14 @@ async fn bind_http(config: &Config) -> std::io::Result<Option<tokio::net::TcpLis
 /// Binds the controller's listeners. Returns the configuration with the ports that they have.
 async fn bind_controller(
     mut config: Config,
-    links: &NodeLinks,
     control: &Control,
-) -> Result<(Config, Vec<Listener>), ListenError> {
-    let bound = controllers::bind(&config, links, &control.handle()).await;
+) -> Result<(Config, Vec<Listener>), BindError> {
+    let bound = controllers::bind(&config, &control.handle()).await;
     let listeners = match bound {
-        Err(ListenError::Bind(error)) if config.default_ports.controller && error.is_taken() => {
+        Err(error) if config.default_ports.controller && error.is_taken() => {
             warn!(%error, "this node's controller takes another port: nobody else needs it");
             config.let_controller_choose_port();
-            controllers::bind(&config, links, &control.handle()).await?
+            controllers::bind(&config, &control.handle()).await?
         }
         bound => bound?,
     };

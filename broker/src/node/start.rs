@@ -35,8 +35,7 @@ use crate::controller::{
 use crate::coordinator::Coordinator;
 use crate::fetch_session::Sessions;
 use crate::net::{
-    ConnectionLimits, ConnectionSlots, Encryption, ListenError, Listener, MemoryBudget, Reserved, Resources,
-    SocketOptions,
+    BindError, ConnectionLimits, ConnectionSlots, Listener, MemoryBudget, Reserved, Resources, SocketOptions,
 };
 use crate::partition::{LogDirectory, Partitions, Upkeep};
 use crate::replication::isr::propose;
@@ -150,7 +149,7 @@ async fn serve(shared: SharedServer, listeners: Vec<Reserved>) -> Result<Node, S
     }
     // Directories are written to only now: if their metadata is refused, they stay as they were.
     found.complete(&*disk)?;
-    let registration = registration(config, &identity, &directories, &listeners)?;
+    let registration = registration(&context.access.config(), &identity, &directories, &listeners)?;
     let request = registration.request(identity.cluster_id.clone());
     // An active controller has all committed metadata, so the logs can be opened while the broker registers.
     // Later changes are applied like any others. The only controller of a cluster is active by now.
@@ -188,8 +187,7 @@ async fn serve(shared: SharedServer, listeners: Vec<Reserved>) -> Result<Node, S
     node.spawn_members(settings);
     node.broker.catch_up().await;
     // Listen before the broker is unfenced: other brokers send clients here as soon as it is.
-    let listeners = listeners.into_iter().map(Reserved::listen).collect::<Result<_, _>>();
-    let listeners = listeners.map_err(ListenError::from)?;
+    let listeners = listeners.into_iter().map(Reserved::listen).collect::<Result<_, _>>()?;
     node.broker.lifecycle.serve().await;
     node.broker.catch_up().await;
     node.serve(listeners);
@@ -211,7 +209,7 @@ async fn metadata_from(controller: &ControllerHandle, broker_epoch: i64) -> Arc<
     }
 }
 
-async fn bind(node: &NodeContext) -> Result<Vec<Reserved>, ListenError> {
+async fn bind(node: &NodeContext) -> Result<Vec<Reserved>, BindError> {
     let config = &node.config;
     let mut bound = Vec::new();
     let for_clients =
@@ -219,13 +217,10 @@ async fn bind(node: &NodeContext) -> Result<Vec<Reserved>, ListenError> {
     let single = config.listeners.iter().filter(for_clients).count() == 1;
     for listener in config.listeners.iter().filter(for_clients) {
         let name = listener.name.clone();
-        let options = SocketOptions::of(config, &name);
+        let options = SocketOptions::of(config);
         let mut socket = Reserved::bind(name, &listener.host, listener.port, options).await?;
         if !single && listener.name == config.inter_broker_listener_name {
             socket.protect();
-        }
-        if let Some(encryption) = Encryption::of(&listener.name, config, &node.links)? {
-            socket.encrypt(encryption);
         }
         bound.push(socket);
     }
@@ -290,6 +285,7 @@ impl Loading {
         Self(tokio::task::spawn_blocking(move || {
             tell_unreadable(&MetadataImage::default(), &image, context.node_id);
             let current_config = current_config(&context.config, &image);
+            context.access.configure(image.configs.broker(context.node_id));
             context.quotas.set(&image.security);
             let partitions = load(Arc::clone(&context.config), directories, &image)?;
             Ok(Loaded { image, partitions, current_config })
@@ -446,7 +442,8 @@ impl Node {
     fn serve(&self, listeners: Vec<Listener>) {
         for listener in listeners {
             let (broker, connections) = (Arc::clone(&self.broker), self.connections.clone());
-            self.tasks.spawn(listener.serve(broker, connections));
+            let policy = broker.access.policy(listener.name());
+            self.tasks.spawn(listener.serve(broker, policy, connections));
         }
     }
 }

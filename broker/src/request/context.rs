@@ -9,7 +9,7 @@ use ottla_wire::{ApiKey, Str};
 use crate::config::ListenerName;
 use crate::quota::{MutationQuota, Mute, Quotas};
 use crate::request::Lifetime;
-use crate::security::{Client, Principal};
+use crate::security::{Client, Evidence, Principal};
 
 /// The header of a request, and what is known from its connection.
 #[derive(Debug, Clone)]
@@ -24,6 +24,8 @@ pub struct RequestContext {
     pub client_id: Option<Str>,
     /// Who sent the request.
     pub principal: Principal,
+    /// How the client has proven that.
+    pub evidence: Evidence,
     /// The listener on which the request arrived.
     pub listener: ListenerName,
     /// The client's address.
@@ -46,6 +48,7 @@ impl RequestContext {
             correlation_id: 77,
             client_id: Some("their client".into()),
             principal: Principal { kind: "User".into(), name: "ada".into() },
+            evidence: Evidence::Own,
             listener: ListenerName::new("PLAINTEXT"),
             client_address: IpAddr::from([10, 1, 2, 3]),
             client_host: "/10.1.2.3".into(),

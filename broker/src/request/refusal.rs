@@ -42,6 +42,9 @@ pub enum Refusal {
     /// The client has to say first who it is, or to say it again.
     #[error("{0} came before the client has said who it is")]
     NotAuthenticated(ApiKey),
+    /// The listener has come to need TLS while the client was connected.
+    #[error("the client speaks plain text")]
+    NotEncrypted,
     /// The client has not proven who it is.
     #[error("{0}")]
     Unauthenticated(String),

@@ -25,14 +25,19 @@ pub(super) fn tell(
         (Purpose::Access, false) if enabled!(target: LOGGER, Level::INFO) => {
             event!(target: LOGGER, Level::INFO, "{decision}");
         }
-        (Purpose::Access, true) if enabled!(target: LOGGER, Level::DEBUG) => {
+        (Purpose::Access | Purpose::Shortcut, true) if enabled!(target: LOGGER, Level::DEBUG) => {
             event!(target: LOGGER, Level::DEBUG, "{decision}");
         }
-        (Purpose::Listing, _) if enabled!(target: LOGGER, Level::TRACE) => {
+        (Purpose::Listing | Purpose::Shortcut, _) if enabled!(target: LOGGER, Level::TRACE) => {
             event!(target: LOGGER, Level::TRACE, "{decision}");
         }
         _ => {}
     }
+}
+
+/// Tells what a trial has allowed and would have denied.
+pub(super) fn tell_trial(client: Client<'_>, operation: Operation, resource: Resource<'_>, rule: &Rule<'_>) {
+    event!(target: LOGGER, Level::INFO, "Trial, not enforced: {}", Decision { client, operation, resource, rule });
 }
 
 struct Decision<'a> {
@@ -48,7 +53,12 @@ impl fmt::Display for Decision<'_> {
         let result = if rule.allows() { "Allowed" } else { "Denied" };
         write!(f, "Principal = {} is {result} operation = {operation}", client.principal)?;
         write!(f, " from host = {}", java_text(client.address))?;
-        write!(f, " on resource = {}:LITERAL:{}", resource.kind(), resource.name())?;
+        write!(
+            f,
+            " on resource = {}:LITERAL:{}",
+            resource.kind(),
+            resource.name().replace(char::is_control, "?")
+        )?;
         // A resource is asked about once for a request, however often that names it.
         write!(f, " for request = {} with resourceRefCount = 1 based on rule {rule}", client.api)
     }

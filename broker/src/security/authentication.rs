@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ottla_wire::{ApiKey, Str};
 
 use super::Principal;
-use super::sasl::{Credentials, Denied, Exchange, Step};
+use super::sasl::{Bearer, Credentials, Denied, Exchange, Identity, Step};
 use crate::config::{ListenerSasl, Mechanism};
 
 /// A client may not say who it is more often than this.
@@ -30,6 +30,8 @@ enum Stage {
     Greeted,
     /// It proves who it is.
     Proving { mechanism: Mechanism, exchange: Exchange, framed: bool },
+    /// Its message is being judged: see [`Authentication::lend`].
+    Lent,
     /// It is in.
     Authenticated,
 }
@@ -37,7 +39,7 @@ enum Stage {
 /// What a client has proven.
 #[derive(Debug)]
 struct Session {
-    principal: Principal,
+    identity: Identity,
     mechanism: Mechanism,
     began: Instant,
     /// When the client has to prove it again.
@@ -55,13 +57,14 @@ pub enum Choice {
     Unwanted,
 }
 
-/// A message for the client.
+/// What follows a client's message.
 #[derive(Debug, PartialEq, Eq)]
-pub struct Proof {
-    /// The mechanism's message.
-    pub message: Vec<u8>,
-    /// Who the client is, once it has proven it; and how long it is believed, zero for ever.
-    pub proven: Option<(Principal, Duration)>,
+pub enum Next {
+    /// The client gets the mechanism's message, and is told how long it is believed: zero for ever, or not
+    /// yet.
+    Tell(Vec<u8>, Duration),
+    /// The identity provider has to vouch for this. [`Authentication::judged`] takes its verdict.
+    Check(Bearer),
 }
 
 impl Authentication {
@@ -80,6 +83,23 @@ impl Authentication {
         matches!(self.stage, Stage::Authenticated)
     }
 
+    /// Whether the client may still go on without SASL.
+    pub fn is_optional(&self) -> bool {
+        self.listener.takes_anonymous && matches!(self.stage, Stage::Connected | Stage::Greeted)
+    }
+
+    /// Who the client has proven to be.
+    pub fn identity(&self) -> Option<&Identity> {
+        self.session.as_ref().map(|session| &session.identity)
+    }
+
+    /// Hands the state to whoever judges a message, which may take time. What stays here permits no request.
+    #[must_use]
+    pub fn lend(&mut self) -> Self {
+        let lent = Self { listener: Arc::clone(&self.listener), stage: Stage::Lent, session: None };
+        std::mem::replace(self, lent)
+    }
+
     /// Whether the next frame is a bare message of the mechanism, as after version 0 of SaslHandshake.
     pub fn takes_bare_messages(&self) -> bool {
         matches!(self.stage, Stage::Proving { framed: false, .. })
@@ -94,6 +114,8 @@ impl Authentication {
                 self.stage = Stage::Greeted;
                 true
             }
+            (Stage::Greeted, ApiKey::ApiVersions) => self.listener.takes_anonymous,
+            (Stage::Lent, _) => false,
             (Stage::Connected | Stage::Greeted, api) => api == ApiKey::SaslHandshake,
             (Stage::Proving { .. }, api) => api == ApiKey::SaslAuthenticate,
             (Stage::Authenticated, api) => !is_expired || api == ApiKey::SaslHandshake,
@@ -118,7 +140,7 @@ impl Authentication {
     ///
     /// # Errors
     /// The client is not who it says. Its connection ends.
-    pub fn take(&mut self, message: &[u8], known: &dyn Credentials, now: Instant) -> Result<Proof, Denied> {
+    pub fn take(&mut self, message: &[u8], known: &dyn Credentials, now: Instant) -> Result<Next, Denied> {
         let Stage::Proving { mechanism, exchange, .. } = &mut self.stage else {
             return Err(Denied("Unexpected Kafka request of type SaslAuthenticate".to_owned()));
         };
@@ -129,34 +151,46 @@ impl Authentication {
                 before.mechanism
             )));
         }
-        match exchange.take(message, known)? {
-            Step::Challenge(message) => Ok(Proof { message, proven: None }),
-            Step::Authenticated(user, message) => {
-                let principal = Principal::user(user);
-                let lifetime = self.begin(mechanism, principal.clone(), now)?;
-                Ok(Proof { message, proven: Some((principal, lifetime)) })
-            }
-        }
+        let step = exchange.take(message, known)?;
+        self.follow(mechanism, step, now)
     }
 
-    /// Lets the client in, for as long as the mechanism's clients are believed.
-    fn begin(
-        &mut self,
-        mechanism: Mechanism,
-        principal: Principal,
-        now: Instant,
-    ) -> Result<Duration, Denied> {
-        if let Some(before) = self.session.as_ref().filter(|before| before.principal != principal) {
+    /// Takes the verdict on a token: whose it is, if it is valid.
+    ///
+    /// # Errors
+    /// As [`Self::take`].
+    pub fn judged(&mut self, verdict: Option<Identity>, now: Instant) -> Result<Next, Denied> {
+        let Stage::Proving { exchange, .. } = &mut self.stage else {
+            return Err(Denied("Unexpected Kafka request of type SaslAuthenticate".to_owned()));
+        };
+        let step = exchange.judged(verdict);
+        self.follow(Mechanism::OAuthBearer, step, now)
+    }
+
+    fn follow(&mut self, mechanism: Mechanism, step: Step, now: Instant) -> Result<Next, Denied> {
+        Ok(match step {
+            Step::Challenge(message) => Next::Tell(message, Duration::ZERO),
+            Step::Check(bearer) => Next::Check(bearer),
+            Step::Authenticated(identity, message) => {
+                Next::Tell(message, self.begin(mechanism, identity, now)?)
+            }
+        })
+    }
+
+    /// Lets the client in, for as long as its proof holds and the mechanism's clients are believed.
+    fn begin(&mut self, mechanism: Mechanism, identity: Identity, now: Instant) -> Result<Duration, Denied> {
+        if let Some(before) = self.identity().filter(|before| before.principal != identity.principal) {
             let text = |principal: &Principal| format!("{}.{}", principal.kind, principal.name);
             return Err(Denied(format!(
                 "Cannot change principals during re-authentication from {}: {}",
                 text(&before.principal),
-                text(&principal)
+                text(&identity.principal)
             )));
         }
-        let lifetime = self.listener.mechanisms.get(&mechanism).copied().flatten();
-        let expires = lifetime.map(|lifetime| now + lifetime);
-        self.session = Some(Session { principal, mechanism, began: now, expires });
+        let configured = self.listener.mechanisms.get(&mechanism).copied().flatten();
+        let lifetime = configured.into_iter().chain(identity.lasts).min();
+        let expires = lifetime.and_then(|lifetime| now.checked_add(lifetime));
+        self.session = Some(Session { identity, mechanism, began: now, expires });
         self.stage = Stage::Authenticated;
         Ok(lifetime.unwrap_or_default())
     }
@@ -184,7 +218,7 @@ mod tests {
         Authentication::new(Arc::new(ListenerSasl { mechanisms, ..Default::default() }))
     }
 
-    fn say(connection: &mut Authentication, message: &str, now: Instant) -> Result<Proof, String> {
+    fn say(connection: &mut Authentication, message: &str, now: Instant) -> Result<Next, String> {
         connection.take(message.as_bytes(), &Users, now).map_err(|denied| denied.0)
     }
 
@@ -199,7 +233,8 @@ mod tests {
         assert_eq!(connection.choose("PLAIN", true, now), Choice::Accepted);
         assert!(!connection.permits(ApiKey::Metadata, now) && !connection.takes_bare_messages());
         let proof = say(&mut connection, "\0ada\0x", now).unwrap();
-        assert_eq!(proof.proven, Some((Principal::parse("User:ada").unwrap(), Duration::ZERO)));
+        assert_eq!(proof, Next::Tell(Vec::new(), Duration::ZERO));
+        assert_eq!(connection.identity(), Some(&Identity::user("ada")));
         assert!(connection.permits(ApiKey::Metadata, now + Duration::from_secs(1_000_000)));
         assert_eq!(connection.choose("PLAIN", true, now + Duration::from_secs(60)), Choice::Unwanted);
         assert!(connection.is_over());

@@ -12,7 +12,8 @@ use ottla_wire::ApiKey;
 
 use super::acls::{Acls, Entry};
 use super::audit;
-use super::{Operation, Principal, Resource, ResourceType};
+use super::{Operation, Principal, Resource, ResourceType, Trial};
+use crate::{clock, config};
 
 /// Who asks, and by which request.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +31,8 @@ pub struct Client<'a> {
 pub enum Purpose {
     /// The client wants to do it now.
     Access,
+    /// The client wants to do something that a narrower right allows, too. That one is asked for next.
+    Shortcut,
     /// The client is only told what it may do, or shown what it may see.
     Listing,
 }
@@ -41,6 +44,8 @@ pub struct Authoriser {
     /// `allow.everyone.if.no.acl.found`.
     allows_without_acls: bool,
     indexed: ArcSwap<Indexed>,
+    /// On trial it allows everything, and notes here what it would refuse.
+    trial: Option<Arc<Trial>>,
 }
 
 /// Access control entries, and what they were made from.
@@ -88,7 +93,15 @@ impl Authoriser {
             super_users: super_users.into_iter().collect(),
             allows_without_acls,
             indexed: ArcSwap::default(),
+            trial: None,
         }
+    }
+
+    /// As the node is configured.
+    pub(super) fn of(settings: &config::Authoriser, trial: &Arc<Trial>) -> Self {
+        let super_users = settings.super_users.iter().filter_map(|user| Principal::parse(user));
+        let trial = settings.is_trial.then(|| Arc::clone(trial));
+        Self { trial, ..Self::new(super_users, settings.allows_without_acls) }
     }
 
     /// The entries of this image. They are indexed once, by whoever first asks after a change.
@@ -131,6 +144,14 @@ impl Authoriser {
     ) -> bool {
         let indexed = self.indexed(security);
         let rule = self.rule(&indexed.acls, client, operation, resource);
+        if let Some(trial) = self.trial.as_ref().filter(|_| !rule.allows() && purpose != Purpose::Shortcut) {
+            if purpose == Purpose::Access
+                && trial.note_denial(client.principal, operation, resource, clock::monotonic())
+            {
+                audit::tell_trial(client, operation, resource, &rule);
+            }
+            return true;
+        }
         audit::tell(client, operation, resource, &rule, purpose);
         rule.allows()
     }
@@ -150,7 +171,9 @@ impl Authoriser {
             ResourceType::TransactionalId => Resource::TransactionalId("hardcode"),
             _ => Resource::Topic("hardcode"),
         };
-        self.rule(&indexed.acls, client, operation, any).allows()
+        // A trial notes the resource when the client names it.
+        self.trial.is_some()
+            || self.rule(&indexed.acls, client, operation, any).allows()
             || indexed.acls.allow_some(client.principal, client.address, operation, kind)
     }
 }

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use arc_swap::ArcSwapOption;
-use ottla_client::{ClientConfig, Encryption, Login, Mechanism as Proof, Security};
+use ottla_client::{Encryption, Login, Mechanism as Proof, Security};
 
-use super::tls::{Believed, InForce, NodeTls, Reloading, TlsError};
+use super::reload::{InForce, Reload, Reloading};
+use super::tls::{Believed, NodeTls, TlsError};
 use crate::config::{Calls, Config, Mechanism, NodeLogin};
 
 /// How other nodes are called, and how they may come. Nodes that have a certificate for each other speak TLS
@@ -13,52 +13,50 @@ use crate::config::{Calls, Config, Mechanism, NodeLogin};
 #[derive(Clone, Debug, Default)]
 pub struct NodeLinks {
     certificate: Option<InForce<NodeTls>>,
-    needs_tls: bool,
+    by_certificate: Option<Encryption>,
     to_brokers: Security,
     to_controllers: Security,
 }
 
-/// Follows the files that the links need.
-pub type Following = Vec<std::pin::Pin<Box<dyn Future<Output = ()> + Send>>>;
+/// Files that a node follows.
+pub(super) type Followed = Vec<Box<dyn Reload>>;
 
 impl NodeLinks {
-    /// Those of a node that is configured like this, and what keeps their certificates up to date. Blocks.
+    /// Those of a node that starts with `config`, and has `current` later on. Adds their files to `followed`.
+    /// Blocks.
     ///
     /// # Errors
     /// A certificate that Kafka's keys name cannot be used. One for the admin port does not stop the start:
     /// the node's clients need it.
-    pub fn of(config: &Config) -> Result<(Self, Following), TlsError> {
-        let mut following: Following = Vec::new();
-        let mut links = Self { needs_tls: !config.takes_plain_text_from_nodes, ..Self::default() };
+    pub(super) fn of(
+        config: &Config,
+        current: &InForce<Config>,
+        followed: &mut Followed,
+    ) -> Result<Self, TlsError> {
+        let mut links = Self::default();
         if !config.admin.certificate.as_os_str().is_empty() {
             let (mut files, in_force) = Reloading::new(config.admin.clone());
             if let Err(error) = files.load() {
                 tracing::warn!(%error, "this node has no certificate for other nodes yet");
             }
-            following.push(Box::pin(files.run()));
-            links.certificate = Some(in_force);
+            followed.push(Box::new(files));
+            links.certificate = Some(Arc::clone(&in_force));
+            let settings = move || Some(Arc::clone(&in_force.load().as_ref()?.client));
+            links.by_certificate = Some(Encryption::new(settings, true));
         }
-        links.to_brokers = links.calls(&config.to_brokers, &mut following)?;
-        links.to_controllers = links.calls(&config.to_controllers, &mut following)?;
-        Ok((links, following))
-    }
-
-    fn calls(&self, calls: &Calls, following: &mut Following) -> Result<Security, TlsError> {
-        let encryption = match &calls.tls {
-            None => self.certificate.as_ref().map(|certificate| self.among_nodes(certificate)),
-            Some(settings) => {
-                let (mut files, in_force) = Reloading::new(Believed::new(settings));
+        let mut security = |calls: fn(&Config) -> &Calls| -> Result<Security, TlsError> {
+            let mut encryption = links.by_certificate.clone();
+            if calls(config).tls.is_some() {
+                let (mut files, in_force) = Reloading::new(Believed { config: Arc::clone(current), calls });
                 files.load()?;
-                following.push(Box::pin(files.run()));
-                Some(following_settings(in_force))
+                followed.push(Box::new(files));
+                encryption = Some(Encryption::new(move || in_force.load_full(), true));
             }
+            Ok(Security { encryption, login: calls(config).login.as_ref().map(login) })
         };
-        Ok(Security { encryption, login: calls.login.as_ref().map(login) })
-    }
-
-    fn among_nodes(&self, certificate: &InForce<NodeTls>) -> Encryption {
-        let certificate = Arc::clone(certificate);
-        Encryption::new(move || Some(Arc::clone(&certificate.load().as_ref()?.client)), self.needs_tls)
+        let (to_brokers, to_controllers) =
+            (security(|it| &it.to_brokers)?, security(|it| &it.to_controllers)?);
+        Ok(Self { to_brokers, to_controllers, ..links })
     }
 
     /// The node's own certificate, if it is configured to have one.
@@ -66,9 +64,9 @@ impl NodeLinks {
         self.certificate.as_ref()
     }
 
-    /// Whether nodes in plain text are refused where this one has a certificate.
-    pub fn needs_tls(&self) -> bool {
-        self.needs_tls
+    /// Says whether nodes that speak no TLS are called in plain text, where this one has a certificate.
+    pub(super) fn allow_plain_text(&self, is_allowed: bool) {
+        self.by_certificate.iter().for_each(|encryption| encryption.set_needed(!is_allowed));
     }
 
     /// How brokers are called.
@@ -82,13 +80,10 @@ impl NodeLinks {
     }
 }
 
-fn following_settings(in_force: Arc<ArcSwapOption<ClientConfig>>) -> Encryption {
-    Encryption::new(move || in_force.load_full(), true)
-}
-
 fn login(login: &NodeLogin) -> Arc<Login> {
     let mechanism = match login.mechanism {
-        Mechanism::Plain => Proof::Plain,
+        // The configuration refuses OAUTHBEARER between nodes.
+        Mechanism::Plain | Mechanism::OAuthBearer => Proof::Plain,
         Mechanism::ScramSha256 => Proof::ScramSha256,
         Mechanism::ScramSha512 => Proof::ScramSha512,
     };

@@ -1,6 +1,7 @@
 //! Who asks (principal) and whether they may (authoriser). Every request carries a [`Principal`]; every
 //! handler asks the [`Authoriser`] for each resource that it touches.
 
+mod access;
 mod acls;
 mod audit;
 mod authentication;
@@ -8,16 +9,25 @@ mod authoriser;
 mod filter;
 mod hosts;
 mod links;
+pub mod oauth;
 mod operation;
+mod policy;
 mod principal;
+mod reload;
 pub mod sasl;
 pub mod tls;
+mod tokens;
+mod trial;
 
+pub use access::{Access, AccessError};
 pub use audit::LOGGER as AUDIT_LOGGER;
-pub use authentication::{Authentication, Choice};
+pub use authentication::{Authentication, Choice, Next};
 pub use authoriser::{Authoriser, Client, Purpose};
 pub use filter::AclFilter;
 pub use hosts::Hosts;
 pub use links::NodeLinks;
 pub use operation::{CLUSTER, Operation, Resource, ResourceType};
-pub use principal::Principal;
+pub use policy::{Demand, Handshake, Policy};
+pub use principal::{Evidence, Principal};
+pub use tokens::Tokens;
+pub use trial::Trial;

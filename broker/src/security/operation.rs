@@ -92,6 +92,10 @@ pub enum Resource<'a> {
     Cluster,
     /// A transactional id.
     TransactionalId(&'a str),
+    /// A delegation token, by its id.
+    DelegationToken(&'a str),
+    /// A principal as the owner of tokens: `User:ada`.
+    User(&'a str),
 }
 
 impl<'a> Resource<'a> {
@@ -102,13 +106,19 @@ impl<'a> Resource<'a> {
             Self::Group(_) => ResourceType::Group,
             Self::Cluster => ResourceType::Cluster,
             Self::TransactionalId(_) => ResourceType::TransactionalId,
+            Self::DelegationToken(_) => ResourceType::DelegationToken,
+            Self::User(_) => ResourceType::User,
         }
     }
 
     /// The name that access control entries call it by.
     pub fn name(self) -> &'a str {
         match self {
-            Self::Topic(name) | Self::Group(name) | Self::TransactionalId(name) => name,
+            Self::Topic(name)
+            | Self::Group(name)
+            | Self::TransactionalId(name)
+            | Self::DelegationToken(name)
+            | Self::User(name) => name,
             Self::Cluster => CLUSTER,
         }
     }

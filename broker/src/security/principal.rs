@@ -7,6 +7,17 @@ use ottla_wire::Str;
 /// The type of nodes. No user has it.
 const NODE: &str = "Node";
 
+/// How a client has proven who it is.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Evidence {
+    /// It has not.
+    None,
+    /// By a certificate, a password, or the word of an identity provider.
+    Own,
+    /// By a delegation token, with which it gets no further tokens.
+    Delegated,
+}
+
 /// A Kafka principal: a type (`User`) and a name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Principal {

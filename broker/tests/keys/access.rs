@@ -13,7 +13,7 @@ const SETTINGS: [(&str, &str); 3] = [
     ("sasl.enabled.mechanisms", "PLAIN"),
 ];
 
-fn may(principal: &str, operation: i8, topic: &str) -> AclCreation {
+pub fn may(principal: &str, operation: i8, topic: &str) -> AclCreation {
     AclCreation {
         resource_type: 2,
         resource_name: topic.into(),

@@ -3,6 +3,7 @@
 
 mod access;
 mod cleaning;
+mod closing;
 mod creation;
 mod dynamic;
 mod fetches;
@@ -10,6 +11,7 @@ mod flushing;
 mod groups;
 pub mod network;
 mod node;
+mod oauth;
 mod quotas;
 mod records;
 pub mod replication;
@@ -17,4 +19,5 @@ mod retention;
 mod sasl;
 mod segments;
 mod tls;
+mod tokens;
 pub mod topic;

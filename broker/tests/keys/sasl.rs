@@ -19,17 +19,17 @@ pub const LISTENERS: [(&str, &str); 3] = [
         "org.apache.kafka.common.security.plain.PlainLoginModule required user_ada=\"lovelace\" user_bob=\"x\";",
     ),
 ];
-const PLAIN: (&str, &str) = ("sasl.enabled.mechanisms", "PLAIN");
+pub const PLAIN: (&str, &str) = ("sasl.enabled.mechanisms", "PLAIN");
 
-async fn node(settings: &[(&str, &str)]) -> TestNode {
+pub async fn node(settings: &[(&str, &str)]) -> TestNode {
     TestNode::start_with(&[&LISTENERS, settings].concat()).await
 }
 
-async fn connect(node: &TestNode) -> Client {
+pub async fn connect(node: &TestNode) -> Client {
     Client::connect(node.node.address("SASL_PLAINTEXT").unwrap()).await
 }
 
-async fn choose(client: &mut Client, mechanism: &str) -> i16 {
+pub async fn choose(client: &mut Client, mechanism: &str) -> i16 {
     let request = SaslHandshakeRequest { mechanism: mechanism.into() };
     client.call(&request, 1).await.error_code
 }
@@ -137,4 +137,14 @@ async fn messages_before_a_name_are_as_long_as_configured() {
         assert_eq!(ended.is_ok_and(|closed| closed), closed);
         node.stop().await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_of_a_later_release_asks_for_the_versions_again() {
+    let node = node(&[PLAIN]).await;
+    let mut client = connect(&node).await;
+    client.send_frame(b"\0\x12\0\x63\0\0\0\x01\xff\xff\0").await;
+    assert_eq!(client.receive_frame().await[4..6], [0, 35]);
+    assert_eq!(client.call(&ApiVersionsRequest::default(), 0).await.error_code, 0);
+    node.stop().await;
 }

@@ -5,7 +5,10 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_wire::messages::{MetadataRequest, MetadataResponse, ResponseHeader};
+use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ottla_wire::messages::{
+    IncrementalAlterConfigsRequest, MetadataRequest, MetadataResponse, ResponseHeader,
+};
 use ottla_wire::{Decoder, Message as _, Request as _};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::pki_types::pem::PemObject as _;
@@ -19,17 +22,22 @@ use tokio_rustls::client::TlsStream;
 use crate::common::{PATIENCE, TestNode};
 
 /// An authority, and what it has signed: each a certificate and its key in PEM.
-struct Authority(CertifiedIssuer<'static, KeyPair>);
+pub struct Authority(pub CertifiedIssuer<'static, KeyPair>);
 
 impl Authority {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         Self(CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap())
     }
 
-    fn sign(&self, name: &str) -> (String, String) {
-        let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
+    pub fn sign(&self, name: &str) -> (String, String) {
+        self.sign_for(name, "localhost", 2100)
+    }
+
+    fn sign_for(&self, name: &str, host: &str, last_year: i32) -> (String, String) {
+        let mut params = CertificateParams::new(vec![host.to_owned()]).unwrap();
+        params.not_after = rcgen::date_time_ymd(last_year, 1, 1);
         params.distinguished_name.push(DnType::CommonName, name);
         let key = KeyPair::generate().unwrap();
         let certificate = params.signed_by(&key, &self.0).unwrap();
@@ -38,13 +46,13 @@ impl Authority {
 }
 
 /// Files of a node, with its authority.
-struct Keys {
+pub struct Keys {
     dir: tempfile::TempDir,
-    authority: Authority,
+    pub authority: Authority,
 }
 
 impl Keys {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let keys = Self { dir: tempfile::tempdir().unwrap(), authority: Authority::new() };
         keys.renew("node");
         std::fs::write(keys.dir.path().join("trust.pem"), keys.authority.0.pem()).unwrap();
@@ -56,12 +64,12 @@ impl Keys {
         std::fs::write(self.dir.path().join("node.pem"), certificate + &key).unwrap();
     }
 
-    fn file(&self, name: &str) -> String {
+    pub fn file(&self, name: &str) -> String {
         Path::new(self.dir.path()).join(name).to_str().unwrap().to_owned()
     }
 
     /// A node with one more listener, which has TLS.
-    async fn node(&self, settings: &[(&str, &str)]) -> TestNode {
+    pub async fn node(&self, settings: &[(&str, &str)]) -> TestNode {
         let (node, trust) = (self.file("node.pem"), self.file("trust.pem"));
         let listeners = [
             ("listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
@@ -114,7 +122,7 @@ async fn asked(stream: &mut TlsStream<TcpStream>) -> io::Result<MetadataResponse
     Ok(MetadataResponse::decode(&mut decoder, 9).unwrap())
 }
 
-async fn is_served(keys: &Keys, node: &TestNode, shown: Option<(String, String)>) -> bool {
+pub async fn is_served(keys: &Keys, node: &TestNode, shown: Option<(String, String)>) -> bool {
     match keys.connect(node, shown).await {
         Ok(mut stream) => asked(&mut stream).await.is_ok(),
         Err(_) => false,
@@ -180,9 +188,13 @@ async fn keys_are_read_from_where_they_are_configured() {
     };
     tokio::time::timeout(PATIENCE, until_changed).await.unwrap();
     let second = shown(&node).await;
-    std::fs::write(keys.dir.path().join("node.pem"), "nothing").unwrap();
-    tokio::time::sleep(Duration::from_secs(5)).await;
-    assert_eq!(shown(&node).await, second);
+    let (expired, key) = keys.authority.sign_for("node", "localhost", 2020);
+    for (wrong, why) in [("nothing".to_owned(), "neither PEM"), (expired + &key, "and not now")] {
+        std::fs::write(keys.dir.path().join("node.pem"), wrong).unwrap();
+        node.node.broker().access.reload();
+        assert!(node.node.broker().access.report().problems[0].contains(why));
+        assert_eq!(shown(&node).await, second);
+    }
     asked(&mut open).await.unwrap();
     node.stop().await;
 }
@@ -211,5 +223,53 @@ async fn a_truststore_that_no_client_needs_does_not_stop_the_start() {
     std::fs::write(keys.dir.path().join("trust.pem"), "no store").unwrap();
     let node = keys.node(&[]).await;
     asked(&mut keys.connect(&node, None).await.unwrap()).await.unwrap();
+    node.stop().await;
+}
+
+/// Has the listener show another certificate. Returns why not.
+async fn replace(keys: &Keys, node: &TestNode, file: &str, (certificate, key): (String, String)) -> String {
+    std::fs::write(keys.file(file), certificate + &key).unwrap();
+    let (name, value) = ("listener.name.ssl.ssl.keystore.location".into(), Some(keys.file(file).into()));
+    let resource = AlterConfigsResource {
+        resource_type: 4,
+        resource_name: node.node.broker().node_id.to_string().into(),
+        configs: vec![AlterableConfig { name, value, ..Default::default() }],
+        ..Default::default()
+    };
+    let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+    node.client()
+        .await
+        .call(&request, 1)
+        .await
+        .responses
+        .remove(0)
+        .error_message
+        .unwrap_or_default()
+        .to_string()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_changes_the_keystore_of_a_running_listener() {
+    let keys = Keys::new();
+    let sign = |name, host| keys.authority.sign_for(name, host, 2100);
+    let node = keys.node(&[]).await;
+    let next = sign("node", "localhost");
+    assert_eq!(replace(&keys, &node, "next.pem", next.clone()).await, "");
+    for (wrong, why) in [
+        (sign("other", "localhost"), "ssl.allow.dn.changes"),
+        (sign("node", "elsewhere"), "ssl.allow.san.changes"),
+        ((next.0.clone(), sign("node", "localhost").1), "does not go with"),
+    ] {
+        assert!(replace(&keys, &node, "wrong.pem", wrong).await.contains(why), "{why}");
+    }
+    let stream = keys.connect(&node, None).await.unwrap();
+    assert_eq!(
+        stream.get_ref().1.peer_certificates().unwrap()[0],
+        CertificateDer::from_pem_slice(next.0.as_bytes()).unwrap()
+    );
+    node.stop().await;
+
+    let node = keys.node(&[("ssl.allow.dn.changes", "true"), ("ssl.allow.san.changes", "true")]).await;
+    assert_eq!(replace(&keys, &node, "next.pem", sign("other", "elsewhere")).await, "");
     node.stop().await;
 }

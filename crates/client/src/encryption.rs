@@ -3,6 +3,7 @@
 use std::fmt;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
@@ -22,7 +23,7 @@ type Settings = dyn Fn() -> Option<Arc<ClientConfig>> + Send + Sync;
 #[derive(Clone)]
 pub struct Encryption {
     settings: Arc<Settings>,
-    is_needed: bool,
+    is_needed: Arc<AtomicBool>,
 }
 
 impl Encryption {
@@ -32,17 +33,22 @@ impl Encryption {
         settings: impl Fn() -> Option<Arc<ClientConfig>> + Send + Sync + 'static,
         is_needed: bool,
     ) -> Self {
-        Self { settings: Arc::new(settings), is_needed }
+        Self { settings: Arc::new(settings), is_needed: Arc::new(is_needed.into()) }
+    }
+
+    /// Says whether plain text will do from now on, here and in all clones.
+    pub fn set_needed(&self, is_needed: bool) {
+        self.is_needed.store(is_needed, Ordering::Relaxed);
     }
 
     /// Whether it is worth a try.
     pub(crate) fn is_possible(&self) -> bool {
-        self.is_needed || (self.settings)().is_some()
+        self.is_needed() || (self.settings)().is_some()
     }
 
     /// Whether plain text will not do.
     pub(crate) fn is_needed(&self) -> bool {
-        self.is_needed
+        self.is_needed.load(Ordering::Relaxed)
     }
 
     /// Shakes hands with the node at `address`, a `host:port`. It must have a certificate for that host.

@@ -5,6 +5,8 @@ use super::reader::Reader;
 
 /// The key that names the authorizer.
 pub(super) const CLASS: &str = "authorizer.class.name";
+/// Whether the authorizer only tells what it would refuse.
+pub(super) const TRIAL: &str = "ottla.authorizer.trial.enable";
 /// Who may do everything, separated by semicolons.
 const SUPER_USERS: &str = "super.users";
 /// Whether everybody may use what no access control entry is about.
@@ -19,6 +21,8 @@ pub struct Authoriser {
     pub super_users: Vec<String>,
     /// `allow.everyone.if.no.acl.found`.
     pub allows_without_acls: bool,
+    /// `ottla.authorizer.trial.enable`: it allows what it would refuse.
+    pub is_trial: bool,
 }
 
 /// Whether the key is one that the authorizer reads.
@@ -53,5 +57,5 @@ pub(super) fn authoriser(read: &Reader<'_>) -> Result<Option<Authoriser>, Config
     }
     // As Java reads it: whatever is not "true" is false.
     let allows_without_acls = text(ALLOW_WITHOUT_ACLS).trim().eq_ignore_ascii_case("true");
-    Ok(Some(Authoriser { super_users, allows_without_acls }))
+    Ok(Some(Authoriser { super_users, allows_without_acls, is_trial: read.flag(TRIAL) }))
 }

@@ -80,8 +80,9 @@ fn calls(
 
 fn login(read: &Reader<'_>, listener: &ListenerName, key: &str) -> Result<NodeLogin, ConfigError> {
     let named = read.text(key);
-    let mechanism = Mechanism::from_name(&named).ok_or_else(|| {
-        let known = Mechanism::EACH.map(Mechanism::name).join(", ");
+    let by_password = Mechanism::from_name(&named).filter(|it| *it != Mechanism::OAuthBearer);
+    let mechanism = by_password.ok_or_else(|| {
+        let known = "PLAIN, SCRAM-SHA-256, SCRAM-SHA-512";
         read.invalid(key, format!("{named} is not there: nodes may call each other by {known}"))
     })?;
     let (key, module) = sasl::login_module(read, listener, mechanism)?;

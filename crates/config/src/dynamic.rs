@@ -178,6 +178,9 @@ pub enum BrokerScope {
 /// An unknown key, one that may not be changed this way, or a value that does not fit.
 pub fn validate_broker_config(key: &str, value: &str, scope: BrokerScope) -> Result<(), ConfigError> {
     let Some(known) = keys::broker(key) else {
+        if scope == BrokerScope::Cluster && super::is_security_by_request(key) {
+            return Err(ConfigError::NotDynamic { key: key.into(), how: "for all brokers at once" });
+        }
         return if passes_through(key) { Ok(()) } else { Err(unknown(Scope::Broker, key)) };
     };
     if !is_dynamic(known) {

@@ -26,6 +26,8 @@ pub(super) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<
     // A file without roles may be meant for a cluster with ZooKeeper.
     let strictly_removed = strictly || !settings.is_set("process.roles");
     let has_authoriser = settings.text(authoriser::CLASS).is_some_and(|class| !class.is_empty());
+    // The security file may name one at any time.
+    let has_authoriser = has_authoriser || settings.is_set("ottla.security.config.path");
     let mut errors = Vec::new();
     settings.amend(|name, setting| {
         let judgement = match keys::broker(name).filter(|key| key.visibility != Visibility::DynamicOnly) {

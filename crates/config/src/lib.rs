@@ -17,11 +17,13 @@ mod judgement;
 pub mod keys;
 mod listener;
 mod node;
+mod oauth;
 mod providers;
 mod reader;
 #[cfg(test)]
 mod reading_tests;
 mod sasl;
+mod security_file;
 mod settings;
 mod ssl;
 #[cfg(test)]
@@ -48,7 +50,9 @@ pub use judgement::has_repeats;
 pub use keys::passes_through;
 pub use listener::{Listener, ListenerName, ProtocolMap, SecurityProtocol};
 use node::Assumed;
-pub use sasl::{ListenerSasl, Mechanism, Sasl};
+pub use oauth::{OAuth, TokenCheck};
+pub use sasl::{DelegationTokens, ListenerSasl, Mechanism, Sasl};
+pub use security_file::is_security_by_request;
 pub use settings::{Setting, Settings, Sources};
 pub use ssl::{ClientAuth, ListenerTls, Secret, Store};
 pub use topic::{TopicConfig, topic_synonyms, topic_value, validate_topic_configs};
@@ -79,6 +83,8 @@ pub struct Config {
     pub sasl: Sasl,
     /// TLS of listeners that have it.
     pub tls: BTreeMap<ListenerName, ListenerTls>,
+    /// `ottla.security.config.path`: see [`Config::with_security`].
+    pub security_file: Option<PathBuf>,
     /// How brokers are called.
     pub to_brokers: Calls,
     /// How controllers are called.

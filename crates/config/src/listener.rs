@@ -9,6 +9,11 @@ use super::value::list;
 /// Begins the keys that hold for one listener alone.
 pub(super) const OVERRIDES: &str = "listener.name.";
 
+/// Of one listener with TLS: whether it takes plain text, too.
+pub(super) const TAKES_PLAIN_TEXT: &str = "ottla.plaintext.enable";
+/// Of one listener that asks who clients are: whether it takes those, too, that do not say.
+pub(super) const TAKES_ANONYMOUS: &str = "ottla.anonymous.enable";
+
 /// What a key that holds for one listener alone is called without the listener.
 pub(super) fn overridden(key: &str) -> Option<&str> {
     Some(key.strip_prefix(OVERRIDES)?.split_once('.')?.1)

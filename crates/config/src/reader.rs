@@ -49,6 +49,12 @@ impl Reader<'_> {
         matches!(self.0.value(key), Some(Value::Bool(true)))
     }
 
+    /// A flag that no table has checked, because its key names a listener. False if it is not set.
+    pub(super) fn unchecked_flag(&self, key: &str) -> Result<bool, ConfigError> {
+        let text = self.0.text(key).unwrap_or("false").to_ascii_lowercase();
+        text.parse().map_err(|_| self.invalid(key, "must be true or false".to_owned()))
+    }
+
     pub(super) fn text(&self, key: &str) -> String {
         self.optional_text(key).unwrap_or_default()
     }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use super::listener::overridden;
+use super::listener::{TAKES_ANONYMOUS, overridden};
+use super::oauth::{self, OAuth};
 use super::reader::{Reader, nearest};
-use super::{ConfigError, Listener, ListenerName, jaas};
+use super::{ConfigError, Listener, ListenerName, Secret, jaas};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS: &str = "sasl.jaas.config";
@@ -25,11 +26,13 @@ pub enum Mechanism {
     ScramSha256,
     /// The same with a longer hash.
     ScramSha512,
+    /// A token of an identity provider (RFC 7628).
+    OAuthBearer,
 }
 
 impl Mechanism {
     /// All that there are here.
-    pub const EACH: [Self; 3] = [Self::Plain, Self::ScramSha256, Self::ScramSha512];
+    pub const EACH: [Self; 4] = [Self::Plain, Self::ScramSha256, Self::ScramSha512, Self::OAuthBearer];
 
     /// Its registered name.
     pub fn name(self) -> &'static str {
@@ -37,6 +40,7 @@ impl Mechanism {
             Self::Plain => "PLAIN",
             Self::ScramSha256 => "SCRAM-SHA-256",
             Self::ScramSha512 => "SCRAM-SHA-512",
+            Self::OAuthBearer => "OAUTHBEARER",
         }
     }
 
@@ -60,6 +64,10 @@ pub struct ListenerSasl {
     pub mechanisms: BTreeMap<Mechanism, Option<Duration>>,
     /// Passwords by user, for PLAIN.
     pub users: BTreeMap<String, String>,
+    /// Which tokens count, for OAUTHBEARER.
+    pub oauth: Option<OAuth>,
+    /// `ottla.anonymous.enable`: clients that choose no mechanism still get in.
+    pub takes_anonymous: bool,
 }
 
 /// Without the passwords.
@@ -79,6 +87,21 @@ pub struct Sasl {
     pub max_receive_bytes: usize,
     /// `connection.failed.authentication.delay.ms`: who has failed learns of it this much later.
     pub failure_delay: Duration,
+    /// Delegation tokens; `None` where there are none.
+    pub tokens: Option<DelegationTokens>,
+}
+
+/// `delegation.token.*` (KIP-48).
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DelegationTokens {
+    /// The passwords of tokens are made from it.
+    pub key: Secret,
+    /// How long a token lasts unless it is renewed.
+    pub expiry_ms: i64,
+    /// How long it lasts at most.
+    pub max_lifetime_ms: i64,
+    /// Pause between two removals of tokens that have ended.
+    pub check_interval: Duration,
 }
 
 /// Reads what listeners with SASL are configured to ask for.
@@ -92,17 +115,31 @@ pub(super) fn sasl(read: &Reader<'_>, listeners: &[Listener]) -> Result<Sasl, Co
         listeners: with_sasl.map(of).collect::<Result<_, ConfigError>>()?,
         max_receive_bytes: read.number("sasl.server.max.receive.size"),
         failure_delay: read.millis("connection.failed.authentication.delay.ms"),
+        tokens: tokens(read),
+    })
+}
+
+fn tokens(read: &Reader<'_>) -> Option<DelegationTokens> {
+    Some(DelegationTokens {
+        key: Secret(read.optional_text("delegation.token.secret.key").filter(|key| !key.is_empty())?),
+        expiry_ms: read.number("delegation.token.expiry.time.ms"),
+        max_lifetime_ms: read.number("delegation.token.max.lifetime.ms"),
+        check_interval: read.millis("delegation.token.expiry.check.interval.ms"),
     })
 }
 
 /// Whether the key is one of a single listener, or of a mechanism on it, that is read here.
 pub(super) fn reads(key: &str) -> bool {
-    let Some(key) = overridden(key) else { return false };
-    let of_mechanism = Mechanism::EACH.iter().any(|mechanism| {
-        let key = key.strip_prefix(&mechanism.name().to_lowercase()).and_then(|rest| rest.strip_prefix('.'));
-        key.is_some_and(|key| key == MAX_REAUTH || key == JAAS)
-    });
-    key == MECHANISMS || of_mechanism
+    let Some(own) = overridden(key) else { return false };
+    let bare = without_prefixes(key);
+    own == MECHANISMS || (bare != own && [MAX_REAUTH, JAAS].contains(&bare)) || oauth::reads(bare)
+}
+
+/// What a key is called without the listener and the mechanism that it is for.
+pub(super) fn without_prefixes(key: &str) -> &str {
+    let Some(key) = overridden(key) else { return key };
+    let is_mechanism = |name: &str| Mechanism::EACH.iter().any(|it| it.name().to_lowercase() == name);
+    key.split_once('.').filter(|(first, _)| is_mechanism(first)).map_or(key, |(_, rest)| rest)
 }
 
 fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, ConfigError> {
@@ -112,7 +149,8 @@ fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, C
         Some(text) => super::value::list(text),
         None => read.list(MECHANISMS),
     };
-    let mut sasl = ListenerSasl::default();
+    let takes_anonymous = read.unchecked_flag(&name.key(TAKES_ANONYMOUS))?;
+    let mut sasl = ListenerSasl { takes_anonymous, ..ListenerSasl::default() };
     for named in named {
         let Some(mechanism) = Mechanism::from_name(&named) else {
             let known = Mechanism::EACH.map(Mechanism::name).join(", ");
@@ -121,8 +159,10 @@ fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, C
         };
         let prefix = name.key(&format!("{}.", mechanism.name().to_lowercase()));
         sasl.mechanisms.insert(mechanism, max_session(read, &prefix)?);
-        if mechanism == Mechanism::Plain {
-            sasl.users = users(read, name)?;
+        match mechanism {
+            Mechanism::Plain => sasl.users = users(read, name)?,
+            Mechanism::OAuthBearer => sasl.oauth = Some(oauth::of_listener(read, name)?),
+            Mechanism::ScramSha256 | Mechanism::ScramSha512 => {}
         }
     }
     if sasl.mechanisms.is_empty() {

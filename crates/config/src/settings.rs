@@ -78,7 +78,7 @@ impl Settings {
         self.add_text(path, &text)
     }
 
-    fn add_text(&mut self, path: &Path, text: &[u8]) -> Result<(), ConfigError> {
+    pub(super) fn add_text(&mut self, path: &Path, text: &[u8]) -> Result<(), ConfigError> {
         let shared: Arc<Path> = path.into();
         let found =
             properties::parse(text).map_err(|error| ConfigError::Properties { path: path.into(), error })?;

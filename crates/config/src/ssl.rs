@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use super::listener::overridden;
+use super::listener::{TAKES_ANONYMOUS, TAKES_PLAIN_TEXT, overridden};
 use super::reader::Reader;
 use super::{ConfigError, Listener, ListenerName, SecurityProtocol, value};
 
@@ -55,6 +55,8 @@ pub enum ClientAuth {
     None,
     /// They may.
     Requested,
+    /// They are to, but those without one still get in (`ottla.anonymous.enable`).
+    Expected,
     /// They have to.
     Required,
 }
@@ -78,6 +80,12 @@ pub struct ListenerTls {
     pub mapping_rules: String,
     /// Whether other nodes must have a certificate for their host (`ssl.endpoint.identification.algorithm`).
     pub checks_names: bool,
+    /// `ottla.plaintext.enable`: clients without TLS still get in.
+    pub takes_plain_text: bool,
+    /// `ssl.allow.dn.changes`.
+    pub subject_may_change: bool,
+    /// `ssl.allow.san.changes`.
+    pub names_may_change: bool,
 }
 
 /// Reads what listeners with TLS are configured to show and believe.
@@ -153,7 +161,7 @@ pub(super) fn of_listener(
     let in_text = || keys.secret("ssl.truststore.certificates").map(Store::Text);
     let truststore = keys.file("ssl.truststore").or_else(in_text);
     let client_auth = client_auth(&keys, protocol)?;
-    if client_auth == ClientAuth::Required && truststore.is_none() {
+    if matches!(client_auth, ClientAuth::Expected | ClientAuth::Required) && truststore.is_none() {
         return Err(ConfigError::Conflict(format!(
             "clients of listener {name} have to show a certificate, and none is believed: set ssl.truststore.location"
         )));
@@ -167,6 +175,9 @@ pub(super) fn of_listener(
         versions: if versions.is_empty() { VERSIONS.to_vec() } else { versions },
         cipher_suites: keys.known("ssl.cipher.suites", &SUITES)?,
         checks_names: checks_names(&keys)?,
+        takes_plain_text: read.unchecked_flag(&name.key(TAKES_PLAIN_TEXT))?,
+        subject_may_change: read.flag("ssl.allow.dn.changes"),
+        names_may_change: read.flag("ssl.allow.san.changes"),
         mapping_rules: keys.text("ssl.principal.mapping.rules").unwrap_or("DEFAULT").to_owned(),
     })
 }
@@ -191,6 +202,9 @@ fn client_auth(keys: &Keys<'_>, protocol: SecurityProtocol) -> Result<ClientAuth
     match text.to_ascii_lowercase().as_str() {
         "none" => Ok(ClientAuth::None),
         "requested" => Ok(ClientAuth::Requested),
+        "required" if keys.read.unchecked_flag(&keys.listener.key(TAKES_ANONYMOUS))? => {
+            Ok(ClientAuth::Expected)
+        }
         "required" => Ok(ClientAuth::Required),
         _ => Err(keys.read.invalid(&name, "must be none, requested or required".to_owned())),
     }
@@ -198,7 +212,9 @@ fn client_auth(keys: &Keys<'_>, protocol: SecurityProtocol) -> Result<ClientAuth
 
 /// Whether the key is one of a single listener that is read here.
 pub(super) fn reads(key: &str) -> bool {
-    const READ: [&str; 15] = [
+    const READ: [&str; 17] = [
+        TAKES_ANONYMOUS,
+        TAKES_PLAIN_TEXT,
         "ssl.cipher.suites",
         "ssl.client.auth",
         "ssl.enabled.protocols",

@@ -297,7 +297,7 @@ fn plugins_settings_pass_through() {
 
 #[test]
 fn the_table_is_whole_and_every_default_is_a_value_of_its_key() {
-    assert_eq!(keys::all(Scope::Broker).count(), 382 + 9);
+    assert_eq!(keys::all(Scope::Broker).count(), 382 + 15);
     assert_eq!(keys::all(Scope::Topic).count(), 38);
     for key in keys::all(Scope::Broker).chain(keys::all(Scope::Topic)) {
         if let DefaultValue::Text(text) = key.default {
@@ -497,6 +497,11 @@ pub(super) fn needed_by(key: &str) -> Vec<(&'static str, &'static str)> {
             ("ssl.keystore.key", "K"),
             ("ssl.keystore.certificate.chain", "C"),
         ],
+        "ottla.authorizer.trial.enable" => {
+            vec![("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")]
+        }
+        _ if key.starts_with("delegation.") => vec![("delegation.token.secret.key", "x")],
+        _ if key.contains(".oauthbearer.") => needed_by_oauth(key),
         _ if key.starts_with("ssl.") => vec![
             listeners("PLAINTEXT://:9092,SSL://:9095"),
             ("ssl.keystore.location", "/keys"),
@@ -504,6 +509,21 @@ pub(super) fn needed_by(key: &str) -> Vec<(&'static str, &'static str)> {
         ],
         _ => Vec::new(),
     }
+}
+
+fn needed_by_oauth(key: &str) -> Vec<(&'static str, &'static str)> {
+    let url = match key.contains(".introspection.") {
+        true => "ottla.oauthbearer.introspection.endpoint.url",
+        false => "sasl.oauthbearer.jwks.endpoint.url",
+    };
+    let unless = |waived: &str| if key.ends_with(waived) { "" } else { "x" };
+    vec![
+        ("listeners", "PLAINTEXT://:9092,SASL_PLAINTEXT://:9095"),
+        ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+        (url, "https://localhost"),
+        ("sasl.oauthbearer.expected.issuer", unless("unverified.issuer")),
+        ("sasl.oauthbearer.expected.audience", unless("unverified.audience")),
+    ]
 }
 
 /// Values that fit the key and are not its default; maybe none.

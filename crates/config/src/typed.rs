@@ -95,6 +95,10 @@ fn assemble(read: &Reader<'_>, node: Node, network: Network) -> Config {
         authoriser: None,
         sasl: Sasl::default(),
         tls: BTreeMap::new(),
+        security_file: read
+            .optional_text("ottla.security.config.path")
+            .filter(|path| !path.is_empty())
+            .map(PathBuf::from),
         to_brokers: Calls::default(),
         to_controllers: Calls::default(),
         quorum: Quorum { voters: node.voters, bootstrap_servers: node.bootstrap_servers, ..quorum(read) },

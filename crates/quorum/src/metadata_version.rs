@@ -97,6 +97,11 @@ impl MetadataVersion {
         self.0 >= 11
     }
 
+    /// There may be delegation tokens (KIP-900).
+    pub fn has_delegation_tokens(self) -> bool {
+        self.0 >= 14
+    }
+
     /// Access control entries may name ranges of hosts (KIP-1274).
     pub fn has_host_ranges(self) -> bool {
         self.0 >= 32

@@ -1,8 +1,5 @@
 """What clients may do, and what those learn who may not: a pair of brokers of their own, where entries decide."""
 
-from collections.abc import Callable
-from typing import Any
-
 import nodes
 from brokers import UNKNOWN_ID, Broker
 
@@ -13,6 +10,8 @@ LOGIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required userna
 SETTINGS = {
     "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users": "User:ANONYMOUS;User:root",
+    "delegation.token.secret.key": "of all nodes",
+    "delegation.token.max.lifetime.ms": "3600000",
     "sasl.enabled.mechanisms": "PLAIN",
     "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT",
     "listener.name.sasl_plaintext.plain.sasl.jaas.config": LOGIN,
@@ -58,8 +57,8 @@ def _only(broker: Broker, entries: list[dict]) -> None:
     fence(broker)
 
 
-def _as_ada(name: str, entries: list[dict], versions: Callable[[range], Any] = lambda served: served[-1:]):
-    """Every API is asked for a topic that is there and for one that is not."""
+def _as_ada(name: str, entries: list[dict]):
+    """Every API is asked in every version, for a topic that is there and for one that is not."""
 
     def scenario(broker: Broker) -> None:
         coordinator(broker)
@@ -76,18 +75,14 @@ def _as_ada(name: str, entries: list[dict], versions: Callable[[range], Any] = l
                     continue
                 # A client that was sent away comes again.
                 with broker.user("ada", "a") as ada:
-                    for version in versions(broker.versions(api)):
+                    for version in broker.versions(api):
                         ada.ask(api, version, right(version) if callable(right) else right, f"{name}{label}")
 
     return scenario
 
 
-def _both_ends(served: range):
-    return dict.fromkeys([*served[:1], *served[-1:]])
-
-
 MADE = {
-    "without an entry": _as_ada("nothing", [], _both_ends),
+    "without an entry": _as_ada("nothing", []),
     "everything denied": _as_ada("denied", _everywhere(2) + _everywhere(2, DENY)),
     **{f"only {name}": _as_ada(name.lower(), _everywhere(code)) for name, code in OPERATIONS.items()},
     "reading denied": _as_ada("unread", _everywhere(2) + _everywhere(3, DENY)),
@@ -105,9 +100,8 @@ def super_users(broker: Broker) -> None:
     _only(broker, [_entry(TOPIC, "*", 2, DENY, principal="User:*")])
     with broker.user("root", "r") as root:
         for api, right in requests(topic, made, topic).items():
-            root.ask(
-                api, None, right(broker.versions(api)[-1]) if callable(right) and broker.versions(api) else right, "super user"
-            )
+            for version in broker.versions(api):
+                root.ask(api, version, right(version) if callable(right) else right, "super user")
 
 
 def entries_made_and_removed(broker: Broker) -> None:

@@ -29,6 +29,10 @@ def requests(topic: str, made: str, group: str) -> dict[str, Any]:
     commit = [{"partition_index": 0, "committed_offset": 3, "committed_metadata": "m"}]
     entity = [{"entity_type": "user", "entity_name": "u"}]
     return {
+        "CreateDelegationToken": {"renewers": [{"principal_type": "Group", "principal_name": "none"}], "max_lifetime_ms": -1},
+        "RenewDelegationToken": {"hmac": b"none", "renew_period_ms": 1000},
+        "ExpireDelegationToken": {"hmac": b"none", "expiry_time_period_ms": 1000},
+        "DescribeDelegationToken": {"owners": [{"principal_type": "User", "principal_name": "nobody"}]},
         "Produce": lambda v: {"acks": -1, "timeout_ms": 1000, "topic_data": [{"name": topic, "partition_data": parts} | named(v, 13)]},
         "Fetch": lambda v: {
             "replica_id": -1, "max_bytes": 1 << 20, "session_epoch": -1,

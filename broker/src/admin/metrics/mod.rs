@@ -1,9 +1,11 @@
 //! What a scrape reads from a node. Counters are in [`crate::telemetry`].
 
+mod access;
 mod broker;
 mod controller;
 mod groups;
 
+pub use access::AccessState;
 pub use broker::BrokerState;
 pub use controller::ControllerState;
 pub use groups::GroupState;

@@ -22,15 +22,16 @@ use tokio_util::task::TaskTracker;
 use tracing::{error, warn};
 
 use crate::api::controlled::{self, CONTROLLED};
-use crate::api::{Call, Opened, Refusal, api_versions, describe_acls, describe_cluster, describe_configs};
+use crate::api::{
+    Call, Opened, Refusal, api_versions, delegation_tokens, describe_acls, describe_cluster, describe_configs,
+};
 use crate::broker::NodeContext;
 use crate::config::{Config, ListenerName};
 use crate::configuration::current_config;
 use crate::net::{
-    Answer, ConnectionContext, ConnectionLimits, ConnectionSlots, Encryption, Frame, Handling, ListenError,
-    Listener, MemoryBudget, Reserved, Resources, Service, SocketOptions, timed,
+    Answer, BindError, ConnectionContext, ConnectionLimits, ConnectionSlots, Frame, Handling, Listener,
+    MemoryBudget, Reserved, Resources, Service, SocketOptions, timed,
 };
-use crate::security::NodeLinks;
 
 /// The most memory that requests may hold, in bytes. It is less if `queued.max.request.bytes` is.
 const MEMORY: usize = 32 << 20;
@@ -44,6 +45,8 @@ const OWN: &[ApiKey] = &[
     ApiKey::DescribeCluster,
     ApiKey::DescribeAcls,
     ApiKey::Envelope,
+    ApiKey::SaslHandshake,
+    ApiKey::SaslAuthenticate,
 ];
 
 /// The running server of the controller's listeners.
@@ -58,21 +61,14 @@ pub struct ControllerServer {
 /// Binds this node's listeners that `controller.listener.names` lists. `runtime` will serve them.
 ///
 /// # Errors
-/// An address cannot be bound, or a listener cannot have TLS.
-pub async fn bind(
-    config: &Config,
-    links: &NodeLinks,
-    runtime: &Handle,
-) -> Result<Vec<Listener>, ListenError> {
+/// An address cannot be bound.
+pub async fn bind(config: &Config, runtime: &Handle) -> Result<Vec<Listener>, BindError> {
     let mut bound = Vec::new();
     let own = |listener: &&crate::config::Listener| config.controller_listener_names.contains(&listener.name);
     for listener in config.listeners.iter().filter(own) {
         let name = listener.name.clone();
-        let options = SocketOptions::of(config, &name);
-        let mut reserved = Reserved::bind(name, &listener.host, listener.port, options).await?;
-        if let Some(encryption) = Encryption::of(&listener.name, config, links)? {
-            reserved.encrypt(encryption);
-        }
+        let options = SocketOptions::of(config);
+        let reserved = Reserved::bind(name, &listener.host, listener.port, options).await?;
         let _on = runtime.enter();
         bound.push(reserved.listen()?);
     }
@@ -96,8 +92,11 @@ pub fn start(node: Arc<NodeContext>, listeners: Vec<Listener>, runtime: &Handle)
     let addresses = listeners.iter().filter_map(|it| Some((it.name().clone(), it.local_addr().ok()?)));
     let addresses = addresses.collect();
     tasks.spawn_on(follow_metadata(Arc::clone(&service)), runtime);
+    let removal = delegation_tokens::remove_ended(Arc::clone(&service.node));
+    tasks.spawn_on(stopping.clone().run_until_cancelled_owned(removal), runtime);
     for listener in listeners {
-        tasks.spawn_on(listener.serve(Arc::clone(&service), connections.clone()), runtime);
+        let policy = service.node.access.policy(listener.name());
+        tasks.spawn_on(listener.serve(Arc::clone(&service), policy, connections.clone()), runtime);
     }
     ControllerServer { stopping, tasks, connections, addresses }
 }

@@ -1,10 +1,12 @@
 //! SASL: a client says who it is, and proves it (RFC 4422). Pure: a message goes in, the next one comes out.
 
+mod bearer;
 mod plain;
 mod scram;
 
-use ottla_wire::Str;
+use std::time::Duration;
 
+use super::{Evidence, Principal};
 use crate::config::Mechanism;
 
 pub use scram::ScramCredential;
@@ -35,6 +37,38 @@ pub trait Credentials {
 
     /// What is stored of a user's password for SCRAM.
     fn scram(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential>;
+
+    /// The same of a delegation token, and whom it stands for.
+    fn delegated(&self, _mechanism: Mechanism, _id: &str) -> Option<(ScramCredential, Identity)> {
+        None
+    }
+}
+
+/// Who a client has proven to be.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Identity {
+    /// Who.
+    pub principal: Principal,
+    /// By what.
+    pub evidence: Evidence,
+    /// How long the proof holds; `None` for ever.
+    pub lasts: Option<Duration>,
+}
+
+impl Identity {
+    /// A user with a proof of its own that does not end.
+    pub fn user(name: &str) -> Self {
+        Self { principal: Principal::user(name.into()), evidence: Evidence::Own, lasts: None }
+    }
+}
+
+/// A token of OAUTHBEARER, which nobody has checked yet.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Bearer {
+    /// The token.
+    pub token: crate::config::Secret,
+    /// Whom the client wants to act for, if it says so.
+    pub on_behalf_of: Option<String>,
 }
 
 /// One client's authentication by one mechanism.
@@ -44,6 +78,10 @@ pub enum Exchange {
     Plain,
     /// Two messages.
     Scram(Box<scram::Scram>),
+    /// A single message with a token.
+    Bearer,
+    /// The token was invalid. The client confirms that it was told so, and is denied then.
+    Rejected,
 }
 
 /// What a message of the client leads to.
@@ -52,7 +90,9 @@ pub enum Step {
     /// The client has to answer this.
     Challenge(Vec<u8>),
     /// The client is this user, and gets a last message.
-    Authenticated(Str, Vec<u8>),
+    Authenticated(Identity, Vec<u8>),
+    /// The identity provider has to vouch for this. [`Exchange::judged`] takes its verdict.
+    Check(Bearer),
 }
 
 /// The client has not proven who it is. It is told why, in Kafka's words.
@@ -78,6 +118,7 @@ impl Exchange {
     pub fn new(mechanism: Mechanism) -> Self {
         match mechanism {
             Mechanism::Plain => Self::Plain,
+            Mechanism::OAuthBearer => Self::Bearer,
             Mechanism::ScramSha256 | Mechanism::ScramSha512 => {
                 Self::Scram(Box::new(scram::Scram::new(mechanism)))
             }
@@ -92,6 +133,17 @@ impl Exchange {
         match self {
             Self::Plain => plain::authenticate(message, known),
             Self::Scram(scram) => scram.take(message, known),
+            Self::Bearer => {
+                bearer::read(message).map(Step::Check).ok_or_else(|| Denied::invalid(Mechanism::OAuthBearer))
+            }
+            Self::Rejected => Err(Denied::because(bearer::INVALID)),
         }
+    }
+
+    /// Takes the verdict on a token: whose it is, if it is valid.
+    pub fn judged(&mut self, verdict: Option<Identity>) -> Step {
+        *self = Self::Rejected;
+        verdict
+            .map_or_else(|| Step::Challenge(bearer::INVALID.into()), |it| Step::Authenticated(it, Vec::new()))
     }
 }

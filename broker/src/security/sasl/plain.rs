@@ -1,9 +1,8 @@
 //! PLAIN: a name and a password (RFC 4616).
 
 use aws_lc_rs::constant_time::verify_slices_are_equal;
-use ottla_wire::Str;
 
-use super::{Credentials, Denied, Step};
+use super::{Credentials, Denied, Identity, Step};
 
 /// Checks the client's only message: whom it wants to act for, its name and its password.
 pub(super) fn authenticate(message: &[u8], known: &dyn Credentials) -> Result<Step, Denied> {
@@ -29,7 +28,7 @@ pub(super) fn authenticate(message: &[u8], known: &dyn Credentials) -> Result<St
             "Authentication failed: Client requested an authorization id that is different from username",
         ));
     }
-    Ok(Step::Authenticated(Str::from(user), Vec::new()))
+    Ok(Step::Authenticated(Identity::user(user), Vec::new()))
 }
 
 #[cfg(test)]
@@ -53,7 +52,7 @@ mod tests {
     #[test]
     fn only_a_name_with_its_password_is_let_in() {
         let told = |message: &str| authenticate(message.as_bytes(), &Ada).map_err(|denied| denied.0);
-        let ada = Step::Authenticated("ada".into(), Vec::new());
+        let ada = Step::Authenticated(Identity::user("ada"), Vec::new());
         assert_eq!(told("\0ada\0lovelace").as_ref(), Ok(&ada));
         assert_eq!(told("ada\0ada\0lovelace").as_ref(), Ok(&ada));
         for (message, expected) in [

@@ -9,9 +9,8 @@ use aws_lc_rs::rand;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use ottla_client::ScramHash;
-use ottla_wire::Str;
 
-use super::{Credentials, Denied, Step};
+use super::{Credentials, Denied, Identity, Step};
 use crate::config::Mechanism;
 
 /// Bytes of a nonce.
@@ -42,7 +41,7 @@ pub struct Scram {
 /// What the first messages said.
 #[derive(Debug)]
 struct Begun {
-    user: Str,
+    identity: Identity,
     credential: ScramCredential,
     /// The header by which the client began, to be repeated.
     header: String,
@@ -99,10 +98,6 @@ impl Begun {
         let own = own.ok_or_else(invalid)?;
         let nonce = format!("{own}{random}");
         let doubled_nonce = format!("{own}{nonce}");
-        // A delegation token would come with an extension; there are none here.
-        if fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true")) {
-            return Err(invalid());
-        }
         if !on_behalf_of.is_empty()
             && on_behalf_of.strip_prefix("a=").and_then(unescaped) != Some(user.clone())
         {
@@ -110,13 +105,18 @@ impl Begun {
                 "Authentication failed: Client requested an authorization id that is different from username",
             ));
         }
-        let credential = known.scram(mechanism, &user).filter(|known| known.iterations >= ITERATIONS);
-        let credential = credential.unwrap_or_else(|| ScramCredential::of_nobody(mechanism, &user));
+        let found = match fields.any(|extension| extension.eq_ignore_ascii_case("tokenauth=true")) {
+            true => known.delegated(mechanism, &user),
+            false => known.scram(mechanism, &user).map(|known| (known, Identity::user(&user))),
+        };
+        let nobody = || (ScramCredential::of_nobody(mechanism, &user), Identity::user(&user));
+        let (credential, identity) =
+            found.filter(|(known, _)| known.iterations >= ITERATIONS).unwrap_or_else(nobody);
         let challenge =
             format!("r={nonce},s={},i={}", BASE64.encode(&credential.salt), credential.iterations);
         let messages = format!("{bare},{challenge}");
         let header = format!("n,{on_behalf_of},");
-        Ok((Self { user: Str::from(user), credential, header, nonce, doubled_nonce, messages }, challenge))
+        Ok((Self { identity, credential, header, nonce, doubled_nonce, messages }, challenge))
     }
 
     /// Checks the client's last message, `c=HEADER,r=NONCE,p=PROOF`.
@@ -136,7 +136,7 @@ impl Begun {
             verify_slices_are_equal(&hash.stored_key(&client_key), &self.credential.stored_key).is_ok();
         let own = BASE64.encode(hash.sign(&self.credential.server_key, messages.as_bytes()));
         let last = format!("v={own}").into_bytes();
-        (repeats && is_known).then(|| Step::Authenticated(self.user.clone(), last))
+        (repeats && is_known).then(|| Step::Authenticated(self.identity.clone(), last))
     }
 }
 
@@ -179,7 +179,7 @@ fn hash(mechanism: Mechanism) -> ScramHash {
 }
 
 /// A name as SCRAM writes it: a comma is `=2C`, an equals sign `=3D`.
-fn unescaped(name: &str) -> Option<String> {
+pub(super) fn unescaped(name: &str) -> Option<String> {
     let mut parts = name.split('=');
     let mut plain = parts.next()?.to_owned();
     for part in parts {

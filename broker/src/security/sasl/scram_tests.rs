@@ -38,7 +38,7 @@ fn the_exchange_of_the_rfc() {
     let last = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
                 p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
     let proof = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=".to_vec();
-    assert_eq!(begun.finish(mechanism, last), Some(Step::Authenticated("user".into(), proof)));
+    assert_eq!(begun.finish(mechanism, last), Some(Step::Authenticated(Identity::user("user"), proof)));
     let nonce = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
     for wrong in [
         last.replace("p=d", "p=e"),
@@ -97,7 +97,9 @@ fn a_password_lets_in_by_either_hash_and_a_wrong_one_does_not() {
         for (name, user) in [("ada", "ada"), ("a=2Cb=3Dc", "a,b=c")] {
             let first = format!("n,,n={name},r=abc");
             let authenticated = authenticate(mechanism, &first, "pencil");
-            assert!(matches!(authenticated, Ok(Step::Authenticated(found, _)) if *found == *user));
+            assert!(
+                matches!(authenticated, Ok(Step::Authenticated(found, _)) if *found.principal.name == *user)
+            );
         }
         let denied = Err(Denied::invalid(mechanism));
         assert_eq!(authenticate(mechanism, "n,,n=ada,r=abc", "pen"), denied);

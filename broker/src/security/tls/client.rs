@@ -8,42 +8,49 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::sign::SingleCertAndKey;
 use rustls::{CertificateError, ClientConfig, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 
-use super::reload::Files;
 use super::server::{Stores, TlsError};
-use crate::config::ListenerTls;
+use crate::config::{Calls, Config, ListenerTls};
+use crate::security::reload::{Files, InForce};
 
 /// The stores of a listener of other nodes.
-#[derive(Clone)]
-pub struct Believed(Arc<ListenerTls>);
-
-impl Believed {
-    /// With the settings that this node has for the listener.
-    pub fn new(settings: &ListenerTls) -> Self {
-        Self(Arc::new(settings.clone()))
-    }
+pub struct Believed {
+    /// The configuration that names them.
+    pub config: InForce<Config>,
+    /// Which nodes are called.
+    pub calls: fn(&Config) -> &Calls,
 }
 
 impl Files for Believed {
-    type Contents = Stores;
+    type Contents = (ListenerTls, Stores);
     type Settings = ClientConfig;
     type Error = TlsError;
 
-    fn owner(&self) -> String {
-        "this node among others".to_owned()
+    fn title(&self) -> String {
+        "certificates of this node among others".to_owned()
     }
 
-    fn read(&self) -> Result<Stores, TlsError> {
-        Stores::read(&self.0)
+    fn read(&self) -> Result<Self::Contents, TlsError> {
+        let tls = self.config.load().as_deref().and_then(|config| (self.calls)(config).tls.clone());
+        let tls = tls.ok_or_else(|| TlsError::NoKey("the configuration".to_owned()))?;
+        Stores::read(&tls).map(|stores| (tls, stores))
     }
 
-    fn settings(&self, stores: &Stores, _: UnixTime) -> Result<ClientConfig, TlsError> {
-        let opened = stores.open(&self.0)?;
+    fn settings(
+        &self,
+        (tls, stores): &Self::Contents,
+        former: Option<&ClientConfig>,
+        now: UnixTime,
+    ) -> Result<ClientConfig, TlsError> {
+        let opened = stores.open(tls)?;
+        if former.is_some() {
+            opened.leaf.check_time(now)?;
+        }
         let own = Arc::new(SingleCertAndKey::from(opened.own));
         let config = ClientConfig::builder_with_provider(Arc::clone(&opened.provider))
             .with_protocol_versions(&opened.versions)
             .map_err(TlsError::Settings)?;
-        let roots = Arc::new(stores.roots(&self.0)?.unwrap_or_else(RootCertStore::empty));
-        if self.0.checks_names {
+        let roots = Arc::new(stores.roots(tls)?.unwrap_or_else(RootCertStore::empty));
+        if tls.checks_names {
             return Ok(config.with_root_certificates(roots).with_client_cert_resolver(own));
         }
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, opened.provider).build();

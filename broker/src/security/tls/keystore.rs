@@ -49,9 +49,20 @@ pub fn read(
     match bytes {
         [0xFE, 0xED, 0xFE, 0xED, ..] => jks::read(bytes, password, of_key),
         [0x30, ..] => pkcs12(bytes, password.ok_or(StoreError::NoPassword)?),
-        _ if bytes.windows(11).any(|window| window == b"-----BEGIN ") => pem(bytes, of_key),
+        _ if bytes.windows(11).any(|window| window == b"-----BEGIN ") => {
+            pem(in_lines(bytes).as_bytes(), of_key)
+        }
         _ => Err(StoreError::Unknown),
     }
+}
+
+/// PEM with its line breaks. A value in `server.properties` has lost them, and a file may begin with a BOM.
+fn in_lines(pem: &[u8]) -> String {
+    let part = |part: &str| match part.starts_with("BEGIN ") || part.starts_with("END ") {
+        true => format!("-----{part}-----\n"),
+        false => part.split_whitespace().flat_map(|word| [word, "\n"]).collect(),
+    };
+    String::from_utf8_lossy(pem).split("-----").map(part).collect()
 }
 
 /// A PEM file has either a key with its certificates, or authorities.
@@ -122,6 +133,14 @@ qO1WQWWC9JVKdx0SiJYQtmiMu7elDyHcvkZyCZbk0O5KzC3L/EM87C63qnmt8Rg=
         rustls::crypto::aws_lc_rs::sign::any_supported_type(&opened).unwrap();
         assert_eq!(key(None, None), Err(StoreError::NoPassword));
         assert!(matches!(key(Some("wrong"), None), Err(StoreError::Unreadable(_))));
+    }
+
+    #[test]
+    fn pem_is_read_as_people_save_and_paste_it() {
+        let key = |text: &str| read(text.as_bytes(), Some("secret"), None).unwrap().key.unwrap();
+        for (start, line_end) in [("", ""), ("", " "), ("\u{feff}", "\r\n"), ("  ", "\n  ")] {
+            assert_eq!(key(&format!("{start}{}", WITH_PASSWORD.replace('\n', line_end))), key(WITH_PASSWORD));
+        }
     }
 
     proptest! {

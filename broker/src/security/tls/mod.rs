@@ -3,14 +3,15 @@
 mod client;
 mod jks;
 mod keystore;
+mod leaf;
 mod name;
 mod node;
-mod reload;
 mod server;
 
-pub use client::Believed;
+pub use super::reload::InForce;
+pub(super) use client::Believed;
 pub use keystore::{Contents, StoreError, read as read_store};
+pub(super) use leaf::Leaf;
 pub use name::{MappingRules, common_name, subject};
 pub use node::NodeTls;
-pub use reload::{Files, InForce, Reloading};
 pub use server::{Stores, TlsError};

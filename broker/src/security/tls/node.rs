@@ -8,8 +8,8 @@ use ottla_client::admin::{Identity, IdentityError, Purpose};
 use rustls::pki_types::UnixTime;
 use rustls::{ClientConfig, ServerConfig};
 
-use super::reload::Files;
 use crate::config::AdminPort;
+use crate::security::reload::Files;
 
 /// Why the files have no effect.
 #[derive(Debug, thiserror::Error)]
@@ -51,8 +51,8 @@ impl Files for AdminPort {
     type Settings = NodeTls;
     type Error = FileError;
 
-    fn owner(&self) -> String {
-        "this node".to_owned()
+    fn title(&self) -> String {
+        "certificates of this node".to_owned()
     }
 
     fn read(&self) -> Result<Contents, FileError> {
@@ -66,7 +66,12 @@ impl Files for AdminPort {
         })
     }
 
-    fn settings(&self, contents: &Contents, now: UnixTime) -> Result<NodeTls, FileError> {
+    fn settings(
+        &self,
+        contents: &Contents,
+        _: Option<&NodeTls>,
+        now: UnixTime,
+    ) -> Result<NodeTls, FileError> {
         let identity = Identity::read(&contents.certificate, &contents.key, &contents.authorities)?;
         identity.check(Purpose::Server, now)?;
         Ok(NodeTls {

@@ -9,6 +9,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
 use rustls::{RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 
+use super::Leaf;
 use super::keystore::{self, Contents, StoreError};
 use crate::config::{ClientAuth, ListenerTls, Secret, Store};
 
@@ -40,13 +41,19 @@ pub enum TlsError {
     /// No certificate in the truststore is an authority's.
     #[error("the truststore has no authority: {0}")]
     NoAuthority(String),
+    /// The certificate must not take the place of the one in force.
+    #[error("the certificate {0}")]
+    Unfit(String),
+    /// A rule cannot be read.
+    #[error("ssl.principal.mapping.rules: {0}")]
+    Rules(String),
     /// What is asked for does not go together.
     #[error("{0}")]
     Settings(rustls::Error),
 }
 
 /// The bytes of a listener's two stores.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(PartialEq, Eq)]
 pub struct Stores {
     keys: Vec<u8>,
     trusted: Option<Vec<u8>>,
@@ -55,6 +62,7 @@ pub struct Stores {
 /// A node's own certificate, and what the settings say besides.
 pub(super) struct Opened {
     pub(super) own: CertifiedKey,
+    pub(super) leaf: Leaf,
     pub(super) provider: Arc<CryptoProvider>,
     pub(super) versions: Vec<&'static SupportedProtocolVersion>,
 }
@@ -75,14 +83,14 @@ impl Stores {
     /// They cannot be used.
     pub(super) fn open(&self, settings: &ListenerTls) -> Result<Opened, TlsError> {
         let Contents { key, chain, .. } = contents(settings, &settings.keystore, &self.keys)?;
-        let key =
-            key.filter(|_| !chain.is_empty()).ok_or_else(|| TlsError::NoKey(name(&settings.keystore)))?;
+        let leaf = chain.first().and_then(|certificate| Leaf::of(certificate));
+        let (key, leaf) = key.zip(leaf).ok_or_else(|| TlsError::NoKey(name(&settings.keystore)))?;
         let provider = provider(&settings.cipher_suites);
         let own = CertifiedKey::from_der(chain, key, &provider).map_err(TlsError::Key)?;
         let all = [("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)];
         let wanted = all.into_iter().filter(|(name, _)| settings.versions.contains(name));
         let versions = wanted.map(|(_, version)| version).collect();
-        Ok(Opened { own, provider, versions })
+        Ok(Opened { own, leaf, provider, versions })
     }
 
     /// The authorities that are believed; `None` without a truststore.
@@ -100,12 +108,15 @@ impl Stores {
         Ok(Some(roots))
     }
 
-    /// The settings of a listener.
+    /// The settings of a listener, and the certificate that it shows.
     ///
     /// # Errors
     /// They cannot be used.
-    pub fn server(&self, settings: &ListenerTls) -> Result<ServerConfig, TlsError> {
-        let Opened { own, provider, versions } = self.open(settings)?;
+    pub(in crate::security) fn server(
+        &self,
+        settings: &ListenerTls,
+    ) -> Result<(ServerConfig, Leaf), TlsError> {
+        let Opened { own, leaf, provider, versions } = self.open(settings)?;
         // Where no client is asked, nobody needs the truststore to be readable.
         let roots = if settings.client_auth == ClientAuth::None { None } else { self.roots(settings)? };
         let verifier = match roots {
@@ -115,7 +126,7 @@ impl Stores {
         // Sessions to be resumed are this configuration's own: what another one let in is asked anew.
         let config = ServerConfig::builder_with_provider(provider).with_protocol_versions(&versions);
         let config = config.map_err(TlsError::Settings)?.with_client_cert_verifier(verifier);
-        Ok(config.with_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
+        Ok((config.with_cert_resolver(Arc::new(SingleCertAndKey::from(own))), leaf))
     }
 }
 

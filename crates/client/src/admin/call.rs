@@ -18,8 +18,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{
-    ADDRESSES, Addresses, CAUGHT_UP, CaughtUp, Identity, IdentityError, NodeState, NotActive, PERMIT, Permit,
-    PermitRequest, STATE,
+    ACCESS, ADDRESSES, AccessReport, Addresses, CAUGHT_UP, CaughtUp, Identity, IdentityError, NodeState,
+    NotActive, PERMIT, Permit, PermitRequest, STATE,
 };
 
 /// The longest answer that is read, in bytes.
@@ -125,6 +125,14 @@ impl AdminClient {
     /// Where it does not answer.
     pub async fn state(&self) -> Result<NodeState, AdminError> {
         self.ask(Method::GET, STATE, Vec::new()).await
+    }
+
+    /// Asks which settings of security are in force, and whom a trial has let in.
+    ///
+    /// # Errors
+    /// Where it does not answer. An earlier release refuses with 404.
+    pub async fn access(&self) -> Result<AccessReport, AdminError> {
+        self.ask(Method::GET, ACCESS, Vec::new()).await
     }
 
     /// Asks for the addresses that the broker advertises.

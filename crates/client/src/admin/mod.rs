@@ -3,6 +3,7 @@
 //! Client and server share these types. They are sent as JSON with names in camelCase. A reader ignores
 //! fields that it does not know.
 
+mod access;
 mod call;
 mod identity;
 #[cfg(test)]
@@ -13,6 +14,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use access::{AccessReport, Denial, Lack, OpenClient, Seen, fingerprint};
 pub use call::{AdminClient, AdminError};
 pub use identity::{Identity, IdentityError, OPERATOR, Purpose};
 pub use rustls::pki_types::UnixTime;
@@ -25,6 +27,8 @@ pub const CAUGHT_UP: &str = "/v1/caught-up";
 pub const STATE: &str = "/v1/state";
 /// `GET`: the [`Addresses`] that are registered; `PUT`: those that are to be, of all listeners.
 pub const ADDRESSES: &str = "/v1/addresses";
+/// `GET`: an [`AccessReport`].
+pub const ACCESS: &str = "/v1/access";
 /// How many elements of a list an answer names at most.
 pub const AT_MOST: usize = 100;
 

@@ -1,7 +1,4 @@
 //! Access control entries, SCRAM credentials, quotas, delegation tokens, and records of unknown types.
-//!
-//! The broker does not act on these yet. They are kept so that a snapshot written here holds what the log
-//! held.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

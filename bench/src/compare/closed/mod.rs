@@ -1,0 +1,162 @@
+//! What a closed listener costs: TLS beside Apache Kafka's, and access control beside none.
+
+mod server;
+
+use std::fmt::Write as _;
+use std::path::PathBuf;
+
+use self::server::{Listener, Server};
+use super::phase::Phase;
+use super::results::{median, spread};
+use super::{Kind, Programs};
+
+/// Clients that connect at once.
+const CLIENTS: usize = 5000;
+/// MB/s of the loads at a rate.
+const RATE: u32 = 20;
+
+/// What to run.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Options {
+    /// The brokers
+    #[command(flatten)]
+    pub programs: Programs,
+    /// Another build of our broker, to compare in plain text
+    #[arg(long, value_name = "FILE")]
+    pub before: Option<PathBuf>,
+    /// Leave out TLS and Apache Kafka
+    #[arg(long)]
+    pub without_tls: bool,
+    /// How often each figure is measured
+    #[arg(long, default_value_t = 5)]
+    pub rounds: usize,
+    /// Seconds of load before anything of Apache Kafka's counts
+    #[arg(long, default_value_t = 60.0)]
+    pub warm_up: f64,
+    /// Seconds of each measurement
+    #[arg(long, default_value_t = 10.0)]
+    pub seconds: f64,
+    /// Directory on a tmpfs
+    #[arg(long, default_value = "/dev/shm")]
+    pub tmpfs: PathBuf,
+}
+
+/// Measures, and returns a table in Markdown.
+///
+/// # Errors
+///
+/// Where a broker or a load fails, or takes too long.
+pub fn run(options: &Options) -> anyhow::Result<String> {
+    let mut table = Table::default();
+    if !options.without_tls {
+        encryption(options, &mut table)?;
+    }
+    let (mut guarded, open) = (Server::guarded(options, 0)?, Server::open(options, 1)?);
+    guarded.load("pour", Listener::Plain, 1, 1.0)?;
+    guarded.make_entries(1000)?;
+    side_by_side("SCRAM and 1,000 ACLs / neither", (guarded, Listener::Scram), open, options, &mut table)?;
+    if let Some(before) = &options.before {
+        let programs = Programs { ottla: Some(before.clone()), ..options.programs.clone() };
+        let before = Server::open(&Options { programs, ..options.clone() }, 1)?;
+        side_by_side(
+            "plain text, this build / before",
+            (Server::open(options, 0)?, Listener::Plain),
+            before,
+            options,
+            &mut table,
+        )?;
+    }
+    Ok(table.text())
+}
+
+/// Both brokers in turn, each on one CPU, with TLS 1.3 and client certificates.
+fn encryption(options: &Options, table: &mut Table) -> anyhow::Result<()> {
+    let mut ours = Server::encrypted(Kind::Ottla, options, 0)?;
+    let mut apache = Server::encrypted(Kind::Apache, options, 1)?;
+    apache.load("flood", Listener::Tls, 0, options.warm_up / 2.0)?;
+    apache.load("pour", Listener::Tls, RATE, options.warm_up / 2.0)?;
+    for _ in 0..options.rounds {
+        let mut both = |load, rate| -> anyhow::Result<[Phase; 2]> {
+            Ok([
+                ours.load(load, Listener::Tls, rate, options.seconds)?,
+                apache.load(load, Listener::Tls, rate, options.seconds)?,
+            ])
+        };
+        let (steady, peak) = (both("pour", RATE)?, both("flood", 0)?.map(|it| it.outcome.rate));
+        table.note_steady("TLS, Ottla / Apache", &steady);
+        table.note("TLS, Ottla / Apache: peak, MB/s", peak);
+        let plain = ours.load("flood", Listener::Plain, 0, options.seconds)?;
+        table.note("Ottla, TLS / plain text: peak, MB/s", [peak[0], plain.outcome.rate]);
+    }
+    table.note(
+        "TLS, Ottla / Apache: 5,000 clients connect, s",
+        [ours.storm(CLIENTS)?, apache.storm(CLIENTS)?],
+    );
+    Ok(())
+}
+
+/// Two nodes under the same load at the same time, so that whatever disturbs one disturbs the other. Runs in
+/// turn differ by more than the few percent in question.
+fn side_by_side(
+    title: &str,
+    (mut one, listener): (Server, Listener),
+    mut other: Server,
+    options: &Options,
+    table: &mut Table,
+) -> anyhow::Result<()> {
+    let mut both = |load, rate| {
+        std::thread::scope(|scope| -> anyhow::Result<[Phase; 2]> {
+            let first = scope.spawn(|| one.load(load, listener, rate, options.seconds));
+            let second = other.load(load, Listener::Plain, rate, options.seconds)?;
+            Ok([first.join().map_err(|_| anyhow::anyhow!("a load's thread panicked"))??, second])
+        })
+    };
+    for _ in 0..options.rounds {
+        table.note_steady(title, &both("pour", RATE)?);
+    }
+    // The flood knows no SASL.
+    for _ in (0..options.rounds).filter(|_| listener == Listener::Plain) {
+        table.note(
+            &format!("{title}: peak on a shared CPU, MB/s"),
+            both("flood", 0)?.map(|it| it.outcome.rate),
+        );
+    }
+    Ok(())
+}
+
+/// Pairs of figures, by what they measure.
+#[derive(Default)]
+struct Table(Vec<(String, Vec<[f64; 2]>)>);
+
+impl Table {
+    fn note(&mut self, what: &str, pair: [f64; 2]) {
+        match self.0.iter_mut().find(|(known, _)| known == what) {
+            Some((_, pairs)) => pairs.push(pair),
+            None => self.0.push((what.to_owned(), vec![pair])),
+        }
+    }
+
+    fn note_steady(&mut self, title: &str, phases: &[Phase; 2]) {
+        self.note(&format!("{title}: CPU-s per GiB"), phases.each_ref().map(Phase::cpu_per_gib));
+        self.note(&format!("{title}: p99, ms"), phases.each_ref().map(|it| it.outcome.latency.p99_ms));
+        self.note(&format!("{title}: RSS, MB"), phases.each_ref().map(|it| it.resident as f64 / 1e6));
+    }
+
+    fn text(&self) -> String {
+        let mut text = "| first / second | first | second | ratio |\n|---|---|---|---|\n".to_owned();
+        for (what, pairs) in &self.0 {
+            let cell = |of: fn(&[f64; 2]) -> f64| {
+                let values: Vec<_> = pairs.iter().map(of).collect();
+                median(&values).map(|median| spread(median, &values)).unwrap_or_default()
+            };
+            let _ = writeln!(
+                text,
+                "| {what} | {} | {} | {} |",
+                cell(|it| it[0]),
+                cell(|it| it[1]),
+                cell(|it| it[0] / it[1])
+            );
+        }
+        text
+    }
+}

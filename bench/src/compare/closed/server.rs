@@ -1,0 +1,217 @@
+//! One node with an open listener and maybe a closed one, and the loads on them.
+
+use std::net::SocketAddr;
+use std::num::NonZeroU32;
+use std::path::PathBuf;
+use std::time::Instant;
+
+use ottla_client::ScramHash;
+use ottla_wire::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use ottla_wire::messages::create_acls_request::AclCreation;
+use ottla_wire::messages::{
+    AlterUserScramCredentialsRequest, ApiVersionsRequest, CreateAclsRequest, MetadataRequest,
+};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use super::Options;
+use crate::client::Target;
+use crate::compare::phase::Phase;
+use crate::compare::{BOUNDED, BROKER_CPU, Cluster, GENERATOR_CPU, Kind, Programs};
+use crate::connection::Connection;
+
+/// Ports of one node: three as always, then that of the closed listener.
+const PORTS: u16 = 4;
+/// Handshakes that are under way in a storm.
+const AT_ONCE: usize = 250;
+/// The user's name, its password, and its topic.
+const NAME: &str = "bench";
+
+/// How a load comes in.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Listener {
+    Plain,
+    Tls,
+    Scram,
+}
+
+/// A running node.
+pub(super) struct Server {
+    cluster: Cluster,
+    home: PathBuf,
+}
+
+impl Server {
+    /// Ours with nothing closed. Nodes that run together have different `place`s.
+    pub(super) fn open(options: &Options, place: u16) -> anyhow::Result<Self> {
+        Self::start(Kind::Ottla, options, place, None, &[])
+    }
+
+    /// Ours with SCRAM and the authorizer.
+    pub(super) fn guarded(options: &Options, place: u16) -> anyhow::Result<Self> {
+        let settings = [
+            ("sasl.enabled.mechanisms", "SCRAM-SHA-512"),
+            ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+            ("super.users", "User:ANONYMOUS"),
+        ];
+        Self::start(Kind::Ottla, options, place, Some("SASL_PLAINTEXT"), &settings)
+    }
+
+    /// With TLS. Node and clients show the same certificate.
+    pub(super) fn encrypted(kind: Kind, options: &Options, place: u16) -> anyhow::Result<Self> {
+        let made = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
+        let pem = made.signing_key.serialize_pem() + &made.cert.pem();
+        let line = pem.replace('\n', "\\n");
+        let settings = [
+            ("ssl.keystore.type", "PEM"),
+            ("ssl.keystore.key", &line),
+            ("ssl.keystore.certificate.chain", &line),
+            ("ssl.truststore.type", "PEM"),
+            ("ssl.truststore.certificates", &line),
+            ("ssl.client.auth", "required"),
+            ("ssl.enabled.protocols", "TLSv1.3"),
+        ];
+        let files = getrlimit(Resource::Nofile);
+        setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
+        let server = Self::start(kind, options, place, Some("SSL"), &settings)?;
+        std::fs::write(server.home.join("both.pem"), pem)?;
+        Ok(server)
+    }
+
+    fn start(
+        kind: Kind,
+        options: &Options,
+        place: u16,
+        closed: Option<&str>,
+        more: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
+        let port = options.programs.port + place * PORTS;
+        let closed = closed
+            .map(|protocol| format!(",{protocol}://127.0.0.1:{}", port + PORTS - 1))
+            .unwrap_or_default();
+        let listeners = format!("PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{}{closed}", port + 1);
+        let common = [
+            ("listeners", &*listeners),
+            (
+                "listener.security.protocol.map",
+                "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT",
+            ),
+            ("log.retention.check.interval.ms", "1000"),
+            ("log.initial.task.delay.ms", "1000"),
+        ];
+        let home =
+            std::path::absolute(&options.tmpfs)?.join(format!("ottla-bench-{}-{place}", std::process::id()));
+        let programs = Programs { port, ..options.programs.clone() };
+        let mut cluster = Cluster::format(kind, &home, &programs, 1, &[&common, more].concat())?;
+        cluster.start(Some(BROKER_CPU))?;
+        Ok(Self { cluster, home })
+    }
+
+    /// Makes the user, and so many entries for it. Half of them are prefixes; one allows its topic.
+    pub(super) fn make_entries(&self, count: usize) -> anyhow::Result<()> {
+        let mut admin = Connection::open(self.cluster.first()?, NAME)?;
+        let user = ScramCredentialUpsertion {
+            name: NAME.into(),
+            mechanism: 2,
+            iterations: 4096,
+            salt: NAME.into(),
+            salted_password: ScramHash::Sha512
+                .salted(NAME, NAME.as_bytes(), NonZeroU32::try_from(4096)?)
+                .into(),
+            ..Default::default()
+        };
+        admin.call(&AlterUserScramCredentialsRequest { upsertions: vec![user], ..Default::default() }, 0)?;
+        let (topic, all, allow, literal, prefixed) = (2, 2, 3, 3, 4);
+        let entry = |number: usize| AclCreation {
+            resource_type: topic,
+            resource_name: if number == 0 { NAME.into() } else { format!("b{number}").into() },
+            resource_pattern_type: if number.is_multiple_of(2) { prefixed } else { literal },
+            principal: format!("User:{NAME}").into(),
+            host: "*".into(),
+            operation: all,
+            permission_type: allow,
+            ..Default::default()
+        };
+        let made = admin.call(
+            &CreateAclsRequest { creations: (0..count).map(entry).collect(), ..Default::default() },
+            3,
+        )?;
+        anyhow::ensure!(made.results.iter().all(|it| it.error_code == 0), "entries are refused");
+        Ok(())
+    }
+
+    fn target(&self, listener: Listener) -> anyhow::Result<Target> {
+        let pem = &*self.home.join("both.pem").display().to_string();
+        let settings = match listener {
+            Listener::Plain => {
+                return Ok(Target { bootstrap: self.cluster.bootstrap(), settings: Vec::new() });
+            }
+            Listener::Tls => [
+                ("security.protocol", "SSL"),
+                ("ssl.ca.location", pem),
+                ("ssl.certificate.location", pem),
+                ("ssl.key.location", pem),
+            ],
+            Listener::Scram => [
+                ("security.protocol", "SASL_PLAINTEXT"),
+                ("sasl.mechanism", "SCRAM-SHA-512"),
+                ("sasl.username", NAME),
+                ("sasl.password", NAME),
+            ],
+        };
+        let bootstrap = format!("127.0.0.1:{}", self.cluster.first()?.port() + PORTS - 1);
+        Ok(Target {
+            bootstrap,
+            settings: settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into(),
+        })
+    }
+
+    /// Runs `pour` or `flood` with values of 1 KiB, at so many MB/s.
+    pub(super) fn load(
+        &mut self,
+        load: &str,
+        listener: Listener,
+        rate: u32,
+        seconds: f64,
+    ) -> anyhow::Result<Phase> {
+        let Target { bootstrap, settings } = self.target(listener)?;
+        let words = format!(
+            "{load} --bootstrap={bootstrap} --topic={NAME} --partitions=4 --rate={rate} --seconds={seconds} --ramp=1"
+        );
+        let mut arguments: Vec<_> = words.split(' ').map(str::to_owned).collect();
+        arguments.extend(BOUNDED.map(|config| format!("--topic-config={config}")));
+        arguments.extend(settings.iter().map(|(key, value)| format!("--client={key}={value}")));
+        let phase =
+            Phase::of(&mut self.cluster, &arguments, Some(GENERATOR_CPU), &self.home, seconds + 120.0)?;
+        anyhow::ensure!(phase.outcome.failed == 0, "{} records have failed", phase.outcome.failed);
+        Ok(phase)
+    }
+
+    /// Seconds until so many clients have shaken hands and have their metadata. All stay connected.
+    pub(super) fn storm(&self, clients: usize) -> anyhow::Result<f64> {
+        let target = self.target(Listener::Tls)?;
+        let (address, tls) = (target.bootstrap.parse::<SocketAddr>()?, target.tls()?);
+        let connect = |_| -> anyhow::Result<Connection> {
+            let mut connection = Connection::open(address, NAME)?.encrypted(tls.as_ref())?;
+            connection.call(&ApiVersionsRequest::default(), 0)?;
+            connection.call(&MetadataRequest::default(), 9)?;
+            Ok(connection)
+        };
+        let began = Instant::now();
+        let _connected = std::thread::scope(|scope| {
+            let some = || (0..clients / AT_ONCE).map(connect).collect::<anyhow::Result<Vec<_>>>();
+            let threads: Vec<_> = (0..AT_ONCE).map(|_| scope.spawn(some)).collect();
+            let ended = threads
+                .into_iter()
+                .map(|it| it.join().map_err(|_| anyhow::anyhow!("a client's thread panicked"))?);
+            ended.collect::<anyhow::Result<Vec<_>>>()
+        })?;
+        Ok(began.elapsed().as_secs_f64())
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        self.cluster.nodes().for_each(crate::compare::Node::kill);
+        let _ = std::fs::remove_dir_all(&self.home);
+    }
+}

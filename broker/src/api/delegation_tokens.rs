@@ -1,0 +1,250 @@
+//! CreateDelegationToken (38), RenewDelegationToken (39) and ExpireDelegationToken (40): a user hands out a
+//! password that stands for it for a while (KIP-48, KIP-373).
+
+use std::sync::Arc;
+
+use ottla_quorum::{MetadataImage, MetadataRecord};
+use ottla_wire::messages::{
+    CreateDelegationTokenRequest, CreateDelegationTokenResponse, ExpireDelegationTokenRequest,
+    ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
+};
+use ottla_wire::records::metadata::{DelegationTokenRecord, RemoveDelegationTokenRecord};
+use ottla_wire::{ErrorCode, Str};
+use tracing::warn;
+
+use super::controlled::ControllerApi;
+use super::{RequestContext, forward};
+use crate::broker::{Broker, NodeContext};
+use crate::controller::{Controller, Decision, MAX_CHANGES, TopicError};
+use crate::security::{Evidence, Operation, Principal, Resource, Tokens};
+use crate::{clock, storage};
+
+/// The time in the answer to a client that may not ask.
+const NO_TIME: i64 = -1;
+
+/// Passes a request on to the controller. This broker refuses clients without a proof of their own, because
+/// the controller does not see their connection.
+pub(super) async fn handle<R: ControllerApi>(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: R,
+) -> R::Response {
+    match context.evidence {
+        Evidence::Own => forward::handle(broker, context, request).await,
+        Evidence::None | Evidence::Delegated => R::decide(broker, context, request).await,
+    }
+}
+
+/// The node's tokens, for a client that may deal with them.
+pub(super) fn tokens<'a>(
+    node: &'a NodeContext,
+    context: &RequestContext,
+) -> Result<&'a Arc<Tokens>, ErrorCode> {
+    if context.evidence != Evidence::Own {
+        return Err(ErrorCode::DelegationTokenRequestNotAllowed);
+    }
+    node.access.tokens.as_ref().ok_or(ErrorCode::DelegationTokenAuthDisabled)
+}
+
+/// Makes a token for the client, or for a user for whom it may make tokens.
+pub(crate) async fn create(
+    node: &NodeContext,
+    context: &RequestContext,
+    request: CreateDelegationTokenRequest,
+) -> CreateDelegationTokenResponse {
+    let kind = request.owner_principal_type.clone().unwrap_or_default();
+    let named = request.owner_principal_name.clone().filter(|name| !name.is_empty());
+    let owner = named.map_or_else(|| context.principal.clone(), |name| Principal { kind, name });
+    let made = make(node, context, &request, &owner).await;
+    let mut response = made.unwrap_or_else(|code| not_created(&request, &code.into()));
+    (response.principal_type, response.principal_name) = (owner.kind, owner.name);
+    if context.api_version >= 3 {
+        response.token_requester_principal_type = context.principal.kind.clone();
+        response.token_requester_principal_name = context.principal.name.clone();
+    }
+    response
+}
+
+async fn make(
+    node: &NodeContext,
+    context: &RequestContext,
+    request: &CreateDelegationTokenRequest,
+    owner: &Principal,
+) -> Result<CreateDelegationTokenResponse, ErrorCode> {
+    let (tokens, name) = (tokens(node, context)?, owner.to_string());
+    if *owner != context.principal && !node.allows(context, Operation::CreateTokens, Resource::User(&name)) {
+        return Err(ErrorCode::DelegationTokenAuthorizationFailed);
+    }
+    // A token of a node would be allowed everything.
+    if owner.is_node() || request.renewers.iter().any(|it| &*it.principal_type != "User") {
+        return Err(ErrorCode::InvalidPrincipalType);
+    }
+    let now = clock::now().0;
+    let end = now.saturating_add(at_most(request.max_lifetime_ms, tokens.settings.max_lifetime_ms));
+    let token = DelegationTokenRecord {
+        owner: name.into(),
+        requester: context.principal.to_string().into(),
+        renewers: request.renewers.iter().map(|it| format!("User:{}", it.principal_name).into()).collect(),
+        issue_timestamp: now,
+        max_timestamp: end,
+        expiration_timestamp: end.min(now.saturating_add(tokens.settings.expiry_ms)),
+        token_id: storage::random_uuid().map_err(|_| ErrorCode::UnknownServerError)?.to_string().into(),
+        ..Default::default()
+    };
+    let response = CreateDelegationTokenResponse {
+        issue_timestamp_ms: now,
+        expiry_timestamp_ms: token.expiration_timestamp,
+        max_timestamp_ms: end,
+        hmac: tokens.hmac(&token.token_id),
+        token_id: token.token_id.clone(),
+        ..Default::default()
+    };
+    write(node, |_| Ok(Decision { records: vec![token.into()], response })).await
+}
+
+/// Lets a token last longer, for its owner and its renewers.
+pub(crate) async fn renew(
+    node: &NodeContext,
+    context: &RequestContext,
+    request: RenewDelegationTokenRequest,
+) -> RenewDelegationTokenResponse {
+    let longest = node.access.tokens.as_ref().map_or(0, |tokens| tokens.settings.expiry_ms);
+    match end_after(node, context, &request.hmac, at_most(request.renew_period_ms, longest)).await {
+        Ok(expiry_timestamp_ms) => RenewDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() },
+        Err(code) => not_renewed(&request, &code.into()),
+    }
+}
+
+/// Lets a token end at another time, for its owner and its renewers.
+pub(crate) async fn expire(
+    node: &NodeContext,
+    context: &RequestContext,
+    request: ExpireDelegationTokenRequest,
+) -> ExpireDelegationTokenResponse {
+    match end_after(node, context, &request.hmac, request.expiry_time_period_ms).await {
+        Ok(expiry_timestamp_ms) => {
+            ExpireDelegationTokenResponse { expiry_timestamp_ms, ..Default::default() }
+        }
+        Err(code) => not_expired(&request, &code.into()),
+    }
+}
+
+/// Has the token with this secret end after `period_ms`. A negative period removes it. Returns its end.
+async fn end_after(
+    node: &NodeContext,
+    context: &RequestContext,
+    secret: &[u8],
+    period_ms: i64,
+) -> Result<i64, ErrorCode> {
+    let (tokens, secret) = (Arc::clone(tokens(node, context)?), secret.to_vec());
+    let (client, now) = (Str::from(context.principal.to_string()), clock::now().0);
+    let decide = move |image: &MetadataImage| {
+        let token = tokens.find(&image.security, &secret).ok_or(ErrorCode::DelegationTokenNotFound)?;
+        if token.owner != client && !token.renewers.contains(&client) {
+            return Err(ErrorCode::DelegationTokenOwnerMismatch);
+        }
+        if period_ms < 0 {
+            return Ok(Decision { records: vec![removal(token)], response: now });
+        }
+        Tokens::time_left(token, now).ok_or(ErrorCode::DelegationTokenExpired)?;
+        let end = token.max_timestamp.min(now.saturating_add(period_ms));
+        let changed = DelegationTokenRecord { expiration_timestamp: end, ..token.clone() };
+        Ok(Decision { records: vec![changed.into()], response: end })
+    };
+    write(node, decide).await
+}
+
+/// Removes the tokens that have ended, whenever this node is the active controller. Runs until it is dropped.
+pub(super) async fn remove_ended(node: Arc<NodeContext>) {
+    let Some(tokens) = &node.access.tokens else { return };
+    loop {
+        tokio::time::sleep(tokens.settings.check_interval).await;
+        let now = clock::now().0;
+        let decide = move |image: &MetadataImage| {
+            let ended = image.security.tokens.values().filter(|it| Tokens::time_left(it, now).is_none());
+            Ok(Decision { records: ended.take(MAX_CHANGES).map(removal).collect(), response: () })
+        };
+        if node.controller.is_active()
+            && let Err(error) = write(&node, decide).await
+        {
+            warn!(%error, "delegation tokens that have ended stay in the metadata");
+        }
+    }
+}
+
+/// Has the active controller decide and write.
+async fn write<T: Send + 'static>(
+    node: &NodeContext,
+    decide: impl FnOnce(&MetadataImage) -> Result<Decision<T>, ErrorCode> + Send + 'static,
+) -> Result<T, ErrorCode> {
+    let job = |controller: &mut Controller, (): &()| {
+        if !controller.image().metadata_version().is_some_and(|level| level.has_delegation_tokens()) {
+            return Ok(Err(ErrorCode::UnsupportedVersion));
+        }
+        match decide(controller.image()) {
+            Ok(decision) => Ok(Ok(controller.write(decision)?)),
+            Err(code) => Ok(Err(code)),
+        }
+    };
+    node.controller.decide((), |(), error| Err(error.code), job).await
+}
+
+fn removal(token: &DelegationTokenRecord) -> MetadataRecord {
+    RemoveDelegationTokenRecord { token_id: token.token_id.clone(), ..Default::default() }.into()
+}
+
+/// The time that a client wants, up to the `longest`. It gets the longest if it names none.
+fn at_most(wanted: i64, longest: i64) -> i64 {
+    if wanted > 0 { wanted.min(longest) } else { longest }
+}
+
+/// The times in a refusal: Kafka's brokers write -1, and its controllers 0.
+fn time_of(error: &TopicError) -> i64 {
+    use ErrorCode::{
+        DelegationTokenAuthorizationFailed, DelegationTokenRequestNotAllowed, InvalidPrincipalType,
+    };
+    match error.code {
+        DelegationTokenRequestNotAllowed | DelegationTokenAuthorizationFailed | InvalidPrincipalType => {
+            NO_TIME
+        }
+        _ => 0,
+    }
+}
+
+/// The response if no token is made.
+pub(crate) fn not_created(
+    _: &CreateDelegationTokenRequest,
+    error: &TopicError,
+) -> CreateDelegationTokenResponse {
+    CreateDelegationTokenResponse {
+        error_code: error.code.code(),
+        issue_timestamp_ms: time_of(error),
+        expiry_timestamp_ms: time_of(error),
+        max_timestamp_ms: time_of(error),
+        ..Default::default()
+    }
+}
+
+/// The response if a token is not renewed.
+pub(crate) fn not_renewed(
+    _: &RenewDelegationTokenRequest,
+    error: &TopicError,
+) -> RenewDelegationTokenResponse {
+    RenewDelegationTokenResponse {
+        error_code: error.code.code(),
+        expiry_timestamp_ms: time_of(error),
+        ..Default::default()
+    }
+}
+
+/// The response if a token keeps its end.
+pub(crate) fn not_expired(
+    _: &ExpireDelegationTokenRequest,
+    error: &TopicError,
+) -> ExpireDelegationTokenResponse {
+    ExpireDelegationTokenResponse {
+        error_code: error.code.code(),
+        expiry_timestamp_ms: time_of(error),
+        ..Default::default()
+    }
+}

@@ -1,0 +1,78 @@
+//! DescribeDelegationToken (41): the tokens that a client has to do with or may see, with their secrets.
+
+use std::collections::HashSet;
+use std::sync::Arc;
+
+use ottla_wire::Str;
+use ottla_wire::messages::describe_delegation_token_response::{
+    DescribedDelegationToken, DescribedDelegationTokenRenewer,
+};
+use ottla_wire::messages::{DescribeDelegationTokenRequest, DescribeDelegationTokenResponse};
+use ottla_wire::records::metadata::DelegationTokenRecord;
+
+use super::{RequestContext, delegation_tokens};
+use crate::broker::Broker;
+use crate::security::{Operation, Principal, Resource, Tokens};
+
+/// Leaves out the tokens that the client may not see.
+pub async fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: DescribeDelegationTokenRequest,
+) -> DescribeDelegationTokenResponse {
+    let tokens = match delegation_tokens::tokens(broker, context) {
+        Ok(tokens) => tokens,
+        Err(code) => {
+            return DescribeDelegationTokenResponse { error_code: code.code(), ..Default::default() };
+        }
+    };
+    let wanted: Option<HashSet<String>> = request.owners.map(|owners| {
+        owners.iter().map(|it| format!("{}:{}", it.principal_type, it.principal_name)).collect()
+    });
+    let is_wanted = |token: &&DelegationTokenRecord| {
+        wanted.as_ref().is_none_or(|wanted| parties(token).any(|it| wanted.contains(it)))
+    };
+    let client = context.principal.to_string();
+    let may_see = |token: &&DelegationTokenRecord| {
+        parties(token).any(|it| it == client)
+            || broker.would_allow(context, Operation::Describe, Resource::DelegationToken(&token.token_id))
+            || broker.would_allow(context, Operation::DescribeTokens, Resource::User(&token.owner))
+    };
+    let image = broker.image();
+    let shown = image.security.tokens.values().filter(is_wanted).filter(may_see);
+    let tokens = shown.filter_map(|token| described(token, tokens, context.api_version)).collect();
+    DescribeDelegationTokenResponse { tokens, ..Default::default() }
+}
+
+/// Who owns a token, who has asked for it, and who may renew it.
+fn parties(token: &DelegationTokenRecord) -> impl Iterator<Item = &str> {
+    [&token.owner, &token.requester].into_iter().chain(&token.renewers).map(|it| &**it)
+}
+
+fn described(
+    token: &DelegationTokenRecord,
+    tokens: &Tokens,
+    version: i16,
+) -> Option<DescribedDelegationToken> {
+    let parts = |text: &Str| Principal::parse(text).map(|it| (it.kind, it.name));
+    let (principal_type, principal_name) = parts(&token.owner)?;
+    let requester = parts(&token.requester).filter(|_| version >= 3).unwrap_or_default();
+    let renewer = |(principal_type, principal_name)| DescribedDelegationTokenRenewer {
+        principal_type,
+        principal_name,
+        ..Default::default()
+    };
+    Some(DescribedDelegationToken {
+        principal_type,
+        principal_name,
+        token_requester_principal_type: requester.0,
+        token_requester_principal_name: requester.1,
+        issue_timestamp: token.issue_timestamp,
+        expiry_timestamp: token.expiration_timestamp,
+        max_timestamp: token.max_timestamp,
+        token_id: token.token_id.clone(),
+        hmac: tokens.hmac(&token.token_id),
+        renewers: token.renewers.iter().filter_map(parts).map(renewer).collect(),
+        ..Default::default()
+    })
+}

@@ -1,0 +1,116 @@
+//! The keys that an identity provider publishes (RFC 7517), and the tokens that it has signed with them.
+//!
+//! Keys are fetched when they are old, or when a token names one that is not among them. One request is under
+//! way at a time, with a pause after it, so that false tokens do not flood the provider.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use arc_swap::ArcSwapOption;
+use jsonwebtoken::jwk::{Jwk, PublicKeyUse};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
+use serde_json::Value;
+use tokio::sync::Mutex;
+use tracing::warn;
+
+use super::{Claims, Provider, TokenError};
+
+/// The least time between two requests for the keys.
+const PAUSE: Duration = Duration::from_secs(2);
+
+/// Public keys for signatures.
+pub struct KeySet(Vec<(Jwk, DecodingKey)>);
+
+impl KeySet {
+    /// Reads a JWKS. Keys of unknown kinds are left out, and so are shared secrets: everybody can read them.
+    pub fn read(json: &[u8]) -> Option<Self> {
+        let set: Value =
+            serde_json::from_slice(json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json)).ok()?;
+        let usable = |key: &Value| {
+            let jwk: Jwk = serde_json::from_value(key.clone()).ok()?;
+            let key = DecodingKey::from_jwk(&jwk).ok()?;
+            let signs = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
+            (signs && key.family() != AlgorithmFamily::Hmac).then_some((jwk, key))
+        };
+        Some(Self(set.get("keys")?.as_array()?.iter().filter_map(usable).collect()))
+    }
+
+    /// The claims of a token that one of the keys has signed.
+    ///
+    /// # Errors
+    /// None of them has.
+    pub fn verify(&self, token: &str) -> Result<Claims, TokenError> {
+        let header = header(token)?;
+        let is_named = |jwk: &Jwk| header.kid.is_none() || jwk.common.key_id == header.kid;
+        let mut named = self.0.iter().filter(|(jwk, _)| is_named(jwk)).peekable();
+        named.peek().ok_or(TokenError::UnknownKey)?;
+        // `claims` judges what the token says.
+        let mut signature_alone = Validation::new(header.alg);
+        (signature_alone.validate_exp, signature_alone.validate_aud) = (false, false);
+        signature_alone.required_spec_claims.clear();
+        let mut fitting = named.filter(|(_, key)| key.family() == header.alg.family());
+        let verified = fitting.find_map(|(_, key)| jsonwebtoken::decode(token, key, &signature_alone).ok());
+        verified.map(|token| token.claims).ok_or(TokenError::Signature)
+    }
+}
+
+/// The header of a token that needs no extension of JWS.
+fn header(token: &str) -> Result<Header, TokenError> {
+    jsonwebtoken::decode_header(token).ok().filter(|it| it.crit.is_none()).ok_or(TokenError::Malformed)
+}
+
+/// The keys of one provider, as far as they are known.
+pub(super) struct PublishedKeys {
+    provider: Provider,
+    refresh: Duration,
+    known: ArcSwapOption<(KeySet, Instant)>,
+    /// Locked while a request is under way.
+    last: Mutex<Option<Attempt>>,
+}
+
+struct Attempt {
+    ended: Instant,
+    outcome: Result<(), TokenError>,
+}
+
+impl PublishedKeys {
+    pub(super) fn new(provider: Provider, refresh: Duration) -> Self {
+        Self { provider, refresh, known: ArcSwapOption::empty(), last: Mutex::new(None) }
+    }
+
+    /// The claims of a token that the provider has signed. Known keys count while the provider is away.
+    pub(super) async fn verify(&self, token: &str) -> Result<Claims, TokenError> {
+        header(token)?;
+        let by_known =
+            || self.known.load().as_ref().map_or(Err(TokenError::UnknownKey), |it| it.0.verify(token));
+        let is_fresh = self.known.load().as_ref().is_some_and(|it| it.1.elapsed() < self.refresh);
+        let verdict = by_known();
+        if is_fresh && verdict != Err(TokenError::UnknownKey) {
+            return verdict;
+        }
+        let fetched = self.fetch().await;
+        match by_known() {
+            Err(TokenError::UnknownKey) => fetched.and(Err(TokenError::UnknownKey)),
+            verdict => verdict,
+        }
+    }
+
+    /// Waits for the next answer of the provider. All who wait share it.
+    async fn fetch(&self) -> Result<(), TokenError> {
+        let wanted = Instant::now();
+        let mut last = self.last.lock().await;
+        match &*last {
+            Some(attempt) if attempt.ended >= wanted => return attempt.outcome.clone(),
+            Some(attempt) => tokio::time::sleep_until((attempt.ended + PAUSE).into()).await,
+            None => {}
+        }
+        let no_keys = || TokenError::Provider("sasl.oauthbearer.jwks.endpoint.url has no JWKS".to_owned());
+        let keys = self.provider.get().await.and_then(|json| KeySet::read(&json).ok_or_else(no_keys));
+        let outcome = keys.map(|keys| self.known.store(Some(Arc::new((keys, Instant::now())))));
+        if let Err(error) = &outcome {
+            warn!(%error, "the keys of the identity provider stay as they were");
+        }
+        *last = Some(Attempt { ended: Instant::now(), outcome: outcome.clone() });
+        outcome
+    }
+}

@@ -1,0 +1,99 @@
+//! Tokens of an identity provider. The provider vouches for a token's claims, by its signature (`keys`) or
+//! when it is asked (`introspection`). Then the `claims` must fit this listener.
+
+mod claims;
+mod introspection;
+mod keys;
+mod provider;
+
+use super::sasl::{Bearer, Identity};
+use super::tls::TlsError;
+use crate::clock;
+use crate::config::{OAuth, TokenCheck};
+use introspection::Introspection;
+pub use keys::KeySet;
+use keys::PublishedKeys;
+use provider::Provider;
+
+/// The longest token, in bytes. Those with hundreds of groups have a quarter of it.
+const LONGEST_TOKEN: usize = 64 * 1024;
+
+/// What a token says.
+type Claims = serde_json::Map<String, serde_json::Value>;
+
+/// Why a token does not count. No message holds a part of the token.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum TokenError {
+    /// Its size.
+    #[error("the token is longer than {LONGEST_TOKEN} bytes")]
+    TooLong,
+    /// Its form.
+    #[error("the token is no signed JWT")]
+    Malformed,
+    /// Its key.
+    #[error("the token's key is not among those at sasl.oauthbearer.jwks.endpoint.url")]
+    UnknownKey,
+    /// Its signature.
+    #[error("the token's signature is wrong, or of an algorithm that its key is not for")]
+    Signature,
+    /// The provider's verdict.
+    #[error("the identity provider says that the token is not active")]
+    Inactive,
+    /// What it says.
+    #[error("the token {0}")]
+    Claim(&'static str),
+    /// Nobody knows whether it counts.
+    #[error("the identity provider cannot be asked: {0}")]
+    Provider(String),
+}
+
+/// Judges the tokens of one listener.
+pub struct Validator {
+    settings: OAuth,
+    voucher: Voucher,
+}
+
+enum Voucher {
+    Keys(PublishedKeys),
+    Introspection(Introspection),
+}
+
+impl Validator {
+    /// The provider is not asked before the first token comes, so that a node starts without it.
+    pub(super) fn new(settings: &OAuth) -> Result<Self, TlsError> {
+        let provider = |url| Provider::new(url, settings.authorities.as_deref());
+        let voucher = match &settings.check {
+            TokenCheck::Signature { url, refresh } => {
+                Voucher::Keys(PublishedKeys::new(provider(url)?, *refresh))
+            }
+            TokenCheck::Introspection { url, client, secret } => {
+                Voucher::Introspection(Introspection::new(provider(url)?, client, secret))
+            }
+        };
+        Ok(Self { settings: settings.clone(), voucher })
+    }
+
+    pub(super) fn settings(&self) -> &OAuth {
+        &self.settings
+    }
+
+    /// Whose token it is.
+    ///
+    /// # Errors
+    /// It does not count, or the provider cannot say.
+    pub async fn validate(&self, bearer: &Bearer) -> Result<Identity, TokenError> {
+        let token = &bearer.token.0;
+        if token.len() > LONGEST_TOKEN {
+            return Err(TokenError::TooLong);
+        }
+        let claims = match &self.voucher {
+            Voucher::Keys(keys) => keys.verify(token).await?,
+            Voucher::Introspection(introspection) => introspection.ask(token).await?,
+        };
+        let identity = claims::judge(&claims, &self.settings, clock::now())?;
+        if bearer.on_behalf_of.as_deref().is_some_and(|name| name != &*identity.principal.name) {
+            return Err(TokenError::Claim("is of another user than the client wants to act for"));
+        }
+        Ok(identity)
+    }
+}

@@ -1,0 +1,119 @@
+//! A node that is closed and opened while it runs, by its security file.
+
+use ottla_client::admin::{AccessReport, Lack, fingerprint};
+use ottla_wire::messages::{ApiVersionsRequest, CreateAclsRequest, MetadataRequest};
+use tempfile::NamedTempFile;
+
+use super::access::may;
+use super::sasl::{self, PLAIN, authenticated};
+use super::tls::{Keys, is_served};
+use crate::common::{Client, TestNode, batch};
+
+const PATH: &str = "ottla.security.config.path";
+
+fn file(text: &str) -> NamedTempFile {
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, text).unwrap();
+    file
+}
+
+/// Changes the file, and has the node read it now.
+fn set(node: &TestNode, file: &NamedTempFile, text: &str) -> AccessReport {
+    std::fs::write(file, text).unwrap();
+    node.node.broker().access.reload();
+    node.node.broker().access.report()
+}
+
+async fn is_answered(client: &mut Client) -> bool {
+    client.try_send(&MetadataRequest::default(), 9).await.is_some()
+        && client.try_receive::<MetadataRequest>(9).await.is_some()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_listener_closes_and_opens_while_the_node_runs() {
+    let open = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:PLAINTEXT";
+    let closed = "ssl.client.auth=required\nlistener.name.ssl.ottla.plaintext.enable=true";
+    let (keys, file) = (Keys::new(), file(open));
+    let node = keys.node(&[(PATH, file.path().to_str().unwrap())]).await;
+    let plain = async || Client::connect(node.node.address("SSL").unwrap()).await;
+    let served = async || {
+        let ada = Some(keys.authority.sign("ada"));
+        [
+            is_answered(&mut plain().await).await,
+            is_served(&keys, &node, None).await,
+            is_served(&keys, &node, ada).await,
+        ]
+    };
+    let mut old = plain().await;
+    assert_eq!(served().await, [true, false, false]);
+
+    set(&node, &file, &format!("{closed}\nlistener.name.ssl.ottla.anonymous.enable=true"));
+    assert!(is_answered(&mut old).await);
+    let seen = node.node.broker().access.report().open_clients;
+    assert_eq!(seen.iter().map(|it| it.what.lacks).collect::<Vec<_>>(), [Lack::Tls, Lack::Authentication]);
+    assert_eq!(served().await, [true; 3]);
+
+    for (text, problems) in
+        [(closed, 0), ("", 1), ("ssl.client.auth=maybe", 1), ("ssl.keystore.location=/nowhere", 1)]
+    {
+        let report = set(&node, &file, text);
+        assert_eq!(
+            (report.in_force, report.problems.len()),
+            (Some(fingerprint(closed.as_bytes())), problems)
+        );
+        assert_eq!(served().await, [false, false, true], "{text}");
+    }
+    assert!(!is_answered(&mut old).await, "a connection from before is no way around it");
+
+    set(&node, &file, open);
+    assert_eq!(served().await, [true, false, false]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn clients_may_go_without_sasl_as_long_as_the_file_says() {
+    let file = file("listener.name.sasl_plaintext.ottla.anonymous.enable=true");
+    let node = sasl::node(&[PLAIN, (PATH, file.path().to_str().unwrap())]).await;
+    let mut ada = authenticated(&node, "ada", "lovelace").await;
+    ada.create_topic("orders", 1, &[]).await;
+    assert_eq!(node.node.broker().access.report().open_clients, []);
+
+    let (mut anonymous, mut undecided, mut begun) =
+        (sasl::connect(&node).await, sasl::connect(&node).await, sasl::connect(&node).await);
+    undecided.call(&ApiVersionsRequest::default(), 0).await;
+    let longer_than_a_login = batch(&[&"x".repeat(600_000)], None);
+    assert_eq!(anonymous.produce("orders", 0, longer_than_a_login).await.error_code, 0);
+    assert_eq!(node.node.broker().access.report().open_clients.len(), 1);
+    sasl::choose(&mut begun, "PLAIN").await;
+    assert!(!is_answered(&mut begun).await, "who begins is held to the outcome");
+
+    set(&node, &file, "# closed");
+    assert!(
+        is_answered(&mut ada).await
+            && !is_answered(&mut anonymous).await
+            && !is_answered(&mut undecided).await
+    );
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_trial_allows_and_notes_what_it_would_refuse() {
+    let enforced = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\nsuper.users=User:ANONYMOUS";
+    let file = file(&format!("{enforced}\nottla.authorizer.trial.enable=true"));
+    let node = sasl::node(&[PLAIN, (PATH, file.path().to_str().unwrap())]).await;
+    let creations = vec![may("User:ada", 5, "orders")];
+    node.client().await.call(&CreateAclsRequest { creations, ..Default::default() }, 3).await;
+    let mut ada = authenticated(&node, "ada", "lovelace").await;
+    ada.create_topic("orders", 1, &[]).await;
+    let mut produced = async || ada.produce("orders", 0, batch(&["a"], None)).await.error_code;
+    assert_eq!(produced().await, 0);
+
+    let denials = set(&node, &file, enforced).denials;
+    let denials: Vec<_> =
+        denials.iter().map(|it| [&it.what.principal, &it.what.operation, &it.what.resource]).collect();
+    assert_eq!(denials, [["User:ada", "Write", "orders"]], "no right on the cluster is missed");
+    assert_eq!(produced().await, 29);
+    set(&node, &file, &format!("{enforced};User:ada"));
+    assert_eq!(produced().await, 0);
+    node.stop().await;
+}

@@ -1,0 +1,211 @@
+//! Clients with tokens of an identity provider, which is a mock on this machine.
+
+use std::sync::Arc;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+use futures::future::join_all;
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
+use ottla_wire::messages::SaslAuthenticateRequest;
+use parking_lot::Mutex;
+use rcgen::KeyPair;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
+use serde_json::{Value, json};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::sasl::{choose, connect, node};
+use super::tls::Authority;
+use crate::common::{TestNode, now_ms};
+
+const JWKS: &str = "listener.name.sasl_plaintext.oauthbearer.sasl.oauthbearer.jwks.endpoint.url";
+const TRUST: &str = "ottla.oauthbearer.truststore.certificates";
+
+/// Gives one answer to all requests over HTTPS, and keeps them. With `null` it is out of order.
+struct Provider {
+    url: String,
+    authority: String,
+    answer: Mutex<Value>,
+    requests: Mutex<Vec<String>>,
+}
+
+impl Provider {
+    async fn start(answer: Value) -> Arc<Self> {
+        let authority = Authority::new();
+        let (certificate, key) = authority.sign("provider");
+        let chain = vec![CertificateDer::from_pem_slice(certificate.as_bytes()).unwrap()];
+        let config = rustls::ServerConfig::builder().with_no_client_auth();
+        let config = config.with_single_cert(chain, PrivateKeyDer::from_pem_slice(key.as_bytes()).unwrap());
+        let tls = tokio_rustls::TlsAcceptor::from(Arc::new(config.unwrap()));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("https://localhost:{}/realm", listener.local_addr().unwrap().port());
+        let provider = Arc::new(Self {
+            url,
+            authority: authority.0.pem(),
+            answer: answer.into(),
+            requests: Mutex::default(),
+        });
+        let serving = Arc::clone(&provider);
+        tokio::spawn(async move {
+            while let Ok((socket, _)) = listener.accept().await {
+                let Ok(mut stream) = tls.accept(socket).await else { continue };
+                let mut request = Vec::with_capacity(4096);
+                stream.read_buf(&mut request).await.unwrap();
+                serving.requests.lock().push(String::from_utf8(request).unwrap());
+                let body = serving.answer.lock().to_string();
+                let status = if body == "null" { 503 } else { 200 };
+                let response = format!("HTTP/1.1 {status} -\r\ncontent-length: {}\r\n\r\n{body}", body.len());
+                stream.write_all(response.as_bytes()).await.unwrap();
+            }
+        });
+        provider
+    }
+
+    async fn node(&self, key: &str, more: &[(&str, &str)]) -> TestNode {
+        let settings = [
+            ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+            ("sasl.oauthbearer.expected.issuer", "us"),
+            ("sasl.oauthbearer.expected.audience", "kafka,queues"),
+            (TRUST, &self.authority),
+            (key, &self.url),
+        ];
+        node(&[&settings, more].concat()).await
+    }
+}
+
+/// A key with its id.
+struct Key(&'static str, KeyPair);
+
+impl Key {
+    fn new(id: &'static str) -> Self {
+        Self(id, KeyPair::generate().unwrap())
+    }
+
+    fn published(&self) -> Value {
+        let (x, y) = self.1.public_key_raw()[1..].split_at(32);
+        let own =
+            json!({"kty": "EC", "crv": "P-256", "kid": self.0, "x": BASE64.encode(x), "y": BASE64.encode(y)});
+        json!({"keys": [{"kty": "of the future"}, {"kty": "oct", "k": BASE64.encode([7; 32])}, own]})
+    }
+
+    fn sign(&self, changes: Value) -> String {
+        let header = Header { kid: Some(self.0.to_owned()), ..Header::new(Algorithm::ES256) };
+        jsonwebtoken::encode(&header, &claims(changes), &EncodingKey::from_ec_der(&self.1.serialize_der()))
+            .unwrap()
+    }
+}
+
+fn claims(mut changes: Value) -> Value {
+    let mut claims = json!({"iss": "us", "aud": ["mail", "kafka"], "sub": "ada", "exp": after(600)});
+    claims.as_object_mut().unwrap().append(changes.as_object_mut().unwrap());
+    claims
+}
+
+fn after(seconds: i64) -> i64 {
+    now_ms() / 1000 + seconds
+}
+
+/// For how many minutes the client is believed, or what happened to it instead.
+async fn login(node: &TestNode, token: &str) -> Result<i64, &'static str> {
+    let message = |text: String| SaslAuthenticateRequest { auth_bytes: text.into(), ..Default::default() };
+    let mut client = connect(node).await;
+    choose(&mut client, "OAUTHBEARER").await;
+    client.send(&message(format!("n,a=ada,\x01auth=Bearer {token}\x01\x01")), 2).await;
+    let (_, answer) = client.try_receive::<SaslAuthenticateRequest>(2).await.ok_or("closed")?;
+    assert_eq!(answer.error_code, 0);
+    if answer.auth_bytes.is_empty() {
+        return Ok((answer.session_lifetime_ms + 30_000) / 60_000);
+    }
+    assert_eq!(client.call(&message("\x01".to_owned()), 2).await.error_code, 58);
+    assert!(client.is_closed().await);
+    Err("denied")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_counts_if_the_provider_signed_it_for_us() {
+    let key = Key::new("one");
+    let provider = Provider::start(key.published()).await;
+    let node = provider.node(JWKS, &[]).await;
+    assert_eq!(login(&node, &key.sign(json!({}))).await, Ok(10));
+    assert_eq!(login(&node, &key.sign(json!({"aud": "queues"}))).await, Ok(10));
+    let wrong = json!([
+        {"iss": "them"}, {"iss": null}, {"aud": "mail"}, {"aud": null}, {"sub": ""}, {"sub": "bob"},
+        {"exp": after(-60)}, {"exp": null}, {"nbf": after(300)}, {"padding": "x".repeat(370_000)},
+    ]);
+    let right = claims(json!({}));
+    let forged = [
+        Key::new("one").sign(json!({})),
+        format!("{}.{}.", BASE64.encode(r#"{"alg":"none"}"#), BASE64.encode(right.to_string())),
+        jsonwebtoken::encode(&Header::default(), &right, &EncodingKey::from_secret(&[7; 32]).unwrap())
+            .unwrap(),
+    ];
+    for (place, token) in
+        wrong.as_array().unwrap().iter().map(|it| key.sign(it.clone())).chain(forged).enumerate()
+    {
+        assert_eq!(login(&node, &token).await, Err("denied"), "{place}");
+    }
+    assert_eq!(provider.requests.lock().len(), 1);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_follow_the_provider() {
+    let (old, new) = (Key::new("old"), Key::new("new"));
+    let (of_old, of_new) = (old.sign(json!({})), new.sign(json!({})));
+    let provider = Provider::start(old.published()).await;
+    let node = provider.node(JWKS, &[]).await;
+    assert_eq!(join_all((0..40).map(|_| login(&node, &of_new))).await, [Err("denied"); 40]);
+    assert!(provider.requests.lock().len() <= 4, "unknown keys do not flood the provider");
+    *provider.answer.lock() = new.published();
+    assert_eq!(login(&node, &of_new).await, Ok(10), "the first token of a new key counts");
+    node.stop().await;
+
+    let node = provider.node(JWKS, &[("sasl.oauthbearer.jwks.endpoint.refresh.ms", "0")]).await;
+    assert_eq!(login(&node, &of_new).await, Ok(10));
+    *provider.answer.lock() = Value::Null;
+    assert_eq!(tokio::join!(login(&node, &of_new), login(&node, &of_old)), (Ok(10), Err("closed")));
+    *provider.answer.lock() = old.published();
+    assert_eq!(login(&node, &of_new).await, Err("denied"), "its key was taken back");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn checks_are_as_lenient_as_configured() {
+    let key = Key::new("one");
+    let lenient = [
+        ("sasl.oauthbearer.expected.issuer", ""),
+        ("sasl.oauthbearer.allow.unverified.issuer", "true"),
+        ("sasl.oauthbearer.expected.audience", ""),
+        ("sasl.oauthbearer.allow.unverified.audience", "true"),
+        ("sasl.oauthbearer.clock.skew.seconds", "600"),
+        ("sasl.oauthbearer.sub.claim.name", "name"),
+    ];
+    let node = Provider::start(key.published()).await.node(JWKS, &lenient).await;
+    let token = key.sign(json!({"iss": "them", "aud": "mail", "nbf": after(300), "sub": "7", "name": "ada"}));
+    assert_eq!(login(&node, &token).await, Ok(10));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_provider_is_asked_about_opaque_tokens() {
+    let url = "ottla.oauthbearer.introspection.endpoint.url";
+    let client = [
+        ("ottla.oauthbearer.introspection.client.id", "a"),
+        ("ottla.oauthbearer.introspection.client.secret", "b"),
+    ];
+    let provider = Provider::start(Value::Null).await;
+    let node = provider.node(url, &client).await;
+    assert_eq!(login(&node, "x&y=z").await, Err("closed"));
+    *provider.answer.lock() = claims(json!({"active": true}));
+    assert_eq!(join_all((0..5).map(|_| login(&node, "x&y=z"))).await, [Ok(10); 5]);
+    let [_, request] = provider.requests.lock().clone().try_into().unwrap();
+    assert!(request.contains("Basic YTpi") && request.contains("token=x%26y%3Dz&"), "{request}");
+    for (token, answer) in [("a", json!({"active": false})), ("b", json!({"active": true, "aud": "mail"}))] {
+        *provider.answer.lock() = claims(answer);
+        assert_eq!(login(&node, token).await, Err("denied"));
+    }
+    node.stop().await;
+
+    let node = provider.node(url, &[(TRUST, "")]).await;
+    assert_eq!(login(&node, "c").await, Err("closed"), "no public authority has signed the provider");
+    node.stop().await;
+}

@@ -1,0 +1,136 @@
+"""Delegation tokens and tokens of an identity provider, with Kafka's tools: Apache Kafka and we say the same."""
+
+import base64
+import json
+import re
+import subprocess
+import time
+
+import nodes
+import pytest
+from certificates import openssl
+from closed import Closed
+from confluent_kafka import Producer
+
+OAUTH = "org.apache.kafka.common.security.oauthbearer"
+
+
+def encoded(data: bytes) -> str:
+    return base64.urlsafe_b64encode(data).decode().rstrip("=")
+
+
+class Provider:
+    """An RSA key, which is published in a file."""
+
+    def __init__(self, home):
+        self.home, self.keys, self.token = home, home / "jwks.json", home / "token"
+        openssl(home, "genrsa", "-out", "key", "2048")
+        openssl(home, "rsa", "-in", "key", "-noout", "-modulus", "-out", "modulus")
+        modulus = bytes.fromhex((home / "modulus").read_text().partition("=")[2].strip())
+        self.keys.write_text(
+            json.dumps({"keys": [{"kty": "RSA", "kid": "one", "use": "sig", "n": encoded(modulus), "e": "AQAB"}]})
+        )
+
+    def issue(self, seconds: int = 600, audience: str = "kafka") -> str:
+        now = int(time.time())
+        claims = {"iss": "us", "aud": audience, "sub": "ada", "iat": now, "exp": now + seconds}
+        signed = ".".join(encoded(json.dumps(part).encode()) for part in ({"alg": "RS256", "kid": "one"}, claims))
+        signature = subprocess.check_output(["openssl", "dgst", "-sha256", "-sign", self.home / "key"], input=signed.encode())
+        return f"{signed}.{encoded(signature)}"
+
+
+@pytest.fixture(scope="module")
+def provider(tmp_path_factory):
+    provider = Provider(tmp_path_factory.mktemp("provider"))
+    with pytest.MonkeyPatch.context() as patch:
+        urls = f"{provider.keys.as_uri()},{provider.token.as_uri()}"
+        patch.setenv("JAVA_TOOL_OPTIONS", f"-Dorg.apache.kafka.sasl.oauthbearer.allowed.urls={urls}")
+        yield provider
+
+
+@pytest.fixture(scope="module")
+def both(tmp_path_factory, provider):
+    settings = {
+        "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+        "super.users": "User:ANONYMOUS;User:ada",
+        "delegation.token.secret.key": "of all nodes",
+        "listener.name.sasl_ssl.sasl.enabled.mechanisms": "SCRAM-SHA-512,OAUTHBEARER",
+        "sasl.oauthbearer.jwks.endpoint.url": provider.keys.as_uri(),
+        "sasl.oauthbearer.expected.issuer": "us",
+        "sasl.oauthbearer.expected.audience": "kafka",
+        "listener.name.sasl_ssl.oauthbearer.sasl.jaas.config": f"{OAUTH}.OAuthBearerLoginModule required;",
+        "listener.name.sasl_ssl.oauthbearer.sasl.server.callback.handler.class": f"{OAUTH}.OAuthBearerValidatorCallbackHandler",
+    }
+    both = [Closed(tmp_path_factory.mktemp("shared-tokens"), settings, kind) for kind in (nodes.Apache, nodes.Ottla)]
+    yield both
+    for closed in both:
+        closed.node.stop()
+
+
+def life_of_a_token(closed) -> str:
+    """What the tool prints, without ids, secrets and times."""
+    ada, create = closed.java("SASL_SSL"), ("--create", "--max-life-time-period", "-1", "--renewer-principal", "User:bob")
+    printed = closed.tool("DelegationTokenCommand", ada, *create)
+    token, secret = printed.splitlines()[-1].split()[:2]
+    printed += closed.tool("DelegationTokenCommand", ada, "--describe")
+    printed += closed.tool("DelegationTokenCommand", ada, "--renew", "--renew-time-period", "-1", "--hmac", secret)
+    holder = closed.java("SASL_SSL", f'username="{token}" password="{secret}" tokenauth="true"')
+    assert "Created" in closed.tool("TopicCommand", holder, "--create", "--topic", "delegated")
+    with pytest.raises(AssertionError, match="Delegation Token requests are not allowed"):
+        closed.tool("DelegationTokenCommand", holder, *create)
+    printed += closed.tool("DelegationTokenCommand", ada, "--expire", "--expiry-time-period", "-1", "--hmac", secret)
+    with pytest.raises(AssertionError, match="invalid credentials"):
+        closed.tool("TopicCommand", holder, "--list")
+    return re.sub(r"\d{4}-\d\d-\d\dT[\d:]+", "TIME", printed.replace(token, "ID").replace(secret, "SECRET"))
+
+
+def test_a_delegation_token_stands_for_its_owner_until_it_ends(both):
+    apaches, ours = map(life_of_a_token, both)
+    assert ours == apaches
+
+
+def users_and_entries(closed) -> list[str]:
+    bob, entries = (
+        ("--entity-type", "users", "--entity-name", "bob"),
+        ("--allow-principal", "User:bob", "--producer", "--topic", "t"),
+    )
+    commands = [
+        ("ConfigCommand", "--alter", *bob, "--add-config", "SCRAM-SHA-512=[iterations=8192,password=x]"),
+        ("ConfigCommand", "--describe", *bob),
+        ("AclCommand", "--add", *entries),
+        ("AclCommand", "--list"),
+        ("AclCommand", "--remove", "--force", *entries),
+    ]
+    return sorted(
+        line.strip() for name, *rest in commands for line in closed.tool(name, closed.java("SASL_SSL"), *rest).splitlines()
+    )
+
+
+def test_the_tools_for_users_and_entries_print_the_same(both):
+    apaches, ours = map(users_and_entries, both)
+    assert ours == apaches and "iterations=8192" in "".join(ours)
+
+
+def test_java_gets_in_with_a_token_that_is_meant_for_kafka(both, provider, name):
+    login = {
+        "sasl.mechanism": "OAUTHBEARER",
+        "sasl.jaas.config": f"{OAUTH}.OAuthBearerLoginModule required;",
+        "sasl.login.callback.handler.class": f"{OAUTH}.OAuthBearerLoginCallbackHandler",
+        "sasl.oauthbearer.token.endpoint.url": provider.token.as_uri(),
+    }
+    for closed in both:
+        provider.token.write_text(provider.issue())
+        assert "Created" in closed.tool("TopicCommand", closed.java("SASL_SSL") | login, "--create", "--topic", name)
+        provider.token.write_text(provider.issue(audience="mail"))
+        with pytest.raises(AssertionError, match='{"status":"invalid_token"}'):
+            closed.tool("TopicCommand", closed.java("SASL_SSL") | login, "--list")
+
+
+def test_librdkafka_goes_on_with_the_next_token(both, provider, name):
+    login = {"sasl.mechanism": "OAUTHBEARER", "oauth_cb": lambda _: (provider.issue(5), time.time() + 3)}
+    producer, errors = Producer(both[1].librdkafka("SASL_SSL") | login), []
+    for _ in range(40):
+        producer.produce(name, b"x", on_delivery=lambda error, _: errors.append(error))
+        producer.flush(30)
+        time.sleep(0.2)
+    assert errors == [None] * 40

@@ -147,8 +147,16 @@ spec:
                     description: 'Not allowed: the operator makes the certificates.'
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  ottla.authorizer.trial.enable:
+                    description: 'Not allowed: set spec.security.target.'
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   ottla.http.listener:
                     description: 'Not allowed: health and metrics answer on port 9404.'
+                    nullable: true
+                    x-kubernetes-int-or-string: true
+                  ottla.security.config.path:
+                    description: 'Not allowed: the operator writes that file.'
                     nullable: true
                     x-kubernetes-int-or-string: true
                   process.roles:
@@ -210,6 +218,12 @@ spec:
                 - message: 'spec.config[authorizer.class.name] is set by the operator: set spec.authorization'
                   reason: FieldValueForbidden
                   rule: '!has(self.authorizer__dot__class__dot__name)'
+                - message: 'spec.config[ottla.security.config.path] is set by the operator: the operator writes that file'
+                  reason: FieldValueForbidden
+                  rule: '!has(self.ottla__dot__security__dot__config__dot__path)'
+                - message: 'spec.config[ottla.authorizer.trial.enable] is set by the operator: set spec.security.target'
+                  reason: FieldValueForbidden
+                  rule: '!has(self.ottla__dot__authorizer__dot__trial__dot__enable)'
                 - message: 'spec.config[ottla.http.listener] is set by the operator: health and metrics answer on port 9404'
                   reason: FieldValueForbidden
                   rule: '!has(self.ottla__dot__http__dot__listener)'
@@ -434,16 +448,83 @@ spec:
                       description: How clients say who they are. When absent they are not asked, and all of them are `User:ANONYMOUS`.
                       nullable: true
                       properties:
+                        oauth:
+                          description: The identity provider.
+                          nullable: true
+                          properties:
+                            audience:
+                              description: What tokens must have in `aud`.
+                              maxLength: 1024
+                              minLength: 1
+                              type: string
+                            clientSecret:
+                              description: A Secret with the `username` and `password` by which brokers ask there.
+                              maxLength: 253
+                              nullable: true
+                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                              type: string
+                            introspectionUrl:
+                              description: Where the provider is asked about each token.
+                              maxLength: 1024
+                              nullable: true
+                              pattern: ^https?://\S+$
+                              type: string
+                            issuer:
+                              description: What tokens must have in `iss`.
+                              maxLength: 1024
+                              minLength: 1
+                              type: string
+                            jwksUrl:
+                              description: Where the provider publishes the keys that it signs tokens with.
+                              maxLength: 1024
+                              nullable: true
+                              pattern: ^(https?://|file:)\S+$
+                              type: string
+                            userClaim:
+                              description: The claim that names the user; `sub` when absent.
+                              maxLength: 256
+                              minLength: 1
+                              nullable: true
+                              type: string
+                          required:
+                          - audience
+                          - issuer
+                          type: object
+                          x-kubernetes-validations:
+                          - message: 'spec.listeners[].authentication.oauth: set either jwksUrl, or introspectionUrl with clientSecret'
+                            rule: has(self.jwksUrl) != has(self.introspectionUrl) && has(self.introspectionUrl) == has(self.clientSecret)
+                        trustSecret:
+                          description: |-
+                            A Secret with authorities in `ca.crt`. With `tls` they sign clients, beside the cluster's own. With
+                            `oauth` they sign the identity provider, in place of the public ones.
+                          maxLength: 253
+                          nullable: true
+                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                          type: string
                         type:
                           description: By what.
                           enum:
                           - scram-sha-512
                           - scram-sha-256
                           - tls
+                          - oauth
                           type: string
                       required:
                       - type
                       type: object
+                      x-kubernetes-validations:
+                      - message: spec.listeners[].authentication.oauth belongs to type oauth, which needs it
+                        rule: (self.type == 'oauth') == has(self.oauth)
+                      - message: spec.listeners[].authentication.trustSecret belongs to types tls and oauth
+                        rule: '!has(self.trustSecret) || self.type in [''tls'', ''oauth'']'
+                    certificateSecret:
+                      description: |-
+                        A Secret with a certificate of yours that all brokers show on this listener, in `tls.crt` and
+                        `tls.key`. It must be for the hosts that they advertise. A change restarts nothing.
+                      maxLength: 253
+                      nullable: true
+                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                      type: string
                     externalTrafficPolicy:
                       description: Kubernetes' field of a Service.
                       enum:
@@ -561,6 +642,8 @@ spec:
                     rule: '!has(self.authentication) || self.authentication.type != ''tls'' || (has(self.tls) && self.tls)'
                   - message: 'spec.listeners[].alternativeNames are for certificates, which the listener has with tls: true'
                     rule: '!has(self.alternativeNames) || (has(self.tls) && self.tls)'
+                  - message: 'spec.listeners[].certificateSecret needs tls: true'
+                    rule: '!has(self.certificateSecret) || (has(self.tls) && self.tls)'
                 maxItems: 8
                 minItems: 1
                 type: array
@@ -1789,6 +1872,90 @@ spec:
                     type: array
                     x-kubernetes-list-type: atomic
                 type: object
+              security:
+                description: |-
+                  How a running cluster gets from open to closed, and which authorities sign its certificates. A change
+                  restarts nothing.
+                nullable: true
+                properties:
+                  clientsCa:
+                    description: The authority that signs the certificates of users.
+                    nullable: true
+                    properties:
+                      generation:
+                        description: Another number replaces the operator's own authority by one with a new key.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      leadSeconds:
+                        description: |-
+                          How long clients get to learn of a new authority before it signs. When absent: no time if the former
+                          one can vouch for it, else 180 days.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      secretName:
+                        description: |-
+                          A Secret with an authority of yours, in `tls.crt` and `tls.key`. It must sign nothing but for this
+                          cluster. When absent the operator makes one.
+                        maxLength: 253
+                        nullable: true
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      trustFormer:
+                        description: '`false` ends the trust in former authorities now. Otherwise they are trusted until they expire.'
+                        nullable: true
+                        type: boolean
+                    type: object
+                  clusterCa:
+                    description: The authority that signs the certificates of the nodes.
+                    nullable: true
+                    properties:
+                      generation:
+                        description: Another number replaces the operator's own authority by one with a new key.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      leadSeconds:
+                        description: |-
+                          How long clients get to learn of a new authority before it signs. When absent: no time if the former
+                          one can vouch for it, else 180 days.
+                        format: int64
+                        minimum: 0.0
+                        nullable: true
+                        type: integer
+                      secretName:
+                        description: |-
+                          A Secret with an authority of yours, in `tls.crt` and `tls.key`. It must sign nothing but for this
+                          cluster. When absent the operator makes one.
+                        maxLength: 253
+                        nullable: true
+                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
+                        type: string
+                      trustFormer:
+                        description: '`false` ends the trust in former authorities now. Otherwise they are trusted until they expire.'
+                        nullable: true
+                        type: boolean
+                    type: object
+                  quietSeconds:
+                    description: How far a trial looks back; an hour when absent. Make it longer than the pauses of your rarest client.
+                    format: int64
+                    maximum: 7776000.0
+                    minimum: 5.0
+                    nullable: true
+                    type: integer
+                  target:
+                    description: Where a cluster's protections are to go.
+                    enum:
+                    - open
+                    - trial
+                    - closed
+                    nullable: true
+                    type: string
+                type: object
               version:
                 description: |-
                   Release of the brokers, e.g. `0.1.0`: the tag of the image that the operator was installed with. When
@@ -2102,6 +2269,99 @@ spec:
                     type: string
                 required:
                 - state
+                type: object
+              security:
+                description: How far the cluster is closed.
+                nullable: true
+                properties:
+                  authorities:
+                    description: The two authorities.
+                    items:
+                      description: An authority.
+                      properties:
+                        name:
+                          description: '`clusterCa` or `clientsCa`.'
+                          type: string
+                        nextSignsAt:
+                          description: When the next one signs, provided that all nodes trust it. Absent where none is to come.
+                          format: date-time
+                          nullable: true
+                          type: string
+                        notAfter:
+                          description: When the one that signs ends.
+                          format: date-time
+                          type: string
+                        trustsFormer:
+                          description: Whether former ones are still trusted.
+                          type: boolean
+                      required:
+                      - name
+                      - notAfter
+                      - trustsFormer
+                      type: object
+                    type: array
+                  openClients:
+                    description: Clients that came without TLS or without a name within `quietSeconds`.
+                    items:
+                      type: string
+                    type: array
+                  pendingNodes:
+                    description: Nodes that serve and do not have the newest settings and certificates yet.
+                    items:
+                      format: int32
+                      type: integer
+                    type: array
+                  proposedAcls:
+                    additionalProperties:
+                      items:
+                        description: An entry that would allow what a trial has seen.
+                        properties:
+                          operations:
+                            description: What was done.
+                            items:
+                              type: string
+                            type: array
+                          resource:
+                            description: On what.
+                            properties:
+                              name:
+                                description: Absent for the cluster.
+                                nullable: true
+                                type: string
+                              type:
+                                description: '`topic`, `group`, `cluster` and so on.'
+                                type: string
+                            required:
+                            - type
+                            type: object
+                        required:
+                        - operations
+                        - resource
+                        type: object
+                      type: array
+                    description: By user, what `authorization` would have refused within `quietSeconds`, as `acls` of a `KafkaUser`.
+                    type: object
+                  protections:
+                    additionalProperties:
+                      description: How far one protection is.
+                      enum:
+                      - Absent
+                      - Trial
+                      - Enforced
+                      type: string
+                    default: {}
+                    description: '`LISTENER.tls`, `LISTENER.authentication`, `authorization`, and `nodes` for TLS between them.'
+                    type: object
+                  trialSince:
+                    description: Since when all nodes have had the protections that are on trial.
+                    format: date-time
+                    nullable: true
+                    type: string
+                  waiting:
+                    description: What keeps each protection on trial.
+                    items:
+                      type: string
+                    type: array
                 type: object
               voters:
                 description: Ids of the controllers that vote, as last told by the active one.

@@ -166,3 +166,18 @@ tests:
           - {labels: '{consumergroup="ahead"}', value: 0}
           - {labels: '{consumergroup="stuck"}', value: 3599400}
           - {labels: '{consumergroup="left"}', value: 3599400}
+
+  - name: an open listener, and a certificate that ends
+    interval: 1m
+    input_series:
+      - {series: 'ottla_operator_leader{pod="o"}', values: 1x200}
+      - {series: 'ottla_operator_listener_open{listener="open"}', values: 1x200}
+      - {series: 'ottla_operator_listener_open{listener="closed"}', values: 0x200}
+      - {series: 'ottla_certificate_expiry_seconds{listener="SOON"}', values: 86400x200}
+      - {series: 'ottla_certificate_expiry_seconds{listener="LATE"}', values: 8640000x200}
+    promql_expr_test:
+      - expr: count by (alertname, listener) (ALERTS{alertstate="firing"})
+        eval_time: 2h
+        exp_samples:
+          - {labels: '{alertname="OttlaListenerOpen",listener="open"}', value: 1}
+          - {labels: '{alertname="OttlaCertificateEnding",listener="SOON"}', value: 1}

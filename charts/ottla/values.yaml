@@ -19,6 +19,9 @@ podIds: auto
 # A KafkaCluster may only have listeners with `authentication`. One that has others is left as it is, and its status says which listener it is.
 requireAuthentication: false
 
+# kubectl prints a warning that names listeners without `authentication`. It is a ValidatingAdmissionPolicy, and needs crds and clusterRole.
+warnOfOpenListeners: true
+
 # Namespaces in which clusters, topics and users are looked after; all when empty.
 # With a list, the operator's rights on workloads are limited to these namespaces.
 watchNamespaces: []

@@ -34,3 +34,8 @@ spec:
     - name: internal
       port: 9092
       type: internal
+      tls: true
+      authentication: {type: scram-sha-512}
+  authorization: {type: simple}
+  # A new cluster begins closed. One that ran open before closes once that would refuse none of its clients.
+  security: {target: closed}

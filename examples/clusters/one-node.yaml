@@ -1,4 +1,5 @@
 # One node for development: broker and controller at once. Its loss is the loss of everything on its disk.
+# It is open: whoever reaches the port may do everything.
 apiVersion: ottla.dev/v1alpha1
 kind: KafkaCluster
 metadata:

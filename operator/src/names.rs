@@ -93,6 +93,10 @@ pub const AUTHORITIES_FILE: &str = "ca.crt";
 pub const KEY_STORE_FILE: &str = "tls.pem";
 /// In the Secret of a node that asks clients for certificates: those of the authorities that count.
 pub const CLIENTS_AUTHORITIES_FILE: &str = "clients-ca.crt";
+/// In a node's Secret: the keys of security, which the node follows while it runs.
+pub const SECURITY_FILE: &str = "security.properties";
+/// The variable that tells a node where that file is. Earlier releases take no notice of it.
+pub const SECURITY_PATH: &str = "KAFKA_OTTLA_SECURITY_CONFIG_PATH";
 /// In a Secret for clients: the authorities for Java, and the password of that file.
 pub const TRUST_STORE_FILES: [&str; 2] = ["ca.p12", "ca.password"];
 

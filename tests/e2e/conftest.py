@@ -31,6 +31,8 @@ DEMO = kube.cluster(
 
 # Files that take minutes, the longest first: whichever of them began last would be waited for alone.
 LONG = [
+    "authorities",
+    "closing",
     "log_recovery",
     "volumes",
     "several_nodes",

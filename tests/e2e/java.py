@@ -1,4 +1,4 @@
-"""Java's producer on this machine, with the cluster's DNS and a route to its Services, as if it were in a pod. It remembers addresses for half a minute."""
+"""Java's producer on this machine, with the cluster's DNS and network, as if it were in a pod. It remembers addresses for half a minute."""
 
 import contextlib
 import json
@@ -7,7 +7,7 @@ import subprocess
 import apache
 import kube
 
-SERVICES, DNS = "10.96.0.0/16", "10.96.0.10"
+DNS = "10.96.0.10"
 RESOLVER = f"nameserver {DNS}\nsearch {kube.NAMESPACE}.svc.cluster.local svc.cluster.local cluster.local\noptions ndots:5\n"
 
 
@@ -15,14 +15,11 @@ RESOLVER = f"nameserver {DNS}\nsearch {kube.NAMESPACE}.svc.cluster.local svc.clu
 def inside(home):
     """Takes a command to one that runs with a pod's view of the network."""
     machine = f"{kube.CLUSTER}-control-plane"
-    address = kube.run("docker", "inspect", "-f", "{{.NetworkSettings.Networks.kind.IPAddress}}", machine).strip()
+    process = kube.run("docker", "inspect", "-f", "{{.State.Pid}}", machine).strip()
     (home / "resolv.conf").write_text(RESOLVER)
-    kube.run("ip", "route", "replace", SERVICES, "via", address)
     script = 'mount --bind "$0" /etc/resolv.conf && exec "$@"'
-    try:
-        yield lambda command: ["unshare", "--mount", "sh", "-c", script, str(home / "resolv.conf"), *command]
-    finally:
-        kube.run("ip", "route", "del", SERVICES)
+    network = ["nsenter", "--net", "--target", process]
+    yield lambda command: [*network, "unshare", "--mount", "sh", "-c", script, str(home / "resolv.conf"), *command]
 
 
 @contextlib.contextmanager

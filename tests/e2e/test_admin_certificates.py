@@ -119,8 +119,8 @@ def test_the_authoritys_key_is_in_no_pod(certified):
         if "secret" in volume
     }
     assert mounted == {f"{node}-admin" for node in NODES}
-    assert all(set(secret(name)) == {"tls.crt", "tls.key", "ca.crt"} for name in mounted)
-    assert "ca.key" in secret(f"{NAME}-admin-ca")
+    keys = [secret(f"{NAME}-{of}-ca")["ca.key"].splitlines()[2] for of in ("admin", "clients")]
+    assert not [name for name in mounted for key in keys if key in "".join(secret(name).values())]
 
 
 def test_a_deleted_certificate_comes_back_and_is_served_without_a_restart(certified, tmp_path, report):

@@ -1,46 +1,102 @@
-"""An open cluster is closed while records go through it, and then loses its authority. No client notices."""
+"""A cluster goes from open to closed and back while clients work on its one port. No client fails, and no pod restarts."""
+
+import json
+import subprocess
+from contextlib import ExitStack
 
 import kube
 import pytest
-from proof import BESIDE, Load
+from applications import Applications, kcat, librdkafka
 
 NAME = "closing"
+OPEN = {"name": "internal", "port": 9092, "type": "internal"}
+CLOSED = OPEN | {"tls": True, "authentication": {"type": "scram-sha-512"}}
 
 
-def closed_nodes():
-    """How many begin with a refusal of plain text from each other."""
-    maps = kube.items("configmaps", f"ottla.dev/cluster={NAME}")
-    return sum("ottla.nodes.plaintext.enable=false" in found["data"].get("server.properties", "") for found in maps)
+def security(name=NAME):
+    return kube.get("kafkacluster", name)["status"]["security"]
 
 
-def authority():
-    return (kube.get("secret", f"{NAME}-admin-ca") or {"data": {}})["data"].get("ca.crt")
+def until_all(stage, name=NAME):
+    """All nodes have the listener's protections and the authorizer at this stage. Returns the seconds."""
+
+    def reached():
+        found = security(name)
+        stages = {found["protections"][it] for it in ("internal.tls", "internal.authentication", "authorization")}
+        return stages == {stage} and "pendingNodes" not in found
+
+    return kube.until(f"all protections {stage}", reached, 180)[1]
 
 
-@pytest.mark.warns("AdminAuthorityReplaced")
-def test_an_open_cluster_is_closed_under_load_and_survives_the_loss_of_its_authority(report):
+def processes(name):
+    pods = kube.items("pods", f"ottla.dev/cluster={name}")
+    return {(pod["metadata"]["uid"], pod["status"]["containerStatuses"][0]["restartCount"]) for pod in pods}
+
+
+def grant_what_is_proposed():
+    """As somebody would who pastes the status into the user, until nothing is proposed any more."""
+    granted = []
+
+    def is_enforced():
+        found = security()
+        if news := [entry for entry in found.get("proposedAcls", {}).get("till", []) if entry not in granted]:
+            granted.extend(news)
+            kube.apply(till(authorization={"type": "simple", "acls": granted}))
+        return found["protections"]["authorization"] == "Enforced"
+
+    kube.until("the proposed entries are enough", is_enforced, 180)
+    assert {entry["resource"]["type"] for entry in granted} == {"topic", "group"}
+
+
+def till(**more):
+    return kube.user("till", NAME, authentication={"type": "scram-sha-512"}, **more)
+
+
+def close(before, inside, report):
+    kube.patch(NAME, listeners=[CLOSED], authorization={"type": "simple"}, security={"target": "closed", "quietSeconds": 15})
+    kube.apply(till())
+    kube.until_ready("kafkauser", "till", 120)
+    moved = inside()
+    kube.until("Java is named", lambda: any('internal.tls: "producer-1"' in it for it in security().get("openClients", [])))
+    until_all("Trial")
+    before.judge()
+    grant_what_is_proposed()
+    report(f"enforced on all nodes {until_all('Enforced'):.0f} s after the trial's end")
+    return moved
+
+
+def test_open_closed_and_open_again_under_load(tmp_path, report):
     kube.apply(kube.cluster(NAME, replicas=3))
-    kube.until_ready("kafkacluster", NAME, 240)
     kube.until_served(NAME)
-    assert closed_nodes() == 0
-    load, before = Load(NAME, *BESIDE, "--groups=1", "--seconds=150"), kube.uids(NAME)
+    before, plain = processes(NAME), {"bootstrap.servers": kube.bootstrap(NAME)}
+    with ExitStack() as stack:
 
-    listeners = [
-        {"name": "internal", "port": 9092, "type": "internal"},
-        {"name": "passwords", "port": 9093, "type": "internal", "tls": True, "authentication": {"type": "scram-sha-512"}},
-    ]
-    # Whoever comes by the open listener goes on as before.
-    kube.patch(NAME, listeners=listeners, authorization={"type": "simple", "superUsers": ["ANONYMOUS"]})
-    report(f"three nodes are closed after {kube.until_restarted(NAME, before, 400):.0f} s")
-    kube.until_settled(NAME, 120)
-    assert closed_nodes() == 3
-    (warning,) = [it for it in kube.get("kafkacluster", NAME)["status"]["warnings"] if "spec.listeners[internal]: open" in it]
+        def started(name, user=None):
+            applications = stack.enter_context(Applications(NAME, user, tmp_path / name, report))
+            applications.start()
+            return applications
 
-    before, old = kube.uids(NAME), authority()
-    kube.kubectl("delete", "secret", f"{NAME}-admin-ca")
-    kube.kubectl("annotate", "kafkacluster", NAME, "test.ottla.dev/looked=now")
-    kube.until("another authority", lambda: authority() not in (None, old))
-    acked = load.judged(240)["acked"]
-    report(f"{acked} acked meanwhile, 0 lost, 0 failed")
-    kube.until_settled(NAME)
-    assert kube.uids(NAME) == before
+        moved = close(started("open"), lambda: started("closed", "till"), report)
+        assert security()["protections"]["nodes"] == "Enforced"
+        with pytest.raises(kube.Refused):
+            kcat(plain, "-L", "-m", "2")
+        assert "authorization failed" in kcat(librdkafka("till"), "-L", "-t", f"{NAME}-open")
+
+        kube.patch(NAME, security={"target": "open"})
+        report(f"open again after {until_all('Trial'):.0f} s")
+        back = started("again")
+        moved.judge()
+        kube.patch(NAME, listeners=[OPEN], authorization=None, security=None)
+        until_all("Absent")
+        back.judge()
+    assert processes(NAME) == before
+
+
+def test_kubectl_warns_of_an_open_listener_by_its_name():
+    def warned(*listeners):
+        command = kube.command("apply", "--dry-run=server", "-f", "-")
+        cluster = json.dumps(kube.cluster("warned", listeners=list(listeners)))
+        return subprocess.run(command, input=cluster, capture_output=True, text=True, check=True).stderr
+
+    assert "spec.listeners[side]: open to whoever" in warned(CLOSED, OPEN | {"name": "side", "port": 9093})
+    assert warned(CLOSED) == ""

@@ -10,8 +10,10 @@ import time
 import java
 import kube
 import pytest
+from applications import kcat, librdkafka
 from proof import Load
 from replicated import made, status, until_whole
+from test_closing import CLOSED, processes, until_all
 from verdict import RENUMBERED
 
 pytestmark = pytest.mark.alone
@@ -79,6 +81,19 @@ def test_clients_go_on_while_all_nodes_take_another_image(brokers, images, tmp_p
     gap = java.longest_gap(said, 3)
     report(f"Java's producer beside it, through pods that come back with other addresses: longest gap {gap:.1f} s")
     assert gap < 10, "as long as it takes to forget a name"
+    closed_afterwards(name, topic)
+
+
+def closed_afterwards(name, topic):
+    """What the earlier release has stored is read through the closed listener."""
+    before, first = processes(name), ("-C", "-t", topic, "-p", "0", "-o", "beginning", "-c", "100", "-q")
+    stored = kube.inside(kube.bootstrap(name), *first)
+    authorization = {"type": "simple", "superUsers": ["heir"]}
+    kube.patch(name, listeners=[CLOSED], authorization=authorization, security={"target": "closed", "quietSeconds": 5})
+    kube.apply(kube.user("heir", name, authentication={"type": "scram-sha-512"}))
+    until_all("Enforced", name)
+    kube.until_ready("kafkauser", "heir")
+    assert (kcat(librdkafka("heir"), *first), processes(name)) == (stored, before)
 
 
 def upgraded_under_load(name, brokers, images, report):

@@ -6,7 +6,7 @@ import json
 import kube
 import yaml
 
-FILES = ("kafka-cluster.yaml", "kafka-topic.yaml", "clusters/one-node.yaml")
+FILES = ("kafka-cluster.yaml", "kafka-topic.yaml", "kafka-user.yaml", "clusters/one-node.yaml")
 
 
 @contextlib.contextmanager
@@ -36,11 +36,11 @@ def apply(name: str) -> None:
 
 
 def until_ready(name: str, seconds: float) -> float:
-    """How long it took from now until all were, clusters and topics."""
+    """How long it took from now until all were, clusters, topics and users."""
     applied = [yaml.safe_load((kube.ROOT / "examples" / file).read_text()) for file in FILES]
 
     def lacking():
-        found = [*kube.items("kafkaclusters", namespace=name), *kube.items("kafkatopics", namespace=name)]
+        found = [it for kind in ("kafkaclusters", "kafkatopics", "kafkausers") for it in kube.items(kind, namespace=name)]
         ready = [it["metadata"]["name"] for it in found if kube.condition(it).get("status") == "True"]
         return [it["metadata"]["name"] for it in applied if it["metadata"]["name"] not in ready]
 

@@ -94,6 +94,21 @@ groups:
         annotations:
           summary: "{{ $labels.logDirectory }} of {{ $labels.namespace }}/{{ $labels.pod }} is full within a day"
 
+  - name: ottla-security
+    rules:
+      - alert: OttlaListenerOpen
+        expr: max by (cluster, namespace, ottla_cluster, listener) (ottla_operator_listener_open) == 1
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "Listener {{ $labels.listener }} of {{ $labels.namespace }}/{{ $labels.ottla_cluster }} lets in clients without a name"
+      - alert: OttlaCertificateEnding
+        expr: ottla_certificate_expiry_seconds - time() < 7 * 24 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate that {{ $labels.namespace }}/{{ $labels.pod }} shows on {{ $labels.listener }} ends within a week"
+
   # What consumers do, under the names that kafka_exporter has for it.
   - name: ottla-groups
     rules:

@@ -1,16 +1,15 @@
 //! An authority: who signs, who will next, who did before.
 //!
-//! A new one is trusted for [`LEAD`] before it signs. Applications read whom they trust when they start, and
-//! most have started anew by then. The one before it is trusted until it expires, as are all certificates
-//! that it has signed.
+//! A new one signs once all nodes trust it, and clients will believe it. Applications read whom they trust
+//! when they start. So the one before vouches for the new one, or the new one waits until most have started
+//! anew. The one before is trusted until it expires, or until the spec says otherwise.
 
-use super::{BACKDATED, DAY, Facts, IssueError, bytes, date, later, text};
-use crate::names;
+pub use super::signer::Signer;
+use super::{BACKDATED, DAY, IssueError, bytes, each, later, text};
+use crate::{crd::cluster::AuthoritySpec, names};
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
-use rcgen::{
-    BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose, PublicKeyData,
-};
+use rcgen::KeyPair;
 use std::{collections::BTreeMap, fmt};
 
 /// How long an authority lasts, in seconds.
@@ -18,29 +17,15 @@ pub const LIFE: i64 = 3650 * DAY;
 /// How long the next one is trusted before it signs, in seconds.
 pub const LEAD: i64 = 180 * DAY;
 
+/// Clients that have missed so many changes of the authority still believe the nodes.
+const GENERATIONS: usize = 3;
+
 const KEY: &str = "ca.key";
-/// In a Secret: the certificate and the key that will sign.
-pub const NEXT: [&str; 2] = ["next.crt", "next.key"];
-/// In a Secret: the certificate that signed before.
-pub const OLD: &str = "old.crt";
-
-/// A certificate that signs others, and its key; both PEM.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Signer {
-    /// Its own certificate.
-    pub certificate: String,
-    /// Its key.
-    pub key: String,
-    /// What the certificate says.
-    pub facts: Facts,
-}
-
-/// Without the key.
-impl fmt::Debug for Signer {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Signer").field("facts", &self.facts).finish_non_exhaustive()
-    }
-}
+/// What an authority's Secret holds at times, in the order of [`Authority::data`].
+pub const AT_TIMES: [&str; 7] =
+    ["next.crt", "next.key", "old.crt", "cross.crt", "parents.crt", "origin", "asked-at"];
+/// The origin of an authority that is the user's.
+const GIVEN: &str = "given";
 
 /// All that is in the authority's Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +36,46 @@ pub struct Authority {
     pub next: Option<Signer>,
     /// Signed before; trusted still. PEM, empty if there is none.
     pub old: String,
+    /// Cross-certificates that lead from the one that signs to those before it. PEM, the newest first.
+    pub cross: String,
+    /// Those that have signed given ones. Clients may need them; nodes do not trust them. PEM.
+    pub parents: String,
+    /// Where the newest one comes from: `given`, or the spec's `generation`.
+    pub origin: String,
+    /// When the user asked for the next one; `None` if it has come by age.
+    pub asked_at: Option<Timestamp>,
+}
+
+/// What is asked of an authority, and whether it may take a step that depends on the nodes.
+#[derive(Clone, Debug, Default)]
+pub struct Wish {
+    /// As in the spec.
+    pub spec: AuthoritySpec,
+    /// What the spec's Secret holds, if that can sign.
+    pub given: Option<Authority>,
+    /// Only nodes check what it signs, so no client has to learn of it.
+    pub is_for_users: bool,
+    /// All nodes have reported that they trust and show what their Secrets hold.
+    pub nodes_follow: bool,
+}
+
+impl Wish {
+    fn origin(&self) -> String {
+        self.spec.generation.filter(|it| *it != 0).map(|it| it.to_string()).unwrap_or_default()
+    }
+
+    /// Whether it asks for another one than the newest. A Secret that cannot be used asks for nothing.
+    fn replaces(&self, authority: &Authority) -> bool {
+        let newest = authority.next.as_ref().unwrap_or(&authority.current);
+        match &self.given {
+            Some(given) => given.current.certificate != newest.certificate,
+            None => self.spec.secret_name.is_none() && authority.origin != self.origin(),
+        }
+    }
+
+    fn drops_former(&self) -> bool {
+        self.spec.trust_former == Some(false) && self.nodes_follow
+    }
 }
 
 /// What is to be done about it.
@@ -64,7 +89,7 @@ pub enum Step {
     AddNext,
     /// The next one signs from now on.
     Promote,
-    /// The one that signed before has expired.
+    /// One that signed before has expired, or is not to be trusted any more.
     ForgetOld,
 }
 
@@ -87,66 +112,97 @@ impl fmt::Display for Why {
 }
 
 /// What is due.
-pub fn step(authority: Option<&Authority>, now: Timestamp) -> Step {
+pub fn step(authority: Option<&Authority>, wish: &Wish, now: Timestamp) -> Step {
     let Some(authority) = authority else { return Step::Make(Why::Lost) };
-    let has_expired = |pem: &str| Facts::read(pem).is_none_or(|facts| now >= facts.not_after);
-    match &authority.next {
+    let has_expired = |pem: &str| each(pem).any(|(_, facts)| now >= facts.not_after);
+    match authority.next_signs_at(wish) {
         _ if now >= authority.current.facts.not_after => Step::Make(Why::Expired),
-        Some(next) if now >= later(next.facts.not_before, BACKDATED + LEAD) => Step::Promote,
-        Some(_) => Step::Keep,
-        None if now >= authority.current.facts.renewed_at() => Step::AddNext,
-        None if !authority.old.is_empty() && has_expired(&authority.old) => Step::ForgetOld,
-        None => Step::Keep,
+        _ if wish.replaces(authority) => Step::AddNext,
+        // One that has come by age has been in the nodes' Secrets for months.
+        Some(due) if now >= due && (wish.nodes_follow || authority.asked_at.is_none()) => Step::Promote,
+        None if authority.origin != GIVEN && now >= authority.current.facts.renewed_at() => Step::AddNext,
+        _ if has_expired(&authority.old) || has_expired(&authority.cross) => Step::ForgetOld,
+        _ if wish.drops_former() && !authority.old.is_empty() => Step::ForgetOld,
+        _ => Step::Keep,
     }
 }
 
-/// The authority after the step. `title` begins its common name, `cluster` is its organisation.
+/// The authority after the [`step`] that is due. `title` begins its common name, `cluster` is its
+/// organisation.
 ///
 /// # Errors
 /// No certificate can be made.
 pub fn take(
     before: Option<Authority>,
-    step: Step,
+    wish: &Wish,
     (title, cluster): (&str, &str),
     now: Timestamp,
     fresh_key: &mut impl FnMut() -> Result<KeyPair, rcgen::Error>,
 ) -> Result<Authority, IssueError> {
-    let new = |key| Signer::make((title, cluster), now, key);
-    Ok(match (before, step) {
-        (None, _) | (_, Step::Make(_)) => {
-            Authority { current: new(fresh_key()?)?, next: None, old: String::new() }
+    let mut own = || -> Result<_, IssueError> {
+        let signer = Signer::make((title, cluster), now, &fresh_key()?)?;
+        Ok(Authority { origin: wish.origin(), ..Authority::lone(signer) })
+    };
+    let mut new = || wish.given.clone().map_or_else(&mut own, Ok);
+    Ok(match (step(before.as_ref(), wish, now), before) {
+        (_, None) | (Step::Make(_), _) => new()?,
+        (Step::Keep, Some(authority)) => authority,
+        (Step::AddNext, Some(authority)) => {
+            let (new, asked_at) = (new()?, wish.replaces(&authority).then_some(now));
+            let parents = unexpired(&(authority.parents.clone() + &new.parents), now);
+            Authority { next: Some(new.current), origin: new.origin, parents, asked_at, ..authority }
         }
-        (Some(authority), Step::Keep) => authority,
-        (Some(authority), Step::AddNext) => Authority { next: Some(new(fresh_key()?)?), ..authority },
-        (Some(Authority { current, next: Some(next), .. }), Step::Promote) => {
-            Authority { current: next, next: None, old: current.certificate }
+        (Step::Promote, Some(authority)) => authority.promoted(now),
+        (Step::ForgetOld, Some(authority)) => {
+            let old = if wish.drops_former() { String::new() } else { unexpired(&authority.old, now) };
+            let cross = each(&authority.cross).take_while(|(_, facts)| now < facts.not_after);
+            Authority { old, cross: cross.map(|(pem, _)| pem).collect(), ..authority }
         }
-        (Some(authority), Step::Promote) => authority,
-        (Some(authority), Step::ForgetOld) => Authority { old: String::new(), ..authority },
     })
 }
 
+/// The certificates that have not ended, each once.
+fn unexpired(pem: &str, now: Timestamp) -> String {
+    let valid = each(pem).filter(|(_, facts)| now < facts.not_after);
+    valid.fold(String::new(), |all, (one, _)| if all.contains(&one) { all } else { all + &one })
+}
+
 impl Authority {
+    /// One without a past.
+    pub fn lone(current: Signer) -> Self {
+        let (next, old, cross, parents, origin, asked_at) = Default::default();
+        Self { current, next, old, cross, parents, origin, asked_at }
+    }
+
+    /// One of the user's.
+    pub(super) fn given(current: Signer, parents: String) -> Self {
+        Self { parents, origin: GIVEN.to_owned(), ..Self::lone(current) }
+    }
+
     /// Reads its Secret; `None` where it cannot sign.
     pub fn read(secret: &Secret) -> Option<Self> {
-        let signer = |certificate, key| Signer::read(text(secret, certificate)?, text(secret, key)?);
+        let current = Signer::read(text(secret, names::AUTHORITIES_FILE)?, text(secret, KEY)?)?;
+        let [next, key, old, cross, parents, origin, asked_at] =
+            AT_TIMES.map(|key| text(secret, key).unwrap_or_default().to_owned());
         Some(Self {
-            current: signer(names::AUTHORITIES_FILE, KEY)?,
-            next: signer(NEXT[0], NEXT[1]),
-            old: text(secret, OLD).unwrap_or_default().to_owned(),
+            current,
+            next: Signer::read(&next, &key),
+            old,
+            cross,
+            parents,
+            origin,
+            asked_at: asked_at.parse().ok(),
         })
     }
 
     /// What its Secret holds.
     pub fn data(&self) -> BTreeMap<String, ByteString> {
-        let mut data = vec![(names::AUTHORITIES_FILE, &self.current.certificate), (KEY, &self.current.key)];
-        if let Some(next) = &self.next {
-            data.extend([(NEXT[0], &next.certificate), (NEXT[1], &next.key)]);
-        }
-        if !self.old.is_empty() {
-            data.push((OLD, &self.old));
-        }
-        data.into_iter().map(|(key, value)| (key.to_owned(), bytes(value))).collect()
+        let (next, key) = self.next.as_ref().map_or(("", ""), |it| (&it.certificate, &it.key));
+        let asked_at = self.asked_at.map(|it| it.to_string()).unwrap_or_default();
+        let at_times = [next, key, &self.old, &self.cross, &self.parents, &self.origin, &asked_at];
+        let at_times = AT_TIMES.into_iter().zip(at_times).filter(|(_, value)| !value.is_empty());
+        let always = [(names::AUTHORITIES_FILE, &*self.current.certificate), (KEY, &self.current.key)];
+        always.into_iter().chain(at_times).map(|(key, value)| (key.to_owned(), bytes(value))).collect()
     }
 
     /// All certificates that count, PEM.
@@ -154,37 +210,33 @@ impl Authority {
         let next = self.next.as_ref().map_or("", |next| next.certificate.as_str());
         format!("{}{next}{}", self.current.certificate, self.old)
     }
-}
 
-impl Signer {
-    fn read(certificate: &str, key: &str) -> Option<Self> {
-        let facts = Facts::read(certificate)?;
-        let pair = KeyPair::from_pem(key).ok()?;
-        let fits = pair.subject_public_key_info() == facts.public_key;
-        fits.then(|| Self { certificate: certificate.to_owned(), key: key.to_owned(), facts })
+    /// When clients will believe the next one; `None` if there is none.
+    pub fn next_signs_at(&self, wish: &Wish) -> Option<Timestamp> {
+        let next = self.next.as_ref()?;
+        let Some(asked_at) = self.asked_at else {
+            return Some(later(next.facts.not_before, BACKDATED + LEAD));
+        };
+        let is_believed = wish.is_for_users || self.cross_of(next, asked_at).is_some();
+        let lead = wish.spec.lead_seconds.unwrap_or(if is_believed { 0 } else { LEAD });
+        Some(later(asked_at, lead).min(later(self.current.facts.not_after, -DAY)))
     }
 
-    fn make((title, cluster): (&str, &str), now: Timestamp, key: KeyPair) -> Result<Self, IssueError> {
-        let mut params = CertificateParams::default();
-        // Two that are trusted at once differ in name, too.
-        let mark: String = key.public_key_raw().iter().skip(1).take(4).map(|b| format!("{b:02x}")).collect();
-        params.distinguished_name = rcgen::DistinguishedName::new();
-        params.distinguished_name.push(DnType::OrganizationName, cluster);
-        params.distinguished_name.push(DnType::CommonName, format!("{title} {mark}"));
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        params.not_before = date(later(now, -BACKDATED));
-        params.not_after = date(later(now, LIFE));
-        let certificate = params.self_signed(&key)?.pem();
-        let facts = Facts::read(&certificate).ok_or(rcgen::Error::CouldNotParseCertificate)?;
-        Ok(Self { certificate, key: key.serialize_pem(), facts })
+    /// The cross-certificates once `next` signs; `None` if the present one cannot vouch for it.
+    fn cross_of(&self, next: &Signer, now: Timestamp) -> Option<String> {
+        let (own, other) = (&self.current.facts, &next.facts);
+        if (&own.subject, &own.public_key) == (&other.subject, &other.public_key) {
+            return Some(self.cross.clone());
+        }
+        let above = each(&self.parents).filter(|_| !own.is_root).all(|(_, parent)| !parent.limits_paths);
+        let cross = self.current.vouch_for(next, now).filter(|_| above && !own.limits_paths)?;
+        Some(each(&(cross + &self.cross)).take(GENERATIONS).map(|(pem, _)| pem).collect())
     }
 
-    /// Signs with it.
-    ///
-    /// # Errors
-    /// It cannot be read.
-    pub fn issuer(&self) -> Result<Issuer<'static, KeyPair>, rcgen::Error> {
-        Issuer::from_ca_cert_pem(&self.certificate, KeyPair::from_pem(&self.key)?)
+    fn promoted(mut self, now: Timestamp) -> Self {
+        let Some(next) = self.next.take() else { return self };
+        let cross = self.cross_of(&next, now).unwrap_or_default();
+        let old = unexpired(&(self.current.certificate + &self.old), now);
+        Self { current: next, old, cross, asked_at: None, ..self }
     }
 }

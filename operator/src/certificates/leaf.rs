@@ -35,7 +35,7 @@ pub struct Signed {
 pub enum Due {
     /// There is none.
     Missing,
-    /// It cannot be used, or no authority that counts has signed it.
+    /// It cannot be used, or the authority that signs now has not signed it.
     Invalid(String),
     /// Its time is nearly over.
     Old,
@@ -59,7 +59,8 @@ impl Wanted {
     pub fn due(&self, present: Option<(&str, &str)>, authority: &Authority, now: Timestamp) -> Option<Due> {
         let Some((certificate, key)) = present else { return Some(Due::Missing) };
         let at = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(now.as_second()).unwrap_or(0)));
-        let read = Identity::read(certificate.as_bytes(), key.as_bytes(), authority.trusted().as_bytes());
+        let read =
+            Identity::read(certificate.as_bytes(), key.as_bytes(), authority.current.certificate.as_bytes());
         if let Err(why) = read.and_then(|identity| identity.check(self.purpose, at)) {
             return Some(Due::Invalid(why.to_string()));
         }
@@ -70,7 +71,8 @@ impl Wanted {
             Some(renewal) => later(facts.not_after, -renewal),
             None => facts.renewed_at(),
         };
-        if now >= renewed_at {
+        // A new one would not last longer than its authority.
+        if now >= renewed_at && facts.not_after < authority.current.facts.not_after {
             return Some(Due::Old);
         }
         (!facts.names.is_superset(&self.names)).then_some(Due::Names(facts.names))

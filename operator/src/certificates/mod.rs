@@ -5,7 +5,9 @@
 //! The other signs users' certificates. Nodes trust it on listeners of clients alone.
 
 pub mod authority;
+pub mod given;
 mod leaf;
+mod signer;
 mod store;
 
 pub use authority::Authority;
@@ -36,7 +38,7 @@ pub enum IssueError {
 }
 
 /// What a certificate says.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Facts {
     /// It counts from here on.
     pub not_before: Timestamp,
@@ -46,6 +48,14 @@ pub struct Facts {
     pub names: BTreeSet<String>,
     /// The key that it is for, as SubjectPublicKeyInfo in DER.
     pub public_key: Vec<u8>,
+    /// Whose it is.
+    pub subject: String,
+    /// It may sign others.
+    pub is_authority: bool,
+    /// It is its own issuer.
+    pub is_root: bool,
+    /// It limits the number of authorities below it.
+    pub limits_paths: bool,
 }
 
 impl Facts {
@@ -66,7 +76,20 @@ impl Facts {
             not_after: at(validity.not_after)?,
             names: names.collect(),
             public_key: certificate.public_key().raw.to_vec(),
+            subject: certificate.subject().to_string(),
+            is_authority: certificate.is_ca(),
+            is_root: certificate.subject() == certificate.issuer(),
+            limits_paths: certificate
+                .basic_constraints()
+                .ok()?
+                .is_some_and(|it| it.value.path_len_constraint.is_some()),
         })
+    }
+
+    /// Whether clients take it for this host's.
+    pub fn is_for(&self, host: &str) -> bool {
+        let wildcard = host.split_once('.').map(|(_, domain)| format!("*.{domain}")).unwrap_or_default();
+        self.names.iter().any(|name| name.eq_ignore_ascii_case(host) || name.eq_ignore_ascii_case(&wildcard))
     }
 
     /// The last sixth of its time has begun, long after the next one was made: whoever shows it still has not
@@ -81,6 +104,17 @@ impl Facts {
         let (from, to) = (self.not_before.as_second(), self.not_after.as_second());
         later(self.not_before, to.saturating_sub(from) / 3 * 2)
     }
+}
+
+/// The certificates in a text, each as PEM with nothing around it and with plain line ends.
+pub fn each(text: &str) -> impl Iterator<Item = (String, Facts)> {
+    const BEGIN: &str = "-----BEGIN CERTIFICATE-----";
+    const END: &str = "-----END CERTIFICATE-----";
+    text.split(BEGIN).skip(1).filter_map(|part| {
+        let lines: Vec<_> = part.split_once(END)?.0.split_whitespace().collect();
+        let pem = format!("{BEGIN}\n{}\n{END}\n", lines.join("\n"));
+        Facts::read(&pem).map(|facts| (pem, facts))
+    })
 }
 
 fn name(name: &GeneralName<'_>) -> Option<String> {

@@ -1,5 +1,5 @@
 use super::*;
-use authority::{LEAD, Signer, Step, Why, step, take};
+use authority::{LEAD, Signer, Step, Why, Wish, step, take};
 use ottla_client::admin::Purpose;
 use rcgen::KeyPair;
 
@@ -12,7 +12,7 @@ fn fresh_key() -> Result<KeyPair, rcgen::Error> {
 }
 
 fn made(now: Timestamp) -> Authority {
-    take(None, step(None, now), ("Test CA", "demo"), now, &mut fresh_key).unwrap()
+    take(None, &Wish::default(), ("Test CA", "demo"), now, &mut fresh_key).unwrap()
 }
 
 fn user() -> Wanted {
@@ -26,20 +26,20 @@ fn user() -> Wanted {
 }
 
 fn signer(from: i64, to: i64) -> Signer {
-    let (names, public_key) = (BTreeSet::new(), Vec::new());
-    let facts = Facts { not_before: at(from), not_after: at(to), names, public_key };
+    let facts = Facts { not_before: at(from), not_after: at(to), ..Facts::default() };
     Signer { certificate: "certificate".to_owned(), key: "key".to_owned(), facts }
 }
 
 #[test]
 fn each_step_of_an_authority_has_its_time() {
     let life = 3 * LEAD;
-    let lone = Authority { current: signer(0, life), next: None, old: String::new() };
+    let lone = Authority::lone(signer(0, life));
+    let step = |authority: Option<&Authority>, now| step(authority, &Wish::default(), now);
     let followed = Authority { next: Some(signer(2 * LEAD, 5 * LEAD)), ..lone.clone() };
     let former = made(at(0)).current;
     let end = former.facts.not_after.as_second();
     let current = signer(end - LEAD, end + 2 * LEAD);
-    let following = Authority { current, next: None, old: former.certificate };
+    let following = Authority { old: former.certificate, ..Authority::lone(current) };
     for (authority, now, expected) in [
         (None, 0, Step::Make(Why::Lost)),
         (Some(&lone), 2 * LEAD - 1, Step::Keep),
@@ -59,7 +59,7 @@ fn each_step_of_an_authority_has_its_time() {
 }
 
 #[test]
-fn a_users_certificate_holds_until_shortly_before_its_end_whoever_signs_by_then() {
+fn a_users_certificate_holds_until_shortly_before_its_end_or_until_another_authority_signs() {
     let start = at(1_790_000_000);
     let authority = made(start);
     let wanted = user();
@@ -70,9 +70,12 @@ fn a_users_certificate_holds_until_shortly_before_its_end_whoever_signs_by_then(
     assert_eq!(due(&authority, 334), None);
     assert_eq!(due(&authority, 335), Some(Due::Old));
     assert!(matches!(due(&made(start), 1), Some(Due::Invalid(_))), "of another authority");
-    let next = take(Some(authority), Step::AddNext, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
-    let next = take(Some(next), Step::Promote, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
-    assert_eq!(due(&next, 334), None, "the one before is trusted still");
+    let mut wish = Wish { nodes_follow: true, ..Wish::default() };
+    wish.spec.generation = Some(1);
+    let next = take(Some(authority), &wish, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
+    assert_eq!(due(&next, 1), None, "the next one does not sign yet");
+    let next = take(Some(next), &wish, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
+    assert!(matches!(due(&next, 1), Some(Due::Invalid(_))));
 }
 
 #[test]
@@ -81,6 +84,8 @@ fn a_certificate_lasts_no_longer_than_its_authority() {
     let end = authority.current.facts.not_after;
     let signed = user().issue(&authority, later(end, -10 * DAY), &fresh_key().unwrap()).unwrap();
     assert_eq!(Facts::read(&signed.certificate).unwrap().not_after, end);
+    let present = Some((&*signed.certificate, &*signed.key));
+    assert_eq!(user().due(present, &authority, later(end, -DAY)), None, "another one would end as early");
 }
 
 #[test]

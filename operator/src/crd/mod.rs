@@ -117,6 +117,8 @@ pub const OPERATOR_OWNED_KEYS: &[(&str, &str)] = &[
     ("metadata.log.dir", "set spec.nodePools[].storage.volumes"),
     ("config.providers", "the pods' variables are its only provider"),
     ("authorizer.class.name", "set spec.authorization"),
+    ("ottla.security.config.path", "the operator writes that file"),
+    ("ottla.authorizer.trial.enable", "set spec.security.target"),
     ("ottla.http.listener", "health and metrics answer on port 9404"),
     ("ottla.admin.listener", "the operator asks the nodes on port 9405"),
     ("ottla.admin.tls.ca.path", "the operator makes the certificates"),

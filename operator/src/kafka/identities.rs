@@ -15,20 +15,28 @@ use std::{
 pub struct Identities(Arc<Mutex<HashMap<ClusterKey, Known>>>);
 
 struct Known {
-    identity: Identity,
-    settings: Arc<ClientConfig>,
+    identity: Option<(Identity, Arc<ClientConfig>)>,
+    /// Shared by all who call the cluster.
+    encryption: Encryption,
 }
 
 impl Identities {
-    /// New connections to the cluster are made with this identity.
+    /// New connections to the cluster are made with this identity. Where it `is_closed`, none is made in
+    /// plain text: only somebody who poses as a node would take that.
     ///
     /// # Errors
     /// It cannot be used.
-    pub fn know(&self, cluster: &ClusterKey, identity: &Identity) -> Result<(), IdentityError> {
+    pub fn know(
+        &self,
+        cluster: &ClusterKey,
+        identity: &Identity,
+        is_closed: bool,
+    ) -> Result<(), IdentityError> {
         let mut all = self.lock();
-        if all.get(cluster).is_none_or(|known| known.identity != *identity) {
-            let settings = Arc::new(identity.client()?);
-            all.insert(cluster.clone(), Known { identity: identity.clone(), settings });
+        let known = all.entry(cluster.clone()).or_insert_with(|| self.unknown(cluster));
+        known.encryption.set_needed(is_closed);
+        if known.identity.as_ref().is_none_or(|(known, _)| known != identity) {
+            known.identity = Some((identity.clone(), Arc::new(identity.client()?)));
         }
         Ok(())
     }
@@ -40,9 +48,15 @@ impl Identities {
 
     /// How the nodes of the cluster are spoken to: those of earlier releases in plain text.
     pub fn security(&self, cluster: &ClusterKey) -> Security {
+        let mut all = self.lock();
+        let known = all.entry(cluster.clone()).or_insert_with(|| self.unknown(cluster));
+        Security { encryption: Some(known.encryption.clone()), login: None }
+    }
+
+    fn unknown(&self, cluster: &ClusterKey) -> Known {
         let (all, cluster) = (self.clone(), cluster.clone());
-        let settings = move || all.lock().get(&cluster).map(|known| Arc::clone(&known.settings));
-        Security { encryption: Some(Encryption::new(settings, false)), login: None }
+        let settings = move || Some(Arc::clone(&all.lock().get(&cluster)?.identity.as_ref()?.1));
+        Known { identity: None, encryption: Encryption::new(settings, false) }
     }
 
     fn lock(&self) -> MutexGuard<'_, HashMap<ClusterKey, Known>> {

@@ -2,7 +2,7 @@
 //! asks, and so the same on every instance of the operator.
 
 use super::ClusterLabels;
-use crate::crd::{Guarded, KafkaClusterStatus, rollout::RolloutState};
+use crate::crd::{Guarded, KafkaClusterStatus, cluster::Stage, rollout::RolloutState};
 use kube::{ResourceExt, runtime::reflector::Store};
 use prometheus_client::{
     collector::Collector,
@@ -51,6 +51,13 @@ struct RolloutLabels {
     state: String,
 }
 
+#[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct ListenerLabels {
+    #[prometheus(flatten)]
+    of: ClusterLabels,
+    listener: String,
+}
+
 impl Collector for KafkaClusters {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let all: Vec<_> = self.all().iter().map(|it| read(it)).collect();
@@ -58,6 +65,8 @@ impl Collector for KafkaClusters {
         gauges(&mut encoder, "condition", "1 where a condition of the KafkaCluster holds", conditions)?;
         let due = all.iter().map(|(of, status)| (of.clone(), due(status.as_ref())));
         gauges(&mut encoder, "rollout_nodes", "Nodes that are yet to restart", due)?;
+        let open = all.iter().flat_map(|(of, status)| open(of, status.as_ref()));
+        gauges(&mut encoder, "listener_open", "1 where a listener lets in clients without a name", open)?;
         let rollouts = all.iter().flat_map(|(of, status)| rollout(of, status.as_ref()));
         gauges(&mut encoder, "rollout", "1 for the state that the rollout is in", rollouts)
     }
@@ -91,6 +100,14 @@ fn conditions(of: &ClusterLabels, status: Option<&KafkaClusterStatus>) -> Vec<(C
         None => vec![one("Degraded", true)],
         Some(status) => status.conditions.iter().map(|it| one(&it.type_, it.status == "True")).collect(),
     }
+}
+
+fn open(of: &ClusterLabels, status: Option<&KafkaClusterStatus>) -> Vec<(ListenerLabels, i64)> {
+    let one = |(name, stage): (&String, &Stage)| {
+        let listener = name.strip_suffix(".authentication")?.to_owned();
+        Some((ListenerLabels { of: of.clone(), listener }, i64::from(*stage != Stage::Enforced)))
+    };
+    status.iter().flat_map(|it| &it.security).flat_map(|it| &it.protections).filter_map(one).collect()
 }
 
 fn due(status: Option<&KafkaClusterStatus>) -> i64 {
@@ -127,6 +144,7 @@ mod tests {
                 {"type": "Degraded", "status": "False", "reason": "AsExpected", "message": "", "lastTransitionTime": "2026-01-01T00:00:00Z"},
             ],
             "plan": {"id": "a1", "nodes": [{"node": 1, "changes": ["image"]}, {"node": 0, "changes": ["image"]}]},
+            "security": {"protections": {"a.authentication": "Trial", "b.authentication": "Enforced"}},
             "rollout": {"state": "Waiting", "node": 1},
         }))
         .unwrap();
@@ -146,6 +164,8 @@ mod tests {
             ("condition", r#",condition="Ready""#, 1),
             ("condition", r#",condition="Degraded""#, 0),
             ("rollout_nodes", "", 2),
+            ("listener_open", r#",listener="a""#, 1),
+            ("listener_open", r#",listener="b""#, 0),
             ("rollout", r#",state="Waiting""#, 1),
             ("rollout", r#",state="Held""#, 0),
         ] {

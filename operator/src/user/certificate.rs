@@ -98,7 +98,7 @@ impl Certified {
 mod tests {
     use super::*;
     use crate::{
-        certificates::authority::{Step, Why, take},
+        certificates::authority::{Wish, take},
         fixtures::user,
         user::{
             entrance::Entrance,
@@ -115,7 +115,7 @@ mod tests {
 
     fn authority() -> Authority {
         let mut key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
-        take(None, Step::Make(Why::Lost), ("Clients", "demo"), at(0), &mut key).unwrap()
+        take(None, &Wish::default(), ("Clients", "demo"), at(0), &mut key).unwrap()
     }
 
     #[test]

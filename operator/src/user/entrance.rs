@@ -33,6 +33,8 @@ pub struct Entrance {
     pub doors: Vec<Door>,
     /// Who signs the nodes' certificates, PEM; empty where no listener speaks TLS.
     pub authorities: String,
+    /// Some brokers may not have the listeners as they are here yet.
+    pub is_changing: bool,
 }
 
 impl Entrance {
@@ -57,7 +59,14 @@ pub async fn read(cluster: &KafkaCluster, context: &Context) -> Result<Entrance,
         let trusted = secret.as_ref().and_then(|it| text(it, names::AUTHORITIES_FILE));
         authorities.push_str(trusted.unwrap_or_default());
     }
-    Ok(Entrance { doors, authorities })
+    Ok(Entrance { doors, authorities, is_changing: is_changing(cluster) })
+}
+
+fn is_changing(cluster: &KafkaCluster) -> bool {
+    cluster.status.as_ref().is_some_and(|status| {
+        let is_unseen = status.observed_generation != cluster.metadata.generation;
+        status.security.as_ref().is_some_and(|it| is_unseen || !it.pending_nodes.is_empty())
+    })
 }
 
 /// The listeners that have an address.
@@ -70,19 +79,20 @@ fn doors(cluster: &KafkaCluster) -> Vec<Door> {
         Some(Door {
             bootstrap: told(listener)?,
             is_encrypted: listener.tls,
-            asks_for: listener.authentication.map(|it| type_of(it.type_)),
+            asks_for: listener.authentication.as_ref().and_then(|it| type_of(it.type_)),
             is_inside: listener.type_ == ListenerType::Internal,
         })
     };
     cluster.spec.listeners.iter().filter_map(door).collect()
 }
 
-fn type_of(type_: cluster::AuthenticationType) -> AuthenticationType {
-    match type_ {
+fn type_of(type_: cluster::AuthenticationType) -> Option<AuthenticationType> {
+    Some(match type_ {
         cluster::AuthenticationType::ScramSha512 => AuthenticationType::ScramSha512,
         cluster::AuthenticationType::ScramSha256 => AuthenticationType::ScramSha256,
         cluster::AuthenticationType::Tls => AuthenticationType::Tls,
-    }
+        cluster::AuthenticationType::Oauth => return None,
+    })
 }
 
 #[cfg(test)]

@@ -69,6 +69,10 @@ async fn compare(
     secrets: Secrets,
 ) -> Result<(), Outcome> {
     password::refuse_foreign(work.user, &secrets)?;
+    if secrets.own.is_none() && pass.entrance.is_changing {
+        // An application starts when its Secret appears, and ends if one broker refuses it.
+        return Err(Outcome::progressing("ClusterNotReady", "brokers are taking new settings of security"));
+    }
     let data = match Mechanism::of(type_) {
         Some(mechanism) => {
             let password = password(work, type_, &secrets)?;

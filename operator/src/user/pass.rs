@@ -39,6 +39,9 @@ const AT_ONCE: usize = 250;
 /// sooner.
 const UNREACHABLE_AFTER: Duration = Duration::from_secs(30);
 
+/// Between two passes while brokers take new settings of security. No watch tells when they have them.
+const CHANGING: Duration = Duration::from_secs(2);
+
 /// Why a pass ended early.
 #[derive(Debug, thiserror::Error)]
 pub enum PassError {
@@ -124,7 +127,8 @@ pub async fn pass(
     let entrance = entrance::read(cluster, context).await?;
     let signer = signer(input, context).await?;
     let pass = Pass { input, admin, entrance, signer, image: image.ok_or(PassError::Unknown)?, context };
-    pass.reconcile(memory).await
+    let changing = pass.entrance.is_changing.then_some(CHANGING);
+    Ok(pass.reconcile(memory).await?.into_iter().chain(changing).min())
 }
 
 async fn signer(input: &Input, context: &Context) -> Result<Option<Authority>, kube::Error> {

@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::{
-    certificates::authority::{Step, Why, take},
+    certificates::authority::{Wish, take},
     fixtures::{cluster, context, user},
     user::{
         entrance::Door,
@@ -67,7 +67,7 @@ impl Scene {
     async fn new() -> (Arc<Self>, String) {
         let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let mut key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
-        let signer = take(None, Step::Make(Why::Lost), ("Clients", "demo"), Timestamp::now(), &mut key);
+        let signer = take(None, &Wish::default(), ("Clients", "demo"), Timestamp::now(), &mut key);
         let scene = Arc::new(Self {
             signer: signer.unwrap(),
             context: context(Client::new(service, "shop")),

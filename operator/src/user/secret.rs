@@ -180,7 +180,7 @@ mod tests {
             asks_for: Some(AuthenticationType::ScramSha512),
             is_inside: true,
         };
-        Entrance { doors: vec![door], authorities: "-----BEGIN\nAAAA\n".to_owned() }
+        Entrance { is_changing: false, doors: vec![door], authorities: "-----BEGIN\nAAAA\n".to_owned() }
     }
 
     fn texts(proof: &Proof<'_>, entrance: &Entrance) -> BTreeMap<String, String> {

@@ -9,7 +9,10 @@ use crate::{
         spec::ValidatedCluster,
     },
     context::Context,
-    crd::{KafkaCluster, cluster::Mode},
+    crd::{
+        KafkaCluster,
+        cluster::{Mode, SecurityStatus},
+    },
     ids::NodeId,
     names::{self, pool_and_id},
     write::WriteError,
@@ -43,6 +46,7 @@ pub struct Foundation {
 pub async fn foundation(
     cluster: &ValidatedCluster,
     observed: &Observed,
+    security: Option<&SecurityStatus>,
     context: &Context,
 ) -> Result<Foundation, WriteError> {
     let namespace = cluster.namespace.as_str();
@@ -57,7 +61,7 @@ pub async fn foundation(
     let (services, policies) = (claims.and(services)?, policies?);
     // For the addresses that the Services have by now.
     let addresses = Addresses::of(&services, observed.machines.clone());
-    let certificates = certificates::carry_out(cluster, observed, &addresses, context).await?;
+    let certificates = certificates::carry_out(cluster, observed, &addresses, security, context).await?;
     Ok(Foundation { services, policies, addresses, certificates })
 }
 

@@ -14,22 +14,27 @@ mod prune;
 mod reassignment;
 mod restart;
 mod scale_down;
+pub mod security;
 mod voters;
 
 use super::{
     build::{self, address::Addresses},
     observe::{Answers, Observed},
     plan::{self, scale_down::LeavingNode},
-    spec::ValidatedCluster,
+    spec::{ValidatedCluster, protections},
 };
 use crate::{
     context::Context,
-    crd::{KafkaCluster, cluster::Mode},
+    crd::{
+        KafkaCluster,
+        cluster::{Mode, Stage},
+    },
     triggers::ClusterKey,
     write::WriteError,
 };
 use addresses::Told;
 use dynamic_config::Configured;
+use security::Secured;
 
 /// What came of a pass.
 pub struct Done {
@@ -39,6 +44,8 @@ pub struct Done {
     pub told: Told,
     /// What was configured while they run.
     pub configured: Configured,
+    /// How far their security is.
+    pub secured: Secured,
     /// Nodes that are to change.
     pub restart: plan::restart::Plan,
     /// Nodes on their way out.
@@ -53,6 +60,13 @@ pub struct Done {
     pub voters: Option<Vec<i32>>,
     /// What happened to the cluster's authorities, if users should know.
     pub authority: Vec<String>,
+}
+
+impl Done {
+    /// What is to change in running nodes and has not: reason and message.
+    pub fn not_in_effect(&self) -> Option<(&'static str, String)> {
+        self.configured.lacks.clone().or_else(|| self.secured.lacks.clone())
+    }
 }
 
 /// Does what is due for a cluster that runs, whatever is wrong with its spec: pods leave and join Services,
@@ -82,9 +96,13 @@ pub async fn carry_out(
     resource: &KafkaCluster,
     context: &Context,
 ) -> Result<Done, WriteError> {
-    let applied = apply::foundation(cluster, observed, context).await?;
+    let security = resource.status.as_ref().and_then(|it| it.security.as_ref());
+    let applied = apply::foundation(cluster, observed, security, context).await?;
+    let secured = Secured::of(cluster, security, &applied.certificates);
     let own = applied.certificates.operator.as_ref();
-    if let Some(Err(error)) = own.map(|own| context.kafka.identities.know(&cluster.key(), own)) {
+    let is_closed =
+        cluster.has(protections::NODES, Stage::Enforced) && applied.certificates.reports.refusals.is_empty();
+    if let Some(Err(error)) = own.map(|own| context.kafka.identities.know(&cluster.key(), own, is_closed)) {
         tracing::warn!(cluster = cluster.name, %error, "the operator's certificate cannot be used");
     }
     let addresses = &applied.addresses;
@@ -115,5 +133,17 @@ pub async fn carry_out(
     prune::carry_out(cluster, observed, &applied, &scale_down, &answers, context).await?;
     let voters = answers.quorum.map(|q| q.voters.iter().map(|v| v.id).collect());
     let (addresses, authority) = (applied.addresses, applied.certificates.news);
-    Ok(Done { addresses, told, configured, restart, leaving, scale_down, moves, quorum, voters, authority })
+    Ok(Done {
+        addresses,
+        told,
+        configured,
+        secured,
+        restart,
+        leaving,
+        scale_down,
+        moves,
+        quorum,
+        voters,
+        authority,
+    })
 }

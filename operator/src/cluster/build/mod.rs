@@ -11,7 +11,7 @@ pub mod network_policy;
 pub mod pod_details;
 pub mod properties;
 mod requests;
-mod security;
+pub mod security;
 pub mod service;
 pub mod stateful_set;
 

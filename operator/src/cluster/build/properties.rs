@@ -22,11 +22,10 @@ const REPLICAS: usize = 3;
 
 /// The text of the file: the operator's keys, then those of the user's that a node is started with, in order.
 pub fn build(cluster: &ValidatedCluster, node: &Node) -> String {
-    let admin = |file: &str| format!("{}/{file}", names::ADMIN_DIRECTORY);
     let own = [
         ("process.roles", join(node.roles.iter().map(|r| r.as_str().to_owned()))),
         ("node.id", node.id.to_string()),
-        ("listeners", join(listeners(cluster, node).map(|(name, port, _)| format!("{name}://:{port}")))),
+        ("listeners", join(listeners(cluster, node).map(|(name, port)| format!("{name}://:{port}")))),
         ("listener.security.protocol.map", join(protocols(cluster, node))),
         ("inter.broker.listener.name", REPLICATION.to_owned()),
         ("controller.listener.names", CONTROLLER.to_owned()),
@@ -43,19 +42,17 @@ pub fn build(cluster: &ValidatedCluster, node: &Node) -> String {
             "org.apache.kafka.common.config.provider.EnvVarConfigProvider".to_owned(),
         ),
         ("ottla.admin.listener", format!(":{}", names::ADMIN_PORT)),
-        ("ottla.admin.tls.certificate.path", admin(names::CERTIFICATE_FILE)),
-        ("ottla.admin.tls.key.path", admin(names::KEY_FILE)),
-        ("ottla.admin.tls.ca.path", admin(names::AUTHORITIES_FILE)),
+        ("ottla.admin.tls.certificate.path", security::path(names::CERTIFICATE_FILE)),
+        ("ottla.admin.tls.key.path", security::path(names::KEY_FILE)),
+        ("ottla.admin.tls.ca.path", security::path(names::AUTHORITIES_FILE)),
     ];
     let own = own.iter().map(|(key, value)| line(key, value));
     let asked = configuration::fixed(cluster, node);
-    let security = security::properties(cluster, node);
-    let security = security.iter().filter(|(key, _)| !asked.contains_key(key.as_str()));
-    let security = security.map(|(key, value)| line(key, value));
+    let latch = security::LATCH.into_iter().filter(|_| cluster.is_protected()).map(str::to_owned);
     let defaults = defaults(cluster).into_iter().filter(|(key, _)| !asked.contains_key(*key));
     let defaults = defaults.map(|(key, value)| line(key, &value.to_string()));
     let asked = asked.iter().map(|(key, value)| line(key, value));
-    own.chain(security).chain(defaults).chain(asked).fold(String::new(), |text, line| text + &line + "\n")
+    own.chain(latch).chain(defaults).chain(asked).fold(String::new(), |text, line| text + &line + "\n")
 }
 
 /// How many replicas have to be in sync unless a topic or the user says otherwise: all but one.
@@ -80,27 +77,20 @@ fn defaults(cluster: &ValidatedCluster) -> [(&'static str, usize); 3] {
     ]
 }
 
-/// Name, port and security protocol of every listener that the node binds, the operator's own last.
-fn listeners<'a>(
-    cluster: &'a ValidatedCluster,
-    node: &'a Node,
-) -> impl Iterator<Item = (String, i32, &'static str)> + 'a {
-    let plain = |name: &str, port| (name.to_owned(), port, "PLAINTEXT");
-    let asked = cluster
-        .listeners
-        .iter()
-        .map(|l| (names::kafka_listener(&l.name), l.port, l.security_protocol().name()));
-    let broker = asked.chain([plain(REPLICATION, names::REPLICATION_PORT)]).filter(|_| node.is_broker());
-    let controller = node.is_controller().then(|| plain(CONTROLLER, names::CONTROLLER_PORT));
-    broker.chain(controller)
+/// Name and port of every listener that the node binds, the operator's own last.
+fn listeners<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> impl Iterator<Item = (String, i32)> + 'a {
+    let asked = cluster.listeners.iter().map(|l| (names::kafka_listener(&l.name), l.port));
+    let broker =
+        asked.chain([(REPLICATION.to_owned(), names::REPLICATION_PORT)]).filter(|_| node.is_broker());
+    broker.chain(node.is_controller().then(|| (CONTROLLER.to_owned(), names::CONTROLLER_PORT)))
 }
 
-/// Every listener that the node binds or connects to.
-fn protocols<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> impl Iterator<Item = String> + 'a {
-    let bound: Vec<_> = listeners(cluster, node).map(|(name, _, protocol)| (name, protocol)).collect();
-    let peers = [REPLICATION, CONTROLLER].map(|name| (name.to_owned(), "PLAINTEXT"));
-    let peers: Vec<_> = peers.into_iter().filter(|(name, _)| bound.iter().all(|(b, _)| b != name)).collect();
-    bound.into_iter().chain(peers).map(|(name, protocol)| format!("{name}:{protocol}"))
+/// Every listener that the node binds or connects to. The [`security`] file has the protocols that count.
+fn protocols(cluster: &ValidatedCluster, node: &Node) -> impl Iterator<Item = String> {
+    let bound: Vec<_> = listeners(cluster, node).map(|(name, _)| name).collect();
+    let peers = [REPLICATION, CONTROLLER].map(str::to_owned);
+    let peers: Vec<_> = peers.into_iter().filter(|name| !bound.contains(name)).collect();
+    bound.into_iter().chain(peers).map(|name| format!("{name}:PLAINTEXT"))
 }
 
 /// What the node tells others when it starts, as `advertised.listeners`; `pod` is the one that there is. A
@@ -151,6 +141,8 @@ pub fn line(key: &str, value: &str) -> String {
         match c {
             '\\' => line.push_str("\\\\"),
             ' ' if index == 0 => line.push_str("\\ "),
+            '\n' => line.push_str("\\n"),
+            '\r' => line.push_str("\\r"),
             '\t' => line.push_str("\\t"),
             '\u{c}' => line.push_str("\\f"),
             _ => line.push(c),

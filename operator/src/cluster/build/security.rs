@@ -1,48 +1,162 @@
-//! With what a node is configured to encrypt, to ask clients who they are, and to decide what they may do:
-//! Kafka's own keys, as in any `server.properties`.
+//! A node's `security.properties`: how it encrypts, asks clients who they are, and decides what they may do.
+//! The file lies in the node's Secret, so that it arrives together with the certificates that it names. The
+//! node follows it while it runs (docs/decisions/0020).
 
-use super::names;
+use super::{names, properties};
 use crate::{
-    cluster::spec::{Node, ValidatedCluster},
-    crd::cluster::Listener,
+    cluster::spec::{Node, ValidatedCluster, configuration, protections},
+    crd::cluster::{Listener, OAuth, Stage},
 };
+use ottla_client::admin::Lack;
+use std::{collections::BTreeMap, fmt};
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const PROTOCOLS: &str = "listener.security.protocol.map";
 
-/// The keys that follow from listeners and `spec.authorization`; none where the spec asks for nothing of it.
-pub fn properties(cluster: &ValidatedCluster, node: &Node) -> Vec<(String, String)> {
-    let listeners = cluster.listeners.iter().filter(|_| node.is_broker()).flat_map(of_listener);
-    listeners.chain(of_nodes(cluster)).collect()
+/// In `server.properties` of a cluster with protections. A release that does not follow the security file
+/// would serve everybody. With these lines it does not start, or allows nothing. They restart no node.
+pub const LATCH: [&str; 2] = [
+    "ottla.security.config.path=/etc/ottla-admin/security.properties",
+    "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
+];
+
+/// The lines of the file, by key.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct SecurityFile(BTreeMap<String, String>);
+
+impl SecurityFile {
+    /// What follows from the spec alone. What the user sets in `spec.config` is left out, and so holds.
+    pub fn of(cluster: &ValidatedCluster, node: &Node) -> Self {
+        let mut file = Self::default();
+        let own = [properties::REPLICATION, properties::CONTROLLER].map(|name| format!("{name}:PLAINTEXT"));
+        let mut protocols = Vec::from(own);
+        for listener in cluster.listeners.iter().filter(|_| node.is_broker()) {
+            protocols.push(format!(
+                "{}:{}",
+                names::kafka_listener(&listener.name),
+                listener.security_protocol()
+            ));
+            file.add_listener(cluster, listener);
+        }
+        file.set(PROTOCOLS, &protocols.join(","));
+        file.add_authorizer(cluster);
+        if cluster.has(protections::NODES, Stage::Enforced) {
+            file.set(names::PLAINTEXT_BETWEEN_NODES, "false");
+        }
+        let asked = configuration::fixed(cluster, node);
+        file.0.retain(|key, _| !asked.contains_key(key.as_str()));
+        file
+    }
+
+    /// Reads a file that was written here.
+    pub fn read(text: &str) -> Self {
+        Self(
+            text.lines()
+                .filter_map(|line| Some((line.split_once('=')?.0.to_owned(), line.to_owned())))
+                .collect(),
+        )
+    }
+
+    /// Sets a key of one listener.
+    pub fn set_on(&mut self, listener: &str, key: &str, value: &str) {
+        self.set(&key_of(listener, key), value);
+    }
+
+    /// The PEM that a key of a listener holds.
+    pub fn pem(&self, listener: &str, key: &str) -> Option<String> {
+        Some(self.value(&key_of(listener, key))?.replace("\\n", "\n"))
+    }
+
+    /// Takes over the keys of a listener that begin with `prefix`, as they were `before`.
+    pub fn keep(&mut self, before: &Self, listener: &str, prefix: &str) {
+        let prefix = key_of(listener, prefix);
+        let kept = before.0.iter().filter(|(key, _)| key.starts_with(&prefix));
+        self.0.extend(kept.map(|(key, line)| (key.clone(), line.clone())));
+    }
+
+    /// Keeps the listeners that have left the spec as they were `before`, as long as the node `binds` them.
+    pub fn keep_leaving(&mut self, before: &Self, binds: impl Fn(&str) -> bool) {
+        let mut protocols = self.value(PROTOCOLS).unwrap_or_default().to_owned();
+        let pairs = before.value(PROTOCOLS).unwrap_or_default().split(',');
+        for (name, protocol) in pairs.filter_map(|pair| pair.split_once(':')) {
+            let stays = protocols.split(',').any(|pair| pair.split(':').next() == Some(name));
+            if !stays && binds(&name.to_lowercase()) {
+                protocols = format!("{protocols},{name}:{protocol}");
+                self.keep(before, &name.to_lowercase(), "");
+            }
+        }
+        self.set(PROTOCOLS, &protocols);
+    }
+
+    fn set(&mut self, key: &str, value: &str) {
+        self.0.insert(key.to_owned(), properties::line(key, value));
+    }
+
+    fn value(&self, key: &str) -> Option<&str> {
+        Some(self.0.get(key)?.split_once('=')?.1)
+    }
+
+    fn add_listener(&mut self, cluster: &ValidatedCluster, listener: &Listener) {
+        let mut set = |key: &str, value: &str| self.set_on(&listener.name, key, value);
+        if listener.tls {
+            set("ssl.keystore.location", &path(names::KEY_STORE_FILE));
+        }
+        if listener.asks_for_certificates() {
+            set("ssl.client.auth", "required");
+            set("ssl.truststore.location", &path(names::CLIENTS_AUTHORITIES_FILE));
+        }
+        if let Some(mechanism) = listener.mechanism() {
+            set("sasl.enabled.mechanisms", mechanism);
+        }
+        let oauth = listener.authentication.iter().flat_map(|it| &it.oauth);
+        oauth.flat_map(of_provider).for_each(|(key, value)| set(key, value));
+        for (lack, key) in
+            [(Lack::Tls, "ottla.plaintext.enable"), (Lack::Authentication, "ottla.anonymous.enable")]
+        {
+            if cluster.has(&protections::name(&listener.name, lack), Stage::Trial) {
+                set(key, "true");
+            }
+        }
+    }
+
+    /// On all nodes, controllers among them: they decide on what is forwarded to them.
+    fn add_authorizer(&mut self, cluster: &ValidatedCluster) {
+        // An empty class overrides the latch.
+        self.set("authorizer.class.name", cluster.authorization.as_ref().map_or("", |_| AUTHORIZER));
+        if let Some(authorization) = &cluster.authorization {
+            let users: Vec<_> = authorization.super_users.iter().map(|user| format!("User:{user}")).collect();
+            self.set("super.users", &users.join(";"));
+        }
+        if cluster.has(protections::AUTHORIZATION, Stage::Trial) {
+            self.set("ottla.authorizer.trial.enable", "true");
+        }
+    }
 }
 
-fn of_listener(listener: &Listener) -> Vec<(String, String)> {
-    let file = |name: &str| format!("{}/{name}", names::ADMIN_DIRECTORY);
-    let mut keys = Vec::new();
-    if listener.tls {
-        keys.push(("ssl.keystore.type", "PEM".to_owned()));
-        keys.push(("ssl.keystore.location", file(names::KEY_STORE_FILE)));
+impl fmt::Display for SecurityFile {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.values().try_for_each(|line| writeln!(f, "{line}"))
     }
-    if listener.asks_for_certificates() {
-        keys.push(("ssl.client.auth", "required".to_owned()));
-        keys.push(("ssl.truststore.type", "PEM".to_owned()));
-        keys.push(("ssl.truststore.location", file(names::CLIENTS_AUTHORITIES_FILE)));
-    }
-    keys.extend(listener.mechanism().map(|it| ("sasl.enabled.mechanisms", it.to_owned())));
-    keys.into_iter().map(|(key, value)| (format!("listener.name.{}.{key}", listener.name), value)).collect()
 }
 
-/// What holds on all nodes, controllers among them: they decide on what is forwarded to them.
-fn of_nodes(cluster: &ValidatedCluster) -> Vec<(String, String)> {
-    let mut keys = Vec::new();
-    if let Some(authorization) = &cluster.authorization {
-        let users: Vec<_> = authorization.super_users.iter().map(|user| format!("User:{user}")).collect();
-        keys.push(("authorizer.class.name", AUTHORIZER.to_owned()));
-        keys.extend((!users.is_empty()).then(|| ("super.users", users.join(";"))));
-    }
-    if cluster.closes_nodes {
-        keys.push((names::PLAINTEXT_BETWEEN_NODES, false.to_string()));
-    }
-    keys.into_iter().map(|(key, value)| (key.to_owned(), value)).collect()
+/// Where a pod has a file of its node's Secret.
+pub fn path(file: &str) -> String {
+    format!("{}/{file}", names::ADMIN_DIRECTORY)
+}
+
+fn key_of(listener: &str, key: &str) -> String {
+    format!("listener.name.{listener}.{key}")
+}
+
+fn of_provider(oauth: &OAuth) -> impl Iterator<Item = (&'static str, &String)> {
+    let keys = [
+        ("sasl.oauthbearer.expected.issuer", Some(&oauth.issuer)),
+        ("sasl.oauthbearer.expected.audience", Some(&oauth.audience)),
+        ("sasl.oauthbearer.sub.claim.name", oauth.user_claim.as_ref()),
+        ("sasl.oauthbearer.jwks.endpoint.url", oauth.jwks_url.as_ref()),
+        ("ottla.oauthbearer.introspection.endpoint.url", oauth.introspection_url.as_ref()),
+    ];
+    keys.into_iter().filter_map(|(key, value)| Some((key, value?)))
 }
 
 #[cfg(test)]

@@ -1,65 +1,100 @@
 use super::*;
 use crate::{
-    cluster::{check::configuration, observe::Observed},
+    cluster::{
+        build::{address::Addresses, workload},
+        check::configuration::of_node,
+        observe::Observed,
+    },
     fixtures::{cluster, validated},
 };
+use kube::ResourceExt;
+use ottla_config::{ClientAuth, Config, ListenerName, Mechanism, Store};
 use serde_json::{Value, json};
 
-fn properties_of(change: impl FnOnce(&mut Value)) -> Vec<String> {
-    let cluster = validated(&cluster(change), &Observed::default()).unwrap();
-    // A broker would start with it.
-    assert_eq!(configuration::judge(&cluster).map_err(|error| error.to_string()), Ok(()));
-    let text = crate::cluster::build::properties::build(&cluster, &cluster.nodes[0]);
-    text.lines().map(str::to_owned).collect()
+fn wanted(change: impl FnOnce(&mut Value)) -> ValidatedCluster {
+    validated(&cluster(change), &Observed::default()).unwrap()
 }
 
-fn with(authentication: Option<&str>, tls: bool) -> Vec<String> {
-    let all = properties_of(|spec| {
-        spec["listeners"][1]["tls"] = json!(tls);
-        if let Some(type_) = authentication {
-            spec["listeners"][1]["authentication"] = json!({"type": type_});
+/// What a broker makes of both files.
+fn understood(change: impl FnOnce(&mut Value)) -> Config {
+    let cluster = wanted(change);
+    of_node(&cluster, &cluster.nodes[0]).unwrap()
+}
+
+fn close(spec: &mut Value, type_: &str) {
+    spec["listeners"][1]["tls"] = json!(true);
+    spec["listeners"][1]["authentication"] = json!({"type": type_});
+    spec["authorization"] = json!({"type": "simple", "superUsers": ["zoë", "CN=ops\nx=y"]});
+}
+
+fn external() -> ListenerName {
+    ListenerName::new("external")
+}
+
+#[test]
+fn a_broker_asks_for_what_the_spec_says() {
+    let open = understood(|_| {});
+    assert!(open.tls.is_empty() && open.sasl.listeners.is_empty() && open.authoriser.is_none());
+    let encrypted = understood(|spec| spec["listeners"][1]["tls"] = json!(true));
+    assert_eq!((encrypted.tls[&external()].client_auth, encrypted.authoriser), (ClientAuth::None, None));
+    assert_eq!(understood(|spec| close(spec, "tls")).tls[&external()].client_auth, ClientAuth::Required);
+    for (type_, mechanism) in
+        [("scram-sha-256", Mechanism::ScramSha256), ("scram-sha-512", Mechanism::ScramSha512)]
+    {
+        let closed = understood(|spec| close(spec, type_));
+        let sasl = &closed.sasl.listeners[&external()];
+        assert!(sasl.mechanisms.keys().eq([&mechanism]) && !sasl.takes_anonymous);
+        assert!(!closed.tls[&external()].takes_plain_text && !closed.takes_plain_text_from_nodes);
+        assert_eq!(closed.authoriser.unwrap().super_users, ["User:zoë", "User:CN=ops\nx=y"]);
+    }
+}
+
+#[test]
+fn on_trial_a_broker_refuses_nobody() {
+    let config = understood(|spec| {
+        close(spec, "oauth");
+        let provider = json!({"issuer": "us", "audience": "kafka", "jwksUrl": "file:/keys"});
+        spec["listeners"][1]["authentication"]["oauth"] = provider;
+        spec["security"] = json!({"target": "open"});
+    });
+    let sasl = &config.sasl.listeners[&external()];
+    assert_eq!(sasl.oauth.as_ref().unwrap().audiences, ["kafka"]);
+    assert!(sasl.takes_anonymous && config.tls[&external()].takes_plain_text);
+    assert!(config.authoriser.unwrap().is_trial);
+}
+
+#[test]
+fn closing_changes_no_pod_and_latches_releases_that_would_stay_open() {
+    let [open, closed] = [wanted(|_| {}), wanted(|spec| close(spec, "tls"))].map(|cluster| {
+        let node = workload(&cluster, &Observed::default(), &Addresses::default()).nodes.remove(0);
+        let file = &node.config_map.data.unwrap()[names::CONFIG_FILE];
+        let is_latched = file.contains(AUTHORIZER) && file.contains(&path(names::SECURITY_FILE));
+        (node.stateful_set.annotations()[names::TEMPLATE].clone(), is_latched)
+    });
+    assert_eq!((open.0, open.1, closed.1), (closed.0, false, true));
+}
+
+#[test]
+fn a_listener_that_leaves_stays_closed_as_long_as_it_is_bound() {
+    let file = |cluster: ValidatedCluster| SecurityFile::of(&cluster, &cluster.nodes[0]);
+    let before = SecurityFile::read(&file(wanted(|spec| close(spec, "tls"))).to_string());
+    for is_bound in [true, false] {
+        let mut after = file(wanted(|spec| spec["listeners"].as_array_mut().unwrap().truncate(1)));
+        after.keep_leaving(&before, |_| is_bound);
+        for part in ["EXTERNAL:SSL", "listener.name.external.ssl.client.auth=required"] {
+            assert_eq!(after.to_string().contains(part), is_bound, "{after}");
         }
-    });
-    let map = all.iter().find_map(|line| line.strip_prefix("listener.security.protocol.map="));
-    let protocol = map.into_iter().flat_map(|map| map.split(',')).find(|it| it.starts_with("EXTERNAL:"));
-    let keys = all.iter().filter_map(|line| line.strip_prefix("listener.name.external."));
-    protocol.into_iter().chain(keys).map(str::to_owned).collect()
-}
-
-#[test]
-fn each_listener_has_kafkas_own_keys() {
-    let key_store = ["ssl.keystore.type=PEM", "ssl.keystore.location=/etc/ottla-admin/tls.pem"];
-    let clients = [
-        "ssl.client.auth=required",
-        "ssl.truststore.type=PEM",
-        "ssl.truststore.location=/etc/ottla-admin/clients-ca.crt",
-    ];
-    assert_eq!(with(None, false), ["EXTERNAL:PLAINTEXT"]);
-    assert_eq!(with(None, true), [&["EXTERNAL:SSL"][..], &key_store].concat());
-    assert_eq!(with(Some("tls"), true), [&["EXTERNAL:SSL"][..], &key_store, &clients].concat());
-    let scram = |name| [&["EXTERNAL:SASL_SSL"][..], &key_store, &[name]].concat();
-    assert_eq!(with(Some("scram-sha-512"), true), scram("sasl.enabled.mechanisms=SCRAM-SHA-512"));
-    assert_eq!(with(Some("scram-sha-256"), true), scram("sasl.enabled.mechanisms=SCRAM-SHA-256"));
-    assert_eq!(with(Some("scram-sha-512"), false)[0], "EXTERNAL:SASL_PLAINTEXT");
-}
-
-#[test]
-fn authorization_is_kafkas_authorizer_with_its_super_users() {
-    let all = properties_of(|spec| {
-        spec["authorization"] = json!({"type": "simple", "superUsers": ["ada", "CN=ops"]});
-    });
-    for line in [&format!("authorizer.class.name={AUTHORIZER}"), "super.users=User:ada;User:CN=ops"] {
-        assert!(all.iter().any(|it| it == line), "{line} in {all:?}");
     }
 }
 
 #[test]
 fn what_the_user_says_about_a_listener_holds() {
-    let all = properties_of(|spec| {
+    let config = understood(|spec| {
         spec["listeners"][1]["tls"] = json!(true);
         spec["config"]["listener.name.external.ssl.keystore.location"] = json!("/etc/own/both.pem");
     });
-    let location = "listener.name.external.ssl.keystore.location=";
-    let found: Vec<_> = all.iter().filter_map(|line| line.strip_prefix(location)).collect();
-    assert_eq!(found, ["/etc/own/both.pem"]);
+    assert_eq!(
+        config.tls[&external()].keystore,
+        Store::File { path: "/etc/own/both.pem".into(), password: None }
+    );
 }

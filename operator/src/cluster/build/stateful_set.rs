@@ -1,7 +1,7 @@
 //! One StatefulSet per node, with one replica and `OnDelete`: a pod takes a new template when the operator
 //! says so, and that node alone.
 
-use super::{names, requests};
+use super::{names, requests, security};
 use crate::{
     cluster::spec::{Node, ValidatedCluster, configuration},
     context::PodIds,
@@ -60,7 +60,7 @@ pub fn build(
     if let Some(restart) = &node.restart {
         annotate(&mut template.metadata, names::RESTART, restart);
     }
-    let content = rendered(&template, node.newer.as_ref(), &without_controllers(properties));
+    let content = rendered(&template, node.newer.as_ref(), &needing_restart(properties));
     let all = || rendered(&template, node.newer.as_ref(), properties);
     let digest = before.and_then(|set| unchanged(set, &content, all));
     let digest = digest.unwrap_or_else(|| content.clone());
@@ -107,9 +107,12 @@ fn unchanged(set: &StatefulSet, content: &String, all: impl Fn() -> String) -> O
     is_same.then(|| digest.clone())
 }
 
-/// A node that runs knows the controllers from their quorum, and one that starts reads the newest list.
-fn without_controllers(properties: &str) -> String {
-    let lines = properties.lines().filter(|line| !line.starts_with(super::CONTROLLERS));
+/// The lines that a node restarts for. One that runs knows the controllers from their quorum, and its
+/// security from its Secret.
+fn needing_restart(properties: &str) -> String {
+    let lines = properties
+        .lines()
+        .filter(|line| !line.starts_with(super::CONTROLLERS) && !security::LATCH.contains(line));
     lines.flat_map(|line| [line, "\n"]).collect()
 }
 
@@ -311,6 +314,11 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
         value: Some(cluster.cluster_id.to_string()),
         ..EnvVar::default()
     };
+    let security = EnvVar {
+        name: names::SECURITY_PATH.to_owned(),
+        value: Some(security::path(names::SECURITY_FILE)),
+        ..EnvVar::default()
+    };
     let advertised = of_config_map(node, names::ADVERTISED_LISTENERS, names::ADDRESSES);
     // Half of its time for others, who may need it still, and half to close its logs. A variable: releases
     // that have no such key take no notice.
@@ -324,7 +332,13 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
     // a right to read machines.
     let rack = cluster.rack.filter(|_| node.is_broker());
     let rack = rack.map(|label| field(names::RACK, format!("metadata.labels['{}']", label.as_str())));
-    [host_ip].into_iter().chain(pod_ip).chain([cluster_id, advertised]).chain(patience).chain(rack).collect()
+    [host_ip]
+        .into_iter()
+        .chain(pod_ip)
+        .chain([cluster_id, advertised, security])
+        .chain(patience)
+        .chain(rack)
+        .collect()
 }
 
 fn container_ports(cluster: &ValidatedCluster, node: &Node) -> Vec<ContainerPort> {

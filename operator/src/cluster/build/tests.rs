@@ -306,7 +306,13 @@ fn overrides_merge_by_name() {
     assert_eq!(spec.containers.len(), 1);
     assert_eq!(spec.node_selector.as_ref().unwrap()["disk"], "fast");
     let names: Vec<_> = broker(&workload).env.unwrap().into_iter().map(|e| e.name).collect();
-    let own = ["HOST_IP", "OTTLA_CLUSTER_ID", "KAFKA_ADVERTISED_LISTENERS", "KAFKA_OTTLA_STOP_PATIENCE_MS"];
+    let own = [
+        "HOST_IP",
+        "OTTLA_CLUSTER_ID",
+        "KAFKA_ADVERTISED_LISTENERS",
+        names::SECURITY_PATH,
+        "KAFKA_OTTLA_STOP_PATIENCE_MS",
+    ];
     assert_eq!(names, [&own[..], &["RUST_LOG"]].concat());
 }
 

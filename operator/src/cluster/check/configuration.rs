@@ -7,7 +7,7 @@
 
 use crate::{
     cluster::{
-        build::{self, address::Addresses},
+        build::{self, address::Addresses, security::SecurityFile},
         observe::{Observed, pod},
         spec::{Invalid, Node, ValidatedCluster, configuration},
     },
@@ -16,7 +16,7 @@ use crate::{
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
-use ottla_config::{Config, ConfigError, Origin, Sources, keys, passes_through};
+use ottla_config::{Config, ConfigError, ConfigErrors, Nothing, Origin, Sources, keys, passes_through};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Judges what every node would be started with, as its broker would.
@@ -25,15 +25,24 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The first thing that it would refuse.
 pub fn judge(cluster: &ValidatedCluster) -> Result<(), Invalid> {
     cluster.nodes.iter().try_for_each(|node| {
-        let sources = Sources {
-            text: Some(text(cluster, node)),
-            environment: environment(cluster, node),
-            host_name: node.name.clone(),
-            ..Sources::default()
-        };
-        let errors = Config::load(&sources).err().map(|errors| errors.0).unwrap_or_default();
+        let errors = of_node(cluster, node).err().map(|errors| errors.0).unwrap_or_default();
         errors.into_iter().next().map_or(Ok(()), |error| Err(told(error, node)))
     })
+}
+
+/// What a node would make of its configuration and its security file.
+///
+/// # Errors
+/// All that it would refuse.
+pub fn of_node(cluster: &ValidatedCluster, node: &Node) -> Result<Config, ConfigErrors> {
+    let sources = Sources {
+        text: Some(text(cluster, node)),
+        environment: environment(cluster, node),
+        host_name: node.name.clone(),
+        ..Sources::default()
+    };
+    let security = SecurityFile::of(cluster, node).to_string();
+    Config::load(&sources)?.config.with_security(security.as_bytes(), &Nothing)
 }
 
 /// The node's file, and after it what is set once it runs, as if it were started with that: so all is judged

@@ -2,6 +2,7 @@
 //! the brokers have answered; [`super::act`] carries it out.
 
 pub mod claims;
+pub mod closing;
 pub mod dynamic_config;
 pub mod metadata_version;
 pub mod pause;

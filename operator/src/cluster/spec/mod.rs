@@ -4,6 +4,7 @@ pub mod configuration;
 pub mod identity;
 pub mod overrides;
 pub mod pods;
+pub mod protections;
 pub mod quantity;
 pub mod reassignment;
 mod request;
@@ -15,7 +16,7 @@ mod warnings;
 use crate::{
     crd::{
         DeletionPolicy,
-        cluster::{Advertised, Authorization, Listener, Mode, Role, TopologyKey},
+        cluster::{Advertised, Authorization, Listener, Mode, Role, Security, Stage, TopologyKey},
         network::NetworkPolicies,
         pods::{Metadata, Resources},
         rollout::Rollout,
@@ -56,8 +57,10 @@ pub struct ValidatedCluster {
     pub listeners: Vec<Listener>,
     /// Who may do what; everybody everything where absent.
     pub authorization: Option<Authorization>,
-    /// Nodes take no connections of each other that are not encrypted.
-    pub closes_nodes: bool,
+    /// As in the spec.
+    pub security: Security,
+    /// How far each protection is to be: see [`protections`].
+    pub protections: BTreeMap<String, Stage>,
     /// `spec.config`, rendered.
     pub config: BTreeMap<String, String>,
     /// Levels by logger.
@@ -202,6 +205,16 @@ impl ValidatedCluster {
     pub fn rack_of<'a>(&self, pod: &'a Pod) -> Option<&'a String> {
         let label = self.rack?.as_str();
         pod.labels().get(label).filter(|_| pod.labels().contains_key(names::BROKER))
+    }
+
+    /// Whether a protection is at this stage.
+    pub fn has(&self, protection: &str, stage: Stage) -> bool {
+        self.protections.get(protection) == Some(&stage)
+    }
+
+    /// Whether the spec asks for any protection.
+    pub fn is_protected(&self) -> bool {
+        self.protections.values().any(|stage| *stage != Stage::Absent)
     }
 
     /// By which it is known where there are many.

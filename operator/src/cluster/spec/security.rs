@@ -1,7 +1,14 @@
 //! What a spec says about who may connect and do what, as far as single fields cannot be judged alone.
 
-use super::{Invalid, Node};
-use crate::{cluster::observe::Observed, crd::KafkaClusterSpec, names};
+use super::{Invalid, Node, protections};
+use crate::{
+    cluster::observe::Observed,
+    crd::{
+        KafkaCluster, KafkaClusterSpec,
+        cluster::{Stage, Target},
+    },
+    names,
+};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use kube::ResourceExt;
 use std::collections::BTreeMap;
@@ -26,6 +33,10 @@ pub fn check(spec: &KafkaClusterSpec, config: &BTreeMap<String, String>) -> Resu
 /// # Errors
 /// The first such listener.
 pub fn require_authentication(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
+    if spec.security.as_ref().is_some_and(|it| it.target == Some(Target::Open)) {
+        let reason = "open lets in clients without a name, and requireAuthentication is on for this installation: set closed";
+        return Err(Invalid::Spec { field: "spec.security.target".to_owned(), reason: reason.to_owned() });
+    }
     let Some(open) = spec.listeners.iter().find(|it| it.authentication.is_none()) else { return Ok(()) };
     Err(Invalid::Spec {
         field: format!("spec.listeners[{}].authentication", open.name),
@@ -37,7 +48,7 @@ pub fn require_authentication(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
 /// Whether nodes take only connections of each other that are encrypted: in a cluster that asks anybody who
 /// he is, or what he may do. Nodes of an earlier release know no others, so it begins when all have the image
 /// that is asked for, and stays from then on.
-pub fn closes_nodes(spec: &KafkaClusterSpec, image: &str, nodes: &[Node], observed: &Observed) -> bool {
+pub fn closes_nodes(cluster: &KafkaCluster, image: &str, nodes: &[Node], observed: &Observed) -> bool {
     let line = format!("{}=false", names::PLAINTEXT_BETWEEN_NODES);
     let is_closed = |map: &ConfigMap| {
         let text = map.data.as_ref().and_then(|data| data.get(names::CONFIG_FILE));
@@ -50,8 +61,17 @@ pub fn closes_nodes(spec: &KafkaClusterSpec, image: &str, nodes: &[Node], observ
         let mut containers = pod.iter().flat_map(|pod| &pod.containers);
         containers.any(|it| it.name == names::BROKER_CONTAINER && it.image.as_deref() == Some(image))
     };
+    // Pods count by their template: an admission webhook may have given their image another name.
+    let is_current = |set: &StatefulSet| {
+        let pod = observed.pods.iter().find(|pod| pod.name_any() == names::pod(&set.name_any()));
+        let template = set.annotations().get(names::TEMPLATE);
+        has_image(set) && pod.is_none_or(|pod| pod.annotations().get(names::TEMPLATE) == template)
+    };
+    let was_closed = protections::before(cluster).get(protections::NODES) == Some(&Stage::Enforced)
+        || observed.config_maps.iter().any(is_closed);
+    let spec = &cluster.spec;
     let asks = spec.authorization.is_some() || spec.listeners.iter().any(|it| it.authentication.is_some());
-    asks && (observed.config_maps.iter().any(is_closed) || observed.stateful_sets.iter().all(has_image))
+    asks && (was_closed || observed.stateful_sets.iter().all(is_current))
 }
 
 /// What works and is probably not meant.

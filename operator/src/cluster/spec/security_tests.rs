@@ -38,7 +38,7 @@ fn an_installation_can_refuse_listeners_that_ask_nobody_who_he_is() {
 #[test]
 fn nodes_take_nothing_unencrypted_of_each_other_once_all_can_encrypt() {
     let closes = |change: &dyn Fn(&mut Value), there: &Observed| {
-        validated(&cluster(change), there).unwrap().closes_nodes
+        validated(&cluster(change), there).unwrap().has(protections::NODES, Stage::Enforced)
     };
     let none = Observed::default();
     assert!(!closes(&|_| {}, &none));

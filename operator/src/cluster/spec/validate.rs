@@ -3,7 +3,7 @@
 use super::{
     Invalid, Node, NodeVolume, ValidatedCluster, configuration,
     identity::{self, Directory, Identity},
-    overrides, pods, quantity, reassignment, request, security, warnings,
+    overrides, pods, protections, quantity, reassignment, request, security, warnings,
 };
 use crate::{
     cluster::observe::Observed,
@@ -54,7 +54,7 @@ pub fn validate(
     let image = image.unwrap_or_else(|| of_release(default_image, cluster.spec.version.as_deref()));
     let chooses = |node: &Node| node.container().is_some_and(|c| c.image.is_some());
     let version = cluster.spec.version.as_deref();
-    let closes_nodes = security::closes_nodes(&cluster.spec, &image, &nodes, observed);
+    let closes_nodes = security::closes_nodes(cluster, &image, &nodes, observed);
     let image_is_chosen = version.is_some() || cluster.spec.image.is_some() || nodes.iter().any(chooses);
     Ok(ValidatedCluster {
         name: cluster.name_any(),
@@ -81,7 +81,8 @@ pub fn validate(
         rack: cluster.spec.rack.as_ref().map(|r| r.topology_key),
         image_is_chosen,
         authorization: cluster.spec.authorization.clone(),
-        closes_nodes,
+        security: cluster.spec.security.clone().unwrap_or_default(),
+        protections: protections::of(cluster, closes_nodes),
         image,
     })
 }

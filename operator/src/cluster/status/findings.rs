@@ -85,6 +85,7 @@ impl<'a> Findings<'a> {
             rollout: done.restart.rollout.clone(),
             finalization: None,
             live: done.configured.record.clone(),
+            security: Some(done.secured.status.clone()),
             warnings,
             listeners: cluster.listeners.iter().map(listener).collect(),
         }

@@ -11,7 +11,7 @@ pub mod unwatched;
 pub use findings::Findings;
 pub use outcome::outcome;
 
-use super::{act::metadata_version, observe::pod, plan::restart::gate::Held, volumes};
+use super::{act::metadata_version, observe::pod, plan::restart::gate::Held, spec::protections, volumes};
 use crate::{
     context::{Context, report},
     crd::{
@@ -50,7 +50,7 @@ pub async fn tell(
     let mut status = found.status();
     let is_settled = outcome.state == State::Ready && found.done.restart.to_come.is_none();
     let finalizes = raise_metadata_version(&found, &mut status, is_settled, context).await;
-    let (unreachable, lacks) = (unreachable(&status, &found), found.done.configured.lacks.clone());
+    let (unreachable, lacks) = (unreachable(&status, &found), found.done.not_in_effect());
     let about = vec![
         reporting::about(found.resource, ConditionType::ListenersReady, unreachable, context).await,
         reporting::about(found.resource, ConditionType::ConfigurationApplied, lacks, context).await,
@@ -64,7 +64,7 @@ pub async fn tell(
         Some(Held::Closed { wait, .. }) => Some(*wait),
         _ => None,
     };
-    let due = volumes.again.into_iter().chain(opens).chain(finalizes);
+    let due = volumes.again.into_iter().chain(opens).chain(finalizes).chain(found.done.secured.again);
     Ok(due.fold(again(&found, &outcome), Duration::min))
 }
 
@@ -74,7 +74,16 @@ async fn tell_news(found: &Findings<'_>, context: &Context) {
     let authority = done.authority.iter().map(|it| (EventType::Warning, "AdminAuthorityReplaced", it));
     let addresses = done.told.news.iter().map(|it| (EventType::Normal, "AddressChanged", it));
     let configured = done.configured.news.iter().map(|it| (EventType::Normal, "ConfigurationChanged", it));
-    for (type_, reason, news) in authority.chain(addresses).chain(configured) {
+    let before = protections::before(found.resource);
+    let staged = done
+        .secured
+        .status
+        .protections
+        .iter()
+        .filter(|(name, now)| before.get(*name).is_some_and(|it| it != *now));
+    let staged: Vec<_> = staged.map(|(name, stage)| format!("{name}: {stage:?}")).collect();
+    let staged = staged.iter().map(|it| (EventType::Normal, "ProtectionChanged", it));
+    for (type_, reason, news) in authority.chain(addresses).chain(configured).chain(staged) {
         report::event(context, &object, type_, reason, news.clone()).await;
     }
 }
@@ -97,7 +106,7 @@ fn again(found: &Findings<'_>, outcome: &Outcome) -> Duration {
         // The voters could not be asked for, so nobody knows whether all is done.
         _ if done.voters.is_none() && found.cluster.nodes.len() > 1 => reporting::UNDER_WAY,
         State::Ready if done.configured.is_polled => CONFIGURED,
-        State::Ready if done.told.unreached.is_empty() && done.configured.lacks.is_none() => RESYNC,
+        State::Ready if done.told.unreached.is_empty() && done.not_in_effect().is_none() => RESYNC,
         _ => reporting::UNDER_WAY,
     }
 }

@@ -8,7 +8,10 @@ use super::{
 };
 use crate::{
     cluster::{
-        act::dynamic_config::{PENDING, UNREACHED},
+        act::{
+            dynamic_config::{PENDING, UNREACHED},
+            security::NOT_IN_FORCE,
+        },
         plan::{pause, quorum},
     },
     crd::{
@@ -137,7 +140,7 @@ fn pending(found: &Findings<'_>) -> impl Iterator<Item = String> {
 /// A cluster is not ready before all that is set while it runs was in effect once: no topic is made under
 /// other defaults. Later on it is not ready for a changed spec before that has happened.
 fn configuration_pending(found: &Findings<'_>) -> Option<Outcome> {
-    let (reason, message) = found.done.configured.lacks.clone()?;
+    let (reason, message) = found.done.not_in_effect()?;
     let before = found.conditions();
     let was_applied = conditions::holds(ConditionType::ConfigurationApplied, before);
     match reason {
@@ -147,6 +150,7 @@ fn configuration_pending(found: &Findings<'_>) -> Option<Outcome> {
         PENDING | UNREACHED if conditions::carried_out(before) != found.resource.metadata.generation => {
             Some(progressing(reason, message))
         }
+        NOT_IN_FORCE => Some(Outcome::degraded(reason, message, true)),
         _ => None,
     }
 }

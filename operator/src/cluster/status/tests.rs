@@ -53,6 +53,7 @@ pub fn observed(cluster: &ValidatedCluster, phase: &str, status: Option<Value>, 
 pub fn done(cluster: &ValidatedCluster, observed: &Observed) -> Done {
     let workload = workload(cluster, observed, &ports());
     Done {
+        secured: Default::default(),
         addresses: ports(),
         told: Default::default(),
         configured: Default::default(),

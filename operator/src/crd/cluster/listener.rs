@@ -1,5 +1,6 @@
 //! `spec.listeners`: where clients connect, and what each node tells them of its address.
 
+use super::{Authentication, AuthenticationType};
 use crate::crd::{network::Peer, pods::Metadata};
 use kube::KubeSchema;
 use ottla_config::SecurityProtocol;
@@ -31,6 +32,8 @@ use std::collections::BTreeMap;
         .message("spec.listeners[].authentication.type: clients show certificates only where the listener has tls: true"),
     validation = Rule::new("!has(self.alternativeNames) || (has(self.tls) && self.tls)")
         .message("spec.listeners[].alternativeNames are for certificates, which the listener has with tls: true"),
+    validation = Rule::new("!has(self.certificateSecret) || (has(self.tls) && self.tls)")
+        .message("spec.listeners[].certificateSecret needs tls: true"),
 )]
 pub struct Listener {
     /// Unique in the cluster; Kafka's listener name is this in upper case.
@@ -54,6 +57,12 @@ pub struct Listener {
     /// with.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub tls: bool,
+
+    /// A Secret with a certificate of yours that all brokers show on this listener, in `tls.crt` and
+    /// `tls.key`. It must be for the hosts that they advertise. A change restarts nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"), length(max = 253))]
+    pub certificate_secret: Option<String>,
 
     /// How clients say who they are. When absent they are not asked, and all of them are `User:ANONYMOUS`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -192,41 +201,6 @@ impl AddressType {
     }
 }
 
-/// How clients say who they are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Authentication {
-    /// By what.
-    #[serde(rename = "type")]
-    pub type_: AuthenticationType,
-}
-
-/// By what clients say who they are.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum AuthenticationType {
-    /// A name and a password. The user is `User:NAME`.
-    #[serde(rename = "scram-sha-512")]
-    ScramSha512,
-    /// The same, for clients that know no SHA-512.
-    #[serde(rename = "scram-sha-256")]
-    ScramSha256,
-    /// A certificate that the cluster's authority for clients has signed (Secret `CLUSTER-clients-ca`). The
-    /// user is its subject, `User:CN=NAME`.
-    Tls,
-}
-
-impl AuthenticationType {
-    /// Kafka's name of the SASL mechanism, where it is one.
-    pub fn mechanism(self) -> Option<&'static str> {
-        match self {
-            Self::ScramSha512 => Some("SCRAM-SHA-512"),
-            Self::ScramSha256 => Some("SCRAM-SHA-256"),
-            Self::Tls => None,
-        }
-    }
-}
-
 impl Listener {
     /// Kafka's security protocol.
     pub fn security_protocol(&self) -> SecurityProtocol {
@@ -240,12 +214,12 @@ impl Listener {
 
     /// The SASL mechanism by which clients say who they are.
     pub fn mechanism(&self) -> Option<&'static str> {
-        self.authentication?.type_.mechanism()
+        self.authentication.as_ref()?.type_.mechanism()
     }
 
     /// Whether clients have to show a certificate.
     pub fn asks_for_certificates(&self) -> bool {
-        self.authentication.is_some_and(|it| it.type_ == AuthenticationType::Tls)
+        self.authentication.as_ref().is_some_and(|it| it.type_ == AuthenticationType::Tls)
     }
 }
 

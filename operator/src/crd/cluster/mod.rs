@@ -1,15 +1,19 @@
 //! `KafkaCluster`: what is asked of a cluster as a whole. Node pools, listeners and the status have files of
 //! their own.
 
+mod authentication;
 mod listener;
 mod pool;
+mod security;
 mod status;
 
-pub use listener::{
-    AddressType, Advertised, Authentication, AuthenticationType, ExternalTrafficPolicy, Listener,
-    ListenerType, Protocol,
-};
+pub use authentication::{Authentication, AuthenticationType, OAuth};
+pub use listener::{AddressType, Advertised, ExternalTrafficPolicy, Listener, ListenerType, Protocol};
 pub use pool::{AutoGrow, NodePool, Role, Storage, Volume};
+pub use security::{
+    AuthoritySpec, AuthorityStatus, Authorization, AuthorizationType, ProposedAcl, ProposedResource,
+    Security, SecurityStatus, Stage, Target,
+};
 pub use status::{KafkaClusterStatus, ListenerStatus, LiveStatus, NodeStatus};
 
 use super::{
@@ -77,6 +81,11 @@ pub struct KafkaClusterSpec {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub authorization: Option<Authorization>,
 
+    /// How a running cluster gets from open to closed, and which authorities sign its certificates. A change
+    /// restarts nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security: Option<Security>,
+
     /// Kafka's broker configuration, under Kafka's names; values are strings, numbers or booleans. What can
     /// change while brokers run is set at once, without a restart; the rest is taken by one node after the
     /// other.
@@ -135,34 +144,6 @@ pub struct KafkaClusterSpec {
     /// When nodes restart to take a changed spec.
     #[serde(default, skip_serializing_if = "Rollout::is_default")]
     pub rollout: Rollout,
-}
-
-/// What who may do.
-#[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "camelCase")]
-#[x_kube(
-    validation = Rule::new("!has(self.superUsers) || self.superUsers.all(u, !u.startsWith('User:') && !u.contains(';'))")
-        .message("spec.authorization.superUsers: names alone, without User: before them and without ';': ada, or CN=ada"),
-)]
-pub struct Authorization {
-    /// How it is decided.
-    #[serde(rename = "type")]
-    pub type_: AuthorizationType,
-
-    /// Users who may do everything, each as the listener names it: `ada` with a password, `CN=ada` with a
-    /// certificate.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    #[schemars(length(max = 64), inner(length(min = 1, max = 256)))]
-    #[x_kube(merge_strategy = ListMerge::Set)]
-    pub super_users: Vec<String>,
-}
-
-/// How it is decided who may do what.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub enum AuthorizationType {
-    /// By Kafka's access control entries. What no entry allows is refused.
-    Simple,
 }
 
 /// Whether a cluster's nodes run.

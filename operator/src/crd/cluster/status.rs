@@ -1,6 +1,6 @@
 //! `status`: what the operator found and did.
 
-use super::ListenerType;
+use super::{ListenerType, SecurityStatus};
 use crate::crd::{
     reassignment::ReassignmentStatus,
     rollout::{FinalizationStatus, PlanStatus, RolloutStatus},
@@ -66,6 +66,10 @@ pub struct KafkaClusterStatus {
     /// What this resource has set in running brokers, and takes away when the spec does not name it any more.
     #[serde(default, skip_serializing_if = "LiveStatus::is_empty")]
     pub live: LiveStatus,
+
+    /// How far the cluster is closed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub security: Option<SecurityStatus>,
 
     /// What works and is not advisable.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

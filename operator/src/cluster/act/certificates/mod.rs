@@ -5,13 +5,16 @@
 //! of an authority is in one Secret that no pod mounts. Secrets are read by name, so that the operator needs
 //! no right to list them.
 
+mod authorities;
+mod node_file;
 mod renewal;
+mod reports;
 
 use crate::{
     certificates::text,
-    cluster::{build::address::Addresses, observe::Observed, spec::ValidatedCluster},
+    cluster::{build::address::Addresses, observe::Observed, plan::closing::Reports, spec::ValidatedCluster},
     context::Context,
-    digest::digest,
+    crd::cluster::{AuthorityStatus, SecurityStatus, Stage},
     ids, names,
     write::WriteError,
 };
@@ -19,11 +22,12 @@ use futures::future::try_join_all;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::{Api, Client, ResourceExt};
+use node_file::Taken;
 use ottla_client::admin::Identity;
 use rcgen::KeyPair;
-use renewal::{Fresh, Situation};
+use renewal::{Fresh, Renewal, Situation};
 use serde_json::json;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// With which the operator asks, if its Secret is right.
 pub fn identity(secret: &Secret) -> Option<Identity> {
@@ -39,6 +43,14 @@ pub struct Certificates {
     pub operator: Option<Identity>,
     /// What users are told.
     pub news: Vec<String>,
+    /// Why Secrets of the user's are not used.
+    pub unusable: BTreeSet<String>,
+    /// For the status.
+    pub authorities: Vec<AuthorityStatus>,
+    /// What the nodes have of all that. Those of a cluster without protections are not asked.
+    pub reports: Reports,
+    /// The spec names Secrets. No watch tells when they change.
+    pub is_polled: bool,
 }
 
 /// Reads the cluster's Secrets, makes what is due and writes it.
@@ -49,23 +61,66 @@ pub async fn carry_out(
     cluster: &ValidatedCluster,
     observed: &Observed,
     addresses: &Addresses,
+    before: Option<&SecurityStatus>,
     context: &Context,
 ) -> Result<Certificates, WriteError> {
-    let present = present(context.writer.client(), cluster).await?;
-    let situation = Situation { cluster, addresses, observed, present: &present, now: Timestamp::now() };
+    let (client, named) = (context.writer.client(), named(cluster));
+    let is_polled = !named.is_empty();
+    let (present, given) = futures::try_join!(present(client, cluster), read(client, cluster, named))?;
+    let (present, given, now) = (&*present, &*given, Timestamp::now());
+    let situation = Situation { cluster, addresses, observed, present, given, nodes_follow: false, now };
+    let mut renewal = write(&situation, context).await?;
+    let mut reports = Reports::default();
+    if is_followed(cluster, before, &renewal) {
+        let answers = reports::ask(cluster, observed, renewal.operator.as_ref().and_then(identity)).await;
+        if renewal.secrets.is_empty()
+            && reports::of(cluster, &answers, &renewal.of_nodes).are_complete(cluster)
+        {
+            renewal = write(&Situation { nodes_follow: true, ..situation }, context).await?;
+        }
+        reports = reports::of(cluster, &answers, &renewal.of_nodes);
+        hurry(cluster, &renewal.of_nodes, observed, context).await?;
+    }
+    let Renewal { operator, news, unusable, authorities, .. } = renewal;
+    Ok(Certificates {
+        operator: operator.as_ref().and_then(identity),
+        news,
+        unusable,
+        authorities,
+        reports,
+        is_polled,
+    })
+}
+
+/// Makes what is due and writes it, the authorities first.
+async fn write(situation: &Situation<'_>, context: &Context) -> Result<Renewal, WriteError> {
     let renewal = situation.renew(&mut Fresh {
         key: &mut || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
         password: &mut || ids::random().to_string(),
     });
     let renewal = renewal.map_err(|error| WriteError::Certificate(error.to_string()))?;
+    let Situation { cluster, present, .. } = situation;
     let is_first = |secret: &Secret| renewal::common_secrets(&cluster.name).contains(&secret.name_any());
-    let (first, others): (Vec<_>, Vec<_>) = renewal.secrets.into_iter().partition(is_first);
-    context.writer.apply(&cluster.namespace, &first, &present).await?;
-    context.writer.apply(&cluster.namespace, &others, &present).await?;
-    if cluster.closes_nodes || cluster.listeners.iter().any(|listener| listener.tls) {
-        hurry(cluster, &renewal.of_nodes, observed, context).await?;
-    }
-    Ok(Certificates { operator: renewal.operator.as_ref().and_then(identity), news: renewal.news })
+    let (first, others): (Vec<_>, Vec<_>) = renewal.secrets.iter().cloned().partition(is_first);
+    context.writer.apply(&cluster.namespace, &first, present).await?;
+    context.writer.apply(&cluster.namespace, &others, present).await?;
+    Ok(renewal)
+}
+
+/// Whether anything depends on when nodes have their Secrets.
+fn is_followed(cluster: &ValidatedCluster, before: Option<&SecurityStatus>, renewal: &Renewal) -> bool {
+    let opens = before.is_some_and(|it| {
+        !it.pending_nodes.is_empty() || it.protections.values().any(|it| *it != Stage::Absent)
+    });
+    let changes = renewal.authorities.iter().any(|it| it.next_signs_at.is_some() || it.trusts_former);
+    cluster.is_protected() || opens || changes
+}
+
+/// The user's Secrets that the spec names.
+fn named(cluster: &ValidatedCluster) -> BTreeSet<String> {
+    let authorities = [&cluster.security.cluster_ca, &cluster.security.clients_ca].into_iter().flatten();
+    let of_listeners = cluster.listeners.iter().flat_map(Taken::by).map(|(_, secret)| secret);
+    authorities.flat_map(|it| &it.secret_name).chain(of_listeners).cloned().collect()
 }
 
 /// Has machines bring certificates into pods that have others: where nobody can do without them, a minute is
@@ -76,12 +131,11 @@ async fn hurry(
     observed: &Observed,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let marks =
-        certificates.iter().map(|(node, certificate)| (names::pod(node), digest(&json!(certificate))));
+    let marks = certificates.iter().map(|(node, mark)| (names::pod(node), mark));
     let due = marks.filter_map(|(name, mark)| {
         let pod = observed.pods.iter().find(|pod| pod.name_any() == name)?;
         let change = json!({"metadata": {"uid": pod.uid()?, "annotations": {names::CERTIFICATE: mark}}});
-        (pod.annotations().get(names::CERTIFICATE) != Some(&mark)).then_some((name, change))
+        (pod.annotations().get(names::CERTIFICATE) != Some(mark)).then_some((name, change))
     });
     let amend = async |(name, change): (String, serde_json::Value)| {
         context.writer.amend_if_there::<Pod>(&cluster.namespace, &name, &change).await
@@ -91,16 +145,24 @@ async fn hurry(
 
 /// Those that are the cluster's; one of somebody else's with such a name is refused when it would be written.
 async fn present(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Secret>, WriteError> {
-    let api: Api<Secret> = Api::namespaced(client.clone(), &cluster.namespace);
     let names = cluster.nodes.iter().map(|node| names::node_secret(&node.name));
-    let found = try_join_all(names.chain(renewal::common_secrets(&cluster.name)).map(|name| {
-        let api = api.clone();
-        async move { api.get_opt(&name).await.map_err(|error| unreadable(&name, error)) }
-    }));
-    let found = found.await?.into_iter().flatten();
+    let names = names.chain(renewal::common_secrets(&cluster.name)).collect();
+    let found = read(client, cluster, names).await?.into_iter();
     let wanted = names::labels(&cluster.name);
     let is_ours = |secret: &Secret| wanted.iter().all(|(key, value)| secret.labels().get(key) == Some(value));
     Ok(found.filter(is_ours).collect())
+}
+
+/// Those of these Secrets that are there.
+async fn read(
+    client: &Client,
+    cluster: &ValidatedCluster,
+    names: BTreeSet<String>,
+) -> Result<Vec<Secret>, WriteError> {
+    let api = &Api::<Secret>::namespaced(client.clone(), &cluster.namespace);
+    let one =
+        |name: String| async move { api.get_opt(&name).await.map_err(|error| unreadable(&name, error)) };
+    Ok(try_join_all(names.into_iter().map(one)).await?.into_iter().flatten().collect())
 }
 
 fn unreadable(name: &str, source: kube::Error) -> WriteError {

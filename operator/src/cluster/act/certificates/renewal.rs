@@ -2,21 +2,21 @@
 
 use crate::{
     certificates::{
-        Authority, DAY, Due, IssueError, Signed, Wanted,
-        authority::{self, Step},
-        bytes, text, trust_store,
+        Authority, DAY, Due, IssueError, Signed, Wanted, authority::AT_TIMES, bytes, given::Unusable, text,
+        trust_store,
     },
     cluster::{
-        build::{self, address::Addresses, certificate_names},
+        build::{self, address::Addresses, certificate_names, security::SecurityFile},
         observe::Observed,
         spec::{Node, ValidatedCluster},
     },
+    crd::cluster::AuthorityStatus,
     names,
 };
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::ResourceExt;
-use ottla_client::admin::{OPERATOR, Purpose};
+use ottla_client::admin::{OPERATOR, Purpose, fingerprint};
 use rcgen::KeyPair;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -24,15 +24,6 @@ use std::collections::{BTreeMap, BTreeSet};
 const LIFE: i64 = 90 * DAY;
 /// With the names that a certificate had before it has no more than so many.
 const MOST_NAMES: usize = 200;
-
-/// What is in a Secret at times and not at others.
-const AT_TIMES: [&str; 5] = [
-    authority::NEXT[0],
-    authority::NEXT[1],
-    authority::OLD,
-    names::KEY_STORE_FILE,
-    names::CLIENTS_AUTHORITIES_FILE,
-];
 
 type Data = BTreeMap<String, ByteString>;
 
@@ -46,6 +37,10 @@ pub struct Situation<'a> {
     pub observed: &'a Observed,
     /// The cluster's Secrets that are there.
     pub present: &'a [Secret],
+    /// The user's Secrets that the spec names, as far as they are there.
+    pub given: &'a [Secret],
+    /// All nodes have reported that they trust and show what their Secrets hold.
+    pub nodes_follow: bool,
     /// The time.
     pub now: Timestamp,
 }
@@ -65,10 +60,20 @@ pub struct Renewal {
     pub secrets: Vec<Secret>,
     /// The operator's own, changed or not.
     pub operator: Option<Secret>,
-    /// By node its certificate and whom it is to trust, PEM.
+    /// By node, the fingerprint that it reports once it has all of its Secret.
     pub of_nodes: BTreeMap<String, String>,
     /// What users are told: an authority that was lost is another one now.
     pub news: Vec<String>,
+    /// Why Secrets of the user's are not used.
+    pub unusable: BTreeSet<String>,
+    /// For the status.
+    pub authorities: Vec<AuthorityStatus>,
+}
+
+impl Renewal {
+    pub(super) fn refuse(&mut self, field: &str, secret: &str, why: &Unusable) {
+        self.unusable.insert(format!("{field}: Secret {secret} {why}"));
+    }
 }
 
 /// Names of the Secrets that every cluster has one of.
@@ -89,25 +94,28 @@ impl Situation<'_> {
     pub fn renew(&self, fresh: &mut Fresh<'_>) -> Result<Renewal, IssueError> {
         let mut renewal = Renewal::default();
         let name = &self.cluster.name;
-        // Each witness is there since the authority is: without one the authority is not lost, but new.
-        let [nodes, clients, trust, operator] = common_secrets(name);
-        let nodes = self.authority(&nodes, &operator, "Ottla admin CA", fresh, &mut renewal)?;
-        let clients = self.authority(&clients, &trust, "Ottla clients CA", fresh, &mut renewal)?;
-        let trust = self.trust(&nodes, fresh)?;
+        let (nodes, clients) = self.authorities(fresh, &mut renewal)?;
+        let files: Vec<_> =
+            self.cluster.nodes.iter().map(|node| self.file(node, &clients, &mut renewal)).collect();
+        let anchors: BTreeSet<_> = files.iter().flat_map(|file| self.anchors(file)).collect();
+        let trust = self.trust(nodes.trusted() + &nodes.parents + &String::from_iter(anchors), fresh)?;
         renewal.secrets.extend(self.changed(
             &names::trust_secret(name),
             names::labels(name),
             "Opaque",
             trust,
         ));
-        for node in &self.cluster.nodes {
+        for (node, file) in self.cluster.nodes.iter().zip(files) {
             let secret = names::node_secret(&node.name);
             let signed = self.signed(&secret, self.wanted(node), &nodes, fresh)?;
-            let labels = names::node_labels(name, &node.pool, node.id);
-            let data = self.of_node(node, &signed, &nodes, &clients);
-            renewal.secrets.extend(self.changed(&secret, labels, TLS, data));
-            let public = [signed.certificate, nodes.trusted(), clients.trusted()].concat();
-            renewal.of_nodes.insert(node.name.clone(), public);
+            let (data, mark) = of_node(&signed, &file, &nodes, &clients);
+            renewal.secrets.extend(self.changed(
+                &secret,
+                names::node_labels(name, &node.pool, node.id),
+                TLS,
+                data,
+            ));
+            renewal.of_nodes.insert(node.name.clone(), mark);
         }
         let secret = names::operator_secret(name);
         let signed = self.signed(&secret, operators(), &nodes, fresh)?;
@@ -117,36 +125,8 @@ impl Situation<'_> {
         Ok(renewal)
     }
 
-    /// An authority as it is to be; its Secret is written where that is another one.
-    fn authority(
-        &self,
-        secret: &str,
-        witness: &str,
-        title: &str,
-        fresh: &mut Fresh<'_>,
-        renewal: &mut Renewal,
-    ) -> Result<Authority, IssueError> {
-        let cluster = &self.cluster.name;
-        let before = self.find(secret).and_then(Authority::read);
-        let step = authority::step(before.as_ref(), self.now);
-        if let Step::Make(why) = step
-            && self.find(witness).is_some()
-        {
-            renewal
-                .news
-                .push(format!("the authority in Secret {secret} {why} and is another one now: {REPLACED}"));
-        }
-        let authority = authority::take(before, step, (title, cluster), self.now, &mut fresh.key)?;
-        if step != Step::Keep {
-            tracing::info!(cluster, secret, ?step, "an authority changes");
-            let labels = names::labels(cluster);
-            renewal.secrets.extend(self.changed(secret, labels, "Opaque", authority.data()));
-        }
-        Ok(authority)
-    }
-
     /// What a node's certificate is to be.
-    fn wanted(&self, node: &Node) -> Wanted {
+    pub(super) fn wanted(&self, node: &Node) -> Wanted {
         let names = certificate_names::of(self.cluster, node, self.addresses, self.observed);
         Wanted { subject: node.name.clone(), names, purpose: Purpose::Both, life: LIFE, renewal: None }
     }
@@ -177,25 +157,10 @@ impl Situation<'_> {
         wanted.issue(authority, self.now, &(fresh.key)()?)
     }
 
-    /// What a node's Secret holds: more than the admin port needs only where a listener needs it.
-    fn of_node(&self, node: &Node, signed: &Signed, nodes: &Authority, clients: &Authority) -> Data {
-        let mut data = shown(signed, nodes);
-        let listeners = || self.cluster.listeners.iter().filter(|_| node.is_broker());
-        if listeners().any(|listener| listener.tls) {
-            let both = format!("{}{}", signed.key, signed.certificate);
-            data.insert(names::KEY_STORE_FILE.to_owned(), bytes(&both));
-        }
-        if listeners().any(|listener| listener.asks_for_certificates()) {
-            data.insert(names::CLIENTS_AUTHORITIES_FILE.to_owned(), bytes(&clients.trusted()));
-        }
-        data
-    }
-
     /// What clients check the nodes' certificates with. The file for Java is another one each time that it is
     /// made, so it is made where the authorities are others, and keeps its password.
-    fn trust(&self, authority: &Authority, fresh: &mut Fresh<'_>) -> Result<Data, IssueError> {
+    fn trust(&self, trusted: String, fresh: &mut Fresh<'_>) -> Result<Data, IssueError> {
         let there = self.find(&names::trust_secret(&self.cluster.name));
-        let trusted = authority.trusted();
         let [store, password] = names::TRUST_STORE_FILES;
         let has = |key| there.is_some_and(|it| it.data.as_ref().is_some_and(|data| data.contains_key(key)));
         if let Some(data) = there.and_then(|it| it.data.clone())
@@ -214,13 +179,17 @@ impl Situation<'_> {
         Ok(parts.map(|(key, value)| (key.to_owned(), value)).into())
     }
 
-    fn find(&self, name: &str) -> Option<&Secret> {
+    pub(super) fn given(&self, name: &str) -> Result<&Secret, Unusable> {
+        self.given.iter().find(|secret| secret.name_any() == name).ok_or(Unusable::Missing)
+    }
+
+    pub(super) fn find(&self, name: &str) -> Option<&Secret> {
         self.present.iter().find(|secret| secret.name_any() == name)
     }
 
     /// The Secret with this data; none where it is there and has the same. What others have put into it is
     /// theirs.
-    fn changed(
+    pub(super) fn changed(
         &self,
         name: &str,
         labels: BTreeMap<String, String>,
@@ -240,12 +209,24 @@ impl Situation<'_> {
 }
 
 const TLS: &str = "kubernetes.io/tls";
-const REPLACED: &str = "nodes take what follows from it without a restart, in a minute or two; clients with TLS need the new ca.crt, users with certificates new ones";
 
 /// What the operator's certificate is to be.
-fn operators() -> Wanted {
+pub(super) fn operators() -> Wanted {
     let names = BTreeSet::from([OPERATOR.to_owned()]);
     Wanted { subject: OPERATOR.to_owned(), names, purpose: Purpose::Client, life: LIFE, renewal: None }
+}
+
+/// What a node's Secret holds, and the fingerprint of its security file. That file begins with a digest of
+/// the others, so its fingerprint stands for all of them.
+fn of_node(signed: &Signed, file: &SecurityFile, nodes: &Authority, clients: &Authority) -> (Data, String) {
+    let mut data = shown(signed, nodes);
+    let key_store = format!("{}{}{}", signed.key, signed.certificate, nodes.cross);
+    data.insert(names::KEY_STORE_FILE.to_owned(), bytes(&key_store));
+    data.insert(names::CLIENTS_AUTHORITIES_FILE.to_owned(), bytes(&clients.trusted()));
+    let others: Vec<u8> = data.values().flat_map(|it| it.0.iter().copied()).collect();
+    let text = format!("# beside {}\n{file}", fingerprint(&others));
+    data.insert(names::SECURITY_FILE.to_owned(), bytes(&text));
+    (data, fingerprint(text.as_bytes()))
 }
 
 /// A certificate, its key, and whom its owner trusts.

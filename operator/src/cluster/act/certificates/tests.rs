@@ -1,4 +1,6 @@
-use super::{renewal::Renewal, *};
+mod changes;
+
+use super::*;
 use crate::{
     certificates::{Authority, DAY, Facts, Wanted, authority::LEAD, bytes, later},
     fixtures::{cluster, validated},
@@ -10,6 +12,8 @@ use serde_json::Value;
 struct World {
     cluster: ValidatedCluster,
     secrets: Vec<Secret>,
+    given: Vec<Secret>,
+    nodes_follow: bool,
     now: Timestamp,
     keys: usize,
 }
@@ -30,7 +34,14 @@ impl World {
     /// After the first pass.
     fn new() -> Self {
         let now = Timestamp::from_second(1_790_000_000).unwrap();
-        let mut world = Self { cluster: cluster_of(2), secrets: Vec::new(), now, keys: 0 };
+        let mut world = Self {
+            cluster: cluster_of(2),
+            secrets: Vec::new(),
+            given: Vec::new(),
+            nodes_follow: false,
+            now,
+            keys: 0,
+        };
         assert!(world.pass().news.is_empty(), "there was none before");
         world
     }
@@ -49,6 +60,8 @@ impl World {
             addresses: &addresses,
             observed: &observed,
             present: &self.secrets,
+            given: &self.given,
+            nodes_follow: self.nodes_follow,
             now: self.now,
         };
         let renewal = situation.renew(&mut fresh).unwrap();
@@ -276,17 +289,11 @@ fn clients_get_all_authorities_that_count_and_java_a_file_of_its_own() {
 #[test]
 fn nodes_get_files_for_what_their_listeners_do() {
     let mut world = World::new();
-    let keys = |world: &mut World| {
-        let data = world.secret(NODE).data.clone().unwrap();
-        data.into_keys().collect::<Vec<_>>()
-    };
-    assert_eq!(keys(&mut world), ["ca.crt", "tls.crt", "tls.key"]);
     let certificate = world.text(NODE, "tls.crt");
     world.cluster = cluster_with(2, |spec| {
         spec["listeners"][1] = json!({"name": "external", "port": 9094, "type": "internal", "tls": true});
     });
     world.pass();
-    assert_eq!(keys(&mut world), ["ca.crt", "tls.crt", "tls.key", "tls.pem"]);
     assert_ne!(world.text(NODE, "tls.crt"), certificate, "it is for more names");
     let both = world.text(NODE, "tls.key") + &world.text(NODE, "tls.crt");
     assert_eq!(world.text(NODE, "tls.pem"), both);

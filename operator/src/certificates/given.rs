@@ -1,0 +1,99 @@
+//! Certificates and authorities in Secrets of the user's, laid out as cert-manager does it. Each is judged
+//! before any node gets it.
+
+use super::{Authority, DAY, Facts, Signed, Wanted, authority::Signer, each, text};
+use crate::names::{AUTHORITIES_FILE, CERTIFICATE_FILE, KEY_FILE};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+use ottla_client::admin::{Identity, Purpose};
+use rcgen::KeyPair;
+use std::collections::BTreeSet;
+
+/// Why a Secret is not used. The text follows the Secret's name.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unusable {
+    /// It is not there.
+    #[error("does not exist")]
+    Missing,
+    /// A key of it is missing, or has something else.
+    #[error("has nothing that can be read in {0}")]
+    Lacks(&'static str),
+    /// Key and certificate do not belong together.
+    #[error("has a tls.key that is not that of the first certificate in tls.crt, or that has a password")]
+    Key,
+    /// Its time.
+    #[error("has a certificate that holds from {0} to {1}, and not now")]
+    Time(Timestamp, Timestamp),
+    /// Its names.
+    #[error("has a certificate that is not for {0}")]
+    Host(String),
+    /// It cannot sign.
+    #[error("has no authority that can sign for this cluster: {0}")]
+    Signs(String),
+}
+
+/// A text in a Secret, without what editors put around it.
+///
+/// # Errors
+/// There is none.
+pub fn part<'a>(secret: &'a Secret, key: &'static str) -> Result<&'a str, Unusable> {
+    let found = text(secret, key).map(|it| it.trim_start_matches('\u{feff}').trim());
+    found.filter(|it| !it.is_empty()).ok_or(Unusable::Lacks(key))
+}
+
+/// The authorities in `ca.crt`.
+///
+/// # Errors
+/// There is none.
+pub fn trusted(secret: &Secret) -> Result<String, Unusable> {
+    let all: String = each(part(secret, AUTHORITIES_FILE)?).map(|(pem, _)| pem).collect();
+    if all.is_empty() { Err(Unusable::Lacks(AUTHORITIES_FILE)) } else { Ok(all) }
+}
+
+/// A certificate for a listener that advertises `host`, with all above it that the Secret has.
+///
+/// # Errors
+/// Clients would refuse it.
+pub fn certificate(secret: &Secret, host: Option<&str>, now: Timestamp) -> Result<Signed, Unusable> {
+    let (own, facts, parents) = read(secret, now)?;
+    match host.filter(|host| !facts.is_for(host)) {
+        Some(host) => Err(Unusable::Host(host.to_owned())),
+        None => Ok(Signed { certificate: own.certificate + &parents, ..own }),
+    }
+}
+
+/// An authority.
+///
+/// # Errors
+/// Nodes would not believe what it signs for these `names`.
+pub fn authority(secret: &Secret, names: BTreeSet<String>, now: Timestamp) -> Result<Authority, Unusable> {
+    let (own, facts, parents) = read(secret, now)?;
+    if !facts.is_authority {
+        return Err(Unusable::Signs("its certificate lacks CA:TRUE".to_owned()));
+    }
+    let authority = Authority::given(Signer::read(&own.certificate, &own.key).ok_or(Unusable::Key)?, parents);
+    // The sample is thrown away, so any key will do.
+    let key = KeyPair::from_pem(&own.key).map_err(|_| Unusable::Key)?;
+    let wanted =
+        Wanted { subject: "sample".to_owned(), names, purpose: Purpose::Both, life: DAY, renewal: None };
+    let sample = wanted.issue(&authority, now, &key).map_err(|error| Unusable::Signs(error.to_string()))?;
+    match wanted.due(Some((&sample.certificate, &own.key)), &authority, now) {
+        Some(why) => Err(Unusable::Signs(why.to_string())),
+        None => Ok(authority),
+    }
+}
+
+/// The first certificate with its key, what it says, and the certificates above it.
+fn read(secret: &Secret, now: Timestamp) -> Result<(Signed, Facts, String), Unusable> {
+    let chain: Vec<_> = each(part(secret, CERTIFICATE_FILE)?).collect();
+    let (certificate, facts) = chain.first().cloned().ok_or(Unusable::Lacks(CERTIFICATE_FILE))?;
+    let key = format!("{}\n", part(secret, KEY_FILE)?);
+    Identity::read(certificate.as_bytes(), key.as_bytes(), certificate.as_bytes())
+        .map_err(|_| Unusable::Key)?;
+    if !(facts.not_before..facts.not_after).contains(&now) {
+        return Err(Unusable::Time(facts.not_before, facts.not_after));
+    }
+    let roots = each(part(secret, AUTHORITIES_FILE).unwrap_or_default()).filter(|it| !chain.contains(it));
+    let parents = chain.iter().skip(1).cloned().chain(roots).map(|(pem, _)| pem).collect();
+    Ok((Signed { certificate, key }, facts, parents))
+}

@@ -1,0 +1,121 @@
+//! The two authorities of a cluster, after the step that is due for each.
+
+use super::renewal::{Fresh, Renewal, Situation, common_secrets, operators};
+use crate::{
+    certificates::{
+        Authority, IssueError,
+        authority::{self, Step, Wish},
+        each,
+        given::{self, Unusable},
+    },
+    crd::cluster::{AuthoritySpec, AuthorityStatus},
+    names,
+};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+
+const REPLACED: &str = "nodes take what follows from it without a restart, in a minute or two; clients with TLS need the new ca.crt, users with certificates new ones";
+
+/// One of the two.
+struct Role<'a> {
+    field: &'static str,
+    spec: Option<&'a AuthoritySpec>,
+    title: &'static str,
+    secret: &'a str,
+    /// A Secret that is there since the authority is. Without it the authority is not lost, but new.
+    witness: &'a str,
+    is_for_users: bool,
+}
+
+impl Situation<'_> {
+    /// The authorities of nodes and of users.
+    pub(super) fn authorities(
+        &self,
+        fresh: &mut Fresh<'_>,
+        renewal: &mut Renewal,
+    ) -> Result<(Authority, Authority), IssueError> {
+        let [nodes, clients, trust, operator] = &common_secrets(&self.cluster.name);
+        let (of_nodes, of_users) =
+            (self.cluster.security.cluster_ca.as_ref(), self.cluster.security.clients_ca.as_ref());
+        let role = Role {
+            field: "clusterCa",
+            spec: of_nodes,
+            title: "Ottla admin CA",
+            secret: nodes,
+            witness: operator,
+            is_for_users: false,
+        };
+        let nodes =
+            self.authority(&role, self.find(clients).and_then(Authority::read).as_ref(), fresh, renewal)?;
+        let role = Role {
+            field: "clientsCa",
+            spec: of_users,
+            title: "Ottla clients CA",
+            secret: clients,
+            witness: trust,
+            is_for_users: true,
+        };
+        let clients = self.authority(&role, Some(&nodes), fresh, renewal)?;
+        Ok((nodes, clients))
+    }
+
+    /// An authority as it is to be; its Secret is written where that is another one.
+    fn authority(
+        &self,
+        role: &Role<'_>,
+        other: Option<&Authority>,
+        fresh: &mut Fresh<'_>,
+        renewal: &mut Renewal,
+    ) -> Result<Authority, IssueError> {
+        let (cluster, secret) = (&self.cluster.name, role.secret);
+        let spec = role.spec.cloned().unwrap_or_default();
+        let given = spec.secret_name.as_ref().and_then(|name| {
+            let field = format!("spec.security.{}.secretName", role.field);
+            self.given_authority(name, role, other).map_err(|why| renewal.refuse(&field, name, &why)).ok()
+        });
+        let wish = Wish { spec, given, is_for_users: role.is_for_users, nodes_follow: self.nodes_follow };
+        let before = self.find(secret).and_then(Authority::read);
+        let step = authority::step(before.as_ref(), &wish, self.now);
+        if let Step::Make(why) = step
+            && self.find(role.witness).is_some()
+        {
+            renewal
+                .news
+                .push(format!("the authority in Secret {secret} {why} and is another one now: {REPLACED}"));
+        }
+        let authority = authority::take(before, &wish, (role.title, cluster), self.now, &mut fresh.key)?;
+        if step != Step::Keep {
+            tracing::info!(cluster, secret, ?step, "an authority changes");
+            renewal.secrets.extend(self.changed(secret, names::labels(cluster), "Opaque", authority.data()));
+        }
+        renewal.authorities.push(AuthorityStatus {
+            name: role.field.to_owned(),
+            not_after: Time(authority.current.facts.not_after),
+            next_signs_at: authority.next_signs_at(&wish).map(Time),
+            trusts_former: !authority.old.is_empty(),
+        });
+        Ok(authority)
+    }
+
+    fn given_authority(
+        &self,
+        secret: &str,
+        role: &Role<'_>,
+        other: Option<&Authority>,
+    ) -> Result<Authority, Unusable> {
+        let names =
+            self.cluster.nodes.iter().flat_map(|node| self.wanted(node).names).chain(operators().names);
+        let given =
+            given::authority(self.given(secret)?, names.filter(|_| !role.is_for_users).collect(), self.now)?;
+        let (nodes, users) = match other {
+            Some(other) if role.is_for_users => (other, &given),
+            Some(other) => (&given, other),
+            None => return Ok(given),
+        };
+        let (of_nodes, of_users) = (nodes.trusted(), users.trusted() + &users.parents);
+        if each(&of_nodes).any(|(_, one)| each(&of_users).any(|(_, it)| it.public_key == one.public_key)) {
+            let why = "every user would pass for a node: clusterCa must neither be clientsCa nor sign it";
+            return Err(Unusable::Signs(why.to_owned()));
+        }
+        Ok(given)
+    }
+}

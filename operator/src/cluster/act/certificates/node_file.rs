@@ -1,0 +1,136 @@
+//! Completes a node's security file with what listeners take from Secrets of the user's. A Secret that cannot
+//! be used changes nothing: the listener keeps what it had.
+
+use super::renewal::{Renewal, Situation};
+use crate::{
+    certificates::{
+        Authority, each,
+        given::{self, Unusable},
+        text,
+    },
+    cluster::{
+        build::{address::When, security::SecurityFile},
+        observe::pod,
+        spec::Node,
+    },
+    crd::cluster::Listener,
+    names,
+};
+use k8s_openapi::api::core::v1::{Pod, Secret};
+use kube::ResourceExt;
+
+const CHAIN: &str = "ssl.keystore.certificate.chain";
+
+/// What a listener takes from a Secret.
+#[derive(Clone, Copy)]
+pub(super) enum Taken {
+    Certificate,
+    ClientAuthorities,
+    ProviderAuthorities,
+    ProviderLogin,
+}
+
+impl Taken {
+    /// The Secrets that a listener names.
+    pub(super) fn by(listener: &Listener) -> impl Iterator<Item = (Self, &String)> {
+        let authentication = listener.authentication.as_ref();
+        let trust = if listener.asks_for_certificates() {
+            Self::ClientAuthorities
+        } else {
+            Self::ProviderAuthorities
+        };
+        let named = [
+            (Self::Certificate, listener.certificate_secret.as_ref()),
+            (trust, authentication.and_then(|it| it.trust_secret.as_ref())),
+            (Self::ProviderLogin, authentication.and_then(|it| it.oauth.as_ref()?.client_secret.as_ref())),
+        ];
+        named.into_iter().filter_map(|(taken, secret)| Some((taken, secret?)))
+    }
+
+    /// The field that names the Secret, and how the keys begin that it fills.
+    fn places(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Certificate => ("certificateSecret", "ssl.keystore."),
+            Self::ClientAuthorities => ("authentication.trustSecret", "ssl.truststore."),
+            Self::ProviderAuthorities => ("authentication.trustSecret", "ottla.oauthbearer.truststore."),
+            Self::ProviderLogin => {
+                ("authentication.oauth.clientSecret", "ottla.oauthbearer.introspection.client.")
+            }
+        }
+    }
+}
+
+impl Situation<'_> {
+    /// The security file of a node.
+    pub(super) fn file(&self, node: &Node, clients: &Authority, renewal: &mut Renewal) -> SecurityFile {
+        let before = self.find(&names::node_secret(&node.name)).and_then(|it| text(it, names::SECURITY_FILE));
+        let before = SecurityFile::read(before.unwrap_or_default());
+        let mut file = SecurityFile::of(self.cluster, node);
+        file.keep_leaving(&before, |listener| self.may_bind(node, listener));
+        for listener in self.cluster.listeners.iter().filter(|_| node.is_broker()) {
+            for (taken, secret) in Taken::by(listener) {
+                let (field, prefix) = taken.places();
+                match self.given(secret).and_then(|it| self.values(taken, it, (listener, node), clients)) {
+                    Ok(values) => values.iter().for_each(|(key, value)| {
+                        file.set_on(&listener.name, &format!("{prefix}{key}"), value);
+                    }),
+                    Err(why) => {
+                        renewal.refuse(&format!("spec.listeners[{}].{field}", listener.name), secret, &why);
+                        file.keep(&before, &listener.name, prefix);
+                    }
+                }
+            }
+        }
+        file
+    }
+
+    /// What clients need to believe the given certificates in a file: the roots of each chain, or its end.
+    pub(super) fn anchors(&self, file: &SecurityFile) -> Vec<String> {
+        let of_chain = |chain: String| {
+            let roots = each(&chain).filter(|(_, facts)| facts.is_root);
+            roots.chain(each(&chain).last()).map(|(pem, _)| pem).collect::<Vec<_>>()
+        };
+        self.cluster.listeners.iter().filter_map(|it| file.pem(&it.name, CHAIN)).flat_map(of_chain).collect()
+    }
+
+    /// The keys that a Secret fills, without their prefix. PEM in the file counts where `location` is empty.
+    fn values(
+        &self,
+        taken: Taken,
+        secret: &Secret,
+        (listener, node): (&Listener, &Node),
+        clients: &Authority,
+    ) -> Result<Vec<(&'static str, String)>, Unusable> {
+        let no_file = ("location", String::new());
+        Ok(match taken {
+            Taken::Certificate => {
+                let when = self.pod(node).map_or(When::Start(None), When::Now);
+                let host = self.addresses.told(self.cluster, listener, node, when).map(|it| it.host);
+                let signed =
+                    given::certificate(secret, host.as_deref().filter(|it| !it.contains('$')), self.now)?;
+                vec![no_file, ("key", signed.key), ("certificate.chain", signed.certificate)]
+            }
+            Taken::ClientAuthorities => {
+                vec![no_file, ("certificates", clients.trusted() + &given::trusted(secret)?)]
+            }
+            Taken::ProviderAuthorities => vec![("certificates", given::trusted(secret)?)],
+            Taken::ProviderLogin => {
+                let part = |key| given::part(secret, key).map(str::to_owned);
+                vec![("id", part("username")?), ("secret", part("password")?)]
+            }
+        })
+    }
+
+    /// Whether the node has a listener, or may start with it. Only a pod that serves without it shows
+    /// otherwise.
+    fn may_bind(&self, node: &Node, listener: &str) -> bool {
+        self.pod(node).filter(|it| pod::is_ready(it)).and_then(|it| it.spec.as_ref()).is_none_or(|spec| {
+            let mut ports = spec.containers.iter().flat_map(|it| it.ports.iter().flatten());
+            ports.any(|port| port.name.as_deref() == Some(listener))
+        })
+    }
+
+    fn pod(&self, node: &Node) -> Option<&Pod> {
+        self.observed.pods.iter().find(|pod| pod.name_any() == names::pod(&node.name))
+    }
+}

@@ -1,0 +1,67 @@
+//! Asks the nodes that serve which settings and certificates they have in force.
+
+use crate::{
+    cluster::{
+        observe::{Observed, pod},
+        plan::closing::Reports,
+        spec::{Node, ValidatedCluster},
+    },
+    ids::NodeId,
+    names,
+};
+use futures::future::join_all;
+use kube::ResourceExt;
+use ottla_client::admin::{AccessReport, AdminClient, AdminError, Identity};
+use std::{collections::BTreeMap, time::Duration};
+
+/// For each question with its answer. Who does not answer in time is asked again in the next pass.
+const DEADLINE: Duration = Duration::from_secs(2);
+const EARLIER: &str =
+    "was started by or with an earlier release, and takes changes of security only after an upgrade";
+
+type Answers = BTreeMap<NodeId, Result<AccessReport, AdminError>>;
+
+/// Asks all at once.
+pub(super) async fn ask(cluster: &ValidatedCluster, observed: &Observed, own: Option<Identity>) -> Answers {
+    let Some(own) = &own else { return Answers::new() };
+    let serves = |node: &Node| {
+        observed.pods.iter().any(|it| it.name_any() == names::pod(&node.name) && pod::is_ready(it))
+    };
+    let serving: Vec<_> = cluster.nodes.iter().filter(|node| serves(node)).collect();
+    let answers = join_all(serving.iter().map(|node| ask_one(cluster, node, own))).await;
+    serving.iter().map(|node| node.id).zip(answers).collect()
+}
+
+async fn ask_one(
+    cluster: &ValidatedCluster,
+    node: &Node,
+    own: &Identity,
+) -> Result<AccessReport, AdminError> {
+    let address = names::admin_address(&node.name, &cluster.namespace);
+    AdminClient::new(own, address, &names::service_host(&node.name, &cluster.namespace), DEADLINE)?
+        .access()
+        .await
+}
+
+/// Sorts the answers by whether each node reports the fingerprint that is `wanted` of it.
+pub(super) fn of(
+    cluster: &ValidatedCluster,
+    answers: &Answers,
+    wanted: &BTreeMap<String, String>,
+) -> Reports {
+    let mut reports = Reports::default();
+    for (node, answer) in cluster.nodes.iter().filter_map(|node| Some((node, answers.get(&node.id)?))) {
+        reports.all.extend(answer.as_ref().ok().cloned());
+        match answer {
+            Ok(it) if !it.problems.is_empty() => {
+                reports.refusals.push(format!("node {}: {}", node.id, it.problems.join(", ")));
+            }
+            Ok(it) if it.in_force.as_ref() == wanted.get(&node.name) => {}
+            Ok(AccessReport { in_force: None, .. }) | Err(AdminError::Refused { code: 404, .. }) => {
+                reports.refusals.push(format!("node {} {EARLIER}", node.id));
+            }
+            Ok(_) | Err(_) => reports.pending.push(node.id.0),
+        }
+    }
+    reports
+}

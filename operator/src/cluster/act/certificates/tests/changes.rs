@@ -1,0 +1,124 @@
+//! Authorities that are replaced on request, and Secrets of the user's.
+
+use super::*;
+use rcgen::{BasicConstraints, CertificateParams, IsCa};
+
+const AUTHORITY: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
+
+/// The Secret `mine`, saved on Windows.
+fn mine(is_ca: IsCa, host: &str, last_year: i32) -> Secret {
+    let (mut params, key) =
+        (CertificateParams::new([host.to_owned()]).unwrap(), KeyPair::generate().unwrap());
+    (params.is_ca, params.not_after) = (is_ca, rcgen::date_time_ymd(last_year, 1, 1));
+    let saved = |pem: String| bytes(&format!("\u{feff}{}", pem.trim().replace('\n', "\r\n")));
+    let data = json!({"tls.crt": saved(params.self_signed(&key).unwrap().pem()), "tls.key": saved(key.serialize_pem())});
+    serde_json::from_value(json!({"metadata": {"name": "mine"}, "data": data})).unwrap()
+}
+
+impl World {
+    fn ask(&mut self, security: Value) -> Renewal {
+        self.cluster = cluster_with(2, |spec| spec["security"] = security);
+        self.pass()
+    }
+
+    /// A pass after all nodes have reported. Nobody distrusts anybody meanwhile.
+    fn follow(&mut self) {
+        let earlier = self.secrets.clone();
+        self.nodes_follow = true;
+        self.pass();
+        self.nodes_follow = false;
+        self.all_trust_all(&earlier);
+    }
+
+    fn is_believed_by(&mut self, trusted: &str) -> bool {
+        let at = UnixTime::since_unix_epoch(self.now.as_duration().unsigned_abs());
+        let shown = self.text(NODE, names::KEY_STORE_FILE);
+        Identity::read(shown.as_bytes(), shown.as_bytes(), trusted.as_bytes())
+            .unwrap()
+            .check(Purpose::Server, at)
+            .is_ok()
+    }
+}
+
+#[test]
+fn a_new_authority_signs_once_nodes_trust_it_and_old_clients_believe_it() {
+    let mut world = World::new();
+    world.given = vec![mine(AUTHORITY, "ca", 2040)];
+    let first = world.text(TRUST, "ca.crt");
+    for wish in [json!({"generation": 1}), json!({"secretName": "mine"}), json!({})] {
+        let before = world.authority().current;
+        assert_eq!(world.ask(json!({"clusterCa": wish})).unusable, BTreeSet::new());
+        assert!(world.after(DAY).is_empty() && world.authority().current == before, "no node has reported");
+        world.follow();
+        let current = world.authority().current;
+        assert!(
+            current != before && world.is_believed_by(&first) && world.is_believed_by(&current.certificate)
+        );
+    }
+    assert!(world.ask(json!({"clusterCa": {"trustFormer": false}})).secrets.is_empty());
+    world.follow();
+    assert_eq!(world.text(NODE, "ca.crt"), world.authority().current.certificate);
+}
+
+#[test]
+fn an_authority_that_cannot_vouch_gives_clients_time() {
+    let mut world = World::new();
+    world.given = vec![mine(IsCa::Ca(BasicConstraints::Constrained(0)), "ca", 2040)];
+    world.ask(json!({"clusterCa": {"secretName": "mine"}}));
+    world.follow();
+    let told = world.ask(json!({})).authorities.remove(0);
+    assert_eq!(told.next_signs_at.unwrap().0, later(world.now, LEAD));
+    world.follow();
+    assert!(world.authority().next.is_some());
+    world.ask(json!({"clusterCa": {"leadSeconds": 0}}));
+    world.follow();
+    assert!(world.authority().next.is_none() && world.authority().cross.is_empty());
+}
+
+#[test]
+fn a_secret_that_cannot_sign_changes_nothing() {
+    let mut world = World::new();
+    for (given, why) in [
+        (None, "does not exist"),
+        (Some(mine(IsCa::NoCa, "ca", 2040)), "lacks CA:TRUE"),
+        (Some(mine(AUTHORITY, "ca", 2020)), "and not now"),
+    ] {
+        world.given = Vec::from_iter(given);
+        let renewal = world.ask(json!({"clusterCa": {"secretName": "mine"}}));
+        let told = renewal.unusable.first().unwrap();
+        assert!(
+            told.starts_with("spec.security.clusterCa.secretName: Secret mine") && told.contains(why),
+            "{told}"
+        );
+        assert!(renewal.secrets.is_empty());
+    }
+    world.given = vec![mine(AUTHORITY, "ca", 2040)];
+    let both = world.ask(json!({"clusterCa": {"secretName": "mine"}, "clientsCa": {"secretName": "mine"}}));
+    assert!(both.unusable.first().unwrap().contains("would pass for a node"));
+    assert!(!written(&both).contains(&CLIENTS_CA.to_owned()));
+}
+
+#[test]
+fn a_wrong_certificate_never_replaces_a_good_one() {
+    let mut world = World::new();
+    world.cluster = cluster_with(2, |spec| {
+        spec["listeners"][0]["tls"] = json!(true);
+        spec["listeners"][0]["certificateSecret"] = json!("mine");
+    });
+    let good = || mine(IsCa::NoCa, "*.shop.svc", 2040);
+    world.given = vec![good()];
+    assert_eq!(world.pass().unusable, BTreeSet::new());
+    assert!(world.text(NODE, names::SECURITY_FILE).contains("internal.ssl.keystore.key=-----BEGIN"));
+    assert_eq!(world.text(TRUST, "ca.crt").matches("BEGIN").count(), 2);
+    let mut other_key = good();
+    other_key.data.as_mut().unwrap().extend(good().data.unwrap().remove_entry("tls.key"));
+    for (wrong, why) in [
+        (other_key, "is not that of the first certificate"),
+        (mine(IsCa::NoCa, "*.shop.svc", 2020), "and not now"),
+        (mine(IsCa::NoCa, "*.svc", 2040), "is not for demo-main-0.shop.svc"),
+    ] {
+        world.given = vec![wrong];
+        let renewal = world.pass();
+        assert!(renewal.secrets.is_empty() && renewal.unusable.first().unwrap().contains(why), "{why}");
+    }
+}

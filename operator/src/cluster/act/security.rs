@@ -1,0 +1,60 @@
+//! What a pass has done about a cluster's security, and what is left.
+
+use super::{certificates::Certificates, dynamic_config::PENDING};
+use crate::{
+    cluster::{plan::closing, spec::ValidatedCluster},
+    crd::cluster::SecurityStatus,
+};
+use jiff::Timestamp;
+use std::time::Duration;
+
+/// A node does not protect what the spec says.
+pub const NOT_IN_FORCE: &str = "SecurityNotInForce";
+
+/// Nodes read their files so often, in seconds.
+const SOON: i64 = 2;
+/// Trials and the user's Secrets are looked at so often, in seconds.
+const POLLED: i64 = 30;
+
+/// How far the cluster's security is.
+#[derive(Debug, Default)]
+pub struct Secured {
+    /// For the status.
+    pub status: SecurityStatus,
+    /// What is not in effect: reason and message.
+    pub lacks: Option<(&'static str, String)>,
+    /// When to look again, for what no watch tells.
+    pub again: Option<Duration>,
+}
+
+impl Secured {
+    /// From what was written and what the nodes report.
+    pub(super) fn of(
+        cluster: &ValidatedCluster,
+        before: Option<&SecurityStatus>,
+        done: &Certificates,
+    ) -> Self {
+        let planned = closing::plan(cluster, before, &done.reports, Timestamp::now());
+        let status = SecurityStatus { authorities: done.authorities.clone(), ..planned };
+        let is_polled = done.is_polled || status.authorities.iter().any(|it| it.next_signs_at.is_some());
+        let waits = [
+            (!status.pending_nodes.is_empty()).then_some(SOON),
+            (!status.waiting.is_empty()).then(|| (closing::quiet_seconds(cluster) / 4).clamp(SOON, POLLED)),
+            is_polled.then_some(POLLED),
+        ];
+        let again = waits.into_iter().flatten().min().map(|it| Duration::from_secs(it.unsigned_abs()));
+        Self { lacks: lacks(&status, done), status, again }
+    }
+}
+
+fn lacks(status: &SecurityStatus, done: &Certificates) -> Option<(&'static str, String)> {
+    if !done.reports.refusals.is_empty() {
+        return Some((NOT_IN_FORCE, done.reports.refusals.join("; ")));
+    }
+    if !done.unusable.is_empty() {
+        let all = Vec::from_iter(done.unusable.iter().cloned()).join("; ");
+        return Some(("SecretUnusable", format!("{all}; nodes keep what they had")));
+    }
+    let id = status.pending_nodes.first()?;
+    Some((PENDING, format!("node {id} does not have its newest certificates and settings of security yet")))
+}

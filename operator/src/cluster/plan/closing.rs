@@ -1,0 +1,159 @@
+//! Decides from the nodes' reports which protections end their trial, and what users are shown of it.
+//!
+//! A trial ends when every node has watched for `quietSeconds` and has seen nobody whom it would have
+//! refused. A node that is away, or has restarted since, may have seen somebody.
+
+use crate::{
+    certificates::later,
+    cluster::spec::{ValidatedCluster, protections},
+    crd::cluster::{ProposedAcl, ProposedResource, SecurityStatus, Stage, Target},
+};
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use ottla_client::admin::{AT_MOST, AccessReport, Denial, OpenClient};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// `quietSeconds` when it is absent.
+const QUIET: i64 = 3600;
+
+/// What the nodes that serve say about their security.
+#[derive(Clone, Debug, Default)]
+pub struct Reports {
+    /// Of those that have answered.
+    pub all: Vec<AccessReport>,
+    /// Nodes that do not have their newest Secret yet, or have not answered.
+    pub pending: Vec<i32>,
+    /// Why nodes do not take their Secret.
+    pub refusals: Vec<String>,
+}
+
+impl Reports {
+    /// Whether every node of the cluster has all of its Secret in force.
+    pub fn are_complete(&self, cluster: &ValidatedCluster) -> bool {
+        self.all.len() == cluster.nodes.len() && self.pending.is_empty() && self.refusals.is_empty()
+    }
+}
+
+/// How far a trial looks back, in seconds.
+pub fn quiet_seconds(cluster: &ValidatedCluster) -> i64 {
+    cluster.security.quiet_seconds.unwrap_or(QUIET)
+}
+
+/// The status without its authorities. The next pass gives the nodes the stages that it has.
+pub fn plan(
+    cluster: &ValidatedCluster,
+    before: Option<&SecurityStatus>,
+    reports: &Reports,
+    now: Timestamp,
+) -> SecurityStatus {
+    let on_trial = || cluster.protections.keys().filter(|name| cluster.has(name, Stage::Trial));
+    let goes_on =
+        |before: &&SecurityStatus| on_trial().all(|name| before.protections.get(name) == Some(&Stage::Trial));
+    let since = before.filter(goes_on).and_then(|it| Some(it.trial_since.as_ref()?.0));
+    let since = since.or_else(|| reports.are_complete(cluster).then(|| later(now, 0)));
+    let seen = Sightings::of(cluster, reports);
+    let mut status = SecurityStatus {
+        protections: cluster.protections.clone(),
+        pending_nodes: reports.pending.clone(),
+        trial_since: since.filter(|_| on_trial().next().is_some()).map(Time),
+        open_clients: seen
+            .clients
+            .iter()
+            .take(AT_MOST)
+            .map(|it| format!("{}: {:?} at {}", protection(it), it.client_id, it.address))
+            .collect(),
+        proposed_acls: proposed(&seen.denials),
+        ..SecurityStatus::default()
+    };
+    for name in on_trial() {
+        if let Some(why) = seen.against(name).or_else(|| unproven(cluster, reports, since, now)) {
+            status.waiting.push(format!("{name}: {why}"));
+        } else {
+            status.protections.insert(name.clone(), Stage::Enforced);
+            status.pending_nodes = cluster.nodes.iter().map(|node| node.id.0).collect();
+        }
+    }
+    status
+}
+
+/// Why no trial ends, even one that has seen nobody.
+fn unproven(
+    cluster: &ValidatedCluster,
+    reports: &Reports,
+    since: Option<Timestamp>,
+    now: Timestamp,
+) -> Option<&'static str> {
+    let quiet = quiet_seconds(cluster);
+    let have_watched = reports.all.iter().all(|it| it.watched_ms / 1000 >= quiet.unsigned_abs());
+    if !reports.are_complete(cluster) {
+        Some("not all nodes report on it")
+    } else if !have_watched || since.is_none_or(|since| now < later(since, quiet)) {
+        Some("not all nodes have watched for spec.security.quietSeconds")
+    } else if cluster.security.target != Some(Target::Closed) {
+        Some("it would refuse nobody; spec.security.target: closed enforces it")
+    } else {
+        None
+    }
+}
+
+/// Whom the protections on trial would have refused lately.
+struct Sightings<'a> {
+    clients: BTreeSet<&'a OpenClient>,
+    denials: BTreeSet<&'a Denial>,
+}
+
+impl<'a> Sightings<'a> {
+    fn of(cluster: &ValidatedCluster, reports: &'a Reports) -> Self {
+        let counts = |protection: &str, ago_ms: u64| {
+            cluster.has(protection, Stage::Trial) && ago_ms / 1000 < quiet_seconds(cluster).unsigned_abs()
+        };
+        let clients = reports.all.iter().flat_map(|it| &it.open_clients);
+        let denials = reports.all.iter().flat_map(|it| &it.denials);
+        Self {
+            clients: clients
+                .filter(|it| counts(&protection(&it.what), it.ago_ms))
+                .map(|it| &it.what)
+                .collect(),
+            denials: denials
+                .filter(|it| counts(protections::AUTHORIZATION, it.ago_ms))
+                .map(|it| &it.what)
+                .collect(),
+        }
+    }
+
+    fn against(&self, name: &str) -> Option<&'static str> {
+        if name == protections::AUTHORIZATION && !self.denials.is_empty() {
+            return Some("it would refuse what proposedAcls lists");
+        }
+        self.clients
+            .iter()
+            .any(|it| protection(it) == name)
+            .then_some("it would refuse clients that openClients lists")
+    }
+}
+
+fn protection(client: &OpenClient) -> String {
+    protections::name(&client.listener, client.lacks)
+}
+
+/// The entries that would allow what was denied, by user.
+fn proposed(denials: &BTreeSet<&Denial>) -> BTreeMap<String, Vec<ProposedAcl>> {
+    let mut all: BTreeMap<String, Vec<ProposedAcl>> = BTreeMap::new();
+    for denial in denials.iter().take(2 * AT_MOST) {
+        let mut type_ = denial.resource_type.clone();
+        type_.get_mut(..1).into_iter().for_each(str::make_ascii_lowercase);
+        let resource =
+            ProposedResource { name: (type_ != "cluster").then(|| denial.resource.clone()), type_ };
+        let user = denial.principal.strip_prefix("User:").unwrap_or(&denial.principal);
+        let entries = all.entry(user.to_owned()).or_default();
+        match entries.last_mut().filter(|entry| entry.resource == resource) {
+            Some(entry) => entry.operations.push(denial.operation.clone()),
+            None => entries.push(ProposedAcl { resource, operations: vec![denial.operation.clone()] }),
+        }
+    }
+    all
+}
+
+#[cfg(test)]
+#[path = "closing_tests.rs"]
+mod tests;

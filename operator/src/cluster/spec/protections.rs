@@ -1,0 +1,94 @@
+//! Which protections a cluster has, and which of them are only on trial. That follows from the spec and from
+//! how far each was before. Only `target: open` takes back what was enforced.
+
+use crate::crd::{
+    KafkaCluster, KafkaClusterStatus,
+    cluster::{Stage, Target},
+};
+use ottla_client::admin::Lack;
+use std::collections::BTreeMap;
+
+/// The authorizer.
+pub const AUTHORIZATION: &str = "authorization";
+/// Nodes refuse plain text of each other.
+pub const NODES: &str = "nodes";
+
+/// The protection of a listener that refuses connections with this lack.
+pub fn name(listener: &str, against: Lack) -> String {
+    let what = if against == Lack::Tls { "tls" } else { "authentication" };
+    format!("{}.{what}", listener.to_lowercase())
+}
+
+/// The stage that each protection is to have now.
+pub fn of(cluster: &KafkaCluster, closes_nodes: bool) -> BTreeMap<String, Stage> {
+    let spec = &cluster.spec;
+    let target = spec.security.as_ref().and_then(|it| it.target);
+    let before = before(cluster);
+    let of_listeners = spec.listeners.iter().flat_map(|it| {
+        [
+            (name(&it.name, Lack::Tls), it.tls),
+            (name(&it.name, Lack::Authentication), it.authentication.is_some()),
+        ]
+    });
+    let asked = of_listeners.chain([(AUTHORIZATION.to_owned(), spec.authorization.is_some())]);
+    let staged = asked.map(|(name, is_asked)| {
+        let stage = match (is_asked, target, before.get(&name)) {
+            (false, ..) => Stage::Absent,
+            (_, Some(Target::Open), _) | (_, Some(_), Some(Stage::Absent | Stage::Trial)) => Stage::Trial,
+            // Also what has no past: a new cluster or a new listener has no clients to wait for.
+            _ => Stage::Enforced,
+        };
+        (name, stage)
+    });
+    staged.chain([(NODES.to_owned(), if closes_nodes { Stage::Enforced } else { Stage::Absent })]).collect()
+}
+
+/// The stages that the last pass has written down.
+pub fn before(cluster: &KafkaCluster) -> BTreeMap<String, Stage> {
+    let Some(status) = &cluster.status else { return BTreeMap::new() };
+    status.security.as_ref().map_or_else(|| of_open_release(status), |it| it.protections.clone())
+}
+
+/// A release that named no security protocols had no protections.
+fn of_open_release(status: &KafkaClusterStatus) -> BTreeMap<String, Stage> {
+    let open = status.listeners.iter().filter(|it| it.security_protocol.is_none());
+    let names = open.flat_map(|it| {
+        [name(&it.name, Lack::Tls), name(&it.name, Lack::Authentication), AUTHORIZATION.to_owned()]
+    });
+    names.map(|name| (name, Stage::Absent)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use Stage::{Absent, Enforced, Trial};
+    use serde_json::{Value, json};
+
+    fn stages(target: Option<&str>, status: Value) -> [Stage; 3] {
+        let mut cluster = crate::fixtures::cluster(|spec| {
+            spec["security"] = json!({"target": target});
+            spec["listeners"][0]["tls"] = json!(true);
+            spec["listeners"][1]["tls"] = json!(true);
+        });
+        cluster.status = serde_json::from_value(status).unwrap();
+        let all = of(&cluster, false);
+        ["internal.tls", "external.tls", AUTHORIZATION].map(|name| all[name])
+    }
+
+    #[test]
+    fn closing_one_listener_never_opens_another() {
+        let half =
+            || json!({"security": {"protections": {"internal.tls": "Absent", "external.tls": "Enforced"}}});
+        assert_eq!(stages(Some("closed"), half()), [Trial, Enforced, Absent]);
+        assert_eq!(stages(Some("trial"), half()), [Trial, Enforced, Absent]);
+        assert_eq!(stages(Some("open"), half()), [Trial, Trial, Absent]);
+        assert_eq!(stages(None, half()), [Enforced, Enforced, Absent]);
+    }
+
+    #[test]
+    fn what_has_no_past_begins_closed() {
+        assert_eq!(stages(Some("closed"), Value::Null), [Enforced, Enforced, Absent]);
+        let earlier = json!({"listeners": [{"name": "internal", "type": "internal"}]});
+        assert_eq!(stages(Some("closed"), earlier), [Trial, Enforced, Absent]);
+    }
+}

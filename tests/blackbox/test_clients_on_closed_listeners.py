@@ -116,12 +116,13 @@ def test_streams_counts_words(closed, protocol, name, tmp_path):
 
 
 @pytest.mark.ours
+@pytest.mark.parametrize("protocol", ["SSL"], indirect=True)
 def test_handshakes_that_never_end_keep_nobody_out_and_are_ended(closed, protocol, name):
     host, port = closed.addresses[protocol].split(":")
     most = resource.getrlimit(resource.RLIMIT_NOFILE)[1]
     resource.setrlimit(resource.RLIMIT_NOFILE, (most, most))
     with ExitStack() as stack:
-        halves = [stack.enter_context(socket.create_connection((host, int(port)), 30)) for _ in range(1000)]
+        halves = [stack.enter_context(socket.create_connection((host, int(port)), 60)) for _ in range(1000)]
         for half in halves:
             with suppress(OSError):  # the first ones may have been ended by now
                 half.sendall(b"\x16\x03\x01\x20\x00\x01")

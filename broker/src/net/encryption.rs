@@ -11,8 +11,8 @@ use super::ConnectionContext;
 use super::stream::Stream;
 use crate::security::{Authentication, Demand, Evidence, Handshake};
 
-/// How long a handshake may take.
-const DEADLINE: Duration = Duration::from_secs(10);
+/// How long a handshake may take. A JVM that starts with a tenth of a CPU needs half of it.
+const DEADLINE: Duration = Duration::from_secs(30);
 /// Begins each message of a handshake. A first request begins with its length, which is never so large.
 const HANDSHAKE: u8 = 0x16;
 

@@ -100,6 +100,7 @@ impl Server {
         ];
         let home =
             std::path::absolute(&options.tmpfs)?.join(format!("ottla-bench-{}-{place}", std::process::id()));
+        std::fs::create_dir_all(&home)?;
         let programs = Programs { port, ..options.programs.clone() };
         let mut cluster = Cluster::format(kind, &home, &programs, 1, &[&common, more].concat())?;
         cluster.start(Some(BROKER_CPU))?;

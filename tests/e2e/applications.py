@@ -3,6 +3,7 @@
 import contextlib
 import json
 import os
+import re
 import subprocess
 from pathlib import Path
 
@@ -15,6 +16,12 @@ from verdict import wrong
 
 VERIFY = Path(os.environ.get("OTTLA_BROKER", "target/release/ottla-broker")).with_name("ottla-verify")
 FRANZ = apache.PEERS / "go-clients/go-clients"
+# A JVM with a tenth of a CPU needs more than ten seconds for its first handshake.
+PATIENT = "retries=2147483647\nsocket.connection.setup.timeout.ms=30000\nlinger.ms=500\n"
+# Requests cost CPU, which other scenarios need.
+FEW_REQUESTS = ["--producers=1", "--linger=300", "--client=fetch.min.bytes=1000000"]
+# The judge has read a log to its end.
+HARMLESS = re.compile("^audit: .*PartitionEOF")
 
 
 def librdkafka(user: str) -> dict[str, str]:
@@ -41,13 +48,13 @@ class Applications(contextlib.ExitStack):
         self.home, self.topic, self.report = home, f"{cluster}-{home.name}", report
         self.settings = librdkafka(user) if user else {"bootstrap.servers": kube.bootstrap(cluster)}
         (home / "settings.json").write_text(json.dumps(self.settings))
-        (home / "client.properties").write_text(f"retries=2147483647\n{secret(user)['client.properties'] if user else ''}")
+        (home / "client.properties").write_text(f"{PATIENT}{secret(user)['client.properties'] if user else ''}")
         kube.apply(kube.topic(self.topic, cluster, partitions=3))
         kube.until_ready("kafkatopic", self.topic)
         self.running: dict[str, subprocess.Popen] = {}
 
     def commands(self) -> dict[str, list]:
-        verify = [VERIFY, *BESIDE, "--producers=1", "--linger=50", "--groups=3", "--seconds=1200", "--until-input-ends", "--keep"]
+        verify = [VERIFY, *BESIDE, *FEW_REQUESTS, "--groups=3", "--seconds=1200", "--until-input-ends", "--keep"]
         producer = apache.java(
             "org.apache.kafka.tools.VerifiableProducer", "--bootstrap-server", self.settings["bootstrap.servers"], "--topic", self.topic,
             "--throughput", "20", "--repeating-keys", "24", "--max-messages", "24000", "--producer.config", f"{self.home}/client.properties",
@@ -74,9 +81,8 @@ class Applications(contextlib.ExitStack):
         if process := self.running.pop(name, None):
             assert process.poll() is None, self.said(f"{name}.errors")
             process.terminate() if name == "java" else process.stdin.close()
-            assert process.wait(300) in (0, 143) and not self.said(f"{name}.errors"), (
-                self.said(f"{name}.errors") + self.said(name)[-2000:]
-            )
+            status, errors = process.wait(300), self.said(f"{name}.errors").splitlines()
+            assert status in (0, 143) and all(HARMLESS.search(line) for line in errors), errors or self.said(name)[-500:]
         return self.said(name).splitlines() if (self.home / name).exists() else []
 
     def judge(self) -> None:

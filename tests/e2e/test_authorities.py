@@ -65,7 +65,7 @@ def until_shown(what, is_written):
     """Returns the seconds until all nodes have what the operator has written."""
 
     def is_shown():
-        found = security()
+        found = security(NAME)
         return "pendingNodes" not in found and not any("nextSignsAt" in it for it in found["authorities"])
 
     return kube.until(what, lambda: is_written() and is_shown(), 180)[1]
@@ -98,7 +98,7 @@ def test_authorities_are_replaced_by_own_and_given_ones(tmp_path, report):
         applications.judge()
 
     kube.patch(NAME, security={"clusterCa": {"trustFormer": False}, "clientsCa": {"trustFormer": False}})
-    until_shown("no former authority", lambda: not any(it["trustsFormer"] for it in security()["authorities"]))
+    until_shown("no former authority", lambda: not any(it["trustsFormer"] for it in security(NAME)["authorities"]))
     assert "3 brokers" in kcat(librdkafka("clerk") | {"ssl.ca.pem": given}, "-L")
     with pytest.raises(kube.Refused):
         kcat(applications.settings, "-L", "-m", "2")
@@ -144,7 +144,7 @@ def test_a_listener_shows_a_given_certificate_and_keeps_it_when_the_secret_goes_
     assert good in settings["ssl.ca.pem"] and works(settings | {"ssl.ca.pem": good})
     give(tmp_path, "public", "-addext", "subjectAltName=DNS:elsewhere")
     kube.until("it is refused", lambda: "Secret public has a certificate that is not for" in applied().get("message", ""))
-    assert "pendingNodes" not in security() and works(settings | {"ssl.ca.pem": good})
+    assert "pendingNodes" not in security(NAME) and works(settings | {"ssl.ca.pem": good})
     kube.patch(NAME, listeners=LISTENERS)
     kube.until("all is applied", lambda: applied().get("status") == "True")
 

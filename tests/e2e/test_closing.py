@@ -52,7 +52,7 @@ def till(**more):
     return kube.user("till", NAME, authentication={"type": "scram-sha-512"}, **more)
 
 
-def close(before, inside, report):
+def close(before, inside):
     kube.patch(NAME, listeners=[CLOSED], authorization={"type": "simple"}, security={"target": "closed", "quietSeconds": 15})
     kube.apply(till())
     kube.until_ready("kafkauser", "till", 120)
@@ -61,7 +61,7 @@ def close(before, inside, report):
     until_all("Trial")
     before.judge()
     grant_what_is_proposed()
-    report(f"enforced on all nodes {until_all('Enforced'):.0f} s after the trial's end")
+    until_all("Enforced")
     return moved
 
 
@@ -76,7 +76,7 @@ def test_open_closed_and_open_again_under_load(tmp_path, report):
             applications.start()
             return applications
 
-        moved = close(started("open"), lambda: started("closed", "till"), report)
+        moved = close(started("open"), lambda: started("closed", "till"))
         assert security()["protections"]["nodes"] == "Enforced"
         with pytest.raises(kube.Refused):
             kcat(plain, "-L", "-m", "2")

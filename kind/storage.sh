@@ -1,7 +1,8 @@
 #!/bin/bash
-# storage.sh NAME: two StorageClasses more for the kind cluster NAME, served by storage/volumes.sh on each of its nodes.
-#   loop    a file system of its own for every claim, really grown while it is in use
-#   shared  one directory in all nodes: a pod may find its volume on another machine
+# storage.sh NAME: three StorageClasses more for the kind cluster NAME, served by storage/volumes.sh on each of its nodes.
+#   directory  as kind's own class, which starts one pod to make each volume and another to remove it
+#   loop       a file system of its own for every claim, really grown while it is in use
+#   shared     one directory in all nodes: a pod may find its volume on another machine
 # Done again it brings them up to date. Nodes without the programs for it are left as they are.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
@@ -19,7 +20,7 @@ fi
 
 for node in $nodes; do
   docker exec "$node" sh -c 'for it in curl jq mkfs.ext4 resize2fs losetup; do command -v $it || exit; done' >/dev/null || {
-    echo "storage: $node lacks curl, jq, mkfs.ext4, resize2fs or losetup: no StorageClass loop, none called shared" >&2
+    echo "storage: $node lacks curl, jq, mkfs.ext4, resize2fs or losetup: no StorageClasses directory, loop and shared" >&2
     exit 0
   }
 done

@@ -2,10 +2,14 @@
 kind: Cluster
 apiVersion: kind.x-k8s.io/v1alpha4
 kubeadmConfigPatches:
-  - | # nobody misses what a power cut takes; left out by a kind that words its configuration in a later version
+  - | # left out by a kind that words its configuration in a later version
     apiVersion: kubeadm.k8s.io/v1beta3
     kind: ClusterConfiguration
+    # Nobody misses what a power cut takes.
     etcd: {local: {extraArgs: {unsafe-no-fsync: "true"}}}
+    # There is one of each. Tests make and delete more than 20 objects a second.
+    controllerManager: {extraArgs: {leader-elect: "false", kube-api-qps: "200", kube-api-burst: "400"}}
+    scheduler: {extraArgs: {leader-elect: "false"}}
 nodes:
   - role: control-plane
     kubeadmConfigPatches:

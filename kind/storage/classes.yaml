@@ -1,5 +1,13 @@
 apiVersion: storage.k8s.io/v1
 kind: StorageClass
+metadata: {name: directory}
+provisioner: kind.ottla.dev/volumes
+volumeBindingMode: WaitForFirstConsumer
+reclaimPolicy: Delete
+allowVolumeExpansion: true
+---
+apiVersion: storage.k8s.io/v1
+kind: StorageClass
 metadata: {name: loop}
 provisioner: kind.ottla.dev/volumes
 volumeBindingMode: WaitForFirstConsumer

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Makes, grows and removes the volumes of the StorageClasses loop and shared, on one node of a kind cluster.
+# Makes, grows and removes the volumes of the StorageClasses directory, loop and shared, on one node of a kind cluster.
 #
 # A volume is the directory `data` in a file system that is mounted here. A pod that starts before that is mounted, after a restart of the node, finds no
 # directory and waits, rather than an empty one.
@@ -7,8 +7,8 @@ set -u
 home=/var/lib/kind-volumes node=$(hostname) provisioner=kind.ottla.dev/volumes
 access=/etc/kubernetes/volumes.conf
 k() { kubectl --kubeconfig $access "$@"; }
-# api PATH: what is read again and again, without kubectl, which takes a tenth of a second of CPU to begin.
-api() { curl -sSfN --max-time 65 --cacert "$home/ca" --cert "$home/client" "$server/$1"; }
+# api PATH [OPTION...]: what is asked again and again, without kubectl, which takes a tenth of a second of CPU to begin.
+api() { curl -sSfN --max-time 65 --cacert "$home/ca" --cert "$home/client" "$server/$1" "${@:2}"; }
 field() { sed -n "s/^ *$1: //p" $access; }
 is_mounted() { mountpoint -q "$1"; }
 options=loop
@@ -69,14 +69,16 @@ volume() {
   mkdir -p "$at/data" && chmod 777 "$at/data" && echo "$at/data"
 }
 
-# The claims of both classes: those without a volume that are this node's to serve, and those that ask for more than they have.
+# jq: is this claim this node's to serve?
+ours='(.spec.storageClassName as $class | if $class == "shared" then $node | endswith("-control-plane")
+  else ($class == "loop" or $class == "directory") and .metadata.annotations["volume.kubernetes.io/selected-node"] == $node end)'
+
+# The claims that this node serves.
 claims() {
   api 'api/v1/persistentvolumeclaims?labelSelector=kind.ottla.dev/ignore%21=true' | jq -r --arg node "$node" '
     def bytes: capture("^(?<n>[0-9.]+)(?<unit>[a-zA-Z]*)$") | (.n | tonumber) * ({"": 1, "k": 1e3, "M": 1e6, "G": 1e9, "T": 1e12,
       "Ki": 1024, "Mi": 1048576, "Gi": 1073741824, "Ti": 1099511627776}[.unit]) | floor;
-    .items[] | select(.spec.storageClassName == "loop" or .spec.storageClassName == "shared")
-    | (.metadata.annotations["volume.kubernetes.io/selected-node"] // "") as $chosen
-    | select(if .spec.storageClassName == "loop" then $chosen == $node else $node | endswith("-control-plane") end)
+    .items[] | select('"$ours"')
     | "\(.spec.storageClassName) \(.metadata.uid) \(.metadata.namespace) \(.metadata.name) \(.spec.volumeName // "-") \(.status.capacity.storage // "-") \(.spec.resources.requests.storage) \(.spec.resources.requests.storage | bytes)"'
 }
 
@@ -85,15 +87,15 @@ serve() {
   while read -r class uid namespace name bound has size bytes; do
     if [ "$bound" != - ]; then
       [ "$has" != "$size" ] && [ "$has" != - ] || continue
-      [ "$class" = shared ] || grow "$uid" "$bytes" || continue
+      [ "$class" != loop ] || grow "$uid" "$bytes" || continue
       grant "$namespace" "$name" "$bound" "$size"
       continue
     fi
-    [ "$class" = loop ] || is_mounted "$home/shared" || continue
+    [ "$class" != shared ] || is_mounted "$home/shared" || continue
     path=$(volume "$class" "$uid" "$bytes") || continue
     affinity=
     [ "$class" = shared ] || affinity="nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: In, values: [$node]}]}]}}"
-    k create -f - <<EOF
+    api api/v1/persistentvolumes -H 'Content-Type: application/yaml' --data-binary @- -o /dev/null <<EOF
 apiVersion: v1
 kind: PersistentVolume
 metadata:
@@ -133,7 +135,7 @@ remove() {
       loop-*) ! is_mounted "$home/loop/$uid" || umount "$home/loop/$uid" || continue ;;
     esac
     rm -rf "${home:?}/${name%%-*}/$uid" "$home/loop/$uid.img"
-    k delete persistentvolume "$name" --wait=false
+    api "api/v1/persistentvolumes/$name" -X DELETE -o /dev/null
   done
 }
 
@@ -147,8 +149,7 @@ watched() {
 claims_wait() {
   watched persistentvolumeclaims '' '
     .spec as $spec | .status.capacity.storage as $has
-    | select(if $spec.storageClassName == "loop" then .metadata.annotations["volume.kubernetes.io/selected-node"] == $node
-        else $spec.storageClassName == "shared" and ($node | endswith("-control-plane")) end)
+    | select('"$ours"')
     | select(($spec.volumeName | not) or ($has and $has != $spec.resources.requests.storage)) | ""'
 }
 

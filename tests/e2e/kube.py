@@ -42,6 +42,8 @@ class Refused(AssertionError):
 def install() -> None:
     """The kind cluster with our images and the chart, made or brought up to date."""
     run(str(ROOT / "kind/up.sh"), CLUSTER, str(ROOT / "kind/tests.yaml"), seconds=1200, VERSION=VERSION)
+    # The newest default counts. With kind's own, two pods of three would only make and remove directories.
+    kubectl("annotate", "--overwrite", "storageclass", "directory", "storageclass.kubernetes.io/is-default-class=true")
 
 
 def command(*arguments: str, namespace: str = NAMESPACE) -> list[str]:

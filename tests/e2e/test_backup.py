@@ -29,11 +29,12 @@ def copied():
 
     def copy(claim):
         machine, path = volume(claim)
-        kube.run("docker", "exec", machine, "cp", "-a", path, f"{path}-saved")
+        elsewhere = f"/var/lib/saved-{kube.NAMESPACE}"
+        kube.run("docker", "exec", machine, "cp", "-a", path, elsewhere)
         found = kube.get("pv", kube.get("pvc", claim)["spec"]["volumeName"])
         spec = {key: value for key, value in found["spec"].items() if key != "claimRef"}
-        (spec.get("hostPath") or spec["local"])["path"] = f"{path}-saved"
-        made.append((machine, f"{path}-saved"))
+        (spec.get("hostPath") or spec["local"])["path"] = elsewhere
+        made.append((machine, elsewhere))
         metadata = {"name": f"saved-{kube.NAMESPACE}"}
         return found | {"metadata": metadata, "spec": spec | {"persistentVolumeReclaimPolicy": "Retain"}, "status": {}}
 

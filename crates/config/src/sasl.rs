@@ -73,8 +73,13 @@ pub struct ListenerSasl {
 /// Without the passwords.
 impl fmt::Debug for ListenerSasl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let users: Vec<_> = self.users.keys().collect();
-        f.debug_struct("ListenerSasl").field("mechanisms", &self.mechanisms).field("users", &users).finish()
+        let Self { mechanisms, users, oauth, takes_anonymous } = self;
+        f.debug_struct("ListenerSasl")
+            .field("mechanisms", mechanisms)
+            .field("users", &users.keys())
+            .field("oauth", oauth)
+            .field("takes_anonymous", takes_anonymous)
+            .finish()
     }
 }
 

@@ -85,7 +85,8 @@ impl Link {
         tokio::time::timeout(WRITE, self.send(request)).await.map_err(late)?
     }
 
-    /// Sends `request`. A connection that the broker has closed in the meantime is opened anew, once.
+    /// Sends `request`. A connection that the broker has closed in the meantime is opened anew, once. So is one
+    /// that lacks the API: a broker offers only what its controller serves, and an upgrade changes that.
     ///
     /// # Errors
     /// What the second attempt came to, or the first where the request may have been carried out.
@@ -93,7 +94,10 @@ impl Link {
         let mut slot = self.slot.0.lock().await;
         let reused = slot.is_some();
         match self.attempt(&mut slot, request).await {
-            Err(KafkaError::Call(CallError::Io { .. })) if reused => self.attempt(&mut slot, request).await,
+            Err(KafkaError::Call(CallError::Io { .. } | CallError::Unsupported(_))) if reused => {
+                *slot = None;
+                self.attempt(&mut slot, request).await
+            }
             result => result,
         }
     }

@@ -37,12 +37,12 @@ def settings(authority):
 def test_controllers_can_ask_for_passwords(tmp_path):
     module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
     common = {
-        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
         "sasl.enabled.mechanisms": "PLAIN",
         "sasl.mechanism.controller.protocol": "PLAIN",
         "listener.name.controller.plain.sasl.jaas.config": f'{module} username="node" password="x" user_node="x";',
     }
-    cluster = Cluster(tmp_path, separate([Ottla], [Ottla]), common).start()
+    cluster = Cluster(tmp_path, separate([Ottla], [Ottla]), common, internal=True).start()
     assert "Created topic" in apache.topics(cluster.brokers[0].bootstrap, "--create", "--topic", "forwarded")
 
 

@@ -18,8 +18,6 @@ VERIFY = Path(os.environ.get("OTTLA_BROKER", "target/release/ottla-broker")).wit
 FRANZ = apache.PEERS / "go-clients/go-clients"
 # A JVM with a tenth of a CPU needs more than ten seconds for its first handshake.
 PATIENT = "retries=2147483647\nsocket.connection.setup.timeout.ms=30000\nlinger.ms=500\n"
-# Requests cost CPU, which other scenarios need.
-FEW_REQUESTS = ["--producers=1", "--linger=300", "--client=fetch.min.bytes=1000000"]
 # The judge has read a log to its end.
 HARMLESS = re.compile("^audit: .*PartitionEOF")
 
@@ -54,7 +52,7 @@ class Applications(contextlib.ExitStack):
         self.running: dict[str, subprocess.Popen] = {}
 
     def commands(self) -> dict[str, list]:
-        verify = [VERIFY, *BESIDE, *FEW_REQUESTS, "--groups=3", "--seconds=1200", "--until-input-ends", "--keep"]
+        verify = [VERIFY, *BESIDE, "--groups=3", "--seconds=1200", "--until-input-ends", "--keep"]
         producer = apache.java(
             "org.apache.kafka.tools.VerifiableProducer", "--bootstrap-server", self.settings["bootstrap.servers"], "--topic", self.topic,
             "--throughput", "20", "--repeating-keys", "24", "--max-messages", "24000", "--producer.config", f"{self.home}/client.properties",

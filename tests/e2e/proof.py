@@ -1,5 +1,6 @@
 """`ottla-verify` in a pod beside a scenario: nothing lost, nothing failed."""
 
+import contextlib
 import json
 import os
 from collections.abc import Sequence
@@ -12,7 +13,9 @@ from verdict import wrong
 RATE = int(os.environ.get("OTTLA_E2E_RATE", "250"))
 SIZE = int(os.environ.get("OTTLA_E2E_SIZE", "1024"))
 REPLICATED = ("--partitions=6", "--replication-factor=3", f"--size={SIZE}")
-BESIDE = (*REPLICATED, f"--rate={RATE}")
+# Requests cost CPU, which other scenarios need. And while five are on their way to a broker, an idempotent producer of librdkafka takes all that it can get.
+FEW_REQUESTS = ("--producers=1", "--linger=100", "--client=fetch.min.bytes=1000000")
+BESIDE = (*REPLICATED, *FEW_REQUESTS, f"--rate={RATE}")
 
 
 class Load:
@@ -25,7 +28,9 @@ class Load:
             "name": "verify",
             "image": f"ottla-verify:{kube.VERSION}",
             "imagePullPolicy": "Never",
-            "args": [f"--bootstrap={kube.bootstrap(cluster, listener)}", *options],
+            "args": [f"--bootstrap={kube.bootstrap(cluster, listener)}", "--until-input-ends", *options],
+            "stdin": True,
+            "stdinOnce": True,
             "securityContext": kube.RESTRICTED,
             "resources": {"requests": {"cpu": "100m"}},
         }
@@ -40,6 +45,12 @@ class Load:
     def is_over(self) -> bool:
         return self.phase() in ("Succeeded", "Failed")
 
+    def ended(self) -> "Load":
+        """Sends no more: the scenario is over. `kubectl attach` closes its input, and fails where it has ended by itself."""
+        with contextlib.suppress(kube.Refused):
+            kube.kubectl("attach", "--stdin", self.name)
+        return self
+
     def judged(self, seconds: float, fine: Sequence[str] = (), plot: str | None = None) -> dict:
         """The summary of a load that was judged good, except for faults that are fine. `plot`: where the drawing goes that it was asked for."""
         kube.until("the load is judged", self.is_over, seconds)
@@ -50,7 +61,7 @@ class Load:
             Path(plot).write_text(said[said.index("<svg") : said.index("</svg>")] + "</svg>\n")
         summary = json.loads(last)
         found = wrong(summary, fine)
-        assert not found, found
+        assert summary["acked"] and not found, found
         assert self.phase() == "Succeeded" or any(summary[fault] for fault in fine), said[-3000:]
         self.remove()
         return summary

@@ -190,5 +190,5 @@ def test_clients_go_on_while_machines_and_load_balancers_change(report):
     kube.kubectl("delete", "pod", f"{name}-main-1-0")
     kube.until("clients had to come anew", lambda: len(after := kube.uids(name)) == 3 and after != before)
     until_whole(name, "carried")
-    summary = load.judged(180, fine=RENUMBERED)
+    summary = load.ended().judged(180, fine=RENUMBERED)
     report(f"{summary['acked']} acked meanwhile, longest gap {summary['longest_gap']['all_ms'] / 1000:.1f} s")

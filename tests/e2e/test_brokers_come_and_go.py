@@ -10,7 +10,7 @@ from collections import Counter
 
 import kube
 import pytest
-from proof import Load
+from proof import FEW_REQUESTS, Load
 from replicated import servers, status, until_whole
 from verdict import RENUMBERED
 
@@ -57,7 +57,7 @@ def shares(topic):
 @pytest.mark.warns("ScaleDownBlocked")
 def test_brokers_come_and_go_while_records_are_written(cluster, report):
     topic = "all-the-while"
-    made = [f"--topic={topic}", f"--partitions={PARTITIONS}", "--replication-factor=3", "--keep"]
+    made = [f"--topic={topic}", f"--partitions={PARTITIONS}", "--replication-factor=3", "--keep", *FEW_REQUESTS]
     load = Load(NAME, *made, f"--seconds={SECONDS}", f"--rate={RATE}", "--size=1024")
     until_whole(NAME, topic)
 
@@ -101,7 +101,7 @@ def test_brokers_come_and_go_while_records_are_written(cluster, report):
     reached("three brokers are five again", lambda: at_rest([0, 1, 2, 3, 4]))
     assert uids("pvc") == claims, "the same nodes, with the volumes that they had"
     assert len(shares(topic)[0]) == 5
-    summary = load.judged(300 + int(SECONDS), fine=RENUMBERED)
+    summary = load.ended().judged(300 + int(SECONDS), fine=RENUMBERED)
     gap = summary["longest_gap"]["all_ms"] / 1000
     report(f"meanwhile {summary['acked']} acked, 0 lost, 0 failed, {summary['duplicated']} duplicated, longest gap {gap:.1f} s")
     until_whole(NAME, topic)

@@ -11,7 +11,7 @@ import java
 import kube
 import pytest
 from applications import kcat, librdkafka
-from proof import Load
+from proof import FEW_REQUESTS, Load
 from replicated import made, status, until_whole
 from test_closing import CLOSED, processes, until_all
 from verdict import RENUMBERED
@@ -22,8 +22,6 @@ IMAGE = f"ottla-broker:{kube.VERSION}"
 RATE, SIZE, ROLLS = (
     int(os.environ.get(f"OTTLA_E2E_{name}", usual)) for name, usual in (("RATE", 5000), ("SIZE", 1024), ("ROLLS", 1))
 )
-# While five requests are on their way to a broker, an idempotent producer of librdkafka takes all the CPU that it can get: the test's, too.
-FEW_REQUESTS = ["--producers=1", "--linger=100", "--client=fetch.min.bytes=1000000"]
 TIMEOUTS = ["request.timeout.ms=5000", "socket.timeout.ms=5000", "message.timeout.ms=30000"]
 
 
@@ -106,7 +104,7 @@ def upgraded_under_load(name, brokers, images, report):
     for roll in range(ROLLS):
         take(name, brokers, images[(roll + 1) % 2], report)
 
-    summary = load.judged(2 * seconds + 120, fine=RENUMBERED, plot=os.environ.get("OTTLA_E2E_PLOT"))
+    summary = load.ended().judged(2 * seconds + 120, fine=RENUMBERED, plot=os.environ.get("OTTLA_E2E_PLOT"))
     gap, latency = summary["longest_gap"]["all_ms"] / 1000, summary["latency"]
     longest = max(second["max_ms"] for second in summary["seconds"])
     assert longest < 20_000, "somebody has waited for a connection to an address that nobody has any more"

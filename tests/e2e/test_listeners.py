@@ -6,7 +6,7 @@
 import re
 
 import kube
-from proof import RATE, REPLICATED, Load
+from proof import FEW_REQUESTS, RATE, REPLICATED, Load
 from replicated import until_whole
 from verdict import RENUMBERED
 
@@ -69,7 +69,7 @@ def test_clients_reach_every_broker_through_every_type_and_through_restarts(repo
     kube.until_ready("kafkatopic", topic)
     report(f"listeners in status: {strings()}")
     reach(topic, 1)
-    options = [*REPLICATED, f"--rate={RATE // len(TYPES)}", "--groups=1", "--seconds=45"]
+    options = [*REPLICATED, *FEW_REQUESTS, f"--rate={RATE // len(TYPES)}", "--groups=1", "--seconds=45"]
     loads = [Load(NAME, f"--topic=through-{of['type']}", *options, listener=of["name"]) for of in listeners()]
 
     pod = f"{NAME}-main-1-0"
@@ -80,5 +80,5 @@ def test_clients_reach_every_broker_through_every_type_and_through_restarts(repo
     until_whole(NAME, topic)
     report(f"address of {pod}: {before['status']['podIP']} before, {kube.get('pod', pod)['status']['podIP']} after")
     reach(topic, 2)
-    acked = [load.judged(120, fine=RENUMBERED)["acked"] for load in loads]
+    acked = [load.ended().judged(120, fine=RENUMBERED)["acked"] for load in loads]
     report(f"meanwhile, through each type of listener, {acked} acked, 0 lost, 0 failed")

@@ -78,7 +78,7 @@ def test_a_broker_that_reads_its_log_for_minutes_is_left_to_it(tmp_path, report)
     assert taken > SECONDS / 2, f"{taken:.0f} s: the disk was not slow"
     kube.until_restarted(NAME, before, 120)
     kube.until_settled(NAME, 120)
-    summary = load.judged(120)
+    summary = load.ended().judged(120)
     report(
         f"a log read for {taken:.0f} s: told after {told:.1f} s, {summary['acked']} acked meanwhile, longest gap {summary['longest_gap']['all_ms'] / 1000:.1f} s"
     )

@@ -2,7 +2,7 @@
 
 import kube
 import pytest
-from proof import Load
+from proof import FEW_REQUESTS, Load
 from replicated import described, status, until_whole
 from verdict import RENUMBERED
 
@@ -30,7 +30,7 @@ class Racks:
         kube.apply(kube.cluster(name, **spec))
         kube.until_ready("kafkacluster", name, 300)
         kube.until_served(name)
-        options = [f"--topic={TOPIC}", f"--partitions={2 * brokers}", "--replication-factor=3", "--rate=500"]
+        options = [f"--topic={TOPIC}", f"--partitions={2 * brokers}", "--replication-factor=3", "--rate=500", *FEW_REQUESTS]
         self.load = Load(name, *options, f"--seconds={seconds}", f"--patience={seconds}")
         until_whole(name, TOPIC)
         self.racks = {pod["metadata"]["name"]: pod["spec"]["nodeName"] for pod in self.brokers()}
@@ -66,7 +66,7 @@ def test_brokers_of_one_rack_restart_together_while_clients_go_on(zones, report)
     assert max(map(len, together)) == 2
     assert all(len({cluster.racks[name] for name in away}) <= 1 for away in together), f"of several racks: {together}"
     report(f"six brokers in three racks have restarted after {taken:.0f} s, up to two at once")
-    cluster.load.judged(200, fine=RENUMBERED)
+    cluster.load.ended().judged(200, fine=RENUMBERED)
 
 
 @pytest.mark.alone
@@ -81,6 +81,6 @@ def test_a_rack_at_a_time_is_faster_than_one_broker_after_the_other(zones, repor
     report(
         f"twelve brokers in three racks: {slow:.0f} s one by one, {fast:.0f} s with up to {most} at once: {slow / fast:.1f} times as fast"
     )
-    cluster.load.judged(600, fine=RENUMBERED)
+    cluster.load.ended().judged(600, fine=RENUMBERED)
     assert max(map(len, alone)) == 1 and most >= 3
     assert slow / fast >= 2.5

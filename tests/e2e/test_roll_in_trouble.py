@@ -55,7 +55,7 @@ def a_disk_that_stalls():
     ids=lambda trouble: trouble.__name__.replace("_", " "),
 )
 def test_a_rollout_comes_to_its_end_beside(trouble, cluster, report):
-    load = Load(NAME, *BESIDE, "--seconds=45", "--patience=60")
+    load = Load(NAME, *BESIDE, "--seconds=420", "--patience=60")
     before = kube.uids(NAME)
 
     def away():
@@ -75,7 +75,7 @@ def test_a_rollout_comes_to_its_end_beside(trouble, cluster, report):
         _, taken = kube.until("all have restarted", lambda: all_new() and happens.done(), 300)
         happens.result()
     kube.until_settled(NAME, 120)
-    summary = load.judged(200, fine=RENUMBERED)
+    summary = load.ended().judged(200, fine=RENUMBERED)
     report(f"{taken:.0f} s, {summary['acked']} acked meanwhile, longest gap {summary['longest_gap']['all_ms'] / 1000:.1f} s")
 
 

@@ -137,7 +137,7 @@ def test_nodes_whose_volumes_were_wiped_or_lost_are_rebuilt_under_other_ids(repo
         kube.until_settled("wiped", 120)
         kube.until("all vote", lambda: set(replicated.status("wiped")["voters"]) == {0, 1, 2})
     assert len(set(replicated.consume("wiped", topic))) == 100
-    acked = load.judged(180, fine=RENUMBERED)["acked"]
+    acked = load.ended().judged(180, fine=RENUMBERED)["acked"]
     report(f"a volume wiped and one lost: meanwhile {acked} acked, 0 lost, 0 failed")
     told = " ".join(kube.events("wiped", "VolumeRebuilt"))
     assert "data-0-wiped-main-1" in told and "data-0-wiped-main-2" in told, told

@@ -1,8 +1,9 @@
-# Three images, each one binary with the libraries that it loads: no shell, no package manager, user 65532, fine with a
+# Four images, each one binary with the libraries that it loads: no shell, no package manager, user 65532, fine with a
 # read-only root file system (the broker writes to /data alone).
 #
 #   docker build --target broker -t ottla-broker .        from source
 #   docker build --target operator -t ottla-operator .
+#   docker build --target tools -t ottla-tools .
 #   make images                                           from the binaries that cargo built here (targets *-local)
 
 # -- from binaries: the context is a directory with what tools/stage-image.sh laid out
@@ -18,6 +19,12 @@ COPY LICENSE* ottla-operator* /
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/ottla-operator"]
 
+FROM scratch AS tools-local
+COPY LICENSE* ottla-tools* /
+USER 65532:65532
+WORKDIR /opt/kafka
+CMD ["ottla-tools", "--help"]
+
 FROM scratch AS verify-local
 COPY LICENSE* ottla-verify* /
 USER 65532:65532
@@ -29,8 +36,8 @@ WORKDIR /src
 COPY . .
 
 FROM source AS build
-RUN cargo build --release --locked --bin ottla-broker --bin ottla-operator && \
-    for binary in ottla-broker ottla-operator; do \
+RUN cargo build --release --locked --bin ottla-broker --bin ottla-operator --bin ottla-tools && \
+    for binary in ottla-broker ottla-operator ottla-tools; do \
       tools/stage-image.sh /image/$binary target/release/$binary && cp LICENSE /image/$binary/; \
     done
 
@@ -38,6 +45,12 @@ FROM scratch AS operator
 COPY --from=build /image/ottla-operator/ /
 USER 65532:65532
 ENTRYPOINT ["/usr/bin/ottla-operator"]
+
+FROM scratch AS tools
+COPY --from=build /image/ottla-tools/ /
+USER 65532:65532
+WORKDIR /opt/kafka
+CMD ["ottla-tools", "--help"]
 
 FROM scratch AS broker
 COPY --from=build /image/ottla-broker/ /

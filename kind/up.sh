@@ -16,7 +16,9 @@ kubectl --context "kind-$name" apply -f "$here/machines.yaml" >/dev/null
 "$here/storage.sh" "$name"
 say "loading the images"
 images=("ottla-broker:$version" "ottla-operator:$version")
-[ -z "$(docker images --quiet "ottla-verify:$version")" ] || images+=("ottla-verify:$version") # for tests
+for image in "ottla-"{tools,verify}":$version"; do # for tests
+  [ -z "$(docker images --quiet "$image")" ] || images+=("$image")
+done
 kind load docker-image --name "$name" "${images[@]}" 2>&1 | grep -v 'not yet present' >&2 || true
 
 say "installing the chart"

@@ -1,13 +1,13 @@
 #!/bin/bash
 # images.sh TARGET VERSION [NAME...]: builds binaries with cargo and, from them, the images ottla-NAME:VERSION. Fails where one
-# is bigger than it may be. Names: broker, operator, verify (the load that proves); all three where none is given.
+# is bigger than it may be. Names: broker, operator, tools, verify (the load that proves); all four where none is given.
 # Where cargo cannot build for Linux, the images are built from source.
 # BUILT=1: the binaries are there.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=$1 version=$2; shift 2
-names=("$@"); [ $# != 0 ] || names=(broker operator verify)
-limit_mb() { case $1 in broker) echo 25 ;; operator) echo 32 ;; verify) echo 20 ;; esac; }
+names=("$@"); [ $# != 0 ] || names=(broker operator tools verify)
+limit_mb() { case $1 in broker) echo 25 ;; operator) echo 32 ;; tools) echo 15 ;; verify) echo 20 ;; esac; }
 
 if [ "$(uname)" = Linux ] && command -v cargo >/dev/null; then
   [ -n "${BUILT:-}" ] || cargo build --release --locked --target-dir "$target" "${names[@]/#/--bin=ottla-}"

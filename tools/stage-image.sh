@@ -23,3 +23,13 @@ echo 'hosts: files dns' >"$dir/etc/nsswitch.conf"
 echo 'ottla:x:65532:65532::/data:/sbin/nologin' >"$dir/etc/passwd"
 echo 'ottla:x:65532:' >"$dir/etc/group"
 chown 65532:65532 "$dir/data" 2>/dev/null || true
+
+# Kafka's tools are links to the program that has them. The broker of an earlier release has none.
+program=${1##*/}
+if [[ $program = ottla-broker || $program = ottla-tools ]] && names=$(exec -a ottla-tools "$1" --list 2>/dev/null); then
+  mkdir -p "$dir/opt/kafka/bin"
+  for name in $names; do
+    for link in "$dir"/{usr,opt/kafka}/bin/"$name"{,.sh}; do ln -s "/usr/bin/$program" "$link"; done
+  done
+  [ "$program" = ottla-tools ] || ln -s "$program" "$dir/usr/bin/ottla-tools"
+fi

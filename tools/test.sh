@@ -1,5 +1,5 @@
 #!/bin/bash
-# Everything that CI runs: the sources judged, unit tests, the broker against foreign clients, Apache's tools and Apache's broker, the operator on kind.
+# Everything that CI runs: the sources judged, unit tests, the broker against foreign clients, Apache's tools and Apache's broker, our tools, the operator on kind.
 # All of it runs even if a part fails; the last line has the counts. TARGET: cargo's directory; VERSION: the images' tag.
 set -uo pipefail
 cd "$(dirname "$0")/.."
@@ -44,7 +44,7 @@ pytests() { # DIRECTORY [OPTION...]
 }
 beside() { # those that mostly wait, while tests run on kind that do, too
   local suite
-  for suite in differential cluster; do
+  for suite in differential cluster tools; do
     pytests "$suite" >/dev/null; echo $? >"$logs/$suite.status"
   done
 }
@@ -73,4 +73,5 @@ fi
 wait "$others"; others=
 check "beside Apache Kafka" ended differential; count "$logs/differential"
 check "clusters" ended cluster; count "$logs/cluster"
+check "tools beside Apache Kafka's" ended tools; count "$logs/tools"
 summary

@@ -1,4 +1,5 @@
-//! `ottla-broker`: start a node, or prepare its storage.
+//! `ottla-broker`: start a node, or prepare its storage. Under the name of one of Kafka's tools it is that
+//! tool.
 
 use std::io::IsTerminal as _;
 use std::process::ExitCode;
@@ -34,6 +35,9 @@ const LOCKED: Duration = Duration::from_secs(15);
 const LOCKED_STILL: Duration = Duration::from_millis(200);
 
 fn main() -> ExitCode {
+    if let Some(ended) = ottla_tools::run_as_called() {
+        return ended;
+    }
     let result = match Cli::parse().action(cli::environment(), cli::host_name()) {
         Action::Serve(sources) => serve(&sources),
         Action::Format(args, sources) => format(&args, &sources),

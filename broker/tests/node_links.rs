@@ -98,7 +98,7 @@ async fn nodes_call_each_other_by_tls_and_with_a_password_as_configured() {
     let own = settings_of(&ours);
     let encryption = Some(Encryption::new(move || Some(Arc::clone(&own)), true));
     let (user, password) = ("admin".to_owned(), "x".to_owned());
-    let login = Some(Arc::new(Login { mechanism: Mechanism::Plain, user, password }));
+    let login = Some(Arc::new(Login { mechanism: Mechanism::Plain, user, password, is_token: false }));
     let (client_id, longest_answer) = (Str::from_static("test"), 1 << 20);
     let security = Security { encryption, login };
     let options = Options { client_id, deadline: PATIENCE, longest_answer, security };

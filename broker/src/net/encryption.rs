@@ -8,6 +8,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use super::ConnectionContext;
+use super::read_ahead::ReadAhead;
 use super::stream::Stream;
 use crate::security::{Authentication, Demand, Evidence, Handshake};
 
@@ -47,7 +48,8 @@ async fn shake_hands(
     client: &mut ConnectionContext,
 ) -> io::Result<Stream> {
     let settings = handshake.settings().ok_or_else(|| io::Error::other("no certificate is in force"))?;
-    let accepted = tokio::time::timeout(DEADLINE, TlsAcceptor::from(settings).accept(socket)).await;
+    let accepted =
+        tokio::time::timeout(DEADLINE, TlsAcceptor::from(settings).accept(ReadAhead::new(socket))).await;
     let stream = accepted.map_err(|_| io::Error::other("no handshake in time"))??;
     client.is_encrypted = true;
     // On a listener with SASL the mechanism names the client.

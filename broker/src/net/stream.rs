@@ -13,6 +13,8 @@ use tokio::io::{AsyncBufRead as _, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
+use super::read_ahead::ReadAhead;
+
 /// The most that is read of a file and encrypted at once, in bytes: a few records of TLS.
 const ENCRYPTED: usize = 64 * 1024;
 
@@ -22,7 +24,7 @@ pub(super) enum Stream {
     /// In plain text.
     Plain(TcpStream),
     /// Encrypted.
-    Tls(Box<TlsStream<TcpStream>>),
+    Tls(Box<TlsStream<ReadAhead>>),
 }
 
 impl Stream {
@@ -32,7 +34,7 @@ impl Stream {
     }
 
     /// A connection after its handshake.
-    pub(super) fn encrypted(stream: TlsStream<TcpStream>) -> Self {
+    pub(super) fn encrypted(stream: TlsStream<ReadAhead>) -> Self {
         Self::Tls(Box::new(stream))
     }
 

@@ -87,5 +87,10 @@ fn login(login: &NodeLogin) -> Arc<Login> {
         Mechanism::ScramSha256 => Proof::ScramSha256,
         Mechanism::ScramSha512 => Proof::ScramSha512,
     };
-    Arc::new(Login { mechanism, user: login.user.clone(), password: login.password.0.clone() })
+    Arc::new(Login {
+        mechanism,
+        user: login.user.clone(),
+        password: login.password.0.clone(),
+        is_token: false,
+    })
 }

@@ -1,13 +1,16 @@
-//! A connection to a Kafka node, as the operator and other brokers open it: length-prefixed frames, versions
-//! negotiated once, one request at a time, each with a deadline. With the feature `admin`: the way to its
-//! admin port.
+//! A connection to a Kafka node, as the operator, the tools and other brokers open it: length-prefixed
+//! frames, versions negotiated once, requests with a deadline, one at a time or in a pipeline. With the
+//! feature `admin`: the way to its admin port.
 
 #[cfg(feature = "admin")]
 pub mod admin;
 mod encryption;
 mod hash;
 mod login;
+mod pipeline;
 mod scram;
+#[cfg(feature = "stores")]
+pub mod stores;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(test)]
@@ -19,12 +22,9 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
-use ottla_wire::messages::{ApiVersionsRequest, ResponseHeader};
-use ottla_wire::{
-    ApiKey, DecodeError, Decoder, EncodeError, ErrorCode, Message as _, Request, Str, encode_request,
-};
-use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use bytes::{Bytes, BytesMut};
+use ottla_wire::messages::ApiVersionsRequest;
+use ottla_wire::{ApiKey, DecodeError, EncodeError, ErrorCode, Request, Str, encode_request};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
@@ -32,13 +32,8 @@ pub use encryption::Encryption;
 use encryption::Stream;
 pub use hash::ScramHash;
 pub use login::{Login, Mechanism};
+pub use pipeline::Sent;
 pub use rustls::ClientConfig;
-
-const LENGTH: usize = 4;
-/// Memory for an answer whose length is not known yet, in bytes.
-const FIRST: usize = 4 * 1024;
-/// The buffer of an answer grows by this many bytes, or by as many as have arrived if that is more.
-const STEP: usize = 64 * 1024;
 
 /// How a connection behaves.
 #[derive(Clone, Debug)]
@@ -139,6 +134,8 @@ pub struct Connection {
     options: Options,
     versions: Arc<Versions>,
     correlation_id: i32,
+    /// What has arrived of the next answers.
+    unread: BytesMut,
     /// When we have to say again who we are.
     renewed_at: Option<Instant>,
 }
@@ -168,8 +165,9 @@ impl Connection {
 
     /// Asks for the versions.
     async fn greet(stream: Box<dyn Stream>, address: &str, options: Options) -> Result<Self, CallError> {
-        let (address, versions) = (address.to_owned(), Arc::default());
-        let mut connection = Self { stream, address, options, versions, correlation_id: 0, renewed_at: None };
+        let (address, versions, unread) = (address.to_owned(), Arc::default(), BytesMut::new());
+        let mut connection =
+            Self { stream, address, options, versions, correlation_id: 0, unread, renewed_at: None };
         let offered = connection.send_at(&ApiVersionsRequest::default(), 0).await?;
         if offered.error_code != 0 {
             let code = ErrorCode::try_from(offered.error_code);
@@ -184,6 +182,18 @@ impl Connection {
     /// What the node serves.
     pub fn versions(&self) -> &Arc<Versions> {
         &self.versions
+    }
+
+    /// Sends no version of this API above `highest`.
+    pub fn limit_version(&mut self, api: ApiKey, highest: i16) {
+        if let Some((_, served)) = Arc::make_mut(&mut self.versions).get_mut(&api.code()) {
+            *served = highest.min(*served);
+        }
+    }
+
+    /// Gives the next requests so much time.
+    pub fn set_deadline(&mut self, deadline: Duration) {
+        self.options.deadline = deadline;
     }
 
     /// The highest version of a request that both sides know.
@@ -218,12 +228,14 @@ impl Connection {
         let version = self.common_version::<R>()?;
         self.renew().await?;
         let body = self.encode(&build(version), version)?;
-        self.answer::<R>(body, version).await
+        let sent = self.write::<R>(body, version).await?;
+        self.receive(&sent).await
     }
 
     async fn send_at<R: Request>(&mut self, request: &R, version: i16) -> Result<R::Response, CallError> {
         let body = self.encode(request, version)?;
-        self.answer::<R>(body, version).await
+        let sent = self.write::<R>(body, version).await?;
+        self.receive(&sent).await
     }
 
     fn encode<R: Request>(&mut self, request: &R, version: i16) -> Result<Bytes, CallError> {
@@ -231,47 +243,5 @@ impl Connection {
         let client_id = Some(self.options.client_id.clone());
         let parts = encode_request(request, version, self.correlation_id, client_id)?;
         parts.into_bytes().ok_or(CallError::Protocol("a request is bytes"))
-    }
-
-    async fn answer<R: Request>(&mut self, body: Bytes, version: i16) -> Result<R::Response, CallError> {
-        let exchange = timeout(self.options.deadline, self.exchange(&body)).await;
-        let answer = match exchange {
-            Err(_) => return Err(CallError::Deadline(self.address.clone())),
-            Ok(Err(source)) => return Err(CallError::Io { address: self.address.clone(), source }),
-            Ok(Ok(answer)) => answer,
-        };
-        let mut decoder = Decoder::new(answer);
-        let header = ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(version))?;
-        if header.correlation_id != self.correlation_id {
-            return Err(CallError::Protocol("it belongs to another request"));
-        }
-        Ok(R::Response::decode(&mut decoder, version)?)
-    }
-
-    async fn exchange(&mut self, body: &Bytes) -> io::Result<Bytes> {
-        let length = u32::try_from(body.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
-        let length = length.to_be_bytes();
-        self.stream.write_all_buf(&mut Buf::chain(&length[..], &body[..])).await?;
-        self.stream.flush().await?;
-        let mut frame = BytesMut::with_capacity(FIRST);
-        self.read_until(&mut frame, LENGTH).await?;
-        let length = usize::try_from(frame.get_u32()).unwrap_or(usize::MAX);
-        if length > self.options.longest_answer {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("an answer of {length} bytes")));
-        }
-        self.read_until(&mut frame, length).await?;
-        Ok(frame.split_to(length).freeze())
-    }
-
-    /// Reads until there are `length` bytes. It may read more than that, since nothing follows an answer
-    /// before the next request.
-    async fn read_until(&mut self, frame: &mut BytesMut, length: usize) -> io::Result<()> {
-        while frame.len() < length {
-            frame.reserve((length - frame.len()).min(frame.len().max(STEP)));
-            if self.stream.read_buf(frame).await? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
-        Ok(())
     }
 }

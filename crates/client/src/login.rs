@@ -31,6 +31,8 @@ pub struct Login {
     pub user: String,
     /// The user's password.
     pub password: String,
+    /// User and password are the id and the secret of a delegation token.
+    pub is_token: bool,
 }
 
 /// Without the password.
@@ -101,8 +103,16 @@ impl Connection {
         Err(CallError::Denied(reason))
     }
 
-    /// Says again who we are when the node would soon not believe it any more.
-    pub(super) async fn renew(&mut self) -> Result<(), CallError> {
-        if self.renewed_at.is_some_and(|at| at <= Instant::now()) { self.log_in().await } else { Ok(()) }
+    /// Whether the node will soon not believe who we are any more.
+    pub fn is_login_due(&self) -> bool {
+        self.renewed_at.is_some_and(|at| at <= Instant::now())
+    }
+
+    /// Says again who we are, if that is due. No request may be under way then.
+    ///
+    /// # Errors
+    /// As [`Connection::open`].
+    pub async fn renew(&mut self) -> Result<(), CallError> {
+        if self.is_login_due() { self.log_in().await } else { Ok(()) }
     }
 }

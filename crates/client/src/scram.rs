@@ -34,7 +34,8 @@ impl<'a> Scram<'a> {
 
     fn with_nonce(login: &'a Login, nonce: String) -> Self {
         let user = login.user.replace('=', "=3D").replace(',', "=2C");
-        Self { login, bare: format!("n={user},r={nonce}"), nonce }
+        let extension = if login.is_token { ",tokenauth=true" } else { "" };
+        Self { login, bare: format!("n={user},r={nonce}{extension}"), nonce }
     }
 
     /// The first message.
@@ -86,7 +87,7 @@ mod tests {
     #[test]
     fn the_example_of_the_standard_is_answered_as_there() {
         let (user, password) = ("user".to_owned(), "pencil".to_owned());
-        let login = Login { mechanism: Mechanism::ScramSha256, user, password };
+        let login = Login { mechanism: Mechanism::ScramSha256, user, password, is_token: false };
         let scram = Scram::with_nonce(&login, "rOprNGfwEbeRWgbNEkqO".to_owned());
         assert_eq!(scram.first(), b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
         let challenge =
@@ -101,7 +102,7 @@ mod tests {
     #[test]
     fn a_challenge_that_makes_no_sense_is_not_answered() {
         let (user, password) = ("a=b,c".to_owned(), "x".to_owned());
-        let login = Login { mechanism: Mechanism::ScramSha512, user, password };
+        let login = Login { mechanism: Mechanism::ScramSha512, user, password, is_token: false };
         let scram = Scram::with_nonce(&login, "mine".to_owned());
         assert_eq!(scram.first(), b"n,,n=a=3Db=2Cc,r=mine");
         assert!(scram.answer(b"r=mine+its,s=AAAA,i=4096").is_some());

@@ -1,9 +1,12 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ottla_wire::Message as _;
 use ottla_wire::messages::{ElectLeadersRequest, MetadataRequest, MetadataResponse};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
+use super::pipeline::FIRST;
 use super::testing::{broker, framed};
 use super::*;
 
@@ -104,6 +107,7 @@ async fn answered_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, Call
             options,
             versions,
             correlation_id: 0,
+            unread: BytesMut::new(),
             renewed_at: None,
         };
         connection.send(&MetadataRequest::default()).await

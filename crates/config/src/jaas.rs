@@ -6,11 +6,11 @@ use std::str::Chars;
 
 /// One login module with its options.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct LoginModule {
+pub struct LoginModule {
     /// Name of the class.
-    pub(super) class: String,
+    pub class: String,
     /// Options by name.
-    pub(super) options: BTreeMap<String, String>,
+    pub options: BTreeMap<String, String>,
 }
 
 const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
@@ -19,7 +19,7 @@ const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 ///
 /// # Errors
 /// Where it is not one. The message never holds a value: that may be a password.
-pub(super) fn parse(text: &str) -> Result<LoginModule, String> {
+pub fn parse(text: &str) -> Result<LoginModule, String> {
     let mut words = Words { rest: text.chars().peekable() };
     let class = words.word()?.ok_or("is empty: it has to name a login module")?;
     let flag = words.word()?.unwrap_or_default();

@@ -12,7 +12,7 @@ mod environment;
 mod error;
 #[cfg(test)]
 mod file_tests;
-mod jaas;
+pub mod jaas;
 mod judgement;
 pub mod keys;
 mod listener;

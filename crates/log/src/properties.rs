@@ -52,7 +52,7 @@ pub fn parse(input: &[u8]) -> Result<Vec<Property>, PropertiesError> {
 }
 
 /// Decodes the text as UTF-8, and lines that are not valid UTF-8 as Latin-1.
-fn decoded(input: &[u8]) -> Cow<'_, str> {
+pub fn decoded(input: &[u8]) -> Cow<'_, str> {
     if let Ok(text) = std::str::from_utf8(input) {
         return Cow::Borrowed(text);
     }

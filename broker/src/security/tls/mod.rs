@@ -1,8 +1,6 @@
 //! TLS: keys and certificates from files, settings that follow them, and who a certificate is.
 
 mod client;
-mod jks;
-mod keystore;
 mod leaf;
 mod name;
 mod node;
@@ -10,8 +8,8 @@ mod server;
 
 pub use super::reload::InForce;
 pub(super) use client::Believed;
-pub use keystore::{Contents, StoreError, read as read_store};
 pub(super) use leaf::Leaf;
 pub use name::{MappingRules, common_name, subject};
 pub use node::NodeTls;
+pub use ottla_client::stores::read as read_store;
 pub use server::{Stores, TlsError};

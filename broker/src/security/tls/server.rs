@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_client::stores::{self, Contents, StoreError};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
@@ -10,7 +11,6 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::Leaf;
-use super::keystore::{self, Contents, StoreError};
 use crate::config::{ClientAuth, ListenerTls, Secret, Store};
 
 /// Why a listener cannot have TLS.
@@ -137,7 +137,7 @@ fn contents(settings: &ListenerTls, store: &Store, bytes: &[u8]) -> Result<Conte
     };
     let text = |secret: Option<&'_ Secret>| secret.map(|secret| secret.0.clone());
     let (password, key_password) = (text(password), text(settings.key_password.as_ref()));
-    keystore::read(bytes, password.as_deref(), key_password.as_deref())
+    stores::read(bytes, password.as_deref(), key_password.as_deref())
         .map_err(|source| TlsError::Store { store: name(store), source })
 }
 

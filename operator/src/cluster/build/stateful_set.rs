@@ -264,6 +264,8 @@ fn broker_container(cluster: &ValidatedCluster, node: &Node) -> Container {
         name: names::BROKER_CONTAINER.to_owned(),
         image: Some(cluster.image.clone()),
         args: Some(vec![config_path()]),
+        // For `kubectl exec POD -- bin/kafka-topics.sh`, as tutorials have it.
+        working_dir: Some("/opt/kafka".to_owned()),
         env: Some(environment(cluster, node)),
         ports: Some(container_ports(cluster, node)),
         liveness_probe: Some(probe("/livez", 10, 6)),

@@ -1,13 +1,16 @@
 //! Keys and certificates out of files as people have them: PEM, PKCS12 or JKS. What a file is its first bytes
 //! say, and never its name: Java opens each kind under any name, so files are called anything.
 
+mod any_name;
+mod jks;
+
 use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
 use pkcs8::EncryptedPrivateKeyInfoRef;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
 use x509_parser::pem::Pem;
 
-use super::jks;
+pub use any_name::AnyName;
 
 /// What a store has.
 #[derive(Debug, Default)]

@@ -5,7 +5,7 @@
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
-use super::keystore::{Contents, StoreError};
+use super::{Contents, StoreError};
 
 /// Length of a digest, in bytes.
 const DIGEST: usize = 20;

@@ -1,0 +1,105 @@
+//! Frames on a connection. Several requests may be under way; their answers come in the same order.
+
+use std::io;
+use std::marker::PhantomData;
+
+use bytes::{Buf, Bytes, BytesMut};
+use ottla_wire::messages::ResponseHeader;
+use ottla_wire::{Decoder, Message as _, Request};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::time::{Instant, timeout_at};
+
+use super::{CallError, Connection};
+
+const LENGTH: usize = 4;
+/// Memory for an answer whose length is not known yet, in bytes.
+pub(super) const FIRST: usize = 4 * 1024;
+/// The buffer of an answer grows by this many bytes, or by as many as have arrived if that is more.
+const STEP: usize = 64 * 1024;
+
+/// A request that waits for its answer.
+#[derive(Debug)]
+pub struct Sent<R> {
+    correlation_id: i32,
+    version: i16,
+    due: Instant,
+    request: PhantomData<fn(R)>,
+}
+
+impl Connection {
+    /// Sends a request and leaves its answer to [`Connection::receive`]. The caller has to
+    /// [renew](Connection::renew) the login.
+    ///
+    /// # Errors
+    /// As [`Connection::send`].
+    pub async fn submit<R: Request>(&mut self, request: &R) -> Result<Sent<R>, CallError> {
+        let version = self.common_version::<R>()?;
+        let body = self.encode(request, version)?;
+        self.write(body, version).await
+    }
+
+    /// The answer to the oldest request. A call that is dropped loses nothing.
+    ///
+    /// # Errors
+    /// As [`Connection::send`].
+    pub async fn receive<R: Request>(&mut self, sent: &Sent<R>) -> Result<R::Response, CallError> {
+        let frame = timeout_at(sent.due, self.read_frame()).await;
+        let mut decoder = Decoder::new(self.outcome(frame.ok())?);
+        let header = ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(sent.version))?;
+        if header.correlation_id != sent.correlation_id {
+            return Err(CallError::Protocol("it belongs to another request"));
+        }
+        Ok(R::Response::decode(&mut decoder, sent.version)?)
+    }
+
+    /// Writes the request that was encoded last.
+    pub(super) async fn write<R>(&mut self, body: Bytes, version: i16) -> Result<Sent<R>, CallError> {
+        let due = Instant::now() + self.options.deadline;
+        let written = timeout_at(due, self.write_frame(&body)).await;
+        self.outcome(written.ok())?;
+        Ok(Sent { correlation_id: self.correlation_id, version, due, request: PhantomData })
+    }
+
+    /// `None` is what came too late.
+    fn outcome<T>(&self, step: Option<io::Result<T>>) -> Result<T, CallError> {
+        let done = step.ok_or_else(|| CallError::Deadline(self.address.clone()))?;
+        done.map_err(|source| CallError::Io { address: self.address.clone(), source })
+    }
+
+    async fn write_frame(&mut self, body: &Bytes) -> io::Result<()> {
+        let length = u32::try_from(body.len()).map_err(|_| io::ErrorKind::InvalidInput)?;
+        let length = length.to_be_bytes();
+        self.stream.write_all_buf(&mut Buf::chain(&length[..], &body[..])).await?;
+        self.stream.flush().await
+    }
+
+    async fn read_frame(&mut self) -> io::Result<Bytes> {
+        if self.unread.is_empty() {
+            self.unread.reserve(FIRST);
+        }
+        self.read_until(LENGTH).await?;
+        let length = usize::try_from((&self.unread[..]).get_u32()).unwrap_or(usize::MAX);
+        if length > self.options.longest_answer {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, format!("an answer of {length} bytes")));
+        }
+        self.read_until(length.saturating_add(LENGTH)).await?;
+        self.unread.advance(LENGTH);
+        let frame = self.unread.split_to(length).freeze();
+        if self.unread.is_empty() {
+            // An idle connection must not keep the memory of its last answer.
+            self.unread = BytesMut::new();
+        }
+        Ok(frame)
+    }
+
+    /// Reads until at least `length` bytes are unread.
+    async fn read_until(&mut self, length: usize) -> io::Result<()> {
+        while self.unread.len() < length {
+            self.unread.reserve((length - self.unread.len()).min(self.unread.len().max(STEP)));
+            if self.stream.read_buf(&mut self.unread).await? == 0 {
+                return Err(io::ErrorKind::UnexpectedEof.into());
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,172 @@
+//! Command lines, read as Kafka's two parsers read them, and the options that most tools share.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+
+use clap::error::ErrorKind;
+use clap::{Arg, ArgAction, ArgMatches, Args, Command};
+
+use crate::client::Client;
+use crate::output::Output;
+use crate::properties::Properties;
+
+/// Options that Kafka has removed, and what took their place.
+const REMOVED: [(&str, &str); 6] = [
+    ("--zookeeper", "--bootstrap-server HOST:9092 with a broker's address; Kafka has no ZooKeeper any more"),
+    ("--authorizer-properties", "--bootstrap-server HOST:9092 with a broker's address"),
+    ("--broker-list", "--bootstrap-server"),
+    ("--whitelist", "--include"),
+    ("--blacklist", "--include"),
+    ("--new-consumer", "nothing: there is no other consumer"),
+];
+
+/// A command line that makes no sense. Each tool ends with 1 after it.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct Usage(pub String);
+
+/// Returns with [`Usage`] unless the condition holds.
+macro_rules! demand {
+    ($holds:expr, $($message:tt)+) => {
+        let holds: bool = $holds;
+        if !holds {
+            return Err($crate::arguments::Usage(format!($($message)+)).into());
+        }
+    };
+}
+pub(crate) use demand;
+
+/// Reads the arguments of a tool. Each tool gets `--output` and `--version` here.
+pub fn read(command: Command, words: &[OsString]) -> Result<(ArgMatches, Output), clap::Error> {
+    let output = Arg::new("output").short('o').long("output").value_parser(["text", "json"]).global(true);
+    let mut command = takes_any_value(command)
+        .arg(output.help("json: one object a line, and failures on standard error"))
+        .version(concat!("(Ottla ", env!("CARGO_PKG_VERSION"), ") as in Kafka 4.4.0"))
+        .arg_required_else_help(true);
+    let mut known = Vec::new();
+    long_names(&command, &mut known);
+    let words: Vec<_> = words.iter().map(|word| with_two_dashes(word, &known)).collect();
+    let matches =
+        command.try_get_matches_from_mut([OsString::new()].into_iter().chain(words.iter().cloned()));
+    let matches = matches.map_err(|error| match removed(&words, &known) {
+        Some(advice) => command.error(ErrorKind::UnknownArgument, advice),
+        None => error,
+    })?;
+    let is_json = matches.get_one::<String>("output").is_some_and(|format| format == "json");
+    Ok((matches, if is_json { Output::Json } else { Output::Text }))
+}
+
+/// As in `--time -1` and `--property key.separator=-`. A switch may be repeated.
+fn takes_any_value(command: Command) -> Command {
+    let adjust = |argument: Arg| match argument.get_action() {
+        ArgAction::Set | ArgAction::Append => argument.allow_negative_numbers(true),
+        ArgAction::SetTrue => {
+            let id = argument.get_id().clone();
+            argument.overrides_with(id)
+        }
+        _ => argument,
+    };
+    command.mut_args(adjust).mut_subcommands(takes_any_value)
+}
+
+fn long_names(command: &Command, names: &mut Vec<String>) {
+    names.extend(command.get_arguments().filter_map(Arg::get_long).map(|name| format!("--{name}")));
+    command.get_subcommands().for_each(|inner| long_names(inner, names));
+}
+
+/// Kafka takes `-topic` for `--topic`.
+fn with_two_dashes(word: &OsString, known: &[String]) -> OsString {
+    let longer = word.to_str().map(|word| format!("-{word}"));
+    longer
+        .filter(|longer| known.iter().any(|it| it == name_of(longer)))
+        .map_or_else(|| word.clone(), Into::into)
+}
+
+fn name_of(word: &str) -> &str {
+    word.split_once('=').map_or(word, |(name, _)| name)
+}
+
+fn removed(words: &[OsString], known: &[String]) -> Option<String> {
+    let is_used =
+        |name: &str| words.iter().filter_map(|word| word.to_str()).any(|word| name_of(word) == name);
+    let (name, instead) =
+        REMOVED.iter().find(|(name, _)| is_used(name) && !known.iter().any(|it| it == name))?;
+    Some(format!("{name} is gone: write {instead}"))
+}
+
+/// The way to a cluster's brokers.
+#[derive(Debug, Args)]
+pub struct Brokers {
+    /// Brokers to connect to, separated by commas
+    #[arg(long, value_name = "HOST:PORT")]
+    bootstrap_server: String,
+    /// Properties of the client, such as those of TLS and SASL
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+}
+
+impl Brokers {
+    /// The client's properties. A deprecated option may name their file.
+    pub fn properties_or(&self, deprecated: Option<&Path>) -> anyhow::Result<Properties> {
+        let mut properties = Properties::of_file(self.command_config.as_deref().or(deprecated))?;
+        properties.set("bootstrap.servers", &self.bootstrap_server);
+        Ok(properties)
+    }
+
+    /// A client that has not connected yet.
+    pub fn client(&self) -> anyhow::Result<Client> {
+        Ok(Client::new(&self.properties_or(None)?)?)
+    }
+}
+
+/// The way to a cluster's brokers, or to its controllers.
+#[derive(Debug, Args)]
+pub struct Nodes {
+    /// Brokers to connect to, separated by commas
+    #[arg(long, value_name = "HOST:PORT", conflicts_with = "bootstrap_controller")]
+    bootstrap_server: Option<String>,
+    /// Controllers to connect to instead
+    #[arg(long, value_name = "HOST:PORT")]
+    pub bootstrap_controller: Option<String>,
+    /// Properties of the client, such as those of TLS and SASL
+    #[arg(long, value_name = "FILE")]
+    pub command_config: Option<PathBuf>,
+}
+
+impl Nodes {
+    /// A client that has not connected yet.
+    pub fn client(&self) -> anyhow::Result<Client> {
+        let mut properties = Properties::of_file(self.command_config.as_deref())?;
+        let (servers, controllers) = (&self.bootstrap_server, &self.bootstrap_controller);
+        demand!(
+            servers.is_some() || controllers.is_some(),
+            "give --bootstrap-server or --bootstrap-controller"
+        );
+        properties.set("bootstrap.servers", servers.as_deref().unwrap_or_default());
+        properties.set("bootstrap.controllers", controllers.as_deref().unwrap_or_default());
+        Ok(Client::new(&properties)?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read_words(line: &str) -> Result<ArgMatches, String> {
+        let command = Brokers::augment_args(Command::new("tool")).arg(Arg::new("time").long("time"));
+        let words: Vec<_> = line.split(' ').map(OsString::from).collect();
+        read(command, &words).map(|(matches, _)| matches).map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn one_dash_and_negative_values_are_read_as_kafka_reads_them() {
+        let matches = read_words("-bootstrap-server=a:1 -time -2").unwrap();
+        assert_eq!(matches.get_one::<String>("time").unwrap(), "-2");
+    }
+
+    #[test]
+    fn an_option_of_old_tutorials_says_what_to_write() {
+        let said = read_words("--zookeeper localhost:2181").unwrap_err();
+        assert!(said.contains("--zookeeper is gone: write --bootstrap-server"), "{said}");
+    }
+}

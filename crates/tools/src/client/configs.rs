@@ -1,0 +1,95 @@
+//! The configs of topics, brokers, loggers, groups and subscriptions to metrics.
+
+use ottla_wire::Request;
+use ottla_wire::Str;
+use ottla_wire::messages::describe_configs_request::DescribeConfigsResource;
+use ottla_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
+use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ottla_wire::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+
+use super::{Client, Result, check};
+
+/// What has configs, by its number on the wire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ResourceKind {
+    /// A topic.
+    Topic = 2,
+    /// One broker, or all under an empty name.
+    Broker = 4,
+    /// The loggers of a broker.
+    Loggers = 8,
+    /// A subscription to the metrics of clients.
+    ClientMetrics = 16,
+    /// A group.
+    Group = 32,
+}
+
+/// One thing with configs.
+#[derive(Debug, Clone)]
+pub struct Resource(pub ResourceKind, pub Str);
+
+/// A key with its new value; `None` deletes it.
+pub type Change = (String, Option<String>);
+
+impl Resource {
+    /// The node that must be asked, if it cannot be any.
+    fn node(&self) -> Option<i32> {
+        self.1.parse().ok().filter(|_| matches!(self.0, ResourceKind::Broker | ResourceKind::Loggers))
+    }
+}
+
+impl Client {
+    /// The configs of each resource, in the order of their keys.
+    pub async fn configs(&self, resources: &[Resource]) -> Result<Vec<Vec<DescribeConfigsResourceResult>>> {
+        let mut all = Vec::new();
+        for together in resources.chunk_by(|one, other| one.node() == other.node()) {
+            let entry = |it: &Resource| DescribeConfigsResource {
+                resource_type: it.0 as i8,
+                resource_name: it.1.clone(),
+                configuration_keys: None,
+                ..Default::default()
+            };
+            let resources = together.iter().map(entry).collect();
+            let request = DescribeConfigsRequest { resources, include_synonyms: true, ..Default::default() };
+            let answer = self.ask_for(together.first().and_then(Resource::node), &request).await?;
+            let mut found: std::collections::BTreeMap<_, _> =
+                answer.results.into_iter().map(|it| (it.resource_name.clone(), it)).collect();
+            for Resource(_, name) in together {
+                let mut result = found.remove(name).unwrap_or_default();
+                check(result.error_code, result.error_message.as_ref())?;
+                result.configs.sort_by(|one, other| one.name.cmp(&other.name));
+                all.push(result.configs);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Sets and deletes configs.
+    pub async fn alter_configs(&self, resource: &Resource, changes: &[Change]) -> Result<()> {
+        let entry = |(key, value): &Change| AlterableConfig {
+            name: key.as_str().into(),
+            config_operation: value.is_none().into(),
+            value: value.as_deref().map(Str::from),
+            ..Default::default()
+        };
+        let resources = vec![AlterConfigsResource {
+            resource_type: resource.0 as i8,
+            resource_name: resource.1.clone(),
+            configs: changes.iter().map(entry).collect(),
+            ..Default::default()
+        }];
+        // Among controllers only the active one changes a broker's configs.
+        let node = resource.node().filter(|_| !self.to_controllers || resource.0 == ResourceKind::Loggers);
+        let answer =
+            self.ask_for(node, &IncrementalAlterConfigsRequest { resources, ..Default::default() }).await?;
+        Ok(answer.responses.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?)
+    }
+
+    /// Asks this node, or any.
+    pub async fn ask_for<R: Request>(&self, node: Option<i32>, request: &R) -> Result<R::Response> {
+        match node {
+            Some(id) => self.ask_node(id, request).await,
+            None => self.ask(request).await,
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Why a request has failed, and whether another try may help.
+
+use std::fmt;
+use std::io::ErrorKind;
+use std::time::Duration;
+
+use ottla_client::CallError;
+use ottla_wire::{ErrorCode, Str};
+
+/// The outcome of a request.
+pub type Result<T, E = ClientError> = std::result::Result<T, E>;
+
+/// A node's no.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub struct Refusal {
+    /// Its code.
+    pub code: ErrorCode,
+    /// Its own words.
+    pub message: Option<Str>,
+}
+
+impl Refusal {
+    /// One without words of its own.
+    pub fn of(code: ErrorCode) -> Self {
+        Self { code, message: None }
+    }
+
+    /// One with words.
+    pub fn saying(code: ErrorCode, message: String) -> Self {
+        Self { code, message: Some(message.into()) }
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.message.as_ref().filter(|message| !message.is_empty()) {
+            Some(message) => f.write_str(message),
+            None => write!(f, "{} ({})", self.code, self.code.name()),
+        }
+    }
+}
+
+/// Turns a code and its message into a result.
+pub fn check(code: i16, message: Option<&Str>) -> Result<(), Refusal> {
+    match ErrorCode::try_from(code).unwrap_or(ErrorCode::UnknownServerError) {
+        ErrorCode::None => Ok(()),
+        code => Err(Refusal { code, message: message.cloned() }),
+    }
+}
+
+/// Why a request has failed.
+#[derive(Debug, thiserror::Error)]
+pub enum ClientError {
+    /// There is no answer.
+    #[error("{0}{hint}", hint = hint(.0))]
+    Call(CallError),
+    /// The answer is no.
+    #[error(transparent)]
+    Refused(#[from] Refusal),
+    /// Each try has failed; holds the last reason.
+    #[error("timed out after {0:?}: {1}")]
+    Late(Duration, String),
+    /// The user has named a node that the cluster does not know.
+    #[error("the cluster has no node {0} that is running")]
+    NoSuchNode(i32),
+}
+
+impl From<CallError> for ClientError {
+    fn from(error: CallError) -> Self {
+        Self::Call(error)
+    }
+}
+
+/// A listener does not say why it ends a connection that lacks TLS or SASL.
+fn hint(error: &CallError) -> &'static str {
+    let ended = [ErrorKind::UnexpectedEof, ErrorKind::ConnectionReset];
+    match error {
+        CallError::Io { source, .. } if ended.contains(&source.kind()) => {
+            " (does security.protocol of --command-config fit this listener?)"
+        }
+        _ => "",
+    }
+}
+
+impl ClientError {
+    /// Whether another try may succeed. One after a failed handshake will not.
+    pub fn may_pass(&self) -> bool {
+        match self {
+            Self::Call(CallError::Io { source, .. }) => source.kind() != ErrorKind::InvalidData,
+            Self::Call(CallError::Deadline(_)) => true,
+            Self::Refused(refusal) => refusal.code.is_retriable(),
+            _ => false,
+        }
+    }
+
+    /// Whether the node has refused with this code.
+    pub fn is(&self, code: ErrorCode) -> bool {
+        matches!(self, Self::Refused(refusal) if refusal.code == code)
+    }
+
+    /// Whether the node does not serve the request.
+    pub fn is_unsupported(&self) -> bool {
+        matches!(self, Self::Call(CallError::Unsupported(_))) || self.is(ErrorCode::UnsupportedVersion)
+    }
+}

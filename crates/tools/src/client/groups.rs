@@ -1,0 +1,241 @@
+//! Groups and their offsets, as their coordinators know them.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_wire::messages::consumer_group_describe_response::{self as modern, Assignment};
+use ottla_wire::messages::describe_groups_response as classic;
+use ottla_wire::messages::list_groups_response::ListedGroup;
+use ottla_wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use ottla_wire::messages::{
+    ConsumerGroupDescribeRequest, ConsumerProtocolAssignment, DescribeGroupsRequest, FindCoordinatorRequest,
+    ListGroupsRequest, OffsetCommitRequest, OffsetFetchRequest,
+};
+use ottla_wire::{Decoder, ErrorCode, Message, Request, Str};
+
+use super::{Client, Node, Refusal, Result, check};
+use crate::partition::{TopicPartition, by_topic};
+
+/// What a group has committed for a partition.
+#[derive(Debug, Clone, Copy)]
+pub struct Committed {
+    /// The next record to read.
+    pub offset: i64,
+    /// The epoch of the last one that was read.
+    pub leader_epoch: Option<i32>,
+}
+
+/// A consumer group of either protocol.
+#[derive(Debug)]
+pub struct Group {
+    /// Its name.
+    pub id: Str,
+    /// Its coordinator.
+    pub coordinator: Node,
+    /// Such as `Stable`.
+    pub state: Str,
+    /// How partitions are divided.
+    pub assignor: Str,
+    /// The group's epoch and that of its target assignment. A classic group has none.
+    pub epochs: Option<(i32, i32)>,
+    /// Its members.
+    pub members: Vec<Member>,
+}
+
+/// A member of a consumer group.
+#[derive(Debug, Default)]
+pub struct Member {
+    /// The id that the coordinator gave it.
+    pub id: Str,
+    /// The id of a static member.
+    pub instance_id: Option<Str>,
+    /// Its `client.id`.
+    pub client_id: Str,
+    /// Its address.
+    pub host: Str,
+    /// Its epoch, unless the group is classic.
+    pub epoch: Option<i32>,
+    /// What it reads.
+    pub assigned: Vec<TopicPartition>,
+    /// What it is to read.
+    pub target: Vec<TopicPartition>,
+}
+
+/// Reads a message of the consumer protocol. It begins with its version, and later ones only add fields.
+pub fn versioned<M: Message>(bytes: Bytes) -> Option<M> {
+    let mut decoder = Decoder::new(bytes);
+    let version = decoder.i16().ok()?.min(*M::VERSIONS.end());
+    M::decode(&mut decoder, version).ok()
+}
+
+/// The partitions in a classic member's assignment, sorted.
+pub fn assigned(bytes: Bytes) -> Vec<TopicPartition> {
+    let topics = versioned::<ConsumerProtocolAssignment>(bytes).unwrap_or_default().assigned_partitions;
+    sorted(topics.iter().map(|it| (&it.topic, &it.partitions)))
+}
+
+fn sorted<'a>(topics: impl Iterator<Item = (&'a Str, &'a Vec<i32>)>) -> Vec<TopicPartition> {
+    let mut all: Vec<_> = topics
+        .flat_map(|(topic, numbers)| numbers.iter().map(|it| TopicPartition::new(topic, *it)))
+        .collect();
+    all.sort();
+    all
+}
+
+impl From<classic::DescribedGroupMember> for Member {
+    fn from(it: classic::DescribedGroupMember) -> Self {
+        let (id, instance_id, client_id, host) =
+            (it.member_id, it.group_instance_id, it.client_id, it.client_host);
+        Self { id, instance_id, client_id, host, assigned: assigned(it.member_assignment), ..Self::default() }
+    }
+}
+
+impl From<modern::Member> for Member {
+    fn from(it: modern::Member) -> Self {
+        let listed =
+            |it: &Assignment| sorted(it.topic_partitions.iter().map(|it| (&it.topic_name, &it.partitions)));
+        let (assigned, target, epoch) =
+            (listed(&it.assignment), listed(&it.target_assignment), Some(it.member_epoch));
+        let (id, instance_id, client_id, host) = (it.member_id, it.instance_id, it.client_id, it.client_host);
+        Self { id, instance_id, client_id, host, epoch, assigned, target }
+    }
+}
+
+impl Client {
+    /// The groups of all brokers, in the order of their names.
+    pub async fn groups(&self) -> Result<Vec<ListedGroup>> {
+        let mut all = BTreeMap::new();
+        for node in self.cluster(false).await?.1 {
+            let listed = self.retry(async || {
+                let answer =
+                    self.call(&node.address(), &ListGroupsRequest::default(), Duration::ZERO).await?;
+                Ok(check(answer.error_code, None).map(|()| answer.groups)?)
+            });
+            all.extend(listed.await?.into_iter().map(|group| (group.group_id.clone(), group)));
+        }
+        Ok(all.into_values().collect())
+    }
+
+    /// A group's coordinator.
+    pub async fn coordinator(&self, group: &Str) -> Result<Node> {
+        self.retry(async || {
+            let found =
+                self.ask_once(&FindCoordinatorRequest { key: group.clone(), ..Default::default() }).await?;
+            check(found.error_code, found.error_message.as_ref())?;
+            Ok(Node { id: found.node_id, host: found.host, port: found.port, rack: None, is_fenced: false })
+        })
+        .await
+    }
+
+    /// Asks a group's coordinator. `code` tells from the answer whether that was one, and was ready.
+    pub async fn ask_coordinator<R: Request>(
+        &self,
+        group: &Str,
+        request: &R,
+        code: fn(&R::Response) -> i16,
+    ) -> Result<R::Response> {
+        let passing = [
+            ErrorCode::NotCoordinator,
+            ErrorCode::CoordinatorNotAvailable,
+            ErrorCode::CoordinatorLoadInProgress,
+        ];
+        self.retry(async || {
+            let answer =
+                self.call(&self.coordinator(group).await?.address(), request, Duration::ZERO).await?;
+            match check(code(&answer), None) {
+                Err(refusal) if passing.contains(&refusal.code) => Err(refusal.into()),
+                _ => Ok(answer),
+            }
+        })
+        .await
+    }
+
+    /// A consumer group. One that does not exist is refused with `GroupIdNotFound`.
+    pub async fn group(&self, id: &Str) -> Result<Group> {
+        let mut group = match self.modern_group(id).await {
+            Err(error) if error.is_unsupported() || error.is(ErrorCode::GroupIdNotFound) => {
+                self.classic_group(id).await?
+            }
+            group => group?,
+        };
+        group.members.sort_by(|one, other| one.id.cmp(&other.id));
+        Ok(group)
+    }
+
+    async fn modern_group(&self, id: &Str) -> Result<Group> {
+        let request = ConsumerGroupDescribeRequest { group_ids: vec![id.clone()], ..Default::default() };
+        let mut answer =
+            self.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
+        let found = answer.groups.pop().unwrap_or_default();
+        check(found.error_code, found.error_message.as_ref())?;
+        Ok(Group {
+            id: id.clone(),
+            coordinator: self.coordinator(id).await?,
+            state: found.group_state,
+            assignor: found.assignor_name,
+            epochs: Some((found.group_epoch, found.assignment_epoch)),
+            members: found.members.into_iter().map(Member::from).collect(),
+        })
+    }
+
+    async fn classic_group(&self, id: &Str) -> Result<Group> {
+        let request = DescribeGroupsRequest { groups: vec![id.clone()], ..Default::default() };
+        let mut answer =
+            self.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
+        let found = answer.groups.pop().unwrap_or_default();
+        check(found.error_code, found.error_message.as_ref())?;
+        if found.group_state == "Dead" {
+            return Err(Refusal::saying(ErrorCode::GroupIdNotFound, format!("Group {id} not found.")).into());
+        }
+        if !matches!(&*found.protocol_type, "" | "consumer") {
+            let message = format!("group {id} has no consumers: its protocol is {}", found.protocol_type);
+            return Err(Refusal::saying(ErrorCode::InconsistentGroupProtocol, message).into());
+        }
+        Ok(Group {
+            id: id.clone(),
+            coordinator: self.coordinator(id).await?,
+            state: found.group_state,
+            assignor: found.protocol_data,
+            epochs: None,
+            members: found.members.into_iter().map(Member::from).collect(),
+        })
+    }
+
+    /// All that a group has committed.
+    pub async fn committed(&self, group: &Str) -> Result<BTreeMap<TopicPartition, Committed>> {
+        let request = OffsetFetchRequest { group_id: group.clone(), topics: None, ..Default::default() };
+        let answer = self.ask_coordinator(group, &request, |it| it.error_code).await?;
+        check(answer.error_code, None)?;
+        let mut all = BTreeMap::new();
+        for topic in answer.topics {
+            for it in topic.partitions.iter().filter(|it| it.committed_offset >= 0) {
+                let leader_epoch = Some(it.committed_leader_epoch).filter(|epoch| *epoch >= 0);
+                let committed = Committed { offset: it.committed_offset, leader_epoch };
+                all.insert(TopicPartition::new(&topic.name, it.partition_index), committed);
+            }
+        }
+        Ok(all)
+    }
+
+    /// Commits offsets. `who` names the group, and the member unless the group is empty.
+    pub async fn commit(
+        &self,
+        who: OffsetCommitRequest,
+        offsets: &BTreeMap<TopicPartition, i64>,
+    ) -> Result<()> {
+        let entry = |it: &TopicPartition, committed_offset| OffsetCommitRequestPartition {
+            partition_index: it.partition,
+            committed_offset,
+            ..Default::default()
+        };
+        let topic = |name, partitions| OffsetCommitRequestTopic { name, partitions, ..Default::default() };
+        let topics = by_topic(offsets.iter().map(|(it, offset)| (it, entry(it, *offset))), topic);
+        let request = OffsetCommitRequest { topics, ..who };
+        let code: fn(&<OffsetCommitRequest as Request>::Response) -> i16 = |answer| {
+            let mut codes = answer.topics.iter().flat_map(|topic| &topic.partitions).map(|it| it.error_code);
+            codes.find(|code| *code != 0).unwrap_or_default()
+        };
+        Ok(check(code(&self.ask_coordinator(&request.group_id, &request, code).await?), None)?)
+    }
+}

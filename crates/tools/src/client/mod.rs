@@ -1,0 +1,241 @@
+//! Asks a cluster. The client keeps connections, finds the node for a request, and tries again until
+//! `default.api.timeout.ms` has passed.
+
+mod configs;
+mod error;
+mod groups;
+mod moves;
+mod offsets;
+mod security;
+mod topics;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_client::{CallError, Connection, Options};
+use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use ottla_wire::{ApiKey, Request, Str};
+use tokio::time::{Instant, sleep, timeout_at};
+
+use crate::properties::{Properties, PropertyError};
+pub use configs::{Change, Resource, ResourceKind};
+pub use error::{ClientError, Refusal, Result, check};
+pub use groups::{Committed, Group, Member, assigned, versioned};
+pub use moves::{Places, Reassignment, Replica};
+pub use offsets::{EARLIEST, LATEST};
+pub use topics::{Partition, Topic};
+
+/// Later versions name topics by id, or ask for several groups at once. Every Kafka 4 serves these.
+const NEWEST: [(ApiKey, i16); 7] = [
+    (ApiKey::Produce, 12),
+    (ApiKey::Fetch, 12),
+    (ApiKey::OffsetCommit, 9),
+    (ApiKey::OffsetFetch, 7),
+    (ApiKey::FindCoordinator, 3),
+    (ApiKey::DeleteTopics, 5),
+    (ApiKey::ApiVersions, 4),
+];
+/// The longest answer, in bytes.
+const LONGEST_ANSWER: usize = 1 << 30;
+
+/// A broker or a controller.
+#[derive(Debug, Clone)]
+pub struct Node {
+    /// Its id.
+    pub id: i32,
+    /// Where it listens.
+    pub host: Str,
+    /// And on which port.
+    pub port: i32,
+    /// Its rack.
+    pub rack: Option<Str>,
+    /// Whether the controller takes it for gone.
+    pub is_fenced: bool,
+}
+
+impl Node {
+    /// `host:port`.
+    pub fn address(&self) -> String {
+        ottla_client::address(&self.host, u16::try_from(self.port).unwrap_or_default())
+    }
+}
+
+/// A client of one cluster. Several requests may be under way at once, each on a connection of its own.
+pub struct Client {
+    bootstrap: Vec<String>,
+    to_controllers: bool,
+    options: Options,
+    /// How long a request is tried.
+    pub patience: Duration,
+    /// The pause between two tries.
+    pub backoff: Duration,
+    idle: RefCell<Vec<(String, Connection)>>,
+    nodes: RefCell<BTreeMap<i32, Node>>,
+    /// Counts the nodes that did not answer, so that the next try goes to another.
+    turn: Cell<usize>,
+    warned_at: Cell<Option<Instant>>,
+}
+
+impl Client {
+    /// A client that has not connected yet.
+    pub fn new(properties: &Properties) -> Result<Self, PropertyError> {
+        let to_controllers = properties.text("bootstrap.controllers").is_some();
+        let key = if to_controllers { "bootstrap.controllers" } else { "bootstrap.servers" };
+        let bootstrap: Option<Vec<_>> = properties.list(key).map(host_and_port).collect();
+        let bootstrap = bootstrap.filter(|addresses| !addresses.is_empty());
+        let options = Options {
+            client_id: properties.text("client.id").unwrap_or("ottla-tools").into(),
+            deadline: properties.millis("request.timeout.ms", 30_000)?,
+            longest_answer: LONGEST_ANSWER,
+            security: security::of(properties)?,
+        };
+        Ok(Self {
+            bootstrap: bootstrap.ok_or_else(|| PropertyError::value(key, "must be HOST:PORT, or several"))?,
+            to_controllers,
+            options,
+            patience: properties.millis("default.api.timeout.ms", 60_000)?,
+            backoff: properties.millis("retry.backoff.ms", 100)?,
+            idle: RefCell::default(),
+            nodes: RefCell::default(),
+            turn: Cell::default(),
+            warned_at: Cell::default(),
+        })
+    }
+
+    /// How long a broker may work on a request, in ms.
+    pub fn timeout_ms(&self) -> i32 {
+        i32::try_from(self.options.deadline.as_millis()).unwrap_or(i32::MAX)
+    }
+
+    /// A connection that nobody else uses.
+    pub async fn connect(&self, address: &str) -> Result<Connection> {
+        let at = self.idle.borrow().iter().position(|(known, _)| known == address);
+        if let Some(at) = at {
+            return Ok(self.idle.borrow_mut().swap_remove(at).1);
+        }
+        let mut connection = Connection::open(address, self.options.clone()).await?;
+        NEWEST.iter().for_each(|(api, version)| connection.limit_version(*api, *version));
+        Ok(connection)
+    }
+
+    /// One try. The node may hold the request for `wait` longer than others.
+    pub async fn call<R: Request>(&self, address: &str, request: &R, wait: Duration) -> Result<R::Response> {
+        let mut connection = self.connect(address).await?;
+        connection.set_deadline(self.options.deadline + wait);
+        let answer = connection.send(request).await;
+        if answer.as_ref().err().is_none_or(CallError::is_harmless) {
+            self.idle.borrow_mut().push((address.to_owned(), connection));
+        }
+        Ok(answer?)
+    }
+
+    /// Repeats an attempt until it succeeds, fails for good, or time is up.
+    pub async fn retry<T>(&self, attempt: impl AsyncFn() -> Result<T>) -> Result<T> {
+        let end = Instant::now() + self.patience;
+        let mut last = None;
+        while let Ok(outcome) = timeout_at(end, attempt()).await {
+            match outcome {
+                Err(error) if error.may_pass() => self.warn(last.insert(error)),
+                outcome => return outcome,
+            }
+            if timeout_at(end, sleep(self.backoff)).await.is_err() {
+                break;
+            }
+        }
+        Err(ClientError::Late(self.patience, last.map_or("no answer".to_owned(), |error| error.to_string())))
+    }
+
+    /// Tells of a node that cannot be reached, at most every five seconds: a silent wait looks like a hang.
+    pub fn warn(&self, error: &ClientError) {
+        let is_due = self.warned_at.get().is_none_or(|at| at.elapsed() > Duration::from_secs(5));
+        if is_due && matches!(error, ClientError::Call(_)) {
+            eprintln!("WARN {error}; trying again");
+            self.warned_at.set(Some(Instant::now()));
+        }
+    }
+
+    /// Asks any broker, which passes on what is for the controller. Among controllers, asks the active one.
+    pub async fn ask<R: Request>(&self, request: &R) -> Result<R::Response> {
+        self.retry(async || self.ask_once(request).await).await
+    }
+
+    async fn ask_once<R: Request>(&self, request: &R) -> Result<R::Response> {
+        if !self.to_controllers {
+            return self.call_any(request).await;
+        }
+        let active = self.learn_nodes(false).await?.controller_id;
+        self.call(&self.address_of(active)?, request, Duration::ZERO).await
+    }
+
+    /// Asks one node.
+    pub async fn ask_node<R: Request>(&self, id: i32, request: &R) -> Result<R::Response> {
+        if self.address_of(id).is_err() {
+            self.cluster(false).await?;
+        }
+        let address = self.address_of(id).map_err(|_| ClientError::NoSuchNode(id))?;
+        self.retry(async || self.call(&address, request, Duration::ZERO).await).await
+    }
+
+    /// The cluster's id and its nodes.
+    pub async fn cluster(&self, with_fenced: bool) -> Result<(Str, Vec<Node>)> {
+        let answer = self.retry(async || self.learn_nodes(with_fenced).await).await?;
+        Ok((answer.cluster_id, self.nodes.borrow().values().cloned().collect()))
+    }
+
+    /// Where a node was last said to be.
+    pub fn address_of(&self, id: i32) -> Result<String> {
+        let absent = || Refusal::of(ottla_wire::ErrorCode::LeaderNotAvailable).into();
+        self.nodes.borrow().get(&id).map(Node::address).ok_or_else(absent)
+    }
+
+    async fn learn_nodes(&self, include_fenced_brokers: bool) -> Result<DescribeClusterResponse> {
+        let endpoint_type = if self.to_controllers { 2 } else { 1 };
+        let request = DescribeClusterRequest { endpoint_type, include_fenced_brokers, ..Default::default() };
+        let mut answer = self.call_any(&request).await?;
+        check(answer.error_code, answer.error_message.as_ref())?;
+        self.note_nodes(answer.brokers.drain(..).map(|it| Node {
+            id: it.broker_id,
+            host: it.host,
+            port: it.port,
+            rack: it.rack,
+            is_fenced: it.is_fenced,
+        }));
+        Ok(answer)
+    }
+
+    fn note_nodes(&self, nodes: impl Iterator<Item = Node>) {
+        *self.nodes.borrow_mut() = nodes.map(|node| (node.id, node)).collect();
+    }
+
+    /// One try, at the first address that the user gave. After a failure the others take their turns, and
+    /// then the nodes that the cluster has named.
+    async fn call_any<R: Request>(&self, request: &R) -> Result<R::Response> {
+        let known: Vec<_> = self.nodes.borrow().values().map(Node::address).collect();
+        let address = self.bootstrap.iter().chain(&known).cycle().nth(self.turn.get());
+        let answer = self.call(address.map_or("", String::as_str), request, Duration::ZERO).await;
+        if answer.as_ref().is_err_and(ClientError::may_pass) {
+            self.turn.set((self.turn.get() + 1) % (self.bootstrap.len() + known.len()));
+        }
+        answer
+    }
+}
+
+/// Kafka takes `PLAINTEXT://host:9092`, and `:9092` for this machine.
+fn host_and_port(text: &str) -> Option<String> {
+    let (host, port) = text.rsplit("://").next()?.rsplit_once(':')?;
+    let host = if host.is_empty() { "localhost" } else { host.trim_matches(['[', ']']) };
+    Some(ottla_client::address(host, port.parse().ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn addresses_are_read_as_people_write_them() {
+        let read = ["a:1", "SSL://a:1", ":1", "[::1]:1", "a", "a:70000"].map(host_and_port);
+        let expected = [Some("a:1"), Some("a:1"), Some("localhost:1"), Some("[::1]:1"), None, None];
+        assert_eq!(read.each_ref().map(Option::as_deref), expected);
+    }
+}

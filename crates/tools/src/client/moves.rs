@@ -1,0 +1,84 @@
+//! Replicas on their way to other brokers, and the directories that hold them.
+
+use std::collections::BTreeMap;
+use std::fmt;
+
+use ottla_wire::Str;
+use ottla_wire::messages::describe_log_dirs_response::DescribeLogDirsResult;
+pub use ottla_wire::messages::list_partition_reassignments_response::OngoingPartitionReassignment as Reassignment;
+use ottla_wire::messages::{DescribeLogDirsRequest, ListPartitionReassignmentsRequest};
+
+use super::{Client, Result, check};
+use crate::partition::TopicPartition;
+
+/// A broker's copy of a partition.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Replica(pub i32, pub TopicPartition);
+
+impl fmt::Display for Replica {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.1, self.0)
+    }
+}
+
+/// The directories of a replica.
+#[derive(Debug, Clone, Default)]
+pub struct Places {
+    /// Where it is.
+    pub current: Option<Str>,
+    /// Where it is being copied to.
+    pub future: Option<Str>,
+}
+
+impl Client {
+    /// All reassignments that are under way.
+    pub async fn reassignments(&self) -> Result<BTreeMap<TopicPartition, Reassignment>> {
+        let request = ListPartitionReassignmentsRequest {
+            timeout_ms: self.timeout_ms(),
+            topics: None,
+            ..Default::default()
+        };
+        let answer = self.ask(&request).await?;
+        check(answer.error_code, answer.error_message.as_ref())?;
+        let mut all = BTreeMap::new();
+        for topic in answer.topics {
+            all.extend(
+                topic
+                    .partitions
+                    .into_iter()
+                    .map(|it| (TopicPartition::new(&topic.name, it.partition_index), it)),
+            );
+        }
+        Ok(all)
+    }
+
+    /// The log directories of a broker, in the order of their paths.
+    pub async fn log_dirs(&self, broker: i32) -> Result<Vec<DescribeLogDirsResult>> {
+        let mut answer =
+            self.ask_node(broker, &DescribeLogDirsRequest { topics: None, ..Default::default() }).await?;
+        check(answer.error_code, None)?;
+        answer.results.sort_by(|one, other| one.log_dir.cmp(&other.log_dir));
+        Ok(answer.results)
+    }
+
+    /// Where the replicas of those of these brokers are that run.
+    pub async fn places(&self, brokers: &[i32]) -> Result<BTreeMap<Replica, Places>> {
+        let mut all = BTreeMap::<_, Places>::new();
+        for node in self.cluster(false).await?.1.iter().filter(|node| brokers.contains(&node.id)) {
+            for directory in self.log_dirs(node.id).await? {
+                for (topic, it) in directory
+                    .topics
+                    .iter()
+                    .flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)))
+                {
+                    let places = all
+                        .entry(Replica(node.id, TopicPartition::new(&topic.name, it.partition_index)))
+                        .or_default();
+                    let place = if it.is_future_key { &mut places.future } else { &mut places.current };
+                    *place = Some(directory.log_dir.clone());
+                }
+            }
+        }
+        Ok(all)
+    }
+}

@@ -1,0 +1,148 @@
+//! What only the leader of a partition answers: its offsets, and the deletion of its records.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_wire::ErrorCode;
+use ottla_wire::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_wire::messages::{DeleteRecordsRequest, ListOffsetsRequest};
+
+use super::{Client, ClientError, Refusal, Result, check};
+use crate::partition::{TopicPartition, by_topic};
+
+/// The time that stands for the end of a log.
+pub const LATEST: i64 = -1;
+/// The time that stands for its start.
+pub const EARLIEST: i64 = -2;
+
+/// A number for each partition: a time, or an offset.
+type Asked = BTreeMap<TopicPartition, i64>;
+/// An offset for each partition, or why there is none.
+pub type Offsets = BTreeMap<TopicPartition, Result<i64, Refusal>>;
+
+impl Client {
+    /// The first offset at or after a time; -1 where there is none.
+    pub async fn offsets_at<'a>(
+        &self,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+        timestamp: i64,
+        read_committed: bool,
+    ) -> Result<Offsets> {
+        let asked = partitions.into_iter().map(|it| (it.clone(), timestamp)).collect();
+        self.ask_leaders(&asked, async |address, asked| {
+            let entry = |it: &TopicPartition| ListOffsetsPartition {
+                partition_index: it.partition,
+                timestamp,
+                ..Default::default()
+            };
+            let topic = |name, partitions| ListOffsetsTopic { name, partitions, ..Default::default() };
+            let request = ListOffsetsRequest {
+                replica_id: -1,
+                isolation_level: read_committed.into(),
+                topics: by_topic(asked.keys().map(|it| (it, entry(it))), topic),
+                timeout_ms: self.timeout_ms(),
+                ..Default::default()
+            };
+            let mut found = Offsets::new();
+            for topic in self.call(address, &request, Duration::ZERO).await?.topics {
+                for it in topic.partitions {
+                    let offset = check(it.error_code, None).map(|()| it.offset);
+                    found.insert(TopicPartition::new(&topic.name, it.partition_index), offset);
+                }
+            }
+            Ok(found)
+        })
+        .await
+    }
+
+    /// As [`Client::offsets_at`], where each partition must have an answer.
+    pub async fn all_offsets_at<'a>(
+        &self,
+        partitions: impl IntoIterator<Item = &'a TopicPartition>,
+        timestamp: i64,
+    ) -> Result<Asked> {
+        self.offsets_at(partitions, timestamp, false)
+            .await?
+            .into_iter()
+            .map(|(it, offset)| Ok((it, offset?)))
+            .collect()
+    }
+
+    /// Deletes the records before these offsets. Returns where each log starts then.
+    pub async fn delete_records(&self, before: &Asked) -> Result<Offsets> {
+        self.ask_leaders(before, async |address, asked| {
+            let entry = |it: &TopicPartition, offset| DeleteRecordsPartition {
+                partition_index: it.partition,
+                offset,
+                ..Default::default()
+            };
+            let topic = |name, partitions| DeleteRecordsTopic { name, partitions, ..Default::default() };
+            let topics = by_topic(asked.iter().map(|(it, offset)| (it, entry(it, *offset))), topic);
+            let request =
+                DeleteRecordsRequest { topics, timeout_ms: self.timeout_ms(), ..Default::default() };
+            let mut found = Offsets::new();
+            for topic in self.call(address, &request, Duration::ZERO).await?.topics {
+                for it in topic.partitions {
+                    let start = check(it.error_code, None).map(|()| it.low_watermark);
+                    found.insert(TopicPartition::new(&topic.name, it.partition_index), start);
+                }
+            }
+            Ok(found)
+        })
+        .await
+    }
+
+    /// Asks each leader for its partitions, and again for those whose answer may change. When time is up,
+    /// these keep their last refusal.
+    async fn ask_leaders(
+        &self,
+        asked: &Asked,
+        ask: impl AsyncFn(&str, &Asked) -> Result<Offsets>,
+    ) -> Result<Offsets> {
+        let found = RefCell::new(Offsets::new());
+        let open = || -> Asked {
+            let is_open = |it: &TopicPartition| {
+                found.borrow().get(it).is_none_or(|it| it.as_ref().is_err_and(may_change))
+            };
+            asked.iter().filter(|(it, _)| is_open(it)).map(|(it, number)| (it.clone(), *number)).collect()
+        };
+        let round = async || {
+            let (led, refused) = self.by_leader(open()).await?;
+            found.borrow_mut().extend(refused);
+            let answers =
+                futures::future::join_all(led.iter().map(|(address, asked)| ask(address, asked))).await;
+            let (answers, failures): (Vec<_>, Vec<_>) = answers.into_iter().partition(Result::is_ok);
+            found.borrow_mut().extend(answers.into_iter().flatten().flatten());
+            failures.into_iter().try_for_each(|failure| failure.map(drop))?;
+            if open().is_empty() { Ok(()) } else { Err(Refusal::of(ErrorCode::LeaderNotAvailable).into()) }
+        };
+        match self.retry(round).await {
+            Err(ClientError::Late(..)) if found.borrow().len() == asked.len() => Ok(found.take()),
+            outcome => outcome.map(|()| found.take()),
+        }
+    }
+
+    /// The partitions by their leader's address, and those that have none.
+    async fn by_leader(&self, asked: Asked) -> Result<(BTreeMap<String, Asked>, Offsets)> {
+        let (mut led, mut refused) = (BTreeMap::<_, Asked>::new(), Offsets::new());
+        for ((name, partition), number) in
+            self.partitions(asked.keys()).await?.into_iter().zip(asked.values())
+        {
+            let address = partition.map(|it| it.leader.and_then(|leader| self.address_of(leader).ok()));
+            match address.and_then(|it| it.ok_or(Refusal::of(ErrorCode::LeaderNotAvailable))) {
+                Ok(address) => drop(led.entry(address).or_default().insert(name, *number)),
+                Err(refusal) => drop(refused.insert(name, Err(refusal))),
+            }
+        }
+        Ok((led, refused))
+    }
+}
+
+/// Nobody waits for a partition that the metadata lacks. A leader that lacks it is just behind, and says so
+/// without words.
+fn may_change(refusal: &Refusal) -> bool {
+    refusal.code.is_retriable()
+        && (refusal.code != ErrorCode::UnknownTopicOrPartition || refusal.message.is_none())
+}

@@ -1,0 +1,157 @@
+//! Topics, and where their partitions are.
+
+use std::collections::BTreeMap;
+
+use ottla_wire::messages::describe_topic_partitions_request::{Cursor, TopicRequest};
+use ottla_wire::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
+use ottla_wire::messages::metadata_request::MetadataRequestTopic;
+use ottla_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
+use ottla_wire::messages::{DescribeTopicPartitionsRequest, MetadataRequest};
+use ottla_wire::{ErrorCode, Str, Uuid};
+
+use super::{Client, Node, Refusal, Result, check};
+use crate::partition::TopicPartition;
+
+/// A topic.
+#[derive(Debug, Clone)]
+pub struct Topic {
+    /// Its name.
+    pub name: Str,
+    /// Its id.
+    pub id: Uuid,
+    /// Whether the brokers keep their own state in it.
+    pub is_internal: bool,
+    /// Its partitions, by their numbers.
+    pub partitions: BTreeMap<i32, Partition>,
+}
+
+/// A partition.
+#[derive(Debug, Clone)]
+pub struct Partition {
+    /// The broker that leads it.
+    pub leader: Option<i32>,
+    /// The brokers that have it.
+    pub replicas: Vec<i32>,
+    /// Those in sync.
+    pub isr: Vec<i32>,
+    /// The eligible leader replicas, if the answer has them.
+    pub elr: Option<Vec<i32>>,
+    /// The last known ones.
+    pub last_known_elr: Option<Vec<i32>>,
+}
+
+impl Topic {
+    /// The names of its partitions.
+    pub fn names(&self) -> impl Iterator<Item = TopicPartition> {
+        self.partitions.keys().map(|partition| TopicPartition::new(&self.name, *partition))
+    }
+
+    fn of(topic: MetadataResponseTopic) -> (Str, Result<Self, Refusal>) {
+        let name = topic.name.unwrap_or_default();
+        let partition = |it: MetadataResponsePartition| {
+            let (leader, replicas, isr) = (leader(it.leader_id), it.replica_nodes, it.isr_nodes);
+            (it.partition_index, Partition { leader, replicas, isr, elr: None, last_known_elr: None })
+        };
+        let partitions = topic.partitions.into_iter().map(partition).collect();
+        let found =
+            Self { name: name.clone(), id: topic.topic_id, is_internal: topic.is_internal, partitions };
+        let checked = check_topic(&name, topic.error_code);
+        (name, checked.map(|()| found))
+    }
+}
+
+fn leader(id: i32) -> Option<i32> {
+    (id >= 0).then_some(id)
+}
+
+fn check_topic(name: &str, code: i16) -> Result<(), Refusal> {
+    check(code, None).map_err(|refusal| Refusal::saying(refusal.code, format!("topic {name}: {refusal}")))
+}
+
+fn described(it: DescribeTopicPartitionsResponsePartition) -> (i32, Partition) {
+    let (leader, replicas, isr) = (leader(it.leader_id), it.replica_nodes, it.isr_nodes);
+    let (elr, last_known_elr) = (it.eligible_leader_replicas, it.last_known_elr);
+    (it.partition_index, Partition { leader, replicas, isr, elr, last_known_elr })
+}
+
+impl Client {
+    /// These topics, or all. With `create` the brokers may make those that are missing.
+    pub async fn metadata(
+        &self,
+        names: Option<&[Str]>,
+        create: bool,
+    ) -> Result<BTreeMap<Str, Result<Topic, Refusal>>> {
+        let topic = |name: &Str| MetadataRequestTopic { name: Some(name.clone()), ..Default::default() };
+        let topics = names.map(|names| names.iter().map(topic).collect());
+        let answer = self
+            .ask(&MetadataRequest { topics, allow_auto_topic_creation: create, ..Default::default() })
+            .await?;
+        self.note_nodes(answer.brokers.into_iter().map(|it| Node {
+            id: it.node_id,
+            host: it.host,
+            port: it.port,
+            rack: it.rack,
+            is_fenced: false,
+        }));
+        Ok(answer.topics.into_iter().map(Topic::of).collect())
+    }
+
+    /// All topics that the client may see, in the order of their names.
+    pub async fn all_topics(&self) -> Result<Vec<Topic>> {
+        Ok(self.metadata(None, false).await?.into_values().flatten().collect())
+    }
+
+    /// These topics, all of which must exist.
+    pub async fn topics(&self, names: &[Str]) -> Result<Vec<Topic>> {
+        Ok(self.metadata(Some(names), false).await?.into_values().collect::<Result<_, _>>()?)
+    }
+
+    /// Each of these partitions, or why there is none.
+    pub async fn partitions<'a>(
+        &self,
+        wanted: impl IntoIterator<Item = &'a TopicPartition> + Clone,
+    ) -> Result<BTreeMap<TopicPartition, Result<Partition, Refusal>>> {
+        let mut names: Vec<_> = wanted.clone().into_iter().map(|it| it.topic.clone()).collect();
+        names.sort();
+        names.dedup();
+        let topics = self.metadata(Some(&names), false).await?;
+        let find = |it: &TopicPartition| {
+            let topic = topics.get(&it.topic).map(Result::as_ref).transpose().map_err(Clone::clone)?;
+            let absent =
+                || Refusal::saying(ErrorCode::UnknownTopicOrPartition, format!("there is no partition {it}"));
+            topic.and_then(|topic| topic.partitions.get(&it.partition)).cloned().ok_or_else(absent)
+        };
+        Ok(wanted.into_iter().map(|it| (it.clone(), find(it))).collect())
+    }
+
+    /// Adds the eligible leader replicas, `limit` partitions an answer. An old broker leaves them unknown.
+    pub async fn describe_fully(&self, topics: &mut [Topic], limit: i32) -> Result<()> {
+        let names = topics.iter().map(|it| TopicRequest { name: it.name.clone(), ..Default::default() });
+        let mut request = DescribeTopicPartitionsRequest {
+            topics: names.collect(),
+            response_partition_limit: limit,
+            ..Default::default()
+        };
+        // A request without a topic asks for all.
+        while !request.topics.is_empty() {
+            let answer = match self.ask(&request).await {
+                Err(error) if error.is_unsupported() => break,
+                answer => answer?,
+            };
+            for found in answer.topics {
+                let name = found.name.unwrap_or_default();
+                check_topic(&name, found.error_code)?;
+                let topic =
+                    topics.binary_search_by_key(&&name, |it| &it.name).ok().and_then(|at| topics.get_mut(at));
+                if let Some(topic) = topic {
+                    topic.partitions.extend(found.partitions.into_iter().map(described));
+                }
+            }
+            let Some(next) = answer.next_cursor else { break };
+            request.topics.retain(|it| it.name >= next.topic_name);
+            let (topic_name, partition_index) = (next.topic_name, next.partition_index);
+            request.cursor = Some(Cursor { topic_name, partition_index, ..Default::default() });
+        }
+        Ok(())
+    }
+}

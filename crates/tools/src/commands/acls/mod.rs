@@ -1,0 +1,202 @@
+//! `kafka-acls`.
+
+mod wanted;
+mod words;
+
+use std::collections::BTreeSet;
+
+use clap::{ArgGroup, Parser};
+use ottla_wire::messages::create_acls_request::AclCreation;
+use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
+use ottla_wire::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+
+use super::Tool;
+use crate::arguments::{Nodes, demand};
+use crate::client::{Client, Result, check};
+use crate::output::{Output, joined};
+pub(super) use wanted::principal;
+use wanted::{Bindings, Wanted};
+use words::{ANY, Entry, LITERAL, Pattern};
+
+/// Lists, adds and removes access control entries.
+#[derive(Debug, Parser)]
+#[command(group = ArgGroup::new("action").required(true))]
+pub struct Acls {
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Show the entries of the resources, or all
+    #[arg(long, group = "action")]
+    list: bool,
+    /// Only those of this principal; may be repeated
+    #[arg(long, value_name = "TYPE:NAME", conflicts_with_all = ["add", "remove"], value_parser = principal)]
+    principal: Vec<String>,
+    /// Add entries
+    #[arg(long, group = "action")]
+    add: bool,
+    /// Remove entries; without a principal all of the resources
+    #[arg(long, group = "action")]
+    remove: bool,
+    /// Remove without asking
+    #[arg(long)]
+    force: bool,
+    #[command(flatten)]
+    wanted: Wanted,
+}
+
+impl Tool for Acls {
+    const FAILURE: Option<&str> = Some("Error while executing ACL command: ");
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let client = self.nodes.client()?;
+        if self.list {
+            return Ok(self.list(&client, out).await?);
+        }
+        let bindings = self.wanted.bindings()?;
+        if self.add {
+            demand!(self.wanted.resource_pattern_type >= LITERAL, "a new entry is literal or prefixed");
+            demand!(bindings.values().all(|it| !it.is_empty()), "give --allow-principal or --deny-principal");
+        }
+        for (pattern, entries) in bindings {
+            if self.add {
+                add(&client, &pattern, entries, out).await?;
+            } else if self.force || is_confirmed(&pattern, &entries, out)? {
+                remove(&client, &pattern, &entries, out).await?;
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Acls {
+    async fn list(&self, client: &Client, out: Output) -> Result<()> {
+        let patterns = self.wanted.patterns();
+        let mut found = if patterns.is_empty() { existing(client, None).await? } else { Bindings::new() };
+        for pattern in &patterns {
+            found.extend(existing(client, Some(pattern)).await?);
+        }
+        if self.principal.is_empty() {
+            show(&found, None, out);
+        }
+        for principal in &self.principal {
+            out.text(format!("ACLs for principal `{principal}`"));
+            show(&found, Some(principal), out);
+        }
+        Ok(())
+    }
+}
+
+fn show(bindings: &Bindings, principal: Option<&str>, out: Output) {
+    for (pattern, entries) in bindings {
+        let shown: Vec<_> =
+            entries.iter().filter(|entry| principal.is_none_or(|it| entry.principal == it)).collect();
+        shown.iter().for_each(|entry| out.json(&pattern.json(entry)));
+        if !shown.is_empty() {
+            out.text(format!("Current ACLs for resource `{pattern}`:\n\t{}\n", joined(shown, "\n\t")));
+        }
+    }
+}
+
+async fn existing(client: &Client, pattern: Option<&Pattern>) -> Result<Bindings> {
+    let request = DescribeAclsRequest {
+        resource_type_filter: pattern.map_or(ANY, |it| it.resource_type),
+        resource_name_filter: pattern.map(|it| it.name.clone()),
+        pattern_type_filter: pattern.map_or(ANY, |it| it.pattern_type),
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+        ..Default::default()
+    };
+    let answer = client.ask(&request).await?;
+    check(answer.error_code, answer.error_message.as_ref())?;
+    let bindings = answer.resources.into_iter().map(|it| {
+        let pattern = Pattern {
+            resource_type: it.resource_type,
+            name: it.resource_name,
+            pattern_type: it.pattern_type,
+        };
+        let entries = it.acls.into_iter().map(|it| Entry {
+            principal: it.principal,
+            host: it.host,
+            operation: it.operation,
+            permission: it.permission_type,
+        });
+        (pattern, entries.collect())
+    });
+    Ok(bindings.collect())
+}
+
+async fn add(client: &Client, pattern: &Pattern, entries: BTreeSet<Entry>, out: Output) -> Result<()> {
+    let there = existing(client, Some(pattern)).await?.remove(pattern).unwrap_or_default();
+    for entry in entries.intersection(&there) {
+        out.text(format!("Acl (pattern={pattern}, entry={entry}) already exists."));
+    }
+    let new: Vec<_> = entries.difference(&there).collect();
+    if new.is_empty() {
+        return Ok(());
+    }
+    out.text(format!("Adding ACLs for resource `{pattern}`: \n \t{}\n", joined(&new, "\n\t")));
+    let creation = |entry: &&Entry| AclCreation {
+        resource_type: pattern.resource_type,
+        resource_name: pattern.name.clone(),
+        resource_pattern_type: pattern.pattern_type,
+        principal: entry.principal.clone(),
+        host: entry.host.clone(),
+        operation: entry.operation,
+        permission_type: entry.permission,
+        ..Default::default()
+    };
+    let answer = client
+        .ask(&CreateAclsRequest { creations: new.iter().map(creation).collect(), ..Default::default() })
+        .await?;
+    answer.results.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?;
+    new.iter().for_each(|entry| out.json(&pattern.json(entry)));
+    Ok(())
+}
+
+fn is_confirmed(pattern: &Pattern, entries: &BTreeSet<Entry>, out: Output) -> anyhow::Result<bool> {
+    out.warning(match entries.len() {
+        0 => format!("Are you sure you want to delete all ACLs for resource filter `{pattern}`? (y/n)"),
+        _ => format!(
+            "Are you sure you want to remove ACLs: \n \t{}\n from resource filter `{pattern}`? (y/n)",
+            joined(entries, "\n\t")
+        ),
+    });
+    let answer = std::io::stdin().lines().next().transpose()?;
+    demand!(answer.is_some(), "nobody has answered: add --force to remove without being asked");
+    Ok(answer.is_some_and(|answer| answer.trim().eq_ignore_ascii_case("y")))
+}
+
+async fn remove(client: &Client, pattern: &Pattern, entries: &BTreeSet<Entry>, out: Output) -> Result<()> {
+    let filter = |entry: Option<&Entry>| DeleteAclsFilter {
+        resource_type_filter: pattern.resource_type,
+        resource_name_filter: Some(pattern.name.clone()),
+        pattern_type_filter: pattern.pattern_type,
+        principal_filter: entry.map(|it| it.principal.clone()),
+        host_filter: entry.map(|it| it.host.clone()),
+        operation: entry.map_or(ANY, |it| it.operation),
+        permission_type: entry.map_or(ANY, |it| it.permission),
+        ..Default::default()
+    };
+    let filters =
+        if entries.is_empty() { vec![filter(None)] } else { entries.iter().map(Some).map(filter).collect() };
+    for result in client.ask(&DeleteAclsRequest { filters, ..Default::default() }).await?.filter_results {
+        check(result.error_code, result.error_message.as_ref())?;
+        for it in result.matching_acls {
+            check(it.error_code, it.error_message.as_ref())?;
+            let pattern = Pattern {
+                resource_type: it.resource_type,
+                name: it.resource_name,
+                pattern_type: it.pattern_type,
+            };
+            let entry = Entry {
+                principal: it.principal,
+                host: it.host,
+                operation: it.operation,
+                permission: it.permission_type,
+            };
+            out.json(&pattern.json(&entry));
+        }
+    }
+    Ok(())
+}

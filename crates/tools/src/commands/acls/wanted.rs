@@ -1,0 +1,160 @@
+//! The entries that a command line of `kafka-acls` stands for. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use clap::Args;
+
+use super::words::{
+    self, ALLOW, CLUSTER, DELEGATION_TOKEN, DENY, Entry, GROUP, LITERAL, Pattern, TOPIC, TRANSACTIONAL_ID,
+    USER,
+};
+use crate::arguments::{Usage, demand};
+
+const READ: i8 = 3;
+const WRITE: i8 = 4;
+const CREATE: i8 = 5;
+const DESCRIBE: i8 = 8;
+const IDEMPOTENT_WRITE: i8 = 12;
+const NOT_WITH_ROLES: [&str; 4] = ["list", "operation", "deny_principal", "deny_host"];
+
+/// Entries by their resources.
+pub type Bindings = BTreeMap<Pattern, BTreeSet<Entry>>;
+
+/// Resources, principals and operations. Each option with a value may be repeated.
+#[derive(Debug, Args)]
+pub struct Wanted {
+    /// A topic; * is each
+    #[arg(long)]
+    topic: Vec<String>,
+    /// A group; * is each
+    #[arg(long)]
+    group: Vec<String>,
+    /// The cluster
+    #[arg(long)]
+    cluster: bool,
+    /// A transactional id; * is each
+    #[arg(long, value_name = "ID")]
+    transactional_id: Vec<String>,
+    /// A delegation token; * is each
+    #[arg(long, value_name = "ID")]
+    delegation_token: Vec<String>,
+    /// A user as the owner of delegation tokens
+    #[arg(long, value_name = "TYPE:NAME")]
+    user_principal: Vec<String>,
+    /// literal or prefixed. To list and to remove also any (both kinds) or match (all that apply to the name)
+    #[arg(long, value_name = "TYPE", default_value = "literal", value_parser = words::pattern_type)]
+    pub resource_pattern_type: i8,
+    /// Such as Read, Write, Describe or AlterConfigs
+    #[arg(long, default_value = "All", value_parser = words::operation)]
+    operation: Vec<i8>,
+    /// Who may, such as User:ada or User:*
+    #[arg(long, value_name = "TYPE:NAME", conflicts_with = "list", value_parser = principal)]
+    allow_principal: Vec<String>,
+    /// Who may not
+    #[arg(long, value_name = "TYPE:NAME", conflicts_with = "list", value_parser = principal)]
+    deny_principal: Vec<String>,
+    /// From where they may
+    #[arg(long, value_name = "ADDRESS", default_value = "*", conflicts_with = "list")]
+    allow_host: Vec<String>,
+    /// From where they may not
+    #[arg(long, value_name = "ADDRESS", default_value = "*", conflicts_with = "list")]
+    deny_host: Vec<String>,
+    /// What a producer needs: Write, Describe and Create on the topics
+    #[arg(long, requires = "topic", conflicts_with_all = NOT_WITH_ROLES)]
+    producer: bool,
+    /// And IdempotentWrite on the cluster
+    #[arg(long, requires = "producer")]
+    idempotent: bool,
+    /// What a consumer needs: Read and Describe on the topics, Read on the groups
+    #[arg(long, requires_all = ["topic", "group"], conflicts_with_all = NOT_WITH_ROLES)]
+    consumer: bool,
+}
+
+/// Reads `TYPE:NAME`.
+pub fn principal(text: &str) -> Result<String, &'static str> {
+    text.contains(':').then(|| text.trim().to_owned()).ok_or("write TYPE:NAME, such as User:ada")
+}
+
+impl Wanted {
+    /// The resources.
+    pub fn patterns(&self) -> BTreeSet<Pattern> {
+        let pattern_type = self.resource_pattern_type;
+        let named = [
+            (TOPIC, &self.topic),
+            (GROUP, &self.group),
+            (TRANSACTIONAL_ID, &self.transactional_id),
+            (DELEGATION_TOKEN, &self.delegation_token),
+            (USER, &self.user_principal),
+        ];
+        let mut all = BTreeSet::new();
+        for (resource_type, names) in named {
+            all.extend(names.iter().map(|name| Pattern {
+                resource_type,
+                name: name.trim().into(),
+                pattern_type,
+            }));
+        }
+        if self.idempotent || (self.cluster && pattern_type == LITERAL) {
+            all.insert(Pattern {
+                resource_type: CLUSTER,
+                name: "kafka-cluster".into(),
+                pattern_type: LITERAL,
+            });
+        }
+        all
+    }
+
+    /// The resources with their entries. Without a principal a resource has none.
+    pub fn bindings(&self) -> Result<Bindings, Usage> {
+        let is_beyond_consumer = self.cluster || !self.transactional_id.is_empty();
+        demand!(
+            !self.consumer || self.producer || !is_beyond_consumer,
+            "--consumer takes topics and groups alone"
+        );
+        let mut all = Bindings::new();
+        for pattern in self.patterns() {
+            let operations = self.operations(pattern.resource_type);
+            operations.iter().try_for_each(|operation| pattern.check(*operation)).map_err(Usage)?;
+            if !operations.is_empty() {
+                all.insert(pattern, self.entries(&operations));
+            }
+        }
+        demand!(!all.is_empty(), "name a resource, such as --topic NAME, --group NAME or --cluster");
+        Ok(all)
+    }
+
+    fn operations(&self, resource_type: i8) -> Vec<i8> {
+        if !self.producer && !self.consumer {
+            return self.operation.clone();
+        }
+        let roles: [(bool, i8, &[i8]); 5] = [
+            (self.producer, TOPIC, &[WRITE, DESCRIBE, CREATE]),
+            (self.producer, TRANSACTIONAL_ID, &[WRITE, DESCRIBE]),
+            (self.idempotent, CLUSTER, &[IDEMPOTENT_WRITE]),
+            (self.consumer, TOPIC, &[READ, DESCRIBE]),
+            (self.consumer, GROUP, &[READ]),
+        ];
+        let fitting = roles.into_iter().filter(|(is_wanted, on, _)| *is_wanted && *on == resource_type);
+        fitting.flat_map(|(.., operations)| operations).copied().collect()
+    }
+
+    fn entries(&self, operations: &[i8]) -> BTreeSet<Entry> {
+        let mut all = BTreeSet::new();
+        let sides =
+            [(ALLOW, &self.allow_principal, &self.allow_host), (DENY, &self.deny_principal, &self.deny_host)];
+        for (permission, principals, hosts) in sides {
+            for (principal, host) in
+                principals.iter().flat_map(|it| hosts.iter().map(move |host| (it, host.trim())))
+            {
+                let entry = |operation: &i8| Entry {
+                    principal: principal.as_str().into(),
+                    host: host.into(),
+                    operation: *operation,
+                    permission,
+                };
+                all.extend(operations.iter().map(entry));
+            }
+        }
+        all
+    }
+}

@@ -1,0 +1,88 @@
+//! `kafka-broker-api-versions`.
+
+use std::collections::BTreeMap;
+
+use clap::Parser;
+use ottla_wire::ApiKey;
+use ottla_wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use serde_json::{Value, json};
+
+use super::Tool;
+use crate::arguments::Brokers;
+use crate::client::{Client, Result, check};
+use crate::output::{Output, joined, or};
+
+/// Shows the versions of each request that each broker serves.
+#[derive(Debug, Parser)]
+pub struct ApiVersions {
+    #[command(flatten)]
+    brokers: Brokers,
+}
+
+impl Tool for ApiVersions {
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        show(&self.brokers.client()?, out).await
+    }
+}
+
+/// What a node serves, or any node, with its features.
+pub(super) async fn ask(client: &Client, node: Option<i32>) -> Result<ApiVersionsResponse> {
+    let (client_software_name, client_software_version) =
+        ("ottla-tools".into(), env!("CARGO_PKG_VERSION").into());
+    let answer = client
+        .ask_for(
+            node,
+            &ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() },
+        )
+        .await?;
+    check(answer.error_code, None)?;
+    Ok(answer)
+}
+
+/// Shows the versions of each node.
+pub(super) async fn show(client: &Client, out: Output) -> anyhow::Result<()> {
+    for node in client.cluster(false).await?.1 {
+        let head = format!(
+            "{}:{} (id: {} rack: {} isFenced: false) ->",
+            node.host,
+            node.port,
+            node.id,
+            or(node.rack.as_ref(), "null")
+        );
+        match ask(client, Some(node.id)).await {
+            Ok(answer) => {
+                let served: BTreeMap<_, _> =
+                    answer.api_keys.iter().map(|it| (it.api_key, (it.min_version, it.max_version))).collect();
+                let apis = served.iter().map(|(key, (min, max))| json!({"key": key, "name": name(*key), "minVersion": min, "maxVersion": max}));
+                let json = json!({"id": node.id, "address": node.address(), "apis": Value::from_iter(apis)});
+                out.result(&json, format!("{head} (\n\t{}\n)", joined(lines(&served), ",\n\t")));
+            }
+            Err(error) => out.result(
+                &json!({"id": node.id, "error": error.to_string()}),
+                format!("{head} ERROR: {error}"),
+            ),
+        }
+    }
+    Ok(())
+}
+
+fn name(key: i16) -> &'static str {
+    ApiKey::try_from(key).map_or("UNKNOWN", ApiKey::name)
+}
+
+fn lines(served: &BTreeMap<i16, (i16, i16)>) -> impl Iterator<Item = String> {
+    let lacking =
+        ApiKey::ALL.iter().filter(|api| api.is_on_broker()).map(|api| (api.code(), "UNSUPPORTED".to_owned()));
+    let mut all: BTreeMap<_, _> = lacking.collect();
+    for (key, (min, max)) in served {
+        let range = if min == max { min.to_string() } else { format!("{min} to {max}") };
+        let usable = match ApiKey::try_from(*key) {
+            Err(_) => String::new(),
+            Ok(api) if api.latest_version() < *min => " [unusable: node too new]".to_owned(),
+            Ok(api) if api.min_version() > *max => " [unusable: node too old]".to_owned(),
+            Ok(api) => format!(" [usable: {}]", api.latest_version().min(*max)),
+        };
+        all.insert(*key, range + &usable);
+    }
+    all.into_iter().map(|(key, text)| format!("{}({key}): {text}", name(key)))
+}

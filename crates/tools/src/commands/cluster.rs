@@ -1,0 +1,146 @@
+//! `kafka-cluster`.
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand};
+use ottla_wire::messages::{UnregisterBrokerRequest, UnregisterControllerRequest};
+use serde_json::json;
+
+use super::{Tool, api_versions};
+use crate::arguments::{Nodes, demand};
+use crate::client::{Client, Result, check};
+use crate::output::{Output, or, row, width};
+
+/// Shows a cluster's id and its nodes, and makes it forget nodes.
+#[derive(Debug, Parser)]
+#[command(infer_long_args = true)]
+pub struct Cluster {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Show the cluster's id
+    ClusterId(Way),
+    /// Forget a broker that is gone for good
+    Unregister(Forgotten),
+    /// Forget a controller that is no voter any more
+    UnregisterController(Forgotten),
+    /// List the brokers, or the controllers
+    ListEndpoints {
+        #[command(flatten)]
+        way: Way,
+        /// Also brokers that the controller takes for gone
+        #[arg(long)]
+        include_fenced_brokers: bool,
+    },
+    /// Show the versions of each request that each node serves
+    ApiVersions(Way),
+}
+
+#[derive(Debug, Args)]
+struct Forgotten {
+    #[command(flatten)]
+    way: Way,
+    /// The node's id
+    #[arg(long, short)]
+    id: i32,
+}
+
+#[derive(Debug, Args)]
+#[command(mut_arg("bootstrap_server", |it| it.short('b')), mut_arg("bootstrap_controller", |it| it.short('C')))]
+#[command(mut_arg("command_config", |it| it.short('c')))]
+struct Way {
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Deprecated: use --command-config
+    #[arg(long, value_name = "FILE", conflicts_with = "command_config")]
+    config: Option<PathBuf>,
+}
+
+impl Way {
+    fn client(mut self, out: Output) -> anyhow::Result<Client> {
+        if self.config.is_some() {
+            out.deprecated("Option", "config", "has been", "command-config");
+            self.nodes.command_config = self.config;
+        }
+        self.nodes.client()
+    }
+}
+
+impl Tool for Cluster {
+    const HELPED: u8 = 0;
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let forgotten = |role: &str, id: i32| {
+            out.result(
+                &json!({"id": id, "unregistered": true}),
+                format!("{role} {id} is no longer registered."),
+            );
+        };
+        match self.action {
+            Action::ClusterId(way) => {
+                let (id, _) = way.client(out)?.cluster(false).await?;
+                out.result(&json!({"clusterId": &*id}), format!("Cluster ID: {id}"));
+            }
+            Action::Unregister(Forgotten { way, id }) => {
+                let answer = way
+                    .client(out)?
+                    .ask(&UnregisterBrokerRequest { broker_id: id, ..Default::default() })
+                    .await?;
+                check(answer.error_code, answer.error_message.as_ref())?;
+                forgotten("Broker", id);
+            }
+            Action::UnregisterController(Forgotten { way, id }) => {
+                unregister_controller(&way.client(out)?, id).await?;
+                forgotten("Controller", id);
+            }
+            Action::ListEndpoints { way, include_fenced_brokers } => {
+                let are_brokers = way.nodes.bootstrap_controller.is_none();
+                demand!(
+                    are_brokers || !include_fenced_brokers,
+                    "--include-fenced-brokers needs --bootstrap-server"
+                );
+                list(&way.client(out)?, are_brokers, include_fenced_brokers, out).await?;
+            }
+            Action::ApiVersions(way) => api_versions::show(&way.client(out)?, out).await?,
+        }
+        Ok(())
+    }
+}
+
+pub(super) async fn unregister_controller(client: &Client, controller_id: i32) -> Result<()> {
+    let answer = client.ask(&UnregisterControllerRequest { controller_id, ..Default::default() }).await?;
+    Ok(check(answer.error_code, answer.error_message.as_ref())?)
+}
+
+async fn list(client: &Client, are_brokers: bool, with_fenced: bool, out: Output) -> Result<()> {
+    let (_, nodes) = client.cluster(with_fenced).await?;
+    let rack = nodes.iter().filter_map(|it| it.rack.as_ref()).map(|rack| rack.len()).max().unwrap_or(10);
+    let widths =
+        [10, width(nodes.iter().map(|it| &*it.host), 0), 10, rack, if are_brokers { 10 } else { 15 }, 15];
+    let line = |[id, host, port, rack, state, kind]: [&str; 6]| {
+        row([id, host, port, rack].into_iter().chain(are_brokers.then_some(state)).chain([kind]), &widths)
+    };
+    out.text(line(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]));
+    for node in &nodes {
+        let (state, kind) = (
+            if node.is_fenced { "fenced" } else { "unfenced" },
+            if are_brokers { "broker" } else { "controller" },
+        );
+        let json = json!({"id": node.id, "host": &*node.host, "port": node.port, "rack": node.rack.as_deref(), "state": state, "endpointType": kind});
+        out.result(
+            &json,
+            line([
+                &node.id.to_string(),
+                &node.host,
+                &node.port.to_string(),
+                &or(node.rack.as_ref(), "null"),
+                state,
+                kind,
+            ]),
+        );
+    }
+    Ok(())
+}

@@ -1,0 +1,132 @@
+//! Which entities a command line of `kafka-configs` means. Their options pair up by their order.
+
+use std::fmt;
+
+use clap::builder::PossibleValuesParser;
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+
+use crate::arguments::{Usage, demand};
+use crate::client::ResourceKind;
+
+/// A type of entities.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Kind {
+    /// As `--entity-type` has it.
+    pub plural: &'static str,
+    /// The option that names one of them.
+    option: &'static str,
+    /// The option for the defaults of all of them.
+    defaults: Option<&'static str>,
+    /// What they have.
+    pub has: Has,
+}
+
+/// What an entity has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Has {
+    /// Configs.
+    Configs(ResourceKind),
+    /// Quotas, under this type of the protocol.
+    Quotas(&'static str),
+}
+
+const fn kind(plural: &'static str, option: &'static str, defaults: Option<&'static str>, has: Has) -> Kind {
+    Kind { plural, option, defaults, has }
+}
+
+const KINDS: [Kind; 8] = [
+    kind("topics", "topic", None, Has::Configs(ResourceKind::Topic)),
+    kind("clients", "client", Some("client-defaults"), Has::Quotas("client-id")),
+    kind("users", "user", Some("user-defaults"), Has::Quotas("user")),
+    kind("brokers", "broker", Some("broker-defaults"), Has::Configs(ResourceKind::Broker)),
+    kind("broker-loggers", "broker-logger", None, Has::Configs(ResourceKind::Loggers)),
+    kind("ips", "ip", Some("ip-defaults"), Has::Quotas("ip")),
+    kind("client-metrics", "client-metrics", None, Has::Configs(ResourceKind::ClientMetrics)),
+    kind("groups", "group", None, Has::Configs(ResourceKind::Group)),
+];
+
+/// One of them, as messages call it.
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.plural.trim_end_matches('s'))
+    }
+}
+
+/// Types, and the names that go with the first of them. An empty name stands for the defaults.
+#[derive(Debug, Default)]
+pub struct Entities {
+    /// The types.
+    pub kinds: Vec<Kind>,
+    /// The names.
+    pub names: Vec<String>,
+}
+
+impl Entities {
+    /// The first type, if all fit together.
+    pub fn check(&self, is_altered: bool) -> Result<Kind, Usage> {
+        let plurals: Vec<_> = self.kinds.iter().map(|kind| kind.plural).collect();
+        let Some(first) = self.kinds.first().copied() else {
+            return Err(Usage("give an --entity-type".to_owned()));
+        };
+        let fit = matches!(plurals[..], [_] | ["users", "clients"] | ["clients", "users"]);
+        demand!(fit, "give one --entity-type, or users together with clients");
+        demand!(self.names.len() <= plurals.len(), "give no more than one name for each --entity-type");
+        let needs_name = is_altered || first.has == Has::Configs(ResourceKind::Loggers);
+        demand!(
+            !needs_name || self.names.len() == plurals.len(),
+            "give an --entity-name for each --entity-type"
+        );
+        demand!(
+            first.defaults.is_some() || !self.names.contains(&String::new()),
+            "{} have no defaults",
+            first.plural
+        );
+        let has_ids = matches!(first.has, Has::Configs(ResourceKind::Broker | ResourceKind::Loggers));
+        let are_ids = self.names.iter().all(|name| name.is_empty() || name.parse::<i32>().is_ok());
+        demand!(!has_ids || are_ids, "the name of a broker is its id, a number");
+        Ok(first)
+    }
+}
+
+impl Args for Entities {
+    fn augment_args(command: Command) -> Command {
+        let option = |name: &'static str| Arg::new(name).long(name).help_heading("Entities");
+        let general = [
+            option("entity-type").value_parser(PossibleValuesParser::new(KINDS.map(|kind| kind.plural))),
+            option("entity-name").value_name("NAME").help("The entity of that type"),
+            option("entity-default").num_args(0).default_missing_value("").help("The defaults of that type"),
+        ];
+        let short = |name| option(name).conflicts_with_all(["entity-type", "entity-name", "entity-default"]);
+        let named =
+            KINDS.map(|kind| short(kind.option).value_name("NAME").help("Short for a type with a name"));
+        let defaults = KINDS.iter().filter_map(|kind| kind.defaults);
+        let defaults =
+            defaults.map(|name| short(name).action(ArgAction::SetTrue).help("Short for a type's defaults"));
+        command.args(general.map(|it| it.action(ArgAction::Append))).args(named).args(defaults)
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl FromArgMatches for Entities {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let values = |id: &str| matches.get_many::<String>(id).into_iter().flatten();
+        let placed = |id: &'static str| matches.indices_of(id).into_iter().flatten().zip(values(id).cloned());
+        let mut names: Vec<_> = placed("entity-name").chain(placed("entity-default")).collect();
+        names.sort();
+        let kinds =
+            values("entity-type").filter_map(|plural| KINDS.into_iter().find(|kind| kind.plural == plural));
+        let named = KINDS.into_iter().filter_map(|kind| Some((kind, values(kind.option).next()?.clone())));
+        let defaults = KINDS.into_iter().filter(|kind| kind.defaults.is_some_and(|id| matches.get_flag(id)));
+        let mut both =
+            (kinds.collect::<Vec<_>>(), names.into_iter().map(|(_, name)| name).collect::<Vec<_>>());
+        both.extend(named.chain(defaults.map(|kind| (kind, String::new()))));
+        Ok(Self { kinds: both.0, names: both.1 })
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|read| *self = read)
+    }
+}

@@ -1,0 +1,138 @@
+//! `kafka-configs`.
+
+mod entities;
+mod quotas;
+mod resources;
+mod scram;
+
+use std::path::PathBuf;
+
+use anyhow::{bail, ensure};
+use clap::{ArgGroup, Parser};
+use serde_json::json;
+
+use super::Tool;
+use crate::arguments::{Nodes, demand};
+use crate::client::{Change, Client, Resource};
+use crate::output::Output;
+use crate::properties::Properties;
+use entities::{Entities, Has, Kind};
+
+/// Shows and changes the configs of topics, brokers and groups, quotas, and users' passwords.
+#[derive(Debug, Parser)]
+#[command(group = ArgGroup::new("action").required(true))]
+pub struct Configs {
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Show what is set for the entities
+    #[arg(long, group = "action", conflicts_with_all = ["add_config", "delete_config"])]
+    describe: bool,
+    /// Show what they inherit, too
+    #[arg(long)]
+    all: bool,
+    /// Change what is set for an entity
+    #[arg(long, group = "action")]
+    alter: bool,
+    /// What to set. A value with commas goes in brackets: a=1,b=[x,y]
+    #[arg(long, value_name = "KEY=VALUE,...", conflicts_with = "add_config_file")]
+    add_config: Option<String>,
+    /// A properties file with what to set
+    #[arg(long, value_name = "FILE")]
+    add_config_file: Option<PathBuf>,
+    /// What to remove
+    #[arg(long, value_name = "KEY,...", value_delimiter = ',')]
+    delete_config: Vec<String>,
+    #[command(flatten)]
+    entities: Entities,
+}
+
+impl Tool for Configs {
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let kind = self.entities.check(self.alter)?;
+        let (client, name) = (self.nodes.client()?, self.entities.names.first().map(String::as_str));
+        match kind.has {
+            _ if self.alter => self.alter(&client, kind, name.unwrap_or_default(), out).await,
+            Has::Configs(of) => resources::describe(&client, (kind, of), name, self.all, out).await,
+            Has::Quotas(_) => {
+                quotas::describe(&client, &self.entities, out).await?;
+                if self.is_about_passwords() { scram::describe(&client, name, out).await } else { Ok(()) }
+            }
+        }
+    }
+}
+
+impl Configs {
+    /// Only a user with a name has a password, whatever its client.
+    fn is_about_passwords(&self) -> bool {
+        self.entities.kinds.iter().all(|kind| kind.plural == "users")
+            && !self.entities.names.contains(&String::new())
+    }
+
+    async fn alter(&self, client: &Client, kind: Kind, name: &str, out: Output) -> anyhow::Result<()> {
+        let changes = self.changes()?;
+        let passwords = changes.iter().filter(|(key, _)| scram::is_mechanism(key)).count();
+        match kind.has {
+            Has::Configs(of) => client.alter_configs(&Resource(of, name.into()), &changes).await?,
+            Has::Quotas(_) if passwords == 0 => quotas::alter(client, &self.entities, &changes).await?,
+            Has::Quotas(_) => {
+                ensure!(
+                    self.is_about_passwords(),
+                    "a password belongs to one user: give its name, and no other entity"
+                );
+                ensure!(passwords == changes.len(), "change passwords and quotas with two commands");
+                scram::alter(client, name, &changes).await?;
+            }
+        }
+        let text = match name {
+            "" => format!("Completed updating default config for {} in the cluster.", kind.plural),
+            name => format!("Completed updating config for {kind} {name}."),
+        };
+        out.result(&json!({"entityType": kind.plural, "entityName": name, "updated": true}), text);
+        Ok(())
+    }
+
+    /// Deletions first.
+    fn changes(&self) -> anyhow::Result<Vec<Change>> {
+        let mut added = Properties::of_file(self.add_config_file.as_deref())?;
+        if let Some(text) = &self.add_config {
+            added.0.extend(pairs(text)?);
+        }
+        let deleted = self.delete_config.iter().map(|key| (key.trim().to_owned(), None));
+        let changes: Vec<_> =
+            deleted.chain(added.0.into_iter().map(|(key, value)| (key, Some(value)))).collect();
+        demand!(!changes.is_empty(), "--alter needs --add-config, --add-config-file or --delete-config");
+        let is_key = |key: &str| key.chars().all(|it| it.is_ascii_alphanumeric() || "$._-".contains(it));
+        demand!(changes.iter().all(|(key, _)| is_key(key)), "a key may have letters, digits, $, ., _ and -");
+        Ok(changes)
+    }
+}
+
+/// Reads `a=1,b=[x,y]`. No message repeats the text, which may hold a password.
+fn pairs(text: &str) -> anyhow::Result<Vec<(String, String)>> {
+    let mut depth = 0;
+    let ends_pair = |letter| {
+        depth += i32::from(letter == '[') - i32::from(letter == ']');
+        letter == ',' && depth <= 0
+    };
+    let pair = |pair: &str| match pair.split_once('=') {
+        Some((key, value)) => {
+            let inner = value.trim().strip_prefix('[').and_then(|it| it.strip_suffix(']'));
+            Ok((key.trim().to_owned(), inner.unwrap_or(value).trim().to_owned()))
+        }
+        None => bail!("--add-config: write KEY=VALUE, and KEY=[ONE,TWO] for a value with commas"),
+    };
+    text.split_terminator(ends_pair).map(pair).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn brackets_keep_a_value_together() {
+        let read = pairs("a = 1,b=[x,y],c=,SCRAM-SHA-512=[iterations=8192,password=p[1]=]").unwrap();
+        let values: Vec<_> = read.iter().map(|(_, value)| value.as_str()).collect();
+        assert_eq!(values, ["1", "x,y", "", "iterations=8192,password=p[1]="]);
+        assert!(pairs("b=x,y").is_err());
+    }
+}

@@ -1,0 +1,117 @@
+//! Describes the configs of topics, brokers, loggers, groups and subscriptions.
+
+use std::collections::BTreeSet;
+
+use ottla_wire::messages::ListConfigResourcesRequest;
+use ottla_wire::messages::describe_configs_response::{
+    DescribeConfigsResourceResult as Config, DescribeConfigsSynonym,
+};
+use ottla_wire::{ErrorCode, Str};
+use serde_json::{Value, json};
+
+use super::Kind;
+use crate::client::{Client, Resource, ResourceKind, Result, check};
+use crate::output::{Output, joined, or};
+
+/// Where a value comes from, by its number on the wire.
+const SOURCES: [&str; 9] = [
+    "UNKNOWN",
+    "DYNAMIC_TOPIC_CONFIG",
+    "DYNAMIC_BROKER_CONFIG",
+    "DYNAMIC_DEFAULT_BROKER_CONFIG",
+    "STATIC_BROKER_CONFIG",
+    "DEFAULT_CONFIG",
+    "DYNAMIC_BROKER_LOGGER_CONFIG",
+    "DYNAMIC_CLIENT_METRICS_CONFIG",
+    "DYNAMIC_GROUP_CONFIG",
+];
+
+/// Shows the entity with this name, or each. Without `all`, only what is set for the entity itself.
+pub async fn describe(
+    client: &Client,
+    (kind, of): (Kind, ResourceKind),
+    name: Option<&str>,
+    all: bool,
+    out: Output,
+) -> anyhow::Result<()> {
+    let names = match name {
+        None => existing(client, of).await?,
+        Some(name) if all || existing(client, of).await?.iter().any(|it| it == name) => vec![name.into()],
+        Some(name) => {
+            out.warning(format!("The {kind} '{name}' doesn't exist and doesn't have dynamic config."));
+            Vec::new()
+        }
+    };
+    let resources: Vec<_> = names.into_iter().map(|name| Resource(of, name)).collect();
+    for (resource, mut configs) in resources.iter().zip(client.configs(&resources).await?) {
+        configs.retain(|config| all || config.config_source == own_source(resource));
+        match &*resource.1 {
+            "" => out.text(format!("Default configs for {} in the cluster are:", kind.plural)),
+            name => {
+                out.text(format!("{} configs for {kind} {name} are:", if all { "All" } else { "Dynamic" }));
+            }
+        }
+        configs.iter().for_each(|config| out.text(line(config)));
+        let configs = Value::from_iter(configs.iter().map(object));
+        out.json(&json!({"entityType": kind.plural, "entityName": &*resource.1, "configs": configs}));
+    }
+    Ok(())
+}
+
+fn own_source(Resource(kind, name): &Resource) -> i8 {
+    match kind {
+        ResourceKind::Topic => 1,
+        ResourceKind::Broker if name.is_empty() => 3,
+        ResourceKind::Broker => 2,
+        ResourceKind::Loggers => 6,
+        ResourceKind::ClientMetrics => 7,
+        ResourceKind::Group => 8,
+    }
+}
+
+async fn existing(client: &Client, kind: ResourceKind) -> Result<Vec<Str>> {
+    Ok(match kind {
+        ResourceKind::Topic => client.all_topics().await?.into_iter().map(|topic| topic.name).collect(),
+        ResourceKind::Broker | ResourceKind::Loggers => {
+            let ids = client.cluster(false).await?.1.into_iter().map(|node| node.id.to_string().into());
+            ids.chain([Str::new()]).collect()
+        }
+        ResourceKind::ClientMetrics => configured(client, kind).await?.into_iter().collect(),
+        ResourceKind::Group => {
+            let mut names = match configured(client, kind).await {
+                Err(error) if error.is_unsupported() || error.is(ErrorCode::ClusterAuthorizationFailed) => {
+                    BTreeSet::new()
+                }
+                names => names?,
+            };
+            names.extend(client.groups().await?.into_iter().map(|group| group.group_id));
+            names.into_iter().collect()
+        }
+    })
+}
+
+async fn configured(client: &Client, kind: ResourceKind) -> Result<BTreeSet<Str>> {
+    let answer = client
+        .ask(&ListConfigResourcesRequest { resource_types: vec![kind as i8], ..Default::default() })
+        .await?;
+    check(answer.error_code, None)?;
+    Ok(answer.config_resources.into_iter().map(|it| it.resource_name).collect())
+}
+
+fn source(code: i8) -> &'static str {
+    usize::try_from(code).ok().and_then(|at| SOURCES.get(at)).unwrap_or(&"UNKNOWN")
+}
+
+fn line(config: &Config) -> String {
+    let synonym = |it: &DescribeConfigsSynonym| {
+        format!("{}:{}={}", source(it.source), it.name, or(it.value.as_ref(), "null"))
+    };
+    let (value, synonyms) =
+        (or(config.value.as_ref(), "null"), joined(config.synonyms.iter().map(synonym), ", "));
+    format!("  {}={value} sensitive={} synonyms={{{synonyms}}}", config.name, config.is_sensitive)
+}
+
+fn object(config: &Config) -> Value {
+    let (name, value) = (&*config.name, config.value.as_deref());
+    json!({"name": name, "value": value, "source": source(config.config_source), "sensitive": config.is_sensitive})
+}

@@ -1,0 +1,98 @@
+//! Users' passwords. The broker gets a salted hash, never the password.
+
+use std::collections::BTreeMap;
+use std::num::NonZeroU32;
+
+use anyhow::{Context as _, anyhow};
+use ottla_client::ScramHash;
+use ottla_wire::ErrorCode;
+use ottla_wire::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
+use ottla_wire::messages::describe_user_scram_credentials_request::UserName;
+use ottla_wire::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
+use serde_json::json;
+
+use crate::client::{Change, Client, check};
+use crate::output::{Output, joined};
+
+const MECHANISMS: [(&str, i8, ScramHash); 2] =
+    [("SCRAM-SHA-256", 1, ScramHash::Sha256), ("SCRAM-SHA-512", 2, ScramHash::Sha512)];
+/// What brokers accept; the first is the default.
+const ITERATIONS: std::ops::RangeInclusive<u32> = 4096..=16384;
+
+/// Whether a key names a password.
+pub fn is_mechanism(key: &str) -> bool {
+    MECHANISMS.iter().any(|(name, ..)| *name == key)
+}
+
+/// Shows which passwords a user has, or each user.
+pub async fn describe(client: &Client, user: Option<&str>, out: Output) -> anyhow::Result<()> {
+    let users = user.map(|name| vec![UserName { name: name.into(), ..Default::default() }]);
+    let mut answer = client.ask(&DescribeUserScramCredentialsRequest { users, ..Default::default() }).await?;
+    check(answer.error_code, answer.error_message.as_ref())?;
+    answer.results.sort_by(|one, other| one.user.cmp(&other.user));
+    for found in answer.results.iter().filter(|it| it.error_code != ErrorCode::ResourceNotFound.code()) {
+        check(found.error_code, found.error_message.as_ref())?;
+        let name = |code| {
+            MECHANISMS.iter().find(|(_, known, _)| *known == code).map_or("UNKNOWN", |(name, ..)| name)
+        };
+        let all: BTreeMap<_, _> =
+            found.credential_infos.iter().map(|it| (name(it.mechanism), it.iterations)).collect();
+        let listed =
+            joined(all.iter().map(|(name, iterations)| format!("{name}=iterations={iterations}")), ", ");
+        let text = format!("SCRAM credential configs for user-principal '{}' are {listed}", found.user);
+        out.result(&json!({"user": &*found.user, "iterations": all}), text);
+    }
+    Ok(())
+}
+
+/// Sets and removes passwords of a user.
+pub async fn alter(client: &Client, user: &str, changes: &[Change]) -> anyhow::Result<()> {
+    let mut request = AlterUserScramCredentialsRequest::default();
+    for (key, mechanism, hash) in MECHANISMS {
+        for (_, value) in changes.iter().filter(|(changed, _)| changed == key) {
+            let Some(value) = value else {
+                request.deletions.push(ScramCredentialDeletion {
+                    name: user.into(),
+                    mechanism,
+                    ..Default::default()
+                });
+                continue;
+            };
+            let form = || {
+                format!(
+                    "write {key}=[password=SECRET], or [iterations=N,password=SECRET] with N from 4096 to 16384"
+                )
+            };
+            let (iterations, password) = credential(value).with_context(form)?;
+            let mut salt = vec![0; 24];
+            aws_lc_rs::rand::fill(&mut salt).map_err(|_| anyhow!("the system gives no random numbers"))?;
+            request.upsertions.push(ScramCredentialUpsertion {
+                name: user.into(),
+                mechanism,
+                iterations: iterations.get().cast_signed(),
+                salted_password: hash.salted(password, &salt, iterations).into(),
+                salt: salt.into(),
+                ..Default::default()
+            });
+        }
+    }
+    Ok(client
+        .ask(&request)
+        .await?
+        .results
+        .iter()
+        .try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?)
+}
+
+fn credential(text: &str) -> Option<(NonZeroU32, &str)> {
+    let (count, rest) =
+        text.strip_prefix("iterations=").map_or(Some(("-1", text)), |rest| rest.split_once(','))?;
+    let count = if count == "-1" {
+        *ITERATIONS.start()
+    } else {
+        count.parse().ok().filter(|it| ITERATIONS.contains(it))?
+    };
+    Some((NonZeroU32::new(count)?, rest.strip_prefix("password=")?))
+}

@@ -1,0 +1,220 @@
+//! How the console consumer prints a record. Pure.
+
+use std::borrow::Cow;
+use std::io::Write;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use crate::arguments::Usage;
+use crate::consumer::Consumed;
+use crate::java;
+use crate::properties::Properties;
+use crate::records::{GroupRecord, Json};
+
+/// What one of Kafka's deserializers makes of bytes.
+#[derive(Debug, Clone, Copy)]
+pub enum Deserializer {
+    String,
+    Short,
+    Integer,
+    Long,
+    Double,
+    Boolean,
+}
+
+impl Deserializer {
+    /// The one that stands for a Java class.
+    pub fn of_class(class: &str) -> Result<Self, Usage> {
+        let name = class.rsplit('.').next().unwrap_or_default();
+        Ok(match name.strip_suffix("Deserializer").or(name.strip_suffix("Decoder")) {
+            Some("String" | "UUID") => Self::String,
+            Some("Short") => Self::Short,
+            Some("Integer") => Self::Integer,
+            Some("Long") => Self::Long,
+            Some("Double") => Self::Double,
+            Some("Boolean") => Self::Boolean,
+            _ => {
+                return Err(Usage(format!(
+                    "no JVM runs {class}: there are Kafka's for String, UUID, Short, Integer, Long, Double and Boolean"
+                )));
+            }
+        })
+    }
+
+    /// The value as Java prints it.
+    pub fn text(self, bytes: &[u8]) -> anyhow::Result<String> {
+        let text = match self {
+            Self::String => Ok(String::from_utf8_lossy(bytes).into_owned()),
+            Self::Short => bytes.try_into().map(|it| i16::from_be_bytes(it).to_string()),
+            Self::Integer => bytes.try_into().map(|it| i32::from_be_bytes(it).to_string()),
+            Self::Long => bytes.try_into().map(|it| i64::from_be_bytes(it).to_string()),
+            Self::Double => bytes.try_into().map(|it| java::double(f64::from_be_bytes(it))),
+            Self::Boolean => bytes.try_into().map(|[it]: [u8; 1]| (it != 0).to_string()),
+        };
+        text.ok().with_context(|| format!("{} bytes are no {self:?}", bytes.len()))
+    }
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Column {
+    Timestamp,
+    Partition,
+    Offset,
+    Delivery,
+    Epoch,
+    Headers,
+    Key,
+    Value,
+}
+
+const COLUMNS: [(&str, Column); 8] = [
+    ("print.timestamp", Column::Timestamp),
+    ("print.partition", Column::Partition),
+    ("print.offset", Column::Offset),
+    ("print.delivery", Column::Delivery),
+    ("print.epoch", Column::Epoch),
+    ("print.headers", Column::Headers),
+    ("print.key", Column::Key),
+    ("print.value", Column::Value),
+];
+
+#[derive(Debug, Clone, Copy)]
+enum Style {
+    Columns,
+    Json,
+    /// The records of `__consumer_offsets` of these types.
+    Groups(&'static [i16]),
+    Nothing,
+}
+
+/// A way to print records.
+pub struct Format {
+    style: Style,
+    columns: Vec<Column>,
+    /// Between columns, between records, between headers, and for what is absent.
+    marks: [String; 4],
+    /// Of keys, of values and of headers.
+    deserializers: [Option<Deserializer>; 3],
+}
+
+impl Format {
+    /// The one that a formatter's class and its properties ask for.
+    pub fn new(class: &str, properties: &Properties, is_json: bool) -> Result<Self, Usage> {
+        let style = match class.rsplit('.').next().unwrap_or_default() {
+            "DefaultMessageFormatter" | "LoggingMessageFormatter" => {
+                if is_json {
+                    Style::Json
+                } else {
+                    Style::Columns
+                }
+            }
+            "OffsetsMessageFormatter" => Style::Groups(&[0, 1]),
+            "GroupMetadataMessageFormatter" => Style::Groups(&[2]),
+            "NoOpMessageFormatter" => Style::Nothing,
+            _ => {
+                return Err(Usage(format!(
+                    "no JVM runs {class}: there are Kafka's Default, NoOp, Offsets and GroupMetadata formatters"
+                )));
+            }
+        };
+        let is_on = |key: &str| {
+            properties.text(key).map_or(key == "print.value", |it| it.eq_ignore_ascii_case("true"))
+        };
+        let marks = [
+            ("key.separator", "\t"),
+            ("line.separator", "\n"),
+            ("headers.separator", ","),
+            ("null.literal", "null"),
+        ];
+        let [key, value, headers] = ["key", "value", "headers"]
+            .map(|it| properties.text(&format!("{it}.deserializer")).map(Deserializer::of_class).transpose());
+        Ok(Self {
+            style,
+            columns: COLUMNS.iter().filter(|(key, _)| is_on(key)).map(|(_, column)| *column).collect(),
+            marks: marks.map(|(key, default)| properties.raw(key).unwrap_or(default).to_owned()),
+            deserializers: [key?, value?, headers?],
+        })
+    }
+
+    /// Appends a record to `line`.
+    pub fn write(&self, it: &Consumed, line: &mut Vec<u8>) -> anyhow::Result<()> {
+        let [between, end, ..] = &self.marks;
+        match self.style {
+            Style::Columns => {
+                for (left, column) in (0..self.columns.len()).rev().zip(&self.columns) {
+                    self.cell(*column, it, line)?;
+                    line.extend(if left == 0 { end } else { between }.as_bytes());
+                }
+            }
+            Style::Json => writeln!(line, "{}", self.json(it)?)?,
+            Style::Groups(kinds) => {
+                let read =
+                    it.record.key.as_ref().map(|_| GroupRecord::read(&it.record)).transpose()?.flatten();
+                if let Some(GroupRecord { kind, key, value }) = read.filter(|it| kinds.contains(&it.kind)) {
+                    let part = |name, number, data| Json::object([(name, Json::of(number)), ("data", data)]);
+                    let value =
+                        value.map_or_else(|| Json::of(()), |(version, data)| part("version", version, data));
+                    write!(line, "{}", Json::object([("key", part("type", kind, key)), ("value", value)]))?;
+                }
+            }
+            Style::Nothing => {}
+        }
+        Ok(())
+    }
+
+    fn cell(
+        &self,
+        column: Column,
+        Consumed { partition, timestamp_type, record }: &Consumed,
+        line: &mut Vec<u8>,
+    ) -> anyhow::Result<()> {
+        let ([.., between, _], [of_key, of_value, of_headers]) = (&self.marks, self.deserializers);
+        match column {
+            Column::Timestamp => write!(line, "{timestamp_type:?}:{}", record.timestamp)?,
+            Column::Partition => write!(line, "Partition:{}", partition.partition)?,
+            Column::Offset => write!(line, "Offset:{}", record.offset)?,
+            Column::Delivery => line.extend(b"Delivery:NOT_PRESENT"),
+            Column::Epoch => line.extend(b"Epoch:NOT_PRESENT"),
+            Column::Headers if record.headers.is_empty() => line.extend(b"NO_HEADERS"),
+            Column::Headers => {
+                for (at, (name, value)) in record.headers.iter().enumerate() {
+                    write!(line, "{}{name}:", if at == 0 { "" } else { between })?;
+                    line.extend(&*self.shown(value, of_headers)?);
+                }
+            }
+            Column::Key => line.extend(&*self.shown(&record.key, of_key)?),
+            Column::Value => line.extend(&*self.shown(&record.value, of_value)?),
+        }
+        Ok(())
+    }
+
+    fn shown<'a>(
+        &'a self,
+        field: &'a Option<Bytes>,
+        deserializer: Option<Deserializer>,
+    ) -> anyhow::Result<Cow<'a, [u8]>> {
+        let [.., null] = &self.marks;
+        Ok(match (field, deserializer) {
+            (None, _) => null.as_bytes().into(),
+            (Some(bytes), None) => bytes[..].into(),
+            (Some(bytes), Some(deserializer)) => deserializer.text(bytes)?.into_bytes().into(),
+        })
+    }
+
+    fn json(&self, Consumed { partition, record, .. }: &Consumed) -> anyhow::Result<Value> {
+        let [of_key, of_value, of_headers] = self.deserializers.map(|it| it.unwrap_or(Deserializer::String));
+        let text = |field: &Option<Bytes>, deserializer: Deserializer| {
+            field.as_ref().map(|it| deserializer.text(it)).transpose()
+        };
+        let headers = record
+            .headers
+            .iter()
+            .map(|(name, value)| Ok(json!({"key": &**name, "value": text(value, of_headers)?})));
+        Ok(partition.with(json!({
+            "offset": record.offset, "timestamp": record.timestamp, "key": text(&record.key, of_key)?,
+            "value": text(&record.value, of_value)?, "headers": headers.collect::<anyhow::Result<Value>>()?,
+        })))
+    }
+}

@@ -1,0 +1,110 @@
+//! Makes a record of a line: `HEADERS<tab>KEY<tab>VALUE`, as far as properties ask for them. Pure.
+
+use anyhow::{bail, ensure};
+use bytes::Bytes;
+use ottla_wire::Str;
+use regex::Regex;
+
+use crate::properties::Properties;
+
+/// The parts of a line.
+#[derive(Debug, PartialEq, Eq)]
+pub struct Line<'a> {
+    pub key: Option<&'a str>,
+    pub value: Option<&'a str>,
+    pub headers: Vec<(Str, Option<Bytes>)>,
+}
+
+/// The form of lines.
+pub struct Syntax {
+    /// What ends the key and the headers, where lines have them.
+    key_end: Option<String>,
+    headers_end: Option<String>,
+    between_headers: Regex,
+    within_header: String,
+    null: Option<String>,
+    is_lenient: bool,
+}
+
+impl Syntax {
+    pub fn new(properties: &Properties) -> anyhow::Result<Self> {
+        let is_on = |key| properties.text(key).is_some_and(|it| it.eq_ignore_ascii_case("true"));
+        let marks = [
+            ("key.separator", "\t"),
+            ("headers.delimiter", "\t"),
+            ("headers.separator", ","),
+            ("headers.key.separator", ":"),
+        ];
+        let marks @ [key_end, headers_end, between, within] =
+            marks.map(|(key, default)| properties.raw(key).unwrap_or(default));
+        let null = properties.raw("null.marker");
+        ensure!(
+            headers_end != between && headers_end != within && between != within,
+            "the three separators of headers must differ"
+        );
+        ensure!(null.is_none_or(|null| !marks.contains(&null)), "null.marker must be no separator");
+        Ok(Self {
+            key_end: is_on("parse.key").then(|| key_end.to_owned()),
+            headers_end: is_on("parse.headers").then(|| headers_end.to_owned()),
+            between_headers: Regex::new(between)?,
+            within_header: within.to_owned(),
+            null: null.map(str::to_owned),
+            is_lenient: is_on("ignore.error"),
+        })
+    }
+
+    pub fn read<'a>(&self, line: &'a str) -> anyhow::Result<Line<'a>> {
+        let (headers, rest) = self.split(line, self.headers_end.as_deref(), "headers.delimiter")?;
+        let (key, value) = self.split(rest, self.key_end.as_deref(), "key.separator")?;
+        let pairs = headers.into_iter().flat_map(|headers| self.between_headers.split(headers));
+        Ok(Line {
+            key,
+            value: self.unless_null(value),
+            headers: pairs.map(|pair| self.header(pair)).collect::<Result<_, _>>()?,
+        })
+    }
+
+    fn split<'a>(
+        &self,
+        text: &'a str,
+        mark: Option<&str>,
+        name: &str,
+    ) -> anyhow::Result<(Option<&'a str>, &'a str)> {
+        match mark.map(|mark| (mark, text.split_once(mark))) {
+            Some((_, Some((first, rest)))) => Ok((self.unless_null(first), rest)),
+            Some((mark, None)) if !self.is_lenient => bail!("it lacks the {name} {mark:?}"),
+            _ => Ok((None, text)),
+        }
+    }
+
+    fn header(&self, pair: &str) -> anyhow::Result<(Str, Option<Bytes>)> {
+        let Some((name, value)) = pair.split_once(&self.within_header) else {
+            ensure!(self.is_lenient, "a header lacks the headers.key.separator {:?}", self.within_header);
+            return Ok((pair.into(), None));
+        };
+        ensure!(self.unless_null(name).is_some(), "a header's key is the null.marker");
+        Ok((name.into(), self.unless_null(value).map(|value| Bytes::copy_from_slice(value.as_bytes()))))
+    }
+
+    fn unless_null<'a>(&self, text: &'a str) -> Option<&'a str> {
+        Some(text).filter(|text| self.null.as_deref() != Some(text))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn headers_key_and_value_may_each_be_null() {
+        let pairs = ["parse.key=true", "parse.headers=true", "null.marker=-"].map(str::to_owned);
+        let syntax = Syntax::new(&Properties::default().with(&pairs)).unwrap();
+        let headers = vec![("a".into(), Some("1:2".into())), ("b".into(), None)];
+        assert_eq!(
+            syntax.read("a:1:2,b:-\tk\tv\tw").unwrap(),
+            Line { key: Some("k"), value: Some("v\tw"), headers }
+        );
+        assert_eq!(syntax.read("-\t-\t-").unwrap(), Line { key: None, value: None, headers: Vec::new() });
+        assert!(syntax.read("a:1\tv").unwrap_err().to_string().contains("key.separator"));
+    }
+}

@@ -1,0 +1,221 @@
+//! `kafka-console-producer`.
+
+mod lines;
+
+use std::io::{BufRead as _, IsTerminal as _};
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use clap::Parser;
+use serde_json::json;
+use tokio::sync::mpsc;
+use tokio::time::Instant;
+
+use super::Tool;
+use crate::arguments::{Brokers, demand};
+use crate::java;
+use crate::output::Output;
+use crate::producer::{Producer, Record};
+use crate::properties::Properties;
+use crate::signals::Signals;
+use lines::Syntax;
+
+/// Lines that may wait for the producer.
+const READ_AHEAD: usize = 1024;
+
+/// Writes each line of standard input to a topic.
+#[derive(Debug, Parser)]
+pub struct ConsoleProducer {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// The topic
+    #[arg(long)]
+    topic: String,
+    /// Such as parse.key=true; also key.separator, parse.headers, headers.delimiter, headers.separator,
+    /// headers.key.separator, null.marker, ignore.error
+    #[arg(long, value_name = "KEY=VALUE")]
+    reader_property: Vec<String>,
+    /// A file with those
+    #[arg(long, value_name = "FILE")]
+    reader_config: Option<PathBuf>,
+    /// Only Kafka's LineMessageReader
+    #[arg(long, value_name = "CLASS")]
+    line_reader: Option<String>,
+    /// Wait for each record's acknowledgement, and end at the first failure
+    #[arg(long)]
+    sync: bool,
+    /// A property of the producer; may be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    command_property: Vec<String>,
+    /// compression.type: none, gzip, snappy, lz4 or zstd
+    #[arg(long, value_name = "CODEC", num_args = 0..=1, default_missing_value = "gzip")]
+    compression_codec: Option<String>,
+    /// acks
+    #[arg(long, value_name = "ACKS")]
+    request_required_acks: Option<String>,
+    /// batch.size
+    #[arg(long, value_name = "BYTES")]
+    batch_size: Option<u64>,
+    /// linger.ms; 1000 if absent
+    #[arg(long, value_name = "MS")]
+    timeout: Option<u64>,
+    /// retries; 3 if absent
+    #[arg(long, value_name = "COUNT")]
+    message_send_max_retries: Option<u64>,
+    /// retry.backoff.ms
+    #[arg(long, value_name = "MS")]
+    retry_backoff_ms: Option<u64>,
+    /// request.timeout.ms; 1500 if absent
+    #[arg(long, value_name = "MS")]
+    request_timeout_ms: Option<u64>,
+    /// metadata.max.age.ms
+    #[arg(long, value_name = "MS")]
+    metadata_expiry_ms: Option<u64>,
+    /// max.block.ms
+    #[arg(long, value_name = "MS")]
+    max_block_ms: Option<u64>,
+    /// buffer.memory
+    #[arg(long, value_name = "BYTES")]
+    max_memory_bytes: Option<u64>,
+    /// Has no effect: the system sizes the buffers of sockets
+    #[arg(long, value_name = "BYTES")]
+    socket_buffer_size: Option<i64>,
+    /// Deprecated: use --batch-size
+    #[arg(long, value_name = "BYTES")]
+    max_partition_memory_bytes: Option<u64>,
+    /// Deprecated: use --command-property
+    #[arg(long, value_name = "KEY=VALUE", conflicts_with = "command_property")]
+    producer_property: Vec<String>,
+    /// Deprecated: use --command-config
+    #[arg(long = "producer.config", value_name = "FILE", conflicts_with = "command_config")]
+    producer_config: Option<PathBuf>,
+    /// Deprecated: use --reader-property
+    #[arg(long, value_name = "KEY=VALUE", conflicts_with = "reader_property")]
+    property: Vec<String>,
+}
+
+impl Tool for ConsoleProducer {
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        self.warn(out);
+        demand!(
+            self.line_reader.as_ref().is_none_or(|it| it.ends_with("LineMessageReader")),
+            "no JVM runs another --line-reader"
+        );
+        let of_reader = Properties::of_file(self.reader_config.as_deref())?
+            .with(self.reader_property.iter().chain(&self.property));
+        let syntax = Syntax::new(&of_reader)?;
+        let mut producer = Producer::connect(&self.properties()?, &self.topic).await?;
+        let mut signals = Signals::catch()?;
+        let sent = signals.unless(self.send(&mut producer, &syntax, out)).await;
+        let flushed = signals.unless(producer.flush()).await;
+        sent.and(flushed).and(self.report(&mut producer, out))
+    }
+}
+
+impl ConsoleProducer {
+    fn warn(&self, out: Output) {
+        let renamed = [
+            (!self.producer_property.is_empty(), "producer-property", "command-property"),
+            (self.producer_config.is_some(), "producer.config", "command-config"),
+            (!self.property.is_empty(), "property", "reader-property"),
+        ];
+        renamed.iter().filter(|it| it.0).for_each(|(_, old, new)| out.deprecated("Warning:", old, "is", new));
+        if self.max_partition_memory_bytes.is_some() {
+            out.warning("Warning: --max-partition-memory-bytes is deprecated and will be removed in Apache Kafka 5.0. Use --batch-size instead.");
+        }
+    }
+
+    fn properties(&self) -> anyhow::Result<Properties> {
+        let of_file = self.brokers.properties_or(self.producer_config.as_deref())?;
+        let mut properties = of_file.with(self.command_property.iter().chain(&self.producer_property));
+        let numbers = [
+            ("batch.size", self.max_partition_memory_bytes.or(self.batch_size)),
+            ("linger.ms", self.timeout),
+            ("retries", self.message_send_max_retries),
+            ("retry.backoff.ms", self.retry_backoff_ms),
+            ("request.timeout.ms", self.request_timeout_ms),
+            ("metadata.max.age.ms", self.metadata_expiry_ms),
+            ("max.block.ms", self.max_block_ms),
+            ("buffer.memory", self.max_memory_bytes),
+        ];
+        numbers.into_iter().for_each(|(key, value)| properties.set_given(key, value));
+        properties.set_given("acks", self.request_required_acks.as_ref());
+        properties.set_given("compression.type", self.compression_codec.as_ref());
+        let defaults = [
+            ("linger.ms", "1000"),
+            ("retries", "3"),
+            ("request.timeout.ms", "1500"),
+            ("client.id", "console-producer"),
+        ];
+        defaults.into_iter().for_each(|(key, value)| properties.set_default(key, value));
+        Ok(properties)
+    }
+
+    /// Each record's tag is the number of its line.
+    async fn send(&self, producer: &mut Producer<u64>, syntax: &Syntax, out: Output) -> anyhow::Result<()> {
+        let (mut lines, mut number) = (read_lines(out), 0);
+        loop {
+            let line = match lines.try_recv() {
+                Ok(line) => Some(Some(line)),
+                Err(_) => producer.beside(lines.recv()).await?,
+            };
+            match line {
+                Some(None) => return Ok(()),
+                Some(Some(line)) => {
+                    number += 1;
+                    let bytes = line?;
+                    let text = String::from_utf8_lossy(bytes.strip_suffix(b"\r").unwrap_or(&bytes));
+                    let it = syntax.read(&text).with_context(|| format!("line {number}"))?;
+                    let (key, value) = (it.key.map(str::as_bytes), it.value.map(str::as_bytes));
+                    producer
+                        .send(
+                            Record { timestamp: java::now(), key, value, headers: &it.headers },
+                            number,
+                            Instant::now(),
+                        )
+                        .await?;
+                }
+                None => {}
+            }
+            if self.sync {
+                producer.flush().await?;
+            }
+            self.report(producer, out)?;
+        }
+    }
+
+    fn report(&self, producer: &mut Producer<u64>, out: Output) -> anyhow::Result<()> {
+        for (line, outcome) in producer.deliveries() {
+            match outcome {
+                Ok(_) if out == Output::Text => {}
+                Ok((partition, offset)) => {
+                    out.json(&json!({"line": line, "partition": partition, "offset": offset}));
+                }
+                Err(reason) => {
+                    ensure!(!self.sync, "line {line} is not written: {reason}");
+                    eprintln!("ERROR line {line} is not written: {reason}");
+                    out.json(&json!({"line": line, "error": &*reason}));
+                }
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The lines of standard input. A thread reads them, since a terminal cannot be polled.
+fn read_lines(out: Output) -> mpsc::Receiver<std::io::Result<Vec<u8>>> {
+    let (sender, lines) = mpsc::channel(READ_AHEAD);
+    std::thread::spawn(move || {
+        let is_typed = std::io::stdin().is_terminal() && std::io::stdout().is_terminal();
+        let mut input = std::io::stdin().lock().split(b'\n');
+        loop {
+            if is_typed {
+                out.unended(">");
+            }
+            if input.next().is_none_or(|line| sender.blocking_send(line).is_err()) {
+                return;
+            }
+        }
+    });
+    lines
+}

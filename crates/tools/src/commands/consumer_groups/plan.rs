@@ -1,0 +1,71 @@
+//! Offsets for groups as lines of CSV: `[GROUP,]TOPIC,PARTITION,OFFSET`.
+
+use std::collections::BTreeMap;
+
+use anyhow::Context as _;
+use ottla_wire::Str;
+
+use crate::partition::TopicPartition;
+
+/// The offsets of one group.
+pub type Offsets = BTreeMap<TopicPartition, i64>;
+
+/// One line. A plan for a single group leaves its name out.
+pub fn line(group: Option<&str>, partition: &TopicPartition, offset: i64) -> String {
+    let quoted = |name: &str| {
+        if name.contains([',', '"', ' ']) {
+            format!("\"{}\",", name.replace('"', "\"\""))
+        } else {
+            format!("{name},")
+        }
+    };
+    format!("{}{},{},{offset}", group.map(quoted).unwrap_or_default(), partition.topic, partition.partition)
+}
+
+/// The offsets that a plan has for a group. Lines without a group count if there `is_one` alone.
+pub fn read(text: &str, group: &Str, is_one: bool) -> anyhow::Result<Offsets> {
+    let mut offsets = Offsets::new();
+    for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
+        let fields = fields(line).filter(|(named, ..)| named.is_some() || is_one);
+        let (named, partition, offset) = fields
+            .with_context(|| format!("line {number} of --from-file is not GROUP,TOPIC,PARTITION,OFFSET"))?;
+        if named.is_none_or(|named| named == **group) {
+            offsets.insert(partition, offset);
+        }
+    }
+    Ok(offsets)
+}
+
+/// Read from the right, since only a group's name can hold a comma.
+fn fields(line: &str) -> Option<(Option<String>, TopicPartition, i64)> {
+    let unquoted = |field: &str| {
+        let inner = field.trim().strip_prefix('"').and_then(|it| it.strip_suffix('"'));
+        inner.map_or_else(|| field.trim().to_owned(), |inner| inner.replace("\"\"", "\""))
+    };
+    let mut fields = line.rsplitn(4, ',').map(unquoted);
+    let (offset, partition) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+    let partition = TopicPartition::new(&fields.next()?.into(), partition);
+    Some((fields.next(), partition, offset))
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn what_is_exported_is_read_again(group in "[a-z ,\"]{1,8}", offset in 0_i64..) {
+            let partition = TopicPartition::new(&"orders".into(), 3);
+            let text = format!("{}\r\n\r\nother-1,orders,4,1\r\n", line(Some(&group), &partition, offset));
+            prop_assert_eq!(read(&text, &group.into(), false).unwrap(), Offsets::from([(partition, offset)]));
+        }
+    }
+
+    #[test]
+    fn a_line_without_a_group_is_for_one_group_alone() {
+        assert_eq!(read("orders,0,7", &"g".into(), true).unwrap().len(), 1);
+        assert!(read("\norders,0,7", &"g".into(), false).unwrap_err().to_string().starts_with("line 2 "));
+    }
+}

@@ -1,0 +1,191 @@
+//! `kafka-consumer-perf-test`.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::{ArgGroup, Parser, value_parser};
+use regex::Regex;
+use serde_json::json;
+use tokio::time::{Instant, timeout_at};
+
+use super::Tool;
+use super::console_consumer::{CLOSING, some_group};
+use crate::arguments::Brokers;
+use crate::consumer::{Consumer, Rebalance, Subscription};
+use crate::java;
+use crate::output::Output;
+use crate::properties::Properties;
+
+const COLUMNS: &str = "data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, fetch.time.ms, fetch.MB.sec, fetch.nMsg.sec";
+
+/// Reads records as fast as it can, and prints the rates.
+#[derive(Debug, Parser)]
+#[command(group = ArgGroup::new("topics").required(true), group = ArgGroup::new("count").required(true))]
+pub struct ConsumerPerfTest {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// The topic
+    #[arg(long, group = "topics")]
+    topic: Option<String>,
+    /// A regular expression for topics
+    #[arg(long, group = "topics", value_name = "REGEX", value_parser = java::pattern)]
+    include: Option<Regex>,
+    /// How many records
+    #[arg(long, group = "count", value_name = "COUNT")]
+    num_records: Option<u64>,
+    /// The group to read in
+    #[arg(long)]
+    group: Option<String>,
+    /// Begin at the end of the log where the group has no offset
+    #[arg(long)]
+    from_latest: bool,
+    /// max.partition.fetch.bytes
+    #[arg(long, value_name = "BYTES", default_value_t = 1 << 20)]
+    fetch_size: i32,
+    /// End after so long without a record
+    #[arg(long, value_name = "MS", default_value_t = 10_000)]
+    timeout: u32,
+    /// Print figures as it goes, instead of at the end
+    #[arg(long)]
+    show_detailed_stats: bool,
+    /// So often
+    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = value_parser!(i64).range(1..))]
+    reporting_interval: i64,
+    /// How times are written, as for Java's SimpleDateFormat
+    #[arg(long, value_name = "PATTERN", default_value = "yyyy-MM-dd HH:mm:ss:SSS")]
+    date_format: String,
+    /// Leave out the names of the columns
+    #[arg(long)]
+    hide_header: bool,
+    /// A property of the consumer; may be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    command_property: Vec<String>,
+    /// Has no effect: the system sizes the buffers of sockets
+    #[arg(long, value_name = "BYTES")]
+    socket_buffer_size: Option<i64>,
+    /// Has no effect: the metrics are those of Java's client
+    #[arg(long)]
+    print_metrics: bool,
+    /// Deprecated: use --num-records
+    #[arg(long, group = "count", value_name = "COUNT")]
+    messages: Option<u64>,
+    /// Deprecated: use --command-config
+    #[arg(long = "consumer.config", value_name = "FILE", conflicts_with = "command_config")]
+    consumer_config: Option<PathBuf>,
+}
+
+/// What was read until some time. Times are in ms.
+#[derive(Debug, Clone, Copy, Default)]
+struct Tally {
+    at: i64,
+    records: u64,
+    bytes: usize,
+    joining: i64,
+}
+
+impl Tally {
+    /// Prints the rates since an earlier tally, after the `opening` columns.
+    fn show(self, since: Self, opening: &str, out: Output) {
+        let mib = |bytes: usize| bytes as f64 / 1_048_576.0;
+        let (time, joining) = (self.at - since.at, self.joining - since.joining);
+        let rates = |ms: i64| {
+            [mib(self.bytes - since.bytes), (self.records - since.records) as f64]
+                .map(|it| it * 1000.0 / ms.max(1) as f64)
+        };
+        let (total, records, fetching) = (mib(self.bytes), self.records, time - joining);
+        let ([mib_rate, rate], [fetch_mib_rate, fetch_rate]) = (rates(time), rates(fetching));
+        let json = json!({
+            "time": self.at, "mib": total, "mibPerSecond": mib_rate, "records": records, "recordsPerSecond": rate, "rebalanceMs": joining,
+            "fetchMs": fetching, "fetchMibPerSecond": fetch_mib_rate, "fetchRecordsPerSecond": fetch_rate,
+        });
+        out.result(&json, format!("{opening}, {total:.4}, {mib_rate:.4}, {records}, {rate:.4}, {joining}, {fetching}, {fetch_mib_rate:.4}, {fetch_rate:.4}"));
+    }
+}
+
+impl Tool for ConsumerPerfTest {
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let renamed = [
+            (self.messages.is_some(), "messages", "num-records"),
+            (self.consumer_config.is_some(), "consumer.config", "command-config"),
+        ];
+        renamed.iter().filter(|it| it.0).for_each(|(_, old, new)| {
+            out.warning(format!("Warning: --{old} is deprecated. Use --{new} instead."));
+        });
+        let topic = Subscription::Topic(self.topic.as_deref().unwrap_or_default().into());
+        let mut consumer =
+            Consumer::new(&self.properties()?, self.include.clone().map_or(topic, Subscription::Pattern))?;
+        if !self.hide_header {
+            out.text(format!(
+                "{}, {COLUMNS}",
+                if self.show_detailed_stats { "time, threadId" } else { "start.time, end.time" }
+            ));
+        }
+        let (start, wanted) = (
+            Tally { at: java::now(), ..Tally::default() },
+            self.num_records.or(self.messages).unwrap_or_default(),
+        );
+        let end = self.read(&mut consumer, start, wanted, out).await?;
+        if end.records < wanted {
+            out.warning(format!(
+                "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use the --timeout option to increase the timeout.",
+                self.timeout
+            ));
+        }
+        if !self.show_detailed_stats {
+            end.show(start, &[start.at, end.at].map(|at| java::date(at, &self.date_format)).join(", "), out);
+        }
+        consumer.close(CLOSING).await.map(drop)
+    }
+}
+
+impl ConsumerPerfTest {
+    fn properties(&self) -> anyhow::Result<Properties> {
+        let mut properties =
+            self.brokers.properties_or(self.consumer_config.as_deref())?.with(&self.command_property);
+        properties.set("group.id", self.group.clone().unwrap_or_else(|| some_group("perf-consumer")));
+        properties.set("max.partition.fetch.bytes", self.fetch_size);
+        properties.set("auto.offset.reset", if self.from_latest { "latest" } else { "earliest" });
+        properties.set("check.crcs", false);
+        properties.set_default("client.id", "perf-consumer-client");
+        Ok(properties)
+    }
+
+    async fn read(
+        &self,
+        consumer: &mut Consumer,
+        start: Tally,
+        wanted: u64,
+        out: Output,
+    ) -> anyhow::Result<Tally> {
+        let (mut tally, mut shown, mut last_record) = (start, start, Instant::now());
+        while tally.records < wanted {
+            let Ok(polled) =
+                timeout_at(last_record + Duration::from_millis(self.timeout.into()), consumer.poll()).await
+            else {
+                break;
+            };
+            let before = std::mem::replace(&mut tally.at, java::now());
+            if let Some(Rebalance::Assigned(_)) = polled? {
+                tally.joining += tally.at - before;
+            }
+            let counted = tally.records;
+            while let Some(it) = if tally.records < wanted { consumer.next()? } else { None } {
+                tally.records += 1;
+                tally.bytes +=
+                    [it.record.key, it.record.value].iter().flatten().map(Bytes::len).sum::<usize>();
+            }
+            if tally.records > counted {
+                last_record = Instant::now();
+                if self.show_detailed_stats && tally.at - shown.at >= self.reporting_interval {
+                    tally.show(
+                        std::mem::replace(&mut shown, tally),
+                        &format!("{}, 0", java::date(tally.at, &self.date_format)),
+                        out,
+                    );
+                }
+            }
+        }
+        Ok(Tally { at: java::now(), ..tally })
+    }
+}

@@ -1,0 +1,216 @@
+//! `kafka-delegation-tokens`.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use clap::{ArgGroup, Parser};
+use ottla_wire::Str;
+use ottla_wire::messages::create_delegation_token_request::CreatableRenewers;
+use ottla_wire::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
+use ottla_wire::messages::describe_delegation_token_response::{
+    DescribedDelegationToken as Token, DescribedDelegationTokenRenewer,
+};
+use ottla_wire::messages::{
+    CreateDelegationTokenRequest, DescribeDelegationTokenRequest, ExpireDelegationTokenRequest,
+    RenewDelegationTokenRequest,
+};
+use serde_json::json;
+
+use super::Tool;
+use super::acls::principal;
+use crate::arguments::Brokers;
+use crate::client::{Client, check};
+use crate::java;
+use crate::output::{Output, row};
+
+/// Creates, renews, ends and lists delegation tokens.
+#[derive(Debug, Parser)]
+#[command(group = ArgGroup::new("action").required(true), mut_arg("command_config", |it| it.required(true)))]
+pub struct DelegationTokens {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// Create a token
+    #[arg(long, group = "action", requires = "max_life_time_period", conflicts_with = "hmac")]
+    create: bool,
+    /// Put a token's end off
+    #[arg(long, group = "action", requires_all = ["hmac", "renew_time_period"])]
+    renew: bool,
+    /// Set a token's end
+    #[arg(long, group = "action", requires_all = ["hmac", "expiry_time_period"])]
+    expire: bool,
+    /// List the tokens that the user may see
+    #[arg(long, group = "action", conflicts_with = "hmac")]
+    describe: bool,
+    /// Whose token it is to be, or whose tokens are listed
+    #[arg(long, value_name = "TYPE:NAME", value_parser = principal, conflicts_with_all = ["renew", "expire"])]
+    owner_principal: Vec<String>,
+    /// Who may renew it; may be repeated
+    #[arg(long, value_name = "TYPE:NAME", value_parser = principal, conflicts_with = "renew")]
+    renewer_principal: Vec<String>,
+    /// How long it can be renewed; -1 leaves that to the broker
+    #[arg(long, value_name = "MS", conflicts_with_all = ["renew", "expire", "describe"])]
+    max_life_time_period: Option<i64>,
+    /// How long it is to last from now; -1 leaves that to the broker
+    #[arg(long, value_name = "MS", conflicts_with_all = ["create", "expire", "describe"])]
+    renew_time_period: Option<i64>,
+    /// When it is to end, from now; -1 ends it at once
+    #[arg(long, value_name = "MS", conflicts_with_all = ["create", "renew", "describe"])]
+    expiry_time_period: Option<i64>,
+    /// The token's secret
+    #[arg(long)]
+    hmac: Option<String>,
+}
+
+impl Tool for DelegationTokens {
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let (client, secret) = (self.brokers.client()?, self.hmac.as_deref().unwrap_or_default());
+        let hmac = BASE64.decode(secret).map_err(|_| anyhow::anyhow!("--hmac is not Base64"))?.into();
+        let (code, end, opening) =
+            match (self.max_life_time_period, self.renew_time_period, self.expiry_time_period) {
+                (Some(lifetime), ..) => return self.create(&client, lifetime, out).await,
+                (_, Some(period), _) => {
+                    out.text(format!(
+                        "Calling renew token operation with hmac :{secret} , renew-time-period :{period}"
+                    ));
+                    let answer = client
+                        .ask(&RenewDelegationTokenRequest {
+                            hmac,
+                            renew_period_ms: period,
+                            ..Default::default()
+                        })
+                        .await?;
+                    (answer.error_code, answer.expiry_timestamp_ms, "Completed renew operation")
+                }
+                (.., Some(period)) => {
+                    out.text(format!(
+                        "Calling expire token operation with hmac :{secret} , expire-time-period :{period}"
+                    ));
+                    let answer = client
+                        .ask(&ExpireDelegationTokenRequest {
+                            hmac,
+                            expiry_time_period_ms: period,
+                            ..Default::default()
+                        })
+                        .await?;
+                    (answer.error_code, answer.expiry_timestamp_ms, "Completed expire operation")
+                }
+                _ => return self.describe(&client, out).await,
+            };
+        check(code, None)?;
+        out.unended(format!("{opening}. New expiry date : {}", date(end)));
+        out.json(&json!({"expiryTimestamp": end}));
+        Ok(())
+    }
+}
+
+impl DelegationTokens {
+    async fn create(&self, client: &Client, max_lifetime_ms: i64, out: Output) -> anyhow::Result<()> {
+        let named = self.renewer_principal.join(", ");
+        out.text(format!("Calling create token operation with renewers :[{named}] , max-life-time-period :{max_lifetime_ms}"));
+        let (owner_principal_type, owner_principal_name) = parts(&self.owner_principal).next().unzip();
+        let renewer = |(principal_type, principal_name)| CreatableRenewers {
+            principal_type,
+            principal_name,
+            ..Default::default()
+        };
+        let renewers = parts(&self.renewer_principal).map(renewer).collect();
+        let request = CreateDelegationTokenRequest {
+            owner_principal_type,
+            owner_principal_name,
+            renewers,
+            max_lifetime_ms,
+            ..Default::default()
+        };
+        let made = client.ask(&request).await?;
+        check(made.error_code, None)?;
+        out.text(format!("Created delegation token with tokenId : {}", made.token_id));
+        let renewer = |(principal_type, principal_name)| DescribedDelegationTokenRenewer {
+            principal_type,
+            principal_name,
+            ..Default::default()
+        };
+        let token = Token {
+            principal_type: made.principal_type,
+            principal_name: made.principal_name,
+            token_requester_principal_type: made.token_requester_principal_type,
+            token_requester_principal_name: made.token_requester_principal_name,
+            issue_timestamp: made.issue_timestamp_ms,
+            expiry_timestamp: made.expiry_timestamp_ms,
+            max_timestamp: made.max_timestamp_ms,
+            token_id: made.token_id,
+            hmac: made.hmac,
+            renewers: parts(&self.renewer_principal).map(renewer).collect(),
+            ..Default::default()
+        };
+        show(&[token], out);
+        Ok(())
+    }
+
+    async fn describe(&self, client: &Client, out: Output) -> anyhow::Result<()> {
+        let owner = |(principal_type, principal_name)| DescribeDelegationTokenOwner {
+            principal_type,
+            principal_name,
+            ..Default::default()
+        };
+        let owners =
+            (!self.owner_principal.is_empty()).then(|| parts(&self.owner_principal).map(owner).collect());
+        match owners {
+            None => out.text("Calling describe token operation for current user."),
+            Some(_) => out.text(format!(
+                "Calling describe token operation for owners: [{}]",
+                self.owner_principal.join(", ")
+            )),
+        }
+        let answer = client.ask(&DescribeDelegationTokenRequest { owners, ..Default::default() }).await?;
+        check(answer.error_code, None)?;
+        out.unended(format!("Total number of tokens : {}", answer.tokens.len()));
+        show(&answer.tokens, out);
+        Ok(())
+    }
+}
+
+fn parts(principals: &[String]) -> impl Iterator<Item = (Str, Str)> {
+    principals.iter().filter_map(|it| it.split_once(':')).map(|(kind, name)| (kind.into(), name.into()))
+}
+
+fn date(millis: i64) -> String {
+    java::date(millis, "yyyy-MM-dd'T'HH:mm")
+}
+
+fn show(tokens: &[Token], out: Output) {
+    let line = |cells: [&str; 8]| format!("\n{}", row(cells, &[15, 30, 15, 15, 25, 15, 15, 15]));
+    out.text(line([
+        "TOKENID",
+        "HMAC",
+        "OWNER",
+        "REQUESTER",
+        "RENEWERS",
+        "ISSUEDATE",
+        "EXPIRYDATE",
+        "MAXDATE",
+    ]));
+    for it in tokens {
+        let (hmac, owner) = (BASE64.encode(&it.hmac), format!("{}:{}", it.principal_type, it.principal_name));
+        let requester =
+            format!("{}:{}", it.token_requester_principal_type, it.token_requester_principal_name);
+        let renewers: Vec<_> =
+            it.renewers.iter().map(|it| format!("{}:{}", it.principal_type, it.principal_name)).collect();
+        let json = json!({
+            "tokenId": &*it.token_id, "hmac": hmac, "owner": owner, "requester": requester, "renewers": renewers,
+            "issueTimestamp": it.issue_timestamp, "expiryTimestamp": it.expiry_timestamp, "maxTimestamp": it.max_timestamp,
+        });
+        let [issued, expiry, max] = [it.issue_timestamp, it.expiry_timestamp, it.max_timestamp].map(date);
+        out.result(
+            &json,
+            line([
+                &it.token_id,
+                &hmac,
+                &owner,
+                &requester,
+                &format!("[{}]", renewers.join(", ")),
+                &issued,
+                &expiry,
+                &max,
+            ]),
+        );
+    }
+}

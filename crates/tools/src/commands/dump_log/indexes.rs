@@ -1,0 +1,154 @@
+//! Prints what lies beside a segment, and holds its indexes against it.
+
+use std::fs::{self, File};
+use std::path::Path;
+
+use anyhow::ensure;
+use bytes::Buf as _;
+use clap::Args;
+use ottla_wire::batch::crc32c;
+use serde_json::json;
+
+use super::segment::{batches_from, optional_long};
+use super::{numbers, show};
+use crate::output::Output;
+
+/// What is done with an index.
+#[derive(Debug, Args)]
+pub struct Shown {
+    /// Hold indexes against their segments, and print only what does not fit
+    #[arg(long)]
+    verify_index_only: bool,
+    /// Only check what a broker checks of an index at its start
+    #[arg(long)]
+    index_sanity_check: bool,
+    /// Has no effect: batches of any size are read
+    #[arg(long, value_name = "BYTES")]
+    max_message_size: Option<u64>,
+}
+
+/// The entries of an index, each with an offset. The index of an active segment ends in zeros.
+fn entries<T, const SIZE: usize>(
+    path: &Path,
+    read: fn(&mut &[u8]) -> (i32, T),
+) -> anyhow::Result<Vec<(i64, T)>> {
+    let (bytes, (base, _)) = (fs::read(path)?, numbers(path)?);
+    let (whole, rest) = bytes.as_chunks::<SIZE>();
+    ensure!(rest.is_empty(), "its size is no multiple of {SIZE}");
+    let all = whole.iter().map(|entry| read(&mut &entry[..])).enumerate();
+    let written = all.take_while(|(at, (relative, _))| *at == 0 || *relative != 0);
+    Ok(written.map(|(_, (relative, value))| (base.saturating_add(relative.into()), value)).collect())
+}
+
+fn positions(path: &Path) -> anyhow::Result<Vec<(i64, u32)>> {
+    entries::<_, 8>(path, |entry| (entry.get_i32(), entry.get_u32()))
+}
+
+impl Shown {
+    pub(super) fn offsets(&self, path: &Path, out: Output) -> anyhow::Result<()> {
+        let (log, entries) = (File::open(path.with_extension("log"))?, positions(path)?);
+        if entries.is_empty() {
+            out.text(format!("{} is empty.", path.display()));
+            return Ok(());
+        }
+        if self.index_sanity_check {
+            return sanity(path, &entries, out);
+        }
+        for (offset, position) in entries {
+            let found = batches_from(&log, position)?.next().map(|batch| batch.header.last_offset());
+            if found != Some(offset) && position > 0 {
+                eprintln!("{}: no batch at position {position} ends with offset {offset}", path.display());
+            }
+            if !self.verify_index_only {
+                show(out, [("offset", offset.into()), ("position", position.into())]);
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn times(&self, path: &Path, out: Output) -> anyhow::Result<()> {
+        let (log, positions) =
+            (File::open(path.with_extension("log"))?, positions(&path.with_extension("index"))?);
+        let entries = entries::<_, 12>(path, |entry| {
+            let timestamp = entry.get_i64();
+            (entry.get_i32(), timestamp)
+        })?;
+        if self.index_sanity_check {
+            return sanity(path, &entries, out);
+        }
+        for (offset, timestamp) in entries {
+            let before = positions
+                .get(..positions.partition_point(|(indexed, _)| *indexed <= offset))
+                .and_then(<[_]>::last);
+            let found = batches_from(&log, before.map_or(0, |(_, position)| *position))?
+                .find(|it| it.header.last_offset() >= offset);
+            if timestamp != 0
+                && found.is_none_or(|it| {
+                    (it.header.last_offset(), it.header.max_timestamp) != (offset, timestamp)
+                })
+            {
+                eprintln!("{}: no batch with the time {timestamp} ends with offset {offset}", path.display());
+            }
+            if !self.verify_index_only {
+                show(out, [("timestamp", timestamp.into()), ("offset", offset.into())]);
+            }
+        }
+        Ok(())
+    }
+}
+
+fn sanity<T: PartialOrd>(path: &Path, entries: &[(i64, T)], out: Output) -> anyhow::Result<()> {
+    let (base, _) = numbers(path)?;
+    ensure!(entries.iter().all(|(offset, _)| *offset >= base), "it has an offset before the segment's first");
+    ensure!(
+        entries.is_sorted_by(|one, next| one.0 <= next.0 && one.1 <= next.1),
+        "its entries are out of order"
+    );
+    out.result(&json!({"file": path, "sane": true}), format!("{} passed sanity check.", path.display()));
+    Ok(())
+}
+
+/// Prints the aborted transactions of a segment.
+pub fn aborted(path: &Path, out: Output) -> anyhow::Result<()> {
+    for entry in fs::read(path)?.as_chunks::<34>().0 {
+        let mut entry = &entry[..];
+        let version = ("version", entry.get_i16().into());
+        let [a, b, c, d] = ["producerId", "firstOffset", "lastOffset", "lastStableOffset"]
+            .map(|name| (name, entry.get_i64().into()));
+        show(out, [version, a, b, c, d]);
+    }
+    Ok(())
+}
+
+/// Prints a snapshot of producers.
+pub fn producers(path: &Path, out: Output) -> anyhow::Result<()> {
+    let bytes = fs::read(path)?;
+    let mut rest = &bytes[..];
+    ensure!(
+        rest.try_get_i16()? == 1 && rest.try_get_u32()? == crc32c(rest),
+        "its version or its checksum is wrong"
+    );
+    rest.try_get_i32()?;
+    for entry in rest.as_chunks::<46>().0 {
+        let mut it = &entry[..];
+        let (id, epoch, sequence, offset, delta) =
+            (it.get_i64(), it.get_i16(), it.get_i32(), it.get_i64(), it.get_i32());
+        let (time, coordinator, open) =
+            (it.get_i64(), it.get_i32(), Some(it.get_i64()).filter(|first| *first >= 0));
+        let first = sequence.wrapping_sub(delta) & i32::MAX;
+        let batch = format!(
+            " firstSequence: {first} lastSequence: {sequence} lastOffset: {offset} offsetDelta: {delta} timestamp: {time}"
+        );
+        let text = format!(
+            "producerId: {id} producerEpoch: {epoch} coordinatorEpoch: {coordinator} currentTxnFirstOffset: {} lastTimestamp: {time}{}",
+            optional_long(open),
+            if offset >= 0 { &batch } else { "" },
+        );
+        let json = json!({
+            "producerId": id, "producerEpoch": epoch, "coordinatorEpoch": coordinator, "currentTxnFirstOffset": open,
+            "lastTimestamp": time, "lastSequence": sequence, "lastOffset": offset,
+        });
+        out.result(&json, text);
+    }
+    Ok(())
+}

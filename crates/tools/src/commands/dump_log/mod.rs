@@ -1,0 +1,63 @@
+//! `kafka-dump-log`.
+
+mod indexes;
+mod segment;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Parser;
+
+use super::Tool;
+use crate::output::Output;
+
+/// Prints the files of a log: segments, snapshots and indexes.
+#[derive(Debug, Parser)]
+pub struct DumpLog {
+    /// The files
+    #[arg(long, required = true, value_name = "FILE,...", value_delimiter = ',')]
+    files: Vec<PathBuf>,
+    #[command(flatten)]
+    segments: segment::Shown,
+    #[command(flatten)]
+    indexes: indexes::Shown,
+}
+
+impl Tool for DumpLog {
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        for file in &self.files {
+            out.text(format!("Dumping {}", file.display()));
+            let dumped = match file.extension().and_then(|it| it.to_str()) {
+                Some("log" | "checkpoint") => self.segments.dump(file, out),
+                Some("index") => self.indexes.offsets(file, out),
+                Some("timeindex") => self.indexes.times(file, out),
+                Some("txnindex") => indexes::aborted(file, out),
+                Some("snapshot") => indexes::producers(file, out),
+                _ => {
+                    eprintln!("{} is no file of a log, and is left out", file.display());
+                    Ok(())
+                }
+            };
+            dumped.with_context(|| file.display().to_string())?;
+        }
+        Ok(())
+    }
+}
+
+/// The numbers in a file's name: its first offset, and the epoch of a snapshot.
+fn numbers(file: &Path) -> anyhow::Result<(i64, Option<i64>)> {
+    let mut parts =
+        file.file_stem().and_then(|it| it.to_str()).unwrap_or_default().split('-').map(|it| it.parse().ok());
+    Ok((parts.next().flatten().context("its name is no offset")?, parts.next().flatten()))
+}
+
+/// Prints facts as `name: value`, or as one object.
+fn show<const N: usize>(out: Output, facts: [(&str, serde_json::Value); N]) {
+    let text = crate::output::joined(
+        facts.iter().map(|(name, value)| {
+            format!("{name}: {}", value.as_str().map_or_else(|| value.to_string(), str::to_owned))
+        }),
+        " ",
+    );
+    out.result(&facts.into_iter().collect(), text);
+}

@@ -1,0 +1,281 @@
+//! `kafka-features`.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, bail, ensure};
+use clap::{Args, Parser, Subcommand};
+use ottla_quorum::MetadataVersion;
+use ottla_quorum::dependencies::DEPENDENCIES;
+use ottla_wire::messages::UpdateFeaturesRequest;
+use ottla_wire::messages::update_features_request::FeatureUpdateKey;
+use serde_json::json;
+
+use super::{Tool, api_versions};
+use crate::arguments::Nodes;
+use crate::client::{Client, Refusal, check};
+use crate::output::{Output, or};
+
+/// Kafka's features. Each level above 0 has the `metadata.version` from which on new clusters get it.
+const RELEASED: [(&str, &[&str]); 6] = [
+    ("kraft.version", &["3.9-IV0"]),
+    ("transaction.version", &["4.0-IV2", "4.0-IV2"]),
+    ("group.version", &["4.0-IV0"]),
+    ("eligible.leader.replicas.version", &["4.1-IV0"]),
+    ("share.version", &["4.2-IV0", "4.4-IV0"]),
+    ("streams.version", &["4.2-IV1"]),
+];
+const UPGRADE: i8 = 1;
+
+/// Shows and changes the levels of a cluster's features.
+#[derive(Debug, Parser)]
+#[command(infer_long_args = true)]
+pub struct Features {
+    #[command(flatten)]
+    nodes: Nodes,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Show the levels that are served, and those in force
+    Describe {
+        /// Ask this node
+        #[arg(long, value_name = "ID")]
+        node_id: Option<i32>,
+    },
+    /// Raise levels
+    Upgrade(Levels),
+    /// Lower levels
+    Downgrade {
+        #[command(flatten)]
+        levels: Levels,
+        /// Even if metadata is lost by it
+        #[arg(long)]
+        r#unsafe: bool,
+    },
+    /// Lower levels to 0
+    Disable {
+        /// A feature; may be repeated
+        #[arg(long, value_name = "NAME")]
+        feature: Vec<String>,
+        /// Even if metadata is lost by it
+        #[arg(long)]
+        r#unsafe: bool,
+        /// Only say whether it is possible
+        #[arg(long)]
+        dry_run: bool,
+    },
+    #[command(flatten)]
+    Known(Known),
+}
+
+/// What is known of Kafka's features without a cluster.
+#[derive(Debug, Subcommand)]
+pub(super) enum Known {
+    /// Show the levels that a release of Kafka begins with
+    VersionMapping {
+        /// Such as 4.4 or 4.4-IV2; the latest if absent
+        #[arg(long, short, value_name = "RELEASE")]
+        release_version: Option<String>,
+    },
+    /// Show what a level needs of other features
+    FeatureDependencies {
+        /// A feature with a level; may be repeated
+        #[arg(long, short, required = true, value_name = "NAME=LEVEL", value_parser = level)]
+        feature: Vec<(String, i16)>,
+    },
+}
+
+#[derive(Debug, Args)]
+struct Levels {
+    /// A feature with its new level; may be repeated
+    #[arg(long, value_name = "NAME=LEVEL", value_parser = level)]
+    feature: Vec<(String, i16)>,
+    /// All features, to the levels of this release of Kafka
+    #[arg(long, value_name = "RELEASE", conflicts_with_all = ["feature", "metadata"])]
+    release_version: Option<String>,
+    /// Deprecated: metadata.version alone, by its name
+    #[arg(long, value_name = "RELEASE")]
+    metadata: Option<String>,
+    /// Only say whether it is possible
+    #[arg(long)]
+    dry_run: bool,
+}
+
+fn level(text: &str) -> Result<(String, i16), &'static str> {
+    let read = text
+        .split_once('=')
+        .and_then(|(name, level)| Some((name.trim().to_owned(), level.trim().parse().ok()?)));
+    read.ok_or("write NAME=LEVEL, with a number")
+}
+
+fn release(name: &str) -> anyhow::Result<MetadataVersion> {
+    // The last part of 3.9.1 makes no difference.
+    let short = name.match_indices('.').nth(1).and_then(|(at, _)| name.get(..at)).unwrap_or(name);
+    let (first, last) = (MetadataVersion::MINIMUM, MetadataVersion::LATEST);
+    MetadataVersion::from_name(short)
+        .with_context(|| format!("{name} is no metadata.version from {first} to {last}"))
+}
+
+/// The levels of a new cluster of this release.
+fn levels_of(release: MetadataVersion) -> impl Iterator<Item = (String, i16)> {
+    let level = move |since: &[&str]| {
+        since.iter().map(|name| i16::from(MetadataVersion::from_name(name) <= Some(release))).sum()
+    };
+    RELEASED.into_iter().map(move |(name, since)| (name.to_owned(), level(since)))
+}
+
+fn level_name(feature: &str, level: i16) -> String {
+    match feature {
+        MetadataVersion::FEATURE => or(MetadataVersion::from_level(level), &format!("UNKNOWN {level}")),
+        _ => level.to_string(),
+    }
+}
+
+impl Tool for Features {
+    const HELPED: u8 = 0;
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let downgrade = |is_unsafe: bool| 2 + i8::from(is_unsafe);
+        let (verb, kind, dry_run, levels) = match self.action {
+            Action::Known(known) => return known.show(out),
+            Action::Describe { node_id } => return describe(&self.nodes.client()?, node_id, out).await,
+            Action::Upgrade(levels) => ("upgrade", UPGRADE, levels.dry_run, levels.wanted(1, out)?),
+            Action::Downgrade { levels, r#unsafe } => {
+                ("downgrade", downgrade(r#unsafe), levels.dry_run, levels.wanted(0, out)?)
+            }
+            Action::Disable { feature, r#unsafe, dry_run } => {
+                ("disable", downgrade(r#unsafe), dry_run, feature.into_iter().map(|name| (name, 0)).collect())
+            }
+        };
+        let outcomes = update(&self.nodes.client()?, &levels, kind, dry_run).await?;
+        for (name, (level, outcome)) in &outcomes {
+            let to = if verb == "disable" { String::new() } else { format!(" to {level}") };
+            let text = match outcome {
+                Ok(()) => format!("{name} {} {verb}d{to}.", if dry_run { "can be" } else { "was" }),
+                Err(refusal) => {
+                    format!("{} not {verb} {name}{to}. {refusal}", if dry_run { "Can" } else { "Could" })
+                }
+            };
+            let error = outcome.as_ref().err().map(Refusal::to_string);
+            out.result(&json!({"feature": name, "level": level, "dryRun": dry_run, "error": error}), text);
+        }
+        ensure!(outcomes.values().all(|(_, outcome)| outcome.is_ok()), "the controller has refused");
+        Ok(())
+    }
+}
+
+impl Levels {
+    /// Of a release's levels, those from `least` on.
+    fn wanted(self, least: i16, out: Output) -> anyhow::Result<Vec<(String, i16)>> {
+        let mut levels = self.feature;
+        if self.metadata.is_some() {
+            out.warning(" `metadata` flag is deprecated and may be removed in a future release.");
+        }
+        if let Some(name) = self.release_version.as_ref().or(self.metadata.as_ref()) {
+            let version = release(name)?;
+            levels.push((MetadataVersion::FEATURE.to_owned(), version.level()));
+            levels.extend(levels_of(version).filter(|(_, level)| *level >= least && self.metadata.is_none()));
+        }
+        Ok(levels)
+    }
+}
+
+async fn update(
+    client: &Client,
+    levels: &[(String, i16)],
+    kind: i8,
+    validate_only: bool,
+) -> anyhow::Result<BTreeMap<String, (i16, Result<(), Refusal>)>> {
+    let by_name: BTreeMap<_, _> = levels.iter().cloned().collect();
+    ensure!(
+        !levels.is_empty() && by_name.len() == levels.len(),
+        "name at least one feature, and each only once"
+    );
+    let entry = |(name, level): &(String, i16)| FeatureUpdateKey {
+        feature: name.as_str().into(),
+        max_version_level: *level,
+        upgrade_type: kind,
+        ..Default::default()
+    };
+    let feature_updates = levels.iter().map(entry).collect();
+    let answer = client
+        .ask(&UpdateFeaturesRequest {
+            timeout_ms: client.timeout_ms(),
+            feature_updates,
+            validate_only,
+            ..Default::default()
+        })
+        .await?;
+    let outcome = |name: &str| {
+        check(answer.error_code, answer.error_message.as_ref())?;
+        answer
+            .results
+            .iter()
+            .filter(|it| it.feature == name)
+            .try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
+    };
+    Ok(by_name.into_iter().map(|(name, level)| (name.clone(), (level, outcome(&name)))).collect())
+}
+
+async fn describe(client: &Client, node: Option<i32>, out: Output) -> anyhow::Result<()> {
+    let mut answer = api_versions::ask(client, node).await?;
+    answer.supported_features.sort_by(|one, other| one.name.cmp(&other.name));
+    let epoch = Some(answer.finalized_features_epoch).filter(|epoch| *epoch >= 0);
+    for feature in &answer.supported_features {
+        let name = &*feature.name;
+        let level =
+            answer.finalized_features.iter().find(|it| it.name == name).map_or(0, |it| it.max_version_level);
+        let [min, max, finalized] =
+            [feature.min_version, feature.max_version, level].map(|level| level_name(name, level));
+        let json = json!({"feature": name, "minLevel": feature.min_version, "maxLevel": feature.max_version, "finalizedLevel": level, "epoch": epoch});
+        let epoch = or(epoch, "-");
+        out.result(&json, format!("Feature: {name:<40}  SupportedMinVersion: {min:<15}  SupportedMaxVersion: {max:<15}  FinalizedVersionLevel: {finalized:<15}  Epoch: {epoch}"));
+    }
+    Ok(())
+}
+
+impl Known {
+    pub(super) fn show(self, out: Output) -> anyhow::Result<()> {
+        match self {
+            Self::FeatureDependencies { feature } => {
+                feature.iter().try_for_each(|(name, level)| show_needs(name, *level, out))
+            }
+            Self::VersionMapping { release_version } => {
+                let name = release_version.unwrap_or_else(|| MetadataVersion::LATEST.to_string());
+                let (version, feature) = (release(&name)?, MetadataVersion::FEATURE);
+                out.result(
+                    &json!({"feature": feature, "level": version.level()}),
+                    format!("{feature}={} ({name})", version.level()),
+                );
+                levels_of(version).for_each(|(name, level)| {
+                    out.result(&json!({"feature": name, "level": level}), format!("{name}={level}"));
+                });
+                Ok(())
+            }
+        }
+    }
+}
+
+fn show_needs(name: &str, level: i16, out: Output) -> anyhow::Result<()> {
+    let written = |name: &str, level| match name {
+        MetadataVersion::FEATURE => format!("{name}={level} ({})", level_name(name, level)),
+        _ => format!("{name}={level}"),
+    };
+    let exists = match RELEASED.iter().find(|(known, _)| *known == name) {
+        Some((_, since)) => usize::try_from(level).is_ok_and(|level| level <= since.len()),
+        None if name == MetadataVersion::FEATURE => MetadataVersion::from_level(level).is_some(),
+        None => bail!("Kafka has no feature {name}"),
+    };
+    ensure!(exists, "{name} has no level {level}");
+    let needs = DEPENDENCIES.iter().filter(|it| it.feature == name && it.level <= level);
+    let needs: BTreeMap<_, _> = needs.map(|it| (it.needs, it.at_least)).collect();
+    let verdict = if needs.is_empty() { "has no dependencies." } else { "requires:" };
+    out.result(
+        &json!({"feature": name, "level": level, "requires": needs}),
+        format!("{} {verdict}", written(name, level)),
+    );
+    needs.iter().for_each(|(name, level)| out.text(format!("    {}", written(name, *level))));
+    Ok(())
+}

@@ -1,0 +1,103 @@
+//! `kafka-get-offsets`.
+
+use std::ops::Range;
+
+use anyhow::ensure;
+use clap::Parser;
+use regex::Regex;
+use serde_json::json;
+
+use super::Tool;
+use crate::arguments::{Brokers, Usage};
+use crate::java;
+use crate::output::Output;
+use crate::partition::TopicPartition;
+
+/// The words for the times -1, -2 and so on.
+const TIMES: [&str; 6] =
+    ["latest", "earliest", "max-timestamp", "earliest-local", "latest-tiered", "earliest-pending-upload"];
+
+/// Prints offsets of partitions as TOPIC:PARTITION:OFFSET.
+#[derive(Debug, Parser)]
+pub struct GetOffsets {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// A regular expression for topics
+    #[arg(long, default_value = ".*")]
+    topic: String,
+    /// Only these partitions
+    #[arg(long, value_name = "NUMBER,...", value_delimiter = ',')]
+    partitions: Vec<i32>,
+    /// Patterns with partitions, such as orders:1,refunds-.*:0-3. The end of a range is not in it
+    #[arg(long, value_name = "RULE,...", value_delimiter = ',', value_parser = Rule::read, conflicts_with_all = ["topic", "partitions"])]
+    topic_partitions: Vec<Rule>,
+    /// Milliseconds since 1970, or latest (-1), earliest (-2), max-timestamp (-3), earliest-local (-4),
+    /// latest-tiered (-5), earliest-pending-upload (-6)
+    #[arg(long, default_value = "latest", value_parser = time)]
+    time: i64,
+    /// Leave out the brokers' own topics
+    #[arg(long)]
+    exclude_internal_topics: bool,
+}
+
+/// Some partitions of some topics.
+#[derive(Debug, Clone)]
+struct Rule(Regex, Range<i32>);
+
+impl Rule {
+    fn read(text: &str) -> Result<Self, Usage> {
+        let (topics, numbers) = text.split_once(':').unwrap_or((text, ""));
+        let number = |text: &str, default| match text {
+            "" => Ok(default),
+            text => text
+                .parse::<i32>()
+                .map_err(|_| Usage("write TOPIC, TOPIC:NUMBER or TOPIC:FROM-TO".to_owned())),
+        };
+        let range = match numbers.split_once('-') {
+            Some((from, to)) => number(from, 0)?..number(to, i32::MAX)?,
+            None => number(numbers, 0)?..number(numbers, i32::MAX)?.saturating_add(1),
+        };
+        Ok(Self(java::topic_pattern(if topics.is_empty() { ".*" } else { topics })?, range))
+    }
+
+    fn covers(&self, it: &TopicPartition) -> bool {
+        self.0.is_match(&it.topic) && self.1.contains(&it.partition)
+    }
+}
+
+fn time(text: &str) -> Result<i64, String> {
+    let named = (1..).zip(TIMES).find(|(_, word)| *word == text).map(|(number, _): (i64, _)| -number);
+    named
+        .or_else(|| text.parse().ok())
+        .ok_or_else(|| format!("write a number, or one of {}", TIMES.join(", ")))
+}
+
+impl Tool for GetOffsets {
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let client = self.brokers.client()?;
+        let rules = match self.topic_partitions.is_empty() {
+            true => vec![Rule(java::topic_pattern(&self.topic)?, 0..i32::MAX)],
+            false => self.topic_partitions,
+        };
+        let mut topics = client.all_topics().await?;
+        topics.retain(|topic| !(self.exclude_internal_topics && topic.is_internal));
+        let mut wanted: Vec<_> = topics.iter().flat_map(|topic| topic.names()).collect();
+        wanted.retain(|it| rules.iter().any(|rule| rule.covers(it)));
+        wanted.retain(|it| self.partitions.is_empty() || self.partitions.contains(&it.partition));
+        ensure!(!wanted.is_empty(), "no partition matches: kafka-topics --list shows the topics");
+        let mut offsets = Vec::from_iter(client.offsets_at(&wanted, self.time, false).await?);
+        // Kafka sorts them as text.
+        offsets.sort_by_cached_key(|(it, _)| it.to_string());
+        for (it, offset) in offsets {
+            match offset {
+                Ok(..0) => {}
+                Ok(offset) => out.result(
+                    &it.with(json!({"offset": offset})),
+                    format!("{}:{}:{offset}", it.topic, it.partition),
+                ),
+                Err(refusal) => eprintln!("{it} is left out: {refusal}"),
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,60 @@
+//! `kafka-groups`.
+
+use clap::Parser;
+use serde_json::json;
+
+use super::Tool;
+use super::consumer_groups::{group_type, has_consumers};
+use crate::arguments::Brokers;
+use crate::output::{Output, row, width};
+
+/// Lists groups of all types.
+#[derive(Debug, Parser)]
+pub struct Groups {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// List the groups
+    #[arg(long, required = true)]
+    list: bool,
+    /// Only those of this type
+    #[arg(long, value_name = "TYPE", ignore_case = true, value_parser = ["classic", "consumer", "share", "streams"], conflicts_with = "kind")]
+    group_type: Option<String>,
+    /// Only those of this protocol, such as connect
+    #[arg(long, conflicts_with = "kind")]
+    protocol: Option<String>,
+    /// Only consumer groups, of either type
+    #[arg(long, group = "kind")]
+    consumer: bool,
+    /// Only share groups
+    #[arg(long, group = "kind")]
+    share: bool,
+    /// Only streams groups
+    #[arg(long, group = "kind")]
+    streams: bool,
+}
+
+impl Tool for Groups {
+    const FAILURE: Option<&str> = Some("Error while executing groups command : ");
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let kind = self
+            .group_type
+            .as_deref()
+            .or(self.share.then_some("share"))
+            .or(self.streams.then_some("streams"));
+        let mut groups = self.brokers.client()?.groups().await?;
+        groups.retain(|it| kind.is_none_or(|kind| kind.eq_ignore_ascii_case(&it.group_type)));
+        groups.retain(|it| self.protocol.as_deref().is_none_or(|protocol| it.protocol_type == protocol));
+        groups.retain(|it| !self.consumer || has_consumers(it));
+        let widths = [width(groups.iter().flat_map(|it| [&*it.group_id, &*it.protocol_type]), 20); 3];
+        out.text(row(["GROUP", "TYPE", "PROTOCOL"], &widths));
+        for group in &groups {
+            let (id, kind, protocol) = (&*group.group_id, group_type(group), &*group.protocol_type);
+            out.result(
+                &json!({"group": id, "type": kind, "protocol": protocol}),
+                row([id, &kind, protocol, ""], &widths),
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,134 @@
+//! `kafka-leader-election`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+
+use anyhow::ensure;
+use clap::{ArgGroup, Parser};
+use ottla_wire::ErrorCode;
+use ottla_wire::messages::ElectLeadersRequest;
+use ottla_wire::messages::elect_leaders_request::TopicPartitions;
+use serde::Deserialize;
+use serde_json::json;
+
+use super::Tool;
+use crate::arguments::Brokers;
+use crate::client::{Client, Refusal, check};
+use crate::output::{Output, joined};
+use crate::partition::{TopicPartition, numbers_by_topic};
+use crate::properties::read_json;
+
+/// Has the controller elect leaders of partitions.
+#[derive(Debug, Parser)]
+#[command(group = ArgGroup::new("scope").required(true))]
+pub struct LeaderElection {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// Deprecated: use --command-config
+    #[arg(long = "admin.config", value_name = "FILE", conflicts_with = "command_config")]
+    admin_config: Option<PathBuf>,
+    /// preferred: the first replica, if it is in sync. unclean: any replica of a partition without a leader,
+    /// which may lose records
+    #[arg(long, value_name = "TYPE", ignore_case = true, value_parser = ["preferred", "unclean"])]
+    election_type: String,
+    /// In a partition of this topic
+    #[arg(long, group = "scope", requires = "partition")]
+    topic: Option<String>,
+    /// That partition
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["all_topic_partitions", "path_to_json_file"])]
+    partition: Option<i32>,
+    /// In all partitions
+    #[arg(long, group = "scope")]
+    all_topic_partitions: bool,
+    /// In these: {"partitions": [{"topic": "orders", "partition": 0}]}
+    #[arg(long, group = "scope", value_name = "FILE")]
+    path_to_json_file: Option<PathBuf>,
+}
+
+#[derive(Deserialize)]
+struct File {
+    partitions: Vec<Entry>,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    topic: String,
+    partition: i32,
+}
+
+impl Tool for LeaderElection {
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let partitions = self.partitions()?;
+        let properties = self.brokers.properties_or(self.admin_config.as_deref())?;
+        if self.admin_config.is_some() {
+            out.deprecated("Option", "admin.config", "has been", "command-config");
+        }
+        let (client, kind) = (Client::new(&properties)?, self.election_type.to_uppercase());
+        let topic = |topic, partitions| TopicPartitions { topic, partitions, ..Default::default() };
+        let request = ElectLeadersRequest {
+            election_type: (kind == "UNCLEAN").into(),
+            topic_partitions: partitions.map(|partitions| numbers_by_topic(&partitions, topic)),
+            timeout_ms: client.timeout_ms(),
+            ..Default::default()
+        };
+        let answer = client.ask(&request).await?;
+        check(answer.error_code, None)?;
+        let outcomes = answer.replica_election_results.iter().flat_map(|topic| {
+            let results = topic.partition_result.iter();
+            results.map(|it| {
+                (
+                    TopicPartition::new(&topic.topic, it.partition_id),
+                    check(it.error_code, it.error_message.as_ref()),
+                )
+            })
+        });
+        show(&outcomes.collect(), &kind, out)
+    }
+}
+
+impl LeaderElection {
+    /// `None` stands for all.
+    fn partitions(&self) -> anyhow::Result<Option<BTreeSet<TopicPartition>>> {
+        let entries = match (&self.path_to_json_file, self.topic.clone().zip(self.partition)) {
+            (Some(path), _) => read_json::<File>(path)?.partitions,
+            (_, Some((topic, partition))) => vec![Entry { topic, partition }],
+            _ => return Ok(None),
+        };
+        let named: BTreeSet<_> =
+            entries.iter().map(|it| TopicPartition::new(&it.topic.as_str().into(), it.partition)).collect();
+        ensure!(named.len() == entries.len(), "the file names a partition twice");
+        Ok(Some(named))
+    }
+}
+
+fn show(
+    outcomes: &BTreeMap<TopicPartition, Result<(), Refusal>>,
+    kind: &str,
+    out: Output,
+) -> anyhow::Result<()> {
+    let (mut elected, mut needless, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    for (it, outcome) in outcomes {
+        let error = outcome.as_ref().err().filter(|refusal| refusal.code != ErrorCode::ElectionNotNeeded);
+        out.json(&it.with(json!({"elected": outcome.is_ok(), "error": error.map(Refusal::to_string)})));
+        match error {
+            Some(error) => {
+                failed
+                    .push(format!("Error completing leader election ({kind}) for partition: {it}: {error}"));
+            }
+            None if outcome.is_ok() => elected.push(it),
+            None => needless.push(it),
+        }
+    }
+    if !elected.is_empty() {
+        out.text(format!(
+            "Successfully completed leader election ({kind}) for partitions {}",
+            joined(elected, ", ")
+        ));
+    }
+    if !needless.is_empty() {
+        out.text(format!("Valid replica already elected for partitions {}", joined(needless, ", ")));
+    }
+    failed.iter().for_each(|line| out.text(line));
+    ensure!(failed.is_empty(), "{} of the elections have failed", failed.len());
+    Ok(())
+}

@@ -1,0 +1,77 @@
+//! `kafka-log-dirs`.
+
+use std::collections::BTreeSet;
+
+use anyhow::{Context as _, ensure};
+use clap::Parser;
+use ottla_wire::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use serde_json::{Value, json};
+
+use super::Tool;
+use crate::arguments::Brokers;
+use crate::output::{Output, joined};
+
+/// Kafka names the class of a directory's error. There is only this one.
+const OFFLINE: &str = "org.apache.kafka.common.errors.KafkaStorageException";
+
+/// Shows the log directories of brokers, with the size of each partition.
+#[derive(Debug, Parser)]
+pub struct LogDirs {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// Show them
+    #[arg(long, required = true)]
+    describe: bool,
+    /// Only the partitions of these topics
+    #[arg(long, value_name = "TOPIC,...", default_value = "")]
+    topic_list: String,
+    /// Only these brokers
+    #[arg(long, value_name = "ID,...", default_value = "")]
+    broker_list: String,
+}
+
+impl Tool for LogDirs {
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let client = self.brokers.client()?;
+        let running: BTreeSet<_> = client.cluster(false).await?.1.iter().map(|node| node.id).collect();
+        let named: Result<BTreeSet<i32>, _> = items(&self.broker_list).map(str::parse).collect();
+        let named = named.context("--broker-list takes ids, such as 1,2")?;
+        ensure!(
+            named.is_subset(&running),
+            "--broker-list: the brokers that run are {}",
+            joined(&running, ",")
+        );
+        let ids = if named.is_empty() { running } else { named };
+        out.text("Querying brokers for log directories information");
+        let mut brokers = Vec::new();
+        for id in &ids {
+            let directories =
+                Value::from_iter(client.log_dirs(*id).await?.iter().map(|it| self.directory(it)));
+            brokers.push(json!({"broker": id, "logDirs": directories}));
+        }
+        out.text(format!("Received log directory information from brokers {}", joined(&ids, ",")));
+        let all = json!({"brokers": brokers, "version": 1});
+        out.result(&all, &all);
+        Ok(())
+    }
+}
+
+fn items(list: &str) -> impl Iterator<Item = &str> {
+    list.split(',').map(str::trim).filter(|item| !item.is_empty())
+}
+
+impl LogDirs {
+    fn directory(&self, directory: &DescribeLogDirsResult) -> Value {
+        let is_wanted = |topic: &str| {
+            items(&self.topic_list).next().is_none() || items(&self.topic_list).any(|it| it == topic)
+        };
+        let partitions = directory.topics.iter().filter(|topic| is_wanted(&topic.name)).flat_map(|topic| {
+            topic.partitions.iter().map(|it| {
+                let name = format!("{}-{}", topic.name, it.partition_index);
+                json!({"partition": name, "size": it.partition_size, "offsetLag": it.offset_lag, "isFuture": it.is_future_key})
+            })
+        });
+        let error = (directory.error_code != 0).then_some(OFFLINE);
+        json!({"partitions": Value::from_iter(partitions), "error": error, "logDir": &*directory.log_dir})
+    }
+}

@@ -1,0 +1,125 @@
+//! `kafka-metadata-quorum describe`.
+
+use anyhow::Context as _;
+use ottla_quorum::METADATA_TOPIC;
+use ottla_wire::messages::DescribeQuorumRequest;
+use ottla_wire::messages::describe_quorum_request as request;
+use ottla_wire::messages::describe_quorum_response::{Node, PartitionData, ReplicaState};
+use serde_json::{Value, json};
+
+use crate::client::{Client, check};
+use crate::java;
+use crate::output::{Output, joined, width};
+
+/// What the leader says of the quorum.
+struct Quorum {
+    log: PartitionData,
+    leader: ReplicaState,
+    nodes: Vec<Node>,
+}
+
+async fn ask(client: &Client) -> anyhow::Result<Quorum> {
+    let partitions = vec![request::PartitionData::default()];
+    let topics =
+        vec![request::TopicData { topic_name: METADATA_TOPIC.into(), partitions, ..Default::default() }];
+    let request = DescribeQuorumRequest { topics, ..Default::default() };
+    let mut answer = client.ask(&request).await?;
+    check(answer.error_code, answer.error_message.as_ref())?;
+    let log = answer.topics.pop().and_then(|mut it| it.partitions.pop()).unwrap_or_default();
+    check(log.error_code, log.error_message.as_ref())?;
+    let leader = log.current_voters.iter().chain(&log.observers).find(|it| it.replica_id == log.leader_id);
+    Ok(Quorum { leader: leader.cloned().context("the quorum has no leader")?, log, nodes: answer.nodes })
+}
+
+pub fn endpoint(name: &str, host: &str, port: u16) -> String {
+    format!("{name}://{}", ottla_client::address(host, port))
+}
+
+pub async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
+    let (cluster_id, _) = client.cluster(false).await?;
+    let Quorum { log, leader, nodes } = ask(client).await?;
+    let last = log.current_voters.iter().min_by_key(|it| it.log_end_offset).unwrap_or(&leader);
+    let lag_time = match (leader.last_caught_up_timestamp, last.last_caught_up_timestamp) {
+        _ if last.replica_id == leader.replica_id => 0,
+        (own @ 0.., other @ 0..) => own - other,
+        _ => -1,
+    };
+    let listed = |replicas: &[ReplicaState]| {
+        format!("[{}]", joined(replicas.iter().map(|it| replica(it, &nodes)), ", "))
+    };
+    let facts = [
+        ("ClusterId", json!(&*cluster_id).to_string()),
+        ("LeaderId", log.leader_id.to_string()),
+        ("LeaderEpoch", log.leader_epoch.to_string()),
+        ("HighWatermark", log.high_watermark.to_string()),
+        ("MaxFollowerLag", (leader.log_end_offset - last.log_end_offset).to_string()),
+        ("MaxFollowerLagTimeMs", lag_time.to_string()),
+        ("CurrentVoters", listed(&log.current_voters)),
+        ("CurrentObservers", listed(&log.observers)),
+    ];
+    let mut object = serde_json::Map::new();
+    for (name, json) in facts {
+        out.text(format!("{:<24}{}", format!("{name}:"), json.trim_matches('"')));
+        object.insert(java::field_name(name), serde_json::from_str(&json)?);
+    }
+    out.json(&object.into());
+    Ok(())
+}
+
+/// JSON, with Kafka's blanks.
+fn replica(replica: &ReplicaState, nodes: &[Node]) -> String {
+    let listeners =
+        nodes.iter().filter(|node| node.node_id == replica.replica_id).flat_map(|node| &node.listeners);
+    let endpoints = joined(listeners.map(|it| Value::from(endpoint(&it.name, &it.host, it.port))), ", ");
+    let fields = [
+        Some(format!("\"id\": {}", replica.replica_id)),
+        Some(replica.replica_directory_id)
+            .filter(|id| !id.is_zero())
+            .map(|id| format!("\"directoryId\": \"{id}\"")),
+        (!endpoints.is_empty()).then(|| format!("\"endpoints\": [{endpoints}]")),
+    ];
+    format!("{{{}}}", joined(fields.into_iter().flatten(), ", "))
+}
+
+pub async fn replication(client: &Client, as_ages: bool, out: Output) -> anyhow::Result<()> {
+    let Quorum { log, leader, .. } = ask(client).await?;
+    let followers =
+        log.current_voters.iter().filter(|it| it.replica_id != leader.replica_id).map(|it| (it, "Follower"));
+    let observers = log.observers.iter().map(|it| (it, "Observer"));
+    let time =
+        |at: i64| if as_ages && at >= 0 { format!("{} ms ago", java::now() - at) } else { at.to_string() };
+    let heads = [
+        "NodeId",
+        "DirectoryId",
+        "LogEndOffset",
+        "Lag",
+        "LastFetchTimestamp",
+        "LastCaughtUpTimestamp",
+        "Status",
+    ];
+    let mut rows = vec![heads.map(str::to_owned)];
+    for (it, status) in [(&leader, "Leader")].into_iter().chain(followers).chain(observers) {
+        let (directory, lag) =
+            (it.replica_directory_id.to_string(), leader.log_end_offset - it.log_end_offset);
+        out.json(&json!({
+            "nodeId": it.replica_id, "directoryId": directory, "logEndOffset": it.log_end_offset, "lag": lag, "status": status,
+            "lastFetchTimestamp": it.last_fetch_timestamp, "lastCaughtUpTimestamp": it.last_caught_up_timestamp,
+        }));
+        let (fetched, caught_up) = (time(it.last_fetch_timestamp), time(it.last_caught_up_timestamp));
+        rows.push([
+            it.replica_id.to_string(),
+            directory,
+            it.log_end_offset.to_string(),
+            lag.to_string(),
+            fetched,
+            caught_up,
+            status.to_owned(),
+        ]);
+    }
+    let widths: Vec<_> =
+        (0..heads.len()).map(|at| width(rows.iter().filter_map(|row| row.get(at)), 0)).collect();
+    for row in &rows {
+        out.text(joined(row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}\t")), ""));
+    }
+    Ok(())
+}

@@ -1,0 +1,183 @@
+//! `kafka-metadata-quorum`.
+
+mod describe;
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use clap::{ArgGroup, Parser, Subcommand};
+use ottla_log::checkpoint::MetaProperties;
+use ottla_log::disk::StdDisk;
+use ottla_wire::Uuid;
+use ottla_wire::messages::add_raft_voter_request::Listener;
+use ottla_wire::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
+use serde_json::json;
+
+use super::Tool;
+use super::cluster::unregister_controller;
+use crate::arguments::Nodes;
+use crate::client::{Client, check};
+use crate::output::Output;
+use crate::properties::Properties;
+
+/// Shows the quorum of controllers, and changes who votes in it.
+#[derive(Debug, Parser)]
+#[command(infer_long_args = true)]
+pub struct MetadataQuorum {
+    #[command(flatten)]
+    nodes: Nodes,
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Show the quorum
+    #[command(group = ArgGroup::new("shown").required(true))]
+    Describe {
+        /// Its leader, voters and observers
+        #[arg(long, group = "shown")]
+        status: bool,
+        /// How far each of them is
+        #[arg(long, group = "shown")]
+        replication: bool,
+        /// With times as ages
+        #[arg(long, conflicts_with = "status")]
+        human_readable: bool,
+    },
+    /// Make a voter of the controller whose server.properties --command-config names
+    AddController {
+        /// Only show who that is
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Take a controller's vote
+    RemoveController {
+        /// Its id
+        #[arg(long, short = 'i', value_name = "ID", value_parser = clap::value_parser!(i32).range(0..))]
+        controller_id: i32,
+        /// The id of its directory, as describe shows it
+        #[arg(long, short = 'd', value_name = "ID", allow_hyphen_values = true)]
+        controller_directory_id: Uuid,
+        /// Forget the controller, too
+        #[arg(long)]
+        unregister: bool,
+        /// Only show who that is
+        #[arg(long)]
+        dry_run: bool,
+    },
+}
+
+impl Tool for MetadataQuorum {
+    const HELPED: u8 = 0;
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let client = self.nodes.client()?;
+        match self.action {
+            Action::Describe { status: true, .. } => describe::status(&client, out).await,
+            Action::Describe { human_readable, .. } => {
+                describe::replication(&client, human_readable, out).await
+            }
+            Action::AddController { dry_run } => {
+                add(&client, self.nodes.command_config.as_deref(), dry_run, out).await
+            }
+            Action::RemoveController { controller_id, controller_directory_id, unregister, dry_run } => {
+                remove(&client, (controller_id, controller_directory_id), unregister, dry_run, out).await
+            }
+        }
+    }
+}
+
+async fn add(client: &Client, file: Option<&Path>, dry_run: bool, out: Output) -> anyhow::Result<()> {
+    let voter = voter(&Properties::of_file(file)?)
+        .context("--command-config must be the new controller's server.properties")?;
+    let (id, directory) = (voter.voter_id, voter.voter_directory_id.to_string());
+    let endpoints: Vec<_> =
+        voter.listeners.iter().map(|it| describe::endpoint(&it.name, &it.host, it.port)).collect();
+    if !dry_run {
+        let answer = client.ask(&AddRaftVoterRequest { timeout_ms: client.timeout_ms(), ..voter }).await?;
+        check(answer.error_code, answer.error_message.as_ref())?;
+    }
+    let verb = if dry_run { "DRY RUN of adding" } else { "Added" };
+    let text = format!(
+        "{verb} controller {id} with directory id {directory} and endpoints: {}",
+        endpoints.join(", ")
+    );
+    out.result(&json!({"id": id, "directoryId": directory, "endpoints": endpoints, "dryRun": dry_run}), text);
+    Ok(())
+}
+
+/// The controller that a configuration describes.
+fn voter(properties: &Properties) -> anyhow::Result<AddRaftVoterRequest> {
+    let voter_id = properties.get("node.id", -1)?;
+    ensure!(voter_id >= 0, "it has no node.id");
+    ensure!(
+        properties.list("process.roles").any(|role| role == "controller"),
+        "process.roles lacks controller"
+    );
+    let directory =
+        ["metadata.log.dir", "log.dirs", "log.dir"].iter().find_map(|key| properties.list(key).next());
+    let directory = Path::new(directory.context("it has no log.dirs")?);
+    let id = MetaProperties::read(&StdDisk, directory)?.and_then(|it| it.directory_id);
+    let id = id.with_context(|| format!("{} is not formatted", directory.display()))?;
+    let all =
+        properties.list("listeners").chain(properties.list("advertised.listeners")).filter_map(listener);
+    let mut all: BTreeMap<_, _> = all.map(|it| (it.name.to_string(), it)).collect();
+    let named = properties.list("controller.listener.names").map(|name| all.remove(&name.to_uppercase()));
+    let listeners = named.collect::<Option<Vec<_>>>().filter(|found| !found.is_empty());
+    let listeners = listeners.context("controller.listener.names must name some of its listeners")?;
+    Ok(AddRaftVoterRequest {
+        cluster_id: None,
+        voter_id,
+        voter_directory_id: id.parse()?,
+        listeners,
+        ..Default::default()
+    })
+}
+
+fn listener(text: &str) -> Option<Listener> {
+    let (name, address) = text.split_once("://")?;
+    let (host, port) = address.rsplit_once(':')?;
+    let host = if host.is_empty() { "localhost" } else { host.trim_matches(['[', ']']) };
+    Some(Listener {
+        name: name.to_uppercase().into(),
+        host: host.into(),
+        port: port.parse().ok()?,
+        ..Default::default()
+    })
+}
+
+async fn remove(
+    client: &Client,
+    (id, directory): (i32, Uuid),
+    unregister: bool,
+    dry_run: bool,
+    out: Output,
+) -> anyhow::Result<()> {
+    let verb = |done, planned| if dry_run { format!("DRY RUN of {planned}") } else { String::from(done) };
+    if !dry_run {
+        let request = RemoveRaftVoterRequest {
+            cluster_id: None,
+            voter_id: id,
+            voter_directory_id: directory,
+            ..Default::default()
+        };
+        let answer = client.ask(&request).await?;
+        check(answer.error_code, answer.error_message.as_ref())?;
+    }
+    out.text(format!("{} KRaft controller {id} with directory id {directory}", verb("Removed", "removing")));
+    if unregister && !dry_run {
+        let advice = || {
+            format!(
+                "the controller has no vote now; run kafka-cluster unregister-controller --id {id} to forget it"
+            )
+        };
+        unregister_controller(client, id).await.with_context(advice)?;
+    }
+    if unregister {
+        out.text(format!("{} KRaft controller {id}", verb("Unregistered", "unregistering")));
+    }
+    out.json(&json!({"id": id, "directoryId": directory.to_string(), "unregistered": unregister, "dryRun": dry_run}));
+    Ok(())
+}

@@ -1,0 +1,133 @@
+//! The table of tools, and how a tool ends.
+
+mod acls;
+mod api_versions;
+mod cluster;
+mod configs;
+mod console_consumer;
+mod console_producer;
+mod consumer_groups;
+mod consumer_perf_test;
+mod delegation_tokens;
+mod delete_records;
+mod dump_log;
+mod features;
+mod get_offsets;
+mod groups;
+mod leader_election;
+mod log_dirs;
+mod metadata_quorum;
+mod producer_perf_test;
+mod reassign;
+mod server;
+mod topics;
+mod verifiable_consumer;
+mod verifiable_producer;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use clap::error::ErrorKind;
+
+use crate::arguments::{self, Usage};
+use crate::output::Output;
+use crate::signals::Interrupted;
+
+/// Runs a tool under a name with its arguments.
+pub type Run = fn(&'static str, &[OsString]) -> ExitCode;
+
+/// Every tool by its name.
+pub const TOOLS: &[(&str, Run)] = &[
+    ("kafka-acls", run::<acls::Acls>),
+    ("kafka-broker-api-versions", run::<api_versions::ApiVersions>),
+    ("kafka-cluster", run::<cluster::Cluster>),
+    ("kafka-configs", run::<configs::Configs>),
+    ("kafka-console-consumer", run::<console_consumer::ConsoleConsumer>),
+    ("kafka-console-producer", run::<console_producer::ConsoleProducer>),
+    ("kafka-consumer-groups", run::<consumer_groups::ConsumerGroups>),
+    ("kafka-consumer-perf-test", run::<consumer_perf_test::ConsumerPerfTest>),
+    ("kafka-delegation-tokens", run::<delegation_tokens::DelegationTokens>),
+    ("kafka-delete-records", run::<delete_records::DeleteRecords>),
+    ("kafka-dump-log", run::<dump_log::DumpLog>),
+    ("kafka-features", run::<features::Features>),
+    ("kafka-get-offsets", run::<get_offsets::GetOffsets>),
+    ("kafka-groups", run::<groups::Groups>),
+    ("kafka-leader-election", run::<leader_election::LeaderElection>),
+    ("kafka-log-dirs", run::<log_dirs::LogDirs>),
+    ("kafka-metadata-quorum", run::<metadata_quorum::MetadataQuorum>),
+    ("kafka-producer-perf-test", run::<producer_perf_test::ProducerPerfTest>),
+    ("kafka-reassign-partitions", run::<reassign::Reassign>),
+    ("kafka-server-start", run::<server::ServerStart>),
+    ("kafka-storage", run::<server::Storage>),
+    ("kafka-topics", run::<topics::Topics>),
+    ("kafka-verifiable-consumer", run::<verifiable_consumer::VerifiableConsumer>),
+    ("kafka-verifiable-producer", run::<verifiable_producer::VerifiableProducer>),
+];
+
+/// A tool's command line.
+trait Tool: clap::Parser {
+    /// Some of Kafka's tools tell of a failure on standard output, after these words. Scripts look there.
+    const FAILURE: Option<&str> = None;
+    /// The exit code after a failure.
+    const FAILED: u8 = 1;
+    /// The exit code after `--help`.
+    const HELPED: u8 = 1;
+
+    /// Does what it asks for.
+    async fn run(self, out: Output) -> anyhow::Result<()>;
+}
+
+/// The tool has failed, and has said so itself.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Told(String);
+
+fn run<T: Tool>(name: &'static str, words: &[OsString]) -> ExitCode {
+    let read = arguments::read(T::command().name(name).bin_name(name), words);
+    let (tool, out) = match read.and_then(|(matches, out)| Ok((T::from_arg_matches(&matches)?, out))) {
+        Ok(read) => read,
+        Err(error) => return explain(&error, T::HELPED).into(),
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let outcome = runtime.map_err(anyhow::Error::from).and_then(|runtime| {
+        let outcome = runtime.block_on(tool.run(out));
+        // A name server that does not answer must not hold the end up.
+        runtime.shutdown_background();
+        outcome
+    });
+    outcome.map_or_else(|error| complain(name, &error, out, (T::FAILURE, T::FAILED)), |()| 0).into()
+}
+
+fn explain(error: &clap::Error, helped: u8) -> u8 {
+    let _ = error.print();
+    match error.kind() {
+        ErrorKind::DisplayHelp => helped,
+        ErrorKind::DisplayVersion => 0,
+        _ => 1,
+    }
+}
+
+fn complain(name: &str, error: &anyhow::Error, out: Output, (opening, status): (Option<&str>, u8)) -> u8 {
+    if let Some(Interrupted(status)) = error.downcast_ref() {
+        return *status;
+    }
+    let is_told_here = out == Output::Text && !error.is::<Usage>() && !error.is::<Told>();
+    if let Some(opening) = opening.filter(|_| is_told_here) {
+        out.text(format!("{opening}{error:#}"));
+        return status;
+    }
+    eprintln!("{name}: {error:#}");
+    1
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_word_that_no_tool_knows_fails_each_of_them() {
+        for (name, run) in TOOLS {
+            assert_eq!(run(name, &["--no-such-option".into()]), ExitCode::FAILURE, "{name}");
+        }
+    }
+}

@@ -1,0 +1,262 @@
+//! `kafka-producer-perf-test`.
+
+mod statistics;
+
+use std::io::Write as _;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use anyhow::ensure;
+use clap::{ArgGroup, Parser, value_parser};
+use tokio::time::Instant;
+
+use super::Tool;
+use crate::arguments::demand;
+use crate::java;
+use crate::output::Output;
+use crate::producer::{Producer, Record};
+use crate::properties::{self, Properties};
+use statistics::Statistics;
+
+/// Random values are windows into so many letters, which is more than a codec remembers.
+const LETTERS: usize = 8 << 20;
+
+/// Writes records as fast as asked, and prints rates and latencies.
+#[derive(Debug, Parser)]
+#[command(infer_long_args = true, group = ArgGroup::new("payload").required(true))]
+pub struct ProducerPerfTest {
+    /// Brokers to connect to, separated by commas
+    #[arg(long, value_name = "HOST:PORT")]
+    bootstrap_server: Option<String>,
+    /// The topic
+    #[arg(long)]
+    topic: String,
+    /// How many records
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u64).range(1..))]
+    num_records: u64,
+    /// The most records a second; -1 is no limit
+    #[arg(long, value_name = "RATE")]
+    throughput: f64,
+    /// Values are so many random capitals
+    #[arg(long, group = "payload", value_name = "BYTES", value_parser = value_parser!(u32).range(1..))]
+    record_size: Option<u32>,
+    /// Values are chosen from this file
+    #[arg(long, group = "payload", value_name = "FILE")]
+    payload_file: Option<PathBuf>,
+    /// A regular expression for what is between them there
+    #[arg(long, value_name = "REGEX", default_value = "\\n")]
+    payload_delimiter: regex::Regex,
+    /// Values count up from 0
+    #[arg(long, group = "payload")]
+    payload_monotonic: bool,
+    /// Keys are numbers, in turn or at random
+    #[arg(long, value_name = "HOW", default_value = "none", value_parser = ["none", "range", "random"])]
+    key_distribution: String,
+    /// Below this one
+    #[arg(long, value_name = "COUNT", value_parser = value_parser!(u64).range(1..))]
+    record_key_range: Option<u64>,
+    /// The same seed gives the same records
+    #[arg(long, value_name = "NUMBER", default_value_t = 0)]
+    random_seed: i64,
+    /// So many records are left out of a second summary
+    #[arg(long, value_name = "COUNT", default_value_t = 0)]
+    warmup_records: u64,
+    /// How often figures are printed
+    #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = value_parser!(u64).range(1..))]
+    reporting_interval: u64,
+    /// Properties of the producer
+    #[arg(long, value_name = "KEY=VALUE", num_args = 1..)]
+    command_property: Vec<String>,
+    /// A file with those
+    #[arg(long, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+    /// Has no effect: the metrics are those of Java's client
+    #[arg(long)]
+    print_metrics: bool,
+    /// Deprecated: use --command-property
+    #[arg(long, value_name = "KEY=VALUE", num_args = 1.., conflicts_with = "command_property")]
+    producer_props: Vec<String>,
+    /// Deprecated: use --command-config
+    #[arg(long = "producer.config", value_name = "FILE", conflicts_with = "command_config")]
+    producer_config: Option<PathBuf>,
+}
+
+/// SplitMix64.
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, end: usize) -> usize {
+        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
+        let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+        usize::try_from((u128::from(mixed ^ (mixed >> 31)) * end as u128) >> 64).unwrap_or_default()
+    }
+}
+
+/// Where values come from.
+enum Values {
+    Letters { letters: Vec<u8>, size: usize },
+    Listed(Vec<String>),
+    Counted(String),
+}
+
+impl Values {
+    fn next(&mut self, number: u64, random: &mut Random) -> Option<&[u8]> {
+        match self {
+            Self::Letters { letters, size } => {
+                letters.get(random.below(letters.len() - *size + 1)..)?.get(..*size)
+            }
+            Self::Listed(all) => all.get(random.below(all.len())).map(String::as_bytes),
+            Self::Counted(last) => {
+                *last = number.to_string();
+                Some(last.as_bytes())
+            }
+        }
+    }
+}
+
+/// When a record was sent, and the size of its value.
+type Tag = (Instant, usize);
+
+/// The figures of a run.
+struct Figures {
+    all: Statistics,
+    steady: Option<Statistics>,
+    window: Statistics,
+    has_told_steady: bool,
+    every: Duration,
+}
+
+impl Figures {
+    fn take(&mut self, producer: &mut Producer<Tag>, now: Instant, out: Output) {
+        for ((sent, size), outcome) in producer.deliveries() {
+            if let Err(reason) = outcome {
+                eprintln!("ERROR a record is not written: {reason}");
+                continue;
+            }
+            let steady = self.steady.as_mut().filter(|steady| steady.began <= sent);
+            [&mut self.all, &mut self.window]
+                .into_iter()
+                .chain(steady)
+                .for_each(|it| it.note(size, now - sent));
+            if now - self.window.began >= self.every {
+                if self.steady.is_some() && !std::mem::replace(&mut self.has_told_steady, true) {
+                    out.text("In steady state.");
+                }
+                std::mem::replace(&mut self.window, Statistics::new(now)).show_window(now, out);
+            }
+        }
+    }
+}
+
+impl Tool for ProducerPerfTest {
+    const HELPED: u8 = 0;
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        demand!(self.warmup_records < self.num_records, "--warmup-records must be fewer than --num-records");
+        demand!(
+            (self.key_distribution == "none") == self.record_key_range.is_none(),
+            "--key-distribution and --record-key-range go together"
+        );
+        let mut random = Random(self.random_seed.cast_unsigned());
+        let values = self.values(&mut random, out)?;
+        let mut producer = Producer::connect(&self.properties(out)?, &self.topic).await?;
+        if self.warmup_records > 0 {
+            out.text(format!(
+                "Warmup first {} records. Steady state results will print after the complete test summary.",
+                self.warmup_records
+            ));
+        }
+        let figures = self.load(&mut producer, values, random, out).await?;
+        figures.all.show_total(false, Instant::now(), out);
+        figures.steady.iter().for_each(|steady| steady.show_total(true, Instant::now(), out));
+        Ok(())
+    }
+}
+
+impl ProducerPerfTest {
+    fn properties(&self, out: Output) -> anyhow::Result<Properties> {
+        if !self.producer_props.is_empty() {
+            out.deprecated("Option", "producer-props", "has been", "command-property");
+        }
+        if self.producer_config.is_some() {
+            out.deprecated("Option", "producer.config", "has been", "command-config");
+        }
+        let of_file =
+            Properties::of_file(self.command_config.as_deref().or(self.producer_config.as_deref()))?;
+        let mut properties = of_file.with(self.command_property.iter().chain(&self.producer_props));
+        properties.set_given("bootstrap.servers", self.bootstrap_server.as_ref());
+        properties.set_default("client.id", "perf-producer-client");
+        Ok(properties)
+    }
+
+    fn values(&self, random: &mut Random, out: Output) -> anyhow::Result<Values> {
+        if let Some(path) = &self.payload_file {
+            out.text(format!("Reading payloads from: {}", std::path::absolute(path)?.display()));
+            let text = properties::read_text(path)?;
+            let mut all: Vec<_> = self.payload_delimiter.split(&text).map(str::to_owned).collect();
+            all.pop_if(|last| last.is_empty());
+            ensure!(!all.is_empty(), "{} is empty", path.display());
+            out.text(format!("Number of records read: {}", all.len()));
+            return Ok(Values::Listed(all));
+        }
+        let Some(size) = self.record_size.map(usize::try_from).transpose()? else {
+            return Ok(Values::Counted(String::new()));
+        };
+        let needed = size.saturating_mul(usize::try_from(self.num_records)?).min(LETTERS) + size;
+        let letters = (0..needed).map(|_| b'A' + u8::try_from(random.below(26)).unwrap_or_default());
+        Ok(Values::Letters { letters: letters.collect(), size })
+    }
+
+    async fn load(
+        &self,
+        producer: &mut Producer<Tag>,
+        mut values: Values,
+        mut random: Random,
+        out: Output,
+    ) -> anyhow::Result<Figures> {
+        let (began, every, mut key) =
+            (Instant::now(), Duration::from_millis(self.reporting_interval), Vec::new());
+        let mut figures = Figures {
+            all: Statistics::new(began),
+            steady: None,
+            window: Statistics::new(began),
+            has_told_steady: false,
+            every,
+        };
+        for number in 0..self.num_records {
+            while !producer.keep_rate(self.throughput, began, number).await? {
+                figures.take(producer, Instant::now(), out);
+            }
+            let now = Instant::now();
+            if number > 0 && number == self.warmup_records {
+                figures.steady = Some(Statistics::new(now));
+            }
+            if let Some(range) = self.record_key_range {
+                key.clear();
+                write!(
+                    key,
+                    "{}",
+                    if self.key_distribution == "range" {
+                        number % range
+                    } else {
+                        random.below(usize::try_from(range)?) as u64
+                    }
+                )?;
+            }
+            let (key, value) = (self.record_key_range.map(|_| &key[..]), values.next(number, &mut random));
+            producer
+                .send(
+                    Record { timestamp: java::now(), key, value, headers: &[] },
+                    (now, value.map_or(0, <[u8]>::len)),
+                    now,
+                )
+                .await?;
+            figures.take(producer, Instant::now(), out);
+        }
+        while producer.drain().await? {
+            figures.take(producer, Instant::now(), out);
+        }
+        Ok(figures)
+    }
+}

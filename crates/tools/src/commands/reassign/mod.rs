@@ -1,0 +1,234 @@
+//! `kafka-reassign-partitions`.
+
+mod moves;
+mod plan;
+mod throttles;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{bail, ensure};
+use clap::{ArgGroup, Parser};
+use serde_json::json;
+
+use super::Tool;
+use crate::arguments::Nodes;
+use crate::client::{Client, Replica};
+use crate::output::{Output, joined, plural};
+use crate::partition::TopicPartition;
+use crate::properties::read_json;
+use plan::{Plan, TopicsFile};
+
+const ONLY_GENERATE: [&str; 4] = ["execute", "verify", "cancel", "list"];
+const ONLY_EXECUTE: [&str; 4] = ["generate", "verify", "cancel", "list"];
+
+/// Moves replicas to other brokers and into other directories.
+#[derive(Debug, Parser)]
+#[command(group = ArgGroup::new("action").required(true))]
+pub struct Reassign {
+    #[command(flatten)]
+    nodes: Nodes,
+    /// Propose a plan
+    #[arg(long, group = "action", requires_all = ["topics_to_move_json_file", "broker_list"], conflicts_with = "bootstrap_controller")]
+    generate: bool,
+    /// Begin a plan
+    #[arg(
+        long,
+        group = "action",
+        requires = "reassignment_json_file",
+        conflicts_with = "bootstrap_controller"
+    )]
+    execute: bool,
+    /// Show how far a plan is; at its end, take the limits off
+    #[arg(
+        long,
+        group = "action",
+        requires = "reassignment_json_file",
+        conflicts_with = "bootstrap_controller"
+    )]
+    verify: bool,
+    /// End a plan's moves
+    #[arg(long, group = "action", requires = "reassignment_json_file")]
+    cancel: bool,
+    /// Show all moves between brokers
+    #[arg(long, group = "action")]
+    list: bool,
+    /// The plan: {"partitions": [{"topic": "orders", "partition": 0, "replicas": [1, 2], "log_dirs": ["any",
+    /// "/b"]}]}
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["generate", "list"])]
+    reassignment_json_file: Option<PathBuf>,
+    /// The topics to plan for: {"topics": [{"topic": "orders"}]}
+    #[arg(long, value_name = "FILE", conflicts_with_all = ONLY_GENERATE)]
+    topics_to_move_json_file: Option<PathBuf>,
+    /// The brokers to plan for
+    #[arg(long, value_name = "ID,...", value_delimiter = ',', conflicts_with_all = ONLY_GENERATE)]
+    broker_list: Vec<i32>,
+    /// Plan without regard to racks
+    #[arg(long, conflicts_with_all = ONLY_GENERATE)]
+    disable_rack_aware: bool,
+    /// Limit what each broker sends and receives for moves
+    #[arg(long, value_name = "BYTES_A_SECOND", conflicts_with_all = ONLY_EXECUTE)]
+    throttle: Option<i64>,
+    /// Limit what each copies between its directories
+    #[arg(long, value_name = "BYTES_A_SECOND", conflicts_with_all = ONLY_EXECUTE)]
+    replica_alter_log_dirs_throttle: Option<i64>,
+    /// Begin although moves are under way, or change their limit
+    #[arg(long, conflicts_with_all = ONLY_EXECUTE)]
+    additional: bool,
+    /// Refuse a plan that changes the number of replicas
+    #[arg(long, conflicts_with_all = ONLY_EXECUTE)]
+    disallow_replication_factor_change: bool,
+    /// Leave the limits on
+    #[arg(long, conflicts_with_all = ["generate", "execute", "list"])]
+    preserve_throttles: bool,
+    /// How long a move between directories may take to begin
+    #[arg(long, value_name = "MS", default_value_t = 10_000, conflicts_with_all = ["generate", "verify", "list"])]
+    timeout: u32,
+}
+
+impl Tool for Reassign {
+    const FAILURE: Option<&str> = Some("Error: ");
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let mut client = self.nodes.client()?;
+        let plan = match (&self.reassignment_json_file, &self.topics_to_move_json_file) {
+            (Some(path), _) => Plan::read(read_json(path)?)?,
+            (_, Some(path)) => return self.generate(&client, path, out).await,
+            _ => return list(&client, out).await,
+        };
+        let is_over = match () {
+            () if self.execute => self.execute(&mut client, &plan, out).await.map(|()| false)?,
+            () if self.verify => moves::verify(&client, &plan, out).await?,
+            () => cancel(&client, &plan, out).await.map(|()| true)?,
+        };
+        if is_over && !self.preserve_throttles {
+            throttles::clear(&client, &plan, out).await?;
+        }
+        Ok(())
+    }
+}
+
+impl Reassign {
+    async fn generate(&self, client: &Client, file: &Path, out: Output) -> anyhow::Result<()> {
+        ensure!(
+            BTreeSet::from_iter(&self.broker_list).len() == self.broker_list.len(),
+            "--broker-list names a broker twice"
+        );
+        let topics = client.topics(&read_json::<TopicsFile>(file)?.names()).await?;
+        let current = current(client, &Vec::from_iter(topics.iter().flat_map(|topic| topic.names()))).await?;
+        let (_, mut brokers) = client.cluster(false).await?;
+        brokers.retain(|node| self.broker_list.contains(&node.id));
+        brokers.iter_mut().filter(|_| self.disable_rack_aware).for_each(|node| node.rack = None);
+        let in_racks = brokers.iter().filter(|node| node.rack.is_some()).count();
+        ensure!(
+            in_racks == 0 || in_racks == brokers.len(),
+            "some brokers have no rack: add --disable-rack-aware"
+        );
+        let (proposed, current) = (current.spread(&brokers)?.file(), current.file());
+        out.text(format!("Current partition replica assignment\n{}\n", serde_json::to_string(&current)?));
+        out.text(format!(
+            "Proposed partition reassignment configuration\n{}",
+            serde_json::to_string(&proposed)?
+        ));
+        out.json(&json!({"current": current, "proposed": proposed}));
+        Ok(())
+    }
+
+    async fn execute(&self, client: &mut Client, plan: &Plan, out: Output) -> anyhow::Result<()> {
+        ensure!(!plan.replicas.is_empty(), "the plan has no partition");
+        let moving = client.reassignments().await?;
+        ensure!(
+            self.additional || moving.is_empty(),
+            "moves are under way: add --additional to begin these, too, or to change the limit"
+        );
+        let (_, running) = client.cluster(false).await?;
+        if let Some(id) = plan.brokers().into_iter().find(|id| running.iter().all(|node| node.id != *id)) {
+            bail!("Unknown broker id {id}");
+        }
+        let current = current(client, &Vec::from_iter(plan.replicas.keys().cloned())).await?;
+        let former = serde_json::to_string(&current.file())?;
+        let advice = "Save this to use as the --reassignment-json-file option during rollback";
+        out.result(
+            &json!({"current": current.file()}),
+            format!("Current partition replica assignment\n\n{former}\n\n{advice}"),
+        );
+        let [rate, directory_rate] =
+            [self.throttle, self.replica_alter_log_dirs_throttle].map(|it| it.filter(|rate| *rate >= 0));
+        if rate.or(directory_rate).is_some() {
+            out.warning("Warning: You must run --verify periodically, until the reassignment completes, to ensure the throttle is removed.");
+        }
+        if let Some(rate) = rate {
+            throttles::between_brokers(client, (&current, plan), &moving, rate).await?;
+            out.text(format!("The inter-broker throttle limit was set to {rate} B/s"));
+        }
+        if let Some(rate) = directory_rate {
+            throttles::between_directories(client, plan, rate).await?;
+            out.text(format!("The replica-alter-dir throttle limit was set to {rate} B/s"));
+        }
+        let wanted = plan.replicas.iter().map(|(it, replicas)| (it, Some(replicas.clone())));
+        moves::reassign(client, wanted, !self.disallow_replication_factor_change).await?;
+        let (count, names) = (plan.replicas.len(), joined(plan.replicas.keys(), ","));
+        out.text(format!("Successfully started partition reassignment{} for {names}", plural(count)));
+        client.patience = Duration::from_millis(self.timeout.into());
+        Ok(moves::relocate(client, &plan.directories, out).await?)
+    }
+}
+
+/// Where the replicas of these partitions are.
+async fn current(client: &Client, partitions: &[TopicPartition]) -> anyhow::Result<Plan> {
+    let mut plan = Plan::default();
+    for (name, found) in client.partitions(partitions).await? {
+        plan.replicas.insert(name, found?.replicas);
+    }
+    let places = client.places(&Vec::from_iter(plan.brokers())).await?;
+    plan.directories
+        .extend(places.into_iter().filter_map(|(replica, places)| Some((replica, places.current?))));
+    Ok(plan)
+}
+
+async fn list(client: &Client, out: Output) -> anyhow::Result<()> {
+    let moving = client.reassignments().await?;
+    out.text(if moving.is_empty() {
+        "No partition reassignments found."
+    } else {
+        "Current partition reassignments:"
+    });
+    for (name, it) in moving {
+        let parts = [
+            ("replicas", &it.replicas),
+            ("adding", &it.adding_replicas),
+            ("removing", &it.removing_replicas),
+        ];
+        let texts = parts
+            .iter()
+            .filter(|(_, ids)| !ids.is_empty())
+            .map(|(word, ids)| format!("{word}: {}.", joined(*ids, ",")));
+        out.result(&name.with(json!(BTreeMap::from(parts))), format!("{name}: {}", joined(texts, " ")));
+    }
+    Ok(())
+}
+
+async fn cancel(client: &Client, plan: &Plan, out: Output) -> anyhow::Result<()> {
+    let mut moving = client.reassignments().await?;
+    moving.retain(|name, _| plan.replicas.contains_key(name));
+    if moving.is_empty() {
+        out.text("None of the specified partition reassignments are active.");
+    } else {
+        moves::reassign(client, moving.keys().map(|name| (name, None)), true).await?;
+        out.text(format!(
+            "Successfully cancelled partition reassignment{} for: {}",
+            plural(moving.len()),
+            joined(moving.keys(), ",")
+        ));
+        moving.keys().for_each(|name| out.json(&name.with(json!({"cancelled": true}))));
+    }
+    // A copy ends when its replica is sent to where it is.
+    let copied = moves::places(client, plan).await?.into_iter().filter(|(_, places)| places.future.is_some());
+    let back: BTreeMap<Replica, _> =
+        copied.filter_map(|(replica, places)| Some((replica, places.current?))).collect();
+    if back.is_empty() {
+        out.unended("None of the specified partition moves are active.");
+    }
+    Ok(moves::relocate(client, &back, out).await?)
+}

@@ -1,0 +1,162 @@
+//! The files of `kafka-reassign-partitions`, and the plan that it proposes. Pure.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::ensure;
+use ottla_wire::Str;
+use serde::{Deserialize, Serialize};
+
+use crate::client::{Node, Replica};
+use crate::partition::TopicPartition;
+
+/// The directory that leaves the choice to the broker.
+const ANY: &str = "any";
+
+/// A file with a plan.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct File {
+    #[serde(default)]
+    version: u8,
+    #[serde(default)]
+    partitions: Vec<Entry>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+struct Entry {
+    topic: String,
+    partition: i32,
+    replicas: Vec<i32>,
+    log_dirs: Option<Vec<String>>,
+}
+
+/// A file with topics to make a plan for.
+#[derive(Debug, Deserialize)]
+pub struct TopicsFile {
+    #[serde(default)]
+    topics: Vec<Named>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Named {
+    topic: String,
+}
+
+impl TopicsFile {
+    pub fn names(self) -> Vec<Str> {
+        self.topics.into_iter().map(|it| it.topic.into()).collect()
+    }
+}
+
+/// Where replicas are, or are to be.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// The brokers of each partition.
+    pub replicas: BTreeMap<TopicPartition, Vec<i32>>,
+    /// The directories that are not left to the brokers.
+    pub directories: BTreeMap<Replica, Str>,
+}
+
+impl Plan {
+    /// What a file says.
+    pub fn read(file: File) -> anyhow::Result<Self> {
+        let mut plan = Self::default();
+        for Entry { topic, partition, replicas, log_dirs } in file.partitions {
+            let name = TopicPartition::new(&topic.into(), partition);
+            ensure!(
+                log_dirs.as_ref().is_none_or(|it| it.len() == replicas.len()),
+                "{name}: log_dirs must be as long as replicas"
+            );
+            ensure!(!replicas.is_empty(), "{name}: replicas is empty");
+            ensure!(
+                BTreeSet::from_iter(&replicas).len() == replicas.len(),
+                "{name}: replicas names a broker twice"
+            );
+            let chosen =
+                replicas.iter().zip(log_dirs.into_iter().flatten()).filter(|(_, directory)| directory != ANY);
+            plan.directories
+                .extend(chosen.map(|(broker, directory)| (Replica(*broker, name.clone()), directory.into())));
+            ensure!(plan.replicas.insert(name.clone(), replicas).is_none(), "the file names {name} twice");
+        }
+        Ok(plan)
+    }
+
+    /// The file that says it.
+    pub fn file(&self) -> File {
+        let entry = |(it, replicas): (&TopicPartition, &Vec<i32>)| {
+            let directory = |broker: &i32| {
+                self.directories.get(&Replica(*broker, it.clone())).map_or(ANY, |it| it).to_owned()
+            };
+            let log_dirs = Some(replicas.iter().map(directory).collect());
+            Entry {
+                topic: it.topic.to_string(),
+                partition: it.partition,
+                replicas: replicas.clone(),
+                log_dirs,
+            }
+        };
+        File { version: 1, partitions: self.replicas.iter().map(entry).collect() }
+    }
+
+    /// All brokers that it names.
+    pub fn brokers(&self) -> BTreeSet<i32> {
+        self.replicas.values().flatten().copied().collect()
+    }
+
+    /// All topics that it names.
+    pub fn topics(&self) -> BTreeSet<&Str> {
+        self.replicas.keys().map(|it| &it.topic).collect()
+    }
+
+    /// The same partitions on these brokers. Each replica goes to the rack that has the fewest of its
+    /// partition, and there to the broker with the least to do. Between equals, the one that has it stays.
+    pub fn spread(&self, brokers: &[Node]) -> anyhow::Result<Self> {
+        let (mut led, mut held) = (BTreeMap::<i32, usize>::new(), BTreeMap::<i32, usize>::new());
+        let mut plan = Self::default();
+        for (name, current) in &self.replicas {
+            ensure!(
+                current.len() <= brokers.len(),
+                "{name} has {} replicas: --broker-list needs so many brokers that run",
+                current.len()
+            );
+            let mut chosen: Vec<&Node> = Vec::new();
+            for _ in current {
+                let cost = |node: &&Node| {
+                    let in_rack = chosen.iter().filter(|other| other.rack == node.rack).count();
+                    let leads = if chosen.is_empty() { led.get(&node.id) } else { None };
+                    (in_rack, leads, held.get(&node.id), !current.contains(&node.id))
+                };
+                let best = brokers
+                    .iter()
+                    .filter(|node| chosen.iter().all(|other| other.id != node.id))
+                    .min_by_key(cost);
+                chosen.extend(best);
+            }
+            chosen.iter().take(1).for_each(|node| *led.entry(node.id).or_default() += 1);
+            chosen.iter().for_each(|node| *held.entry(node.id).or_default() += 1);
+            plan.replicas.insert(name.clone(), chosen.iter().map(|node| node.id).collect());
+        }
+        Ok(plan)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn replicas_are_in_different_racks_and_leaders_are_even(racks in 1..4_i32, each in 1..4_i32, partitions in 1..40_i32) {
+            let node = |id: i32| Node { id, host: Str::new(), port: 0, rack: Some((id % racks).to_string().into()), is_fenced: false };
+            let brokers: Vec<_> = (0..racks * each).map(node).collect();
+            let replicas = (0..partitions).map(|it| (TopicPartition::new(&"t".into(), it), Vec::from_iter(0..racks))).collect();
+            let plan = Plan { replicas, ..Plan::default() }.spread(&brokers).unwrap();
+            for replicas in plan.replicas.values() {
+                prop_assert_eq!(BTreeSet::from_iter(replicas.iter().map(|id| id % racks)), BTreeSet::from_iter(0..racks));
+            }
+            let led: Vec<_> = brokers.iter().map(|node| plan.replicas.values().filter(|it| it[0] == node.id).count()).collect();
+            prop_assert!(led.iter().max().unwrap() - led.iter().min().unwrap() <= 1);
+        }
+    }
+}

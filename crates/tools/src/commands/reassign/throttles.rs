@@ -1,0 +1,99 @@
+//! The configs that limit how fast replicas move.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_wire::Str;
+
+use super::plan::Plan;
+use crate::client::{Client, Reassignment, Resource, ResourceKind, Result};
+use crate::output::{Output, joined, plural};
+use crate::partition::TopicPartition;
+
+const RATES: [&str; 2] = ["leader.replication.throttled.rate", "follower.replication.throttled.rate"];
+const REPLICAS: [&str; 2] =
+    ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"];
+const DIRECTORY_RATE: &str = "replica.alter.log.dirs.io.max.bytes.per.second";
+
+fn broker(id: i32) -> Resource {
+    Resource(ResourceKind::Broker, id.to_string().into())
+}
+
+/// Limits the brokers that send and receive for this plan, and for the moves that are under way.
+pub async fn between_brokers(
+    client: &Client,
+    (current, wanted): (&Plan, &Plan),
+    moving: &BTreeMap<TopicPartition, Reassignment>,
+    rate: i64,
+) -> Result<()> {
+    let (mut topics, mut brokers) = (BTreeMap::<&Str, [BTreeSet<String>; 2]>::new(), BTreeSet::new());
+    for name in moving.keys().chain(wanted.replicas.keys()) {
+        let (all, adding) = match moving.get(name) {
+            Some(it) => (it.replicas.clone(), it.adding_replicas.clone()),
+            None => (current.replicas.get(name).cloned().unwrap_or_default(), Vec::new()),
+        };
+        let sources: Vec<_> = all.into_iter().filter(|id| !adding.contains(id)).collect();
+        let targets = wanted
+            .replicas
+            .get(name)
+            .unwrap_or(&adding)
+            .iter()
+            .filter(|id| !sources.contains(id))
+            .copied()
+            .collect();
+        for (listed, ids) in topics.entry(&name.topic).or_default().iter_mut().zip([sources, targets]) {
+            listed.extend(ids.iter().map(|id| format!("{}:{id}", name.partition)));
+            brokers.extend(ids);
+        }
+    }
+    for (topic, lists) in topics {
+        let changes: Vec<_> = REPLICAS
+            .iter()
+            .zip(lists)
+            .map(|(key, list)| ((*key).to_owned(), Some(joined(list, ","))))
+            .collect();
+        client.alter_configs(&Resource(ResourceKind::Topic, topic.clone()), &changes).await?;
+    }
+    set(client, brokers, &RATES, Some(rate)).await
+}
+
+/// Limits the brokers that move replicas between their directories.
+pub async fn between_directories(client: &Client, wanted: &Plan, rate: i64) -> Result<()> {
+    set(client, wanted.directories.keys().map(|replica| replica.0).collect(), &[DIRECTORY_RATE], Some(rate))
+        .await
+}
+
+/// Takes the limits off all brokers that run, and off the plan's topics.
+pub async fn clear(client: &Client, plan: &Plan, out: Output) -> Result<()> {
+    let brokers: BTreeSet<_> = client.cluster(false).await?.1.iter().map(|node| node.id).collect();
+    out.text(format!(
+        "Clearing broker-level throttles on broker{} {}",
+        plural(brokers.len()),
+        joined(&brokers, ",")
+    ));
+    set(client, brokers, &[&RATES[..], &[DIRECTORY_RATE]].concat(), None).await?;
+    let topics = plan.topics();
+    out.text(format!(
+        "Clearing topic-level throttles on topic{} {}",
+        plural(topics.len()),
+        joined(&topics, ",")
+    ));
+    for topic in topics {
+        client
+            .alter_configs(
+                &Resource(ResourceKind::Topic, topic.clone()),
+                &REPLICAS.map(|key| (key.to_owned(), None)),
+            )
+            .await?;
+    }
+    Ok(())
+}
+
+async fn set(client: &Client, brokers: BTreeSet<i32>, keys: &[&str], rate: Option<i64>) -> Result<()> {
+    let changes: Vec<_> =
+        keys.iter().map(|key| ((*key).to_owned(), rate.map(|rate| rate.to_string()))).collect();
+    // A broker that is down is often the very reason for a move.
+    for node in client.cluster(false).await?.1.iter().filter(|node| brokers.contains(&node.id)) {
+        client.alter_configs(&broker(node.id), &changes).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,160 @@
+//! `kafka-server-start` and `kafka-storage`. What writes to a node's directories is left to `ottla-broker`.
+
+use std::collections::BTreeMap;
+use std::ffi::{OsStr, OsString};
+use std::os::unix::process::CommandExt as _;
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, bail, ensure};
+use clap::{Parser, Subcommand};
+use ottla_config::{Config, Sources};
+use serde_json::json;
+
+use super::Tool;
+use super::features::Known;
+use crate::output::{Output, joined, plural};
+use crate::properties::Properties;
+
+const BROKER: &str = "ottla-broker";
+const NO_BROKER: &str = "ottla-broker cannot be started: it must be beside this program, or on the PATH";
+
+/// Starts a node.
+#[derive(Debug, Parser)]
+pub struct ServerStart {
+    /// Start it in the background, with its output in $LOG_DIR/kafkaServer.out, or ./logs
+    #[arg(long)]
+    daemon: bool,
+    /// Its configuration
+    #[arg(value_name = "SERVER.PROPERTIES")]
+    file: PathBuf,
+    /// Sets a key; may be repeated
+    #[arg(long = "override", value_name = "KEY=VALUE")]
+    overrides: Vec<String>,
+}
+
+/// Prepares and shows a node's log directories.
+#[derive(Debug, Parser)]
+pub struct Storage {
+    #[command(subcommand)]
+    action: Action,
+}
+
+#[derive(Debug, Subcommand)]
+enum Action {
+    /// Show which node and cluster the directories belong to
+    Info {
+        /// The node's configuration
+        #[arg(long, short, value_name = "FILE")]
+        config: PathBuf,
+    },
+    /// Prepare the directories
+    #[command(disable_help_flag = true)]
+    Format {
+        #[arg(allow_hyphen_values = true)]
+        options: Vec<OsString>,
+    },
+    /// Print a new cluster id
+    RandomUuid,
+    #[command(flatten)]
+    Known(Known),
+}
+
+fn broker<T: AsRef<OsStr>>(arguments: impl IntoIterator<Item = T>) -> Command {
+    let beside =
+        std::env::current_exe().ok().map(|own| own.with_file_name(BROKER)).filter(|path| path.exists());
+    let mut command = Command::new(beside.unwrap_or_else(|| BROKER.into()));
+    command.args(arguments);
+    command
+}
+
+impl Tool for ServerStart {
+    async fn run(self, _: Output) -> anyhow::Result<()> {
+        let mut command = broker([&self.file]);
+        command.args(self.overrides.iter().flat_map(|pair| ["--override", pair]));
+        if !self.daemon {
+            return Err(command.exec()).context(NO_BROKER);
+        }
+        let directory = PathBuf::from(std::env::var_os("LOG_DIR").unwrap_or_else(|| "logs".into()));
+        let log = std::fs::create_dir_all(&directory)
+            .and_then(|()| std::fs::File::create(directory.join("kafkaServer.out")));
+        let log = log.with_context(|| format!("{} cannot be written: set LOG_DIR", directory.display()))?;
+        // In a group of its own, so that the terminal's Ctrl-C does not reach it.
+        command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log).process_group(0);
+        command.spawn().map(drop).context(NO_BROKER)
+    }
+}
+
+impl Tool for Storage {
+    const HELPED: u8 = 0;
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        match self.action {
+            Action::Info { config } => info(config, out),
+            Action::Known(known) => known.show(out),
+            Action::Format { options } => Err(broker(["format"]).args(options).exec()).context(NO_BROKER),
+            Action::RandomUuid => {
+                let said = broker(["random-uuid"]).stderr(Stdio::inherit()).output().context(NO_BROKER)?;
+                ensure!(said.status.success(), "there is no id");
+                let id = String::from_utf8(said.stdout)?;
+                out.result(&json!({"id": id.trim()}), id.trim());
+                Ok(())
+            }
+        }
+    }
+}
+
+fn info(file: PathBuf, out: Output) -> anyhow::Result<()> {
+    let environment = std::env::vars_os()
+        .filter_map(|(key, value)| Some((key.into_string().ok()?, value.into_string().ok()?)));
+    let sources = Sources {
+        file: Some(file),
+        environment: environment.collect(),
+        host_name: "localhost".to_owned(),
+        ..Sources::default()
+    };
+    let config = Config::load(&sources)?.config;
+    let mut directories: Vec<_> = config.log_dirs.iter().chain([&config.metadata_log_dir]).collect();
+    directories.sort();
+    directories.dedup();
+    let (mut identity, mut problems) = (None, Vec::new());
+    for directory in &directories {
+        problems.extend(compare(directory, &mut identity).err().map(|problem| problem.to_string()));
+    }
+    let found: Vec<_> =
+        directories.iter().filter(|it| it.is_dir()).map(|it| it.display().to_string()).collect();
+    if !found.is_empty() {
+        out.text(format!(
+            "Found log director{}:\n  {}\n",
+            if found.len() == 1 { "y" } else { "ies" },
+            found.join("\n  ")
+        ));
+    }
+    if let Some(identity) = &identity {
+        out.text(format!(
+            "Found metadata: {{{}}}\n",
+            joined(identity.iter().map(|(key, value)| format!("{key}={value}")), ", ")
+        ));
+    }
+    out.json(&json!({"directories": found, "metadata": identity, "problems": problems}));
+    if !problems.is_empty() {
+        out.text(format!("Found problem{}:\n  {}\n", plural(problems.len()), problems.join("\n  ")));
+        bail!("not all directories are ready");
+    }
+    Ok(())
+}
+
+/// Reads a directory's `meta.properties`. It must name the node that the `first` one names.
+fn compare(directory: &Path, first: &mut Option<BTreeMap<String, String>>) -> anyhow::Result<()> {
+    let (shown, file) = (directory.display(), directory.join("meta.properties"));
+    ensure!(directory.exists(), "{shown} does not exist");
+    ensure!(directory.is_dir(), "{shown} is not a directory");
+    ensure!(file.exists(), "{shown} is not formatted.");
+    let own = Properties::of_file(Some(&file))?.0;
+    let first = first.get_or_insert_with(|| own.clone());
+    for what in ["cluster", "node"] {
+        let key = format!("{what}.id");
+        ensure!(first.get(&key) == own.get(&key), "Mismatched {what} IDs between storage directories.");
+    }
+    Ok(())
+}

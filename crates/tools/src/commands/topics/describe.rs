@@ -1,0 +1,154 @@
+//! `kafka-topics --describe`.
+
+use std::collections::BTreeMap;
+
+use clap::Args;
+use ottla_wire::ErrorCode;
+use ottla_wire::messages::describe_configs_response::DescribeConfigsResourceResult as Config;
+use serde_json::{Value, json};
+
+use crate::client::{Client, Partition, Reassignment, Resource, ResourceKind, Topic};
+use crate::output::{Output, joined, or};
+use crate::partition::TopicPartition;
+
+/// The source of a config that nobody has set.
+const DEFAULT: i8 = 5;
+const NOT_WITH: [&str; 5] = ["list", "create", "alter", "delete", "topics_with_overrides"];
+
+/// What is described.
+#[derive(Debug, Args)]
+pub struct Shown {
+    /// Only partitions with a replica that is not in sync
+    #[arg(long, conflicts_with_all = NOT_WITH)]
+    under_replicated_partitions: bool,
+    /// Only partitions without a leader
+    #[arg(long, conflicts_with_all = NOT_WITH)]
+    unavailable_partitions: bool,
+    /// Only partitions with fewer in sync than min.insync.replicas
+    #[arg(long, conflicts_with_all = NOT_WITH)]
+    under_min_isr_partitions: bool,
+    /// Only partitions with just so many in sync
+    #[arg(long, conflicts_with_all = NOT_WITH)]
+    at_min_isr_partitions: bool,
+    /// Only topics with a config that is not the default, without their partitions
+    #[arg(long, conflicts_with_all = ["list", "create", "alter", "delete"])]
+    topics_with_overrides: bool,
+    /// The most partitions in one answer of a broker
+    #[arg(long, value_name = "COUNT", default_value_t = 2000)]
+    partition_size_limit_per_response: i32,
+}
+
+/// A partition with what is happening to it.
+struct Described<'a> {
+    name: TopicPartition,
+    state: &'a Partition,
+    moving: Option<&'a Reassignment>,
+}
+
+impl Shown {
+    /// Kafka shows no eligible leader replicas of a topic that is asked for `by_id`.
+    pub(super) async fn describe(
+        &self,
+        client: &Client,
+        mut topics: Vec<Topic>,
+        by_id: bool,
+        out: Output,
+    ) -> anyhow::Result<()> {
+        if !by_id {
+            client.describe_fully(&mut topics, self.partition_size_limit_per_response).await?;
+        }
+        let resources: Vec<_> =
+            topics.iter().map(|it| Resource(ResourceKind::Topic, it.name.clone())).collect();
+        let configs = client.configs(&resources).await?;
+        let moves = match client.reassignments().await {
+            Err(error) if error.is(ErrorCode::ClusterAuthorizationFailed) => BTreeMap::new(),
+            moves => moves?,
+        };
+        for (topic, configs) in topics.iter().zip(configs) {
+            let described = |(name, state)| Described { moving: moves.get(&name), name, state };
+            let partitions: Vec<_> = topic.names().zip(topic.partitions.values()).map(described).collect();
+            self.show(topic, partitions, &configs, out);
+        }
+        Ok(())
+    }
+
+    fn show(&self, topic: &Topic, mut partitions: Vec<Described<'_>>, configs: &[Config], out: Output) {
+        let set = configs.iter().filter(|it| it.config_source != DEFAULT);
+        let set: BTreeMap<_, _> = set.map(|it| (&*it.name, it.value.as_deref())).collect();
+        let factor = partitions.first().map_or(0, Described::replication_factor);
+        let min_isr = configs
+            .iter()
+            .find(|it| it.name == "min.insync.replicas")
+            .and_then(|it| it.value.as_ref()?.parse().ok());
+        partitions.retain(|it| self.shows(it, min_isr.unwrap_or(1)));
+        if (self.topics_with_overrides && set.is_empty()) || (self.is_filtered() && partitions.is_empty()) {
+            return;
+        }
+        if !self.is_filtered() {
+            let pairs = joined(set.iter().map(|(key, value)| format!("{key}={}", or(*value, "null"))), ",");
+            let (name, id, count) = (&topic.name, topic.id, topic.partitions.len());
+            out.text(format!("Topic: {name}\tTopicId: {id}\tPartitionCount: {count}\tReplicationFactor: {factor}\tConfigs: {pairs}"));
+        }
+        partitions.iter().for_each(|it| out.text(it.line()));
+        out.json(&json!({
+            "topic": &*topic.name, "topicId": topic.id.to_string(), "partitionCount": topic.partitions.len(),
+            "replicationFactor": factor, "configs": set, "partitions": Value::from_iter(partitions.iter().map(Described::json)),
+        }));
+    }
+
+    fn is_filtered(&self) -> bool {
+        self.under_replicated_partitions
+            || self.unavailable_partitions
+            || self.under_min_isr_partitions
+            || self.at_min_isr_partitions
+    }
+
+    fn shows(&self, partition: &Described<'_>, min_isr: usize) -> bool {
+        let (in_sync, is_led) = (partition.state.isr.len(), partition.state.leader.is_some());
+        (!self.is_filtered() && !self.topics_with_overrides)
+            || (self.under_replicated_partitions && in_sync < partition.replication_factor())
+            || (self.unavailable_partitions && !is_led)
+            || (self.under_min_isr_partitions && (!is_led || in_sync < min_isr))
+            || (self.at_min_isr_partitions && in_sync == min_isr)
+    }
+}
+
+impl Described<'_> {
+    /// Replicas that are being added do not count yet.
+    fn replication_factor(&self) -> usize {
+        let is_new = |id: &&i32| self.moving.is_some_and(|it| it.adding_replicas.contains(id));
+        self.state.replicas.iter().filter(|id| !is_new(id)).count()
+    }
+
+    fn line(&self) -> String {
+        let Partition { leader, replicas, isr, elr, last_known_elr } = self.state;
+        let ids = |ids: &Vec<i32>| joined(ids, ",");
+        let moving = self.moving.map(|it| {
+            format!(
+                "\tAdding Replicas: {}\tRemoving Replicas: {}",
+                ids(&it.adding_replicas),
+                ids(&it.removing_replicas)
+            )
+        });
+        format!(
+            "\tTopic: {}\tPartition: {}\tLeader: {}\tReplicas: {}\tIsr: {}{}\tElr: {}\tLastKnownElr: {}",
+            self.name.topic,
+            self.name.partition,
+            or(*leader, "none"),
+            ids(replicas),
+            ids(isr),
+            moving.unwrap_or_default(),
+            or(elr.as_ref().map(ids), "N/A"),
+            or(last_known_elr.as_ref().map(ids), "N/A"),
+        )
+    }
+
+    fn json(&self) -> Value {
+        let Partition { leader, replicas, isr, elr, last_known_elr } = self.state;
+        json!({
+            "partition": self.name.partition, "leader": leader, "replicas": replicas, "isr": isr, "elr": elr,
+            "lastKnownElr": last_known_elr, "addingReplicas": self.moving.map(|it| &it.adding_replicas),
+            "removingReplicas": self.moving.map(|it| &it.removing_replicas),
+        })
+    }
+}

@@ -1,0 +1,234 @@
+//! `kafka-topics`.
+
+mod describe;
+
+use anyhow::{bail, ensure};
+use clap::{ArgGroup, Parser};
+use ottla_wire::messages::create_partitions_request::{CreatePartitionsAssignment, CreatePartitionsTopic};
+use ottla_wire::messages::create_topics_request::{
+    CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
+};
+use ottla_wire::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
+use ottla_wire::{ErrorCode, Uuid};
+use serde_json::json;
+
+use super::Tool;
+use crate::arguments::{Brokers, demand};
+use crate::client::{Client, Topic, check};
+use crate::java;
+use crate::output::{Output, joined};
+
+/// Creates, lists, describes, grows and deletes topics.
+#[derive(Debug, Parser)]
+#[command(group = ArgGroup::new("action").required(true))]
+pub struct Topics {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// List the names of topics
+    #[arg(long, group = "action")]
+    list: bool,
+    /// Show topics with their partitions
+    #[arg(long, group = "action")]
+    describe: bool,
+    /// Create a topic
+    #[arg(long, group = "action", requires = "topic")]
+    create: bool,
+    /// Give topics more partitions
+    #[arg(long, group = "action", requires_all = ["topic", "partitions"])]
+    alter: bool,
+    /// Delete topics
+    #[arg(long, group = "action", requires = "topic")]
+    delete: bool,
+    /// The topic. Except with --create, a regular expression
+    #[arg(long)]
+    topic: Option<String>,
+    /// The id of the topic to describe
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    topic_id: Option<String>,
+    /// A config of the new topic; may be repeated
+    #[arg(long, value_name = "KEY=VALUE", conflicts_with_all = ["list", "describe", "delete"])]
+    config: Vec<String>,
+    /// Has no effect: see kafka-configs
+    #[arg(long, value_name = "KEY")]
+    delete_config: Vec<String>,
+    /// How many partitions the topic is to have
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["list", "describe", "delete"])]
+    partitions: Option<i32>,
+    /// How many replicas each partition is to have
+    #[arg(long, value_name = "COUNT", conflicts_with_all = ["list", "describe", "delete", "alter"])]
+    replication_factor: Option<i32>,
+    /// The brokers of each partition, such as 1:2,2:3
+    #[arg(long, value_name = "BROKERS", conflicts_with_all = ["list", "describe", "delete", "replication_factor"])]
+    replica_assignment: Option<String>,
+    #[command(flatten)]
+    shown: describe::Shown,
+    /// Do not fail if there is no such topic
+    #[arg(long, conflicts_with_all = ["list", "create"])]
+    if_exists: bool,
+    /// Do not fail if the topic is there
+    #[arg(long, conflicts_with_all = ["list", "describe", "delete", "alter"])]
+    if_not_exists: bool,
+    /// Leave out the brokers' own topics
+    #[arg(long, conflicts_with_all = ["create", "delete", "alter"])]
+    exclude_internal: bool,
+}
+
+impl Tool for Topics {
+    const FAILURE: Option<&str> = Some("Error while executing topic command : ");
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        self.check(out)?;
+        let client = self.brokers.client()?;
+        if self.create {
+            return self.create(&client, out).await;
+        }
+        let topics = self.chosen(&client).await?;
+        if self.list {
+            topics.iter().for_each(|topic| out.json(&json!({"topic": &*topic.name})));
+            out.text(joined(topics.iter().map(|topic| &topic.name), "\n"));
+            return Ok(());
+        }
+        match () {
+            () if topics.is_empty() => Ok(()),
+            () if self.describe => self.shown.describe(&client, topics, self.id()?.is_some(), out).await,
+            () if self.alter => self.grow(&client, &topics, out).await,
+            () => delete(&client, &topics, out).await,
+        }
+    }
+}
+
+impl Topics {
+    fn check(&self, out: Output) -> anyhow::Result<()> {
+        if !self.delete_config.is_empty() {
+            eprintln!("--delete-config has no effect: use kafka-configs --alter --delete-config");
+        }
+        demand!(
+            !self.alter || self.config.is_empty(),
+            "--alter changes no config: use kafka-configs --alter"
+        );
+        let is_placed_twice = self.create && self.replica_assignment.is_some() && self.partitions.is_some();
+        demand!(
+            !is_placed_twice,
+            "--replica-assignment says how many partitions there are: leave out --partitions"
+        );
+        let named = (self.topic.is_some(), self.topic_id.is_some());
+        demand!(!self.if_exists || named != (false, false), "--if-exists needs --topic or --topic-id");
+        if self.describe && self.if_exists && named == (true, true) {
+            out.warning("Only topic id will be used when both --topic and --topic-id are specified and topicId is not Uuid.ZERO_UUID");
+        }
+        Ok(())
+    }
+
+    fn id(&self) -> anyhow::Result<Option<Uuid>> {
+        let id = self.topic_id.as_deref().filter(|_| self.describe).map(str::parse::<Uuid>).transpose()?;
+        Ok(id.filter(|id| !id.is_zero()))
+    }
+
+    /// The topics that the id or the pattern names.
+    async fn chosen(&self, client: &Client) -> anyhow::Result<Vec<Topic>> {
+        let (id, pattern) = (self.id()?, java::topic_pattern(self.topic.as_deref().unwrap_or(".*"))?);
+        let mut topics = client.all_topics().await?;
+        topics.retain(|it| id.map_or_else(|| pattern.is_match(&it.name), |id| it.id == id));
+        topics.retain(|it| !(self.exclude_internal && it.is_internal));
+        match (id, self.topic.as_deref()) {
+            _ if !topics.is_empty() || self.if_exists || self.list => Ok(topics),
+            (Some(id), _) => bail!("TopicId '{id}' does not exist as expected"),
+            (None, None | Some("")) => Ok(topics),
+            (None, Some(name)) => bail!("Topic '{name}' does not exist as expected"),
+        }
+    }
+
+    async fn create(&self, client: &Client, out: Output) -> anyhow::Result<()> {
+        let topic = self.new_topic()?;
+        let name = topic.name.clone();
+        if name.contains(['.', '_']) {
+            out.warning(
+                "WARNING: Due to limitations in metric names, topics with a period ('.') or underscore ('_') could \
+                 collide. To avoid issues it is best to use either, but not both.",
+            );
+        }
+        let request = CreateTopicsRequest {
+            topics: vec![topic],
+            timeout_ms: client.timeout_ms(),
+            ..Default::default()
+        };
+        let made = client.ask(&request).await?.topics.pop().unwrap_or_default();
+        match check(made.error_code, made.error_message.as_ref()) {
+            Ok(()) => {
+                out.result(&json!({"topic": &*name, "created": true}), format!("Created topic {name}."));
+            }
+            Err(refusal) if self.if_not_exists && refusal.code == ErrorCode::TopicAlreadyExists => {
+                out.json(&json!({"topic": &*name, "created": false}));
+            }
+            Err(refusal) => bail!(refusal),
+        }
+        Ok(())
+    }
+
+    fn new_topic(&self) -> anyhow::Result<CreatableTopic> {
+        let factor =
+            self.replication_factor.map_or(Some(-1), |it| i16::try_from(it).ok().filter(|it| *it > 0));
+        let Some(replication_factor) = factor else { bail!("--replication-factor must be from 1 to 32767") };
+        ensure!(self.partitions.is_none_or(|count| count > 0), "--partitions must be at least 1");
+        let assignment = |(partition_index, broker_ids)| CreatableReplicaAssignment {
+            partition_index,
+            broker_ids,
+            ..Default::default()
+        };
+        let config = |pair: &String| match pair.split_once('=') {
+            Some((name, value)) if !value.is_empty() => Ok(CreatableTopicConfig {
+                name: name.trim().into(),
+                value: Some(value.trim().into()),
+                ..Default::default()
+            }),
+            _ => bail!("--config {pair}: write KEY=VALUE"),
+        };
+        Ok(CreatableTopic {
+            name: self.topic.as_deref().unwrap_or_default().into(),
+            num_partitions: self.partitions.unwrap_or(-1),
+            replication_factor,
+            assignments: (0..).zip(self.assignment()?).map(assignment).collect(),
+            configs: self.config.iter().map(config).collect::<Result<_, _>>()?,
+            ..Default::default()
+        })
+    }
+
+    /// The brokers of each partition; empty where the controller is to choose.
+    fn assignment(&self) -> anyhow::Result<Vec<Vec<i32>>> {
+        let text = self.replica_assignment.as_deref().unwrap_or_default();
+        let brokers = |partition: &str| partition.split(':').map(|id| id.trim().parse()).collect();
+        let read: Result<_, _> = text.split_terminator(',').map(brokers).collect();
+        read.or_else(|_| bail!("--replica-assignment {text}: write ids of brokers, such as 1:2,2:3"))
+    }
+
+    async fn grow(&self, client: &Client, topics: &[Topic], out: Output) -> anyhow::Result<()> {
+        let (count, assignment) = (self.partitions.unwrap_or_default(), self.assignment()?);
+        let brokers =
+            |ids: &Vec<i32>| CreatePartitionsAssignment { broker_ids: ids.clone(), ..Default::default() };
+        let entry = |topic: &Topic| CreatePartitionsTopic {
+            name: topic.name.clone(),
+            count,
+            assignments: (!assignment.is_empty())
+                .then(|| assignment.iter().skip(topic.partitions.len()).map(brokers).collect()),
+            ..Default::default()
+        };
+        let topics = topics.iter().map(entry).collect();
+        let request =
+            CreatePartitionsRequest { topics, timeout_ms: client.timeout_ms(), ..Default::default() };
+        for result in client.ask(&request).await?.results {
+            check(result.error_code, result.error_message.as_ref())?;
+            out.json(&json!({"topic": &*result.name, "partitions": count}));
+        }
+        Ok(())
+    }
+}
+
+async fn delete(client: &Client, topics: &[Topic], out: Output) -> anyhow::Result<()> {
+    let topic_names = topics.iter().map(|topic| topic.name.clone()).collect();
+    let request = DeleteTopicsRequest { topic_names, timeout_ms: client.timeout_ms(), ..Default::default() };
+    for result in client.ask(&request).await?.responses {
+        check(result.error_code, result.error_message.as_ref())?;
+        out.json(&json!({"topic": result.name.as_deref(), "deleted": true}));
+    }
+    Ok(())
+}

@@ -1,0 +1,167 @@
+//! `kafka-verifiable-consumer`.
+
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Parser;
+use serde_json::{Value, json};
+
+use super::Tool;
+use super::verifiable_producer::event;
+use crate::arguments::Brokers;
+use crate::consumer::{Consumed, Consumer, Rebalance, Subscription};
+use crate::output::Output;
+use crate::partition::TopicPartition;
+use crate::properties::Properties;
+use crate::signals::{Interrupted, Signals};
+
+/// Records are told of and committed so many at a time, as with Java's `max.poll.records`.
+const AT_ONCE: u64 = 500;
+
+/// Reads a topic in a group, and tells in JSON of rebalances, records and commits.
+#[derive(Debug, Parser)]
+#[command(infer_long_args = true)]
+pub struct VerifiableConsumer {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// The topic
+    #[arg(long)]
+    topic: String,
+    /// The group
+    #[arg(long, value_name = "GROUP")]
+    group_id: String,
+    /// The id of a static member
+    #[arg(long, value_name = "ID")]
+    group_instance_id: Option<String>,
+    /// Only classic
+    #[arg(long, value_name = "PROTOCOL")]
+    group_protocol: Option<String>,
+    /// Kafka's RangeAssignor or RoundRobinAssignor
+    #[arg(long, value_name = "CLASS")]
+    assignment_strategy: Option<String>,
+    /// End after so many records; -1 is no end
+    #[arg(long, value_name = "COUNT", default_value_t = -1)]
+    max_messages: i64,
+    /// session.timeout.ms
+    #[arg(long, value_name = "MS")]
+    session_timeout: Option<u32>,
+    /// auto.offset.reset
+    #[arg(long, value_name = "POLICY", default_value = "earliest")]
+    reset_policy: String,
+    /// Commit by the clock, and tell of no commit
+    #[arg(long)]
+    enable_autocommit: bool,
+    /// Tell of each record
+    #[arg(long)]
+    verbose: bool,
+    /// How long the end waits for the group's coordinator
+    #[arg(long, value_name = "MS", default_value_t = 30_000)]
+    close_timeout: u32,
+    /// Deprecated: use --command-config
+    #[arg(long = "consumer.config", value_name = "FILE", conflicts_with = "command_config")]
+    consumer_config: Option<PathBuf>,
+}
+
+impl Tool for VerifiableConsumer {
+    const HELPED: u8 = 0;
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        if self.consumer_config.is_some() {
+            out.deprecated("Option", "consumer.config", "has been", "command-config");
+        }
+        let mut consumer =
+            Consumer::new(&self.properties()?, Subscription::Topic(self.topic.as_str().into()))?;
+        let mut signals = Signals::catch()?;
+        event("startup_complete", &json!({}));
+        let read = signals.unless(self.read(&mut consumer)).await;
+        let is_interrupted = read.as_ref().is_err_and(anyhow::Error::is::<Interrupted>);
+        if is_interrupted {
+            event("shutdown_requested", &json!({}));
+        }
+        let closed = signals.unless(consumer.close(Duration::from_millis(self.close_timeout.into()))).await;
+        closed
+            .iter()
+            .filter(|revoked| !revoked.is_empty())
+            .for_each(|revoked| tell("partitions_revoked", revoked));
+        event("shutdown_complete", &json!({}));
+        if !is_interrupted {
+            // Apache's tells this whenever its JVM ends.
+            event("shutdown_requested", &json!({}));
+        }
+        read.and(closed.map(drop))
+    }
+}
+
+fn tell(name: &str, partitions: &[TopicPartition]) {
+    event(name, &json!({"partitions": Value::from_iter(partitions.iter().map(|it| it.with(json!({}))))}));
+}
+
+impl VerifiableConsumer {
+    fn properties(&self) -> anyhow::Result<Properties> {
+        let mut properties = self.brokers.properties_or(self.consumer_config.as_deref())?;
+        properties.set("group.id", &self.group_id);
+        properties.set("auto.offset.reset", &self.reset_policy);
+        properties.set("enable.auto.commit", self.enable_autocommit);
+        properties.set_given("group.instance.id", self.group_instance_id.as_ref());
+        properties.set_given("group.protocol", self.group_protocol.as_ref());
+        properties.set_given("partition.assignment.strategy", self.assignment_strategy.as_ref());
+        properties.set_given("session.timeout.ms", self.session_timeout);
+        Ok(properties)
+    }
+
+    async fn read(&self, consumer: &mut Consumer) -> anyhow::Result<()> {
+        let mut left = u64::try_from(self.max_messages).unwrap_or(u64::MAX);
+        while left > 0 {
+            match consumer.poll().await? {
+                Some(Rebalance::Assigned(partitions)) => tell("partitions_assigned", &partitions),
+                Some(Rebalance::Revoked(partitions)) => tell("partitions_revoked", &partitions),
+                None => {}
+            }
+            let runs = self.take(consumer, left.min(AT_ONCE))?;
+            let count: u64 = runs.values().map(|(count, ..)| count).sum();
+            if count == 0 {
+                continue;
+            }
+            left -= count;
+            let summaries = runs.iter().map(|(it, (count, min, max))| {
+                it.with(json!({"count": count, "minOffset": min, "maxOffset": max}))
+            });
+            event("records_consumed", &json!({"count": count, "partitions": Value::from_iter(summaries)}));
+            if !self.enable_autocommit {
+                let offsets = Value::from_iter(
+                    runs.iter().map(|(it, (.., max))| it.with(json!({"offset": max.saturating_add(1)}))),
+                );
+                match consumer.commit().await {
+                    Ok(()) => event("offsets_committed", &json!({"offsets": offsets, "success": true})),
+                    Err(error) => event(
+                        "offsets_committed",
+                        &json!({"offsets": offsets, "success": false, "error": error.to_string()}),
+                    ),
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes at most so many records. Returns their number by partition, with the first and the last offset.
+    fn take(
+        &self,
+        consumer: &mut Consumer,
+        most: u64,
+    ) -> anyhow::Result<BTreeMap<TopicPartition, (u64, i64, i64)>> {
+        let mut runs = BTreeMap::new();
+        for _ in 0..most {
+            let Some(Consumed { partition, record, .. }) = consumer.next()? else { break };
+            if self.verbose {
+                let text =
+                    |field: &Option<Bytes>| field.as_ref().map(|it| String::from_utf8_lossy(it).into_owned());
+                event("record_data", &partition.with(json!({"key": text(&record.key), "value": text(&record.value), "offset": record.offset})));
+            }
+            let (count, _, last) = runs.entry(partition).or_insert((0, record.offset, 0));
+            (*count, *last) = (*count + 1, record.offset);
+        }
+        Ok(runs)
+    }
+}

@@ -1,0 +1,134 @@
+//! `kafka-verifiable-producer`.
+
+use std::path::PathBuf;
+
+use clap::Parser;
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::Tool;
+use crate::arguments::Brokers;
+use crate::java;
+use crate::output::Output;
+use crate::producer::{Producer, Record};
+use crate::signals::Signals;
+
+/// Writes rising numbers, and tells of each in JSON whether it was acknowledged.
+#[derive(Debug, Parser)]
+#[command(infer_long_args = true)]
+pub struct VerifiableProducer {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// The topic
+    #[arg(long)]
+    topic: String,
+    /// How many records; -1 is no end
+    #[arg(long, value_name = "COUNT", default_value_t = -1)]
+    max_messages: i64,
+    /// The most records a second; -1 is no limit
+    #[arg(long, value_name = "RATE", default_value_t = -1)]
+    throughput: i32,
+    /// acks
+    #[arg(long, default_value = "-1", value_parser = ["0", "1", "-1"])]
+    acks: String,
+    /// Values are this number, a dot, and the count
+    #[arg(long, value_name = "NUMBER")]
+    value_prefix: Option<i32>,
+    /// Keys count up to below this number, again and again
+    #[arg(long, value_name = "COUNT")]
+    repeating_keys: Option<u64>,
+    /// The time of the first record, in ms since 1970
+    #[arg(long, value_name = "MS", default_value_t = -1)]
+    message_create_time: i64,
+    /// Deprecated: use --command-config
+    #[arg(long = "producer.config", value_name = "FILE", conflicts_with = "command_config")]
+    producer_config: Option<PathBuf>,
+}
+
+/// A record's key and its value.
+type Tag = (Option<String>, String);
+
+/// Prints an event: its time and its name first, then the `fields` of an object.
+pub(super) fn event(name: &str, fields: &Value) {
+    let fields = fields.as_object().into_iter().flatten().map(|(name, value)| format!(",\"{name}\":{value}"));
+    Output::Text.text(format!(
+        "{{\"timestamp\":{},\"name\":\"{name}\"{}}}",
+        java::now(),
+        fields.collect::<String>()
+    ));
+}
+
+impl Tool for VerifiableProducer {
+    const HELPED: u8 = 0;
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        if self.producer_config.is_some() {
+            out.deprecated("Option", "producer.config", "has been", "command-config");
+        }
+        let mut properties = self.brokers.properties_or(self.producer_config.as_deref())?;
+        properties.set_default("acks", &self.acks);
+        properties.set_default("retries", 0);
+        let mut producer = Producer::connect(&properties, &self.topic).await?;
+        let (mut signals, began, mut counts) = (Signals::catch()?, Instant::now(), (0, 0));
+        event("startup_complete", &json!({}));
+        let sent = signals.unless(self.send(&mut producer, began, &mut counts)).await;
+        let flushed = signals.unless(producer.flush()).await;
+        let (sent_count, acked) = (counts.0, counts.1 + self.report(&mut producer));
+        event("shutdown_complete", &json!({}));
+        let rate = acked as f64 / began.elapsed().as_secs_f64();
+        event(
+            "tool_data",
+            &json!({"sent": sent_count, "acked": acked, "target_throughput": self.throughput, "avg_throughput": rate}),
+        );
+        sent.and(flushed)
+    }
+}
+
+impl VerifiableProducer {
+    async fn send(
+        &self,
+        producer: &mut Producer<Tag>,
+        began: Instant,
+        (sent, acked): &mut (u64, u64),
+    ) -> anyhow::Result<()> {
+        let shift = if self.message_create_time < 0 { 0 } else { self.message_create_time - java::now() };
+        while *sent < u64::try_from(self.max_messages).unwrap_or(u64::MAX) {
+            if producer.keep_rate(self.throughput.into(), began, *sent).await? {
+                let key =
+                    self.repeating_keys.map(|count| sent.checked_rem(count).unwrap_or(*sent).to_string());
+                let value =
+                    self.value_prefix.map_or_else(|| sent.to_string(), |prefix| format!("{prefix}.{sent}"));
+                let timestamp = java::now().saturating_add(shift);
+                let record = Record {
+                    timestamp,
+                    key: key.as_ref().map(String::as_bytes),
+                    value: Some(value.as_bytes()),
+                    headers: &[],
+                };
+                *sent += 1;
+                producer.send(record, (key.clone(), value.clone()), Instant::now()).await?;
+            }
+            *acked += self.report(producer);
+        }
+        Ok(())
+    }
+
+    /// Returns how many were acknowledged.
+    fn report(&self, producer: &mut Producer<Tag>) -> u64 {
+        let tell = |((key, value), outcome): (Tag, crate::producer::Outcome)| {
+            let topic = &self.topic;
+            match &outcome {
+                Ok((partition, offset)) => event(
+                    "producer_send_success",
+                    &json!({"key": key, "value": value, "topic": topic, "partition": partition, "offset": offset}),
+                ),
+                Err(reason) => event(
+                    "producer_send_error",
+                    &json!({"key": key, "value": value, "topic": topic, "exception": null, "message": &**reason}),
+                ),
+            }
+            u64::from(outcome.is_ok())
+        };
+        producer.deliveries().map(tell).sum()
+    }
+}

@@ -1,0 +1,153 @@
+//! Turns what a broker sends of a partition into records. Pure.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use ottla_log::compression::decompress_bounded;
+use ottla_wire::batch::{Batch, BatchError, BatchRecord, RecordIter, TimestampType, batches};
+use ottla_wire::messages::fetch_response::AbortedTransaction;
+
+use crate::partition::TopicPartition;
+
+/// The most that the records of one batch may unpack to, in bytes.
+const LARGEST: usize = 1 << 30;
+
+/// A record that was read.
+#[derive(Debug)]
+pub struct Consumed {
+    pub partition: TopicPartition,
+    pub timestamp_type: TimestampType,
+    pub record: BatchRecord,
+}
+
+/// The records of a batch, whatever its codec.
+pub fn records_of(batch: &Batch) -> anyhow::Result<RecordIter> {
+    Ok(RecordIter::new(
+        &batch.header,
+        decompress_bounded(batch.header.compression()?, &batch.body(), LARGEST)?,
+    ))
+}
+
+/// The batches of one partition out of one answer. Only one of them is unpacked at a time.
+pub struct Fetched {
+    pub partition: TopicPartition,
+    /// The offset to go on from.
+    pub position: i64,
+    batches: VecDeque<Batch>,
+    records: Option<(Batch, RecordIter)>,
+    /// Aborted transactions that have not begun yet, the earliest last.
+    aborted: Vec<AbortedTransaction>,
+    /// The producers of those that have.
+    aborting: BTreeSet<i64>,
+}
+
+impl Fetched {
+    /// A broker may cut the last batch short.
+    pub fn new(
+        partition: TopicPartition,
+        position: i64,
+        bytes: &Bytes,
+        mut aborted: Vec<AbortedTransaction>,
+    ) -> Result<Self, BatchError> {
+        let whole = batches(bytes).filter(|batch| !matches!(batch, Err(BatchError::Truncated { .. })));
+        aborted.sort_by_key(|it| std::cmp::Reverse(it.first_offset));
+        Ok(Self {
+            partition,
+            position,
+            batches: whole.collect::<Result<_, _>>()?,
+            records: None,
+            aborted,
+            aborting: BTreeSet::new(),
+        })
+    }
+
+    /// The next record from the position on, without markers and aborted records.
+    pub fn next(&mut self, checks_crc: bool) -> anyhow::Result<Option<Consumed>> {
+        loop {
+            if let Some((batch, records)) = &mut self.records {
+                let position = self.position;
+                if let Some(record) =
+                    records.find(|it| it.as_ref().map_or(true, |it| it.offset >= position)).transpose()?
+                {
+                    self.position = record.offset.saturating_add(1);
+                    return Ok(Some(Consumed {
+                        partition: self.partition.clone(),
+                        timestamp_type: batch.header.timestamp_type(),
+                        record,
+                    }));
+                }
+                // Compaction may have taken the batch's last records.
+                (self.position, self.records) = (position.max(batch.header.next_offset()), None);
+            }
+            let Some(batch) = self.batches.pop_front() else { return Ok(None) };
+            if checks_crc {
+                batch.verify_crc()?;
+            }
+            if self.is_hidden(&batch) {
+                self.position = self.position.max(batch.header.next_offset());
+            } else {
+                self.records = Some((batch.clone(), records_of(&batch)?));
+            }
+        }
+    }
+
+    fn is_hidden(&mut self, Batch { header, .. }: &Batch) -> bool {
+        while let Some(begun) = self.aborted.pop_if(|it| it.first_offset <= header.last_offset()) {
+            self.aborting.insert(begun.producer_id);
+        }
+        if header.is_control() {
+            self.aborting.remove(&header.producer_id);
+        }
+        header.is_control() || (header.is_transactional() && self.aborting.contains(&header.producer_id))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::batch::{BatchBuilder, Record};
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// Two records.
+    fn batch(offset: i64, producer: i64, is_marker: bool) -> Bytes {
+        let mut builder =
+            BatchBuilder::new(offset).producer(producer, 0, 0).transactional(true).control(is_marker);
+        (0..2).for_each(|_| builder.push(Record::default()));
+        builder.build()
+    }
+
+    fn offsets(bytes: &[u8], position: i64) -> anyhow::Result<(Vec<i64>, i64)> {
+        let aborted = vec![AbortedTransaction { producer_id: 1, first_offset: 2, ..Default::default() }];
+        let mut fetched = Fetched::new(
+            TopicPartition::new(&"t".into(), 0),
+            position,
+            &Bytes::copy_from_slice(bytes),
+            aborted,
+        )?;
+        let read: anyhow::Result<Vec<_>> = std::iter::from_fn(|| fetched.next(false).transpose()).collect();
+        Ok((read?.iter().map(|it| it.record.offset).collect(), fetched.position))
+    }
+
+    fn log() -> Vec<u8> {
+        [batch(0, 2, false), batch(2, 1, false), batch(4, 1, true), batch(6, 1, false), batch(8, 1, true)]
+            .concat()
+    }
+
+    #[test]
+    fn markers_aborted_records_and_a_cut_batch_are_passed_over() {
+        let bytes = [&log()[..], &batch(10, 2, false)[..65]].concat();
+        assert_eq!(offsets(&bytes, 1).unwrap(), (vec![1, 6, 7], 10));
+    }
+
+    proptest! {
+        #[test]
+        fn damaged_batches_never_give_an_offset_twice(at in 0..log().len(), byte: u8) {
+            let mut bytes = log();
+            bytes[at] = byte;
+            if let Ok((read, _)) = offsets(&bytes, 0) {
+                prop_assert!(read.is_sorted_by(|one, next| one < next));
+            }
+        }
+    }
+}

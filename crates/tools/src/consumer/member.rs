@@ -1,0 +1,221 @@
+//! A member of a classic group.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_wire::messages::join_group_request::JoinGroupRequestProtocol;
+use ottla_wire::messages::leave_group_request::MemberIdentity;
+use ottla_wire::messages::sync_group_request::SyncGroupRequestAssignment;
+use ottla_wire::messages::{
+    ConsumerProtocolAssignment, ConsumerProtocolSubscription, HeartbeatRequest, JoinGroupRequest,
+    JoinGroupResponse, LeaveGroupRequest, OffsetCommitRequest, SyncGroupRequest,
+    consumer_protocol_assignment,
+};
+use ottla_wire::{ErrorCode, Message, Str};
+
+use super::assignor::Assignor;
+use crate::client::{Client, ClientError, Result, assigned, check, versioned};
+use crate::partition::{TopicPartition, numbers_by_topic};
+use crate::properties::{Properties, PropertyError};
+
+/// The size of each topic.
+pub type Sizes = BTreeMap<Str, usize>;
+
+/// A member, in a generation or between two.
+pub struct Member {
+    pub group: Str,
+    id: Str,
+    instance_id: Option<Str>,
+    generation: i32,
+    assignors: Vec<Assignor>,
+    session_timeout_ms: i32,
+    rebalance_timeout: Duration,
+    /// The topics that this member has divided as the leader. It asks for a rebalance when they change.
+    pub divided: Option<(Vec<Str>, Sizes)>,
+}
+
+/// Whether the group has gone on without this member's generation.
+pub fn is_outdated(error: &ClientError) -> bool {
+    [ErrorCode::RebalanceInProgress, ErrorCode::IllegalGeneration, ErrorCode::UnknownMemberId]
+        .into_iter()
+        .any(|code| error.is(code))
+}
+
+/// The sizes of those of these topics that exist.
+pub async fn sizes(client: &Client, topics: &[Str], create: bool) -> Result<Sizes> {
+    let mut sizes = Sizes::new();
+    for (name, found) in client.metadata(Some(topics), create).await? {
+        match found {
+            Ok(topic) => drop(sizes.insert(name, topic.partitions.len())),
+            Err(refusal) if refusal.code.is_retriable() => {}
+            Err(refusal) => return Err(refusal.into()),
+        }
+    }
+    Ok(sizes)
+}
+
+fn framed(message: &impl Message) -> Result<Bytes> {
+    ottla_wire::records::encode_value(message, 0).map_err(|error| ClientError::Call(error.into()))
+}
+
+impl Member {
+    /// One that has not joined yet.
+    pub fn new(properties: &Properties) -> Result<Self, PropertyError> {
+        properties.choice("group.protocol", &[("classic", ())])?;
+        let key = "partition.assignment.strategy";
+        let assignors: Vec<_> = properties
+            .text(key)
+            .unwrap_or("RangeAssignor")
+            .split(',')
+            .filter_map(|it| Assignor::of_class(it.trim()))
+            .collect();
+        if assignors.is_empty() {
+            return Err(PropertyError::value(key, "must name RangeAssignor or RoundRobinAssignor"));
+        }
+        Ok(Self {
+            group: properties.text("group.id").ok_or(PropertyError::value("group.id", "is not set"))?.into(),
+            id: Str::new(),
+            instance_id: properties.text("group.instance.id").map(Str::from),
+            generation: -1,
+            assignors,
+            session_timeout_ms: properties.get("session.timeout.ms", 45_000)?,
+            rebalance_timeout: properties.millis("max.poll.interval.ms", 300_000)?,
+            divided: None,
+        })
+    }
+
+    /// Joins until a generation stands. Returns this member's partitions.
+    pub async fn join(&mut self, client: &Client, topics: &[Str]) -> Result<Vec<TopicPartition>> {
+        loop {
+            let coordinator = client.coordinator(&self.group).await?.address();
+            match self.join_once(client, &coordinator, topics).await {
+                Err(error) if error.is(ErrorCode::UnknownMemberId) => self.id = Str::new(),
+                Err(error) if error.is(ErrorCode::MemberIdRequired) || is_outdated(&error) => {}
+                Err(error) if error.may_pass() => {
+                    client.warn(&error);
+                    tokio::time::sleep(client.backoff).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn join_once(
+        &mut self,
+        client: &Client,
+        coordinator: &str,
+        topics: &[Str],
+    ) -> Result<Vec<TopicPartition>> {
+        let metadata =
+            framed(&ConsumerProtocolSubscription { topics: topics.to_vec(), ..Default::default() })?;
+        let protocol = |it: &Assignor| JoinGroupRequestProtocol {
+            name: it.name().into(),
+            metadata: metadata.clone(),
+            ..Default::default()
+        };
+        let request = JoinGroupRequest {
+            group_id: self.group.clone(),
+            session_timeout_ms: self.session_timeout_ms,
+            rebalance_timeout_ms: i32::try_from(self.rebalance_timeout.as_millis()).unwrap_or(i32::MAX),
+            member_id: self.id.clone(),
+            group_instance_id: self.instance_id.clone(),
+            protocol_type: "consumer".into(),
+            protocols: self.assignors.iter().map(protocol).collect(),
+            ..Default::default()
+        };
+        let joined = client.call(coordinator, &request, self.rebalance_timeout).await?;
+        if !joined.member_id.is_empty() {
+            self.id = joined.member_id.clone();
+        }
+        check(joined.error_code, None)?;
+        (self.generation, self.divided) = (joined.generation_id, None);
+        let request = SyncGroupRequest {
+            group_id: request.group_id,
+            generation_id: self.generation,
+            member_id: self.id.clone(),
+            group_instance_id: request.group_instance_id,
+            protocol_type: Some(request.protocol_type),
+            protocol_name: joined.protocol_name.clone(),
+            assignments: if joined.leader == self.id {
+                self.divide(client, joined).await?
+            } else {
+                Vec::new()
+            },
+            ..Default::default()
+        };
+        let synced = client.call(coordinator, &request, self.rebalance_timeout).await?;
+        Ok(check(synced.error_code, None).map(|()| assigned(synced.assignment))?)
+    }
+
+    async fn divide(
+        &mut self,
+        client: &Client,
+        mut joined: JoinGroupResponse,
+    ) -> Result<Vec<SyncGroupRequestAssignment>> {
+        // Static members first, so that they keep their partitions under a new id.
+        joined.members.sort_by_key(|it| {
+            (it.group_instance_id.is_none(), it.group_instance_id.clone(), it.member_id.clone())
+        });
+        let read =
+            joined.members.iter().map(|it| versioned::<ConsumerProtocolSubscription>(it.metadata.clone()));
+        let subscriptions: Vec<_> = read.map(|it| it.unwrap_or_default().topics).collect();
+        let topics = Vec::from_iter(subscriptions.iter().flatten().cloned().collect::<BTreeSet<_>>());
+        let sizes = sizes(client, &topics, false).await?;
+        let assignor = self.assignors.iter().find(|it| joined.protocol_name.as_deref() == Some(it.name()));
+        let shares = assignor.filter(|_| !joined.skip_assignment).map(|it| it.assign(&subscriptions, &sizes));
+        self.divided = Some((topics, sizes));
+        let topic = |topic, partitions| consumer_protocol_assignment::TopicPartition { topic, partitions };
+        let assignments =
+            joined.members.into_iter().zip(shares.unwrap_or_default()).map(|(member, share)| {
+                let assignment = framed(&ConsumerProtocolAssignment {
+                    assigned_partitions: numbers_by_topic(&share, topic),
+                    ..Default::default()
+                })?;
+                Ok(SyncGroupRequestAssignment {
+                    member_id: member.member_id,
+                    assignment,
+                    ..Default::default()
+                })
+            });
+        assignments.collect()
+    }
+
+    /// Fails as [`is_outdated`] says when the member has to join again.
+    pub async fn heartbeat(&self, client: &Client) -> Result<()> {
+        let (group_id, member_id, group_instance_id) =
+            (self.group.clone(), self.id.clone(), self.instance_id.clone());
+        let request = HeartbeatRequest {
+            group_id,
+            generation_id: self.generation,
+            member_id,
+            group_instance_id,
+            ..Default::default()
+        };
+        Ok(check(client.ask_coordinator(&self.group, &request, |it| it.error_code).await?.error_code, None)?)
+    }
+
+    /// Commits in this generation.
+    pub async fn commit(&self, client: &Client, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
+        let (group_id, member_id, group_instance_id) =
+            (self.group.clone(), self.id.clone(), self.instance_id.clone());
+        let who = OffsetCommitRequest {
+            group_id,
+            generation_id_or_member_epoch: self.generation,
+            member_id,
+            group_instance_id,
+            ..Default::default()
+        };
+        client.commit(who, offsets).await
+    }
+
+    /// A static member stays, so that its successor finds its partitions.
+    pub async fn leave(&self, client: &Client) -> Result<()> {
+        if self.instance_id.is_none() && !self.id.is_empty() {
+            let members = vec![MemberIdentity { member_id: self.id.clone(), ..Default::default() }];
+            let request = LeaveGroupRequest { group_id: self.group.clone(), members, ..Default::default() };
+            client.ask_coordinator(&self.group, &request, |it| it.error_code).await?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,216 @@
+//! Reads records: one partition, or this member's share of a group's topics.
+//!
+//! The consumer has no task of its own. Its caller takes the records that have arrived and polls for more;
+//! heartbeats and commits happen in the poll. What the caller has taken counts as read.
+
+mod assignor;
+mod batches;
+mod fetcher;
+mod member;
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ottla_wire::Str;
+use regex::Regex;
+use tokio::time::Instant;
+
+use crate::client::{Client, Result};
+use crate::partition::TopicPartition;
+use crate::properties::Properties;
+pub use batches::{Consumed, records_of};
+use fetcher::Fetcher;
+pub use fetcher::Position;
+use member::{Member, is_outdated, sizes};
+
+/// What a consumer reads.
+pub enum Subscription {
+    /// This partition from there on, without a group.
+    Partition(TopicPartition, Position),
+    /// Its share of this topic.
+    Topic(Str),
+    /// Its share of the topics that match.
+    Pattern(Regex),
+}
+
+/// A change of the partitions that a consumer reads.
+pub enum Rebalance {
+    /// It has lost these.
+    Revoked(Vec<TopicPartition>),
+    /// It has got these.
+    Assigned(Vec<TopicPartition>),
+}
+
+/// Something that is done again and again.
+struct Chore {
+    every: Duration,
+    due: Instant,
+}
+
+impl Chore {
+    fn new(every: Duration) -> Self {
+        Self { every, due: Instant::now() + every }
+    }
+
+    /// If so, it is due next after its pause.
+    fn is_due(&mut self) -> bool {
+        let is_due = self.due <= Instant::now();
+        if is_due {
+            *self = Self::new(self.every);
+        }
+        is_due
+    }
+}
+
+/// A consumer.
+pub struct Consumer {
+    client: Rc<Client>,
+    fetcher: Fetcher,
+    subscription: Subscription,
+    member: Option<Member>,
+    /// The topics with which the member has joined; `None` while it has to join.
+    joined: Option<Vec<Str>>,
+    creates_topics: bool,
+    heartbeat: Chore,
+    auto_commit: Option<Chore>,
+    /// Looks for new topics and partitions.
+    survey: Chore,
+}
+
+impl Consumer {
+    /// A consumer that has not connected yet.
+    pub fn new(properties: &Properties, subscription: Subscription) -> anyhow::Result<Self> {
+        let client = Rc::new(Client::new(properties)?);
+        let mut fetcher = Fetcher::new(Rc::clone(&client), properties)?;
+        let member = match &subscription {
+            Subscription::Partition(it, position) => {
+                fetcher.assign(BTreeMap::from([(it.clone(), *position)]));
+                None
+            }
+            _ => Some(Member::new(properties)?),
+        };
+        let commits = Chore::new(properties.millis("auto.commit.interval.ms", 5000)?);
+        Ok(Self {
+            client,
+            fetcher,
+            subscription,
+            member,
+            joined: None,
+            creates_topics: properties.get("allow.auto.create.topics", true)?,
+            heartbeat: Chore::new(properties.millis("heartbeat.interval.ms", 3000)?),
+            auto_commit: properties.get("enable.auto.commit", true)?.then_some(commits),
+            survey: Chore::new(properties.millis("metadata.max.age.ms", 300_000)?),
+        })
+    }
+
+    /// The next record that has arrived.
+    pub fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
+        self.fetcher.next()
+    }
+
+    /// Polls until there is a record.
+    pub async fn receive(&mut self) -> anyhow::Result<Consumed> {
+        loop {
+            if let Some(record) = self.next()? {
+                return Ok(record);
+            }
+            self.poll().await?;
+        }
+    }
+
+    /// Waits until records may have arrived, or the partitions change. After a call that is dropped the
+    /// consumer can only be closed.
+    pub async fn poll(&mut self) -> anyhow::Result<Option<Rebalance>> {
+        if self.member.is_some() && self.joined.is_none() {
+            return Ok(Some(Rebalance::Assigned(self.join().await?)));
+        }
+        match self.attend().await {
+            Ok(true) => self.fetcher.fetch(self.heartbeat.due).await.map(|()| None),
+            Err(error) if !is_outdated(&error) => Err(error.into()),
+            _ => Ok(Some(Rebalance::Revoked(self.revoke().await?))),
+        }
+    }
+
+    /// Commits what was read.
+    pub async fn commit(&self) -> Result<()> {
+        let offsets = self.fetcher.offsets();
+        match &self.member {
+            Some(member) if !offsets.is_empty() => member.commit(&self.client, &offsets).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// Commits where that is automatic, and leaves the group. Returns the partitions that it had.
+    pub async fn close(mut self, patience: Duration) -> anyhow::Result<Vec<TopicPartition>> {
+        let closing = async {
+            let revoked = self.revoke().await?;
+            if let Some(member) = &self.member {
+                member.leave(&self.client).await?;
+            }
+            Ok(revoked)
+        };
+        tokio::time::timeout(patience, closing)
+            .await
+            .map_err(|_| anyhow::anyhow!("the group's coordinator does not answer"))?
+    }
+
+    /// Does what is due for the group. Returns whether this generation still fits the topics.
+    async fn attend(&mut self) -> Result<bool> {
+        let beats = self.heartbeat.is_due();
+        let Some(member) = &self.member else { return Ok(true) };
+        if beats {
+            member.heartbeat(&self.client).await?;
+        }
+        if self.auto_commit.as_mut().is_some_and(Chore::is_due) {
+            self.commit().await?;
+        }
+        // A member without partitions may be waiting for its topic to be made.
+        let is_waiting = beats && self.fetcher.partitions().next().is_none();
+        if !self.survey.is_due() && !is_waiting {
+            return Ok(true);
+        }
+        let is_resized = match &member.divided {
+            Some((topics, divided)) => sizes(&self.client, topics, false).await? != *divided,
+            None => false,
+        };
+        Ok(!is_resized && self.joined == Some(self.topics().await?))
+    }
+
+    async fn topics(&self) -> Result<Vec<Str>> {
+        Ok(match &self.subscription {
+            Subscription::Topic(name) => {
+                sizes(&self.client, std::slice::from_ref(name), self.creates_topics).await?;
+                vec![name.clone()]
+            }
+            Subscription::Pattern(pattern) => {
+                let all = self.client.all_topics().await?.into_iter();
+                all.filter(|it| !it.is_internal && pattern.is_match(&it.name)).map(|it| it.name).collect()
+            }
+            Subscription::Partition(..) => Vec::new(),
+        })
+    }
+
+    async fn join(&mut self) -> Result<Vec<TopicPartition>> {
+        let topics = self.topics().await?;
+        let Some(member) = &mut self.member else { return Ok(Vec::new()) };
+        let assigned = member.join(&self.client, &topics).await?;
+        let committed = self.client.committed(&member.group).await?;
+        let position =
+            |it| committed.get(it).map_or(Position::Reset, |committed| Position::Offset(committed.offset));
+        self.fetcher.assign(assigned.iter().map(|it| (it.clone(), position(it))).collect());
+        self.joined = Some(topics);
+        Ok(assigned)
+    }
+
+    async fn revoke(&mut self) -> Result<Vec<TopicPartition>> {
+        if self.auto_commit.is_some() {
+            // Whoever gets the partitions reads these records again.
+            self.commit().await.or_else(|error| if is_outdated(&error) { Ok(()) } else { Err(error) })?;
+        }
+        let revoked = self.fetcher.partitions().cloned().collect();
+        self.fetcher.assign(BTreeMap::new());
+        self.joined = None;
+        Ok(revoked)
+    }
+}

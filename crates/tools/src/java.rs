@@ -1,0 +1,111 @@
+//! How Java writes and reads the things that Kafka's tools show and take: numbers, times, patterns.
+
+use jiff::civil::DateTime;
+use jiff::tz::TimeZone;
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
+use regex::Regex;
+
+use crate::arguments::Usage;
+
+/// Milliseconds since 1970.
+pub fn now() -> i64 {
+    Timestamp::now().as_millisecond()
+}
+
+/// `LeaderId` as a field of JSON: `leaderId`.
+pub fn field_name(name: &str) -> String {
+    let mut letters = name.chars();
+    letters.next().into_iter().flat_map(char::to_lowercase).chain(letters).collect()
+}
+
+/// As `Double.toString`: `1024.0`, `1.0E7`.
+pub fn double(value: f64) -> String {
+    if value == 0.0 || (1e-3..1e7).contains(&value.abs()) || !value.is_finite() {
+        return format!("{value:?}").replace("inf", "Infinity");
+    }
+    let text = format!("{value:E}");
+    if text.contains('.') { text } else { text.replace('E', ".0E") }
+}
+
+/// A time in this machine's zone, by a pattern of `SimpleDateFormat`.
+pub fn date(millis: i64, pattern: &str) -> String {
+    let time = Timestamp::from_millisecond(millis).unwrap_or(Timestamp::MAX).to_zoned(TimeZone::system());
+    time.strftime(&strftime(pattern)).to_string()
+}
+
+fn strftime(pattern: &str) -> String {
+    let field = |run: &[char]| match (run.first(), run.len()) {
+        (Some('y'), 2) => "%y".to_owned(),
+        (Some('M'), 3..) => "%b".to_owned(),
+        (Some(letter), _) if let Some(at) = "yMdHhmsaEZz".find(*letter) => {
+            format!("%{}", "YmdHIMSpazZ".get(at..=at).unwrap_or_default())
+        }
+        (Some('S'), _) => "%3f".to_owned(),
+        (Some('X'), _) => "%:z".to_owned(),
+        _ => String::from_iter(run).replace('%', "%%"),
+    };
+    let part = |(at, part): (usize, &str)| match at % 2 {
+        0 => part.chars().collect::<Vec<_>>().chunk_by(char::eq).map(field).collect(),
+        _ => part.replace('%', "%%"),
+    };
+    pattern.split('\'').enumerate().map(part).collect()
+}
+
+/// Reads `2026-01-31T12:00:00.000`, which is UTC unless an offset follows.
+pub fn instant(text: &str) -> Result<i64, Usage> {
+    let in_utc = |_| text.parse::<DateTime>().and_then(|time| TimeZone::UTC.to_timestamp(time));
+    let time = text.parse::<Timestamp>().or_else(in_utc);
+    time.map(Timestamp::as_millisecond)
+        .map_err(|_| Usage(format!("{text} is no time such as 2026-01-31T12:00:00.000")))
+}
+
+/// Reads `P1DT2H`, and returns the time so long ago.
+pub fn ago(text: &str) -> Result<i64, Usage> {
+    let duration =
+        text.parse::<Span>().and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    let time = duration.and_then(|duration: SignedDuration| Timestamp::now().checked_sub(duration));
+    time.map(Timestamp::as_millisecond).map_err(|_| Usage(format!("{text} is no duration such as P1DT2H30M")))
+}
+
+/// A pattern that must match a whole name.
+pub fn pattern(text: &str) -> Result<Regex, Usage> {
+    Regex::new(text)
+        .and_then(|_| Regex::new(&format!("^(?:{text})$")))
+        .map_err(|error| Usage(error.to_string()))
+}
+
+/// A pattern of topics, in which a comma means "or".
+pub fn topic_pattern(text: &str) -> Result<Regex, Usage> {
+    pattern(text.replace(',', "|").replace(' ', "").trim_matches(['"', '\'']))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn doubles_are_written_as_java_writes_them() {
+        let written = [0.0, 1024.0, 0.5, 1e7, 10_485_760.0, 0.0001].map(double);
+        assert_eq!(written, ["0.0", "1024.0", "0.5", "1.0E7", "1.048576E7", "1.0E-4"]);
+    }
+
+    #[test]
+    fn patterns_of_dates_keep_what_is_quoted() {
+        assert_eq!(strftime("yyyy-MM-dd'Td%'HH:mm:ss:SSS"), "%Y-%m-%dTd%%%H:%M:%S:%3f");
+    }
+
+    #[test]
+    fn a_time_without_an_offset_is_utc() {
+        assert_eq!(instant("1970-01-01T00:00:01.500").unwrap(), 1500);
+        assert_eq!(instant("1970-01-01T01:00:01.500+01:00").unwrap(), 1500);
+        assert!(instant("yesterday").is_err() && ago("P1M").is_err());
+        assert!((now() - ago("P1DT1S").unwrap() - 86_401_000).abs() < 60_000);
+    }
+
+    #[test]
+    fn a_pattern_matches_whole_names() {
+        let topics = topic_pattern("'a.*, b'").unwrap();
+        assert!(topics.is_match("abc") && topics.is_match("b") && !topics.is_match("bc"));
+        assert!(pattern("a)|(b").is_err());
+    }
+}

@@ -1,0 +1,76 @@
+//! Kafka's command line tools. The name under which the program is called chooses the tool, or
+//! else its first argument does.
+//!
+//! A file of `commands` holds a tool's options and what it prints. It asks the cluster through `client`;
+//! `producer` and `consumer` rest on that, too.
+
+mod arguments;
+mod client;
+mod commands;
+mod consumer;
+mod java;
+mod output;
+mod partition;
+mod producer;
+mod properties;
+mod records;
+mod signals;
+
+use std::ffi::OsString;
+use std::path::Path;
+use std::process::ExitCode;
+
+use commands::TOOLS;
+use output::Output;
+
+/// Runs the tool after which the program is called. `None` if its name is that of no tool, nor `ottla-tools`.
+pub fn run_as_called() -> Option<ExitCode> {
+    let called = std::env::args_os().next()?;
+    (tool_named(&called).is_some() || Path::new(&called).ends_with("ottla-tools")).then(run)
+}
+
+/// Runs the tool that the program's name or its first argument names.
+pub fn run() -> ExitCode {
+    let words: Vec<OsString> = std::env::args_os().collect();
+    let called = (0..2).find_map(|at| Some((tool_named(words.get(at)?)?, words.get(at + 1..)?)));
+    if let Some(((name, run), arguments)) = called {
+        return run(name, arguments);
+    }
+    match words.get(1).and_then(|word| word.to_str()) {
+        Some("--version" | "-V") => Output::Text.text(concat!("ottla-tools ", env!("CARGO_PKG_VERSION"))),
+        Some("--list") => TOOLS.iter().for_each(|(name, _)| Output::Text.text(name)),
+        Some("--help" | "-h") => Output::Text.text(usage()),
+        _ => {
+            eprintln!("{}", usage());
+            return ExitCode::FAILURE;
+        }
+    }
+    ExitCode::SUCCESS
+}
+
+/// `topics`, `kafka-topics` and `bin/kafka-topics.sh` are the same tool.
+fn tool_named(word: &OsString) -> Option<(&'static str, commands::Run)> {
+    let name = Path::new(word).file_stem()?.to_str()?;
+    TOOLS.iter().copied().find(|(known, _)| *known == name || known.strip_prefix("kafka-") == Some(name))
+}
+
+fn usage() -> String {
+    let names: Vec<_> = TOOLS.iter().map(|(name, _)| *name).collect();
+    format!(
+        "Usage: ottla-tools TOOL [OPTION...], or a link to this program with the tool's name\n\nTools:\n  {}",
+        names.join("\n  ")
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tool_is_found_by_each_of_its_names() {
+        for word in ["topics", "kafka-topics", "kafka-topics.sh", "/opt/kafka/bin/kafka-topics.sh"] {
+            assert_eq!(tool_named(&word.into()).map(|(name, _)| name), Some("kafka-topics"));
+        }
+        assert!(tool_named(&"ottla-tools".into()).is_none());
+    }
+}

@@ -1,0 +1,335 @@
+//! Writes records to one topic, in order, and once where the producer is idempotent.
+//!
+//! The producer has no task of its own: it works while its caller awaits it. After a failure it sends nothing
+//! new until all answers are in. Then it asks where the partitions are, and sends again what has failed.
+
+mod lane;
+mod partitioner;
+mod queues;
+mod settings;
+
+use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use futures::future::select_all;
+use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_wire::messages::{InitProducerIdRequest, ProduceRequest, ProduceResponse};
+use ottla_wire::{ErrorCode, Str};
+use tokio::time::{Instant, sleep, sleep_until};
+
+use crate::client::{Client, ClientError, Refusal, Result, check};
+use crate::properties::Properties;
+use lane::Lane;
+pub use queues::Record;
+use queues::{Batch, Queues};
+use settings::Settings;
+
+/// A caller that sends without a pause lets the producer look for answers this often.
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// A record's partition and its offset, which is -1 with `acks=0`; or why it is not written.
+pub type Outcome = Result<(usize, i64), Str>;
+
+/// A producer. Each record has a tag `T` of the caller's, which comes back with its outcome.
+pub struct Producer<T> {
+    client: Client,
+    topic: Str,
+    queues: Queues<T>,
+    lanes: BTreeMap<i32, Lane<T>>,
+    /// Batches that are to be sent again, in the order in which they left.
+    failed: Vec<Batch<T>>,
+    delivered: Vec<(T, Outcome)>,
+    /// A batch was given up, so the broker would miss its sequence.
+    needs_identity: bool,
+    is_flushing: bool,
+    looked: Instant,
+    /// When the leaders were last asked for; `None` once they are in doubt.
+    refreshed: Option<Instant>,
+}
+
+impl<T> Producer<T> {
+    /// A producer that knows the topic's partitions.
+    pub async fn connect(properties: &Properties, topic: &str) -> anyhow::Result<Self> {
+        let (settings, mut client, now) =
+            (Settings::of(properties)?, Client::new(properties)?, Instant::now());
+        client.patience = settings.max_block;
+        let needs_identity = settings.is_idempotent;
+        let queues = Queues::new(settings, usize::try_from(crate::java::now()).unwrap_or_default());
+        let (lanes, failed, delivered) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let mut producer = Self {
+            client,
+            topic: topic.into(),
+            queues,
+            lanes,
+            failed,
+            delivered,
+            needs_identity,
+            is_flushing: false,
+            looked: now,
+            refreshed: None,
+        };
+        producer.refresh().await?;
+        Ok(producer)
+    }
+
+    /// Queues a record. Waits while `buffer.memory` is full.
+    pub async fn send(&mut self, record: Record<'_>, tag: T, now: Instant) -> anyhow::Result<()> {
+        let (size, Settings { max_request_size, buffer_memory, .. }) = (record.size(), self.queues.settings);
+        if size > max_request_size.min(buffer_memory) {
+            let reason = format!("a record of {size} bytes is larger than max.request.size or buffer.memory");
+            self.delivered.push((tag, Err(reason.into())));
+            return Ok(());
+        }
+        while self.queues.held() + size > buffer_memory {
+            self.hurry().await?;
+        }
+        let has_closed = self.queues.push(record, tag, now);
+        if now >= self.looked + LOOK_EVERY {
+            self.looked = now;
+            // Lets the runtime see which sockets are ready.
+            tokio::task::yield_now().await;
+            while self.wait().now_or_never() == Some(true) {}
+        } else if !has_closed {
+            return Ok(());
+        }
+        self.dispatch().await
+    }
+
+    /// Waits until each record has its outcome.
+    pub async fn flush(&mut self) -> anyhow::Result<()> {
+        while self.drain().await? {}
+        Ok(())
+    }
+
+    /// One step of [`Producer::flush`]. Returns false if none was left to do.
+    pub async fn drain(&mut self) -> anyhow::Result<bool> {
+        if self.queues.held() == 0 {
+            return Ok(false);
+        }
+        self.hurry().await.map(|()| true)
+    }
+
+    /// Works until `other` ends, or some records have an outcome.
+    pub async fn beside<U>(&mut self, other: impl Future<Output = U>) -> anyhow::Result<Option<U>> {
+        let mut other = std::pin::pin!(other);
+        while self.delivered.is_empty() {
+            self.dispatch().await?;
+            tokio::select! {
+                biased;
+                ended = &mut other => return Ok(Some(ended)),
+                () = std::future::ready(()), if !self.delivered.is_empty() => {}
+                _ = self.wait() => {}
+            }
+        }
+        Ok(None)
+    }
+
+    /// Works until a load that `began` then may send its next record, or some records have an outcome.
+    /// Returns whether it may. A `rate` in records a second that is not positive is no limit.
+    pub async fn keep_rate(&mut self, rate: f64, began: Instant, sent: u64) -> anyhow::Result<bool> {
+        let due =
+            Duration::try_from_secs_f64(sent as f64 / rate).ok().and_then(|after| began.checked_add(after));
+        match due.filter(|due| *due > Instant::now()) {
+            Some(due) => Ok(self.beside(sleep_until(due)).await?.is_some()),
+            None => Ok(true),
+        }
+    }
+
+    /// The outcomes since the last call.
+    pub fn deliveries(&mut self) -> impl Iterator<Item = (T, Outcome)> {
+        self.delivered.drain(..)
+    }
+
+    /// Sends without lingering, and waits for something to happen.
+    async fn hurry(&mut self) -> anyhow::Result<()> {
+        self.is_flushing = true;
+        let held = self.queues.held();
+        self.dispatch().await?;
+        if self.queues.held() == held {
+            self.wait().await;
+        }
+        self.is_flushing = false;
+        Ok(())
+    }
+
+    /// The brokers that may get a request, each with the time from which on there is one for it.
+    fn due(&self) -> impl Iterator<Item = (i32, Instant)> {
+        let Settings { linger, in_flight, .. } = self.queues.settings;
+        let has_room = move |id: &i32| {
+            !self.is_recovering() && self.lanes.get(id).is_none_or(|lane| lane.has_room(in_flight))
+        };
+        let due = self.queues.due(if self.is_flushing { Duration::ZERO } else { linger });
+        due.filter_map(move |(leader, at)| Some((leader.filter(has_room)?, at)))
+    }
+
+    fn is_recovering(&self) -> bool {
+        !self.failed.is_empty() || self.needs_identity
+    }
+
+    /// When the producer has to ask where the partitions are.
+    fn refresh_due(&self) -> Instant {
+        let lacks_leader = self.queues.due(Duration::ZERO).any(|(leader, _)| leader.is_none());
+        let age = if lacks_leader { self.client.backoff } else { self.queues.settings.metadata_max_age };
+        self.refreshed.map_or(self.looked, |at| at + age)
+    }
+
+    /// Sends what is due.
+    async fn dispatch(&mut self) -> anyhow::Result<()> {
+        let is_drained = self.is_recovering() && self.lanes.values().all(Lane::is_idle);
+        if is_drained {
+            sleep(self.client.backoff).await;
+            self.queues.put_back(std::mem::take(&mut self.failed));
+        }
+        if is_drained || (!self.is_recovering() && self.refresh_due() <= Instant::now()) {
+            for batch in self.queues.expired(Instant::now()) {
+                self.give_up(batch, "delivery.timeout.ms has passed".to_owned());
+            }
+            self.refresh().await?;
+        }
+        let now = Instant::now();
+        loop {
+            let Some((broker, _)) = self.due().find(|(_, at)| *at <= now) else { return Ok(()) };
+            let mut batches = self.queues.take(broker)?;
+            match self.submit(broker, &mut batches).await {
+                Ok(()) => batches.into_iter().for_each(|batch| self.settle(batch, &Ok(-1))),
+                Err(error) => self.close(broker, batches, &error),
+            }
+        }
+    }
+
+    async fn submit(&mut self, broker: i32, batches: &mut Vec<Batch<T>>) -> Result<()> {
+        let lane = match self.lanes.entry(broker) {
+            Entry::Occupied(lane) => lane.into_mut(),
+            Entry::Vacant(place) => {
+                place.insert(Lane::new(self.client.connect(&self.client.address_of(broker)?).await?))
+            }
+        };
+        let entry = |batch: &Batch<T>| PartitionProduceData {
+            index: i32::try_from(batch.partition).unwrap_or(-1),
+            records: Some(batch.bytes().clone().into()),
+            ..Default::default()
+        };
+        let topic_data = vec![TopicProduceData {
+            name: self.topic.clone(),
+            partition_data: batches.iter().map(entry).collect(),
+            ..Default::default()
+        }];
+        let (acks, timeout_ms) = (self.queues.settings.acks, self.client.timeout_ms());
+        lane.submit(&ProduceRequest { acks, timeout_ms, topic_data, ..Default::default() }, batches).await
+    }
+
+    /// Takes the next answer, and returns true; or waits until something is due. A call that is dropped loses
+    /// nothing.
+    async fn wait(&mut self) -> bool {
+        let is_idle = self.lanes.values().all(Lane::is_idle);
+        let due = match self.is_recovering() {
+            true => is_idle.then(Instant::now),
+            false => self.due().map(|(_, at)| at).chain([self.refresh_due()]).min(),
+        };
+        let busy = self.lanes.iter_mut().filter(|(_, lane)| !lane.is_idle());
+        let answers: Vec<_> = busy.map(|(id, lane)| Box::pin(async { (*id, lane.answer().await) })).collect();
+        let (broker, answer) = tokio::select! {
+            biased;
+            answer = async { select_all(answers).await.0 }, if !is_idle => answer,
+            () = sleep_until(due.unwrap_or_else(Instant::now)), if due.is_some() => return false,
+        };
+        match answer {
+            Ok((answer, batches)) => self.judge(&answer, batches),
+            Err(error) => self.close(broker, Vec::new(), &error),
+        }
+        true
+    }
+
+    fn judge(&mut self, answer: &ProduceResponse, batches: Vec<Batch<T>>) {
+        let results = answer.responses.iter().flat_map(|topic| &topic.partition_responses);
+        let results: BTreeMap<_, _> =
+            results.filter_map(|it| Some((usize::try_from(it.index).ok()?, it))).collect();
+        for batch in batches {
+            let unanswered = Err(Refusal::of(ErrorCode::UnknownServerError));
+            let outcome = results.get(&batch.partition).map_or(unanswered, |it| {
+                check(it.error_code, it.error_message.as_ref()).map(|()| it.base_offset)
+            });
+            match outcome {
+                Ok(offset) => self.settle(batch, &Ok(offset)),
+                Err(refusal) => self.refused(batch, refusal),
+            }
+        }
+    }
+
+    fn refused(&mut self, batch: Batch<T>, refusal: Refusal) {
+        match refusal.code {
+            ErrorCode::DuplicateSequenceNumber => self.settle(batch, &Ok(-1)),
+            ErrorCode::OutOfOrderSequenceNumber | ErrorCode::UnknownProducerId => {
+                // Behind a batch that has failed this is to be expected. Otherwise the broker has forgotten
+                // us.
+                self.needs_identity |= self.failed.iter().all(|other| other.partition != batch.partition);
+                self.failed.push(batch);
+            }
+            _ => self.try_again(batch, &refusal.into()),
+        }
+    }
+
+    /// Ends the connection to a broker. What was under way on it comes before the batches that are `unsent`.
+    fn close(&mut self, broker: i32, unsent: Vec<Batch<T>>, error: &ClientError) {
+        self.client.warn(error);
+        let unanswered = self.lanes.remove(&broker).into_iter().flat_map(Lane::close);
+        unanswered.chain(unsent).for_each(|batch| self.try_again(batch, error));
+    }
+
+    fn try_again(&mut self, batch: Batch<T>, error: &ClientError) {
+        let Settings { retries, delivery_timeout, .. } = self.queues.settings;
+        if error.may_pass() && batch.tries <= retries && batch.began.elapsed() < delivery_timeout {
+            self.failed.push(batch);
+        } else {
+            self.give_up(batch, error.to_string());
+            // The next ones must not go to the same wrong broker.
+            self.refreshed = None;
+        }
+    }
+
+    fn give_up(&mut self, batch: Batch<T>, reason: String) {
+        self.needs_identity |= self.queues.settings.is_idempotent && batch.tries > 0;
+        self.settle(batch, &Err(reason.into()));
+    }
+
+    fn settle(&mut self, batch: Batch<T>, first: &Result<i64, Str>) {
+        self.queues.release(&batch);
+        let outcome = |nth| {
+            first
+                .clone()
+                .map(|first| (batch.partition, if first < 0 { -1 } else { first.saturating_add(nth) }))
+        };
+        self.delivered.extend((0..).zip(batch.tags).map(|(nth, tag)| (tag, outcome(nth))));
+    }
+
+    /// Learns the leaders, and gets a new id where one is needed.
+    async fn refresh(&mut self) -> Result<()> {
+        let client = &self.client;
+        let find = async || {
+            let found =
+                client.metadata(Some(std::slice::from_ref(&self.topic)), true).await?.into_values().next();
+            let found = found.transpose()?.filter(|topic| !topic.partitions.is_empty());
+            Ok(found.ok_or(Refusal::of(ErrorCode::LeaderNotAvailable))?)
+        };
+        let topic = client.retry(find).await?;
+        self.queues.set_leaders(&Vec::from_iter(topic.partitions.values().map(|it| it.leader)));
+        self.refreshed = Some(Instant::now());
+        if self.needs_identity && self.lanes.values().all(Lane::is_idle) {
+            let ask = async || {
+                let answer = client
+                    .ask(&InitProducerIdRequest {
+                        transactional_id: None,
+                        transaction_timeout_ms: i32::MAX,
+                        ..Default::default()
+                    })
+                    .await?;
+                Ok(check(answer.error_code, None).map(|()| (answer.producer_id, answer.producer_epoch))?)
+            };
+            self.queues.set_identity(client.retry(ask).await?);
+            self.needs_identity = false;
+        }
+        Ok(())
+    }
+}

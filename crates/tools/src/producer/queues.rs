@@ -1,0 +1,281 @@
+//! Records that wait to be sent, in batches by partition. Pure.
+//!
+//! A partition's batches keep their order, also when they come back for another try. A batch gets its
+//! sequence when it first leaves, and keeps it as long as the producer keeps its id.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+use ottla_log::compression::compress;
+use ottla_wire::Str;
+use ottla_wire::batch::{BatchBuilder, BatchHeader, HEADER_LEN};
+use tokio::time::Instant;
+
+use super::partitioner;
+use super::settings::Settings;
+
+/// The most that a record takes beside key, value and headers, in bytes.
+const OVERHEAD: usize = 21;
+
+/// A record to send.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Record<'a> {
+    /// Milliseconds since 1970.
+    pub timestamp: i64,
+    pub key: Option<&'a [u8]>,
+    pub value: Option<&'a [u8]>,
+    pub headers: &'a [(Str, Option<Bytes>)],
+}
+
+impl Record<'_> {
+    /// The most bytes that it takes in a batch.
+    pub fn size(&self) -> usize {
+        let headers =
+            self.headers.iter().map(|(name, value)| 10 + name.len() + value.as_ref().map_or(0, Bytes::len));
+        OVERHEAD
+            + self.key.map_or(0, <[u8]>::len)
+            + self.value.map_or(0, <[u8]>::len)
+            + headers.sum::<usize>()
+    }
+}
+
+/// Records of one partition that travel together, each with the caller's tag.
+pub struct Batch<T> {
+    pub partition: usize,
+    pub tags: Vec<T>,
+    pub began: Instant,
+    pub tries: u32,
+    /// Bytes before compression.
+    size: usize,
+    open: Option<BatchBuilder>,
+    sealed: Bytes,
+    /// The producer's id that `sealed` has.
+    identity: Option<Identity>,
+}
+
+/// A producer's id with its epoch.
+pub type Identity = (i64, i16);
+
+impl<T> Batch<T> {
+    /// As it goes on the wire.
+    pub fn bytes(&self) -> &Bytes {
+        &self.sealed
+    }
+
+    fn seal(&mut self, identity: Option<Identity>, sequence: i32, settings: &Settings) -> anyhow::Result<()> {
+        let (id, epoch, sequence) = identity.map_or((-1, -1, -1), |(id, epoch)| (id, epoch, sequence));
+        self.identity = identity;
+        if let Some(builder) = self.open.take() {
+            let packed = |body: &[u8]| anyhow::Ok(compress(settings.compression, settings.levels, body)?);
+            self.sealed = builder.producer(id, epoch, sequence).build_with(settings.compression, packed)?;
+            return Ok(());
+        }
+        let body = self.sealed.slice(HEADER_LEN..);
+        let mut header = BatchHeader {
+            producer_id: id,
+            producer_epoch: epoch,
+            base_sequence: sequence,
+            ..BatchHeader::parse(&self.sealed)?
+        };
+        header.seal(&body);
+        self.sealed = [&header.to_bytes()[..], &body].concat().into();
+        Ok(())
+    }
+}
+
+struct Queue<T> {
+    batches: VecDeque<Batch<T>>,
+    leader: Option<i32>,
+    sequence: i32,
+}
+
+/// The batches of one topic.
+pub struct Queues<T> {
+    pub settings: Settings,
+    partitions: Vec<Queue<T>>,
+    identity: Option<Identity>,
+    /// The partition of records without a key, and how many bytes it has got.
+    sticky: (usize, usize),
+    /// Bytes of all records that have no outcome yet.
+    held: usize,
+}
+
+impl<T> Queues<T> {
+    /// Records without a key begin at the partition that `seed` chooses.
+    pub fn new(settings: Settings, seed: usize) -> Self {
+        Self { settings, partitions: Vec::new(), identity: None, sticky: (seed, 0), held: 0 }
+    }
+
+    /// Takes the leader of each partition.
+    pub fn set_leaders(&mut self, leaders: &[Option<i32>]) {
+        let count = leaders.len().max(self.partitions.len());
+        self.partitions.resize_with(count, || Queue { batches: VecDeque::new(), leader: None, sequence: 0 });
+        self.partitions
+            .iter_mut()
+            .enumerate()
+            .for_each(|(at, queue)| queue.leader = leaders.get(at).copied().flatten());
+    }
+
+    /// With a new id all sequences begin again.
+    pub fn set_identity(&mut self, identity: Identity) {
+        self.identity = Some(identity);
+        self.partitions.iter_mut().for_each(|queue| queue.sequence = 0);
+    }
+
+    /// Bytes of all records that have no outcome yet.
+    pub fn held(&self) -> usize {
+        self.held
+    }
+
+    /// Adds a record. Returns whether it has closed a batch.
+    pub fn push(&mut self, record: Record<'_>, tag: T, now: Instant) -> bool {
+        let (size, limit) = (record.size(), self.settings.batch_size.min(self.settings.max_request_size));
+        let count = self.partitions.len();
+        let partition = record.key.map_or_else(|| self.sticky(size), |key| partitioner::of_key(key, count));
+        let Some(queue) = self.partitions.get_mut(partition) else { return false };
+        let fits = queue.batches.back().is_some_and(|last| last.open.is_some() && last.size + size <= limit);
+        if !fits {
+            let (open, sealed) = (Some(BatchBuilder::new(0)), Bytes::new());
+            queue.batches.push_back(Batch {
+                partition,
+                tags: Vec::new(),
+                began: now,
+                tries: 0,
+                size: 0,
+                open,
+                sealed,
+                identity: None,
+            });
+        }
+        if let Some(Batch { open: Some(builder), tags, size: total, .. }) = queue.batches.back_mut() {
+            builder.push_at(
+                builder.record_count(),
+                record.timestamp,
+                record.key,
+                record.value,
+                record.headers,
+            );
+            self.held += builder.size_in_bytes() - *total;
+            *total = builder.size_in_bytes();
+            tags.push(tag);
+        }
+        !fits && queue.batches.len() > 1
+    }
+
+    /// Records without a key stay with one partition for a batch, and keep away from those without a leader.
+    fn sticky(&mut self, size: usize) -> usize {
+        let (count, (at, filled)) = (self.partitions.len().max(1), self.sticky);
+        let is_led = |at: &usize| self.partitions.get(*at).is_some_and(|queue| queue.leader.is_some());
+        let moves_on = filled > 0 && filled + size > self.settings.batch_size;
+        let first = at % count + usize::from(moves_on);
+        let chosen = (first..first + count).map(|at| at % count).find(is_led).unwrap_or(first % count);
+        self.sticky = (chosen, if moves_on { size } else { filled + size });
+        chosen
+    }
+
+    /// For each partition with records, its leader and when its first batch is due.
+    pub fn due(&self, linger: std::time::Duration) -> impl Iterator<Item = (Option<i32>, Instant)> {
+        self.partitions.iter().filter_map(move |queue| {
+            let first = queue.batches.front()?;
+            let is_closed =
+                queue.batches.len() > 1 || first.open.is_none() || first.size >= self.settings.batch_size;
+            Some((queue.leader, if is_closed { first.began } else { first.began + linger }))
+        })
+    }
+
+    /// The first batch of each of a broker's partitions, the oldest first, as far as they fit one request.
+    pub fn take(&mut self, leader: i32) -> anyhow::Result<Vec<Batch<T>>> {
+        let mut waiting: Vec<_> =
+            self.partitions.iter_mut().filter(|queue| queue.leader == Some(leader)).collect();
+        waiting.sort_by_key(|queue| queue.batches.front().map(|first| first.began));
+        let (mut taken, mut size) = (Vec::new(), 0);
+        for queue in waiting {
+            let fits =
+                |first: &mut Batch<T>| size == 0 || size + first.size <= self.settings.max_request_size;
+            let Some(mut batch) = queue.batches.pop_front_if(fits) else { continue };
+            if batch.open.is_some() || batch.identity != self.identity {
+                batch.seal(self.identity, queue.sequence, &self.settings)?;
+                queue.sequence = queue.sequence.wrapping_add(i32::try_from(batch.tags.len())?) & i32::MAX;
+            }
+            (size, batch.tries) = (size + batch.size, batch.tries.saturating_add(1));
+            taken.push(batch);
+        }
+        Ok(taken)
+    }
+
+    /// Takes back batches, given in the order in which they left.
+    pub fn put_back(&mut self, batches: Vec<Batch<T>>) {
+        for batch in batches.into_iter().rev() {
+            if let Some(queue) = self.partitions.get_mut(batch.partition) {
+                queue.batches.push_front(batch);
+            }
+        }
+    }
+
+    /// Takes out the batches whose time is up.
+    pub fn expired(&mut self, now: Instant) -> Vec<Batch<T>> {
+        let is_late = |batch: &mut Batch<T>| batch.began + self.settings.delivery_timeout <= now;
+        let mut late = Vec::new();
+        for queue in &mut self.partitions {
+            late.extend(std::iter::from_fn(|| queue.batches.pop_front_if(is_late)));
+        }
+        late
+    }
+
+    /// A batch has its outcome.
+    pub fn release(&mut self, batch: &Batch<T>) {
+        self.held -= batch.size;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::properties::Properties;
+
+    /// Each record fills a batch.
+    fn queues(leaders: &[Option<i32>], records: u8) -> Queues<u8> {
+        let mut queues =
+            Queues::new(Settings::of(&Properties::default().with(&["batch.size=1".to_owned()])).unwrap(), 0);
+        queues.set_leaders(leaders);
+        queues.set_identity((7, 0));
+        for tag in 0..records {
+            queues.push(Record::default(), tag, Instant::now());
+        }
+        queues
+    }
+
+    fn next(queues: &mut Queues<u8>) -> (Batch<u8>, (u8, i64, i32)) {
+        let batch = queues.take(1).unwrap().pop().unwrap();
+        let read = ottla_wire::batch::Batch::parse(batch.bytes()).unwrap();
+        read.verify_crc().unwrap();
+        let seen = (batch.tags[0], read.header.producer_id, read.header.base_sequence);
+        (batch, seen)
+    }
+
+    #[test]
+    fn batches_that_come_back_keep_order_and_sequence_until_the_id_changes() {
+        let mut queues = queues(&[Some(1)], 3);
+        let sent = [(); 2].map(|()| next(&mut queues).0);
+        queues.put_back(sent.into());
+        let [(first, one), (second, two), (third, three)] = [(); 3].map(|()| next(&mut queues));
+        assert_eq!([one, two, three], [(0, 7, 0), (1, 7, 1), (2, 7, 2)]);
+
+        queues.release(&first);
+        queues.put_back(vec![second, third]);
+        queues.set_identity((8, 0));
+        let again = [(); 2].map(|()| next(&mut queues));
+        assert_eq!(again.each_ref().map(|it| it.1), [(1, 8, 0), (2, 8, 1)]);
+        again.iter().for_each(|it| queues.release(&it.0));
+        assert_eq!(queues.held(), 0);
+    }
+
+    #[test]
+    fn records_without_a_key_avoid_a_partition_without_a_leader() {
+        let queues = queues(&[Some(1), None, Some(2)], 4);
+        assert_eq!(
+            queues.due(std::time::Duration::ZERO).map(|it| it.0).collect::<Vec<_>>(),
+            [Some(1), Some(2)]
+        );
+    }
+}

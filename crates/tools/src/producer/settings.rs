@@ -1,0 +1,73 @@
+//! The properties of a producer, with Java's defaults.
+
+use std::time::Duration;
+
+use ottla_log::CompressionLevels;
+use ottla_wire::batch::Compression;
+
+use crate::properties::{Properties, PropertyError};
+
+/// A broker remembers so many batches of an idempotent producer.
+const REMEMBERED: usize = 5;
+
+/// How a producer behaves. Sizes are in bytes.
+#[derive(Debug, Clone, Copy)]
+pub struct Settings {
+    pub acks: i16,
+    pub is_idempotent: bool,
+    pub compression: Compression,
+    pub levels: CompressionLevels,
+    pub batch_size: usize,
+    pub buffer_memory: usize,
+    pub max_request_size: usize,
+    /// The most requests that are under way to one broker.
+    pub in_flight: usize,
+    pub retries: u32,
+    pub linger: Duration,
+    pub delivery_timeout: Duration,
+    /// How long the start waits for the topic.
+    pub max_block: Duration,
+    pub metadata_max_age: Duration,
+}
+
+impl Settings {
+    /// Idempotence is on where the other settings allow it.
+    pub fn of(properties: &Properties) -> Result<Self, PropertyError> {
+        if let Some(key) =
+            ["transactional.id", "partitioner.class"].into_iter().find(|key| properties.text(key).is_some())
+        {
+            return Err(PropertyError::value(key, "is not served by this tool"));
+        }
+        let acks = properties.choice("acks", &[("all", -1), ("-1", -1), ("0", 0), ("1", 1)])?;
+        let retries = properties.get("retries", u32::MAX)?;
+        let in_flight = properties.get("max.in.flight.requests.per.connection", REMEMBERED)?.max(1);
+        let can_be_idempotent = acks == -1 && retries > 0 && in_flight <= REMEMBERED;
+        let is_idempotent = properties.get("enable.idempotence", can_be_idempotent)?;
+        if is_idempotent && !can_be_idempotent {
+            return Err(PropertyError::value(
+                "enable.idempotence",
+                "needs acks=all, retries, and at most 5 requests in flight",
+            ));
+        }
+        let usual = CompressionLevels::default();
+        Ok(Self {
+            acks,
+            is_idempotent,
+            compression: properties
+                .choice("compression.type", &Compression::ALL.map(|it| (it.name(), it)))?,
+            levels: CompressionLevels {
+                gzip: properties.get("compression.gzip.level", usual.gzip)?,
+                zstd: properties.get("compression.zstd.level", usual.zstd)?,
+            },
+            batch_size: properties.get("batch.size", 16 << 10)?,
+            buffer_memory: properties.get("buffer.memory", 32 << 20)?,
+            max_request_size: properties.get("max.request.size", 1 << 20)?,
+            in_flight,
+            retries,
+            linger: properties.millis("linger.ms", 5)?,
+            delivery_timeout: properties.millis("delivery.timeout.ms", 120_000)?,
+            max_block: properties.millis("max.block.ms", 60_000)?,
+            metadata_max_age: properties.millis("metadata.max.age.ms", 300_000)?,
+        })
+    }
+}

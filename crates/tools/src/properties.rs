@@ -1,0 +1,148 @@
+//! Properties of a client, from a file and from the command line, and other files that users hand over.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::str::FromStr;
+use std::time::Duration;
+
+use serde::de::DeserializeOwned;
+
+/// Why a file or a property cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum PropertyError {
+    /// A file.
+    #[error("{path}: {reason}")]
+    File {
+        /// Its path.
+        path: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// A property. The message never holds its value, which may be a password.
+    #[error("{key} {reason}")]
+    Value {
+        /// Its key.
+        key: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+}
+
+impl PropertyError {
+    /// A complaint about a key.
+    pub fn value(key: &str, reason: impl ToString) -> Self {
+        Self::Value { key: key.to_owned(), reason: reason.to_string() }
+    }
+
+    fn file(path: &Path, reason: impl ToString) -> Self {
+        Self::File { path: path.display().to_string(), reason: reason.to_string() }
+    }
+}
+
+/// Keys with their values.
+#[derive(Clone, Default)]
+pub struct Properties(pub BTreeMap<String, String>);
+
+impl Properties {
+    /// Those of a file; none without one.
+    pub fn of_file(path: Option<&Path>) -> Result<Self, PropertyError> {
+        let Some(path) = path else { return Ok(Self::default()) };
+        let found = ottla_log::properties::parse(&read(path)?).map_err(|it| PropertyError::file(path, it))?;
+        Ok(Self(found.into_iter().map(|it| (it.key, it.value)).collect()))
+    }
+
+    /// Adds `KEY=VALUE`s, which override what is there.
+    #[must_use]
+    pub fn with<'a>(mut self, pairs: impl IntoIterator<Item = &'a String>) -> Self {
+        for pair in pairs {
+            let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
+            self.set(key, value);
+        }
+        self
+    }
+
+    /// Sets a key.
+    pub fn set(&mut self, key: &str, value: impl ToString) {
+        self.0.insert(key.to_owned(), value.to_string());
+    }
+
+    /// Sets a key that is not set yet.
+    pub fn set_default(&mut self, key: &str, value: impl ToString) {
+        self.0.entry(key.to_owned()).or_insert_with(|| value.to_string());
+    }
+
+    /// Sets a key if there is a value.
+    pub fn set_given(&mut self, key: &str, value: Option<impl ToString>) {
+        value.into_iter().for_each(|value| self.set(key, value));
+    }
+
+    /// A value as it was written.
+    pub fn raw(&self, key: &str) -> Option<&str> {
+        self.0.get(key).map(String::as_str)
+    }
+
+    /// A value without blanks around it; `None` if nothing is left.
+    pub fn text(&self, key: &str) -> Option<&str> {
+        self.raw(key).map(str::trim).filter(|text| !text.is_empty())
+    }
+
+    /// The items of a value with commas.
+    pub fn list(&self, key: &str) -> impl Iterator<Item = &str> {
+        self.raw(key).unwrap_or_default().split(',').map(str::trim).filter(|item| !item.is_empty())
+    }
+
+    /// A number, `true` or `false`.
+    pub fn get<T: FromStr>(&self, key: &str, default: T) -> Result<T, PropertyError> {
+        let wrong =
+            |_| PropertyError::value(key, format!("must be of the type {}", std::any::type_name::<T>()));
+        self.text(key).map_or(Ok(default), |text| text.to_lowercase().parse().map_err(wrong))
+    }
+
+    /// A time in milliseconds. Times beyond 24 days count as 24 days.
+    pub fn millis(&self, key: &str, default: u64) -> Result<Duration, PropertyError> {
+        Ok(Duration::from_millis(self.get(key, default)?.min(i32::MAX.unsigned_abs().into())))
+    }
+
+    /// The meaning of one of some words. The first is the default.
+    pub fn choice<T: Copy>(&self, key: &str, choices: &[(&str, T)]) -> Result<T, PropertyError> {
+        let is_chosen = |word: &str| self.text(key).is_none_or(|text| text.eq_ignore_ascii_case(word));
+        choices.iter().find(|(word, _)| is_chosen(word)).map(|(_, meaning)| *meaning).ok_or_else(|| {
+            let words: Vec<_> = choices.iter().map(|(word, _)| *word).collect();
+            PropertyError::value(key, format!("must be one of {}", words.join(", ")))
+        })
+    }
+}
+
+/// The bytes of a file.
+pub fn read(path: &Path) -> Result<Vec<u8>, PropertyError> {
+    std::fs::read(path).map_err(|error| PropertyError::file(path, error))
+}
+
+/// The text of a file, without a byte order mark.
+pub fn read_text(path: &Path) -> Result<String, PropertyError> {
+    Ok(ottla_log::properties::decoded(&read(path)?).trim_start_matches('\u{feff}').to_owned())
+}
+
+/// A file with JSON, in version 1 of its format.
+pub fn read_json<T: DeserializeOwned>(path: &Path) -> Result<T, PropertyError> {
+    let wrong = |error| PropertyError::file(path, error);
+    let json: serde_json::Value = serde_json::from_str(&read_text(path)?).map_err(wrong)?;
+    if json.get("version").is_some_and(|version| version != 1) {
+        return Err(PropertyError::file(path, "\"version\" must be 1"));
+    }
+    serde_json::from_value(json).map_err(wrong)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_wrong_value_is_named_by_its_key_alone() {
+        let properties =
+            Properties::default().with(&["linger.ms=hunter2".to_owned(), "acks= ALL ".to_owned()]);
+        assert_eq!(properties.choice("acks", &[("1", 1), ("all", -1)]).unwrap(), -1);
+        let said = properties.millis("linger.ms", 5).unwrap_err().to_string();
+        assert!(said.starts_with("linger.ms must be") && !said.contains("hunter2"), "{said}");
+    }
+}

@@ -1,0 +1,104 @@
+//! The records that brokers keep for themselves, as JSON.
+
+mod schema;
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use ottla_wire::batch::BatchRecord;
+use ottla_wire::records::{decode_frame, split_prefix};
+
+pub use schema::Json;
+use schema::Schema;
+
+/// Control records of the metadata log from the type 2 on: Kafka's word for each, and its schema.
+const CONTROL: [(&str, &str); 5] = [
+    ("LeaderChange:", "LeaderChangeMessage"),
+    ("SnapshotHeader", "SnapshotHeaderRecord"),
+    ("SnapshotFooter", "SnapshotFooterRecord"),
+    ("KRaftVersion", "KRaftVersionRecord"),
+    ("KRaftVoters", "VotersRecord"),
+];
+
+/// A record of the metadata log.
+pub fn metadata(value: Bytes) -> anyhow::Result<Json> {
+    let frame = decode_frame(value)?;
+    let schema = Schema::numbered("metadata", frame.api_key)
+        .with_context(|| format!("unknown type {}", frame.api_key))?;
+    let letters = schema
+        .name
+        .chars()
+        .flat_map(|letter| letter.is_uppercase().then_some('_').into_iter().chain(letter.to_uppercase()));
+    let name = letters.skip(1).collect::<String>();
+    Ok(Json::object([
+        ("type", Json::of(name)),
+        ("version", Json::of(frame.version)),
+        ("data", schema.read(frame.body, frame.version)?),
+    ]))
+}
+
+/// What a control record says.
+pub fn control(record: &BatchRecord) -> anyhow::Result<String> {
+    let (kind, _) = split_prefix(split_prefix(record.key.clone().unwrap_or_default())?.1)?;
+    let value = record.value.clone().unwrap_or_default();
+    let (version, body) = split_prefix(value.clone())?;
+    if let 0 | 1 = kind {
+        let epoch = ottla_wire::Decoder::new(body).i32()?;
+        return Ok(format!(
+            "endTxnMarker: {} coordinatorEpoch: {epoch}",
+            if kind == 0 { "ABORT" } else { "COMMIT" }
+        ));
+    }
+    match (2..)
+        .zip(CONTROL)
+        .find(|(known, _)| *known == kind)
+        .and_then(|(_, (word, name))| Some((word, Schema::named(name)?)))
+    {
+        Some((word, schema)) => Ok(format!("{word} {}", schema.read(value, version)?)),
+        None => Ok(format!("controlType: UNKNOWN({kind})")),
+    }
+}
+
+/// A record of `__consumer_offsets`.
+pub struct GroupRecord {
+    /// Its type.
+    pub kind: i16,
+    /// The fields of its key.
+    pub key: Json,
+    /// The version of its value and its fields; `None` if it deletes the key.
+    pub value: Option<(i16, Json)>,
+}
+
+impl GroupRecord {
+    /// Reads one; `None` if its type is unknown.
+    pub fn read(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
+        let (kind, key) = split_prefix(record.key.clone().context("it has no key")?)?;
+        let schemas =
+            Schema::numbered("coordinator-key", kind).zip(Schema::numbered("coordinator-value", kind));
+        let Some((of_key, of_value)) = schemas else { return Ok(None) };
+        let value = record.value.clone().map(|value| {
+            let (version, body) = split_prefix(value)?;
+            anyhow::Ok((version, of_value.read(body, version)?))
+        });
+        Ok(Some(Self { kind, key: of_key.read(key, 0)?, value: value.transpose()? }))
+    }
+
+    /// Shows what the consumers of a classic group have subscribed to and got, in place of its bytes.
+    pub fn unfold_members(&mut self) -> Option<()> {
+        let (_, group) = self.value.as_mut()?;
+        group.field("protocolType").filter(|kind| kind.to_string() == "\"consumer\"")?;
+        let Json::List(members) = group.field("members")? else { return None };
+        for member in members {
+            unfold(member, "subscription", "ConsumerProtocolSubscription");
+            unfold(member, "assignment", "ConsumerProtocolAssignment");
+        }
+        Some(())
+    }
+}
+
+fn unfold(member: &mut Json, field: &str, schema: &str) -> Option<()> {
+    let field = member.field(field)?;
+    let Json::Bytes(bytes) = field else { return None };
+    let (version, body) = split_prefix(bytes.clone()).ok()?;
+    *field = Schema::named(schema)?.read(body, version).ok()?;
+    Some(())
+}

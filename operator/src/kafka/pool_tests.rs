@@ -5,8 +5,7 @@ use ottla_quorum::image::ConfigResource;
 use ottla_wire::{
     ApiKey, ErrorCode, Str,
     messages::{
-        AddRaftVoterResponse, DescribeConfigsResponse, DescribeQuorumResponse, ElectLeadersRequest,
-        RemoveRaftVoterResponse,
+        AddRaftVoterResponse, DescribeConfigsResponse, DescribeQuorumResponse, RemoveRaftVoterResponse,
         describe_configs_response::{DescribeConfigsResourceResult, DescribeConfigsResult},
         describe_quorum_response::{PartitionData, ReplicaState, TopicData},
     },
@@ -35,10 +34,10 @@ async fn one_connection_serves_until_it_breaks() {
 
 #[tokio::test]
 async fn a_broker_that_lacked_an_api_is_asked_for_its_versions_again() {
-    let (address, connections) = broker(4, Arc::new(|_, _, _| None)).await;
+    let (address, connections) = broker(-1, Arc::new(|_, _, _| None)).await;
     let pool = Pool::new(Leadership::always(), Arc::new(Metrics::default()));
     for asked in 1..=2 {
-        let lacked = pool.admin(&key(), &address).send(&ElectLeadersRequest::default()).await;
+        let lacked = pool.admin(&key(), &address).configs(&topic(), None).await;
         assert!(matches!(lacked, Err(KafkaError::Call(CallError::Unsupported(_)))), "{lacked:?}");
         assert_eq!(connections.load(Ordering::SeqCst), asked);
     }

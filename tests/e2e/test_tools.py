@@ -2,6 +2,7 @@
 
 import kube
 import pytest
+from tutorials import follow
 
 HERE = ("--bootstrap-server", "localhost:9092")
 
@@ -27,3 +28,12 @@ def test_what_tutorials_type(demo):
 def test_there_is_no_shell(demo):
     with pytest.raises(kube.Refused, match="not found"):
         in_broker("sh", "-c", "true")
+
+
+def test_the_tutorial_for_a_container(tmp_path):
+    name = f"{kube.CLUSTER}-tutorial"
+    try:
+        follow(["container"], tmp_path, 23100, {}, {"my-broker": name, "ottla-broker:0.1.0": f"ottla-broker:{kube.VERSION}"})
+    finally:
+        kube.run("docker", "rm", "--force", name)
+        kube.run("docker", "volume", "rm", "--force", f"{name}-data")

@@ -64,6 +64,8 @@ impl Node {
 /// A client of one cluster. Several requests may be under way at once, each on a connection of its own.
 pub struct Client {
     bootstrap: Vec<String>,
+    /// Where to connect instead of an advertised address, such as to a forwarded port.
+    forwarded: BTreeMap<String, String>,
     to_controllers: bool,
     options: Options,
     /// How long a request is tried.
@@ -75,6 +77,16 @@ pub struct Client {
     /// Counts the nodes that did not answer, so that the next try goes to another.
     turn: Cell<usize>,
     warned_at: Cell<Option<Instant>>,
+}
+
+fn forwarded(properties: &Properties) -> Result<BTreeMap<String, String>, PropertyError> {
+    const KEY: &str = "ottla.forwarded.addresses";
+    let pair = |text: &str| {
+        let (advertised, reached) = text.split_once('=')?;
+        Some((host_and_port(advertised)?, host_and_port(reached)?))
+    };
+    let pairs: Option<_> = properties.list(KEY).map(pair).collect();
+    pairs.ok_or_else(|| PropertyError::value(KEY, "must be HOST:PORT=HOST:PORT, or several"))
 }
 
 impl Client {
@@ -92,6 +104,7 @@ impl Client {
         };
         Ok(Self {
             bootstrap: bootstrap.ok_or_else(|| PropertyError::value(key, "must be HOST:PORT, or several"))?,
+            forwarded: forwarded(properties)?,
             to_controllers,
             options,
             patience: properties.millis("default.api.timeout.ms", 60_000)?,
@@ -114,7 +127,8 @@ impl Client {
         if let Some(at) = at {
             return Ok(self.idle.borrow_mut().swap_remove(at).1);
         }
-        let mut connection = Connection::open(address, self.options.clone()).await?;
+        let reached = self.forwarded.get(address).map_or(address, String::as_str);
+        let mut connection = Connection::open(reached, self.options.clone()).await?;
         NEWEST.iter().for_each(|(api, version)| connection.limit_version(*api, *version));
         Ok(connection)
     }

@@ -1,5 +1,16 @@
-//! `ottla-tools`: Kafka's command line tools in one program.
+//! `ottla-tools`: Kafka's command line tools in one program. Under the name `kubectl-ottla` it is a plugin of
+//! kubectl, which a broker's program does not carry.
 
-fn main() -> std::process::ExitCode {
-    ottla_tools::run()
+mod plugin;
+
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+fn main() -> ExitCode {
+    let called = PathBuf::from(std::env::args_os().next().unwrap_or_default());
+    match called.file_stem().and_then(|name| name.to_str()) {
+        Some("kubectl-ottla") => plugin::run(),
+        Some("kubectl_complete-ottla") => plugin::complete(),
+        _ => ottla_tools::run(),
+    }
 }

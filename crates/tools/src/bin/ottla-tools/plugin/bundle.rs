@@ -1,0 +1,153 @@
+//! `kubectl ottla bundle`. It reads no Secret and no ConfigMap, and hides what users write into specs.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use serde_json::Value;
+
+use super::cluster::{Cluster, MEMBERS};
+use super::kubectl::Kubectl;
+use super::screen::say;
+
+const HIDDEN: &str = "(hidden)";
+const MADE: &str = "statefulsets,pods,persistentvolumeclaims,services,poddisruptionbudgets,networkpolicies";
+/// Parts of the names of keys whose values are secret.
+const SECRET_KEYS: [&str; 7] = ["password", "secret", "jaas", "credential", ".key", "-key", "token"];
+/// Annotations that hold a copy of a spec, or of a node's configuration.
+const COPIES: [&str; 3] =
+    ["kubectl.kubernetes.io/last-applied-configuration", "ottla.dev/served", "ottla.dev/former"];
+
+#[derive(Debug, clap::Args)]
+pub struct Bundle {
+    /// The directory to make; by default one with the cluster's name and the time
+    directory: Option<PathBuf>,
+}
+
+impl Bundle {
+    pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+        let now = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S");
+        let directory =
+            self.directory.unwrap_or_else(|| format!("ottla-{}-{now}", cluster.metadata.name).into());
+        std::fs::create_dir(&directory).with_context(|| format!("{} cannot be made", directory.display()))?;
+        let mut secrets = Secrets::default();
+        let mut files = objects(kubectl, cluster, &mut secrets);
+        files.extend(logs(kubectl, cluster)?);
+        for (name, text) in files {
+            // What the user may not read is named in its place. The rest is still of use.
+            let text = text.unwrap_or_else(|error| format!("not collected: {error:#}\n"));
+            std::fs::write(directory.join(name), secrets.out_of(text))?;
+        }
+        say(format!(
+            "Wrote {}. It has names of topics, users and machines: read it before you send it.",
+            directory.display()
+        ));
+        Ok(())
+    }
+}
+
+type File = (String, anyhow::Result<String>);
+
+fn objects(kubectl: &Kubectl, cluster: &Cluster, secrets: &mut Secrets) -> Vec<File> {
+    let (reference, selector) = (cluster.reference(), cluster.selector());
+    let wanted: [(&str, &[&str]); 5] = [
+        ("cluster.json", &["get", &reference]),
+        ("topics-and-users.json", &["get", MEMBERS]),
+        ("objects.json", &["get", MADE, &selector]),
+        ("events.json", &["get", "events"]),
+        ("kubernetes.json", &["version"]),
+    ];
+    let mut read = |name: &str, arguments: &[&str]| {
+        eprintln!("{name}");
+        let mut found = serde_json::from_str(&kubectl.run(&[arguments, &["--output=json"]].concat())?)?;
+        secrets.hide("", &mut found);
+        Ok(serde_json::to_string_pretty(&found)?)
+    };
+    wanted.map(|(name, arguments)| (name.to_owned(), read(name, arguments))).into()
+}
+
+fn logs(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Vec<File>> {
+    let read = |kubectl: &Kubectl, name: String, arguments: &[&str]| {
+        eprintln!("{name}");
+        (name, kubectl.run(&[&["logs", "--tail=10000"], arguments].concat()))
+    };
+    let mut files = Vec::new();
+    for pod in cluster.pods(kubectl)?.into_iter().map(|pod| pod.metadata.name) {
+        files.push(read(kubectl, format!("{pod}.log"), &[&pod, "--all-containers", "--ignore-errors"]));
+        let earlier =
+            read(kubectl, format!("{pod}.previous.log"), &[&pod, "--container=broker", "--previous"]);
+        files.extend(Some(earlier).filter(|(_, text)| text.is_ok()));
+    }
+    if let Some((namespace, _)) = cluster.status.operator.as_deref().and_then(|it| it.split_once('/')) {
+        let operator = "--selector=app.kubernetes.io/name=ottla-operator";
+        files.push(read(&kubectl.within(namespace), "operator.log".to_owned(), &[operator]));
+    }
+    Ok(files)
+}
+
+/// The values that have been hidden. A log or an event may quote them.
+#[derive(Debug, Default)]
+struct Secrets(BTreeSet<String>);
+
+impl Secrets {
+    /// `field` is the name of the field that holds `value`.
+    fn hide(&mut self, field: &str, value: &mut Value) {
+        match value {
+            Value::Array(items) => items.iter_mut().for_each(|item| self.hide(field, item)),
+            Value::Object(fields) => {
+                fields.retain(|name, _| !COPIES.contains(&&**name));
+                let is_ours = |name: &str| name.starts_with("OTTLA_") || name.starts_with("KAFKA_OTTLA_");
+                let is_users =
+                    field == "env" && !fields.get("name").and_then(Value::as_str).is_some_and(is_ours);
+                for (name, value) in fields {
+                    let is_secret = SECRET_KEYS.iter().any(|part| name.to_lowercase().contains(part));
+                    match field {
+                        "config" | "annotations" | "volumeAttributes" if is_secret => self.take(value),
+                        "env" if is_users && name == "value" => self.take(value),
+                        _ => self.hide(name, value),
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn take(&mut self, value: &mut Value) {
+        let text = match std::mem::replace(value, HIDDEN.into()) {
+            Value::String(text) => text,
+            other => other.to_string(),
+        };
+        // Hiding each `true` or `10` would make logs unreadable.
+        if text.len() >= 6 {
+            self.0.insert(Value::from(&*text).to_string().trim_matches('"').to_owned());
+            self.0.insert(text);
+        }
+    }
+
+    fn out_of(&self, text: String) -> String {
+        // Backwards, so that a secret goes before another with which it begins.
+        self.0.iter().rev().fold(text, |text, secret| text.replace(secret, HIDDEN))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_users_write_into_specs_is_hidden_wherever_it_appears() {
+        let config = json!({"delegation.token.secret.key": "of \"tokens\"", "ssl.key.password": 20261231, "num.partitions": 3});
+        let env = json!([{"name": "PASS", "value": "of a variable"}, {"name": "OTTLA_CLUSTER_ID", "value": "the id"}]);
+        let annotations = json!({COPIES[0]: "a copy", "vault/token": "of a vault"});
+        let mut object = json!({"metadata": {"annotations": annotations}, "spec": {"nodePools": [{"config": config, "env": env}]}});
+        let mut secrets = Secrets::default();
+        secrets.hide("", &mut object);
+        let all = secrets.out_of(format!("{object} {config} {env} of \"tokens\" of a vault"));
+        for secret in ["tokens", "20261231", "variable", "a copy", "a vault"] {
+            assert!(!all.contains(secret), "{all}");
+        }
+        assert!(object.to_string().contains("\"num.partitions\":3") && object.to_string().contains("the id"));
+    }
+}

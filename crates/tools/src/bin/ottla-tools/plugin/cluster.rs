@@ -1,0 +1,222 @@
+//! What the plugin reads of a KafkaCluster, its pods, topics and users. Fields are named as in `crds/`.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context as _, bail, ensure};
+use serde::Deserialize;
+
+use super::kubectl::Kubectl;
+
+const CLUSTERS: &str = "kafkaclusters.ottla.dev";
+/// The kinds that belong to a cluster by `spec.cluster`.
+pub const MEMBERS: &str = "kafkatopics.ottla.dev,kafkausers.ottla.dev";
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Metadata {
+    pub name: String,
+    pub namespace: String,
+    pub uid: String,
+    pub generation: i64,
+    pub labels: BTreeMap<String, String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Cluster {
+    pub metadata: Metadata,
+    pub status: Status,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Status {
+    pub observed_generation: i64,
+    pub conditions: Vec<Condition>,
+    pub operator: Option<String>,
+    pub nodes: Vec<Node>,
+    pub voters: Vec<i32>,
+    pub listeners: Vec<Listener>,
+    pub plan: Option<Plan>,
+    pub rollout: Option<Rollout>,
+    pub security: Security,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Condition {
+    pub r#type: String,
+    pub status: String,
+    pub reason: String,
+    pub message: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Node {
+    pub id: i32,
+    pub name: String,
+    pub pool: String,
+    pub ready: bool,
+    pub pending: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Listener {
+    pub name: String,
+    pub security_protocol: String,
+    pub bootstrap_servers: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Plan {
+    pub id: String,
+    pub approved: bool,
+    pub restart: Option<String>,
+    pub nodes: Vec<Planned>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Planned {
+    pub node: i32,
+    pub changes: Vec<String>,
+    pub at_risk: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Rollout {
+    pub state: String,
+    pub node: Option<i32>,
+    pub reason: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Security {
+    pub protections: BTreeMap<String, String>,
+    pub waiting: Vec<String>,
+}
+
+/// A KafkaTopic or a KafkaUser.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Member {
+    pub kind: String,
+    pub metadata: Metadata,
+    spec: MemberSpec,
+    pub status: Conditions,
+}
+
+#[derive(Debug, Default, Deserialize)]
+struct MemberSpec {
+    cluster: Option<String>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Conditions {
+    pub conditions: Vec<Condition>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct Pod {
+    pub metadata: Metadata,
+    status: Conditions,
+}
+
+fn is_ready(conditions: &[Condition]) -> bool {
+    conditions.iter().any(|it| it.r#type == "Ready" && it.status == "True")
+}
+
+impl Condition {
+    /// Whether it says that something is not as the spec asks.
+    pub fn is_unwell(&self) -> bool {
+        let well = if matches!(&*self.r#type, "Degraded" | "Progressing") { "False" } else { "True" };
+        self.status != well
+    }
+}
+
+impl Pod {
+    pub fn is_ready(&self) -> bool {
+        is_ready(&self.status.conditions)
+    }
+}
+
+impl Node {
+    pub fn pod(&self) -> String {
+        format!("{}-0", self.name)
+    }
+}
+
+impl Cluster {
+    /// The cluster of that name, or the only one. Unless the user has named a namespace, all are searched
+    /// when the current one has none. `kubectl` then looks in the cluster's.
+    pub fn find(kubectl: &mut Kubectl, name: Option<&str>) -> anyhow::Result<Self> {
+        let is_meant = |it: &Self| name.is_none_or(|name| it.metadata.name == name);
+        let mut found: Vec<_> = Self::all(kubectl)?.into_iter().filter(is_meant).collect();
+        if found.is_empty() && kubectl.namespace.is_none() {
+            let everywhere = kubectl.list(&[CLUSTERS, "--all-namespaces"]).unwrap_or_default();
+            found = everywhere.into_iter().filter(is_meant).collect();
+        }
+        let choices = found.iter().map(|it| format!("-n {} -k {}", it.metadata.namespace, it.metadata.name));
+        ensure!(
+            found.len() < 2,
+            "there are several clusters; add one of:\n  {}",
+            Vec::from_iter(choices).join("\n  ")
+        );
+        let Some(cluster) = found.pop() else {
+            bail!("there is no such KafkaCluster here; `kubectl get kafkaclusters -A` lists them all");
+        };
+        *kubectl = kubectl.within(&cluster.metadata.namespace);
+        Ok(cluster)
+    }
+
+    /// Those of the namespace.
+    pub fn all(kubectl: &Kubectl) -> anyhow::Result<Vec<Self>> {
+        kubectl.list(&[CLUSTERS])
+    }
+
+    /// As it is now.
+    pub fn again(&self, kubectl: &Kubectl) -> anyhow::Result<Self> {
+        let name = format!("--field-selector=metadata.name={}", self.metadata.name);
+        kubectl.list(&[CLUSTERS, &name])?.pop().context("the cluster has been deleted")
+    }
+
+    /// Its name for kubectl.
+    pub fn reference(&self) -> String {
+        format!("{CLUSTERS}/{}", self.metadata.name)
+    }
+
+    /// kubectl's option for what the operator has made for it.
+    pub fn selector(&self) -> String {
+        format!("--selector=ottla.dev/cluster={}", self.metadata.name)
+    }
+
+    pub fn pods(&self, kubectl: &Kubectl) -> anyhow::Result<Vec<Pod>> {
+        kubectl.list(&["pods", &self.selector()])
+    }
+
+    /// Its topics and users that are not ready.
+    pub fn waiting_members(&self, kubectl: &Kubectl) -> anyhow::Result<Vec<Member>> {
+        let mut members: Vec<Member> = kubectl.list(&[MEMBERS])?;
+        members.retain(|it| it.spec.cluster.as_ref().is_none_or(|name| *name == self.metadata.name));
+        members.retain(|it| !is_ready(&it.status.conditions));
+        Ok(members)
+    }
+
+    /// Whether the status speaks of the spec as it is now.
+    pub fn is_observed(&self) -> bool {
+        self.status.observed_generation == self.metadata.generation
+    }
+
+    /// The plan, if it waits for somebody.
+    pub fn held(&self) -> Option<(&Plan, &Rollout)> {
+        self.status.plan.as_ref().zip(self.status.rollout.as_ref().filter(|it| it.state == "Held"))
+    }
+}

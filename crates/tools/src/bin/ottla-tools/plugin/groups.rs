@@ -1,0 +1,97 @@
+//! `kubectl ottla groups` and `reset-offsets`.
+
+use std::collections::BTreeSet;
+
+use anyhow::ensure;
+use serde::Deserialize;
+
+use super::cluster::Cluster;
+use super::kubectl::Kubectl;
+use super::records::Place;
+use super::screen::{Consent, say, table};
+use super::tunnel::Tunnel;
+
+const TOOL: &str = "consumer-groups";
+
+#[derive(Debug, Deserialize)]
+struct Group {
+    group: String,
+    state: String,
+    members: usize,
+}
+
+/// A group in a partition.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Progress {
+    group: String,
+    topic: String,
+    partition: i32,
+    current_offset: Option<i64>,
+    new_offset: Option<i64>,
+    lag: Option<i64>,
+}
+
+pub fn list(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+    let tunnel = Tunnel::open(kubectl, cluster)?;
+    let groups: Vec<Group> = tunnel.ask(TOOL, &["--describe", "--all-groups", "--state"])?;
+    let progress: Vec<Progress> = tunnel.ask(TOOL, &["--describe", "--all-groups"])?;
+    let rows = groups.into_iter().map(|it| {
+        let own = || progress.iter().filter(|other| other.group == it.group);
+        let lag = own().filter_map(|it| it.lag).fold(0, i64::saturating_add);
+        let topics = Vec::from_iter(BTreeSet::from_iter(own().map(|it| &*it.topic))).join(",");
+        [it.group, it.state, it.members.to_string(), lag.to_string(), topics]
+    });
+    say(table(["GROUP", "STATE", "MEMBERS", "LAG", "TOPICS"], rows));
+    Ok(())
+}
+
+#[derive(Debug, clap::Args)]
+pub struct ResetOffsets {
+    /// The group. It must have no members
+    group: String,
+    /// Where to: beginning, end, so long ago (15m), or a time (2026-01-31T12:00:00Z)
+    #[arg(long, value_name = "PLACE")]
+    to: Place,
+    /// Only in this topic, or in some of its partitions, as in orders:0,1
+    #[arg(long)]
+    topic: Option<String>,
+    #[command(flatten)]
+    consent: Consent,
+}
+
+impl ResetOffsets {
+    pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+        let tunnel = Tunnel::open(kubectl, cluster)?;
+        let group = format!("--group={}", self.group);
+        let scope = self.topic.as_ref().map_or("--all-topics".to_owned(), |topic| format!("--topic={topic}"));
+        let target = match self.to {
+            Place::Beginning => "--to-earliest".to_owned(),
+            Place::End => "--to-latest".to_owned(),
+            Place::Time(time) => format!("--to-datetime={}", time.strftime("%Y-%m-%dT%H:%M:%S%.3f")),
+        };
+        let reset = |how| tunnel.ask::<Progress>(TOOL, &["--reset-offsets", &group, &scope, &target, how]);
+        let planned = reset("--dry-run")?;
+        ensure!(!planned.is_empty(), "the group has no offsets; name a --topic to give it some");
+        // A group that does not exist yet has nothing to show.
+        say(preview(&planned, &tunnel.ask(TOOL, &["--describe", &group]).unwrap_or_default()));
+        self.consent.ask("Move these offsets?")?;
+        say(format!("Moved {} offsets.", reset("--execute")?.len()));
+        Ok(())
+    }
+}
+
+fn preview(planned: &[Progress], now: &[Progress]) -> String {
+    let rows = planned.iter().map(|it| {
+        let same = now.iter().find(|other| (&other.topic, other.partition) == (&it.topic, it.partition));
+        let (from, to) = (same.and_then(|it| it.current_offset), it.new_offset.unwrap_or_default());
+        let effect = match from.map(|from| to.saturating_sub(from)) {
+            Some(skipped @ 1..) => format!("skips {skipped}"),
+            Some(again @ ..=-1) => format!("reads {} again", again.unsigned_abs()),
+            _ => String::new(),
+        };
+        let from = from.map_or("-".to_owned(), |it| it.to_string());
+        [it.topic.clone(), it.partition.to_string(), from, to.to_string(), effect]
+    });
+    table(["TOPIC", "PARTITION", "FROM", "TO", "EFFECT"], rows)
+}

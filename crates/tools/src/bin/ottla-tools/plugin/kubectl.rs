@@ -1,0 +1,59 @@
+//! Runs the user's kubectl, which knows how to log in to every kind of Kubernetes.
+
+use std::process::{Command, Stdio};
+
+use anyhow::{Context as _, ensure};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+/// Where kubectl is to look.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct Kubectl {
+    /// As for kubectl
+    #[arg(long, short, global = true)]
+    pub namespace: Option<String>,
+    /// As for kubectl
+    #[arg(long, global = true)]
+    pub context: Option<String>,
+    /// As for kubectl
+    #[arg(long, global = true, value_name = "FILE")]
+    pub kubeconfig: Option<String>,
+}
+
+impl Kubectl {
+    /// kubectl with these arguments, not yet started.
+    pub fn command(&self, arguments: &[&str]) -> Command {
+        let mut command = Command::new("kubectl");
+        command.args(self.options()).args(arguments).stdin(Stdio::null());
+        command
+    }
+
+    /// The options that say where.
+    pub fn options(&self) -> impl Iterator<Item = String> {
+        [("kubeconfig", &self.kubeconfig), ("context", &self.context), ("namespace", &self.namespace)]
+            .into_iter()
+            .filter_map(|(name, value)| Some(format!("--{name}={}", value.as_ref()?)))
+    }
+
+    /// The same in another namespace.
+    pub fn within(&self, namespace: &str) -> Self {
+        Self { namespace: Some(namespace.to_owned()), ..self.clone() }
+    }
+
+    /// What kubectl prints. A failure has its words.
+    pub fn run(&self, arguments: &[&str]) -> anyhow::Result<String> {
+        let done = self.command(arguments).output().context("kubectl cannot be started")?;
+        ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr).trim());
+        Ok(String::from_utf8_lossy(&done.stdout).into_owned())
+    }
+
+    /// The objects that `kubectl get` lists.
+    pub fn list<T: DeserializeOwned>(&self, arguments: &[&str]) -> anyhow::Result<Vec<T>> {
+        #[derive(Deserialize)]
+        struct List<T> {
+            items: Vec<T>,
+        }
+        let text = self.run(&[&["get", "--output=json"], arguments].concat())?;
+        Ok(serde_json::from_str::<List<T>>(&text).context("kubectl's answer cannot be read")?.items)
+    }
+}

@@ -1,0 +1,172 @@
+//! `kubectl ottla tail` and `produce`.
+
+use std::io::BufRead as _;
+use std::str::FromStr;
+use std::sync::mpsc::{Receiver, sync_channel};
+
+use anyhow::{Context as _, ensure};
+use jiff::{Span, Timestamp, Zoned};
+use regex::Regex;
+use serde::Deserialize;
+
+use super::cluster::Cluster;
+use super::kubectl::Kubectl;
+use super::screen::try_say;
+use super::topics::Topic;
+use super::tunnel::Tunnel;
+
+/// A place in a log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Place {
+    Beginning,
+    End,
+    Time(Timestamp),
+}
+
+impl FromStr for Place {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let ago = || Some(Zoned::now().checked_sub(text.parse::<Span>().ok()?).ok()?.timestamp());
+        match text {
+            "beginning" | "earliest" => Ok(Self::Beginning),
+            "end" | "latest" => Ok(Self::End),
+            _ => (text.parse().ok().or_else(ago).map(|time| Self::Time(Timestamp::UNIX_EPOCH.max(time))))
+                .ok_or("write beginning, end, 15m or 2026-01-31T12:00:00Z"),
+        }
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Tail {
+    /// The topic
+    topic: String,
+    /// Where to begin: beginning, end, so long ago (15m), or a time (2026-01-31T12:00:00Z)
+    #[arg(long, value_name = "PLACE", default_value = "end")]
+    from: Place,
+    /// Only records whose value matches this regular expression
+    #[arg(long, value_name = "REGEX")]
+    filter: Option<Regex>,
+    /// Only records with this key
+    #[arg(long)]
+    key: Option<String>,
+    /// End after so many records
+    #[arg(long)]
+    count: Option<usize>,
+    /// Print key, value, headers, partition, offset and time as one object a line
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Debug, Deserialize)]
+struct Record {
+    key: Option<String>,
+    value: Option<String>,
+}
+
+#[derive(Debug, Deserialize)]
+struct Offset {
+    partition: i32,
+    offset: i64,
+}
+
+impl Tail {
+    pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+        let tunnel = Tunnel::open(kubectl, cluster)?;
+        let lines = self.consume(&tunnel)?;
+        let mut left = self.count.unwrap_or(usize::MAX);
+        while left > 0 {
+            let line = lines.recv()?.context("the topic cannot be read any more")?;
+            let record: Record = serde_json::from_str(&line)?;
+            if self.wants(&record) {
+                let shown = if self.json { &line } else { record.value.as_deref().unwrap_or("null") };
+                left = try_say(shown).map_or(0, |()| left - 1);
+            }
+        }
+        Ok(())
+    }
+
+    fn wants(&self, record: &Record) -> bool {
+        let matches = |filter: &Regex| record.value.as_ref().is_some_and(|value| filter.is_match(value));
+        (self.key.is_none() || self.key == record.key) && self.filter.as_ref().is_none_or(matches)
+    }
+
+    /// The lines of all consumers, and `None` when one of them ends.
+    fn consume(&self, tunnel: &Tunnel) -> anyhow::Result<Receiver<Option<String>>> {
+        let (sender, lines) = sync_channel(1024);
+        let topic = format!("--topic={}", self.topic);
+        for start in self.starts(tunnel, &topic)? {
+            let mut consumer = tunnel.tool("console-consumer", &[&topic, "--output=json"])?;
+            let (printed, sender) = (tunnel.spawn(consumer.args(start))?, sender.clone());
+            let lines = printed.lines().map_while(Result::ok).map(Some);
+            std::thread::spawn(move || lines.chain([None]).try_for_each(|line| sender.send(line)));
+        }
+        Ok(lines)
+    }
+
+    /// The options of each consumer. A time is another offset in each partition, so each gets its own.
+    fn starts(&self, tunnel: &Tunnel, topic: &str) -> anyhow::Result<Vec<Vec<String>>> {
+        let described: Vec<Topic> = tunnel.ask("topics", &["--describe", topic])?;
+        let described =
+            described.into_iter().find(|it| it.topic == self.topic).context("there is no such topic")?;
+        let time = match self.from {
+            Place::Beginning => return Ok(vec![vec!["--from-beginning".to_owned()]]),
+            Place::End => return Ok(vec![vec![]]),
+            Place::Time(time) => format!("--time={}", time.as_millisecond()),
+        };
+        let exactly = format!("--topic={}", regex::escape(&self.topic));
+        // The ends first: what is written between the two questions is then not skipped.
+        let ends: Vec<Offset> = tunnel.ask("get-offsets", &[&exactly])?;
+        let found: Vec<Offset> = tunnel.ask("get-offsets", &[&exactly, &time])?;
+        let start = |partition| {
+            let first = found.iter().chain(&ends).find(|it| it.partition == partition && it.offset >= 0);
+            let offset = first.map_or("latest".to_owned(), |it| it.offset.to_string());
+            vec![format!("--partition={partition}"), format!("--offset={offset}")]
+        };
+        Ok(described.partitions.iter().map(|it| start(it.partition)).collect())
+    }
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Produce {
+    /// The topic
+    topic: String,
+    /// What comes before this in a line is the record's key
+    #[arg(long, value_name = "TEXT")]
+    key_separator: Option<String>,
+}
+
+impl Produce {
+    pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+        let tunnel = Tunnel::open(kubectl, cluster)?;
+        let topic = format!("--topic={}", self.topic);
+        // A typing error must not make a topic.
+        tunnel.ask::<Topic>("topics", &["--describe", &topic])?;
+        let mut producer = tunnel.tool("console-producer", &[&topic, "--sync"])?;
+        if let Some(separator) = self.key_separator {
+            producer.args([
+                "--reader-property=parse.key=true",
+                &format!("--reader-property=key.separator={separator}"),
+            ]);
+        }
+        ensure!(producer.status()?.success(), "not all lines were written");
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn places_are_read_as_people_write_them() {
+        let seconds_ago = |text: &str| match text.parse() {
+            Ok(Place::Time(time)) => Timestamp::now().as_second() - time.as_second(),
+            other => panic!("{other:?}"),
+        };
+        assert!((900..960).contains(&seconds_ago("15m")) && (5400..5460).contains(&seconds_ago("1h30m")));
+        assert_eq!("1970-01-01T01:00:01+01:00".parse(), Ok(Place::Time(Timestamp::from_second(1).unwrap())));
+        assert_eq!("earliest".parse(), Ok(Place::Beginning));
+        assert!("soon".parse::<Place>().is_err());
+    }
+}

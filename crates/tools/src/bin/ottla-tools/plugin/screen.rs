@@ -1,0 +1,83 @@
+//! What the plugin prints, and what it asks.
+
+use std::io::{self, IsTerminal as _, Write as _};
+
+use anyhow::ensure;
+
+/// Prints a line. Whoever may write a record or name a group must not steer the reader's terminal.
+pub fn try_say(line: &str) -> io::Result<()> {
+    let mut out = io::stdout().lock();
+    match out.is_terminal() {
+        true => writeln!(out, "{}", printable(line)),
+        false => writeln!(out, "{line}"),
+    }
+}
+
+/// As [`try_say`]. A reader that has left, as `head` does, is no failure.
+pub fn say(line: impl AsRef<str>) {
+    let _ = try_say(line.as_ref());
+}
+
+fn printable(text: &str) -> String {
+    let shown = |it: char| match it {
+        '\n' | '\t' => it.to_string(),
+        _ if it.is_control() => it.escape_default().to_string(),
+        _ => it.to_string(),
+    };
+    text.chars().map(shown).collect()
+}
+
+/// Columns as kubectl prints them.
+pub fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+    let rows: Vec<_> = std::iter::once(head.map(str::to_owned)).chain(rows).collect();
+    let mut widths = [0; N];
+    for row in &rows {
+        widths.iter_mut().zip(row).for_each(|(width, cell)| *width = cell.chars().count().max(*width));
+    }
+    let line = |row: &[String; N]| {
+        let cells: String = row.iter().zip(widths).map(|(cell, width)| format!("{cell:width$}   ")).collect();
+        cells.trim_end().to_owned()
+    };
+    Vec::from_iter(rows.iter().map(line)).join("\n")
+}
+
+/// Consent to a change.
+#[derive(Debug, clap::Args)]
+pub struct Consent {
+    /// Do not ask
+    #[arg(long, short)]
+    yes: bool,
+}
+
+impl Consent {
+    /// Fails unless the user agrees.
+    pub fn ask(&self, question: &str) -> anyhow::Result<()> {
+        if self.yes {
+            return Ok(());
+        }
+        eprint!("{question} [y/N] ");
+        let mut answer = String::new();
+        io::stdin().read_line(&mut answer)?;
+        ensure!(
+            matches!(&*answer.trim().to_lowercase(), "y" | "yes"),
+            "nothing has changed; --yes does not ask"
+        );
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn columns_are_as_wide_as_their_cells() {
+        let rows = [["größer".to_owned(), String::new()]];
+        assert_eq!(table(["A", "B"], rows), "A        B\ngrößer");
+    }
+
+    #[test]
+    fn text_does_not_steer_a_terminal() {
+        assert_eq!(printable("a\tb\u{1b}[2J\r"), "a\tb\\u{1b}[2J\\r");
+    }
+}

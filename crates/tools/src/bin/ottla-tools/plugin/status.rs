@@ -1,0 +1,75 @@
+//! `kubectl ottla status`.
+
+use super::cluster::{Cluster, Plan};
+use super::kubectl::Kubectl;
+use super::screen::{say, table};
+use super::topics::Topic;
+use super::tunnel::Tunnel;
+use super::why;
+
+/// The most lines of one kind. All has to fit a screen.
+const MOST: usize = 5;
+
+pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+    let findings = why::findings(cluster, &cluster.waiting_members(kubectl)?);
+    let state = if findings.is_empty() { "is as its spec says" } else { "is not as its spec says" };
+    say(format!("KafkaCluster {} in {} {state}.", cluster.metadata.name, cluster.metadata.namespace));
+    say_some(findings.iter().map(why::Finding::headline).collect(), "why");
+    say(format!("\n{}\n\n{}\n", nodes(cluster), listeners(cluster)));
+    cluster.status.plan.iter().for_each(|it| say(format!("{}\n", plan(it))));
+    match Tunnel::open(kubectl, cluster).and_then(|tunnel| Topic::all(&tunnel)) {
+        Ok(topics) => partitions(&topics),
+        Err(error) => say(format!("The partitions are not known: {error:#}")),
+    }
+    cluster.status.warnings.iter().for_each(|warning| say(format!("Warning: {warning}")));
+    Ok(())
+}
+
+/// `command` has the rest.
+fn say_some(lines: Vec<String>, command: &str) {
+    lines.iter().take(MOST).for_each(|line| say(format!("  {line}")));
+    if lines.len() > MOST {
+        say(format!("  and {} more: kubectl ottla {command}", lines.len() - MOST));
+    }
+}
+
+fn nodes(cluster: &Cluster) -> String {
+    let word = |is: bool| if is { "yes" } else { "no" }.to_owned();
+    let rows = cluster.status.nodes.iter().map(|it| {
+        let votes = word(cluster.status.voters.contains(&it.id));
+        [
+            it.id.to_string(),
+            it.pod(),
+            it.pool.clone(),
+            word(it.ready),
+            votes,
+            it.pending.clone().unwrap_or_default(),
+        ]
+    });
+    table(["NODE", "POD", "POOL", "READY", "VOTES", "PENDING"], rows)
+}
+
+fn listeners(cluster: &Cluster) -> String {
+    let rows = cluster.status.listeners.iter().map(|it| {
+        [it.name.clone(), it.security_protocol.clone(), it.bootstrap_servers.clone().unwrap_or_default()]
+    });
+    table(["LISTENER", "PROTOCOL", "BOOTSTRAP"], rows)
+}
+
+/// Who restarts, in which order, and why.
+pub fn plan(plan: &Plan) -> String {
+    let rows = plan
+        .nodes
+        .iter()
+        .map(|it| [it.node.to_string(), it.changes.join(", "), it.at_risk.clone().unwrap_or_default()]);
+    format!("Plan {}:\n{}", plan.id, table(["NODE", "RESTARTS FOR", "AT RISK"], rows))
+}
+
+fn partitions(topics: &[Topic]) {
+    let count: usize = topics.iter().map(|it| it.partitions.len()).sum();
+    let lacking = topics.iter().map(|it| (&it.topic, it.lacks())).filter(|(_, lacks)| !lacks.is_empty());
+    let lines: Vec<_> = lacking.map(|(topic, lacks)| format!("{topic}: {lacks}")).collect();
+    let state = if lines.is_empty() { "all are whole." } else { "these are not whole:" };
+    say(format!("Topics: {}, partitions: {count}; {state}", topics.len()));
+    say_some(lines, "topics");
+}

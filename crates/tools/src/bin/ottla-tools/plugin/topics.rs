@@ -1,0 +1,63 @@
+//! `kubectl ottla topics`.
+
+use serde::Deserialize;
+
+use super::cluster::Cluster;
+use super::kubectl::Kubectl;
+use super::screen::{say, table};
+use super::tunnel::Tunnel;
+
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Topic {
+    pub topic: String,
+    replication_factor: usize,
+    pub partitions: Vec<Partition>,
+}
+
+#[derive(Debug, Deserialize)]
+pub struct Partition {
+    pub partition: i32,
+    leader: Option<i32>,
+    replicas: Vec<i32>,
+    isr: Vec<i32>,
+}
+
+impl Topic {
+    /// All of them, the brokers' own too.
+    pub fn all(tunnel: &Tunnel) -> anyhow::Result<Vec<Self>> {
+        tunnel.ask("topics", &["--describe"])
+    }
+
+    /// What its partitions lack. Empty if it is whole.
+    pub fn lacks(&self) -> String {
+        let (led, offline): (Vec<_>, Vec<_>) = self.partitions.iter().partition(|it| it.leader.is_some());
+        let behind = led.iter().filter(|it| it.isr.len() < it.replicas.len()).count();
+        let counts = [(offline.len(), "without a leader"), (behind, "with a replica behind")];
+        Vec::from_iter(counts.iter().filter(|it| it.0 > 0).map(|(count, what)| format!("{count} {what}")))
+            .join(", ")
+    }
+}
+
+pub fn list(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+    let rows = Topic::all(&Tunnel::open(kubectl, cluster)?)?.into_iter().map(|it| {
+        [it.topic.clone(), it.partitions.len().to_string(), it.replication_factor.to_string(), it.lacks()]
+    });
+    say(table(["TOPIC", "PARTITIONS", "REPLICAS", "NOT WHOLE"], rows));
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_partition_without_a_leader_counts_once() {
+        let partition =
+            |leader, isr: &[i32]| Partition { partition: 0, leader, replicas: vec![1, 2], isr: isr.to_vec() };
+        let lacks = |partitions| Topic { topic: String::new(), replication_factor: 2, partitions }.lacks();
+        assert_eq!(lacks(vec![partition(Some(1), &[1, 2])]), "");
+        let both = vec![partition(None, &[]), partition(Some(1), &[1])];
+        assert_eq!(lacks(both), "1 without a leader, 1 with a replica behind");
+    }
+}

@@ -1,0 +1,144 @@
+"""`kubectl ottla` works on a closed cluster without being told an address or a credential."""
+
+import json
+import os
+import subprocess
+import time
+from pathlib import Path
+
+import kube
+import pytest
+from test_closing import CLOSED
+from test_users import secret
+
+NAME = "plugged"
+TOOLS = Path(os.environ.get("OTTLA_BROKER", "target/release/ottla-broker")).resolve().with_name("ottla-tools")
+PRIVATE = {"config": "the key of all tokens", "env": "the value of a variable"}
+
+
+@pytest.fixture(scope="module")
+def home(tmp_path_factory):
+    """Has the plugin, and is its directory for temporary files."""
+    home = tmp_path_factory.mktemp("plugin")
+    for name in ("kubectl-ottla", "kubectl_complete-ottla"):
+        (home / name).symlink_to(TOOLS)
+    return home
+
+
+@pytest.fixture(scope="module")
+def ottla(home):
+    def run(*arguments, stdin="", cluster=NAME):
+        where = ("--context", f"kind-{kube.CLUSTER}", "-n", kube.NAMESPACE, *(("-k", cluster) if cluster else ()))
+        variables = {"PATH": f"{home}:{os.environ['PATH']}", "TMPDIR": str(home)}
+        try:
+            return kube.run("kubectl", "ottla", *where, *arguments, stdin=stdin, seconds=400, **variables)
+        finally:
+            assert not list(home.glob("kubectl-ottla-*")), "the operator's key is left on disk"
+
+    return run
+
+
+@pytest.fixture(scope="module", autouse=True)
+def cluster(place):
+    spec = {
+        "listeners": [CLOSED],
+        "authorization": {"type": "simple"},
+        "config": {"delegation.token.secret.key": PRIVATE["config"], "group.initial.rebalance.delay.ms": 0},
+        "pods": {"env": [{"name": "PRIVATE", "value": PRIVATE["env"]}]},
+        "rollout": {"approval": "manual"},
+    }
+    with kube.shared(NAME):
+        kube.apply(kube.cluster(NAME, replicas=2, **spec))
+        kube.until_ready("kafkacluster", NAME, 240)
+        yield
+
+
+def rows(table: str) -> list[list[str]]:
+    return [line.split() for line in table.splitlines()]
+
+
+def test_records_go_in_and_come_out_and_a_group_is_moved(ottla):
+    kube.apply(kube.topic("orders", NAME, partitions=2))
+    kube.until_ready("kafkatopic", "orders")
+    assert ["orders", "2", "2"] in rows(ottla("topics"))
+    ottla("produce", "orders", "--key-separator=:", stdin="ada:tea\nbob:milk\n")
+    between = time.strftime("%FT%TZ", time.gmtime(time.time() + 1))
+    time.sleep(1)
+    ottla("produce", "orders", "--key-separator=:", stdin="ada:cake\n")
+    assert ottla("tail", "orders", "--from=beginning", "--key=ada", "--count=2") == "tea\ncake\n"
+    assert json.loads(ottla("tail", "orders", "--from=1h", "--filter=^m", "--count=1", "--json"))["key"] == "bob"
+    assert ottla("tail", "orders", f"--from={between}", "--count=1") == "cake\n"
+    with pytest.raises(kube.Refused, match="does not exist"):
+        ottla("produce", "ordres", stdin="lost\n")
+
+    ottla("reset-offsets", "kitchen", "--topic=orders", "--to=beginning", "--yes")
+    with pytest.raises(kube.Refused, match="(?s)skips.*nothing has changed"):
+        ottla("reset-offsets", "kitchen", "--to=end", stdin="n\n")
+    assert ["kitchen", "Empty", "0", "3", "orders"] in rows(ottla("groups"))
+    ottla("reset-offsets", "kitchen", f"--to={between}", stdin="y\n")
+    assert ["kitchen", "Empty", "0", "1", "orders"] in rows(ottla("groups"))
+    status = ottla("status")
+    assert "all are whole" in status and ["0", f"{NAME}-main-0-0", "main", "yes"] in [row[:4] for row in rows(status)]
+
+
+def test_a_restart_is_held_until_it_is_approved(ottla):
+    before = kube.uids(NAME)
+    with pytest.raises(kube.Refused, match="the plan is held"):
+        ottla("restart")
+    assert f"kubectl ottla approve --kafka={NAME}" in ottla("why") and kube.uids(NAME) == before
+    assert "2 of 2 restarted" in ottla("approve", "--yes")
+    between = kube.uids(NAME)
+    assert not before.items() & between.items()
+    kube.until("nothing is left", lambda: ottla("why").startswith("Nothing keeps"), 120)
+    assert "1 of 1 restarted" in ottla("restart", "--node=1")
+    assert set(dict(between.items() & kube.uids(NAME).items())) == {f"{NAME}-main-0-0"}
+    kube.until_settled(NAME, 120)
+
+
+@pytest.mark.warns
+def test_why_names_the_cause_and_a_command_that_runs(ottla):
+    stuck = {
+        "PodUnschedulable": {"pods": {"nodeSelector": {"there": "is-none"}}},
+        "StorageClassNotFound": {"volume": {"class": "none"}},
+        "ReferenceNotFound": {"pods": {"imagePullSecrets": [{"name": "none"}]}},
+    }
+    kube.apply(*(kube.cluster(reason.lower(), **spec) for reason, spec in stuck.items()))
+    for reason in stuck:
+        said, _ = kube.until(reason, lambda: f"{reason}: " in (it := ottla("why", cluster=reason.lower())) and it, 120)
+        advice, command = said[said.index(f"{reason}: ") :].splitlines()[1:3]
+        assert advice.startswith("  what to do: ") and kube.run(*command.split(), KUBE_EDITOR="cat")
+    with pytest.raises(kube.Refused, match=f"-n {kube.NAMESPACE} -k {NAME}"):
+        ottla("status", cluster=None)
+
+
+def test_a_bundle_has_no_secret(ottla, tmp_path):
+    for name, proof in {"ada": "scram-sha-512", "bob": "tls"}.items():
+        kube.apply(kube.user(name, NAME, authentication={"type": proof}))
+        kube.until("it has its Secret", lambda: secret(name), 120)
+    ottla("bundle", str(tmp_path / "bundle"))
+    files = {it.name: it.read_text() for it in (tmp_path / "bundle").iterdir()}
+    assert "broker started" in files[f"{NAME}-main-1-0.log"] and NAME in files["operator.log"]
+    assert not [name for name, text in files.items() if text.startswith("not collected")]
+    stored = [value for it in kube.items("secrets") for value in it.get("data", {}).values()]
+    keys = [
+        value
+        for it in kube.items("secrets")
+        for key, value in secret(it["metadata"]["name"]).items()
+        if "key" in key or "password" in key
+    ]
+    parts = [*PRIVATE.values(), *(it for it in stored if len(it) > 16), *(max(it.splitlines(), key=len) for it in keys)]
+    assert len(keys) > 6 and not [(name, part) for name, text in files.items() for part in parts if part in text]
+
+
+def test_kubectl_completes_commands_and_clusters(home):
+    def offered(*words):
+        done = subprocess.run(
+            ["kubectl", "__complete", "ottla", *words],
+            env=os.environ | {"PATH": f"{home}:{os.environ['PATH']}"},
+            capture_output=True,
+            text=True,
+        )
+        return done.stdout.split()
+
+    assert offered("res") == ["reset-offsets", "restart", ":4"]
+    assert NAME in offered("--context", f"kind-{kube.CLUSTER}", "-n", kube.NAMESPACE, "why", "-k", "")

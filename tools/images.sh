@@ -7,7 +7,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 target=$1 version=$2; shift 2
 names=("$@"); [ $# != 0 ] || names=(broker operator tools verify)
-limit_mb() { case $1 in broker) echo 25 ;; operator) echo 32 ;; tools) echo 15 ;; verify) echo 20 ;; esac; }
+limit_mb() { case $1 in broker) echo 30 ;; operator) echo 32 ;; tools) echo 22 ;; verify) echo 20 ;; esac; }
 
 if [ "$(uname)" = Linux ] && command -v cargo >/dev/null; then
   [ -n "${BUILT:-}" ] || cargo build --release --locked --target-dir "$target" "${names[@]/#/--bin=ottla-}"

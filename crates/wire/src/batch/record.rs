@@ -102,7 +102,6 @@ pub struct RecordMeta {
 ///
 /// # Errors
 /// When lengths run over the record or bytes of it are left.
-#[inline]
 pub fn skim_record(input: &[u8]) -> Result<(RecordMeta, &[u8]), BatchError> {
     let (record, len) = record_body(input)?;
     let (meta, rest) = read_meta(record)?;
@@ -124,7 +123,6 @@ pub fn skim_record(input: &[u8]) -> Result<(RecordMeta, &[u8]), BatchError> {
 }
 
 /// The record without its length prefix, and the bytes it takes with it.
-#[inline]
 fn record_body(input: &[u8]) -> Result<(&[u8], usize), BatchError> {
     let (length, rest) = read_varint(input)?;
     let length = usize::try_from(length).map_err(|_| BatchError::Record("negative length"))?;
@@ -132,7 +130,6 @@ fn record_body(input: &[u8]) -> Result<(&[u8], usize), BatchError> {
     Ok((body, input.len() - rest.len() + length))
 }
 
-#[inline]
 fn read_meta(record: &[u8]) -> Result<(RecordMeta, &[u8]), BatchError> {
     let (_attributes, rest) = record.split_first().ok_or(BatchError::Record("empty record"))?;
     let (timestamp_delta, rest) = read_varlong(rest)?;
@@ -141,7 +138,6 @@ fn read_meta(record: &[u8]) -> Result<(RecordMeta, &[u8]), BatchError> {
 }
 
 /// A length-prefixed field, null if the length is -1.
-#[inline]
 fn take_nullable<'a>(
     input: &'a [u8],
     what: &'static str,
@@ -180,7 +176,6 @@ fn read_headers(record: &Bytes, input: &[u8]) -> Result<Vec<(ByteString, Option<
 }
 
 /// Checks a header count before anything is allocated for it: each header takes at least two bytes.
-#[inline]
 fn header_count(count: i32, rest: &[u8]) -> Result<usize, BatchError> {
     let count = usize::try_from(count).map_err(|_| BatchError::Record("negative header count"))?;
     if count > rest.len() / 2 {

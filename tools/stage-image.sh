@@ -8,7 +8,7 @@ copy() { mkdir -p "$dir$(dirname "$1")" && cp -L "$1" "$dir$1"; }
 
 rm -rf "$dir"
 mkdir -p "$dir/usr/bin" "$dir/etc" "$dir/tmp" "$dir/data"
-chmod 1777 "$dir/tmp"
+chmod 1777 "$dir/tmp" "$dir/data" # COPY gives all files to root, and a container may run as any user
 for binary in "$@"; do
   install -m 755 "$binary" "$dir/usr/bin/"
   libraries=$(ldd "$binary" | grep -oE '/[^ ]+')
@@ -22,7 +22,6 @@ done
 echo 'hosts: files dns' >"$dir/etc/nsswitch.conf"
 echo 'ottla:x:65532:65532::/data:/sbin/nologin' >"$dir/etc/passwd"
 echo 'ottla:x:65532:' >"$dir/etc/group"
-chown 65532:65532 "$dir/data" 2>/dev/null || true
 
 # Kafka's tools are links to the program that has them. The broker of an earlier release has none.
 program=${1##*/}

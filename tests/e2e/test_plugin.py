@@ -111,6 +111,7 @@ def test_why_names_the_cause_and_a_command_that_runs(ottla):
         ottla("status", cluster=None)
 
 
+@pytest.mark.warns("NoListener")
 def test_a_bundle_has_no_secret(ottla, tmp_path):
     for name, proof in {"ada": "scram-sha-512", "bob": "tls"}.items():
         kube.apply(kube.user(name, NAME, authentication={"type": proof}))

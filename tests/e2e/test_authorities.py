@@ -131,6 +131,7 @@ def test_a_crowd_of_users_and_another_password_end_no_connection(tmp_path, repor
             kube.until("the password counts", lambda it=password: works(applications.settings | {"sasl.password": it}))
         applications.judge()
     many.send([("DELETE", f"{USERS}/crowd-{place}", None) for place in range(CROWD)])
+    kube.until("the crowd is gone", lambda: len(kube.items("kafkausers")) == 1, 180)
 
 
 @pytest.mark.warns("SecretUnusable")

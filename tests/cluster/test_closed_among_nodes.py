@@ -43,7 +43,7 @@ def test_controllers_can_ask_for_passwords(tmp_path):
         "listener.name.controller.plain.sasl.jaas.config": f'{module} username="node" password="x" user_node="x";',
     }
     cluster = Cluster(tmp_path, separate([Ottla], [Ottla]), common, internal=True).start()
-    assert "Created topic" in apache.topics(cluster.brokers[0].bootstrap, "--create", "--topic", "forwarded")
+    assert "Created topic" in apache.topics(cluster.bootstrap, "--create", "--topic", "forwarded")
 
 
 @pytest.mark.parametrize("controllers", ["ottla-controllers", pytest.param("apache-controllers", marks=pytest.mark.long)])

@@ -85,8 +85,8 @@ impl Link {
         tokio::time::timeout(WRITE, self.send(request)).await.map_err(late)?
     }
 
-    /// Sends `request`. A connection that the broker has closed in the meantime is opened anew, once. So is one
-    /// that lacks the API: a broker offers only what its controller serves, and an upgrade changes that.
+    /// Sends `request`. A connection that the broker has closed in the meantime is opened anew, once. So is
+    /// one that lacks the API: a broker offers only what its controller serves, and an upgrade changes that.
     ///
     /// # Errors
     /// What the second attempt came to, or the first where the request may have been carried out.

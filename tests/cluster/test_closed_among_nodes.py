@@ -42,7 +42,7 @@ def test_controllers_can_ask_for_passwords(tmp_path):
         "sasl.mechanism.controller.protocol": "PLAIN",
         "listener.name.controller.plain.sasl.jaas.config": f'{module} username="node" password="x" user_node="x";',
     }
-    cluster = Cluster(tmp_path, separate([Ottla], [Ottla]), common, internal=True).start()
+    cluster = Cluster(tmp_path, separate([Ottla], [Ottla]), common, replication=1, internal=True).start()
     assert "Created topic" in apache.topics(cluster.bootstrap, "--create", "--topic", "forwarded")
 
 

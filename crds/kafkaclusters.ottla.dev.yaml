@@ -1801,9 +1801,10 @@ spec:
                     type: string
                   finalizeAfter:
                     description: |-
-                      How long all nodes run a newer release before `metadata.version`, `transaction.version` and
-                      `group.version` are raised to the newest that they know, e.g. `12h` or `7d`; a day when absent. Until
-                      then the release before can be gone back to. `never` leaves it to you.
+                      How long all nodes run a newer release before `metadata.version`, `transaction.version`,
+                      `group.version`, `share.version` and `streams.version` are raised to the newest that they know, e.g.
+                      `12h` or `7d`; a day when absent. Until then the release before can be gone back to. `never` leaves it
+                      to you.
                     maxLength: 5
                     nullable: true
                     pattern: ^([1-9][0-9]{0,3}[smhd]|never)$
@@ -2045,10 +2046,20 @@ spec:
                   metadataVersion:
                     description: What `metadata.version` is to be, e.g. `4.3-IV0`.
                     type: string
+                  shareVersion:
+                    description: What `share.version` is to be; absent where it stays.
+                    format: int32
+                    nullable: true
+                    type: integer
                   since:
                     description: Since when all nodes know it.
                     format: date-time
                     type: string
+                  streamsVersion:
+                    description: What `streams.version` is to be; absent where it stays.
+                    format: int32
+                    nullable: true
+                    type: integer
                   transactionVersion:
                     description: What `transaction.version` is to be; absent where it stays.
                     format: int32

@@ -29,12 +29,14 @@ def test_a_newer_format_is_written_when_its_time_has_come(report):
     pods = kube.uids("older")
     coming, _ = kube.until("what is to come", lambda: status("older").get("finalization"))
     assert coming["metadataVersion"] > OLDER and "at" not in coming, coming
+    assert coming["shareVersion"] == 2 and "streamsVersion" not in coming, "that release begins with level 1 of both"
 
     kube.patch("older", rollout={"finalizeAfter": "10s"})
     _, taken = kube.until("the event", lambda: kube.events("older", "MetadataVersionRaised"))
     assert coming["metadataVersion"] in kube.events("older", "MetadataVersionRaised")[0]
     # What is to come follows from the cluster's own log.
     kube.until("nothing more to come", lambda: "finalization" not in status("older"))
+    kube.until("the event of share groups", lambda: kube.events("older", "ShareVersionRaised"))
     kube.until_served("older")
     assert kube.uids("older") == pods, "nobody restarts for it"
     report(f"metadata.version {coming['metadataVersion']} {taken:.1f} s after it was allowed")

@@ -92,16 +92,21 @@ def test_clients_go_on_while_all_nodes_take_another_image(brokers, images, tmp_p
     report(f"Java's producer beside it, through pods that come back with other addresses: longest gap {gap:.1f} s")
     assert gap < 10, "as long as it takes to forget a name"
     if not images[0].startswith(IMAGE):
-        transactions_raised_afterwards(name)
+        features_raised_afterwards(name)
     closed_afterwards(name, topic)
 
 
-def transactions_raised_afterwards(name):
-    """The earlier release knows no level of `transaction.version`, so the way back stays open until its time has come."""
+def features_raised_afterwards(name):
+    """The earlier release knows no level of these features, so the way back stays open until their time has come."""
+    levels = {"transaction": 2, "group": 1, "share": 2, "streams": 1}
+    told = lambda feature: kube.events(name, f"{feature.title()}VersionRaised")  # noqa: E731
     coming, _ = kube.until("what is to come", lambda: status(name).get("finalization"))
-    assert (coming["transactionVersion"], coming["groupVersion"]) == (2, 1) and not kube.events(name, "TransactionVersionRaised")
+    assert {feature: coming.get(f"{feature}Version") for feature in levels} == levels and not any(map(told, levels))
     kube.patch(name, rollout={"finalizeAfter": "1s"})
-    kube.until("the events", lambda: kube.events(name, "TransactionVersionRaised") and kube.events(name, "GroupVersionRaised"))
+    kube.until("the events", lambda: all(map(told, levels)))
+    for feature, level in levels.items():
+        assert f"{feature}.version is {level} now" in told(feature)[0]
+    kube.until("nothing more to come", lambda: "finalization" not in status(name))
 
 
 def closed_afterwards(name, topic):

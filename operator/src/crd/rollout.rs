@@ -38,9 +38,10 @@ pub struct Rollout {
     #[schemars(range(min = 1, max = 100))]
     pub max_unavailable: Option<i32>,
 
-    /// How long all nodes run a newer release before `metadata.version`, `transaction.version` and
-    /// `group.version` are raised to the newest that they know, e.g. `12h` or `7d`; a day when absent. Until
-    /// then the release before can be gone back to. `never` leaves it to you.
+    /// How long all nodes run a newer release before `metadata.version`, `transaction.version`,
+    /// `group.version`, `share.version` and `streams.version` are raised to the newest that they know, e.g.
+    /// `12h` or `7d`; a day when absent. Until then the release before can be gone back to. `never` leaves it
+    /// to you.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = r"^([1-9][0-9]{0,3}[smhd]|never)$"), length(max = 5))]
     pub finalize_after: Option<String>,
@@ -183,6 +184,12 @@ pub struct FinalizationStatus {
     /// What `group.version` is to be; absent where it stays.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_version: Option<i32>,
+    /// What `share.version` is to be; absent where it stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub share_version: Option<i32>,
+    /// What `streams.version` is to be; absent where it stays.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub streams_version: Option<i32>,
     /// Since when all nodes know it.
     pub since: Time,
     /// When it is finalised, which ends the way back to a release that does not know it; absent where that is

@@ -1,12 +1,9 @@
-//! Raises `metadata.version`, `transaction.version` and `group.version` when
-//! [`crate::cluster::plan::finalization`] says that their time has come.
-//!
-//! Other features stay as they are: level 0 may be somebody's choice.
+//! Raises `metadata.version` and the [`finalization::FEATURES`] when their time has come.
 
 use super::brokers;
 use crate::{
     cluster::{
-        plan::finalization::{self, GROUP_VERSION, Levels, TRANSACTION_VERSION},
+        plan::finalization::{self, Levels},
         spec::ValidatedCluster,
     },
     context::Context,
@@ -67,8 +64,7 @@ fn steps(levels: Levels) -> Vec<(&'static str, i16, String, &'static str)> {
     let metadata = levels.is_metadata_newer.then_some(levels.metadata);
     let metadata =
         metadata.map(|it| (MetadataVersion::FEATURE, it.level(), it.to_string(), "MetadataVersionRaised"));
-    let transactions =
-        levels.transactions.map(|it| (TRANSACTION_VERSION, it, it.to_string(), "TransactionVersionRaised"));
-    let groups = levels.groups.map(|it| (GROUP_VERSION, it, it.to_string(), "GroupVersionRaised"));
-    metadata.into_iter().chain(transactions).chain(groups).collect()
+    let others =
+        levels.raised().map(|(feature, level)| (feature.name, level, level.to_string(), feature.reason));
+    metadata.into_iter().chain(others).collect()
 }

@@ -18,6 +18,7 @@ pub const CONTROLLER: &str = "CONTROLLER";
 pub const REPLICATION: &str = "REPLICATION";
 const OFFSETS_REPLICAS: &str = "offsets.topic.replication.factor";
 const TRANSACTIONS_REPLICAS: &str = "transaction.state.log.replication.factor";
+const SHARE_STATE_REPLICAS: &str = "share.coordinator.state.topic.replication.factor";
 /// Replicas of a partition, unless there are fewer brokers.
 const REPLICAS: usize = 3;
 
@@ -70,6 +71,13 @@ pub fn offsets_replicas(cluster: &ValidatedCluster) -> usize {
 /// Replicas that the topic with the state of transactions is to have.
 pub fn transactions_replicas(cluster: &ValidatedCluster) -> usize {
     replicas_by(TRANSACTIONS_REPLICAS, cluster)
+}
+
+/// Replicas that the topic with the state of share groups is to have. Without its own key a broker makes it
+/// like that of transactions, so nodes need no line for it.
+pub fn share_state_replicas(cluster: &ValidatedCluster) -> usize {
+    let has_own = cluster.config.contains_key(SHARE_STATE_REPLICAS);
+    replicas_by(if has_own { SHARE_STATE_REPLICAS } else { TRANSACTIONS_REPLICAS }, cluster)
 }
 
 fn replicas_by(key: &str, cluster: &ValidatedCluster) -> usize {

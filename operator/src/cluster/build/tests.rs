@@ -111,6 +111,23 @@ fn fewer_than_three_brokers_can_keep_the_state_of_transactions() {
 }
 
 #[test]
+fn the_state_of_share_groups_has_the_copies_of_transactions_unless_it_has_its_own() {
+    let replicas = |config: serde_json::Value| {
+        let resource = cluster(|s| {
+            s["nodePools"][0]["replicas"] = json!(3);
+            s["config"] = config;
+        });
+        properties::share_state_replicas(&validated(&resource, &Observed::default()).unwrap())
+    };
+    let mut config = json!({});
+    assert_eq!(replicas(config.clone()), 3);
+    config["transaction.state.log.replication.factor"] = json!(2);
+    assert_eq!(replicas(config.clone()), 2);
+    config["share.coordinator.state.topic.replication.factor"] = json!(3);
+    assert_eq!(replicas(config), 3);
+}
+
+#[test]
 fn a_node_restarts_for_the_users_copies_of_transactions_and_not_for_ours() {
     let digest = |config: serde_json::Value, kept: fn(&&str) -> bool| {
         let cluster = validated(&cluster(|s| s["config"] = config.clone()), &Observed::default()).unwrap();

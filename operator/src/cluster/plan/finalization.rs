@@ -1,19 +1,56 @@
-//! Decides when `metadata.version`, `transaction.version` and `group.version` are raised. That ends the way
-//! back to an older release, so all nodes run the newer one for a while before.
+//! Decides when `metadata.version` and the [`FEATURES`] are raised. That ends the way back to an older
+//! release, so all nodes run the newer one for a while before.
 
 use crate::crd::rollout::{FinalizationStatus, Rollout};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
-use ottla_quorum::{MetadataImage, MetadataVersion, image::FeatureRange};
+use ottla_quorum::{
+    MetadataImage, MetadataVersion,
+    features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION},
+    image::FeatureRange,
+};
 use std::time::Duration;
 
-/// The feature that tells clients which protocol of transactions to speak.
-pub const TRANSACTION_VERSION: &str = "transaction.version";
-/// Its level with an epoch for each transaction (KIP-890).
-const NEWEST_TRANSACTIONS: i16 = 2;
-/// The feature that lets clients speak the consumer protocol of groups (KIP-848), from level 1 on.
-pub const GROUP_VERSION: &str = "group.version";
-const NEWEST_GROUPS: i16 = 1;
+/// A feature that is raised beside `metadata.version`.
+#[derive(Debug)]
+pub struct Feature {
+    /// Kafka's name of it.
+    pub name: &'static str,
+    /// The reason of the event which tells that it is raised.
+    pub reason: &'static str,
+    /// No level above this one is asked for, whatever the nodes know.
+    newest: i16,
+    /// Where the status says what it is to be.
+    field: fn(&mut FinalizationStatus) -> &mut Option<i32>,
+}
+
+/// In the order in which they are raised. Others stay as they are: level 0 may be somebody's choice.
+pub const FEATURES: [Feature; 4] = [
+    Feature {
+        name: TRANSACTION_VERSION,
+        reason: "TransactionVersionRaised",
+        newest: 2,
+        field: |it| &mut it.transaction_version,
+    },
+    Feature {
+        name: GROUP_VERSION,
+        reason: "GroupVersionRaised",
+        newest: 1,
+        field: |it| &mut it.group_version,
+    },
+    Feature {
+        name: SHARE_VERSION,
+        reason: "ShareVersionRaised",
+        newest: 2,
+        field: |it| &mut it.share_version,
+    },
+    Feature {
+        name: STREAMS_VERSION,
+        reason: "StreamsVersionRaised",
+        newest: 1,
+        field: |it| &mut it.streams_version,
+    },
+];
 
 /// What a cluster may be raised to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,10 +59,21 @@ pub struct Levels {
     pub metadata: MetadataVersion,
     /// Whether that is more than it is.
     pub is_metadata_newer: bool,
-    /// What `transaction.version` is to be, if that is more than it is.
-    pub transactions: Option<i16>,
-    /// The same of `group.version`.
-    pub groups: Option<i16>,
+    /// What each of the [`FEATURES`] is to be, if that is more than it is.
+    features: [Option<i16>; FEATURES.len()],
+}
+
+impl Levels {
+    /// The features that are to be raised, and to what.
+    pub fn raised(self) -> impl Iterator<Item = (Feature, i16)> {
+        FEATURES.into_iter().zip(self.features).filter_map(|(feature, level)| Some((feature, level?)))
+    }
+
+    /// Whether the status has announced all of this. It may name more: what has been raised since.
+    fn are_in(self, mut noted: FinalizationStatus) -> bool {
+        noted.metadata_version == self.metadata.to_string()
+            && self.raised().all(|(feature, level)| *(feature.field)(&mut noted) >= Some(level.into()))
+    }
 }
 
 /// The newest levels that every node knows, and this operator, which reads the log too; none where they are
@@ -34,18 +82,11 @@ pub fn possible(image: &MetadataImage) -> Option<Levels> {
     let current = image.features.metadata_version()?;
     let metadata = known_to_all(image, MetadataVersion::FEATURE).min(MetadataVersion::LATEST.level());
     let newer = MetadataVersion::from_level(metadata).filter(|level| *level > current);
-    let raised = |feature, newest: i16| {
-        Some(known_to_all(image, feature).min(newest)).filter(|level| *level > image.features.level(feature))
-    };
-    let (transactions, groups) =
-        (raised(TRANSACTION_VERSION, NEWEST_TRANSACTIONS), raised(GROUP_VERSION, NEWEST_GROUPS));
-    let levels = Levels {
-        metadata: newer.unwrap_or(current),
-        is_metadata_newer: newer.is_some(),
-        transactions,
-        groups,
-    };
-    (newer.is_some() || transactions.is_some() || groups.is_some()).then_some(levels)
+    let features = FEATURES.map(|Feature { name, newest, .. }| {
+        Some(known_to_all(image, name).min(newest)).filter(|level| *level > image.features.level(name))
+    });
+    let levels = Levels { metadata: newer.unwrap_or(current), is_metadata_newer: newer.is_some(), features };
+    (newer.is_some() || features.iter().any(Option::is_some)).then_some(levels)
 }
 
 /// A node that does not name a feature knows its level 0 alone.
@@ -66,26 +107,22 @@ pub fn plan(
     noted: Option<&FinalizationStatus>,
     now: Timestamp,
 ) -> (FinalizationStatus, Option<Duration>) {
-    let (metadata_version, transaction_version, group_version) =
-        (levels.metadata.to_string(), levels.transactions.map(i32::from), levels.groups.map(i32::from));
-    let noted = noted.filter(|it| {
-        it.metadata_version == metadata_version
-            && it.transaction_version >= transaction_version
-            && it.group_version >= group_version
-    });
-    let since = noted.map_or(now, |it| it.since.0);
+    let since = noted.filter(|&it| levels.are_in(it.clone())).map_or(now, |it| it.since.0);
     let at = rollout.finalize_after().and_then(|after| since.checked_add(after).ok());
     let wait = at.map(|at| Duration::try_from(at.duration_since(now)).unwrap_or_default());
-    (
-        FinalizationStatus {
-            metadata_version,
-            transaction_version,
-            group_version,
-            since: Time(since),
-            at: at.map(Time),
-        },
-        wait,
-    )
+    let mut status = FinalizationStatus {
+        metadata_version: levels.metadata.to_string(),
+        transaction_version: None,
+        group_version: None,
+        share_version: None,
+        streams_version: None,
+        since: Time(since),
+        at: at.map(Time),
+    };
+    for (feature, level) in levels.raised() {
+        *(feature.field)(&mut status) = Some(level.into());
+    }
+    (status, wait)
 }
 
 #[cfg(test)]
@@ -103,7 +140,7 @@ mod tests {
     }
 
     fn of_metadata(metadata: MetadataVersion) -> Levels {
-        Levels { metadata, is_metadata_newer: true, transactions: None, groups: None }
+        Levels { metadata, is_metadata_newer: true, features: Default::default() }
     }
 
     /// Brokers and controllers that know these levels of a feature, and the level that is finalised.
@@ -159,37 +196,41 @@ mod tests {
     }
 
     #[test]
-    fn transactions_are_raised_once_every_node_knows_them_though_the_metadata_stays() {
-        let levels = |brokers: &[i16], controllers: &[i16], finalized| {
-            possible(&with(image(&[], &[], 30), TRANSACTION_VERSION, brokers, controllers, finalized))
-        };
-        let metadata = MetadataVersion::from_level(30).unwrap();
-        let raised = Some(Levels { metadata, is_metadata_newer: false, transactions: Some(2), groups: None });
-        assert_eq!(levels(&[2, 2], &[2], 0), raised);
-        assert_eq!(levels(&[3], &[3], 0), raised, "this operator knows no more");
-        assert_eq!(levels(&[2, 0], &[2], 0), None);
-        assert_eq!(levels(&[2, 2], &[0], 0), None);
-        assert_eq!(possible(&image(&[30], &[30], 30)), None, "an older release does not name the feature");
+    fn each_feature_is_raised_once_every_node_knows_it_though_the_metadata_stays() {
+        for (name, field, newest) in [
+            (TRANSACTION_VERSION, "transactionVersion", 2),
+            (GROUP_VERSION, "groupVersion", 1),
+            (SHARE_VERSION, "shareVersion", 2),
+            (STREAMS_VERSION, "streamsVersion", 1),
+        ] {
+            let levels = |brokers: &[i16], controllers: &[i16], finalized| {
+                possible(&with(image(&[], &[], 30), name, brokers, controllers, finalized))
+            };
+            let found = levels(&[newest, newest], &[newest], newest - 1).unwrap();
+            assert!(!found.is_metadata_newer);
+            assert_eq!(Vec::from_iter(found.raised().map(|(it, level)| (it.name, level))), [(name, newest)]);
+            let status = json!(plan(found, &Rollout::default(), None, Timestamp::UNIX_EPOCH).0);
+            assert_eq!(status[field], newest, "{status}");
+            assert_eq!(levels(&[9], &[9], 0), Some(found), "this operator knows no more of {name}");
+            assert_eq!(levels(&[newest, 0], &[newest], 0), None);
+            assert_eq!(levels(&[newest, newest], &[0], 0), None);
+            assert_eq!(levels(&[newest], &[newest], newest), None);
+        }
+        assert_eq!(possible(&image(&[30], &[30], 30)), None, "an older release does not name the features");
     }
 
     #[test]
-    fn groups_are_raised_once_every_node_knows_them() {
-        let groups = |brokers: &[i16], finalized| {
-            possible(&with(image(&[], &[], 30), GROUP_VERSION, brokers, &[1], finalized)).map(|it| it.groups)
-        };
-        assert_eq!([groups(&[1, 1], 0), groups(&[1, 0], 0), groups(&[2], 1)], [Some(Some(1)), None, None]);
-    }
-
-    #[test]
-    fn a_release_that_brings_transactions_gets_its_own_time() {
+    fn a_release_that_brings_a_feature_gets_its_own_time() {
         let now: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
         let later = now + jiff::SignedDuration::from_hours(23);
         let wait = |levels, noted| plan(levels, &Rollout::default(), Some(noted), later).1;
-        let before = of_metadata(MetadataVersion::LATEST);
-        let both = Levels { transactions: Some(2), ..before };
-        let [without, with] = [before, both].map(|levels| plan(levels, &Rollout::default(), None, now).0);
-        assert_eq!(wait(both, &without), Some(Duration::from_hours(24)));
-        assert_eq!(wait(Levels { is_metadata_newer: false, ..both }, &with), Some(Duration::from_hours(1)));
+        let before =
+            Levels { features: [Some(2), Some(1), None, None], ..of_metadata(MetadataVersion::LATEST) };
+        let all = Levels { features: [Some(2), Some(1), Some(2), Some(1)], ..before };
+        let [without, with] = [before, all].map(|levels| plan(levels, &Rollout::default(), None, now).0);
+        assert_eq!(wait(all, &without), Some(Duration::from_hours(24)));
+        let rest = Levels { is_metadata_newer: false, features: [None, None, None, Some(1)], ..all };
+        assert_eq!(wait(rest, &with), Some(Duration::from_hours(1)), "those before it are raised already");
     }
 
     #[test]

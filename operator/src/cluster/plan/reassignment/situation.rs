@@ -21,6 +21,8 @@ use std::collections::BTreeSet;
 const OFFSETS: &str = "__consumer_offsets";
 /// The same holds for the topic with the state of transactions.
 const TRANSACTIONS: &str = "__transaction_state";
+/// And for that with the state of share groups.
+const SHARE_STATE: &str = "__share_group_state";
 
 /// What a plan is made from.
 #[derive(Clone, Debug)]
@@ -41,6 +43,8 @@ pub struct Situation<'a> {
     pub offsets: usize,
     /// And the state of transactions.
     pub transactions: usize,
+    /// And that of share groups.
+    pub share_state: usize,
     /// What comes before moving replicas.
     pub busy: Option<String>,
 }
@@ -63,6 +67,7 @@ impl<'a> Situation<'a> {
             asked,
             offsets: properties::offsets_replicas(cluster),
             transactions: properties::transactions_replicas(cluster),
+            share_state: properties::share_state_replicas(cluster),
             staying: cluster.brokers().map(|node| node.id.0).collect(),
             leaving: brokers().map(|node| node.id.0).collect(),
             stopped: stopped.map(|node| node.id.0).collect(),
@@ -76,8 +81,10 @@ impl<'a> Situation<'a> {
     /// How many replicas topics are to have when these brokers have left.
     pub fn sizes(&self, leaving: &BTreeSet<i32>) -> ReplicationFactors {
         let brokers = self.takers().len() + self.leaving.difference(leaving).count();
-        let internal = [(OFFSETS, self.offsets), (TRANSACTIONS, self.transactions)].into_iter();
+        let internal =
+            [(OFFSETS, self.offsets), (TRANSACTIONS, self.transactions), (SHARE_STATE, self.share_state)];
         let internal = internal
+            .into_iter()
             .filter_map(|(topic, asked)| Some((topic.into(), self.of_internal(topic, asked, brokers)?)));
         self.asked.clone().into_iter().chain(internal).collect()
     }
@@ -151,16 +158,18 @@ mod tests {
     }
 
     #[test]
-    fn the_state_of_transactions_follows_the_brokers_too() {
-        let mut world = World::new(&[(0, None), (1, None), (2, None)]);
-        world.topic(TRANSACTIONS, &[&[0], &[0]]);
-        world.transactions = 3;
-        world.given.rebalance = Rebalance::Auto;
-        world.settled();
-        assert_eq!(world.partition(TRANSACTIONS, 1).replicas.len(), 3);
-        world.leave(2);
-        world.settled();
-        assert_eq!(world.partition(TRANSACTIONS, 1).replicas.len(), 2);
+    fn the_states_of_transactions_and_share_groups_follow_the_brokers_too() {
+        for (topic, asked) in [(TRANSACTIONS, (3, 1)), (SHARE_STATE, (1, 3))] {
+            let mut world = World::new(&[(0, None), (1, None), (2, None)]);
+            world.topic(topic, &[&[0], &[0]]);
+            (world.transactions, world.share_state) = asked;
+            world.given.rebalance = Rebalance::Auto;
+            world.settled();
+            assert_eq!(world.partition(topic, 1).replicas.len(), 3, "{topic}");
+            world.leave(2);
+            world.settled();
+            assert_eq!(world.partition(topic, 1).replicas.len(), 2, "{topic}");
+        }
     }
 
     #[test]

@@ -23,6 +23,7 @@ pub struct World {
     pub asked: ReplicationFactors,
     pub offsets: usize,
     pub transactions: usize,
+    pub share_state: usize,
     pub busy: Option<String>,
 }
 
@@ -38,6 +39,7 @@ impl World {
             asked: ReplicationFactors::new(),
             offsets: 1,
             transactions: 1,
+            share_state: 1,
             busy: None,
         };
         brokers.iter().for_each(|(id, rack)| world.broker(*id, *rack));
@@ -110,6 +112,7 @@ impl World {
             asked: self.asked.clone(),
             offsets: self.offsets,
             transactions: self.transactions,
+            share_state: self.share_state,
             busy: self.busy.clone(),
         }
     }

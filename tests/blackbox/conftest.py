@@ -26,6 +26,7 @@ def node(tmp_path_factory):
 ON_CLUSTERS = {
     "aiokafka", "confluent_kafka", "kafka_python", "kcat", "franz_go", "connect", "streams", "console_tools", "topics_tool",
     "offsets_tool", "performance_tools", "group_members", "transactions", "transactional_copier", "consumer_protocol",
+    "share_consumers",
 }  # fmt: skip
 
 

@@ -8,18 +8,11 @@ import pytest
 import state
 from nodes import CLUSTER_ID, taker_over
 
-# Apache finalises these on its own; we serve none of them yet.
-WITHOUT = [
-    "share.version",
-    "streams.version",
-    "eligible.leader.replicas.version",
-]
-
 
 @pytest.mark.parametrize("kraft_version", [1, 0])
 def test_we_start_apaches_directory_as_the_same_node_and_give_it_back(tmp_path, kraft_version):
     apache = nodes.Apache(tmp_path / "node")
-    arguments = ["-t", CLUSTER_ID, *(part for feature in WITHOUT for part in ("--feature", f"{feature}=0"))]
+    arguments = ["-t", CLUSTER_ID]
     if kraft_version == 1:
         arguments.append("--standalone")
     else:
@@ -47,8 +40,8 @@ def test_we_start_apaches_directory_as_the_same_node_and_give_it_back(tmp_path, 
 
 @pytest.mark.ours
 @pytest.mark.parametrize("started_once", [False, True], ids=["only formatted", "started once"])
-def test_features_that_we_lack_are_refused_by_name_before_any_write(tmp_path, started_once):
-    apache = nodes.Apache(tmp_path / "node")
+def test_a_level_that_is_not_released_is_refused_by_name_before_any_write(tmp_path, started_once):
+    apache = nodes.Apache(tmp_path / "node", {"unstable.feature.versions.enable": "true"})
     apache.format("-t", CLUSTER_ID, "--standalone")
     if started_once:
         apache.start()
@@ -59,7 +52,7 @@ def test_features_that_we_lack_are_refused_by_name_before_any_write(tmp_path, st
     ours.start(wait=False)
     assert ours.process.wait(20) not in (0, None)
     told = ours.tail()
-    assert any(feature in told for feature in WITHOUT) and "level" in told, told
+    assert "metadata.version" in told and "level" in told, told
     assert fingerprint(apache.data) == before, "something was written"
 
 

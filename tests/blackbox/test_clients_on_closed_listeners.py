@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 import test_connect
 import test_franz_go
-import test_streams
+import wordcount
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.helpers import create_ssl_context
 from apache import PEERS
@@ -105,13 +105,13 @@ def test_connect_copies_a_file(closed, protocol, name, tmp_path):
 
 def test_streams_counts_words(closed, protocol, name, tmp_path):
     admin, counts = AdminClient(closed.librdkafka(protocol)), {}
-    for created in admin.create_topics([NewTopic(test_streams.INPUT, 1), NewTopic(test_streams.OUTPUT, 1)]).values():
+    for created in admin.create_topics([NewTopic(wordcount.INPUT, 1), NewTopic(wordcount.OUTPUT, 1)]).values():
         created.result(20)
-    produce(closed.librdkafka(protocol), test_streams.INPUT)
+    produce(closed.librdkafka(protocol), wordcount.INPUT)
     reader = Consumer(closed.librdkafka(protocol) | {"group.id": "reader"})
-    reader.assign([TopicPartition(test_streams.OUTPUT, 0, 0)])
-    with test_streams.WordCount(tmp_path, closed.addresses[protocol], name, closed.java(protocol)) as application:
-        application.until("counts", lambda: test_streams.read(reader, counts) == {"hello": 1})
+    reader.assign([TopicPartition(wordcount.OUTPUT, 0, 0)])
+    with wordcount.WordCount(tmp_path, closed.addresses[protocol], name, closed.java(protocol)) as application:
+        application.until("counts", lambda: wordcount.read(reader, counts) == {"hello": 1})
     reader.close()
 
 

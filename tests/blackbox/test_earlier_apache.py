@@ -5,14 +5,13 @@ import nodes
 import pytest
 import state
 from nodes import CLUSTER_ID
-from test_apache_wrote_first import WITHOUT
 
 pytestmark = pytest.mark.ours
 
 
 def test_we_start_its_directory_as_the_same_node_and_give_it_back(tmp_path):
     apache = nodes.EarlierApache(tmp_path / "node")
-    apache.format("-t", CLUSTER_ID, "--standalone", *(part for feature in WITHOUT for part in ("--feature", f"{feature}=0")))
+    apache.format("-t", CLUSTER_ID, "--standalone")
     apache.start()
     state.populate(apache.bootstrap)
     before = state.observe(apache.bootstrap)

@@ -10,12 +10,15 @@ from apache import PEERS
 from cluster import running
 
 TESTS = PEERS / "franz-go/kgo.test"
-# Share groups are not served yet.
-NOT_YET = "Share"
+SHARE = "Share"
+# Three levels of groups hand all records on, release and reject some, and lose members meanwhile.
+SHARE_CHAIN = "TestShareGroupETL"
 # Reads the sources beside it, which are not there.
 NOT_HERE = "TestOptValuesCoversEveryOption"
 # A quarter of them need a broker; the rest are cheap. There were 133.
 AT_LEAST = 130
+
+pytestmark = pytest.mark.skipif(not TESTS.exists(), reason="tests/setup.sh found no Go to build franz-go's tests with")
 
 
 @pytest.fixture
@@ -24,21 +27,40 @@ def expected_node(tmp_path_factory):
     yield from running(tmp_path_factory.mktemp("shared-franz-go"), overrides)
 
 
-@pytest.mark.skipif(not TESTS.exists(), reason="tests/setup.sh found no Go to build franz-go's tests with")
 def test_franz_go_s_own_tests(expected_node, tmp_path, report):
+    passed = run(expected_node, tmp_path, "-test.skip", f"{SHARE}|{NOT_HERE}")
+    assert len(passed) >= AT_LEAST and {"TestGroupETL", "TestGroupSimple", "TestPing", "TestTxnEtl"} <= passed, passed
+    report(f"franz-go's own tests: {len(passed)} passed")
+
+
+def test_those_of_share_groups(expected_node, tmp_path):
+    """They skip themselves where a broker lacks the requests."""
+    passed = run(expected_node, tmp_path, "-test.run", SHARE, "-test.skip", SHARE_CHAIN)
+    assert {
+        "TestShareGroup",
+        "TestShareGroupAckOnClose",
+        "TestShareGroupOffsetsAdmin",
+        "TestConsumeRegexShareSkipsInternal",
+    } <= passed
+
+
+@pytest.mark.long
+def test_its_chain_of_share_groups(expected_node, tmp_path):
+    assert run(expected_node, tmp_path, "-test.run", SHARE_CHAIN) == {SHARE_CHAIN}
+
+
+def run(node, home, *selection: str) -> set[str]:
+    """The names of those that passed. None may fail."""
     environment = {
-        "KGO_SEEDS": expected_node.bootstrap,
+        "KGO_SEEDS": node.bootstrap,
         "KGO_TEST_RF": str(nodes.REPLICAS),
         "KGO_TEST_RECORDS": "50000",
         "KGO_LOG_LEVEL": "none",
     }
-    command = [TESTS, "-test.v", "-test.timeout", "240s", "-test.skip", f"{NOT_YET}|{NOT_HERE}"]
-    done = subprocess.run(command, env=os.environ | environment, cwd=tmp_path, capture_output=True, text=True, timeout=300)
-    verdicts = re.findall(r"^--- (PASS|FAIL|SKIP): (\S+)", done.stdout, re.MULTILINE)
-    passed = {test for verdict, test in verdicts if verdict == "PASS"}
+    command = [TESTS, "-test.v", "-test.timeout", "240s", *selection]
+    done = subprocess.run(command, env=os.environ | environment, cwd=home, capture_output=True, text=True, timeout=300)
     assert done.returncode == 0, failures(done.stdout) + done.stderr[-2000:]
-    assert len(passed) >= AT_LEAST and {"TestGroupETL", "TestGroupSimple", "TestPing", "TestTxnEtl"} <= passed, verdicts
-    report(f"franz-go's own tests: {len(passed)} passed")
+    return set(re.findall(r"^--- PASS: (\S+)", done.stdout, re.MULTILINE))
 
 
 def failures(output: str) -> str:

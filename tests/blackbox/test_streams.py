@@ -1,41 +1,19 @@
-"""Kafka Streams' word count: counts, the topics it makes for itself, and a store that is read back from its changelog."""
+"""Kafka Streams' word count: counts, the topics it makes for itself, and a store that is read back from its changelog.
+
+It runs in a classic group and in a streams group (KIP-1071), where the broker makes those topics and assigns the tasks."""
 
 import collections
 import time
-from pathlib import Path
 
+import groups
 import pytest
 import transactions
 from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import ConfigResource, NewTopic, ResourceType
 from nodes import REPLICAS
-from programs import Program
+from wordcount import CLASSIC, EXACTLY_ONCE, INPUT, OUTPUT, STREAMS, WordCount, read
 
-INPUT, OUTPUT = "streams-plaintext-input", "streams-wordcount-output"
 LINES = ["all streams lead to Kafka", "Hello Kafka Streams", "Join Kafka Summit"] * 40
-
-
-class WordCount(Program):
-    """Apache's example. Its topics' names are fixed, its store is in memory."""
-
-    def __init__(self, home: Path, bootstrap: str, application: str, more: dict[str, str] | None = None):
-        super().__init__(
-            home,
-            "org.apache.kafka.streams.examples.wordcount.WordCountDemo",
-            {
-                **(more or {}),
-                "bootstrap.servers": bootstrap,
-                "application.id": application,
-                "replication.factor": str(REPLICAS),
-                # An application does not leave its group when it closes: the next one waits until its session is over.
-                "session.timeout.ms": "6000",
-                "heartbeat.interval.ms": "500",
-                "state.dir": str(home / "state"),
-                "dsl.store.suppliers.class": "org.apache.kafka.streams.state.BuiltInDslStoreSuppliers$InMemoryDslStoreSuppliers",
-                "commit.interval.ms": "200",
-                "repartition.purge.interval.ms": "500",
-            },
-        )
 
 
 @pytest.fixture
@@ -54,30 +32,34 @@ def reader(bootstrap, name):
     reader.close()
 
 
-def test_words_are_counted_and_counted_on_after_a_restart(bootstrap, admin, name, tmp_path, topics, reader):
+@pytest.mark.parametrize("protocol", [CLASSIC, STREAMS], ids=["classic", "streams"])
+def test_words_are_counted_and_counted_on_after_a_restart(bootstrap, admin, name, tmp_path, topics, reader, protocol):
     reader.assign([TopicPartition(OUTPUT, 0, 0)])
     counts: dict[str, int] = {}
     produce(bootstrap, LINES)
-    with WordCount(tmp_path, bootstrap, name) as application:
+    with WordCount(tmp_path, bootstrap, name, protocol) as application:
         application.until("counts", lambda: read(reader, counts) == words(LINES))
         made = {topic: cleanup_policy(admin, topic) for topic in admin.list_topics(timeout=10).topics if topic.startswith(name)}
         (repartition,) = [topic for topic, policy in made.items() if policy == "delete" and topic.endswith("-repartition")]
         (_,) = [topic for topic, policy in made.items() if policy == "compact" and topic.endswith("-changelog")]
         assert len(made) == 2
+        assert groups.kinds(bootstrap)[name] == protocol.get("group.protocol", "classic")
         application.until("deletion of what was repartitioned", lambda: is_purged(reader, repartition))
 
     produce(bootstrap, LINES)
-    with WordCount(tmp_path, bootstrap, name) as application:
+    with WordCount(tmp_path, bootstrap, name, protocol) as application:
         application.until("counts that went on", lambda: read(reader, counts) == words(LINES * 2))
     time.sleep(1)
     assert read(reader, counts) == words(LINES * 2), "something was counted twice"
 
 
-def test_words_are_counted_exactly_once_though_the_application_is_killed(bootstrap, name, tmp_path, topics, reader):
+# A session in a streams group lasts 45 s at least.
+@pytest.mark.parametrize("protocol", [CLASSIC, pytest.param(STREAMS, marks=pytest.mark.long)], ids=["classic", "streams"])
+def test_words_are_counted_exactly_once_though_the_application_is_killed(bootstrap, name, tmp_path, topics, reader, protocol):
     """The reader sees only what is committed. The first application dies with a transaction open, which the next one waits out."""
     reader.assign([TopicPartition(OUTPUT, 0, 0)])
     counts: dict[str, int] = {}
-    exactly_once = {"processing.guarantee": "exactly_once_v2", "producer.transaction.timeout.ms": "6000"}
+    exactly_once = protocol | EXACTLY_ONCE | {"producer.transaction.timeout.ms": "6000"}
     produce(bootstrap, LINES)
     with WordCount(tmp_path, bootstrap, name, exactly_once) as application:
         application.until("counts", lambda: read(reader, counts) == words(LINES))
@@ -105,14 +87,6 @@ def produce(bootstrap: str, lines: list[str]) -> None:
     for i, line in enumerate(lines):
         producer.produce(INPUT, line, partition=i % 2)
     assert producer.flush(20) == 0
-
-
-def read(reader: Consumer, counts: dict[str, int]) -> dict[str, int]:
-    """The latest count of each word, with what has come meanwhile."""
-    for record in reader.consume(1000, 0.3):
-        assert not record.error(), record.error()
-        counts[record.key().decode()] = int.from_bytes(record.value(), "big")
-    return counts
 
 
 def cleanup_policy(admin, topic: str) -> str:

@@ -48,8 +48,27 @@ def acls(bootstrap: str, *arguments: str) -> str:
 
 
 def consumer_groups(bootstrap: str, *arguments: str) -> str:
-    """What kafka-consumer-groups says, also when it refuses: it ends with 0 after some failures and with 1 after others."""
-    main = "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand"
-    command = java(main, "--bootstrap-server", bootstrap, *arguments)
+    return _said("consumer.group.ConsumerGroupCommand", bootstrap, *arguments)
+
+
+def share_groups(bootstrap: str, *arguments: str) -> str:
+    return _said("consumer.group.ShareGroupCommand", bootstrap, *arguments)
+
+
+def streams_groups(bootstrap: str, *arguments: str) -> str:
+    return _said("streams.StreamsGroupCommand", bootstrap, *arguments)
+
+
+def table(printed: str) -> list[dict[str, str]]:
+    """The rows below the first line that begins with GROUP, by its words."""
+    lines = [line.split() for line in printed.splitlines() if line.strip()]
+    heads = [at for at, words in enumerate(lines) if words[0] == "GROUP"]
+    assert heads, printed
+    return [dict(zip(lines[heads[0]], words)) for words in lines[heads[0] + 1 :]]
+
+
+def _said(main: str, bootstrap: str, *arguments: str) -> str:
+    """What a tool for groups says, also when it refuses: it ends with 0 after some failures and with 1 after others."""
+    command = java(f"org.apache.kafka.tools.{main}", "--bootstrap-server", bootstrap, *arguments)
     done = subprocess.run(command, capture_output=True, text=True, timeout=300)
     return done.stdout + done.stderr

@@ -5,7 +5,7 @@ import os
 import time
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
@@ -13,8 +13,6 @@ import nodes
 from nodes import CLUSTER_ID, Node, free_port
 from wire import ask
 
-# What neither kind of node is told to do otherwise: features that we do not serve yet.
-WITHOUT = ("share.version", "streams.version")
 # Several nodes as the client scenarios expect a single one.
 CLIENTS = {"auto.create.topics.enable": "true", "offsets.topic.num.partitions": "50"}
 COMBINED, CONTROLLER, BROKER = "broker,controller", "controller", "broker"
@@ -68,14 +66,15 @@ class Partition:
 
 class Cluster:
     """Formatted when made; nothing runs before `start`. `overrides` are settings of all; ports are fixed from the beginning.
-    `disks` are directories for the data of some nodes. With `internal` brokers have a listener for themselves; `users` are those that the cluster begins with."""
+    `disks` are directories for the data of some nodes. With `internal` brokers have a listener for themselves; `users` are those that the cluster begins with.
+    `elr` is the level of eligible leader replicas; None leaves it to the formatter, like all other features."""
 
     def __init__(
         self,
         home: Path,
         members: list[Member],
         overrides: dict[str, str] | None = None,
-        elr: int = 0,
+        elr: int | None = 0,
         kraft: int = 1,
         network: Any = None,
         disks: dict[int, Path] | None = None,
@@ -130,6 +129,9 @@ class Cluster:
             "transaction.state.log.replication.factor": str(self.replication),
             "transaction.state.log.min.isr": str(min(2, self.replication - 1) or 1),
             "transaction.state.log.num.partitions": "3",
+            "share.coordinator.state.topic.replication.factor": str(self.replication),
+            "share.coordinator.state.topic.min.isr": str(min(2, self.replication - 1) or 1),
+            "share.coordinator.state.topic.num.partitions": "3",
             "auto.create.topics.enable": "false",
             "ottla.http.listener": f"{host}:{free_port()}" if member.kind is nodes.Ottla else None,
         }
@@ -137,8 +139,7 @@ class Cluster:
     def _format(self) -> None:
         directories = {voter: directory_id() for voter in self.controllers}
         initial = ",".join(f"{id}@{host}:{port}:{directories[id]}" for id, (host, port) in self.voter_addresses.items())
-        features = dict.fromkeys(WITHOUT, 0) | {"eligible.leader.replicas.version": self.elr}
-        levels = [part for name, level in features.items() for part in ("--feature", f"{name}={level}")]
+        levels = [] if self.elr is None else ["--feature", f"eligible.leader.replicas.version={self.elr}"]
 
         def format(id: int) -> None:
             if not self.kraft:
@@ -180,6 +181,14 @@ class Cluster:
         code = self.nodes[id].stop()
         assert code in (0, 143), f"node {id} ended with {code}:\n{self.nodes[id].tail()}"
         return time.monotonic() - at
+
+    def exchange(self, id: int, kind: type[Node]) -> None:
+        """Stops a node, and starts one of that kind on its directory and ports."""
+        self.stop(id)
+        self.members[id] = replace(self.members[id], kind=kind)
+        node = self.nodes[id] = kind.over(self.nodes[id])
+        node.properties.setdefault("ottla.http.listener", f"{node.host}:{free_port()}")
+        self.restart(id)
 
     @property
     def running(self) -> list[int]:
@@ -263,6 +272,11 @@ class Cluster:
         self._decided("CreateTopics", 5, body, lambda answer: answer["topics"], {TOPIC_ALREADY_EXISTS})
         for id in [id for id in self.brokers if id in self.running]:
             self.until(f"{topic} on broker {id}", lambda: len(self.describe(topic, id)) == len(assignment))
+
+    def create_spread(self, topic: str, partitions: int) -> None:
+        """A topic whose partitions the brokers lead in turn."""
+        ring = self.brokers * (partitions + 1)
+        self.create(topic, [ring[at : at + self.replication] for at in range(partitions)])
 
     def reassign(self, topic: str, assignment: dict[int, list[int]], seconds: float = 240) -> None:
         """Other replicas, or another order of them; returns when they are in place."""

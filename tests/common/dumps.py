@@ -28,6 +28,9 @@ def assert_clean(data: Path) -> None:
     transactions = [path for path in segments if "__transaction_state" in str(path) and path.stat().st_size > 0]
     if transactions:
         check("transactions", "--transaction-log-decoder", "--files", joined(transactions))
+    shares = [path for path in segments if "__share_group_state" in str(path) and path.stat().st_size > 0]
+    if shares:
+        check("shares", "--share-group-state-decoder", "--files", joined(shares))
     metadata = [path for path in segments if "__cluster_metadata-0" in str(path)]
     metadata += sorted(data.glob("__cluster_metadata-0/*.checkpoint"))
     check(

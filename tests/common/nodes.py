@@ -64,6 +64,8 @@ class Node:
             "offsets.topic.replication.factor": "1",
             "transaction.state.log.replication.factor": "1",
             "transaction.state.log.min.isr": "1",
+            "share.coordinator.state.topic.replication.factor": "1",
+            "share.coordinator.state.topic.min.isr": "1",
             "group.initial.rebalance.delay.ms": "0",
             "num.partitions": "1",
             "ottla.http.listener": f"127.0.0.1:{free_port()}",

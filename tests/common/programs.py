@@ -2,24 +2,25 @@
 
 import subprocess
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 
 import apache
 
 
 class Program:
-    """One Java program. Leaving its `with` ends it; what it printed lies in `log`."""
+    """One Java program. Leaving its `with` ends it; what it printed lies in `log`. The file of `properties` follows `arguments`."""
 
-    def __init__(self, home: Path, main: str, properties: dict[str, str], earlier: bool = False):
+    def __init__(self, home: Path, main: str, properties: dict[str, str], earlier: bool = False, arguments: Sequence[str] = ()):
+        home.mkdir(exist_ok=True)
         self.log = home / f"{main.rsplit('.', 1)[-1]}.log"
         self.properties_file = self.log.with_suffix(".properties")
         self.properties_file.write_text("".join(f"{key}={value}\n" for key, value in properties.items()))
-        self.main, self.earlier, self.endings = main, earlier, (0, 143)
+        self.main, self.arguments, self.earlier, self.endings = main, arguments, earlier, (0, 143)
 
     def __enter__(self) -> "Program":
         with self.log.open("ab") as log:
-            command = apache.java(self.main, str(self.properties_file), heap="512M", earlier=self.earlier)
+            command = apache.java(self.main, *self.arguments, str(self.properties_file), heap="512M", earlier=self.earlier)
             self.process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=log, stderr=log)
         return self
 

@@ -75,18 +75,18 @@ class Reader(threading.Thread):
 
 
 class Load(threading.Thread):
-    """Writes numbers to all partitions in turn."""
+    """Writes numbers to all partitions in turn, each with `suffix` after it."""
 
-    def __init__(self, bootstrap: str, topic: str, partitions: int, rate: int = 200):
+    def __init__(self, bootstrap: str, topic: str, partitions: int, rate: int = 200, suffix: str = ""):
         super().__init__(daemon=True)
         self.producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True} | QUIET)
-        self.topic, self.partitions, self.rate = topic, partitions, rate
+        self.topic, self.partitions, self.rate, self.suffix = topic, partitions, rate, suffix
         self.count, self.goes_on = 0, True
         self.start()
 
     def run(self) -> None:
         while self.goes_on:
-            self.producer.produce(self.topic, str(self.count), partition=self.count % self.partitions)
+            self.producer.produce(self.topic, f"{self.count}{self.suffix}", partition=self.count % self.partitions)
             self.count += 1
             time.sleep(1 / self.rate)
 

@@ -36,7 +36,7 @@ class Load:
         """The summary of a load that was judged good, except for faults that are fine."""
         output, _ = self.process.communicate(timeout=self.bound)
         assert output.startswith("{"), f"no judgement ({self.process.returncode}):\n{self.log.read_text()}"
-        summary = json.loads(output)
+        summary = self.summary = json.loads(output)
         found = wrong(summary, fine)
         assert not found, f"{found}:\n{self.log.read_text()}"
         assert self.process.returncode == 0 or any(summary[fault] for fault in fine), self.log.read_text()

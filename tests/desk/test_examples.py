@@ -2,10 +2,8 @@
 
 import json
 
-import apache
 import nodes
 import pytest
-from cluster import WITHOUT
 from confluent_kafka.admin import AdminClient, NewTopic
 from containers import BROKER, DESK, NAME, containers, docker, kcat, read, ready, start, until, write
 
@@ -38,7 +36,7 @@ def test_three_nodes_go_on_without_one(compose):
 
 @pytest.fixture(scope="module")
 def written_by_apache(tmp_path_factory):
-    """The directory of node 1, which was the only one of `controller.quorum.voters`, prepared as docs/containers.md says."""
+    """The directory of node 1, which was the only one of `controller.quorum.voters`, with the features that Apache begins with."""
     node = nodes.Apache(tmp_path_factory.mktemp("apache"), {"controller.quorum.bootstrap.servers": None})
     node.properties["controller.quorum.voters"] = f"1@127.0.0.1:{node.controller_port}"
     node.format("-t", "MkU3OEVBNTcwNTJENDM2Qk")
@@ -47,8 +45,6 @@ def written_by_apache(tmp_path_factory):
         admin = AdminClient({"bootstrap.servers": node.bootstrap, "log_level": "0"})
         admin.create_topics([NewTopic("notes", 1, 1)])["notes"].result(60)
         write("notes", "old", bootstrap=node.bootstrap)
-        lacking = (f"--feature={name}" for name in WITHOUT)
-        apache.tool("org.apache.kafka.tools.FeatureCommand", "--bootstrap-server", node.bootstrap, "disable", *lacking)
     finally:
         node.stop()
     return node.data

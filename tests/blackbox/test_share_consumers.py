@@ -1,0 +1,105 @@
+"""Java's and librdkafka's share consumers (KIP-932): sharing, releasing, rejecting, renewing, transactions and dead letters (KIP-1191)."""
+
+import apache
+import copier
+import groups
+import pytest
+import sharing
+import transactions
+from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka.admin import NewTopic
+from nodes import REPLICAS
+from readers import QUIET, Load, until
+from sharing import EARLIEST, Member
+from test_group_members import create
+
+LIMIT = 3
+
+
+def console(bootstrap: str, name: str, count: int, *more: str) -> list[str]:
+    """What kafka-console-share-consumer prints of so many records."""
+    arguments = ["--bootstrap-server", bootstrap, "--topic", name, "--group", name, "--max-messages", str(count)]
+    return apache.tool(
+        "org.apache.kafka.tools.consumer.ConsoleShareConsumer", *arguments, "--timeout-ms", "60000", *more
+    ).splitlines()
+
+
+def dead_letters(bootstrap: str, topic: str) -> list[tuple[bytes, dict]]:
+    (end,) = transactions.ends(bootstrap, topic, 1, "read_uncommitted")
+    with Consumer({"bootstrap.servers": bootstrap, "group.id": "nobody", "enable.auto.commit": False} | QUIET) as reader:
+        reader.assign([TopicPartition(topic, 0, 0)])
+        records = reader.consume(end, 30)
+    return [(it.value(), {key.removeprefix("__dlq.errors."): value.decode() for key, value in it.headers()}) for it in records]
+
+
+def test_each_answer_has_its_effect_and_what_fails_becomes_a_dead_letter(bootstrap, admin, name, tmp_path):
+    count, letters = 40, f"dlq.{name}"
+    create(admin, name, 1)
+    admin.create_topics([NewTopic(letters, 1, REPLICAS, config={"errors.deadletterqueue.group.enable": "true"})])[letters].result(
+        20
+    )
+    failures = {"errors.deadletterqueue.topic.name": letters, "errors.deadletterqueue.copy.record.enable": "true"}
+    groups.configure(bootstrap, name, EARLIEST | failures | {"share.delivery.count.limit": str(LIMIT)})
+    copier.fill(bootstrap, name, 1, range(count))
+    # After it has renewed a record's lock, the member gets it from its own client again, and accepts it.
+    with Member(tmp_path, bootstrap, name, name, "accept,release,reject,renew") as member:
+        member.goes_on()
+        groups.until_finished(bootstrap, name, name)
+    assert member.heard().deliveries == {(0, offset): (1, LIMIT, 1, 2)[offset % 4] for offset in range(count)}
+    assert member.refusals == []
+
+    found = dead_letters(bootstrap, letters)
+    failed = [(offset, LIMIT if offset % 4 == 1 else 1) for offset in range(count) if offset % 4 in (1, 2)]
+    assert sorted((int(told["offset"]), int(told["delivery.count"])) for _, told in found) == failed
+    assert all(int(value) == int(told["offset"]) for value, told in found), found
+    assert {(told["group"], told["topic"], told["partition"]) for _, told in found} == {(name, name, "0")}
+
+
+def test_the_console_reads_only_what_is_committed(bootstrap, admin, name):
+    create(admin, name, 1)
+    groups.configure(bootstrap, name, EARLIEST | {"share.isolation.level": "read_committed"})
+    writer = transactions.producer(bootstrap, name)
+    for values, end in (
+        (["a", "b"], writer.commit_transaction),
+        (["aborted"], writer.abort_transaction),
+        (["c"], writer.commit_transaction),
+    ):
+        transactions.begin(writer, name, *values)
+        end(transactions.PATIENCE)
+    transactions.begin(writer, name, "open")
+    assert console(bootstrap, name, 3) == ["a", "b", "c"]
+    writer.abort_transaction(transactions.PATIENCE)
+    transactions.begin(writer, name, "d")
+    writer.commit_transaction(transactions.PATIENCE)
+    # Five records and four markers lie before it.
+    assert sharing.take(bootstrap, name, name, 1) == [(9, 1)]
+
+
+@pytest.mark.long
+def test_the_console_releases_and_rejects(bootstrap, admin, name):
+    create(admin, name, 1)
+    groups.configure(bootstrap, name, EARLIEST)
+    copier.fill(bootstrap, name, 1, range(1))
+    counted = ("--formatter-property", "print.delivery=true")
+    assert console(bootstrap, name, 2, "--release", *counted) == ["Delivery:1\t0", "Delivery:2\t0"]
+    assert console(bootstrap, name, 1, "--reject") == ["0"]
+    groups.until_finished(bootstrap, name, name)
+    copier.fill(bootstrap, name, 1, range(1, 2))
+    assert console(bootstrap, name, 1, *counted) == ["Delivery:1\t1"]
+
+
+@pytest.mark.long
+def test_three_members_share_one_partition_from_its_end_on(bootstrap, admin, name, tmp_path):
+    """One member for each way to acknowledge."""
+    create(admin, name, 1)
+    copier.fill(bootstrap, name, 1, range(-10, 0))
+    members = [Member(tmp_path / mode, bootstrap, name, name, mode=mode) for mode in ("sync", "async", "auto")]
+    with members[0], members[1], members[2]:
+        until("three members", lambda: len(groups.members(bootstrap, "Share", name)) == 3)
+        load = Load(bootstrap, name, 1)
+        until("each has had some", lambda: all(len(it.heard().values) > 50 for it in members))
+        count = load.end()
+        groups.until_finished(bootstrap, name, name)
+    # The group begins at the end that its first fetch finds.
+    first = min(map(int, sharing.values(members)))
+    assert first >= 0 and sharing.assert_settled(members, set(map(str, range(first, count)))) == 0

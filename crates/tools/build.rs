@@ -8,7 +8,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut files = ["Subscription", "Assignment"]
         .map(|it| schemas.join(format!("client/ConsumerProtocol{it}.json")))
         .to_vec();
-    for family in ["group", "metadata", "raft", "transaction"] {
+    for family in ["group", "metadata", "raft", "share", "transaction"] {
         for entry in std::fs::read_dir(schemas.join(family))? {
             files.push(entry?.path());
         }

@@ -5,7 +5,7 @@ import re
 
 # Options that Apache's tools have and ours lack: those of features that we do not serve yet.
 LACKING = {
-    "dump-log": {"--remote-log-metadata-decoder", "--share-group-state-decoder"},
+    "dump-log": {"--remote-log-metadata-decoder"},
 }
 # A reason is in our words, or the broker's, without Java's classes and stack traces.
 TRACE = re.compile(r"^(\tat .*|\t\.\.\. \d+ more|Caused by: .*|[\w.$]+(Exception|Error)\b.*)\n", re.M)
@@ -31,6 +31,9 @@ def without_figures(text: str) -> str:
 
 
 def without_field_order(line: str) -> str:
+    """And without what differs between the events of verifiable clients: the time, and the order of a set of offsets."""
+    line = re.sub(r'^{"timestamp":\d+,(?="name")', "{", line)
+    line = re.sub(r'(?<="offsets":\[)[\d,]+', lambda found: ",".join(sorted(found[0].split(","))), line)
     try:
         return json.dumps(json.loads(line), sort_keys=True)
     except ValueError:

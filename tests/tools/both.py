@@ -13,13 +13,17 @@ CLASSES = {
     "acls": "AclCommand", "broker-api-versions": "BrokerApiVersionsCommand", "cluster": "ClusterTool", "configs": "ConfigCommand",
     "client-metrics": "ClientMetricsCommand",
     "console-consumer": "consumer.ConsoleConsumer", "console-producer": "ConsoleProducer",
+    "console-share-consumer": "consumer.ConsoleShareConsumer",
     "consumer-groups": "consumer.group.ConsumerGroupCommand", "consumer-perf-test": "ConsumerPerformance",
     "delegation-tokens": "DelegationTokenCommand", "delete-records": "DeleteRecordsCommand", "dump-log": "DumpLogSegments",
     "features": "FeatureCommand", "get-offsets": "GetOffsetShell", "groups": "GroupsCommand",
     "leader-election": "LeaderElectionCommand", "log-dirs": "LogDirsCommand", "metadata-quorum": "MetadataQuorumCommand",
     "producer-perf-test": "ProducerPerformance", "reassign-partitions": "reassign.ReassignPartitionsCommand", "storage": "",
+    "share-consumer-perf-test": "ShareConsumerPerformance", "share-groups": "consumer.group.ShareGroupCommand",
+    "streams-groups": "streams.StreamsGroupCommand",
     "topics": "TopicCommand", "transactions": "TransactionsCommand",
     "verifiable-consumer": "VerifiableConsumer", "verifiable-producer": "VerifiableProducer",
+    "verifiable-share-consumer": "VerifiableShareConsumer",
 }  # fmt: skip
 
 

@@ -1,6 +1,7 @@
 """Our own producer and consumer lose nothing while brokers die, and share a group with other clients."""
 
 import json
+import os
 import subprocess
 from contextlib import contextmanager
 
@@ -60,6 +61,43 @@ def test_each_record_is_written_once_and_read_while_each_broker_is_killed(cluste
     for partition in range(3):
         values = [int(value) for at, _, value in sorted(places(acked)) if at == partition]
         assert values == sorted(values)
+
+
+@pytest.mark.long
+def test_a_share_group_is_done_with_each_record_while_each_broker_is_killed(cluster, tmp_path):
+    cluster.create("queue", [[1, 2, 3], [2, 3, 1], [3, 1, 2]])
+    (tmp_path / "client").write_text("retries=1000\n")
+    where = ("--bootstrap-server", cluster.bootstrap)
+    common = (*where, "--topic", "queue", "--command-config", tmp_path / "client")
+    options = ("--group-id", "workers", "--offset-reset-strategy", "earliest", "--verbose")
+    values = lambda events: {it["value"] for it in events}  # noqa: E731
+    lags = lambda: [it["lag"] for it in objects("share-groups", *where, "--describe", "--group", "workers")]  # noqa: E731
+    with running(tmp_path / "read", "verifiable-share-consumer", *common, *options) as read:
+        with running(
+            tmp_path / "written", "verifiable-producer", *common, "--throughput", "200", "--repeating-keys", "7"
+        ) as written:
+            for id in cluster.brokers:
+                before = len(read("record_data"))
+                cluster.until("it reads", lambda: len(read("record_data")) > before + 200, 60)
+                cluster.kill(id)
+                cluster.until("it goes on", lambda: len(read("record_data")) > before + 600, 60)
+                cluster.restart(id)
+                cluster.until_whole("queue")
+        cluster.until("all is read", lambda: values(read("record_data")) == values(written("producer_send_success")), 60)
+        cluster.until("all is acknowledged", lambda: lags() == [0, 0, 0], 60)
+
+
+def test_what_nobody_has_seen_stays_in_its_share_group(cluster):
+    cluster.create("unseen", [[1, 2, 3]])
+    where = ("--bootstrap-server", cluster.bootstrap, "--topic", "unseen")
+    said("console-producer", *where, stdin="a\nb\n")
+    said("share-groups", *where, "--group", "blind", "--reset-offsets", "--to-earliest", "--execute")
+    reader, writer = os.pipe()
+    os.close(reader)
+    subprocess.run([OURS, "console-share-consumer", *where, "--group", "blind"], stdout=writer, check=True, timeout=60)
+    os.close(writer)
+    again = objects("console-share-consumer", *where, "--group", "blind", "--max-messages", "2", "--timeout-ms", "20000")
+    assert [(it["value"], it["deliveryCount"]) for it in again] == [("a", 2), ("b", 2)]
 
 
 def test_a_record_that_the_broker_refuses_takes_no_other_with_it(cluster):

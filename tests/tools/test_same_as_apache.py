@@ -2,9 +2,11 @@
 
 import re
 import sys
+from pathlib import Path
 
 import allowed
 import pytest
+import streams_member
 import transactions
 from both import CLASSES, ours
 from table import TABLES, Run, commands
@@ -18,13 +20,18 @@ VERBS = {
 }
 
 
-@pytest.mark.parametrize("table", TABLES, ids=lambda table: table.stem)
+def case(table: Path):
+    return pytest.param(table, id=table.stem, marks=[pytest.mark.long] if table.stem.endswith("-long") else [])
+
+
+@pytest.mark.parametrize("table", [case(table) for table in TABLES])
 def test_each_command_of_a_table(table, pair, jvm, path, tmp_path, report):
     first = pair.nodes[1]
     variables = {
         "PATH": path, "HERE": str(tmp_path), "SERVER": first.bootstrap, "CONTROLLER": f"127.0.0.1:{first.controller_port}",
         "SASL": f"127.0.0.1:{first.sasl_port}", "NODE": str(first.home), "SECOND": str(pair.nodes[2].process.pid),
         "OPEN": f"{sys.executable} {transactions.__file__} {first.bootstrap}", "TO": f"--bootstrap-server={first.bootstrap}",
+        "STREAMS": f"env PYTHONPATH={Path(transactions.__file__).parent} {sys.executable} {streams_member.__file__} {first.bootstrap}",
     }  # fmt: skip
     (tmp_path / "client").write_text("client.id=of-the-table\n")
     with Run(jvm, variables, pair.settle) as run:

@@ -26,7 +26,7 @@ pub struct Committed {
     pub leader_epoch: Option<i32>,
 }
 
-/// A consumer group of either protocol.
+/// A consumer group of either protocol, or a share group.
 #[derive(Debug)]
 pub struct Group {
     /// Its name.
@@ -43,7 +43,7 @@ pub struct Group {
     pub members: Vec<Member>,
 }
 
-/// A member of a consumer group.
+/// A member of a [`Group`].
 #[derive(Debug, Default)]
 pub struct Member {
     /// The id that the coordinator gave it.
@@ -75,7 +75,8 @@ pub fn assigned(bytes: Bytes) -> Vec<TopicPartition> {
     sorted(topics.iter().map(|it| (&it.topic, &it.partitions)))
 }
 
-fn sorted<'a>(topics: impl Iterator<Item = (&'a Str, &'a Vec<i32>)>) -> Vec<TopicPartition> {
+/// The partitions of these topics, in order.
+pub(super) fn sorted<'a>(topics: impl Iterator<Item = (&'a Str, &'a Vec<i32>)>) -> Vec<TopicPartition> {
     let mut all: Vec<_> = topics
         .flat_map(|(topic, numbers)| numbers.iter().map(|it| TopicPartition::new(topic, *it)))
         .collect();

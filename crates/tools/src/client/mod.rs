@@ -7,6 +7,7 @@ mod groups;
 mod moves;
 mod offsets;
 mod security;
+mod shares;
 mod topics;
 mod transactions;
 
@@ -25,6 +26,7 @@ pub use error::{ClientError, Refusal, Result, check};
 pub use groups::{Committed, Group, Member, assigned, versioned};
 pub use moves::{Places, Reassignment, Replica};
 pub use offsets::{EARLIEST, LATEST};
+pub use shares::ShareStart;
 pub use topics::{Partition, Topic};
 pub use transactions::Marker;
 

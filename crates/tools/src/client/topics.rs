@@ -6,7 +6,7 @@ use ottla_wire::messages::describe_topic_partitions_request::{Cursor, TopicReque
 use ottla_wire::messages::describe_topic_partitions_response::DescribeTopicPartitionsResponsePartition;
 use ottla_wire::messages::metadata_request::MetadataRequestTopic;
 use ottla_wire::messages::metadata_response::{MetadataResponsePartition, MetadataResponseTopic};
-use ottla_wire::messages::{DescribeTopicPartitionsRequest, MetadataRequest};
+use ottla_wire::messages::{DeleteTopicsRequest, DescribeTopicPartitionsRequest, MetadataRequest};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::{Client, Node, Refusal, Result, check};
@@ -104,6 +104,16 @@ impl Client {
     /// These topics, all of which must exist.
     pub async fn topics(&self, names: &[Str]) -> Result<Vec<Topic>> {
         Ok(self.metadata(Some(names), false).await?.into_values().collect::<Result<_, _>>()?)
+    }
+
+    /// Deletes topics. Returns the outcome for each.
+    pub async fn delete_topics(&self, topic_names: Vec<Str>) -> Result<Vec<(Str, Result<(), Refusal>)>> {
+        let request =
+            DeleteTopicsRequest { topic_names, timeout_ms: self.timeout_ms(), ..Default::default() };
+        let results = self.ask(&request).await?.responses.into_iter();
+        Ok(results
+            .map(|it| (it.name.unwrap_or_default(), check(it.error_code, it.error_message.as_ref())))
+            .collect())
     }
 
     /// Each of these partitions, or why there is none.

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::{ArgGroup, Parser, value_parser};
+use clap::{ArgGroup, Args, Parser, value_parser};
 use regex::Regex;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
@@ -21,43 +21,51 @@ const COLUMNS: &str = "data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.
 
 /// Reads records as fast as it can, and prints the rates.
 #[derive(Debug, Parser)]
-#[command(group = ArgGroup::new("topics").required(true), group = ArgGroup::new("count").required(true))]
+#[command(group = ArgGroup::new("topics").required(true))]
 pub struct ConsumerPerfTest {
-    #[command(flatten)]
-    brokers: Brokers,
     /// The topic
     #[arg(long, group = "topics")]
     topic: Option<String>,
     /// A regular expression for topics
     #[arg(long, group = "topics", value_name = "REGEX", value_parser = java::pattern)]
     include: Option<Regex>,
+    /// Begin at the end of the log where the group has no offset
+    #[arg(long)]
+    from_latest: bool,
+    #[command(flatten)]
+    load: Load,
+}
+
+/// The options that the test for share consumers has, too.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("count").required(true))]
+pub struct Load {
+    #[command(flatten)]
+    brokers: Brokers,
     /// How many records
     #[arg(long, group = "count", value_name = "COUNT")]
     num_records: Option<u64>,
     /// The group to read in
     #[arg(long)]
-    group: Option<String>,
-    /// Begin at the end of the log where the group has no offset
-    #[arg(long)]
-    from_latest: bool,
-    /// max.partition.fetch.bytes
+    pub group: Option<String>,
+    /// How much is fetched at a time
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 20)]
-    fetch_size: i32,
+    pub fetch_size: i32,
     /// End after so long without a record
     #[arg(long, value_name = "MS", default_value_t = 10_000)]
-    timeout: u32,
-    /// Print figures as it goes, instead of at the end
+    pub timeout: u32,
+    /// Print figures as it goes
     #[arg(long)]
-    show_detailed_stats: bool,
+    pub show_detailed_stats: bool,
     /// So often
     #[arg(long, value_name = "MS", default_value_t = 5000, value_parser = value_parser!(i64).range(1..))]
-    reporting_interval: i64,
+    pub reporting_interval: i64,
     /// How times are written, as for Java's SimpleDateFormat
     #[arg(long, value_name = "PATTERN", default_value = "yyyy-MM-dd HH:mm:ss:SSS")]
-    date_format: String,
+    pub date_format: String,
     /// Leave out the names of the columns
     #[arg(long)]
-    hide_header: bool,
+    pub hide_header: bool,
     /// A property of the consumer; may be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     command_property: Vec<String>,
@@ -73,6 +81,38 @@ pub struct ConsumerPerfTest {
     /// Deprecated: use --command-config
     #[arg(long = "consumer.config", value_name = "FILE", conflicts_with = "command_config")]
     consumer_config: Option<PathBuf>,
+}
+
+impl Load {
+    /// How many records are to be read.
+    pub fn wanted(&self) -> u64 {
+        self.num_records.or(self.messages).unwrap_or_default()
+    }
+
+    /// The consumer's properties, after warnings of deprecated options.
+    pub fn properties(&self, out: Output) -> anyhow::Result<Properties> {
+        let renamed = [
+            (self.messages.is_some(), "messages", "num-records"),
+            (self.consumer_config.is_some(), "consumer.config", "command-config"),
+        ];
+        renamed.iter().filter(|it| it.0).for_each(|(_, old, new)| {
+            out.warning(format!("Warning: --{old} is deprecated. Use --{new} instead."));
+        });
+        let mut properties =
+            self.brokers.properties_or(self.consumer_config.as_deref())?.with(&self.command_property);
+        properties.set("check.crcs", false);
+        Ok(properties)
+    }
+
+    /// Warns if these are fewer records than were wanted.
+    pub fn warn_if_short(&self, records: u64, out: Output) {
+        if records < self.wanted() {
+            out.warning(format!(
+                "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use the --timeout option to increase the timeout.",
+                self.timeout
+            ));
+        }
+    }
 }
 
 /// What was read until some time. Times are in ms.
@@ -105,48 +145,35 @@ impl Tally {
 
 impl Tool for ConsumerPerfTest {
     async fn run(self, out: Output) -> anyhow::Result<()> {
-        let renamed = [
-            (self.messages.is_some(), "messages", "num-records"),
-            (self.consumer_config.is_some(), "consumer.config", "command-config"),
-        ];
-        renamed.iter().filter(|it| it.0).for_each(|(_, old, new)| {
-            out.warning(format!("Warning: --{old} is deprecated. Use --{new} instead."));
-        });
         let topic = Subscription::Topic(self.topic.as_deref().unwrap_or_default().into());
         let mut consumer =
-            Consumer::new(&self.properties()?, self.include.clone().map_or(topic, Subscription::Pattern))?;
-        if !self.hide_header {
+            Consumer::new(&self.properties(out)?, self.include.clone().map_or(topic, Subscription::Pattern))?;
+        if !self.load.hide_header {
             out.text(format!(
                 "{}, {COLUMNS}",
-                if self.show_detailed_stats { "time, threadId" } else { "start.time, end.time" }
+                if self.load.show_detailed_stats { "time, threadId" } else { "start.time, end.time" }
             ));
         }
-        let (start, wanted) = (
-            Tally { at: java::now(), ..Tally::default() },
-            self.num_records.or(self.messages).unwrap_or_default(),
-        );
-        let end = self.read(&mut consumer, start, wanted, out).await?;
-        if end.records < wanted {
-            out.warning(format!(
-                "WARNING: Exiting before consuming the expected number of records: timeout ({} ms) exceeded. You can use the --timeout option to increase the timeout.",
-                self.timeout
-            ));
-        }
-        if !self.show_detailed_stats {
-            end.show(start, &[start.at, end.at].map(|at| java::date(at, &self.date_format)).join(", "), out);
+        let start = Tally { at: java::now(), ..Tally::default() };
+        let end = self.read(&mut consumer, start, self.load.wanted(), out).await?;
+        self.load.warn_if_short(end.records, out);
+        if !self.load.show_detailed_stats {
+            end.show(
+                start,
+                &[start.at, end.at].map(|at| java::date(at, &self.load.date_format)).join(", "),
+                out,
+            );
         }
         consumer.close(CLOSING).await.map(drop)
     }
 }
 
 impl ConsumerPerfTest {
-    fn properties(&self) -> anyhow::Result<Properties> {
-        let mut properties =
-            self.brokers.properties_or(self.consumer_config.as_deref())?.with(&self.command_property);
-        properties.set("group.id", self.group.clone().unwrap_or_else(|| some_group("perf-consumer")));
-        properties.set("max.partition.fetch.bytes", self.fetch_size);
+    fn properties(&self, out: Output) -> anyhow::Result<Properties> {
+        let mut properties = self.load.properties(out)?;
+        properties.set("group.id", self.load.group.clone().unwrap_or_else(|| some_group("perf-consumer")));
+        properties.set("max.partition.fetch.bytes", self.load.fetch_size);
         properties.set("auto.offset.reset", if self.from_latest { "latest" } else { "earliest" });
-        properties.set("check.crcs", false);
         properties.set_default("client.id", "perf-consumer-client");
         Ok(properties)
     }
@@ -161,7 +188,8 @@ impl ConsumerPerfTest {
         let (mut tally, mut shown, mut last_record) = (start, start, Instant::now());
         while tally.records < wanted {
             let Ok(polled) =
-                timeout_at(last_record + Duration::from_millis(self.timeout.into()), consumer.poll()).await
+                timeout_at(last_record + Duration::from_millis(self.load.timeout.into()), consumer.poll())
+                    .await
             else {
                 break;
             };
@@ -177,10 +205,10 @@ impl ConsumerPerfTest {
             }
             if tally.records > counted {
                 last_record = Instant::now();
-                if self.show_detailed_stats && tally.at - shown.at >= self.reporting_interval {
+                if self.load.show_detailed_stats && tally.at - shown.at >= self.load.reporting_interval {
                     tally.show(
                         std::mem::replace(&mut shown, tally),
-                        &format!("{}, 0", java::date(tally.at, &self.date_format)),
+                        &format!("{}, 0", java::date(tally.at, &self.load.date_format)),
                         out,
                     );
                 }

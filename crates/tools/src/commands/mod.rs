@@ -1,6 +1,7 @@
 //! The table of tools, and how a tool ends.
 
 mod acls;
+mod any_group;
 mod api_versions;
 mod client_metrics;
 mod cluster;
@@ -21,10 +22,14 @@ mod metadata_quorum;
 mod producer_perf_test;
 mod reassign;
 mod server;
+mod share_consumer_perf_test;
+mod share_groups;
+mod streams_groups;
 mod topics;
 mod transactions;
 mod verifiable_consumer;
 mod verifiable_producer;
+mod verifiable_share_consumer;
 
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -47,6 +52,7 @@ pub const TOOLS: &[(&str, Run)] = &[
     ("kafka-configs", run::<configs::Configs>),
     ("kafka-console-consumer", run::<console_consumer::ConsoleConsumer>),
     ("kafka-console-producer", run::<console_producer::ConsoleProducer>),
+    ("kafka-console-share-consumer", run::<console_consumer::ConsoleShareConsumer>),
     ("kafka-consumer-groups", run::<consumer_groups::ConsumerGroups>),
     ("kafka-consumer-perf-test", run::<consumer_perf_test::ConsumerPerfTest>),
     ("kafka-delegation-tokens", run::<delegation_tokens::DelegationTokens>),
@@ -61,11 +67,15 @@ pub const TOOLS: &[(&str, Run)] = &[
     ("kafka-producer-perf-test", run::<producer_perf_test::ProducerPerfTest>),
     ("kafka-reassign-partitions", run::<reassign::Reassign>),
     ("kafka-server-start", run::<server::ServerStart>),
+    ("kafka-share-consumer-perf-test", run::<share_consumer_perf_test::ShareConsumerPerfTest>),
+    ("kafka-share-groups", run::<share_groups::ShareGroups>),
     ("kafka-storage", run::<server::Storage>),
+    ("kafka-streams-groups", run::<streams_groups::StreamsGroups>),
     ("kafka-topics", run::<topics::Topics>),
     ("kafka-transactions", run::<transactions::Transactions>),
     ("kafka-verifiable-consumer", run::<verifiable_consumer::VerifiableConsumer>),
     ("kafka-verifiable-producer", run::<verifiable_producer::VerifiableProducer>),
+    ("kafka-verifiable-share-consumer", run::<verifiable_share_consumer::VerifiableShareConsumer>),
 ];
 
 /// A tool's command line.

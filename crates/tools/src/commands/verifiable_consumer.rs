@@ -79,26 +79,44 @@ impl Tool for VerifiableConsumer {
         let mut signals = Signals::catch()?;
         event("startup_complete", &json!({}));
         let read = signals.unless(self.read(&mut consumer)).await;
-        let is_interrupted = read.as_ref().is_err_and(anyhow::Error::is::<Interrupted>);
-        if is_interrupted {
-            event("shutdown_requested", &json!({}));
-        }
-        let closed = signals.unless(consumer.close(Duration::from_millis(self.close_timeout.into()))).await;
-        closed
-            .iter()
-            .filter(|revoked| !revoked.is_empty())
-            .for_each(|revoked| tell("partitions_revoked", revoked));
-        event("shutdown_complete", &json!({}));
-        if !is_interrupted {
-            // Apache's tells this whenever its JVM ends.
-            event("shutdown_requested", &json!({}));
-        }
-        read.and(closed.map(drop))
+        let close = async {
+            let revoked = consumer.close(Duration::from_millis(self.close_timeout.into())).await?;
+            if !revoked.is_empty() {
+                tell("partitions_revoked", &revoked);
+            }
+            Ok(())
+        };
+        shut_down(read, signals.unless(close)).await
     }
 }
 
 fn tell(name: &str, partitions: &[TopicPartition]) {
     event(name, &json!({"partitions": Value::from_iter(partitions.iter().map(|it| it.with(json!({}))))}));
+}
+
+/// Tells of one record.
+pub(super) fn tell_record(Consumed { partition, record, .. }: &Consumed) {
+    let text = |field: &Option<Bytes>| field.as_ref().map(|it| String::from_utf8_lossy(it).into_owned());
+    let fields = json!({"key": text(&record.key), "value": text(&record.value), "offset": record.offset});
+    event("record_data", &partition.with(fields));
+}
+
+/// Closes a consumer that has `read`, between the events of a shutdown.
+pub(super) async fn shut_down(
+    read: anyhow::Result<()>,
+    close: impl Future<Output = anyhow::Result<()>>,
+) -> anyhow::Result<()> {
+    let is_interrupted = read.as_ref().is_err_and(anyhow::Error::is::<Interrupted>);
+    if is_interrupted {
+        event("shutdown_requested", &json!({}));
+    }
+    let closed = close.await;
+    event("shutdown_complete", &json!({}));
+    if !is_interrupted {
+        // Apache's tells this whenever its JVM ends.
+        event("shutdown_requested", &json!({}));
+    }
+    read.and(closed)
 }
 
 impl VerifiableConsumer {
@@ -157,12 +175,11 @@ impl VerifiableConsumer {
     ) -> anyhow::Result<BTreeMap<TopicPartition, (u64, i64, i64)>> {
         let mut runs = BTreeMap::new();
         for _ in 0..most {
-            let Some(Consumed { partition, record, .. }) = consumer.next()? else { break };
+            let Some(consumed) = consumer.next()? else { break };
             if self.verbose {
-                let text =
-                    |field: &Option<Bytes>| field.as_ref().map(|it| String::from_utf8_lossy(it).into_owned());
-                event("record_data", &partition.with(json!({"key": text(&record.key), "value": text(&record.value), "offset": record.offset})));
+                tell_record(&consumed);
             }
+            let Consumed { partition, record, .. } = consumed;
             let (count, _, last) = runs.entry(partition).or_insert((0, record.offset, 0));
             (*count, *last) = (*count + 1, record.offset);
         }

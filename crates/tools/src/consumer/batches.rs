@@ -18,6 +18,8 @@ pub struct Consumed {
     pub partition: TopicPartition,
     pub timestamp_type: TimestampType,
     pub record: BatchRecord,
+    /// How often a share group has been given it.
+    pub delivery_count: Option<i16>,
 }
 
 /// The records of a batch, whatever its codec.
@@ -74,6 +76,7 @@ impl Fetched {
                         partition: self.partition.clone(),
                         timestamp_type: batch.header.timestamp_type(),
                         record,
+                        delivery_count: None,
                     }));
                 }
                 // Compaction may have taken the batch's last records.

@@ -8,8 +8,10 @@ mod batches;
 mod fetcher;
 mod incremental;
 mod member;
+mod share;
 
 use std::collections::BTreeMap;
+use std::hash::{BuildHasher as _, RandomState};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -25,6 +27,7 @@ use fetcher::Fetcher;
 pub use fetcher::Position;
 use incremental::Incremental;
 use member::{Member, is_outdated, sizes};
+pub use share::{Acknowledged, ShareConsumer, Verdict};
 
 /// What a consumer reads.
 pub enum Subscription {
@@ -65,6 +68,12 @@ impl Chore {
     }
 }
 
+/// An id for a member that chooses its own. Not from aws-lc, whose first random number takes 45 ms to seed.
+fn member_id() -> Str {
+    let [high, low] = [0, 1].map(|half: u8| u128::from(RandomState::new().hash_one(half)));
+    Uuid::from_bytes(((high << 64) | low).to_be_bytes()).to_string().into()
+}
+
 /// A consumer.
 pub struct Consumer {
     client: Rc<Client>,
@@ -96,10 +105,7 @@ impl Consumer {
         };
         let incremental = Incremental::new(properties)?.filter(|_| member.is_some());
         if let Some(member) = member.as_mut().filter(|_| incremental.is_some()) {
-            let mut random = [0; 16];
-            aws_lc_rs::rand::fill(&mut random)
-                .map_err(|_| anyhow::anyhow!("there is no randomness for a member id"))?;
-            member.id = Uuid::from_bytes(random).to_string().into();
+            member.id = member_id();
         }
         let commits = Chore::new(properties.millis("auto.commit.interval.ms", 5000)?);
         Ok(Self {
@@ -119,16 +125,6 @@ impl Consumer {
     /// The next record that has arrived.
     pub fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
         self.fetcher.next()
-    }
-
-    /// Polls until there is a record.
-    pub async fn receive(&mut self) -> anyhow::Result<Consumed> {
-        loop {
-            if let Some(record) = self.next()? {
-                return Ok(record);
-            }
-            self.poll().await?;
-        }
     }
 
     /// Waits until records may have arrived, or the partitions change. After a call that is dropped the

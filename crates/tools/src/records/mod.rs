@@ -70,7 +70,7 @@ pub fn control(record: &BatchRecord) -> anyhow::Result<String> {
     }
 }
 
-/// A record of `__consumer_offsets` or of `__transaction_state`.
+/// A record of `__consumer_offsets`, `__share_group_state` or `__transaction_state`.
 pub struct CoordinatorRecord {
     /// Its type.
     pub kind: i16,
@@ -80,11 +80,23 @@ pub struct CoordinatorRecord {
     pub value: Option<(i16, Json)>,
 }
 
+/// Reads the records of one of these topics.
+pub type ReadRecord = fn(&BatchRecord) -> anyhow::Result<Option<CoordinatorRecord>>;
+
 impl CoordinatorRecord {
     /// Reads one of groups; `None` if its type is unknown.
     pub fn of_groups(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
         Self::read(record, |kind| {
             Schema::numbered("coordinator-key", kind).zip(Schema::numbered("coordinator-value", kind))
+        })
+    }
+
+    /// Reads one of share partitions; `None` if its type is unknown.
+    pub fn of_shares(record: &BatchRecord) -> anyhow::Result<Option<Self>> {
+        Self::read(record, |kind| match kind {
+            0 => Schema::named("ShareSnapshotKey").zip(Schema::named("ShareSnapshotValue")),
+            1 => Schema::named("ShareUpdateKey").zip(Schema::named("ShareUpdateValue")),
+            _ => None,
         })
     }
 

@@ -99,7 +99,7 @@ impl Schema {
         SCHEMAS.iter().find(|schema| schema.name == name)
     }
 
-    /// The first of this kind with this number: records of groups come before those of transactions.
+    /// The first of this kind with this number: records of groups come before those of other coordinators.
     pub fn numbered(kind: &str, number: i16) -> Option<&'static Self> {
         SCHEMAS.iter().find(|schema| schema.r#type == kind && schema.api_key == Some(number))
     }

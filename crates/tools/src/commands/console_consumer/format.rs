@@ -10,8 +10,9 @@ use serde_json::{Value, json};
 use crate::arguments::Usage;
 use crate::consumer::Consumed;
 use crate::java;
+use crate::output::or;
 use crate::properties::Properties;
-use crate::records::{CoordinatorRecord, Json};
+use crate::records::{CoordinatorRecord, Json, ReadRecord};
 
 /// What one of Kafka's deserializers makes of bytes.
 #[derive(Debug, Clone, Copy)]
@@ -84,8 +85,8 @@ const COLUMNS: [(&str, Column); 8] = [
 enum Style {
     Columns,
     Json,
-    /// The records of `__consumer_offsets` of these types.
-    Groups(&'static [i16]),
+    /// A coordinator's records of these types.
+    Coordinator(ReadRecord, &'static [i16]),
     Nothing,
 }
 
@@ -110,12 +111,16 @@ impl Format {
                     Style::Columns
                 }
             }
-            "OffsetsMessageFormatter" => Style::Groups(&[0, 1]),
-            "GroupMetadataMessageFormatter" => Style::Groups(&[2]),
+            "OffsetsMessageFormatter" => Style::Coordinator(CoordinatorRecord::of_groups, &[0, 1]),
+            "GroupMetadataMessageFormatter" => Style::Coordinator(CoordinatorRecord::of_groups, &[2]),
+            "ShareGroupMessageFormatter" => {
+                Style::Coordinator(CoordinatorRecord::of_groups, &[10, 11, 12, 13, 14, 15])
+            }
+            "ShareGroupStateMessageFormatter" => Style::Coordinator(CoordinatorRecord::of_shares, &[0, 1]),
             "NoOpMessageFormatter" => Style::Nothing,
             _ => {
                 return Err(Usage(format!(
-                    "no JVM runs {class}: there are Kafka's Default, NoOp, Offsets and GroupMetadata formatters"
+                    "no JVM runs {class}: there are Kafka's Default, NoOp, Offsets, GroupMetadata, ShareGroup and ShareGroupState formatters"
                 )));
             }
         };
@@ -149,14 +154,8 @@ impl Format {
                 }
             }
             Style::Json => writeln!(line, "{}", self.json(it)?)?,
-            Style::Groups(kinds) => {
-                let read = it
-                    .record
-                    .key
-                    .as_ref()
-                    .map(|_| CoordinatorRecord::of_groups(&it.record))
-                    .transpose()?
-                    .flatten();
+            Style::Coordinator(read, kinds) => {
+                let read = it.record.key.as_ref().map(|_| read(&it.record)).transpose()?.flatten();
                 if let Some(CoordinatorRecord { kind, key, value }) =
                     read.filter(|it| kinds.contains(&it.kind))
                 {
@@ -174,7 +173,7 @@ impl Format {
     fn cell(
         &self,
         column: Column,
-        Consumed { partition, timestamp_type, record }: &Consumed,
+        Consumed { partition, timestamp_type, record, delivery_count }: &Consumed,
         line: &mut Vec<u8>,
     ) -> anyhow::Result<()> {
         let ([.., between, _], [of_key, of_value, of_headers]) = (&self.marks, self.deserializers);
@@ -182,7 +181,7 @@ impl Format {
             Column::Timestamp => write!(line, "{timestamp_type:?}:{}", record.timestamp)?,
             Column::Partition => write!(line, "Partition:{}", partition.partition)?,
             Column::Offset => write!(line, "Offset:{}", record.offset)?,
-            Column::Delivery => line.extend(b"Delivery:NOT_PRESENT"),
+            Column::Delivery => write!(line, "Delivery:{}", or(*delivery_count, "NOT_PRESENT"))?,
             Column::Epoch => line.extend(b"Epoch:NOT_PRESENT"),
             Column::Headers if record.headers.is_empty() => line.extend(b"NO_HEADERS"),
             Column::Headers => {
@@ -210,7 +209,7 @@ impl Format {
         })
     }
 
-    fn json(&self, Consumed { partition, record, .. }: &Consumed) -> anyhow::Result<Value> {
+    fn json(&self, Consumed { partition, record, delivery_count, .. }: &Consumed) -> anyhow::Result<Value> {
         let [of_key, of_value, of_headers] = self.deserializers.map(|it| it.unwrap_or(Deserializer::String));
         let text = |field: &Option<Bytes>, deserializer: Deserializer| {
             field.as_ref().map(|it| deserializer.text(it)).transpose()
@@ -219,9 +218,13 @@ impl Format {
             .headers
             .iter()
             .map(|(name, value)| Ok(json!({"key": &**name, "value": text(value, of_headers)?})));
-        Ok(partition.with(json!({
+        let mut json = partition.with(json!({
             "offset": record.offset, "timestamp": record.timestamp, "key": text(&record.key, of_key)?,
             "value": text(&record.value, of_value)?, "headers": headers.collect::<anyhow::Result<Value>>()?,
-        })))
+        }));
+        if let Some((fields, count)) = json.as_object_mut().zip(*delivery_count) {
+            fields.insert("deliveryCount".to_owned(), count.into());
+        }
+        Ok(json)
     }
 }

@@ -3,60 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use clap::Args;
 use ottla_wire::Str;
 use serde_json::json;
 
 use crate::client::{Client, Committed, Group, LATEST, Member, Result};
-use crate::output::{Output, joined, or, row, width};
-use crate::partition::{TopicPartition, numbers_by_topic};
-
-/// What is described.
-#[derive(Debug, Args)]
-pub struct Shown {
-    /// With --describe: offsets and lag, which is the default
-    #[arg(long, conflicts_with = "members")]
-    offsets: bool,
-    /// With --describe: the members
-    #[arg(long)]
-    members: bool,
-    /// With --describe: epochs and assignments, too
-    #[arg(long)]
-    verbose: bool,
-}
-
-/// A column: its head, its least width, and whether it is shown. One that `grows` fits its longest cell.
-struct Column {
-    head: &'static str,
-    least: usize,
-    grows: bool,
-    is_shown: bool,
-}
-
-fn fixed(head: &'static str, least: usize) -> Column {
-    Column { head, least, grows: false, is_shown: true }
-}
-
-fn grown(head: &'static str, least: usize) -> Column {
-    Column { grows: true, ..fixed(head, least) }
-}
-
-impl Column {
-    fn only(self, is_shown: bool) -> Self {
-        Self { is_shown, ..self }
-    }
-}
-
-/// The lines of a table, its head first.
-fn table<const N: usize>(columns: &[Column; N], rows: &[[String; N]]) -> Vec<String> {
-    let shown = || columns.iter().enumerate().filter(|(_, column)| column.is_shown);
-    let cells = |at: usize, column: &Column| {
-        rows.iter().filter_map(move |row| row.get(at)).take(if column.grows { usize::MAX } else { 0 })
-    };
-    let widths: Vec<_> = shown().map(|(at, column)| width(cells(at, column), column.least)).collect();
-    let lines = rows.iter().map(|cells| row(shown().filter_map(|(at, _)| cells.get(at)), &widths));
-    [row(shown().map(|(_, column)| column.head), &widths)].into_iter().chain(lines).collect()
-}
+use crate::commands::any_group::Verbs;
+use crate::commands::any_group::table::{fixed, grown, listed, table};
+use crate::output::{Output, or};
+use crate::partition::TopicPartition;
 
 /// How far a group has come in a partition.
 struct Progress<'a> {
@@ -66,151 +20,134 @@ struct Progress<'a> {
     end: Option<i64>,
 }
 
-impl Shown {
-    pub(super) fn is_given(&self) -> bool {
-        self.offsets || self.members || self.verbose
+/// Shows the offsets, the members or the state of each group.
+pub async fn describe(client: &Client, ids: &[Str], verbs: &Verbs, out: Output) -> anyhow::Result<()> {
+    let mut groups = Vec::new();
+    for id in ids {
+        groups.push(client.group(id).await?);
     }
-
-    pub(super) async fn describe(
-        &self,
-        client: &Client,
-        ids: &[Str],
-        state: bool,
-        out: Output,
-    ) -> anyhow::Result<()> {
-        let mut groups = Vec::new();
-        for id in ids {
-            groups.push(client.group(id).await?);
+    for group in &groups {
+        match &*group.state {
+            "Stable" => {}
+            "Empty" => eprintln!("\nConsumer group '{}' has no active members.", group.id),
+            _ => eprintln!("\nWarning: Consumer group '{}' is rebalancing.", group.id),
         }
-        for group in &groups {
-            match &*group.state {
-                "Stable" => {}
-                "Empty" => eprintln!("\nConsumer group '{}' has no active members.", group.id),
-                _ => eprintln!("\nWarning: Consumer group '{}' is rebalancing.", group.id),
-            }
-            match () {
-                () if state => self.show_state(group, out),
-                () if self.members => self.show_members(group, out),
-                () => self.show_offsets(&group.id, &progress(client, group).await?, out),
-            }
-        }
-        Ok(())
-    }
-
-    fn show_offsets(&self, group: &str, progress: &[Progress<'_>], out: Output) {
-        let columns = [
-            grown("GROUP", 15),
-            grown("TOPIC", 15),
-            fixed("PARTITION", 10),
-            fixed("LEADER-EPOCH", 15).only(self.verbose),
-            fixed("CURRENT-OFFSET", 15),
-            fixed("LOG-END-OFFSET", 15),
-            fixed("LAG", 15),
-            grown("CONSUMER-ID", 15),
-            grown("HOST", 15),
-            fixed("CLIENT-ID", 0),
-        ];
-        let mut rows = Vec::new();
-        for Progress { partition, member, committed, end } in progress {
-            let (offset, epoch) = (committed.map(|it| it.offset), committed.and_then(|it| it.leader_epoch));
-            let lag = end.zip(offset).map(|(end, offset)| end - offset);
-            let (id, host, client) =
-                (member.map(|it| &*it.id), member.map(|it| &*it.host), member.map(|it| &*it.client_id));
-            out.json(&partition.with(json!({
-                "group": group, "leaderEpoch": epoch, "currentOffset": offset, "logEndOffset": end, "lag": lag,
-                "consumerId": id, "host": host, "clientId": client,
-            })));
-            rows.push([
-                group.to_owned(),
-                partition.topic.to_string(),
-                partition.partition.to_string(),
-                or(epoch, "-"),
-                or(offset, "-"),
-                or(*end, "-"),
-                or(lag, "-"),
-                or(id, "-"),
-                or(host, "-"),
-                or(client, "-"),
-            ]);
-        }
-        if !rows.is_empty() {
-            out.text(format!("\n{}", table(&columns, &rows).join("\n")));
+        match () {
+            () if verbs.state.is_some() => show_state(group, verbs.verbose, out),
+            () if verbs.members => show_members(group, verbs.verbose, out),
+            () => show_offsets(&group.id, &progress(client, group).await?, verbs.verbose, out),
         }
     }
+    Ok(())
+}
 
-    fn show_members(&self, group: &Group, out: Output) {
-        let has_static = group.members.iter().any(|member| member.instance_id.is_some());
-        let columns = [
-            grown("GROUP", 15),
-            grown("CONSUMER-ID", 15),
-            grown("GROUP-INSTANCE-ID", 17).only(has_static),
-            grown("HOST", 15),
-            grown("CLIENT-ID", 15),
-            fixed("#PARTITIONS", 15),
-            fixed("CURRENT-EPOCH", 15).only(self.verbose),
-            grown("CURRENT-ASSIGNMENT", 20).only(self.verbose),
-            fixed("TARGET-EPOCH", 15).only(self.verbose),
-            grown("TARGET-ASSIGNMENT", 20).only(self.verbose),
-        ];
-        let mut rows = Vec::new();
-        for member in &group.members {
-            let assigned: Vec<_> = member.assigned.iter().map(|it| it.with(json!({}))).collect();
-            out.json(&json!({
-                "group": &*group.id, "consumerId": &*member.id, "groupInstanceId": member.instance_id.as_deref(),
-                "host": &*member.host, "clientId": &*member.client_id, "epoch": member.epoch, "assignment": assigned,
-            }));
-            rows.push([
-                group.id.to_string(),
-                member.id.to_string(),
-                or(member.instance_id.as_ref(), ""),
-                member.host.to_string(),
-                member.client_id.to_string(),
-                member.assigned.len().to_string(),
-                or(member.epoch, "-"),
-                listed(&member.assigned),
-                or(group.epochs.map(|(_, target)| target), "-"),
-                listed(&member.target),
-            ]);
-        }
-        out.text("");
-        table(&columns, &rows)
-            .iter()
-            .for_each(|line| out.text(format!("{line}{}", if self.verbose { "" } else { " " })));
-    }
-
-    fn show_state(&self, group: &Group, out: Output) {
-        let columns = [
-            grown("GROUP", 15),
-            grown("COORDINATOR (ID)", 25),
-            fixed("ASSIGNMENT-STRATEGY", 20),
-            fixed("STATE", 20),
-            fixed("GROUP-EPOCH", 15).only(self.verbose),
-            fixed("TARGET-ASSIGNMENT-EPOCH", 25).only(self.verbose),
-            fixed("#MEMBERS", 0),
-        ];
-        let (node, (epoch, target)) = (&group.coordinator, group.epochs.unzip());
-        let assignor = Some(&*group.assignor).filter(|name| !name.is_empty());
-        let cells = [
-            group.id.to_string(),
-            format!("{}:{}  ({})", node.host, node.port, node.id),
-            or(assignor, "-"),
-            group.state.to_string(),
+fn show_offsets(group: &str, progress: &[Progress<'_>], verbose: bool, out: Output) {
+    let columns = [
+        grown("GROUP", 15),
+        grown("TOPIC", 15),
+        fixed("PARTITION", 10),
+        fixed("LEADER-EPOCH", 15).only(verbose),
+        fixed("CURRENT-OFFSET", 15),
+        fixed("LOG-END-OFFSET", 15),
+        fixed("LAG", 15),
+        grown("CONSUMER-ID", 15),
+        grown("HOST", 15),
+        fixed("CLIENT-ID", 0),
+    ];
+    let mut rows = Vec::new();
+    for Progress { partition, member, committed, end } in progress {
+        let (offset, epoch) = (committed.map(|it| it.offset), committed.and_then(|it| it.leader_epoch));
+        let lag = end.zip(offset).map(|(end, offset)| end - offset);
+        let (id, host, client) =
+            (member.map(|it| &*it.id), member.map(|it| &*it.host), member.map(|it| &*it.client_id));
+        out.json(&partition.with(json!({
+            "group": group, "leaderEpoch": epoch, "currentOffset": offset, "logEndOffset": end, "lag": lag,
+            "consumerId": id, "host": host, "clientId": client,
+        })));
+        rows.push([
+            group.to_owned(),
+            partition.topic.to_string(),
+            partition.partition.to_string(),
             or(epoch, "-"),
-            or(target, "-"),
-            group.members.len().to_string(),
-        ];
-        let json = json!({
-            "group": &*group.id, "coordinator": node.id, "assignmentStrategy": assignor, "state": &*group.state,
-            "groupEpoch": epoch, "targetAssignmentEpoch": target, "members": group.members.len(),
-        });
-        out.result(&json, format!("\n{}", table(&columns, &[cells]).join("\n")));
+            or(offset, "-"),
+            or(*end, "-"),
+            or(lag, "-"),
+            or(id, "-"),
+            or(host, "-"),
+            or(client, "-"),
+        ]);
+    }
+    if !rows.is_empty() {
+        out.text(format!("\n{}", table(&columns, &rows).join("\n")));
     }
 }
 
-/// `orders:0,1;refunds:0`.
-fn listed(partitions: &[TopicPartition]) -> String {
-    let topics = numbers_by_topic(partitions, |topic, numbers| format!("{topic}:{}", joined(numbers, ",")));
-    if topics.is_empty() { "-".to_owned() } else { topics.join(";") }
+fn show_members(group: &Group, verbose: bool, out: Output) {
+    let has_static = group.members.iter().any(|member| member.instance_id.is_some());
+    let columns = [
+        grown("GROUP", 15),
+        grown("CONSUMER-ID", 15),
+        grown("GROUP-INSTANCE-ID", 17).only(has_static),
+        grown("HOST", 15),
+        grown("CLIENT-ID", 15),
+        fixed("#PARTITIONS", 15),
+        fixed("CURRENT-EPOCH", 15).only(verbose),
+        grown("CURRENT-ASSIGNMENT", 20).only(verbose),
+        fixed("TARGET-EPOCH", 15).only(verbose),
+        grown("TARGET-ASSIGNMENT", 20).only(verbose),
+    ];
+    let mut rows = Vec::new();
+    for member in &group.members {
+        let assigned: Vec<_> = member.assigned.iter().map(|it| it.with(json!({}))).collect();
+        out.json(&json!({
+                "group": &*group.id, "consumerId": &*member.id, "groupInstanceId": member.instance_id.as_deref(),
+                "host": &*member.host, "clientId": &*member.client_id, "epoch": member.epoch, "assignment": assigned,
+            }));
+        rows.push([
+            group.id.to_string(),
+            member.id.to_string(),
+            or(member.instance_id.as_ref(), ""),
+            member.host.to_string(),
+            member.client_id.to_string(),
+            member.assigned.len().to_string(),
+            or(member.epoch, "-"),
+            listed(&member.assigned, "-"),
+            or(group.epochs.map(|(_, target)| target), "-"),
+            listed(&member.target, "-"),
+        ]);
+    }
+    out.text("");
+    table(&columns, &rows)
+        .iter()
+        .for_each(|line| out.text(format!("{line}{}", if verbose { "" } else { " " })));
+}
+
+fn show_state(group: &Group, verbose: bool, out: Output) {
+    let columns = [
+        grown("GROUP", 15),
+        grown("COORDINATOR (ID)", 25),
+        fixed("ASSIGNMENT-STRATEGY", 20),
+        fixed("STATE", 20),
+        fixed("GROUP-EPOCH", 15).only(verbose),
+        fixed("TARGET-ASSIGNMENT-EPOCH", 25).only(verbose),
+        fixed("#MEMBERS", 0),
+    ];
+    let (node, (epoch, target)) = (&group.coordinator, group.epochs.unzip());
+    let assignor = Some(&*group.assignor).filter(|name| !name.is_empty());
+    let cells = [
+        group.id.to_string(),
+        format!("{}:{}  ({})", node.host, node.port, node.id),
+        or(assignor, "-"),
+        group.state.to_string(),
+        or(epoch, "-"),
+        or(target, "-"),
+        group.members.len().to_string(),
+    ];
+    let json = json!({
+        "group": &*group.id, "coordinator": node.id, "assignmentStrategy": assignor, "state": &*group.state,
+        "groupEpoch": epoch, "targetAssignmentEpoch": target, "members": group.members.len(),
+    });
+    out.result(&json, format!("\n{}", table(&columns, &[cells]).join("\n")));
 }
 
 /// The partitions of the busiest member first, and those without a member last.

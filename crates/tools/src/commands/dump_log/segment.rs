@@ -13,7 +13,7 @@ use super::{numbers, show};
 use crate::commands::console_consumer::Deserializer;
 use crate::consumer::records_of;
 use crate::output::{Output, joined};
-use crate::records::{self, CoordinatorRecord, Json};
+use crate::records::{self, CoordinatorRecord, Json, ReadRecord};
 
 /// How much of a segment is shown.
 #[derive(Debug, Args)]
@@ -31,6 +31,9 @@ pub struct Shown {
     /// Those as records of __transaction_state
     #[arg(long)]
     transaction_log_decoder: bool,
+    /// Those as records of __share_group_state
+    #[arg(long)]
+    share_group_state_decoder: bool,
     /// Those as records of __cluster_metadata
     #[arg(long)]
     cluster_metadata_decoder: bool,
@@ -91,10 +94,18 @@ impl Shown {
         Ok(())
     }
 
+    fn coordinator(&self) -> Option<ReadRecord> {
+        match () {
+            () if self.offsets_decoder => Some(CoordinatorRecord::of_groups),
+            () if self.transaction_log_decoder => Some(CoordinatorRecord::of_transactions),
+            () if self.share_group_state_decoder => Some(CoordinatorRecord::of_shares),
+            () => None,
+        }
+    }
+
     fn shows_contents(&self) -> bool {
         let has_decoder = self.key_decoder_class.or(self.value_decoder_class).is_some();
-        let is_internal =
-            self.offsets_decoder || self.transaction_log_decoder || self.cluster_metadata_decoder;
+        let is_internal = self.coordinator().is_some() || self.cluster_metadata_decoder;
         self.print_data_log || is_internal || has_decoder
     }
 
@@ -131,12 +142,7 @@ impl Shown {
     /// The key and the value. One of the brokers' own records that cannot be read does not end the dump.
     fn contents(&self, record: &BatchRecord) -> anyhow::Result<(Option<String>, Option<String>)> {
         let skipped = |error: anyhow::Error| format!("Error at offset {}, skipping. {error}", record.offset);
-        if self.offsets_decoder || self.transaction_log_decoder {
-            let read = if self.offsets_decoder {
-                CoordinatorRecord::of_groups
-            } else {
-                CoordinatorRecord::of_transactions
-            };
+        if let Some(read) = self.coordinator() {
             return Ok(read(record)
                 .and_then(key_and_value)
                 .unwrap_or_else(|error| (Some(skipped(error)), None)));

@@ -8,7 +8,7 @@ use ottla_wire::messages::create_partitions_request::{CreatePartitionsAssignment
 use ottla_wire::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig,
 };
-use ottla_wire::messages::{CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest};
+use ottla_wire::messages::{CreatePartitionsRequest, CreateTopicsRequest};
 use ottla_wire::{ErrorCode, Uuid};
 use serde_json::json;
 
@@ -224,11 +224,9 @@ impl Topics {
 }
 
 async fn delete(client: &Client, topics: &[Topic], out: Output) -> anyhow::Result<()> {
-    let topic_names = topics.iter().map(|topic| topic.name.clone()).collect();
-    let request = DeleteTopicsRequest { topic_names, timeout_ms: client.timeout_ms(), ..Default::default() };
-    for result in client.ask(&request).await?.responses {
-        check(result.error_code, result.error_message.as_ref())?;
-        out.json(&json!({"topic": result.name.as_deref(), "deleted": true}));
+    for (name, outcome) in client.delete_topics(topics.iter().map(|it| it.name.clone()).collect()).await? {
+        outcome?;
+        out.json(&json!({"topic": &*name, "deleted": true}));
     }
     Ok(())
 }

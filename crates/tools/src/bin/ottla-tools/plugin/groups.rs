@@ -11,7 +11,19 @@ use super::records::Place;
 use super::screen::{Consent, say, table};
 use super::tunnel::Tunnel;
 
-const TOOL: &str = "consumer-groups";
+/// The types of groups that are not consumer groups. Each has a tool that is named after it.
+const OTHER_TYPES: [&str; 2] = ["share", "streams"];
+
+#[derive(Debug, Deserialize)]
+struct Listed {
+    group: String,
+    r#type: String,
+}
+
+/// The type of some listed group, as the name of its tool has it.
+fn type_of(listed: &Listed) -> &'static str {
+    OTHER_TYPES.into_iter().find(|it| it.eq_ignore_ascii_case(&listed.r#type)).unwrap_or("consumer")
+}
 
 #[derive(Debug, Deserialize)]
 struct Group {
@@ -27,6 +39,7 @@ struct Progress {
     group: String,
     topic: String,
     partition: i32,
+    #[serde(alias = "startOffset")]
     current_offset: Option<i64>,
     new_offset: Option<i64>,
     lag: Option<i64>,
@@ -34,16 +47,28 @@ struct Progress {
 
 pub fn list(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let tunnel = Tunnel::open(kubectl, cluster)?;
-    let groups: Vec<Group> = tunnel.ask(TOOL, &["--describe", "--all-groups", "--state"])?;
-    let progress: Vec<Progress> = tunnel.ask(TOOL, &["--describe", "--all-groups"])?;
+    let listed: Vec<Listed> = tunnel.ask("groups", &["--list"])?;
+    let mut all = Vec::new();
+    for kind in BTreeSet::from_iter(listed.iter().map(type_of)) {
+        all.extend(rows(&tunnel, kind)?);
+    }
+    all.sort();
+    say(table(["GROUP", "STATE", "MEMBERS", "LAG", "TOPICS"], all.into_iter()));
+    Ok(())
+}
+
+fn rows(tunnel: &Tunnel, kind: &str) -> anyhow::Result<Vec<[String; 5]>> {
+    let tool = format!("{kind}-groups");
+    let groups: Vec<Group> = tunnel.ask(&tool, &["--describe", "--all-groups", "--state"])?;
+    let progress: Vec<Progress> = tunnel.ask(&tool, &["--describe", "--all-groups"])?;
     let rows = groups.into_iter().map(|it| {
         let own = || progress.iter().filter(|other| other.group == it.group);
         let lag = own().filter_map(|it| it.lag).fold(0, i64::saturating_add);
         let topics = Vec::from_iter(BTreeSet::from_iter(own().map(|it| &*it.topic))).join(",");
-        [it.group, it.state, it.members.to_string(), lag.to_string(), topics]
+        let name = if OTHER_TYPES.contains(&kind) { format!("{} ({kind})", it.group) } else { it.group };
+        [name, it.state, it.members.to_string(), lag.to_string(), topics]
     });
-    say(table(["GROUP", "STATE", "MEMBERS", "LAG", "TOPICS"], rows));
-    Ok(())
+    Ok(rows.collect())
 }
 
 #[derive(Debug, clap::Args)]
@@ -64,17 +89,21 @@ impl ResetOffsets {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         let tunnel = Tunnel::open(kubectl, cluster)?;
         let group = format!("--group={}", self.group);
-        let scope = self.topic.as_ref().map_or("--all-topics".to_owned(), |topic| format!("--topic={topic}"));
+        let listed: Vec<Listed> = tunnel.ask("groups", &["--list"])?;
+        let kind = listed.iter().find(|it| it.group == self.group).map_or("consumer", type_of);
+        let (tool, topic) =
+            (&format!("{kind}-groups"), if kind == "streams" { "input-topic" } else { "topic" });
+        let scope = self.topic.as_ref().map_or(format!("--all-{topic}s"), |name| format!("--{topic}={name}"));
         let target = match self.to {
             Place::Beginning => "--to-earliest".to_owned(),
             Place::End => "--to-latest".to_owned(),
             Place::Time(time) => format!("--to-datetime={}", time.strftime("%Y-%m-%dT%H:%M:%S%.3f")),
         };
-        let reset = |how| tunnel.ask::<Progress>(TOOL, &["--reset-offsets", &group, &scope, &target, how]);
+        let reset = |how| tunnel.ask::<Progress>(tool, &["--reset-offsets", &group, &scope, &target, how]);
         let planned = reset("--dry-run")?;
         ensure!(!planned.is_empty(), "the group has no offsets; name a --topic to give it some");
         // A group that does not exist yet has nothing to show.
-        say(preview(&planned, &tunnel.ask(TOOL, &["--describe", &group]).unwrap_or_default()));
+        say(preview(&planned, &tunnel.ask(tool, &["--describe", &group]).unwrap_or_default()));
         self.consent.ask("Move these offsets?")?;
         say(format!("Moved {} offsets.", reset("--execute")?.len()));
         Ok(())

@@ -1,4 +1,4 @@
-//! `kafka-consumer-groups --delete` and `--delete-offsets`.
+//! `--delete` and `--delete-offsets`.
 
 use std::collections::BTreeMap;
 
@@ -7,43 +7,79 @@ use ottla_wire::messages::offset_delete_request::{OffsetDeleteRequestPartition, 
 use ottla_wire::messages::{DeleteGroupsRequest, OffsetDeleteRequest};
 use serde_json::json;
 
-use super::{complain, named_partitions};
+use super::{Kind, complain, named_partitions};
 use crate::client::{Client, ClientError, Refusal, check};
 use crate::output::{Output, joined, or, row, width};
 use crate::partition::{TopicPartition, numbers_by_topic};
 
+/// Groups that were to be deleted, each with the reason if it is still there.
+pub struct Deletion(Kind, Vec<(Str, Option<String>)>);
+
 /// Deletes each group that can be deleted.
-pub async fn groups(client: &Client, groups: &[Str], out: Output) -> anyhow::Result<()> {
-    let (mut deleted, mut failed) = (Vec::new(), Vec::new());
+pub async fn groups(client: &Client, kind: Kind, groups: &[Str]) -> anyhow::Result<Deletion> {
+    // A coordinator deletes a group of any type. Kafka's tool for consumer groups lets it.
+    let known = if kind == Kind::Consumer { None } else { Some(kind.groups(client).await?) };
+    let mut outcomes = Vec::new();
     for group in groups {
-        let request = DeleteGroupsRequest { groups_names: vec![group.clone()], ..Default::default() };
-        let answer = client
-            .ask_coordinator(group, &request, |it| it.results.first().map_or(0, |it| it.error_code))
-            .await;
-        let check_all = |it: &ottla_wire::messages::DeleteGroupsResponse| {
-            it.results.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))
+        let error = match &known {
+            Some(known) if known.iter().all(|it| it.group_id != *group) => {
+                Some(format!("there is no {} group of this name", kind.name()))
+            }
+            _ => delete(client, group).await.err().map(|error| error.to_string()),
         };
-        let error = answer.and_then(|answer| Ok(check_all(&answer)?)).err().map(|error| error.to_string());
-        out.json(&json!({"group": &**group, "error": error}));
-        match error {
-            None => deleted.push(format!("'{group}'")),
-            Some(error) => failed.push(format!("* Group '{group}' could not be deleted due to: {error}")),
-        }
+        outcomes.push((group.clone(), error));
     }
-    if failed.is_empty() {
-        out.text(format!("Deletion of requested consumer groups ({}) was successful.", deleted.join(", ")));
-        return Ok(());
-    }
-    complain(out, format!("Deletion of some consumer groups failed:\n{}", joined(failed, "\n")))?;
-    if !deleted.is_empty() {
-        out.text(format!("\nThese consumer groups were deleted successfully: {}", deleted.join(", ")));
-    }
-    Ok(())
+    Ok(Deletion(kind, outcomes))
 }
 
-/// Deletes a group's offsets in these topics. A topic that does not exist has the partition -1 in the table.
-pub async fn offsets(client: &Client, group: &Str, topics: &[String], out: Output) -> anyhow::Result<()> {
-    let (mut partitions, mut errors) = (Vec::new(), BTreeMap::new());
+async fn delete(client: &Client, group: &Str) -> Result<(), ClientError> {
+    let request = DeleteGroupsRequest { groups_names: vec![group.clone()], ..Default::default() };
+    let answer = client
+        .ask_coordinator(group, &request, |it| it.results.first().map_or(0, |it| it.error_code))
+        .await?;
+    Ok(answer.results.iter().try_for_each(|it| check(it.error_code, it.error_message.as_ref()))?)
+}
+
+impl Deletion {
+    /// The groups that are gone.
+    pub fn deleted(&self) -> impl Iterator<Item = &Str> {
+        self.1.iter().filter(|(_, error)| error.is_none()).map(|(group, _)| group)
+    }
+
+    /// Says which are gone, and why the others are not.
+    pub fn tell(&self, out: Output) -> anyhow::Result<()> {
+        let (kind, mut failed) = (self.0.name(), Vec::new());
+        for (group, error) in &self.1 {
+            out.json(&json!({"group": &**group, "error": error}));
+            failed.extend(
+                error.iter().map(|it| format!("* Group '{group}' could not be deleted due to: {it}")),
+            );
+        }
+        let deleted = joined(self.deleted().map(|group| format!("'{group}'")), ", ");
+        if failed.is_empty() {
+            let deleted = if deleted.is_empty() && self.0 == Kind::Streams { "''" } else { &deleted };
+            out.text(format!("Deletion of requested {kind} groups ({deleted}) was successful."));
+            return Ok(());
+        }
+        complain(out, format!("Deletion of some {kind} groups failed:\n{}", joined(failed, "\n")))?;
+        if !deleted.is_empty() {
+            let end = if self.0 == Kind::Streams { "." } else { "" };
+            out.text(format!("\nThese {kind} groups were deleted successfully: {deleted}{end}"));
+        }
+        Ok(())
+    }
+}
+
+/// Deletes what a group has committed in these partitions and these topics. A topic that does not exist has
+/// the partition -1 in the table.
+pub async fn offsets(
+    client: &Client,
+    group: &Str,
+    mut partitions: Vec<TopicPartition>,
+    topics: &[String],
+    out: Output,
+) -> anyhow::Result<()> {
+    let mut errors = BTreeMap::new();
     for topic in topics {
         match named_partitions(client, topic).await {
             Err(error) if error.is::<ClientError>() => {

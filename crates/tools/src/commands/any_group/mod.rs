@@ -1,0 +1,219 @@
+//! What the tools for consumer groups, share groups and streams groups have in common.
+
+pub mod delete;
+mod plan;
+mod reset;
+pub mod table;
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use clap::{ArgGroup, Args};
+use ottla_wire::messages::list_groups_response::ListedGroup;
+use ottla_wire::{ErrorCode, Str};
+use serde_json::json;
+
+use crate::arguments::{Usage, demand};
+use crate::client::{Client, ClientError};
+use crate::output::{Output, row, width};
+use crate::partition::TopicPartition;
+pub use plan::Offsets;
+pub use reset::is_active;
+
+/// The groups that a tool is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// Of the classic protocol, too.
+    Consumer,
+    Share,
+    Streams,
+}
+
+impl Kind {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Consumer => "consumer",
+            Self::Share => "share",
+            Self::Streams => "streams",
+        }
+    }
+
+    fn states(self) -> &'static str {
+        match self {
+            Self::Consumer => {
+                "PreparingRebalance CompletingRebalance Stable Dead Empty Assigning Reconciling"
+            }
+            Self::Share => "Stable Dead Empty",
+            Self::Streams => "Stable Dead Empty Assigning Reconciling NotReady",
+        }
+    }
+
+    /// All groups of this kind.
+    pub async fn groups(self, client: &Client) -> Result<Vec<ListedGroup>, ClientError> {
+        let mut groups = client.groups().await?;
+        groups.retain(|it| match self {
+            Self::Consumer => has_consumers(it),
+            _ => it.group_type.eq_ignore_ascii_case(self.name()),
+        });
+        Ok(groups)
+    }
+}
+
+/// What to do with which groups.
+#[derive(Debug, Args)]
+#[command(group = ArgGroup::new("action").required(true), group = ArgGroup::new("groups"))]
+pub struct Verbs {
+    /// List the groups
+    #[arg(long, group = "action", conflicts_with_all = ["group", "topic"])]
+    pub list: bool,
+    /// Show the groups' offsets and lag, their members, or their state
+    #[arg(long, group = "action", requires = "groups", conflicts_with = "topic")]
+    pub describe: bool,
+    /// Delete groups that have no members
+    #[arg(long, group = "action", requires = "groups", conflicts_with_all = ["topic", "all_topics"])]
+    pub delete: bool,
+    /// Move the offsets of groups that have no members
+    #[arg(long, group = "action", requires = "groups")]
+    pub reset_offsets: bool,
+    /// Delete a group's offsets in topics that it does not read any more
+    #[arg(long, group = "action", requires = "group")]
+    pub delete_offsets: bool,
+    /// A group; may be repeated
+    #[arg(long, group = "groups")]
+    group: Vec<String>,
+    /// Each group
+    #[arg(long, group = "groups")]
+    all_groups: bool,
+    /// A topic, or some of its partitions, as in orders:0,1; may be repeated
+    #[arg(long)]
+    pub topic: Vec<String>,
+    /// With --describe: the groups' state. With --list: their states, or only groups in these
+    #[arg(long, value_name = "STATE,...", num_args = 0..=1, default_missing_value = "")]
+    #[arg(conflicts_with_all = ["delete", "reset_offsets", "delete_offsets", "members", "offsets"])]
+    pub state: Option<String>,
+    /// With --describe: offsets and lag, which is the default
+    #[arg(long, conflicts_with = "members")]
+    offsets: bool,
+    /// With --describe: the members
+    #[arg(long)]
+    pub members: bool,
+    /// With --describe: epochs and assignments, too
+    #[arg(long)]
+    pub verbose: bool,
+    /// How long each request is tried
+    #[arg(long, value_name = "MS", default_value_t = 30_000)]
+    timeout: u32,
+    #[command(flatten)]
+    pub reset: reset::Reset,
+}
+
+impl Verbs {
+    /// Refuses options that make no sense together.
+    pub fn check(&self, kind: Kind) -> anyhow::Result<()> {
+        demand!(
+            self.describe || !(self.offsets || self.members || self.verbose),
+            "--members, --offsets and --verbose go with --describe"
+        );
+        demand!(
+            self.list || self.state.as_ref().is_none_or(String::is_empty),
+            "--state takes a value with --list alone"
+        );
+        if self.reset_offsets { self.check_reset(kind) } else { Ok(()) }
+    }
+
+    /// The client, with the patience of `--timeout`.
+    pub fn patient(&self, mut client: Client) -> Client {
+        client.patience = Duration::from_millis(self.timeout.into());
+        client
+    }
+
+    /// The groups that are meant, in the order of their names.
+    pub async fn chosen(&self, client: &Client, kind: Kind) -> anyhow::Result<Vec<Str>> {
+        let mut groups: Vec<Str> = match self.all_groups {
+            true => kind.groups(client).await?.into_iter().map(|group| group.group_id).collect(),
+            false => self.group.iter().map(|group| group.as_str().into()).collect(),
+        };
+        groups.sort();
+        groups.dedup();
+        Ok(groups)
+    }
+
+    /// The group of a verb that takes a single one.
+    pub fn only_group(&self) -> Result<Str, Usage> {
+        match &self.group[..] {
+            [group] => Ok(group.as_str().into()),
+            _ => Err(Usage("give one --group".to_owned())),
+        }
+    }
+
+    /// The groups in the states of `--state`.
+    pub async fn listed(&self, client: &Client, kind: Kind) -> anyhow::Result<Vec<ListedGroup>> {
+        let states = chosen_words("--state", self.state.as_deref(), kind.states())?;
+        let mut groups = kind.groups(client).await?;
+        groups.retain(|it| states.is_empty() || states.contains(&&*it.group_state));
+        Ok(groups)
+    }
+
+    /// Lists share groups or streams groups.
+    pub async fn show_list(&self, client: &Client, kind: Kind, out: Output) -> anyhow::Result<()> {
+        let groups = self.listed(client, kind).await?;
+        let widths = [width(groups.iter().map(|it| &*it.group_id), 15)];
+        if self.state.is_some() {
+            out.text(row(["GROUP", "STATE"], &widths));
+        }
+        for group in &groups {
+            let (id, state) = (&*group.group_id, &*group.group_state);
+            let text = if self.state.is_some() { row([id, state], &widths) } else { id.to_owned() };
+            out.result(&json!({"group": id, "type": group_type(group), "state": state}), text);
+        }
+        Ok(())
+    }
+}
+
+/// `None` for a group that does not exist.
+pub fn found<T>(group: Result<T, ClientError>) -> Result<Option<T>, ClientError> {
+    group.map(Some).or_else(|error| if error.is(ErrorCode::GroupIdNotFound) { Ok(None) } else { Err(error) })
+}
+
+/// Where a consumer group or a streams group is.
+pub async fn committed(client: &Client, group: &Str) -> Result<Offsets, ClientError> {
+    Ok(client.committed(group).await?.into_iter().map(|(it, at)| (it, at.offset)).collect())
+}
+
+/// The type of a group as Kafka prints it: brokers send it in lower case.
+pub fn group_type(group: &ListedGroup) -> String {
+    let mut letters = group.group_type.chars();
+    letters.next().into_iter().flat_map(char::to_uppercase).chain(letters).collect()
+}
+
+/// Whether a group reads topics, or only keeps offsets.
+pub fn has_consumers(group: &ListedGroup) -> bool {
+    matches!(&*group.protocol_type, "" | "consumer")
+}
+
+/// Those of the `known` words that the value of an option lists.
+pub fn chosen_words(
+    option: &str,
+    text: Option<&str>,
+    known: &'static str,
+) -> Result<Vec<&'static str>, Usage> {
+    let find = |word: &str| known.split(' ').find(|it| it.eq_ignore_ascii_case(word.trim()));
+    let found: Option<_> = text.unwrap_or_default().split_terminator(',').map(find).collect();
+    found.ok_or_else(|| Usage(format!("{option} takes some of {known}")))
+}
+
+/// The partitions of `orders` or `orders:0,1`.
+async fn named_partitions(client: &Client, text: &str) -> anyhow::Result<Vec<TopicPartition>> {
+    let Some((topic, numbers)) = text.split_once(':') else {
+        return Ok(client.topics(&[text.into()]).await?.iter().flat_map(|topic| topic.names()).collect());
+    };
+    let read: Result<_, _> =
+        numbers.split(',').map(|it| it.parse().map(|it| TopicPartition::new(&topic.into(), it))).collect();
+    read.ok().with_context(|| Usage(format!("{text}: write TOPIC, or TOPIC:0,1")))
+}
+
+/// Tells of a failure after which the tool goes on. With JSON it ends instead.
+pub fn complain(out: Output, message: String) -> anyhow::Result<()> {
+    out.text(format!("\nError: {message}"));
+    if out == Output::Json { Err(anyhow::Error::msg(message)) } else { Ok(()) }
+}

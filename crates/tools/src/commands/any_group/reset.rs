@@ -1,0 +1,220 @@
+//! `--reset-offsets`: where offsets go.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use clap::Args;
+use ottla_wire::Str;
+use ottla_wire::messages::OffsetCommitRequest;
+use serde_json::json;
+
+use super::plan::{self, Offsets};
+use super::{Kind, Verbs, complain, named_partitions};
+use crate::arguments::{Usage, demand};
+use crate::client::{Client, EARLIEST, LATEST};
+use crate::output::{Output, row, width};
+use crate::partition::TopicPartition;
+use crate::{java, properties};
+
+/// Where offsets go, and whether they really do.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "With --reset-offsets")]
+pub struct Reset {
+    /// In each topic where the group has offsets
+    #[arg(long)]
+    pub all_topics: bool,
+    /// Only show the new offsets
+    #[arg(long, conflicts_with = "execute")]
+    pub dry_run: bool,
+    /// Commit them
+    #[arg(long)]
+    pub execute: bool,
+    /// Show them as CSV, for --from-file
+    #[arg(long)]
+    export: bool,
+    /// To the start of the log
+    #[arg(long, group = "target")]
+    to_earliest: bool,
+    /// To its end
+    #[arg(long, group = "target")]
+    to_latest: bool,
+    /// To where they are
+    #[arg(long, group = "target")]
+    to_current: bool,
+    /// To this offset
+    #[arg(long, group = "target", value_name = "OFFSET")]
+    to_offset: Option<i64>,
+    /// By so many records; back if negative
+    #[arg(long, group = "target", value_name = "COUNT")]
+    shift_by: Option<i64>,
+    /// To a time, such as 2026-01-31T12:00:00.000, in UTC unless an offset follows
+    #[arg(long, group = "target", value_name = "TIME", value_parser = java::instant)]
+    to_datetime: Option<i64>,
+    /// To so long ago, such as PT1H30M
+    #[arg(long, group = "target", value_name = "DURATION", value_parser = java::ago)]
+    by_duration: Option<i64>,
+    /// To what a file from --export says
+    #[arg(long, group = "target", value_name = "FILE")]
+    pub from_file: Option<PathBuf>,
+}
+
+impl Verbs {
+    /// Whether the options say which offsets move, and whether they really do.
+    pub(super) fn check_reset(&self, kind: Kind) -> anyhow::Result<()> {
+        let Reset { all_topics, dry_run, execute, from_file, .. } = &self.reset;
+        let topics = if kind == Kind::Streams {
+            "--input-topic or --all-input-topics"
+        } else {
+            "--topic or --all-topics"
+        };
+        demand!(*all_topics || !self.topic.is_empty() || from_file.is_some(), "give {topics}");
+        if !dry_run && !execute {
+            demand!(kind == Kind::Consumer, "give --dry-run or --execute");
+            eprintln!("WARN: nothing changes without --execute; --dry-run says that this is meant");
+        }
+        Ok(())
+    }
+
+    /// The partitions whose offsets move. `all` are those of `--all-topics`.
+    pub async fn scope(
+        &self,
+        client: &Client,
+        all: Vec<TopicPartition>,
+    ) -> anyhow::Result<Vec<TopicPartition>> {
+        if self.reset.all_topics {
+            return Ok(all);
+        }
+        let mut partitions = Vec::new();
+        for topic in &self.topic {
+            partitions.extend(named_partitions(client, topic).await?);
+        }
+        Ok(partitions)
+    }
+
+    /// The new offsets of a group that is at `current`.
+    pub async fn plan(
+        &self,
+        client: &Client,
+        group: &Str,
+        partitions: &[TopicPartition],
+        current: &Offsets,
+        out: Output,
+    ) -> anyhow::Result<Offsets> {
+        let Some(path) = &self.reset.from_file else {
+            return self.reset.offsets(client, partitions, current, out).await;
+        };
+        let planned = plan::read(&properties::read_text(path)?, group, self.group.len() == 1)?;
+        if planned.is_empty() {
+            complain(out, format!("No reset plan for group {group} found."))?;
+        }
+        within_logs(client, planned).await
+    }
+
+    /// Commits the offsets of a consumer group or a streams group, if `--execute` says so.
+    pub async fn commit(&self, client: &Client, group: &Str, offsets: &Offsets) -> anyhow::Result<()> {
+        if self.reset.execute && !offsets.is_empty() {
+            let who = OffsetCommitRequest { group_id: group.clone(), ..Default::default() };
+            client.commit(who, offsets).await?;
+        }
+        Ok(())
+    }
+
+    /// Prints the new offsets of each group.
+    pub fn show_plans(&self, kind: Kind, plans: &[(&Str, Offsets)], out: Output) {
+        let Reset { export, execute, .. } = self.reset;
+        let rows = || plans.iter().flat_map(|(group, offsets)| offsets.iter().map(|it| (&***group, it)));
+        let (groups, topics) = (plans.iter().map(|it| &**it.0), rows().map(|(_, (it, _))| &*it.topic));
+        let widths = match kind {
+            Kind::Streams => [30, 30, 10, 15],
+            _ => [width(groups, 15), width(topics, 15), 10, 0],
+        };
+        if !export && !plans.is_empty() {
+            out.text(format!("\n{}", row(["GROUP", "TOPIC", "PARTITION", "NEW-OFFSET"], &widths)));
+        }
+        for (group, (it, offset)) in rows() {
+            let text = match export {
+                true => plan::line(Some(group).filter(|_| self.group.len() != 1), it, *offset),
+                false => row([group, &it.topic, &it.partition.to_string(), &offset.to_string()], &widths),
+            };
+            out.result(&it.with(json!({"group": group, "newOffset": offset, "executed": execute})), text);
+        }
+        if export || plans.is_empty() {
+            out.text("");
+        }
+    }
+}
+
+/// Whether a group in this state keeps its offsets, because it has members. If so, that is told.
+pub fn is_active(group: &str, state: &str, out: Output) -> anyhow::Result<bool> {
+    let is_active = !matches!(state, "Empty" | "Dead");
+    if is_active {
+        let rule = format!("Assignments can only be reset if the group '{group}' is inactive");
+        complain(out, format!("{rule}, but the current state is {state}."))?;
+    }
+    Ok(is_active)
+}
+
+impl Reset {
+    async fn offsets(
+        &self,
+        client: &Client,
+        partitions: &[TopicPartition],
+        current: &Offsets,
+        out: Output,
+    ) -> anyhow::Result<Offsets> {
+        for (name, found) in client.partitions(partitions).await? {
+            ensure!(found?.leader.is_some(), "partition {name} has no leader");
+        }
+        let current = |it: &TopicPartition| current.get(it).copied();
+        let ends = client.all_offsets_at(partitions, LATEST).await?;
+        let each = |new: &dyn Fn(&TopicPartition, i64) -> anyhow::Result<i64>| -> anyhow::Result<Offsets> {
+            ends.iter().map(|(it, end)| Ok((it.clone(), new(it, *end)?))).collect()
+        };
+        let shifted = |it: &TopicPartition, by| {
+            current(it)
+                .map(|at| at.saturating_add(by))
+                .with_context(|| Usage(format!("the group has no offset in {it} to shift")))
+        };
+        match (self.to_offset, self.shift_by, self.to_datetime.or(self.by_duration)) {
+            (Some(offset), ..) => within_logs(client, each(&|_, _| Ok(offset))?).await,
+            (_, Some(by), _) => within_logs(client, each(&|it, _| shifted(it, by))?).await,
+            (.., Some(time)) => at_time(client, ends.clone(), time, out).await,
+            _ if self.to_earliest => Ok(client.all_offsets_at(partitions, EARLIEST).await?),
+            _ if self.to_latest => each(&|_, end| Ok(end)),
+            _ if self.to_current => each(&|it, end| Ok(current(it).unwrap_or(end))),
+            _ => Err(Usage("say where to, such as --to-earliest or --to-datetime".to_owned()).into()),
+        }
+    }
+}
+
+/// Brings each offset between the start of its log and the end.
+async fn within_logs(client: &Client, mut offsets: Offsets) -> anyhow::Result<Offsets> {
+    let starts = client.all_offsets_at(offsets.keys(), EARLIEST).await?;
+    let ends = client.all_offsets_at(offsets.keys(), LATEST).await?;
+    for (((partition, offset), start), end) in
+        offsets.iter_mut().zip(starts.into_values()).zip(ends.into_values())
+    {
+        let possible = (*offset).min(end).max(start);
+        if possible != *offset {
+            eprintln!("WARN: the log of {partition} has no offset {offset}; it is {possible} instead");
+        }
+        *offset = possible;
+    }
+    Ok(offsets)
+}
+
+/// A partition without a record since then stays at its end.
+async fn at_time(client: &Client, mut ends: Offsets, time: i64, out: Output) -> anyhow::Result<Offsets> {
+    // Negative times have meanings of their own.
+    for (it, offset) in client.all_offsets_at(ends.keys(), time.max(0)).await? {
+        if offset >= 0 {
+            ends.insert(it, offset);
+        } else {
+            out.warning(format!(
+                "\nWarn: Partition {} from topic {} is empty. Falling back to latest known offset.",
+                it.partition, it.topic
+            ));
+        }
+    }
+    Ok(ends)
+}

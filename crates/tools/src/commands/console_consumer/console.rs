@@ -1,0 +1,169 @@
+//! What both console consumers take, and how they print.
+
+use std::collections::BTreeSet;
+use std::io::{BufWriter, Write as _};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+use tokio::time::timeout;
+
+use super::format::Format;
+use crate::arguments::{Brokers, demand};
+use crate::consumer::Consumed;
+use crate::output::Output;
+use crate::properties::Properties;
+
+/// Where records come from.
+pub trait Source {
+    /// The next record that has arrived.
+    fn next(&mut self) -> anyhow::Result<Option<Consumed>>;
+
+    /// Waits until more may have. All that came before is on standard output by now.
+    async fn wait(&mut self) -> anyhow::Result<()>;
+
+    /// A record is done with. One that has no form is left out.
+    fn done(&mut self, _record: &Consumed, _has_form: bool) {}
+
+    /// Nobody reads standard output, so what came since the last wait may not have been seen.
+    fn unseen(&mut self) {}
+}
+
+/// The options of both.
+#[derive(Debug, Args)]
+pub struct Console {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// The group to read in, which keeps the offsets
+    #[arg(long)]
+    group: Option<String>,
+    /// End after so many records
+    #[arg(long, value_name = "COUNT")]
+    max_messages: Option<i64>,
+    /// End after so long without a record
+    #[arg(long, value_name = "MS")]
+    timeout_ms: Option<i64>,
+    /// A property of the consumer; may be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    command_property: Vec<String>,
+    /// One of Kafka's formatters, such as org.apache.kafka.tools.consumer.OffsetsMessageFormatter
+    #[arg(long, value_name = "CLASS", default_value = "DefaultMessageFormatter")]
+    formatter: String,
+    /// Such as print.key=true; also print.timestamp, .partition, .offset, .delivery, .headers, .value, key.separator,
+    /// line.separator, headers.separator, null.literal
+    #[arg(long, value_name = "KEY=VALUE")]
+    formatter_property: Vec<String>,
+    /// A file with those
+    #[arg(long, value_name = "FILE")]
+    formatter_config: Option<PathBuf>,
+    /// One of Kafka's deserializers for keys, such as LongDeserializer
+    #[arg(long, value_name = "CLASS")]
+    key_deserializer: Option<String>,
+    /// And one for values
+    #[arg(long, value_name = "CLASS")]
+    value_deserializer: Option<String>,
+    /// Print shutdown_complete at the end
+    #[arg(long)]
+    enable_systest_events: bool,
+    /// Deprecated: use --command-property
+    #[arg(long, value_name = "KEY=VALUE", conflicts_with = "command_property")]
+    consumer_property: Vec<String>,
+    /// Deprecated: use --command-config
+    #[arg(long = "consumer.config", value_name = "FILE", conflicts_with = "command_config")]
+    consumer_config: Option<PathBuf>,
+    /// Deprecated: use --formatter-property
+    #[arg(long, value_name = "KEY=VALUE", conflicts_with = "formatter_property")]
+    property: Vec<String>,
+}
+
+impl Console {
+    /// Warns of deprecated options. The two tools spell that of the `config` file differently.
+    pub fn warn(&self, config: &str, out: Output) {
+        let renamed = [
+            (!self.consumer_property.is_empty(), "consumer-property", "command-property"),
+            (self.consumer_config.is_some(), config, "command-config"),
+            (!self.property.is_empty(), "property", "formatter-property"),
+        ];
+        renamed.iter().filter(|it| it.0).for_each(|(_, old, new)| out.deprecated("Option", old, "is", new));
+    }
+
+    /// The consumer's properties, with the group if one is named.
+    pub fn properties(&self) -> anyhow::Result<Properties> {
+        let of_file = self.brokers.properties_or(self.consumer_config.as_deref())?;
+        let mut properties =
+            of_file.clone().with(self.command_property.iter().chain(&self.consumer_property));
+        let groups = [self.group.as_deref(), of_file.raw("group.id"), properties.raw("group.id")];
+        let groups = BTreeSet::from_iter(groups.into_iter().flatten());
+        demand!(groups.len() <= 1, "--group and the properties name different groups");
+        properties.set_given("group.id", self.group.as_ref());
+        Ok(properties)
+    }
+
+    /// How records are printed.
+    pub fn format(&self, out: Output) -> anyhow::Result<Format> {
+        let mut properties = Properties::of_file(self.formatter_config.as_deref())?;
+        properties.set_given("key.deserializer", self.key_deserializer.as_ref());
+        properties.set_given("value.deserializer", self.value_deserializer.as_ref());
+        let properties = properties.with(self.formatter_property.iter().chain(&self.property));
+        Ok(Format::new(&self.formatter, &properties, out == Output::Json)?)
+    }
+
+    /// Prints until there are enough records, none comes in time, or nobody reads them. A record that has
+    /// no form in this format ends that, unless the tool `goes_on`.
+    pub async fn print(
+        &self,
+        source: &mut impl Source,
+        format: &Format,
+        goes_on: bool,
+        count: &mut i64,
+    ) -> anyhow::Result<()> {
+        let patience = self.timeout_ms.and_then(|it| u64::try_from(it).ok());
+        let patience = patience.map_or(Duration::MAX, Duration::from_millis);
+        let (mut stdout, mut line) =
+            (BufWriter::with_capacity(1 << 16, std::io::stdout().lock()), Vec::new());
+        let mut is_read = true;
+        while is_read && self.max_messages.is_none_or(|most| most < 0 || *count < most) {
+            let record = match source.next()? {
+                Some(record) => record,
+                None if stdout.flush().is_err() => break,
+                None => match timeout(patience, receive(source)).await {
+                    Ok(record) => record?,
+                    Err(_) => break,
+                },
+            };
+            *count += 1;
+            line.clear();
+            let formed = format.write(&record, &mut line);
+            let has_form = formed.is_ok();
+            match formed {
+                Ok(()) => is_read = stdout.write_all(&line).is_ok(),
+                Err(error) if goes_on => {
+                    eprintln!("{} at offset {}: {error}", record.partition, record.record.offset)
+                }
+                Err(error) => return Err(error),
+            }
+            source.done(&record, has_form);
+        }
+        if !is_read || stdout.flush().is_err() {
+            source.unseen();
+        }
+        Ok(())
+    }
+
+    /// Says that the tool has ended after so many records.
+    pub fn end(&self, count: i64, out: Output) {
+        eprintln!("Processed a total of {count} messages");
+        if self.enable_systest_events {
+            out.text("shutdown_complete");
+        }
+    }
+}
+
+async fn receive(source: &mut impl Source) -> anyhow::Result<Consumed> {
+    loop {
+        source.wait().await?;
+        if let Some(record) = source.next()? {
+            return Ok(record);
+        }
+    }
+}

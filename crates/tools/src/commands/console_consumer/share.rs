@@ -1,0 +1,78 @@
+//! `kafka-console-share-consumer`.
+
+use clap::Parser;
+
+use super::CLOSING;
+use super::console::{Console, Source};
+use crate::commands::Tool;
+use crate::consumer::{Acknowledged, Consumed, ShareConsumer, Verdict};
+use crate::output::Output;
+use crate::signals::Signals;
+
+/// The group, unless one is named, and the client's id.
+const NAME: &str = "console-share-consumer";
+
+/// Prints the records that a share group gives it, and acknowledges them.
+#[derive(Debug, Parser)]
+#[command(mut_arg("consumer_config", |it| it.long("consumer-config")))]
+pub struct ConsoleShareConsumer {
+    /// The topic
+    #[arg(long)]
+    topic: String,
+    /// Reject each record, so that nobody gets it again
+    #[arg(long, conflicts_with = "release")]
+    reject: bool,
+    /// Release each record, so that it is delivered again
+    #[arg(long)]
+    release: bool,
+    /// Reject a record that cannot be printed, and go on
+    #[arg(long)]
+    reject_message_on_error: bool,
+    #[command(flatten)]
+    console: Console,
+}
+
+/// A consumer with its verdict on each record that is printed.
+struct Judge(ShareConsumer, Verdict);
+
+impl Tool for ConsoleShareConsumer {
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let console = &self.console;
+        console.warn("consumer-config", out);
+        let (mut properties, format) = (console.properties()?, console.format(out)?);
+        properties.set_default("group.id", NAME);
+        properties.set_default("client.id", NAME);
+        let verdict = match () {
+            () if self.reject => Verdict::Reject,
+            () if self.release => Verdict::Release,
+            () => Verdict::Accept,
+        };
+        let (mut signals, mut judge, mut count) =
+            (Signals::catch()?, Judge(ShareConsumer::new(&properties, &self.topic)?, verdict), 0);
+        let printing = console.print(&mut judge, &format, self.reject_message_on_error, &mut count);
+        let printed = signals.unless(printing).await;
+        let closed = signals.unless(judge.0.close(CLOSING)).await;
+        closed.iter().flatten().for_each(Acknowledged::warn);
+        console.end(count, out);
+        printed.and(closed.map(drop))
+    }
+}
+
+impl Source for Judge {
+    fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
+        self.0.next()
+    }
+
+    async fn wait(&mut self) -> anyhow::Result<()> {
+        self.0.poll().await?.iter().for_each(Acknowledged::warn);
+        Ok(())
+    }
+
+    fn done(&mut self, record: &Consumed, has_form: bool) {
+        self.0.acknowledge(record, if has_form { self.1 } else { Verdict::Reject });
+    }
+
+    fn unseen(&mut self) {
+        self.0.retract();
+    }
+}

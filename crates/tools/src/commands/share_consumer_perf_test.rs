@@ -1,0 +1,167 @@
+//! `kafka-share-consumer-perf-test`.
+
+use std::thread;
+use std::time::Duration;
+
+use anyhow::anyhow;
+use bytes::Bytes;
+use clap::{Parser, value_parser};
+use serde_json::json;
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep_until};
+
+use super::Tool;
+use super::console_consumer::CLOSING;
+use super::consumer_perf_test::Load;
+use crate::consumer::{Acknowledged, ShareConsumer, Verdict};
+use crate::java;
+use crate::output::Output;
+use crate::properties::Properties;
+
+const COLUMNS: &str =
+    "start.time, end.time, data.consumed.in.MB, MB.sec, nMsg.sec, data.consumed.in.nMsg, fetch.time.ms";
+
+/// Reads and accepts records in a share group as fast as it can, and prints the rates.
+#[derive(Debug, Parser)]
+pub struct ShareConsumerPerfTest {
+    /// The topic
+    #[arg(long)]
+    topic: String,
+    /// So many members, each on a thread
+    #[arg(long, value_name = "COUNT", default_value_t = 1, value_parser = value_parser!(u16).range(1..))]
+    threads: u16,
+    /// Print the figures of each member, too
+    #[arg(long)]
+    show_consumer_stats: bool,
+    #[command(flatten)]
+    load: Load,
+}
+
+/// What was read until some time, which is in ms.
+#[derive(Debug, Clone, Copy, Default)]
+struct Tally {
+    at: i64,
+    records: u64,
+    bytes: usize,
+}
+
+/// One member's part of the test.
+struct Worker<'a> {
+    test: &'a ShareConsumerPerfTest,
+    number: u16,
+    start: Tally,
+    /// The records of all members.
+    total: &'a watch::Sender<u64>,
+    out: Output,
+}
+
+impl Tool for ShareConsumerPerfTest {
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let mut properties = self.load.properties(out)?;
+        properties.set("group.id", self.load.group.as_deref().unwrap_or("perf-share-consumer"));
+        properties.set("fetch.max.bytes", self.load.fetch_size);
+        if !self.load.hide_header {
+            out.text(COLUMNS);
+        }
+        let start = Tally { at: java::now(), ..Tally::default() };
+        let tallies = self.read(&properties, start, out)?;
+        let sum = tallies.iter().fold(start, |sum, it| Tally {
+            at: sum.at.max(it.at),
+            records: sum.records + it.records,
+            bytes: sum.bytes + it.bytes,
+        });
+        for (number, tally) in (1..=self.threads).zip(tallies).filter(|_| self.show_consumer_stats) {
+            let id = self.client_id(&properties, number);
+            let opening = format!("Share consumer {number} having client id {id} consumption metrics- ");
+            self.show(start, Tally { at: sum.at, ..tally }, Some(number), (&opening, ""), out);
+        }
+        self.load.warn_if_short(sum.records, out);
+        self.show(start, sum, None, ("", ""), out);
+        Ok(())
+    }
+}
+
+impl ShareConsumerPerfTest {
+    fn client_id(&self, properties: &Properties, number: u16) -> String {
+        let id = properties.text("client.id").unwrap_or("perf-share-consumer-client");
+        if self.threads == 1 { id.to_owned() } else { format!("{id}-{number}") }
+    }
+
+    /// What each member has read.
+    fn read(&self, properties: &Properties, start: Tally, out: Output) -> anyhow::Result<Vec<Tally>> {
+        let total = &watch::Sender::new(0);
+        thread::scope(|scope| {
+            let mut threads = Vec::new();
+            for number in 1..=self.threads {
+                let mut own = properties.clone();
+                own.set("client.id", self.client_id(properties, number));
+                let worker = Worker { test: self, number, start, total, out };
+                threads.push(thread::Builder::new().spawn_scoped(scope, move || worker.run(&own))?);
+            }
+            threads.into_iter().map(|it| it.join().map_err(|_| anyhow!("a thread has panicked"))?).collect()
+        })
+    }
+
+    /// Prints the rates between two tallies, of one member or of all.
+    fn show(&self, since: Tally, now: Tally, member: Option<u16>, (opening, end): (&str, &str), out: Output) {
+        let (mib, time) = (|bytes: usize| bytes as f64 / 1_048_576.0, now.at - since.at);
+        let [mib_rate, rate] = [mib(now.bytes - since.bytes), (now.records - since.records) as f64]
+            .map(|it| it * 1000.0 / time.max(1) as f64);
+        let (total, records) = (mib(now.bytes), now.records);
+        let json = json!({
+            "time": now.at, "consumer": member, "mib": total, "mibPerSecond": mib_rate, "records": records,
+            "recordsPerSecond": rate, "fetchMs": time,
+        });
+        let [from, to] = [since.at, now.at].map(|at| java::date(at, &self.load.date_format));
+        out.result(
+            &json,
+            format!("{opening}{from}, {to}, {total:.4}, {mib_rate:.4}, {rate:.4}, {records}, {time}{end}"),
+        );
+    }
+}
+
+impl Worker<'_> {
+    fn run(&self, properties: &Properties) -> anyhow::Result<Tally> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(async {
+            let mut consumer = ShareConsumer::new(properties, &self.test.topic)?;
+            let tally = self.read(&mut consumer).await;
+            let closed = consumer.close(CLOSING).await;
+            closed.iter().flatten().for_each(Acknowledged::warn);
+            tally.and_then(|tally| closed.map(|_| tally))
+        })
+    }
+
+    /// Reads until all members together have enough, or nothing comes in time. An answer is read to its end.
+    async fn read(&self, consumer: &mut ShareConsumer) -> anyhow::Result<Tally> {
+        let (load, mut total) = (&self.test.load, self.total.subscribe());
+        let (mut tally, mut shown, mut last_record) = (self.start, self.start, Instant::now());
+        loop {
+            tokio::select! {
+                biased;
+                _ = total.wait_for(|total| *total >= load.wanted()) => break,
+                () = sleep_until(last_record + Duration::from_millis(load.timeout.into())) => break,
+                polled = consumer.poll() => polled?.iter().for_each(Acknowledged::warn),
+            }
+            let before = tally.records;
+            while let Some(it) = consumer.next()? {
+                consumer.acknowledge(&it, Verdict::Accept);
+                tally.records += 1;
+                tally.bytes +=
+                    [it.record.key, it.record.value].iter().flatten().map(Bytes::len).sum::<usize>();
+            }
+            if tally.records > before {
+                self.total.send_modify(|total| *total += tally.records - before);
+                (last_record, tally.at) = (Instant::now(), java::now());
+                if load.show_detailed_stats && tally.at - shown.at >= load.reporting_interval {
+                    let (since, end) = (
+                        std::mem::replace(&mut shown, tally),
+                        format!(" for share consumer {}", self.number),
+                    );
+                    self.test.show(since, tally, Some(self.number), ("", &end), self.out);
+                }
+            }
+        }
+        Ok(Tally { at: java::now(), ..tally })
+    }
+}

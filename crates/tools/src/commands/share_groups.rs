@@ -1,0 +1,202 @@
+//! `kafka-share-groups`.
+
+use std::collections::BTreeMap;
+
+use anyhow::ensure;
+use clap::Parser;
+use ottla_wire::Str;
+use serde_json::json;
+
+use super::any_group::table::{fixed, grown, listed, table};
+use super::any_group::{Kind, Offsets, Verbs, complain, delete, found};
+use super::{Told, Tool};
+use crate::arguments::{Brokers, demand};
+use crate::client::{Client, ClientError, Group, ShareStart};
+use crate::output::{Output, or};
+use crate::partition::TopicPartition;
+
+const KIND: Kind = Kind::Share;
+
+/// Lists, describes and deletes share groups, and moves their offsets.
+#[derive(Debug, Parser)]
+#[command(mut_arg("shift_by", |it| it.hide(true).conflicts_with("action")))]
+#[command(mut_arg("by_duration", |it| it.hide(true).conflicts_with("action")))]
+#[command(mut_arg("all_topics", |it| it.conflicts_with_all(["topic", "from_file"])))]
+#[command(mut_arg("from_file", |it| it.conflicts_with("topic")))]
+pub struct ShareGroups {
+    #[command(flatten)]
+    brokers: Brokers,
+    #[command(flatten)]
+    verbs: Verbs,
+}
+
+impl Tool for ShareGroups {
+    const FAILURE: Option<&str> = Some("\nError: Executing share group command failed due to ");
+    const FAILED: u8 = 0;
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        let verbs = &self.verbs;
+        demand!(!verbs.delete_offsets || !verbs.topic.is_empty(), "--delete-offsets needs --topic");
+        verbs.check(KIND)?;
+        let client = &verbs.patient(self.brokers.client()?);
+        match () {
+            () if verbs.list => verbs.show_list(client, KIND, out).await,
+            () if verbs.describe => self.describe(client, out).await,
+            () if verbs.delete => {
+                delete::groups(client, KIND, &verbs.chosen(client, KIND).await?).await?.tell(out)
+            }
+            () if verbs.reset_offsets => self.reset(client, &verbs.only_group()?, out).await,
+            () => self.delete_offsets(client, &verbs.only_group()?, out).await,
+        }
+    }
+}
+
+impl ShareGroups {
+    async fn describe(&self, client: &Client, out: Output) -> anyhow::Result<()> {
+        let (verbs, mut groups) = (&self.verbs, Vec::new());
+        for id in verbs.chosen(client, KIND).await? {
+            groups.push(client.share_group(&id).await?);
+        }
+        for group in &groups {
+            if group.state == "Empty" && (verbs.members || verbs.state.is_some()) {
+                eprintln!("\nShare group '{}' has no active members.", group.id);
+            }
+            match () {
+                () if verbs.members => show_members(group, verbs.verbose, out),
+                () if verbs.state.is_some() => show_state(group, verbs.verbose, out),
+                () => show_offsets(&group.id, &client.share_starts(&group.id).await?, verbs.verbose, out),
+            }
+        }
+        Ok(())
+    }
+
+    async fn reset(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<()> {
+        let (verbs, described) = (&self.verbs, found(client.share_group(group).await)?);
+        if described.as_ref().is_some_and(|it| !it.members.is_empty()) {
+            return Err(Told(format!("share group {group} has members")).into());
+        }
+        let starts = if described.is_some() { client.share_starts(group).await? } else { BTreeMap::new() };
+        let current: Offsets =
+            starts.iter().filter_map(|(it, start)| Some((it.clone(), start.offset?))).collect();
+        let partitions = verbs.scope(client, starts.into_keys().collect()).await?;
+        let offsets = verbs.plan(client, group, &partitions, &current, out).await?;
+        if verbs.reset.execute && !offsets.is_empty() {
+            client.move_share_starts(group, &offsets).await?;
+        }
+        verbs.show_plans(KIND, (!offsets.is_empty()).then_some((group, offsets)).as_slice(), out);
+        Ok(())
+    }
+
+    async fn delete_offsets(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<()> {
+        let mut topics: Vec<Str> = self.verbs.topic.iter().map(|it| it.as_str().into()).collect();
+        topics.sort();
+        topics.dedup();
+        let mut outcomes = match client.delete_share_starts(group, &topics).await {
+            Err(ClientError::Refused(refusal)) => {
+                complain(out, refusal.to_string())?;
+                topics.into_iter().map(|topic| (topic, Err(refusal.clone()))).collect()
+            }
+            outcomes => outcomes?,
+        };
+        outcomes.sort_by(|one, other| one.0.cmp(&other.0));
+        let mut rows = Vec::new();
+        for (topic, outcome) in &outcomes {
+            let error = outcome.as_ref().err().map(ToString::to_string);
+            out.json(&json!({"topic": &**topic, "error": error}));
+            rows.push([
+                topic.to_string(),
+                error.map_or("Successful".to_owned(), |it| format!("Error: {it}")),
+            ]);
+        }
+        show(&table(&[grown("TOPIC", 15), fixed("STATUS", 0)], &rows), out);
+        ensure!(
+            out == Output::Text || outcomes.iter().all(|it| it.1.is_ok()),
+            "some offsets are not deleted"
+        );
+        Ok(())
+    }
+}
+
+fn show(lines: &[String], out: Output) {
+    out.text(format!("\n{}", lines.join("\n")));
+}
+
+fn show_offsets(group: &str, starts: &BTreeMap<TopicPartition, ShareStart>, verbose: bool, out: Output) {
+    if starts.is_empty() {
+        return out.text(format!("\nShare group '{group}' has no offset information."));
+    }
+    let columns = [
+        grown("GROUP", 15),
+        grown("TOPIC", 15),
+        fixed("PARTITION", 10),
+        fixed("LEADER-EPOCH", 13).only(verbose),
+        fixed("START-OFFSET", 13),
+        fixed("LAG", 0),
+    ];
+    let mut rows = Vec::new();
+    for (it, &ShareStart { offset, leader_epoch, lag }) in starts {
+        out.json(
+            &it.with(json!({"group": group, "leaderEpoch": leader_epoch, "startOffset": offset, "lag": lag})),
+        );
+        let (topic, partition) = (it.topic.to_string(), it.partition.to_string());
+        rows.push([group.to_owned(), topic, partition, or(leader_epoch, "-"), or(offset, "-"), or(lag, "-")]);
+    }
+    show(&table(&columns, &rows), out);
+}
+
+fn show_members(group: &Group, verbose: bool, out: Output) {
+    let columns = [
+        grown("GROUP", 15),
+        grown("CONSUMER-ID", 15),
+        grown("HOST", 15),
+        grown("CLIENT-ID", 15),
+        fixed("#PARTITIONS", 12),
+        fixed("MEMBER-EPOCH", 13).only(verbose),
+        fixed("ASSIGNMENT", 0),
+    ];
+    let mut rows = Vec::new();
+    for member in &group.members {
+        let assigned: Vec<_> = member.assigned.iter().map(|it| it.with(json!({}))).collect();
+        out.json(&json!({
+            "group": &*group.id, "consumerId": &*member.id, "host": &*member.host,
+            "clientId": &*member.client_id, "epoch": member.epoch, "assignment": assigned,
+        }));
+        rows.push([
+            group.id.to_string(),
+            member.id.to_string(),
+            member.host.to_string(),
+            member.client_id.to_string(),
+            member.assigned.len().to_string(),
+            or(member.epoch, "-"),
+            listed(&member.assigned, ""),
+        ]);
+    }
+    if !rows.is_empty() {
+        show(&table(&columns, &rows), out);
+    }
+}
+
+fn show_state(group: &Group, verbose: bool, out: Output) {
+    let columns = [
+        grown("GROUP", 15),
+        grown("COORDINATOR (ID)", 25),
+        fixed("STATE", 15),
+        fixed("GROUP-EPOCH", 12).only(verbose),
+        fixed("ASSIGNMENT-EPOCH", 17).only(verbose),
+        fixed("#MEMBERS", 0),
+    ];
+    let (node, (epoch, target)) = (&group.coordinator, group.epochs.unzip());
+    let cells = [
+        group.id.to_string(),
+        format!("{}:{}  ({})", node.host, node.port, node.id),
+        group.state.to_string(),
+        or(epoch, "-"),
+        or(target, "-"),
+        group.members.len().to_string(),
+    ];
+    out.json(&json!({
+        "group": &*group.id, "coordinator": node.id, "state": &*group.state, "groupEpoch": epoch,
+        "targetAssignmentEpoch": target, "members": group.members.len(),
+    }));
+    show(&table(&columns, &[cells]), out);
+}

@@ -1,0 +1,185 @@
+//! `kafka-streams-groups --describe`.
+
+use ottla_wire::Str;
+use ottla_wire::messages::streams_group_describe_response::{Assignment, DescribedGroup, TaskIds};
+use serde_json::{Value, json};
+
+use super::{described, topology};
+use crate::client::{Client, EARLIEST, LATEST, Node, Result};
+use crate::commands::Told;
+use crate::commands::any_group::Verbs;
+use crate::commands::any_group::table::{fixed, grown, table};
+use crate::output::{Output, joined, or};
+
+/// The status of a description that the broker's plugin has failed to give.
+const UNREADABLE: i8 = 2;
+
+/// Shows the offsets, the members or the state of each group.
+pub async fn groups(client: &Client, ids: &[Str], verbs: &Verbs, out: Output) -> anyhow::Result<()> {
+    for id in ids {
+        let mut group = described(client, id, false).await?;
+        group.members.sort_by(|one, other| one.member_id.cmp(&other.member_id));
+        let lines = match () {
+            () if verbs.state.is_some() => state(&group, &client.coordinator(id).await?, verbs.verbose, out),
+            () if verbs.members => members(&group, verbs.verbose, out),
+            () => offsets(client, &group, verbs.verbose, out).await?,
+        };
+        if !group.members.is_empty() {
+            out.text(lines.join("\n"));
+        } else if verbs.state.is_some() {
+            out.text(format!("\nError: Streams group '{id}' has no active members.\n{}", lines.join("\n")));
+        }
+    }
+    Ok(())
+}
+
+/// Shows the description of each group's topology.
+pub async fn topologies(client: &Client, ids: &[Str], out: Output) -> anyhow::Result<()> {
+    let mut lacking = Vec::new();
+    for id in ids {
+        let group = described(client, id, true).await?;
+        if let Some(text) = group.topology_description.as_ref().map(topology::text) {
+            out.result(&json!({"group": &**id, "topology": text}), &text);
+            continue;
+        }
+        out.text(match group.topology_description_status {
+            UNREADABLE => {
+                format!("\nError: The broker cannot read the topology description of streams group '{id}'.")
+            }
+            _ => format!("\nError: No topology description is stored for streams group '{id}'."),
+        });
+        lacking.push(id);
+    }
+    match lacking.is_empty() {
+        true => Ok(()),
+        false => Err(Told(format!("the brokers give no description of {}", joined(lacking, ", "))).into()),
+    }
+}
+
+fn state(group: &DescribedGroup, node: &Node, verbose: bool, out: Output) -> Vec<String> {
+    let columns = [
+        grown("GROUP", 15),
+        grown("COORDINATOR (ID)", 25),
+        grown("ASSIGNOR", 15),
+        fixed("STATE", 25),
+        fixed("GROUP-EPOCH", 15).only(verbose),
+        fixed("TARGET-ASSIGNMENT-EPOCH", 25).only(verbose),
+        fixed("#MEMBERS", 0),
+    ];
+    out.json(&json!({
+        "group": &*group.group_id, "coordinator": node.id, "assignor": group.assignor_name.as_deref(),
+        "state": &*group.group_state, "groupEpoch": group.group_epoch,
+        "targetAssignmentEpoch": group.assignment_epoch, "members": group.members.len(),
+    }));
+    let cells = [
+        group.group_id.to_string(),
+        format!("{}:{} ({})", node.host, node.port, node.id),
+        or(group.assignor_name.as_ref(), ""),
+        group.group_state.to_string(),
+        group.group_epoch.to_string(),
+        group.assignment_epoch.to_string(),
+        group.members.len().to_string(),
+    ];
+    table(&columns, &[cells])
+}
+
+fn members(group: &DescribedGroup, verbose: bool, out: Output) -> Vec<String> {
+    let columns = [
+        grown("GROUP", 15),
+        fixed("TARGET-ASSIGNMENT-EPOCH", 25).only(verbose),
+        fixed("TOPOLOGY-EPOCH", 14).only(verbose),
+        grown("MEMBER", 15),
+        fixed("MEMBER-PROTOCOL", 15).only(verbose),
+        fixed("MEMBER-EPOCH", 15).only(verbose),
+        grown("PROCESS", 15),
+        grown("CLIENT-ID", 15),
+        fixed("ASSIGNMENTS", 0),
+    ];
+    let mut rows = Vec::new();
+    for it in &group.members {
+        out.json(&json!({
+            "group": &*group.group_id, "member": &*it.member_id, "epoch": it.member_epoch, "process": &*it.process_id,
+            "clientId": &*it.client_id, "host": &*it.client_host, "assignment": tasks_as_json(&it.assignment),
+            "targetAssignment": tasks_as_json(&it.target_assignment),
+        }));
+        let target = if verbose { tasks_as_text("TARGET-", &it.target_assignment) } else { String::new() };
+        rows.push([
+            group.group_id.to_string(),
+            group.assignment_epoch.to_string(),
+            or(group.topology.as_ref().map(|it| it.epoch), "-"),
+            it.member_id.to_string(),
+            if it.is_classic { "classic" } else { "streams" }.to_owned(),
+            it.member_epoch.to_string(),
+            it.process_id.to_string(),
+            it.client_id.to_string(),
+            tasks_as_text("", &it.assignment) + &target,
+        ]);
+    }
+    table(&columns, &rows)
+}
+
+fn roles(it: &Assignment) -> [(&'static str, &Vec<TaskIds>); 3] {
+    [("active", &it.active_tasks), ("standby", &it.standby_tasks), ("warmup", &it.warmup_tasks)]
+}
+
+/// `ACTIVE: 0:[0,1]; 1:[0]; STANDBY: 1:[1]; `.
+fn tasks_as_text(prefix: &str, assignment: &Assignment) -> String {
+    let mut text = String::new();
+    for (role, tasks) in roles(assignment).into_iter().filter(|(_, tasks)| !tasks.is_empty()) {
+        let tasks =
+            tasks.iter().map(|it| format!("{}:[{}]; ", it.subtopology_id, joined(&it.partitions, ",")));
+        text += &format!("{prefix}{}: {}", role.to_uppercase(), joined(tasks, ""));
+    }
+    text
+}
+
+fn tasks_as_json(assignment: &Assignment) -> Value {
+    let by_subtopology = |tasks: &[TaskIds]| -> Value {
+        tasks.iter().map(|it| (&*it.subtopology_id, json!(it.partitions))).collect()
+    };
+    roles(assignment).into_iter().map(|(role, tasks)| (role, by_subtopology(tasks))).collect()
+}
+
+/// The text has the partitions of active tasks. JSON has the others with an offset, too: an application that
+/// has stopped has a lag.
+async fn offsets(client: &Client, group: &DescribedGroup, verbose: bool, out: Output) -> Result<Vec<String>> {
+    let columns = [
+        grown("GROUP", 15),
+        grown("TOPIC", 15),
+        fixed("PARTITION", 10),
+        fixed("CURRENT-OFFSET", 15).only(verbose),
+        fixed("LEADER-EPOCH", 15).only(verbose),
+        fixed("LOG-END-OFFSET", 15).only(verbose),
+        fixed("OFFSET-LAG", if verbose { 15 } else { 0 }),
+    ];
+    let (id, mut shown) = (&group.group_id, topology::active_partitions(group));
+    let committed = client.committed(id).await?;
+    shown.extend(
+        committed.keys().filter(|it| out == Output::Json && topology::is_read(group, &it.topic)).cloned(),
+    );
+    // Nobody waits for the end of a partition without a leader.
+    let mut led = client.partitions(&shown).await?;
+    led.retain(|_, found| found.as_ref().is_ok_and(|it| it.leader.is_some()));
+    let starts = client.offsets_at(led.keys(), EARLIEST, false).await?;
+    let ends = client.offsets_at(led.keys(), LATEST, false).await?;
+    let mut rows = Vec::new();
+    for it in &shown {
+        let [start, end] = [&starts, &ends].map(|offsets| offsets.get(it).and_then(|it| it.clone().ok()));
+        let (offset, epoch) = committed.get(it).map_or((None, None), |it| (Some(it.offset), it.leader_epoch));
+        let lag = end.zip(offset.or(start)).map(|(end, offset)| end.saturating_sub(offset));
+        out.json(&it.with(json!({
+            "group": &**id, "currentOffset": offset, "leaderEpoch": epoch, "logEndOffset": end, "lag": lag,
+        })));
+        let (topic, partition) = (it.topic.to_string(), it.partition.to_string());
+        rows.push([
+            id.to_string(),
+            topic,
+            partition,
+            or(offset, "-"),
+            or(epoch, "-"),
+            or(end, "-"),
+            or(lag, "-"),
+        ]);
+    }
+    Ok(table(&columns, &rows))
+}

@@ -1,0 +1,214 @@
+//! `kafka-streams-groups`.
+
+mod describe;
+mod topology;
+
+use anyhow::ensure;
+use clap::Parser;
+use ottla_wire::Str;
+use ottla_wire::messages::StreamsGroupDescribeRequest;
+use ottla_wire::messages::streams_group_describe_response::DescribedGroup;
+use serde_json::json;
+
+use super::Tool;
+use super::any_group::{Kind, Offsets, Verbs, committed, complain, delete, found, is_active};
+use crate::arguments::{Brokers, demand};
+use crate::client::{Client, Result, check};
+use crate::output::{Output, joined};
+use crate::partition::TopicPartition;
+
+const KIND: Kind = Kind::Streams;
+
+/// Lists, describes and deletes streams groups, and moves their offsets.
+#[derive(Debug, Parser)]
+#[command(mut_arg("topic", |it| it.long("input-topic")))]
+#[command(mut_arg("all_topics", |it| it.long("all-input-topics").help("In each input topic where the group has offsets")))]
+pub struct StreamsGroups {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// With --describe: the processors, where the brokers keep a description of them
+    #[arg(long, conflicts_with_all = ["members", "offsets", "state"])]
+    topology: bool,
+    /// With --reset-offsets and --execute: delete this topic, too; may be repeated
+    #[arg(long, value_name = "TOPIC")]
+    delete_internal_topic: Vec<String>,
+    /// With --delete, or with --reset-offsets and --execute: delete the changelog and repartition topics, too
+    #[arg(long)]
+    delete_all_internal_topics: bool,
+    #[command(flatten)]
+    verbs: Verbs,
+}
+
+impl Tool for StreamsGroups {
+    const FAILURE: Option<&str> = Some("\nError: Executing streams group command failed due to ");
+
+    async fn run(self, out: Output) -> anyhow::Result<()> {
+        self.check()?;
+        let verbs = &self.verbs;
+        let client = &verbs.patient(self.brokers.client()?);
+        if verbs.list {
+            return verbs.show_list(client, KIND, out).await;
+        }
+        let groups = verbs.chosen(client, KIND).await?;
+        match () {
+            () if self.topology => describe::topologies(client, &groups, out).await,
+            () if verbs.describe => describe::groups(client, &groups, verbs, out).await,
+            () if verbs.delete => self.delete(client, &groups, out).await,
+            () if verbs.reset_offsets => self.reset(client, &groups, out).await,
+            () => self.delete_offsets(client, &verbs.only_group()?, out).await,
+        }
+    }
+}
+
+/// A group. One that does not exist is refused with `GroupIdNotFound`.
+async fn described(client: &Client, id: &Str, include_topology_description: bool) -> Result<DescribedGroup> {
+    let request = StreamsGroupDescribeRequest {
+        group_ids: vec![id.clone()],
+        include_topology_description,
+        ..Default::default()
+    };
+    let mut answer =
+        client.ask_coordinator(id, &request, |it| it.groups.first().map_or(0, |it| it.error_code)).await?;
+    let group = answer.groups.pop().unwrap_or_default();
+    check(group.error_code, group.error_message.as_ref())?;
+    Ok(group)
+}
+
+/// The partitions of input topics in which a group has offsets.
+async fn inputs(client: &Client, id: &Str, current: &Offsets) -> Result<Vec<TopicPartition>> {
+    let group = described(client, id, false).await?;
+    Ok(current.keys().filter(|it| topology::is_input(&group, &it.topic)).cloned().collect())
+}
+
+/// The internal topics that may be deleted. One whose name Kafka Streams has not made is told of, and stays.
+fn internal_topics(group: &DescribedGroup, out: Output) -> Vec<Str> {
+    let (id, mut topics) = (&group.group_id, topology::internal_topics(group));
+    for topic in topics.extract_if(.., |topic| !topology::is_named_as_internal(topic, id)) {
+        out.warning(format!(
+            "\nError: The internal topic '{topic}' is not inferred as internal and thus will not be deleted with the group '{id}'."
+        ));
+    }
+    topics
+}
+
+/// Deletes topics of a group. Returns those that are still there, each with the reason.
+async fn delete_topics(
+    client: &Client,
+    group: &str,
+    topics: Vec<Str>,
+    out: Output,
+) -> Result<Vec<(Str, String)>> {
+    let mut failed = Vec::new();
+    if !topics.is_empty() {
+        for (topic, outcome) in client.delete_topics(topics).await? {
+            let error = outcome.err().map(|refusal| refusal.to_string());
+            out.json(&json!({"group": group, "internalTopic": &*topic, "error": error}));
+            failed.extend(error.map(|error| (topic, error)));
+        }
+    }
+    Ok(failed)
+}
+
+impl StreamsGroups {
+    fn check(&self) -> anyhow::Result<()> {
+        let (verbs, reset) = (&self.verbs, &self.verbs.reset);
+        demand!(verbs.describe || !self.topology, "--topology goes with --describe");
+        demand!(
+            verbs.reset_offsets || !(reset.dry_run || reset.execute),
+            "--dry-run and --execute go with --reset-offsets"
+        );
+        demand!(
+            !verbs.delete_offsets || reset.all_topics || !verbs.topic.is_empty(),
+            "give --input-topic or --all-input-topics"
+        );
+        demand!(
+            !self.delete_all_internal_topics || verbs.delete || reset.execute,
+            "--delete-all-internal-topics goes with --delete, or with --reset-offsets and --execute"
+        );
+        demand!(
+            self.delete_internal_topic.is_empty() || self.delete_all_internal_topics || reset.execute,
+            "--delete-internal-topic goes with --reset-offsets and --execute"
+        );
+        verbs.check(KIND)
+    }
+
+    async fn delete(&self, client: &Client, groups: &[Str], out: Output) -> anyhow::Result<()> {
+        // The topology goes with its group.
+        let mut doomed = Vec::new();
+        for id in groups.iter().filter(|_| self.delete_all_internal_topics) {
+            let group = found(described(client, id, false).await)?.filter(|it| it.members.is_empty());
+            doomed.extend(group.map(|it| (id, internal_topics(&it, out))));
+        }
+        let deletion = delete::groups(client, KIND, groups).await?;
+        doomed.retain(|(id, topics)| !topics.is_empty() && deletion.deleted().any(|it| it == *id));
+        let (names, mut failures) = (joined(doomed.iter().map(|it| it.0), "', '"), Vec::new());
+        for (id, topics) in doomed {
+            let failed = delete_topics(client, id, topics, out).await?;
+            failed
+                .iter()
+                .for_each(|(topic, _)| out.text(format!("Failed to delete internal topic: {topic}")));
+            failures.extend(failed.first().map(|(_, reason)| {
+                format!("* Internal topics of the streams group '{id}' could not be deleted due to: {reason}")
+            }));
+        }
+        deletion.tell(out)?;
+        if !failures.is_empty() {
+            let message =
+                format!("Deletion of some associated internal topics failed:\n{}", failures.join("\n"));
+            ensure!(out == Output::Text, message);
+            out.text(message);
+        } else if !names.is_empty() {
+            out.text(format!(
+                "Deletion of associated internal topics of the streams groups ('{names}') was successful."
+            ));
+        }
+        Ok(())
+    }
+
+    async fn delete_offsets(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<()> {
+        if !self.verbs.reset.all_topics {
+            return delete::offsets(client, group, Vec::new(), &self.verbs.topic, out).await;
+        }
+        let partitions = inputs(client, group, &committed(client, group).await?).await?;
+        delete::offsets(client, group, partitions, &[], out).await
+    }
+
+    async fn reset(&self, client: &Client, groups: &[Str], out: Output) -> anyhow::Result<()> {
+        let mut plans = Vec::new();
+        for id in groups {
+            let group = found(described(client, id, false).await)?;
+            if is_active(id, group.as_ref().map_or("Dead", |it| &it.group_state), out)? {
+                plans.push((id, Offsets::new()));
+                continue;
+            }
+            plans.push((id, self.move_offsets(client, id, out).await?));
+            let topics = match group {
+                Some(group) if self.delete_all_internal_topics => internal_topics(&group, out),
+                Some(_) => self.delete_internal_topic.iter().map(|it| it.as_str().into()).collect(),
+                None => Vec::new(),
+            };
+            if let Some((topic, reason)) = delete_topics(client, id, topics, out).await?.first() {
+                complain(
+                    out,
+                    format!("Deleting internal topics for group '{id}' failed due to {topic}: {reason}"),
+                )?;
+            }
+        }
+        self.verbs.show_plans(KIND, &plans, out);
+        Ok(())
+    }
+
+    async fn move_offsets(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<Offsets> {
+        let (verbs, current) = (&self.verbs, committed(client, group).await?);
+        let all = if verbs.reset.all_topics { inputs(client, group, &current).await? } else { Vec::new() };
+        let mut partitions = verbs.scope(client, all).await?;
+        client.partitions(&partitions).await?.into_values().try_for_each(|found| found.map(drop))?;
+        if !partitions.iter().all(|it| current.contains_key(it)) {
+            complain(out, format!("One or more topics are not part of the group '{group}'."))?;
+            partitions.clear();
+        }
+        let offsets = verbs.plan(client, group, &partitions, &current, out).await?;
+        verbs.commit(client, group, &offsets).await?;
+        Ok(offsets)
+    }
+}

@@ -1,0 +1,175 @@
+//! `kafka-verifiable-share-consumer`.
+
+use std::collections::BTreeMap;
+
+use clap::Parser;
+use serde_json::{Value, json};
+
+use super::Tool;
+use super::console_consumer::CLOSING;
+use super::verifiable_consumer::{shut_down, tell_record};
+use super::verifiable_producer::event;
+use crate::arguments::{Brokers, demand};
+use crate::client::{Resource, ResourceKind};
+use crate::consumer::{Acknowledged, Consumed, ShareConsumer, Verdict};
+use crate::output::Output;
+use crate::signals::Signals;
+
+const VERDICTS: [(&str, Verdict); 4] = [
+    ("ACCEPT", Verdict::Accept),
+    ("RELEASE", Verdict::Release),
+    ("REJECT", Verdict::Reject),
+    ("RENEW", Verdict::Renew),
+];
+
+/// Reads a topic in a share group, and tells in JSON of records and acknowledgements.
+#[derive(Debug, Parser)]
+#[command(infer_long_args = true)]
+pub struct VerifiableShareConsumer {
+    #[command(flatten)]
+    brokers: Brokers,
+    /// The topic
+    #[arg(long)]
+    topic: String,
+    /// The group
+    #[arg(long, value_name = "GROUP")]
+    group_id: String,
+    /// End when so many records are acknowledged; -1 is no end
+    #[arg(long, value_name = "COUNT", default_value_t = -1)]
+    max_messages: i64,
+    /// Tell of each record
+    #[arg(long)]
+    verbose: bool,
+    /// auto acknowledges with the next fetch, the others at once
+    #[arg(long, value_name = "MODE", default_value = "auto", ignore_case = true, value_parser = ["auto", "sync", "async"])]
+    acknowledgement_mode: String,
+    /// A cycle of accept, release, reject and renew, in which a record's offset chooses. After renew comes the next
+    #[arg(long, value_name = "VERDICT,...", value_delimiter = ',', value_parser = verdict)]
+    ack_pattern: Vec<Verdict>,
+    /// Set the group's share.auto.offset.reset first: earliest or latest
+    #[arg(long, value_name = "STRATEGY", default_value = "", hide_default_value = true)]
+    offset_reset_strategy: String,
+}
+
+fn verdict(word: &str) -> Result<Verdict, &'static str> {
+    let found = VERDICTS.iter().find(|(name, _)| name.eq_ignore_ascii_case(word.trim()));
+    found.map(|(_, verdict)| *verdict).ok_or("write accept, release, reject or renew")
+}
+
+impl Tool for VerifiableShareConsumer {
+    const HELPED: u8 = 0;
+
+    async fn run(self, _: Output) -> anyhow::Result<()> {
+        if !self.ack_pattern.is_empty() {
+            demand!(self.commits(), "--ack-pattern needs --acknowledgement-mode sync or async");
+            demand!(
+                self.ack_pattern.iter().any(|it| *it != Verdict::Renew),
+                "--ack-pattern would renew for ever"
+            );
+        }
+        let mut properties = self.brokers.properties_or(None)?;
+        properties.set("group.id", &self.group_id);
+        let (mut consumer, mut signals) = (ShareConsumer::new(&properties, &self.topic)?, Signals::catch()?);
+        event("startup_complete", &json!({}));
+        let read = signals.unless(self.read(&mut consumer)).await;
+        let close = async {
+            self.tell_acknowledged(&consumer.close(CLOSING).await?);
+            Ok(())
+        };
+        shut_down(read, signals.unless(close)).await
+    }
+}
+
+impl VerifiableShareConsumer {
+    fn commits(&self) -> bool {
+        !self.acknowledgement_mode.eq_ignore_ascii_case("auto")
+    }
+
+    async fn set_strategy(&self) -> anyhow::Result<()> {
+        let strategy = self.offset_reset_strategy.to_lowercase();
+        if !strategy.is_empty() {
+            let group = Resource(ResourceKind::Group, self.group_id.as_str().into());
+            let change = ("share.auto.offset.reset".to_owned(), Some(strategy.clone()));
+            self.brokers.client()?.alter_configs(&group, &[change]).await?;
+            event("offset_reset_strategy_set", &json!({"offsetResetStrategy": strategy}));
+        }
+        Ok(())
+    }
+
+    async fn read(&self, consumer: &mut ShareConsumer) -> anyhow::Result<()> {
+        self.set_strategy().await?;
+        let mut left = usize::try_from(self.max_messages).unwrap_or(usize::MAX);
+        // The records in hand, and how often they have been renewed.
+        let (mut held, mut renewals) = (Vec::new(), 0);
+        while left > 0 {
+            if held.is_empty() {
+                left = left.saturating_sub(self.tell_acknowledged(&consumer.poll().await?));
+                let arrived = std::iter::from_fn(|| consumer.next().transpose()).take_while(|_| left > 0);
+                (held, renewals) = (arrived.collect::<anyhow::Result<_>>()?, 0);
+            }
+            self.tell_consumed(&held);
+            held.retain(|it| {
+                let verdict = self.verdict_on(it.record.offset, renewals);
+                consumer.acknowledge(it, verdict);
+                verdict == Verdict::Renew
+            });
+            renewals += 1;
+            if self.commits() {
+                let acknowledged = consumer.commit().await?;
+                left = left.saturating_sub(self.tell_acknowledged(&acknowledged));
+                held.retain(|held| {
+                    acknowledged.iter().any(|it| it.partition == held.partition && it.error.is_none())
+                });
+            }
+        }
+        Ok(())
+    }
+
+    fn verdict_on(&self, offset: i64, renewals: usize) -> Verdict {
+        let place = usize::try_from(offset).unwrap_or_default().wrapping_add(renewals);
+        let chosen = place.checked_rem(self.ack_pattern.len()).and_then(|at| self.ack_pattern.get(at));
+        chosen.copied().unwrap_or(Verdict::Accept)
+    }
+
+    fn tell_consumed(&self, records: &[Consumed]) {
+        records.iter().filter(|_| self.verbose).for_each(tell_record);
+        let partitions = records.chunk_by(|one, other| one.partition == other.partition).filter_map(|run| {
+            let offsets: Vec<_> = run.iter().map(|it| it.record.offset).collect();
+            Some(run.first()?.partition.with(json!({"count": run.len(), "offsets": offsets})))
+        });
+        if !records.is_empty() {
+            event(
+                "records_consumed",
+                &json!({"count": records.len(), "partitions": Value::from_iter(partitions)}),
+            );
+        }
+    }
+
+    /// Returns the number of offsets whose verdict counts.
+    fn tell_acknowledged(&self, all: &[Acknowledged]) -> usize {
+        let mut counted = 0;
+        for Acknowledged { partition, verdicts, error } in all {
+            let (mut offsets, mut counts) = (Vec::new(), BTreeMap::<_, usize>::new());
+            for (run, verdict) in &verdicts.0 {
+                offsets.extend(run.clone());
+                if let Some((name, _)) = VERDICTS.iter().find(|(_, known)| known == verdict) {
+                    *counts.entry(*name).or_default() += run.clone().count();
+                }
+            }
+            let partitions = [partition.with(json!({"count": offsets.len(), "offsets": offsets}))];
+            let fields = [
+                ("count", Some(json!(offsets.len()))),
+                ("partitions", Some(json!(partitions))),
+                ("success", Some(json!(error.is_none()))),
+                ("error", error.as_deref().map(Value::from)),
+                ("ackTypeCounts", (error.is_none() && !self.ack_pattern.is_empty()).then(|| json!(counts))),
+            ];
+            event(
+                "offsets_acknowledged",
+                &fields.into_iter().filter_map(|(name, it)| Some((name, it?))).collect(),
+            );
+            counted += if error.is_none() { offsets.len() } else { 0 };
+        }
+        counted
+    }
+}

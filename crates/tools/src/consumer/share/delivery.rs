@@ -1,0 +1,140 @@
+//! The records that a member has acquired, and what it says of them. Pure.
+
+use std::collections::VecDeque;
+use std::ops::RangeInclusive;
+
+use bytes::Bytes;
+use ottla_wire::batch::BatchError;
+use ottla_wire::messages::share_fetch_response::AcquiredRecords;
+
+use crate::consumer::batches::{Consumed, Fetched};
+use crate::partition::TopicPartition;
+
+/// What a member says of an offset, by its number on the wire.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Verdict {
+    /// There is no record.
+    Gap = 0,
+    /// It is done.
+    Accept = 1,
+    /// Somebody is to try again.
+    Release = 2,
+    /// Nobody is to try again.
+    Reject = 3,
+    /// The member needs longer.
+    Renew = 4,
+}
+
+/// The verdicts on one partition, as runs of offsets.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Verdicts(pub Vec<(RangeInclusive<i64>, Verdict)>);
+
+impl Verdicts {
+    /// Adds offsets that have no verdict yet.
+    pub fn add(&mut self, offsets: RangeInclusive<i64>, verdict: Verdict) {
+        match self.0.last_mut() {
+            _ if offsets.is_empty() => {}
+            Some((run, same)) if *same == verdict && run.end().checked_add(1) == Some(*offsets.start()) => {
+                *run = *run.start()..=*offsets.end();
+            }
+            _ => self.0.push((offsets, verdict)),
+        }
+    }
+}
+
+/// What one answer has of one partition. Its batches may hold records that others have acquired.
+pub struct Delivery {
+    fetched: Fetched,
+    /// The acquired offsets that have not been passed yet.
+    ranges: VecDeque<AcquiredRecords>,
+}
+
+impl Delivery {
+    pub fn new(
+        partition: TopicPartition,
+        bytes: &Bytes,
+        mut ranges: Vec<AcquiredRecords>,
+    ) -> Result<Self, BatchError> {
+        ranges.sort_by_key(|it| it.first_offset);
+        let first = ranges.first().map_or(0, |it| it.first_offset);
+        // The broker has archived what was aborted, if the group wants that.
+        Ok(Self { fetched: Fetched::new(partition, first, bytes, Vec::new())?, ranges: ranges.into() })
+    }
+
+    pub fn partition(&self) -> &TopicPartition {
+        &self.fetched.partition
+    }
+
+    /// The next acquired record. Acquired offsets without one get their verdict here.
+    pub fn next(&mut self, checks_crc: bool, verdicts: &mut Verdicts) -> anyhow::Result<Option<Consumed>> {
+        while !self.ranges.is_empty() {
+            let Some(it) = self.fetched.next(checks_crc)? else {
+                self.pass(self.fetched.position, Verdict::Gap, verdicts);
+                // Beyond the batches that came there may well be records.
+                self.pass(i64::MAX, Verdict::Release, verdicts);
+                break;
+            };
+            let offset = it.record.offset;
+            self.pass(offset, Verdict::Gap, verdicts);
+            if let Some(range) = self.ranges.front_mut().filter(|range| range.first_offset == offset) {
+                range.first_offset = offset.saturating_add(1);
+                return Ok(Some(Consumed { delivery_count: Some(range.delivery_count), ..it }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Gives a verdict on all that is left before an offset.
+    fn pass(&mut self, offset: i64, verdict: Verdict, verdicts: &mut Verdicts) {
+        while let Some(range) = self.ranges.front_mut() {
+            verdicts.add(range.first_offset..=range.last_offset.min(offset.saturating_sub(1)), verdict);
+            range.first_offset = range.first_offset.max(offset);
+            if range.first_offset <= range.last_offset {
+                break;
+            }
+            self.ranges.pop_front();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::batch::{BatchBuilder, Record};
+
+    use super::Verdict::{Accept, Gap, Release};
+    use super::*;
+
+    /// Three records.
+    fn batch(offset: i64, is_marker: bool) -> Bytes {
+        let mut builder = BatchBuilder::new(offset).control(is_marker);
+        (0..3).for_each(|_| builder.push(Record::default()));
+        builder.build()
+    }
+
+    #[test]
+    fn each_acquired_offset_gets_one_verdict_and_no_other_does() {
+        let bytes = [batch(0, false), batch(3, true), batch(8, false), batch(11, true)].concat();
+        let ranges =
+            [(1, 1, 2), (2, 8, 1), (10, 15, 3)].map(|(first_offset, last_offset, delivery_count)| {
+                AcquiredRecords { first_offset, last_offset, delivery_count, ..Default::default() }
+            });
+        let mut delivery =
+            Delivery::new(TopicPartition::new(&"t".into(), 0), &bytes.into(), ranges.into()).unwrap();
+        let (mut verdicts, mut given) = (Verdicts::default(), Vec::new());
+        while let Some(Consumed { record, delivery_count, .. }) = delivery.next(true, &mut verdicts).unwrap()
+        {
+            verdicts.add(record.offset..=record.offset, Accept);
+            given.push((record.offset, delivery_count.unwrap()));
+        }
+        assert_eq!(given, [(1, 2), (2, 1), (8, 1), (10, 3)]);
+        let expected = [
+            (1..=2, Accept),
+            (3..=7, Gap),
+            (8..=8, Accept),
+            (10..=10, Accept),
+            (11..=13, Gap),
+            (14..=15, Release),
+        ];
+        assert_eq!(verdicts.0, expected);
+    }
+}

@@ -1,0 +1,78 @@
+//! A member of a share group. It gives nothing up: others may read its partitions, too.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ottla_wire::messages::ShareGroupHeartbeatRequest;
+use ottla_wire::{Str, Uuid};
+
+use crate::client::{Client, ClientError, Result, check};
+use crate::consumer::member::is_outdated;
+use crate::consumer::{Chore, member_id};
+
+/// The epochs with which a member joins and leaves.
+const JOIN: i32 = 0;
+const LEAVE: i32 = -1;
+
+pub struct Member {
+    /// The next heartbeat. It has all that the coordinator may want to know, so that no lost answer matters.
+    request: ShareGroupHeartbeatRequest,
+    /// Whether the coordinator may have heard of it.
+    has_asked: bool,
+    pub heartbeat: Chore,
+    /// Partitions, with the id of their topic.
+    pub assigned: BTreeSet<(Uuid, i32)>,
+}
+
+impl Member {
+    /// One that has not joined yet.
+    pub fn new(group_id: Str, topic: Str, rack_id: Option<Str>) -> Self {
+        let request = ShareGroupHeartbeatRequest {
+            group_id,
+            member_id: member_id(),
+            member_epoch: JOIN,
+            rack_id,
+            subscribed_topic_names: Some(vec![topic]),
+            ..Default::default()
+        };
+        Self { request, has_asked: false, heartbeat: Chore::new(Duration::ZERO), assigned: BTreeSet::new() }
+    }
+
+    pub fn id(&self) -> &Str {
+        &self.request.member_id
+    }
+
+    /// Joins or stays. A member that the group has dropped joins again.
+    pub async fn beat(&mut self, client: &Client) -> Result<()> {
+        self.has_asked = true;
+        let answer =
+            client.ask_coordinator(&self.request.group_id, &self.request, |it| it.error_code).await?;
+        match check(answer.error_code, answer.error_message.as_ref()).map_err(ClientError::from) {
+            Err(error) if is_outdated(&error) => {
+                (self.request.member_epoch, self.heartbeat) = (JOIN, Chore::new(client.backoff));
+                self.assigned.clear();
+                return Ok(());
+            }
+            checked => checked?,
+        }
+        self.request.member_epoch = answer.member_epoch;
+        if let Some(assignment) = answer.assignment {
+            let topics = assignment.topic_partitions.iter();
+            self.assigned =
+                topics.flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, *it))).collect();
+        }
+        // A new group's partitions are ready a moment after the first heartbeat, so the next ones come sooner.
+        let told = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
+        let sooner = (self.heartbeat.every * 2).max(client.backoff);
+        self.heartbeat = Chore::new(if self.assigned.is_empty() { told.min(sooner) } else { told });
+        Ok(())
+    }
+
+    pub async fn leave(self, client: &Client) -> Result<()> {
+        if self.has_asked {
+            let request = ShareGroupHeartbeatRequest { member_epoch: LEAVE, ..self.request };
+            client.ask_coordinator(&request.group_id, &request, |it| it.error_code).await?;
+        }
+        Ok(())
+    }
+}

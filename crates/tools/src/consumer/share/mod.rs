@@ -1,0 +1,248 @@
+//! Reads a topic in a share group (KIP-932).
+//!
+//! The caller takes the records that have arrived, gives each a verdict, and polls. Verdicts go with the next
+//! fetch, or with a commit. What has none when the consumer closes is released. Records come from one answer at
+//! a time, so the session that gave them is at rest until the next poll.
+
+mod delivery;
+mod member;
+mod session;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::Duration;
+
+use futures::future::LocalBoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt as _, StreamExt as _};
+use ottla_wire::messages::ShareFetchRequest;
+use ottla_wire::{Str, Uuid};
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::Consumed;
+use crate::client::{Client, Result};
+use crate::properties::{Properties, PropertyError};
+pub use delivery::Verdict;
+use member::Member;
+pub use session::Acknowledged;
+use session::{Outcome, Session};
+
+/// Properties of other consumers that would do nothing here. Java's client refuses them, too.
+const FOREIGN: [&str; 9] = [
+    "auto.offset.reset",
+    "enable.auto.commit",
+    "group.instance.id",
+    "group.protocol",
+    "group.remote.assignor",
+    "heartbeat.interval.ms",
+    "isolation.level",
+    "partition.assignment.strategy",
+    "session.timeout.ms",
+];
+
+/// A member of a share group.
+pub struct ShareConsumer {
+    client: Rc<Client>,
+    member: Member,
+    topic: Str,
+    topic_id: Uuid,
+    creates_topic: bool,
+    checks_crc: bool,
+    /// Each fetch, but for its session and its partitions.
+    request: ShareFetchRequest,
+    leaders: BTreeMap<i32, i32>,
+    /// The leaders are not asked for again before this.
+    patient_until: Instant,
+    /// The session that has answered last.
+    current: Option<Session>,
+    under_way: FuturesUnordered<LocalBoxFuture<'static, (Session, Outcome)>>,
+    /// The brokers of the sessions that are under way.
+    busy: BTreeSet<i32>,
+}
+
+impl ShareConsumer {
+    /// A consumer that has not connected yet.
+    pub fn new(properties: &Properties, topic: &str) -> anyhow::Result<Self> {
+        if let Some(key) = FOREIGN.iter().find(|key| properties.raw(key).is_some()) {
+            let reason = "is not for share consumers; kafka-configs sets the share.* configs of a group";
+            return Err(PropertyError::value(key, reason).into());
+        }
+        let group =
+            Str::from(properties.text("group.id").ok_or(PropertyError::value("group.id", "is not set"))?);
+        let member = Member::new(group.clone(), topic.into(), properties.text("client.rack").map(Str::from));
+        let max_records = properties.get("max.poll.records", 500)?;
+        let request = ShareFetchRequest {
+            group_id: Some(group),
+            member_id: Some(member.id().clone()),
+            max_wait_ms: properties.get("fetch.max.wait.ms", 500)?,
+            min_bytes: properties.get("fetch.min.bytes", 1)?,
+            max_bytes: properties.get("fetch.max.bytes", 50 << 20)?,
+            max_records,
+            batch_size: max_records,
+            share_acquire_mode: properties
+                .choice("share.acquire.mode", &[("batch_optimized", 0), ("record_limit", 1)])?,
+            ..Default::default()
+        };
+        Ok(Self {
+            client: Rc::new(Client::new(properties)?),
+            member,
+            topic: topic.into(),
+            topic_id: Uuid::default(),
+            creates_topic: properties.get("allow.auto.create.topics", true)?,
+            checks_crc: properties.get("check.crcs", true)?,
+            request,
+            leaders: BTreeMap::new(),
+            patient_until: Instant::now(),
+            current: None,
+            under_way: FuturesUnordered::new(),
+            busy: BTreeSet::new(),
+        })
+    }
+
+    /// The next record that has arrived.
+    pub fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
+        self.current.as_mut().map_or(Ok(None), |session| session.next(self.checks_crc))
+    }
+
+    /// Gives a verdict on a record that came since the last poll. [`Verdict::Renew`] needs a commit, and
+    /// another verdict after it.
+    pub fn acknowledge(&mut self, it: &Consumed, verdict: Verdict) {
+        if let Some(session) = &mut self.current {
+            let verdicts = session.verdicts.entry(it.partition.partition).or_default();
+            verdicts.add(it.record.offset..=it.record.offset, verdict);
+        }
+    }
+
+    /// Takes back the verdicts that have not been sent.
+    pub fn retract(&mut self) {
+        self.current.iter_mut().for_each(|session| session.verdicts.clear());
+    }
+
+    /// Waits until records may have arrived. Returns what came of earlier verdicts. After a call that is
+    /// dropped the consumer can only be closed.
+    pub async fn poll(&mut self) -> anyhow::Result<Vec<Acknowledged>> {
+        if self.current.as_ref().is_some_and(Session::has_records) {
+            return Ok(Vec::new());
+        }
+        let due = self.attend().await?;
+        self.ask();
+        tokio::select! {
+            Some((session, outcome)) = self.under_way.next() => {
+                self.busy.remove(&session.node);
+                self.current = Some(session);
+                self.take(outcome)
+            }
+            () = sleep_until(due) => Ok(Vec::new()),
+        }
+    }
+
+    /// Sends the verdicts now, and waits for the answer.
+    pub async fn commit(&mut self) -> anyhow::Result<Vec<Acknowledged>> {
+        let Some(session) = &mut self.current else { return Ok(Vec::new()) };
+        let outcome = session.acknowledge(&self.client, &self.request, false).await;
+        self.take(outcome)
+    }
+
+    /// Sends the verdicts, has the other records released, and leaves the group.
+    pub async fn close(mut self, patience: Duration) -> anyhow::Result<Vec<Acknowledged>> {
+        let closing = async {
+            let (mut all, mut next) = (Vec::new(), self.current.take());
+            loop {
+                if let Some(mut session) = next {
+                    all.extend(session.acknowledge(&self.client, &self.request, true).await.acknowledged);
+                }
+                let Some((session, outcome)) = self.under_way.next().await else { break };
+                all.extend(outcome.acknowledged);
+                next = Some(session);
+            }
+            self.member.leave(&self.client).await?;
+            Ok(all)
+        };
+        timeout(patience, closing).await.map_err(|_| anyhow::anyhow!("the brokers do not answer"))?
+    }
+
+    /// Does what is due for the group and for the leaders. Returns when more will be.
+    async fn attend(&mut self) -> Result<Instant> {
+        if self.member.heartbeat.is_due() {
+            // A member without partitions may be waiting for its topic to be made.
+            if self.member.assigned.is_empty() {
+                self.find().await?;
+            }
+            self.member.beat(&self.client).await?;
+        }
+        let is_found = |(id, it): &(Uuid, i32)| *id == self.topic_id && self.leaders.contains_key(it);
+        if self.member.assigned.iter().all(is_found) {
+            return Ok(self.member.heartbeat.due);
+        }
+        if self.patient_until <= Instant::now() {
+            self.find().await?;
+        }
+        Ok(self.member.heartbeat.due.min(self.patient_until))
+    }
+
+    /// Learns the topic's id and its leaders.
+    async fn find(&mut self) -> Result<()> {
+        let topics =
+            self.client.metadata(Some(std::slice::from_ref(&self.topic)), self.creates_topic).await?;
+        self.patient_until = Instant::now() + self.client.backoff;
+        self.leaders.clear();
+        for found in topics.into_values() {
+            match found {
+                Ok(topic) => {
+                    self.topic_id = topic.id;
+                    self.leaders
+                        .extend(topic.partitions.iter().filter_map(|(at, it)| Some((*at, it.leader?))));
+                }
+                Err(refusal) if refusal.code.is_retriable() => {}
+                Err(refusal) => return Err(refusal.into()),
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a fetch to each leader that has none, and closes a session that has nothing left to read.
+    fn ask(&mut self) {
+        let mut by_leader = BTreeMap::<i32, BTreeSet<i32>>::new();
+        for (_, partition) in self.member.assigned.iter().filter(|(id, _)| *id == self.topic_id) {
+            if let Some(leader) = self.leaders.get(partition) {
+                by_leader.entry(*leader).or_default().insert(*partition);
+            }
+        }
+        if let Some(session) = self.current.take().filter(Session::is_open) {
+            let wanted = by_leader.remove(&session.node).filter(|_| session.topic_id == self.topic_id);
+            self.send(session, wanted);
+        }
+        for (leader, wanted) in by_leader {
+            if !self.busy.contains(&leader) {
+                self.send(Session::new(leader, self.topic.clone(), self.topic_id), Some(wanted));
+            }
+        }
+    }
+
+    fn send(&mut self, mut session: Session, wanted: Option<BTreeSet<i32>>) {
+        let (client, request) = (Rc::clone(&self.client), self.request.clone());
+        self.busy.insert(session.node);
+        let call = async move {
+            let outcome = match wanted {
+                Some(wanted) => session.fetch(&client, request, wanted).await,
+                None => session.acknowledge(&client, &request, true).await,
+            };
+            (session, outcome)
+        };
+        self.under_way.push(call.boxed_local());
+    }
+
+    fn take(&mut self, outcome: Outcome) -> anyhow::Result<Vec<Acknowledged>> {
+        self.leaders.retain(|partition, _| !outcome.lost.contains(partition));
+        outcome.failure.map_or(Ok(outcome.acknowledged), Err)
+    }
+}
+
+impl Acknowledged {
+    /// Tells of verdicts that do not count.
+    pub fn warn(&self) {
+        if let Some(error) = &self.error {
+            eprintln!("WARN records of {} may be delivered again: {error}", self.partition);
+        }
+    }
+}

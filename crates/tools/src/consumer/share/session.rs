@@ -1,0 +1,276 @@
+//! A member's share session with one broker. It has a connection of its own, since it ends with that.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use anyhow::Context as _;
+use ottla_client::Connection;
+use ottla_wire::messages::share_acknowledge_request::{
+    self as acknowledge, AcknowledgePartition, AcknowledgeTopic,
+};
+use ottla_wire::messages::share_fetch_request::{self as fetch, FetchPartition, FetchTopic, ForgottenTopic};
+use ottla_wire::messages::share_fetch_response::PartitionData;
+use ottla_wire::messages::{ShareAcknowledgeRequest, ShareFetchRequest};
+use ottla_wire::{ErrorCode, Request, Str, Uuid};
+
+use super::delivery::{Delivery, Verdict, Verdicts};
+use crate::client::{Client, ClientError, Refusal, Result, check};
+use crate::consumer::Consumed;
+use crate::partition::TopicPartition;
+
+/// The epochs that open and close a session.
+const OPEN: i32 = 0;
+const CLOSE: i32 = -1;
+
+/// What a broker has made of the verdicts on one partition.
+pub struct Acknowledged {
+    pub partition: TopicPartition,
+    pub verdicts: Verdicts,
+    /// Why they do not count. The records will be given out again.
+    pub error: Option<String>,
+}
+
+/// What came of a request.
+#[derive(Default)]
+pub struct Outcome {
+    pub acknowledged: Vec<Acknowledged>,
+    /// The partitions whose leader has to be looked for again.
+    pub lost: Vec<i32>,
+    /// Why reading cannot go on.
+    pub failure: Option<anyhow::Error>,
+}
+
+/// A session for some partitions of one topic.
+pub struct Session {
+    pub node: i32,
+    pub topic_id: Uuid,
+    topic: Str,
+    connection: Option<Connection>,
+    /// That of the next request.
+    epoch: i32,
+    /// What the broker has in the session.
+    partitions: BTreeSet<i32>,
+    deliveries: VecDeque<Delivery>,
+    /// Those that go with the next request.
+    pub verdicts: BTreeMap<i32, Verdicts>,
+}
+
+impl Session {
+    /// One that its first fetch opens.
+    pub fn new(node: i32, topic: Str, topic_id: Uuid) -> Self {
+        let (connection, partitions, deliveries, verdicts) = Default::default();
+        Self { node, topic_id, topic, connection, epoch: OPEN, partitions, deliveries, verdicts }
+    }
+
+    pub fn is_open(&self) -> bool {
+        self.epoch != OPEN
+    }
+
+    pub fn has_records(&self) -> bool {
+        !self.deliveries.is_empty()
+    }
+
+    /// The next record that has arrived.
+    pub fn next(&mut self, checks_crc: bool) -> anyhow::Result<Option<Consumed>> {
+        while let Some(first) = self.deliveries.front_mut() {
+            let verdicts = self.verdicts.entry(first.partition().partition).or_default();
+            if let Some(next) =
+                first.next(checks_crc, verdicts).with_context(|| first.partition().to_string())?
+            {
+                return Ok(Some(next));
+            }
+            self.deliveries.pop_front();
+        }
+        Ok(None)
+    }
+
+    /// Sends the verdicts and asks for records of these partitions. `like` has the rest of the request.
+    pub async fn fetch(
+        &mut self,
+        client: &Client,
+        like: ShareFetchRequest,
+        wanted: BTreeSet<i32>,
+    ) -> Outcome {
+        let mut outcome = self.begin();
+        let request = self.fetch_request(like, &wanted, &outcome.acknowledged);
+        self.partitions = wanted;
+        let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
+        let answer = self.send(client, &request, wait).await;
+        match answer.and_then(|it| Ok(check(it.error_code, it.error_message.as_ref()).map(|()| it)?)) {
+            Err(error) => self.fail(client, error, &mut outcome),
+            Ok(answer) => {
+                for data in answer.responses.into_iter().flat_map(|topic| topic.partitions) {
+                    let it = TopicPartition::new(&self.topic, data.partition_index);
+                    if let Err(error) = self.take(&it, data, &mut outcome) {
+                        outcome.failure = Some(error.context(it.to_string()));
+                    }
+                }
+            }
+        }
+        outcome
+    }
+
+    /// Sends the verdicts alone. If it `closes` the session, the broker releases the other records.
+    pub async fn acknowledge(&mut self, client: &Client, like: &ShareFetchRequest, closes: bool) -> Outcome {
+        let mut outcome = self.begin();
+        if !self.is_open() || (outcome.acknowledged.is_empty() && !closes) {
+            return outcome;
+        }
+        let request = ShareAcknowledgeRequest {
+            group_id: like.group_id.clone(),
+            member_id: like.member_id.clone(),
+            share_session_epoch: if closes { CLOSE } else { self.epoch },
+            ..self.acknowledge_request(&outcome.acknowledged)
+        };
+        let answer = self.send(client, &request, Duration::ZERO).await;
+        match answer.and_then(|it| Ok(check(it.error_code, it.error_message.as_ref()).map(|()| it)?)) {
+            Err(error) => self.fail(client, error, &mut outcome),
+            Ok(answer) => {
+                for it in answer.responses.iter().flat_map(|topic| &topic.partitions) {
+                    outcome.note(it.partition_index, check(it.error_code, it.error_message.as_ref()));
+                }
+            }
+        }
+        if closes {
+            self.end();
+        }
+        outcome
+    }
+
+    /// Takes the verdicts for a request, in the order that brokers demand.
+    fn begin(&mut self) -> Outcome {
+        let mut acknowledged = Vec::new();
+        for (partition, mut verdicts) in std::mem::take(&mut self.verdicts) {
+            if !verdicts.0.is_empty() {
+                verdicts.0.sort_by_key(|(offsets, _)| *offsets.start());
+                let partition = TopicPartition::new(&self.topic, partition);
+                acknowledged.push(Acknowledged { partition, verdicts, error: None });
+            }
+        }
+        Outcome { acknowledged, ..Outcome::default() }
+    }
+
+    fn fetch_request(
+        &self,
+        like: ShareFetchRequest,
+        wanted: &BTreeSet<i32>,
+        sent: &[Acknowledged],
+    ) -> ShareFetchRequest {
+        let mut named: BTreeMap<_, _> =
+            wanted.difference(&self.partitions).map(|it| (*it, Vec::new())).collect();
+        for it in sent {
+            let batches = it.verdicts.0.iter().map(|(offsets, verdict)| fetch::AcknowledgementBatch {
+                first_offset: *offsets.start(),
+                last_offset: *offsets.end(),
+                acknowledge_types: vec![*verdict as i8],
+                ..Default::default()
+            });
+            named.insert(it.partition.partition, batches.collect());
+        }
+        let entry = |(partition_index, acknowledgement_batches)| FetchPartition {
+            partition_index,
+            acknowledgement_batches,
+            ..Default::default()
+        };
+        let (topic_id, mut request) =
+            (self.topic_id, ShareFetchRequest { share_session_epoch: self.epoch, ..like });
+        if !named.is_empty() {
+            let partitions = named.into_iter().map(entry).collect();
+            request.topics.push(FetchTopic { topic_id, partitions, ..Default::default() });
+        }
+        let partitions: Vec<_> = self.partitions.difference(wanted).copied().collect();
+        if !partitions.is_empty() {
+            request.forgotten_topics_data.push(ForgottenTopic { topic_id, partitions, ..Default::default() });
+        }
+        request
+    }
+
+    fn acknowledge_request(&self, sent: &[Acknowledged]) -> ShareAcknowledgeRequest {
+        let (mut request, mut partitions) = (ShareAcknowledgeRequest::default(), Vec::new());
+        for it in sent {
+            request.is_renew_ack |= it.verdicts.0.iter().any(|(_, verdict)| *verdict == Verdict::Renew);
+            let batches = it.verdicts.0.iter().map(|(offsets, verdict)| acknowledge::AcknowledgementBatch {
+                first_offset: *offsets.start(),
+                last_offset: *offsets.end(),
+                acknowledge_types: vec![*verdict as i8],
+                ..Default::default()
+            });
+            let (partition_index, acknowledgement_batches) = (it.partition.partition, batches.collect());
+            partitions.push(AcknowledgePartition {
+                partition_index,
+                acknowledgement_batches,
+                ..Default::default()
+            });
+        }
+        if !partitions.is_empty() {
+            request.topics.push(AcknowledgeTopic {
+                topic_id: self.topic_id,
+                partitions,
+                ..Default::default()
+            });
+        }
+        request
+    }
+
+    async fn send<R: Request>(
+        &mut self,
+        client: &Client,
+        request: &R,
+        wait: Duration,
+    ) -> Result<R::Response> {
+        let mut connection = match self.connection.take() {
+            Some(connection) => connection,
+            None => client.connect(&client.address_of(self.node)?).await?,
+        };
+        connection.set_deadline(Duration::from_millis(client.timeout_ms().unsigned_abs().into()) + wait);
+        let answer = connection.send(request).await?;
+        (self.connection, self.epoch) = (Some(connection), self.epoch.checked_add(1).unwrap_or(1));
+        Ok(answer)
+    }
+
+    fn take(
+        &mut self,
+        it: &TopicPartition,
+        data: PartitionData,
+        outcome: &mut Outcome,
+    ) -> anyhow::Result<()> {
+        outcome
+            .note(it.partition, check(data.acknowledge_error_code, data.acknowledge_error_message.as_ref()));
+        match check(data.error_code, data.error_message.as_ref()) {
+            // Apache's brokers say the latter when they cannot read a share partition's state.
+            Err(refusal) if refusal.code.is_retriable() || refusal.code == ErrorCode::UnknownServerError => {
+                outcome.lost.push(it.partition);
+            }
+            Err(refusal) => return Err(refusal.into()),
+            Ok(()) if data.acquired_records.is_empty() => {}
+            Ok(()) => {
+                let bytes = data.records.unwrap_or_default().read()?;
+                self.deliveries.push_back(Delivery::new(it.clone(), &bytes, data.acquired_records)?);
+            }
+        }
+        Ok(())
+    }
+
+    /// Nobody knows the epoch after a request that has failed as a whole, so the next fetch opens a session.
+    fn fail(&mut self, client: &Client, error: ClientError, outcome: &mut Outcome) {
+        outcome.acknowledged.iter_mut().for_each(|it| it.error = Some(error.to_string()));
+        outcome.lost.extend(&self.partitions);
+        self.end();
+        client.warn(&error);
+        if !error.may_pass() {
+            outcome.failure = Some(error.into());
+        }
+    }
+
+    fn end(&mut self) {
+        *self = Self::new(self.node, self.topic.clone(), self.topic_id);
+    }
+}
+
+impl Outcome {
+    fn note(&mut self, partition: i32, acknowledged: Result<(), Refusal>) {
+        if let Some(it) = self.acknowledged.iter_mut().find(|it| it.partition.partition == partition) {
+            it.error = acknowledged.err().map(|refusal| refusal.to_string());
+        }
+    }
+}

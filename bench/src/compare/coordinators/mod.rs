@@ -5,6 +5,7 @@
 
 mod consumers;
 mod groups;
+mod share;
 mod transactions;
 
 use std::fmt::Write as _;
@@ -13,9 +14,11 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
+use bytes::Bytes;
 use ottla_wire::messages::create_topics_request::CreatableTopic;
-use ottla_wire::messages::{CreateTopicsRequest, CreateTopicsResponse};
-use ottla_wire::{ErrorCode, Request};
+use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_wire::messages::{CreateTopicsRequest, CreateTopicsResponse, ProduceRequest, ProduceResponse};
+use ottla_wire::{ErrorCode, Records, Request, Str};
 
 use super::node::{Kind, Node, Place, Programs};
 use super::results::{median, spread};
@@ -39,7 +42,7 @@ pub struct Options {
     #[arg(long, value_name = "FILE")]
     pub before: Option<PathBuf>,
     /// The loads to run, with commas between
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "classic,consumers,transactions")]
+    #[arg(long, value_enum, value_delimiter = ',', default_value = "classic,consumers,share,transactions")]
     pub loads: Vec<Load>,
     /// Rounds that count
     #[arg(long, default_value_t = 5)]
@@ -47,9 +50,12 @@ pub struct Options {
     /// Rounds before them, for Apache Kafka's compiler
     #[arg(long, default_value_t = 2)]
     pub warm_up: u32,
-    /// Seconds of each load
-    #[arg(long, default_value_t = 3)]
+    /// Seconds of each load; share consumers drain 300,000 records for each
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub seconds: u64,
+    /// How many of the 100 topics of 10 partitions each of the 100 share groups reads
+    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=i64::from(share::TOPICS)))]
+    pub share_topics: u16,
     /// Directory for the data
     #[arg(long, default_value = "target/bench-data")]
     pub disk: PathBuf,
@@ -62,6 +68,8 @@ pub enum Load {
     Classic,
     /// Groups of the consumer protocol
     Consumers,
+    /// Share groups
+    Share,
     /// Transactions
     Transactions,
 }
@@ -77,6 +85,8 @@ struct Target {
     time: Duration,
     /// Makes names that no earlier round has used.
     round: u32,
+    /// How many topics each of many share groups reads.
+    share_topics: usize,
 }
 
 /// Runs all rounds. Returns the table.
@@ -125,6 +135,7 @@ impl Load {
         match self {
             Self::Classic => Ok([groups::commits(target)?, groups::rebalances(target)?].concat()),
             Self::Consumers => consumers::rebalances(target),
+            Self::Share => share::queue(target),
             Self::Transactions => transactions::all(target),
         }
     }
@@ -134,6 +145,7 @@ impl Load {
         match self {
             Self::Classic => groups::memory(target),
             Self::Consumers => consumers::many_groups(target),
+            Self::Share => share::many_groups(target),
             Self::Transactions => transactions::memory(target),
         }
     }
@@ -141,7 +153,12 @@ impl Load {
 
 fn start(options: &Options, kind: Kind, programs: &Programs) -> anyhow::Result<Node> {
     let home = home(&options.disk.join(programs.port.to_string()))?;
-    let more = [("group.initial.rebalance.delay.ms", "0"), ("socket.listen.backlog.size", "4096")];
+    let more = [
+        ("group.initial.rebalance.delay.ms", "0"),
+        ("socket.listen.backlog.size", "4096"),
+        ("share.coordinator.state.topic.replication.factor", "1"),
+        ("share.coordinator.state.topic.min.isr", "1"),
+    ];
     let mut node = Node::format(kind, home, programs, Place::ALONE, &more)?;
     node.start(Some(BROKER_CPU))?;
     let end = Instant::now() + PATIENCE;
@@ -162,12 +179,40 @@ fn create(address: SocketAddr, name: &str, num_partitions: i32) -> anyhow::Resul
     insist(&mut Connection::open(address, "coordinators")?, &request, 7, error).map(drop)
 }
 
+/// Writes the first batch to partition 0, the second to partition 1, and so on.
+fn produce(
+    connection: &mut Connection,
+    transactional_id: Option<Str>,
+    topic: &str,
+    batches: impl Iterator<Item = Bytes>,
+) -> anyhow::Result<()> {
+    let data = |(index, batch)| PartitionProduceData {
+        index,
+        records: Some(Records::Bytes(batch)),
+        ..Default::default()
+    };
+    let partition_data = (0..).zip(batches).map(data).collect();
+    let request = ProduceRequest {
+        transactional_id,
+        acks: -1,
+        timeout_ms: 30_000,
+        topic_data: vec![TopicProduceData { name: topic.into(), partition_data, ..Default::default() }],
+        ..Default::default()
+    };
+    let error = |it: &ProduceResponse| {
+        let partitions = it.responses.iter().flat_map(|topic| &topic.partition_responses);
+        partitions.map(|it| it.error_code).find(|code| *code != 0).unwrap_or(0)
+    };
+    insist(connection, &request, 12, error).map(drop)
+}
+
 fn target(options: &Options, node: &mut Node, round: u32) -> anyhow::Result<Target> {
     Ok(Target {
         address: node.address(),
         pid: node.pid()?,
         time: Duration::from_secs(options.seconds),
         round,
+        share_topics: options.share_topics.into(),
     })
 }
 

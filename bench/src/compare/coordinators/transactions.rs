@@ -4,16 +4,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use bytes::Bytes;
+use ottla_wire::Str;
 use ottla_wire::batch::{BatchBuilder, Record, batches};
 use ottla_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
-use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
-use ottla_wire::messages::{
-    EndTxnRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest, ProduceRequest, ProduceResponse,
-};
-use ottla_wire::{Records, Str};
+use ottla_wire::messages::{EndTxnRequest, FetchRequest, InitProducerIdRequest, ListOffsetsRequest};
 
-use super::{Figures, TOPIC, Target, insist};
+use super::{Figures, TOPIC, Target, insist, produce};
 use crate::compare::GIB;
 use crate::connection::Connection;
 
@@ -132,34 +129,8 @@ impl Producer {
             .transactional(true);
         (0..records)
             .for_each(|_| batch.push(Record { timestamp, value: Some(value.clone()), ..Record::default() }));
-        let batch = batch.build();
-        let data = |index| PartitionProduceData {
-            index,
-            records: Some(Records::Bytes(batch.clone())),
-            ..Default::default()
-        };
-        let topic = TopicProduceData {
-            name: TOPIC.into(),
-            partition_data: (0..self.partitions).map(data).collect(),
-            ..Default::default()
-        };
-        let transactional_id = Some(self.id.clone());
-        let request = ProduceRequest {
-            transactional_id,
-            acks: -1,
-            timeout_ms: 30_000,
-            topic_data: vec![topic],
-            ..Default::default()
-        };
-        let error = |it: &ProduceResponse| {
-            it.responses
-                .iter()
-                .flat_map(|topic| &topic.partition_responses)
-                .map(|it| it.error_code)
-                .find(|code| *code != 0)
-                .unwrap_or(0)
-        };
-        insist(&mut self.connection, &request, 12, error)?;
+        let batches = std::iter::repeat_n(batch.build(), usize::try_from(self.partitions)?);
+        produce(&mut self.connection, Some(self.id.clone()), TOPIC, batches)?;
         self.sequence += i32::try_from(records)?;
         Ok(())
     }

@@ -1,0 +1,254 @@
+//! A share consumer that sends what Java's sends with its defaults, and accepts every record.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use ottla_wire::batch::batches;
+use ottla_wire::messages::share_acknowledge_request::{self, AcknowledgePartition, AcknowledgeTopic};
+use ottla_wire::messages::share_fetch_request::{
+    AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic,
+};
+use ottla_wire::messages::share_fetch_response::PartitionData;
+use ottla_wire::messages::{ShareAcknowledgeRequest, ShareFetchRequest, ShareGroupHeartbeatRequest};
+use ottla_wire::{ErrorCode, Str, Uuid};
+
+use super::super::{Target, insist};
+use super::label;
+use crate::connection::Connection;
+
+/// Of `ShareFetch` and `ShareAcknowledge`.
+const VERSION: i16 = 2;
+/// `max.poll.records`.
+const MAX_RECORDS: i32 = 500;
+const ACCEPT: i8 = 1;
+/// The epoch that leaves a group, or closes a session.
+const LAST_EPOCH: i32 = -1;
+
+/// A topic's id and an index.
+pub(super) type Partition = (Uuid, i32);
+/// Runs of offsets.
+pub(super) type Offsets = BTreeMap<Partition, Vec<Range<i64>>>;
+
+pub(super) struct Member {
+    coordinator: Connection,
+    leader: Connection,
+    group: Str,
+    id: Str,
+    topics: Vec<Str>,
+    pub(super) epoch: i32,
+    next_heartbeat: Instant,
+    pub(super) assigned: BTreeSet<Partition>,
+    session_epoch: i32,
+    in_session: BTreeSet<Partition>,
+    unacknowledged: Offsets,
+    /// All that it has been given.
+    pub(super) received: Offsets,
+}
+
+impl Member {
+    /// It joins with its first heartbeat.
+    pub(super) fn new(target: &Target, group: &Str, index: usize, topics: &[Str]) -> anyhow::Result<Self> {
+        Ok(Self {
+            coordinator: target.connect()?,
+            leader: target.connect()?,
+            group: group.clone(),
+            id: format!("member-{index:015}").into(),
+            topics: topics.to_vec(),
+            epoch: 0,
+            next_heartbeat: Instant::now(),
+            assigned: BTreeSet::new(),
+            session_epoch: 0,
+            in_session: BTreeSet::new(),
+            unacknowledged: Offsets::new(),
+            received: Offsets::new(),
+        })
+    }
+
+    pub(super) fn heartbeat(&mut self) -> anyhow::Result<()> {
+        let request = ShareGroupHeartbeatRequest {
+            group_id: self.group.clone(),
+            member_id: self.id.clone(),
+            member_epoch: self.epoch,
+            subscribed_topic_names: (self.epoch == 0).then(|| self.topics.clone()),
+            ..Default::default()
+        };
+        let answer = insist(&mut self.coordinator, &request, 1, |it| it.error_code)?;
+        let rest = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
+        (self.epoch, self.next_heartbeat) = (answer.member_epoch, Instant::now() + rest);
+        if let Some(assignment) = answer.assignment {
+            let topics = assignment.topic_partitions.iter();
+            self.assigned =
+                topics.flat_map(|it| it.partitions.iter().map(|index| (it.topic_id, *index))).collect();
+        }
+        Ok(())
+    }
+
+    /// Sends a heartbeat if one is due.
+    pub(super) fn stay(&mut self) -> anyhow::Result<()> {
+        if Instant::now() < self.next_heartbeat { Ok(()) } else { self.heartbeat() }
+    }
+
+    /// Fetches once, and thereby accepts what the fetch before has brought. Returns how many records came.
+    pub(super) fn poll(&mut self) -> anyhow::Result<i64> {
+        self.stay()?;
+        let request = self.next_fetch();
+        let answer = self.leader.call(&request, VERSION)?;
+        succeeded("fetch", answer.error_code)?;
+        let mut count = 0;
+        for topic in answer.responses {
+            for data in topic.partitions {
+                succeeded("acknowledgement", data.acknowledge_error_code)?;
+                if !ErrorCode::try_from(data.error_code).is_ok_and(|code| code.is_retriable()) {
+                    succeeded("fetch of a partition", data.error_code)?;
+                }
+                let partition = (topic.topic_id, data.partition_index);
+                for run in acquired(data)? {
+                    count += run.end - run.start;
+                    self.received.entry(partition).or_default().push(run.clone());
+                    self.unacknowledged.entry(partition).or_default().push(run);
+                }
+            }
+        }
+        Ok(count)
+    }
+
+    /// Accepts what the last fetch has brought.
+    pub(super) fn commit(&mut self) -> anyhow::Result<()> {
+        if self.unacknowledged.is_empty() {
+            return Ok(());
+        }
+        self.session_epoch += 1;
+        self.acknowledge(self.session_epoch - 1)
+    }
+
+    /// Closes its session and leaves the group.
+    pub(super) fn close(mut self) -> anyhow::Result<()> {
+        if self.session_epoch > 0 {
+            self.acknowledge(LAST_EPOCH)?;
+        }
+        self.epoch = LAST_EPOCH;
+        self.heartbeat()
+    }
+
+    /// Names only the partitions that are new to the session, that leave it, or that have acknowledgements.
+    fn next_fetch(&mut self) -> ShareFetchRequest {
+        let mut named = std::mem::take(&mut self.unacknowledged);
+        for partition in self.assigned.difference(&self.in_session) {
+            named.entry(*partition).or_default();
+        }
+        let accept = |run: Range<i64>| AcknowledgementBatch {
+            first_offset: run.start,
+            last_offset: run.end - 1,
+            acknowledge_types: vec![ACCEPT],
+            ..Default::default()
+        };
+        let topics = by_topic(named, |partition_index, runs| FetchPartition {
+            partition_index,
+            acknowledgement_batches: runs.into_iter().map(accept).collect(),
+            ..Default::default()
+        });
+        let gone =
+            by_topic(self.in_session.difference(&self.assigned).map(|it| (*it, ())), |index, ()| index);
+        self.in_session.clone_from(&self.assigned);
+        self.session_epoch += 1;
+        ShareFetchRequest {
+            group_id: Some(self.group.clone()),
+            member_id: Some(self.id.clone()),
+            share_session_epoch: self.session_epoch - 1,
+            max_wait_ms: 500,
+            min_bytes: 1,
+            max_bytes: 50 << 20,
+            max_records: MAX_RECORDS,
+            batch_size: MAX_RECORDS,
+            topics: topics
+                .into_iter()
+                .map(|(topic_id, partitions)| FetchTopic { topic_id, partitions, ..Default::default() })
+                .collect(),
+            forgotten_topics_data: gone
+                .into_iter()
+                .map(|(topic_id, partitions)| ForgottenTopic { topic_id, partitions, ..Default::default() })
+                .collect(),
+            ..Default::default()
+        }
+    }
+
+    fn acknowledge(&mut self, share_session_epoch: i32) -> anyhow::Result<()> {
+        let accept = |run: Range<i64>| share_acknowledge_request::AcknowledgementBatch {
+            first_offset: run.start,
+            last_offset: run.end - 1,
+            acknowledge_types: vec![ACCEPT],
+            ..Default::default()
+        };
+        let topics = by_topic(std::mem::take(&mut self.unacknowledged), |partition_index, runs| {
+            AcknowledgePartition {
+                partition_index,
+                acknowledgement_batches: runs.into_iter().map(accept).collect(),
+                ..Default::default()
+            }
+        });
+        let topic = |(topic_id, partitions)| AcknowledgeTopic { topic_id, partitions, ..Default::default() };
+        let request = ShareAcknowledgeRequest {
+            group_id: Some(self.group.clone()),
+            member_id: Some(self.id.clone()),
+            share_session_epoch,
+            topics: topics.into_iter().map(topic).collect(),
+            ..Default::default()
+        };
+        let answer = self.leader.call(&request, VERSION)?;
+        let partitions = answer.responses.iter().flat_map(|topic| &topic.partitions);
+        let mut codes = partitions.map(|it| it.error_code).chain([answer.error_code]);
+        codes.try_for_each(|code| succeeded("acknowledgement", code))
+    }
+}
+
+/// The offsets that are acquired, neighbours joined. Each must come with the record that was written there;
+/// batches may hold others too.
+fn acquired(data: PartitionData) -> anyhow::Result<Vec<Range<i64>>> {
+    let mut runs = Vec::<Range<i64>>::new();
+    for range in &data.acquired_records {
+        match runs.last_mut().filter(|run| run.end == range.first_offset) {
+            Some(run) => run.end = range.last_offset + 1,
+            None => runs.push(range.first_offset..range.last_offset + 1),
+        }
+    }
+    let (index, mut due) = (data.partition_index, runs.clone().into_iter().flatten().peekable());
+    // The last batch of an answer may be cut off.
+    for batch in batches(&data.records.unwrap_or_default().read()?).map_while(Result::ok) {
+        for record in batch.records()? {
+            let record = record?;
+            if let Some(offset) = due.next_if_eq(&record.offset) {
+                let value = record.value.context("a record without a value")?;
+                anyhow::ensure!(
+                    value.starts_with(&label(index, offset)),
+                    "partition {index}: a foreign record at {offset}"
+                );
+            }
+        }
+    }
+    match due.next() {
+        Some(offset) => anyhow::bail!("partition {index}: offset {offset} is acquired, and has no record"),
+        None => Ok(runs),
+    }
+}
+
+fn by_topic<T, P>(
+    partitions: impl IntoIterator<Item = (Partition, T)>,
+    entry: impl Fn(i32, T) -> P,
+) -> BTreeMap<Uuid, Vec<P>> {
+    let mut topics = BTreeMap::<Uuid, Vec<P>>::new();
+    for ((topic, index), rest) in partitions {
+        topics.entry(topic).or_default().push(entry(index, rest));
+    }
+    topics
+}
+
+fn succeeded(what: &str, code: i16) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        code == 0,
+        "{what}: {}",
+        ErrorCode::try_from(code).unwrap_or(ErrorCode::UnknownServerError)
+    );
+    Ok(())
+}

@@ -1,0 +1,243 @@
+//! Loads of share groups (KIP-932). A load fails unless each of its groups gets every record exactly once.
+
+mod member;
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use ottla_wire::Str;
+use ottla_wire::batch::{BatchBuilder, Record};
+use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ottla_wire::messages::{IncrementalAlterConfigsRequest, InitProducerIdRequest};
+
+use self::member::{Member, Offsets};
+use super::{Figures, PATIENCE, Target, create, insist, produce};
+use crate::compare::{GIB, usage};
+
+const VALUE_BYTES: usize = 1_024;
+/// So many records fit into a batch of Java's producer, which has 16 KiB.
+const BATCH_RECORDS: i32 = 15;
+/// Of the topic that is drained. Two members share each partition.
+const PARTITIONS: i32 = 8;
+const MEMBERS: usize = 16;
+/// What each of its partitions gets for a second of `--seconds`: 300,000 records in all.
+const BATCHES_A_SECOND: u64 = 2_500;
+const GROUPS: usize = 100;
+/// Many groups read from so many topics, of `TOPIC_PARTITIONS` each.
+pub(super) const TOPICS: u16 = 100;
+const TOPIC_PARTITIONS: i32 = 10;
+/// Between the heartbeats of a member that waits for its group to form.
+const JOIN_PACE: Duration = Duration::from_secs(1);
+/// The type of a group, as a resource that has configs.
+const GROUP_RESOURCE: i8 = 32;
+
+/// A new group drains a topic that was filled in the first round.
+pub(super) fn queue(target: &Target) -> anyhow::Result<Figures> {
+    let (topics, batches) = ([Str::from("queue")], i32::try_from(target.time.as_secs() * BATCHES_A_SECOND)?);
+    if target.round == 0 {
+        fill(target, &topics, PARTITIONS, batches)?;
+    }
+    let name = format!("workers-{}", target.round);
+    let mut groups = [Group::new(target, name, MEMBERS, &topics, PARTITIONS, batches)?];
+    form(&mut groups)?;
+    let own = || usage::cpu_seconds(std::process::id());
+    let (records, before) = (groups.iter().map(Group::records).sum::<i64>() as f64, own()?);
+    let (seconds, cpu) = drain(target, &mut groups)?;
+    let busy = (own()? - before) / seconds;
+    groups.into_iter().flat_map(|group| group.members).try_for_each(Member::close)?;
+    Ok(vec![
+        (format!("records a second to {MEMBERS} share consumers"), records / seconds),
+        ("... CPU-µs a record".into(), cpu * 1e6 / records),
+        ("... CPU-s/GiB".into(), cpu * GIB / (records * VALUE_BYTES as f64)),
+        ("... % of their own CPU that the consumers use".into(), busy * 100.0),
+    ])
+}
+
+/// Each group has a member, which takes a batch from each of its partitions and keeps its session.
+pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
+    let topics: Vec<Str> = (0..TOPICS).map(|index| format!("jobs-{index}").into()).collect();
+    fill(target, &topics, TOPIC_PARTITIONS, 1)?;
+    let group = |index| {
+        let own: Vec<_> = topics.iter().cycle().skip(index).take(target.share_topics).cloned().collect();
+        Group::new(target, format!("team-{index}"), 1, &own, TOPIC_PARTITIONS, 1)
+    };
+    let mut groups = (0..GROUPS).map(group).collect::<Result<Vec<_>, _>>()?;
+    form(&mut groups)?;
+    drain(target, &mut groups)?;
+    let (all, each) = (i32::from(TOPICS) * TOPIC_PARTITIONS, groups.first().map_or(0, |it| it.partitions));
+    let what = format!("{GROUPS} share groups, each on {each} of {all} partitions");
+    Ok(vec![(format!("RSS MB with {what}"), target.resident_mb()?)])
+}
+
+struct Group {
+    name: Str,
+    members: Vec<Member>,
+    /// Of all its topics.
+    partitions: usize,
+    /// Where each of them ends.
+    end: i64,
+}
+
+impl Group {
+    /// It is to read its topics from their start. Each has so many `partitions` of so many `batches`.
+    fn new(
+        target: &Target,
+        name: String,
+        members: usize,
+        topics: &[Str],
+        partitions: i32,
+        batches: i32,
+    ) -> anyhow::Result<Self> {
+        let name = Str::from(name);
+        let earliest = AlterableConfig {
+            name: "share.auto.offset.reset".into(),
+            value: Some("earliest".into()),
+            ..Default::default()
+        };
+        let resource = AlterConfigsResource {
+            resource_type: GROUP_RESOURCE,
+            resource_name: name.clone(),
+            configs: vec![earliest],
+            ..Default::default()
+        };
+        let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        insist(&mut target.connect()?, &request, 1, |it| {
+            it.responses.first().map_or(-1, |it| it.error_code)
+        })?;
+        target.find_coordinator(0)?;
+        Ok(Self {
+            members: (0..members)
+                .map(|index| Member::new(target, &name, index, topics))
+                .collect::<Result<_, _>>()?,
+            name,
+            partitions: topics.len() * usize::try_from(partitions)?,
+            end: i64::from(batches) * i64::from(BATCH_RECORDS),
+        })
+    }
+
+    fn records(&self) -> i64 {
+        self.partitions as i64 * self.end
+    }
+
+    /// All members have their part of the same assignment, and that leaves no partition out.
+    fn is_stable(&self) -> bool {
+        let epochs: BTreeSet<_> = self.members.iter().map(|member| member.epoch).collect();
+        let assigned: BTreeSet<_> = self.members.iter().flat_map(|member| &member.assigned).collect();
+        let all_work = self.members.iter().all(|member| !member.assigned.is_empty());
+        epochs.len() == 1 && assigned.len() == self.partitions && all_work
+    }
+
+    fn check(&self) -> anyhow::Result<()> {
+        let mut all = Offsets::new();
+        for (partition, runs) in self.members.iter().flat_map(|member| &member.received) {
+            all.entry(*partition).or_default().extend_from_slice(runs);
+        }
+        anyhow::ensure!(
+            all.len() == self.partitions,
+            "{} of {} partitions were read",
+            all.len(),
+            self.partitions
+        );
+        all.into_iter().try_for_each(|((_, index), runs)| {
+            each_once(runs, self.end).with_context(|| format!("partition {index}"))
+        })
+    }
+}
+
+/// Makes the topics, and writes so many batches to each partition.
+fn fill(target: &Target, topics: &[Str], partitions: i32, batches: i32) -> anyhow::Result<()> {
+    topics.iter().try_for_each(|topic| create(target.address, topic, partitions))?;
+    let mut connection = target.connect()?;
+    // Idempotent, so that a request which is sent again moves no record from the offset that it names.
+    let request = InitProducerIdRequest { transactional_id: None, ..Default::default() };
+    let producer = insist(&mut connection, &request, 5, |it| it.error_code)?;
+    let timestamp = i64::try_from(std::time::UNIX_EPOCH.elapsed()?.as_millis())?;
+    let batch = |partition, first| {
+        let mut batch = BatchBuilder::new(0).producer(producer.producer_id, producer.producer_epoch, first);
+        for offset in first..first + BATCH_RECORDS {
+            let mut value = label(partition, offset.into()).to_vec();
+            value.resize(VALUE_BYTES, 0);
+            batch.push(Record { timestamp, value: Some(value.into()), ..Record::default() });
+        }
+        batch.build()
+    };
+    for topic in topics {
+        for first in (0..batches).map(|index| index * BATCH_RECORDS) {
+            produce(&mut connection, None, topic, (0..partitions).map(|partition| batch(partition, first)))?;
+        }
+    }
+    Ok(())
+}
+
+/// What the value of the record at this place begins with.
+fn label(partition: i32, offset: i64) -> [u8; 16] {
+    ((i128::from(partition) << 64) | i128::from(offset)).to_be_bytes()
+}
+
+/// Sends heartbeats sooner than the broker asks for them, so that no round waits for its intervals.
+fn form(groups: &mut [Group]) -> anyhow::Result<()> {
+    let end = Instant::now() + 2 * PATIENCE;
+    while let Some(group) = groups.iter().find(|group| !group.is_stable()) {
+        anyhow::ensure!(Instant::now() < end, "group {} does not become stable", group.name);
+        std::thread::sleep(JOIN_PACE);
+        for group in groups.iter_mut() {
+            let beat = if group.is_stable() { Member::stay } else { Member::heartbeat };
+            group.members.iter_mut().try_for_each(beat)?;
+        }
+    }
+    Ok(())
+}
+
+/// All members poll until all records have come. Returns the seconds until the last one did, and the broker's
+/// CPU-seconds until it was acknowledged.
+fn drain(target: &Target, groups: &mut [Group]) -> anyhow::Result<(f64, f64)> {
+    let (left, began) = (AtomicI64::new(groups.iter().map(Group::records).sum()), Instant::now());
+    let consume = |member: &mut Member| {
+        let mut last = Duration::ZERO;
+        while left.load(Ordering::Relaxed) > 0 {
+            anyhow::ensure!(began.elapsed() < 2 * PATIENCE, "{left:?} records have not come");
+            let count = member.poll()?;
+            if count > 0 {
+                last = began.elapsed();
+                left.fetch_sub(count, Ordering::Relaxed);
+            }
+        }
+        member.commit().map(|()| last)
+    };
+    let members = groups.iter_mut().flat_map(|group| &mut group.members).collect();
+    // The others are not to wait for the records of a member that has failed.
+    let (lasts, _, cpu) = target
+        .together(members, |member| consume(member).inspect_err(|_| left.store(0, Ordering::Relaxed)))?;
+    groups.iter().try_for_each(|group| group.check().with_context(|| format!("group {}", group.name)))?;
+    Ok((lasts.into_iter().max().unwrap_or_default().as_secs_f64(), cpu))
+}
+
+/// Fails unless the runs hold each offset below `end` once, and no other.
+fn each_once(mut runs: Vec<Range<i64>>, end: i64) -> anyhow::Result<()> {
+    runs.sort_by_key(|run| run.start);
+    let mut next = 0;
+    for run in runs {
+        anyhow::ensure!(run.start <= next, "offset {next} has not come");
+        anyhow::ensure!(run.start == next, "offset {} has come twice", run.start);
+        next = run.end;
+    }
+    anyhow::ensure!(next == end, "{next} of {end} records have come");
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_that_is_missing_or_doubled_fails_the_load() {
+        let fault = |runs: [Range<i64>; 2]| each_once(runs.into(), 9).err().map(|it| it.to_string());
+        assert_eq!(fault([4..9, 0..4]), None);
+        assert_eq!(fault([0..4, 5..9]).as_deref(), Some("offset 4 has not come"));
+        assert_eq!(fault([0..5, 4..8]).as_deref(), Some("offset 4 has come twice"));
+        assert_eq!(fault([0..4, 4..8]).as_deref(), Some("8 of 9 records have come"));
+    }
+}

@@ -72,6 +72,22 @@ class Broker:
         chosen = [version for version in self.versions(api) if versions is None or version in versions]
         return [self.ask(api, version, body(version) if callable(body) else body, label) for version in chosen]
 
+    def eventually(self, api: str, body: dict, ready: Callable[[dict], bool], label: str) -> dict:
+        """Asks in the highest version until the answer is the awaited one. Only that one is a step."""
+        version, answers = self.versions(api)[-1], []
+
+        def came() -> bool:
+            answers.append(self.main.exchange(api, version, body))
+            return ready(answers[-1])
+
+        self.until(came, label)
+        self.steps.append(Step(api, version, label, answers[-1]))
+        return answers[-1]
+
+    def note(self, label: str, **found: Any) -> None:
+        """What a scenario has worked out from answers that cannot be compared as they are."""
+        self.steps.append(Step("note", 0, label, found))
+
     def until(self, ready: Callable[[], bool], what: str, seconds: float = 20) -> None:
         """Waits outside the steps."""
         end = time.monotonic() + seconds

@@ -16,18 +16,20 @@ import codec
 from brokers import UNKNOWN_ID, UUID, Step
 from nodes import Node
 
-TEXTS = {"error_message", "batch_index_error_message", "documentation"}
+TEXTS = {"error_message", "batch_index_error_message", "acknowledge_error_message", "status_detail", "documentation"}
 IDS = {"token_id", "topic_id", "replica_directory_id", "voter_directory_id"}
 SESSIONS = {"session_id"}
 # Lists that come from hash maps of producers. Batches and aborted transactions have a producer too, and their order counts.
 BY_PRODUCER = {"active_producers", "markers"}
 # Access control entries, which have no key.
 ENTRIES = {"acls", "matching_acls"}
+# Names from hash sets.
+SETS = {"subscribed_topic_names", "source_topics", "repartition_sink_topics"}
 DAY_MS = 24 * 3600 * 1000
 # Fields that name an element of a list where the schema has no key, most telling first.
 NAMING = ("name", "topic", "topic_id", "topic_name", "resource_name", "group_id", "group", "partition_index", "partition",
           "member_id", "key", "broker_id", "node_id", "api_key", "index", "feature", "entity", "entity_type", "user",
-          "transactional_id")  # fmt: skip
+          "transactional_id", "subtopology_id", "user_endpoint")  # fmt: skip
 
 
 @dataclass
@@ -56,8 +58,10 @@ class Normal:
             value = sorted(value, key=lambda item: item["producer_id"])
         if isinstance(value, list) and name == "partitions" and all(isinstance(item, int) for item in value):
             value = sorted(value)
-        if isinstance(value, list) and name in ENTRIES:
+        if isinstance(value, list) and name in ENTRIES | SETS:
             value = sorted(value, key=str)
+        if isinstance(value, list) and name == "acquired_records":
+            value = joined(value)
         if isinstance(value, list):
             return ordered([self.of(inner, name) for inner in value])
         if isinstance(value, str):
@@ -110,6 +114,16 @@ def ordered(items: list) -> list:
         return items
     names = [name for name in NAMING if name in items[0]]
     return sorted(items, key=lambda item: json.dumps([item.get(name) for name in names], default=str)) if names else items
+
+
+def joined(ranges: list[dict]) -> list[dict]:
+    """Neighbours that were delivered equally often, as one: where a broker cuts them means nothing to a client."""
+    found: list[dict] = []
+    for one in ranges:
+        if found and (found[-1]["last_offset"] + 1, found[-1]["delivery_count"]) == (one["first_offset"], one["delivery_count"]):
+            one = one | {"first_offset": found.pop()["first_offset"]}
+        found.append(one)
+    return found
 
 
 def compare(apache: list[Step], ottla: list[Step], normals: tuple[Normal, Normal]) -> list[Difference]:

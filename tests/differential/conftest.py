@@ -20,11 +20,27 @@ SETTINGS = {
     "group.consumer.min.session.timeout.ms": "1000",
     "group.consumer.min.heartbeat.interval.ms": "100",
     "group.consumer.assignment.interval.ms": "0",
+    "share.coordinator.state.topic.num.partitions": "3",
+    "share.coordinator.state.topic.replication.factor": "1",
+    "share.coordinator.state.topic.min.isr": "1",
+    "group.share.min.record.lock.duration.ms": "1000",
+    "group.share.max.share.sessions": "20",
+    "group.streams.initial.rebalance.delay.ms": "0",
+    **{
+        f"group.{kind}.{key}": value
+        for kind in ("share", "streams")
+        for key, value in (
+            ("min.session.timeout.ms", "1000"),
+            ("min.heartbeat.interval.ms", "100"),
+            ("assignment.interval.ms", "0"),
+            ("max.size", "3"),
+        )
+    },
     # Batches carry a time of their own, that of a year ago.
     "log.retention.ms": "-1",
 }
 # Features that we do not serve yet; with them off Apache behaves as a cluster without them.
-WITHOUT = ("share.version", "streams.version", "eligible.leader.replicas.version")
+WITHOUT = ("eligible.leader.replicas.version",)
 
 
 def pytest_collection_modifyitems(items):

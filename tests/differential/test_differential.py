@@ -30,7 +30,7 @@ def test_same_answers_where_topics_are_made_on_use(making_topics, scenario):
     judge(making_topics, scenario)
 
 
-ACCESS = scenarios.all_of_them(("access", "tokens"))
+ACCESS = scenarios.all_of_them(("access", "access_to_groups", "tokens"))
 
 
 @pytest.mark.parametrize("scenario", [pytest.param(found, id=name) for name, found in ACCESS.items()])

@@ -15,6 +15,15 @@ MODULES = (
     "groups",
     "commits",
     "consumer_groups",
+    "share_state",
+    "share_groups",
+    "share_offsets",
+    "share_sessions",
+    "share_records",
+    "dead_letters",
+    "streams_groups",
+    "streams_topologies",
+    "kinds_of_groups",
     "configs",
     "client_metrics",
     "admin",
@@ -36,6 +45,7 @@ def all_of_them(modules: tuple[str, ...] = MODULES) -> dict[str, object]:
         found |= {f"{module}-{name}": value for name, value in getattr(imported, "MADE", {}).items()}
         for name, value in vars(imported).items():
             parameters = list(getattr(value, "__annotations__", {}).items())
-            if not name.startswith("_") and parameters[:1] == [("broker", Broker)] and len(parameters) == 2:
+            is_own = getattr(value, "__module__", None) == imported.__name__ and not name.startswith("_")
+            if is_own and parameters[:1] == [("broker", Broker)] and len(parameters) == 2:
                 found[f"{module}-{name}"] = value
     return found

@@ -2,45 +2,21 @@
 
 Members ask for `range`: what `uniform` gives to whom is each broker's own choice."""
 
-import functools
 import struct
 import time
 
 from brokers import Broker
 
+from .any_group import GROUP, AnyGroup, emptied
 from .groups import _heartbeat, _join, _leave, _sync
-from .setup import coordinator, create, fence, gone, settled
-
-GROUP, SET, DELETE = 32, 0, 1
+from .setup import create, fence, gone, settled
 
 
-def _emptied(scenario):
-    """Removes the members that a scenario leaves. Their sessions would end during a later one, on each broker at another step."""
-
-    def listed(broker: Broker) -> set[str]:
-        return {it["group_id"] for it in broker.main.exchange("ListGroups", 4, {})["groups"]}
-
-    @functools.wraps(scenario)
-    def run(broker: Broker) -> None:
-        coordinator(broker)
-        before = listed(broker)
-        scenario(broker)
-        for name in listed(broker) - before:
-            for api, version, field in (("ConsumerGroupDescribe", 1, "group_ids"), ("DescribeGroups", 5, "groups")):
-                members = broker.main.exchange(api, version, {field: [name]})["groups"][0]["members"]
-                if members:
-                    broker.main.exchange("LeaveGroup", 5, _leave(name, *((it["member_id"], None) for it in members)))
-
-    return run
-
-
-class _Group:
+class _Group(AnyGroup):
     """A group that reads a topic of its own name, with four partitions."""
 
     def __init__(self, broker: Broker, name: str):
-        coordinator(broker)
-        self.broker, self.name, self.topic_id = broker, name, create(broker, name, 4)
-        fence(broker)  # Apache Kafka's coordinators hear of a topic after its partitions.
+        super().__init__(broker, name, 4)
 
     def body(self, member: str, epoch: int, owned: list[int] | None = None, **more) -> dict:
         reads = owned and [{"topic_id": self.topic_id, "partitions": owned}]
@@ -70,24 +46,6 @@ class _Group:
     def described(self) -> dict:
         return self.broker.main.exchange("ConsumerGroupDescribe", 1, {"group_ids": [self.name]})["groups"][0]
 
-    def commit(self, member: str, epoch: int, partition: int, versions=None) -> None:
-        topic = {
-            "name": self.name,
-            "topic_id": self.topic_id,
-            "partitions": [{"partition_index": partition, "committed_offset": 1}],
-        }
-        body = {"group_id": self.name, "member_id": member, "generation_id_or_member_epoch": epoch, "topics": [topic]}
-        self.broker.each("OffsetCommit", body, f"{self.name}: {member[:6]} at {epoch} for {partition}", versions)
-
-    def configure(self, label: str, **configs: str | None) -> None:
-        rows = [
-            {"name": key.replace("_", "."), "value": value, "config_operation": SET if value else DELETE}
-            for key, value in configs.items()
-        ]
-        resource = {"resource_type": GROUP, "resource_name": self.name}
-        self.broker.ask("IncrementalAlterConfigs", None, {"resources": [resource | {"configs": rows}]}, label)
-        fence(self.broker)
-
     def topics(self, partitions: list[int] | None = None) -> bytes:
         """A list with the group's topic in the classic protocol; with its partitions, if given."""
         numbers = b"" if partitions is None else struct.pack(f">i{len(partitions)}i", len(partitions), *partitions)
@@ -112,7 +70,7 @@ class _Group:
         return member
 
 
-@_emptied
+@emptied
 def heartbeats_refused(broker: Broker) -> None:
     group = _Group(broker, "beats-refused")
     for version in broker.versions("ConsumerGroupHeartbeat"):
@@ -134,14 +92,14 @@ def heartbeats_refused(broker: Broker) -> None:
     broker.each("ConsumerGroupDescribe", {"group_ids": ["", "nothing", "nothing"]}, "of nothing")
 
 
-@_emptied
+@emptied
 def the_broker_names_a_member_of_version_0(broker: Broker) -> None:
     group = _Group(broker, "named")
     member = group.join("", version=0)["member_id"]
     broker.ask("ConsumerGroupHeartbeat", 0, group.body(member, 2), "named: it goes on")
 
 
-@_emptied
+@emptied
 def partitions_change_hands(broker: Broker) -> None:
     group = _Group(broker, "hands")
     group.join("a", rack_id="here")
@@ -163,7 +121,7 @@ def partitions_change_hands(broker: Broker) -> None:
     group.look("empty")
 
 
-@_emptied
+@emptied
 def subscriptions_and_topics_change(broker: Broker) -> None:
     group = _Group(broker, "changing")
     group.join("a", subscribed_topic_names=[])
@@ -185,7 +143,7 @@ def subscriptions_and_topics_change(broker: Broker) -> None:
     group.look("subscribed to nothing")
 
 
-@_emptied
+@emptied
 def expressions(broker: Broker) -> None:
     group = _Group(broker, "matched-one")
     create(broker, "matched-two")
@@ -200,7 +158,7 @@ def expressions(broker: Broker) -> None:
     group.look("by expression")
 
 
-@_emptied
+@emptied
 def static_members(broker: Broker) -> None:
     group = _Group(broker, "static-consumers")
     group.join("a", instance_id="i")
@@ -218,7 +176,7 @@ def static_members(broker: Broker) -> None:
     group.look("gone")
 
 
-@_emptied
+@emptied
 def offsets_by_member_epoch(broker: Broker) -> None:
     group = _Group(broker, "member-epochs").two()
     for member, epoch, partition in (("a", 3, 0), ("a", 3, 2), ("a", 2, 0), ("a", 2, 2), ("a", 1, 0), ("a", 4, 0), ("b", 2, 2)):
@@ -230,7 +188,7 @@ def offsets_by_member_epoch(broker: Broker) -> None:
         broker.each("OffsetFetch", {"groups": [asked]}, f"fetched by {member} at {epoch}", range(9, 99))
 
 
-@_emptied
+@emptied
 def administered(broker: Broker) -> None:
     group = _Group(broker, "run-by-admins").two()
     group.commit("a", 3, 0, [9])
@@ -246,7 +204,7 @@ def administered(broker: Broker) -> None:
         group.beat("b", -1)
 
 
-@_emptied
+@emptied
 def members_that_miss_their_time(broker: Broker) -> None:
     group = _Group(broker, "late")
     group.join("a", rebalance_timeout_ms=200)
@@ -262,7 +220,7 @@ def members_that_miss_their_time(broker: Broker) -> None:
     group.look("all are fenced")
 
 
-@_emptied
+@emptied
 def configs_of_a_group(broker: Broker) -> None:
     group = _Group(broker, "configured")
     resource = {"resource_type": GROUP, "resource_name": group.name}
@@ -280,7 +238,7 @@ def configs_of_a_group(broker: Broker) -> None:
     broker.each("DescribeConfigs", {"resources": [resource]}, "replaced")
 
 
-@_emptied
+@emptied
 def a_classic_group_goes_up_and_down(broker: Broker) -> None:
     group = _Group(broker, "up-and-down")
     member = group.classic_founder()
@@ -306,7 +264,7 @@ def a_classic_group_goes_up_and_down(broker: Broker) -> None:
     group.look("downgraded")
 
 
-@_emptied
+@emptied
 def classic_members_join_a_consumer_group(broker: Broker) -> None:
     group = _Group(broker, "joined-late")
     group.join("a")
@@ -328,7 +286,7 @@ def classic_members_join_a_consumer_group(broker: Broker) -> None:
     group.look("classic again")
 
 
-@_emptied
+@emptied
 def groups_that_stay_classic(broker: Broker) -> None:
     group = _Group(broker, "with-user-data")
     group.classic_founder(b"tasks")
@@ -339,7 +297,7 @@ def groups_that_stay_classic(broker: Broker) -> None:
     other.join("a")
 
 
-@_emptied
+@emptied
 def joins_and_full_heartbeats_again_in_every_state(broker: Broker) -> None:
     group = _Group(broker, "repeated")
     full = {"rebalance_timeout_ms": 30000, "subscribed_topic_names": [group.name]}
@@ -359,7 +317,7 @@ def joins_and_full_heartbeats_again_in_every_state(broker: Broker) -> None:
     group.look("all have joined again")
 
 
-@_emptied
+@emptied
 def a_static_member_changes_its_protocol(broker: Broker) -> None:
     group = _Group(broker, "static-both")
     group.join("a", instance_id="i")
@@ -375,7 +333,7 @@ def a_static_member_changes_its_protocol(broker: Broker) -> None:
     group.look("the new protocol replaces a classic member at once")
 
 
-@_emptied
+@emptied
 def a_group_goes_up_while_it_rebalances(broker: Broker) -> None:
     group = _Group(broker, "up-in-a-rebalance")
     member = group.classic_founder()

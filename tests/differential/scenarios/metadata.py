@@ -97,9 +97,9 @@ def quorum(broker: Broker) -> None:
 
 def find_coordinator(broker: Broker) -> None:
     # The first one makes the topic; what it is told meanwhile depends on the time.
-    from .setup import coordinator
+    from .setup import coordinators
 
-    coordinator(broker)
+    coordinators(broker)
     for key in ("g", "", "x" * 300):
         broker.each("FindCoordinator", {"key": key, "coordinator_keys": [key]}, f"key {key[:20]!r}")
     broker.each("FindCoordinator", {"key": None, "coordinator_keys": [None]}, "null key")

@@ -11,7 +11,7 @@ from brokers import PATIENCE, UNKNOWN_ID, Broker
 from codec import NUMBERS, Field
 
 from .producer import FOREIGN
-from .setup import coordinators, create, fill
+from .setup import coordinators, create, fence, fill
 
 # What a broker would wait for, or what the odd value makes it wait for.
 WAITS = {"max_wait_ms", "min_bytes", "timeout_ms", "rebalance_timeout_ms", "session_timeout_ms"}
@@ -32,6 +32,18 @@ def requests(topic: str, made: str, group: str) -> dict[str, Any]:
     entity = [{"entity_type": "user", "entity_name": "u"}]
     nobody = {"transactional_id": "never seen", "producer_id": FOREIGN, "producer_epoch": 3}
     added = nobody | {"topics": [{"name": topic, "partitions": [0]}]}
+    shared = {"group_id": f"{group}-shared"}
+    session = shared | {"member_id": "m", "share_session_epoch": 7}
+    accepted = {
+        "partition_index": 0,
+        "acknowledgement_batches": [{"first_offset": 0, "last_offset": 0, "acknowledge_types": [1]}],
+    }
+    state_batch = {"first_offset": 4, "last_offset": 5, "delivery_state": 2, "delivery_count": 1}
+    tasks = [{"subtopology_id": "0", "partitions": [0]}]
+
+    def state(**fields: Any) -> dict:
+        return shared | {"topics": [{"topic_id": made, "partitions": [{"partition": 0} | fields]}]}
+
     return {
         "CreateDelegationToken": {"renewers": [{"principal_type": "Group", "principal_name": "none"}], "max_lifetime_ms": -1},
         "RenewDelegationToken": {"hmac": b"none", "renew_period_ms": 1000},
@@ -96,6 +108,26 @@ def requests(topic: str, made: str, group: str) -> dict[str, Any]:
         "ListConfigResources": {"resource_types": [2]},
         "GetTelemetrySubscriptions": {},
         "UnregisterController": {"controller_id": 99},
+        "ShareGroupHeartbeat": shared | {"member_id": "m", "member_epoch": 7, "subscribed_topic_names": [topic]},
+        "ShareGroupDescribe": {"group_ids": [shared["group_id"]]},
+        "ShareFetch": session | {"max_records": 1, "batch_size": 1, "topics": [{"topic_id": made, "partitions": [accepted]}]},
+        "ShareAcknowledge": session | {"topics": [{"topic_id": made, "partitions": [accepted]}]},
+        "AlterShareGroupOffsets": shared | {"topics": [{"topic_name": topic, "partitions": [{"partition_index": 0, "start_offset": 1}]}]},
+        "DescribeShareGroupOffsets": {"groups": [shared | {"topics": [{"topic_name": topic, "partitions": [0]}]}]},
+        "DeleteShareGroupOffsets": shared | {"topics": [{"topic_name": topic}]},
+        "InitializeShareGroupState": state(state_epoch=9, start_offset=2),
+        "WriteShareGroupState": state(state_epoch=9, start_offset=3, delivery_complete_count=2, state_batches=[state_batch]),
+        "ReadShareGroupState": state(),
+        "ReadShareGroupStateSummary": state(),
+        "DeleteShareGroupState": state(),
+        "StreamsGroupHeartbeat": {
+            "group_id": f"{group}-streams", "member_id": "m", "member_epoch": 7,
+            "active_tasks": tasks, "standby_tasks": [], "warmup_tasks": [],
+        },
+        "StreamsGroupDescribe": {"group_ids": [f"{group}-streams"]},
+        "StreamsGroupTopologyDescriptionUpdate": {
+            "group_id": f"{group}-streams", "member_id": "m", "topology_description": {"subtopologies": [{"subtopology_id": "0"}]},
+        },
     }  # fmt: skip
 
 
@@ -139,7 +171,8 @@ def _odd(field: Field, value: Any) -> Iterator[Any]:
 
 
 def _shown(value: Any) -> str:
-    text = repr(value)
+    # Labels are the same for both brokers, ids are not.
+    text = re.sub(r"'topic_id': '[\w-]+'", "'topic_id': …", repr(value))
     return text if len(text) < 30 else f"{text[:20]}… of {len(text)}"
 
 
@@ -149,7 +182,12 @@ def _one_field_odd(api: str) -> Callable[[Broker], None]:
         topic = f"mutated-{api}"
         made = create(broker, topic, 2)
         fill(broker, topic)
-        right = requests(topic, made, topic)[api]
+        table = requests(topic, made, topic)
+        right = table[api]
+        if "Share" in api:
+            # Without a group and its state most of these would be refused before the odd field is looked at.
+            fence(broker)
+            broker.ask("AlterShareGroupOffsets", None, table["AlterShareGroupOffsets"], "set up")
         versions = broker.versions(api)
         last = []
         for version in dict.fromkeys([*versions[:1], *versions[-1:]]):

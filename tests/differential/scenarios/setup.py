@@ -96,8 +96,24 @@ def coordinator(broker: Broker, group: str = "g") -> None:
     broker.until(ready, "the coordinator", 40)
 
 
+def share_coordinators(broker: Broker, seconds: float = 40) -> None:
+    """Until the state of share partitions is served. Each of the three partitions lives with a coordinator of its own."""
+    unknown_topic = 3
+    asked = {"group_id": "g", "topics": [{"topic_id": UNKNOWN_ID, "partitions": [{"partition": index} for index in range(3)]}]}
+
+    def ready() -> bool:
+        with broker.connection() as asking:
+            found = asking.exchange("FindCoordinator", 6, {"key_type": 2, "coordinator_keys": [f"g:{UNKNOWN_ID}:0"]})
+            if found["coordinators"][0]["error_code"]:
+                return False
+            states = asking.exchange("ReadShareGroupStateSummary", 0, asked)["results"][0]["partitions"]
+            return all(state["error_code"] == unknown_topic for state in states)
+
+    broker.until(ready, "the coordinators of share partitions", seconds)
+
+
 def coordinators(broker: Broker, seconds: float = 40) -> None:
-    """Until groups and transactions are served. Each of the three names lives in a partition of its own."""
+    """Until groups, transactions and share partitions are served. Each of the three names lives in a partition of its own."""
     not_found = 105
 
     def ready() -> bool:
@@ -111,3 +127,4 @@ def coordinators(broker: Broker, seconds: float = 40) -> None:
     for group in "abc":
         coordinator(broker, group)
     broker.until(ready, "the coordinators of transactions", seconds)
+    share_coordinators(broker, seconds)

@@ -54,7 +54,8 @@ pub struct Options {
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u64).range(1..=3_600))]
     pub seconds: u64,
     /// How many of the 100 topics of 10 partitions each of the 100 share groups reads
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u16).range(1..=i64::from(share::TOPICS)))]
+    #[arg(long, default_value_t = 10)]
+    #[arg(value_parser = clap::value_parser!(u16).range(1..=i64::from(share::TOPICS)))]
     pub share_topics: u16,
     /// Directory for the data
     #[arg(long, default_value = "target/bench-data")]

@@ -43,6 +43,8 @@ pub(super) struct Member {
     session_epoch: i32,
     in_session: BTreeSet<Partition>,
     unacknowledged: Offsets,
+    /// When the fetch was sent that has brought them. A broker that is too slow lets their locks expire.
+    asked: Instant,
     /// All that it has been given.
     pub(super) received: Offsets,
 }
@@ -62,6 +64,7 @@ impl Member {
             session_epoch: 0,
             in_session: BTreeSet::new(),
             unacknowledged: Offsets::new(),
+            asked: Instant::now(),
             received: Offsets::new(),
         })
     }
@@ -93,13 +96,14 @@ impl Member {
     /// Fetches once, and thereby accepts what the fetch before has brought. Returns how many records came.
     pub(super) fn poll(&mut self) -> anyhow::Result<i64> {
         self.stay()?;
-        let request = self.next_fetch();
+        let (request, before) = (self.next_fetch(), std::mem::replace(&mut self.asked, Instant::now()));
         let answer = self.leader.call(&request, VERSION)?;
         succeeded("fetch", answer.error_code)?;
         let mut count = 0;
         for topic in answer.responses {
             for data in topic.partitions {
-                succeeded("acknowledgement", data.acknowledge_error_code)?;
+                succeeded("acknowledgement", data.acknowledge_error_code)
+                    .with_context(|| format!("records that were asked for {:.1?} ago", before.elapsed()))?;
                 if !ErrorCode::try_from(data.error_code).is_ok_and(|code| code.is_retriable()) {
                     succeeded("fetch of a partition", data.error_code)?;
                 }

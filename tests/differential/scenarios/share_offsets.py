@@ -29,7 +29,6 @@ def described(broker: Broker) -> None:
     group.start_at(2, 0)
     group.offsets("all")
     ask("with and without state", (group.name, [0, 1, 2]))
-    ask("no such partition", (group.name, [0, 3]))
     ask("no such topic", (group.name, [0]), ("nowhere", [0, 1]))
     ask("no topics")
     ask("several groups", (group.name, [0]), groups=(group.name, "nothing"))

@@ -16,6 +16,9 @@ def _tried(broker: Broker, group: str, label: str, body: dict) -> None:
     for _ in range(2):
         broker.ask(HEARTBEAT, None, body | {"group_id": group}, label)
     broker.ask("StreamsGroupDescribe", None, {"group_ids": [group]}, label)
+    # Where only one broker has made the group, later lists would differ.
+    broker.main.exchange(HEARTBEAT, 1, {"group_id": group, "member_id": body["member_id"] or "a", "member_epoch": -1})
+    broker.main.exchange("DeleteGroups", 2, {"groups_names": [group]})
 
 
 def _internal(*names: str, **more) -> list[dict]:

@@ -28,6 +28,8 @@ pub mod group;
 pub mod net;
 #[expect(clippy::disallowed_methods, reason = "starts and stops all tasks")]
 pub mod node;
+#[expect(clippy::disallowed_methods, reason = "a task sends what waits")]
+mod outbox;
 pub mod partition;
 mod pattern;
 pub mod quota;
@@ -35,6 +37,9 @@ pub mod replication;
 pub mod request;
 #[expect(clippy::disallowed_methods, reason = "reads keys, and asks token providers")]
 pub mod security;
+pub mod share;
+#[expect(clippy::disallowed_methods, reason = "stores states, sends dead letters, and waits")]
+pub mod sharing;
 #[expect(clippy::disallowed_methods, reason = "a task waits for signals")]
 pub mod signals;
 #[cfg(test)]

@@ -101,7 +101,7 @@ async fn features_go_up_and_down_only_where_nothing_is_lost() {
         ("metadata.version", 29, 2, "4.4-IV2 to 4.2-IV1"),
         ("metadata.version", 29, 3, "Unsafe"),
         ("metadata.version", -1, 1, "less than 0"),
-        ("share.version", 1, 1, "share.version"),
+        ("share.version", 3, 1, "share.version"),
         ("nonsense", 1, 1, "nonsense"),
         ("kraft.version", 0, 2, "downgrade"),
         ("metadata.version", 33, 9, "upgrade type"),

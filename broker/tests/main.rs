@@ -39,4 +39,5 @@ mod pipelining;
 mod produce_fetch;
 mod quotas;
 mod restart;
+mod share_groups;
 mod transactions;

@@ -68,8 +68,7 @@ def test_a_group_changes_its_protocol_member_by_member_and_back(bootstrap, admin
     load = Load(bootstrap, name, PARTITIONS)
     for settings, expected in ((CONSUMER, "CONSUMER"), (CONSUMER, "CONSUMER"), (classic, "CONSUMER"), (classic, "CLASSIC")):
         everybody.append(Reader(bootstrap, name, name, settings))
-        # A classic member that is an epoch behind would lose its partitions when the group turns classic.
-        until("an even share", lambda: [len(it.partitions) for it in everybody[-3:]] == [2, 2, 2])
+        until_shared(everybody[-3:], PARTITIONS)
         everybody[-3].leave()
         until_shared(everybody[-2:], PARTITIONS)
         assert kind(admin, name) == expected

@@ -85,7 +85,9 @@ pub(crate) fn range(api: ApiKey) -> ApiVersion {
 }
 
 fn supported(version: i16) -> Vec<SupportedFeatureKey> {
-    features::advertised()
+    features::SUPPORTED
+        .iter()
+        .copied()
         .filter(|feature| version > FEATURES_FROM_ZERO_AFTER || feature.min > 0)
         .map(|feature| SupportedFeatureKey {
             name: Str::from_static(feature.name),

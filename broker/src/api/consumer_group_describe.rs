@@ -3,80 +3,51 @@
 
 use std::sync::Arc;
 
-use futures::future::join_all;
 use ottla_quorum::MetadataImage;
+use ottla_wire::Str;
 use ottla_wire::messages::consumer_group_describe_response::{
     Assignment, DescribedGroup, Member as DescribedMember, TopicPartitions,
 };
 use ottla_wire::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeResponse};
-use ottla_wire::{ErrorCode, Str};
 
-use super::consumer_group_heartbeat::is_served;
-use super::operations::of_group;
-use super::{RequestContext, repeats};
+use super::RequestContext;
+use super::modern_groups::{Refused, describe_all};
 use crate::broker::Broker;
-use crate::group::consumer::{ConsumerGroup, Limits, Member, Partitions, Refusal, by_topic};
-use crate::group::record::owned;
-use crate::security::{Operation, Resource};
+use crate::group::consumer::{ConsumerGroup, Member, OwnLimits};
+use crate::group::modern::{Partitions, by_topic};
 
 /// The types of members.
 const CLASSIC: i8 = 0;
 const CONSUMER: i8 = 1;
 
-/// Describes consumer groups that this broker coordinates. Refusals for lack of rights come first.
+/// Describes consumer groups that this broker coordinates.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
-    mut request: ConsumerGroupDescribeRequest,
+    request: ConsumerGroupDescribeRequest,
 ) -> ConsumerGroupDescribeResponse {
-    repeats::bound(&mut request.group_ids, |group| Some(group.clone()));
-    let described = request.group_ids.iter().map(async |id| {
-        let described = describe(broker, context, id).await.unwrap_or_else(|error| refusal(error, None));
-        DescribedGroup { group_id: id.clone(), ..described }
-    });
-    let mut groups = join_all(described).await;
-    groups.sort_by_key(|group| group.error_code != ErrorCode::GroupAuthorizationFailed.code());
-    if request.include_authorized_operations {
-        for group in groups.iter_mut().filter(|group| group.error_code == 0) {
-            group.authorized_operations = of_group(broker, context, &group.group_id);
-        }
-    }
-    ConsumerGroupDescribeResponse { groups, ..Default::default() }
-}
-
-async fn describe(
-    broker: &Broker,
-    context: &RequestContext,
-    group: &Str,
-) -> Result<DescribedGroup, ErrorCode> {
-    if !is_served(broker) {
-        return Err(ErrorCode::UnsupportedVersion);
-    }
-    if !broker.allows(context, Operation::Describe, Resource::Group(group)) {
-        return Err(ErrorCode::GroupAuthorizationFailed);
-    }
-    if group.is_empty() {
-        return Err(ErrorCode::InvalidGroupId);
-    }
-    let id = owned(group);
-    let found = broker
-        .groups
-        .ask(group, move |shard, turn, reply| reply.send(Ok(shard.describe_consumers(&id, turn))));
-    let described = match found.await? {
-        Ok((group, limits)) => described(&group, &limits, &broker.image()),
-        Err(Refusal(error, why)) => return Ok(refusal(error, Some(why.into()))),
+    let describe = |group: &ConsumerGroup| {
+        let described = described(group, &OwnLimits::of(&broker.config), &broker.image());
+        let assignments = described.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
+        let topics =
+            assignments.flat_map(|it| &it.topic_partitions).map(|it| it.topic_name.clone()).collect();
+        (described, topics)
     };
-    let assignments = described.members.iter().flat_map(|it| [&it.assignment, &it.target_assignment]);
-    let topics: std::collections::BTreeSet<_> =
-        assignments.flat_map(|it| &it.topic_partitions).map(|topic| &topic.topic_name).collect();
-    if topics.into_iter().all(|name| broker.allows(context, Operation::Describe, Resource::Topic(name))) {
-        return Ok(described);
-    }
-    let why = Str::from_static("The group reads a topic that the client may not describe.");
-    Ok(refusal(ErrorCode::TopicAuthorizationFailed, Some(why)))
+    let row = |(group_id, found)| match found {
+        Ok((described, authorized_operations)) => {
+            DescribedGroup { group_id, authorized_operations, ..described }
+        }
+        Err(Refused(error, error_message)) => {
+            DescribedGroup { group_id, error_code: error.code(), error_message, ..Default::default() }
+        }
+    };
+    let all =
+        describe_all(broker, context, (request.group_ids, request.include_authorized_operations), describe)
+            .await;
+    ConsumerGroupDescribeResponse { groups: all.into_iter().map(row).collect(), ..Default::default() }
 }
 
-fn described(group: &ConsumerGroup, limits: &Limits, image: &MetadataImage) -> DescribedGroup {
+fn described(group: &ConsumerGroup, limits: &OwnLimits, image: &MetadataImage) -> DescribedGroup {
     let member = |(id, member): (&Str, &Arc<Member>)| {
         let current = group.current(id);
         DescribedMember {
@@ -114,8 +85,4 @@ fn assignment(partitions: &Partitions, image: &MetadataImage) -> Assignment {
         topic_partitions: by_topic(partitions).into_iter().filter_map(named).collect(),
         ..Default::default()
     }
-}
-
-fn refusal(error: ErrorCode, error_message: Option<Str>) -> DescribedGroup {
-    DescribedGroup { error_code: error.code(), error_message, ..Default::default() }
 }

@@ -2,17 +2,17 @@
 
 use std::sync::Arc;
 
-use ottla_quorum::features::GROUP_VERSION;
 use ottla_wire::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use ottla_wire::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
+use super::modern_groups::{Refused, admit, check_fields, check_topics, is_blank};
 use crate::blocking;
 use crate::broker::Broker;
-use crate::group::consumer::{
-    AWAY_EPOCH, Beat, Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, MayDescribe, NodeLimits, Partitions, Refusal,
-    by_topic,
+use crate::group::consumer::{Consumer, Heartbeat, MayDescribe, OwnLimits};
+use crate::group::modern::{
+    AWAY_EPOCH, Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, Refusal, TopicPartition, by_topic,
 };
 use crate::group::record::owned;
 use crate::pattern::Pattern;
@@ -31,55 +31,38 @@ pub async fn handle(
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     match beat(broker, context, &request).await {
-        Ok(Ok(beat)) => response(beat),
-        Ok(Err(Refusal(error, why))) => refusal(error, Some(why.into())),
-        Err(error) => refusal(error, None),
+        Ok(beat) => response(beat),
+        Err(Refused(error, error_message)) => {
+            ConsumerGroupHeartbeatResponse { error_code: error.code(), error_message, ..Default::default() }
+        }
     }
-}
-
-/// Whether the cluster's `group.version` and this broker's `group.coordinator.rebalance.protocols` allow
-/// consumer groups.
-pub(super) fn is_served(broker: &Broker) -> bool {
-    broker.config.group.consumer.is_enabled && broker.image().features.level(GROUP_VERSION) > 0
 }
 
 async fn beat(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: &ConsumerGroupHeartbeatRequest,
-) -> Result<Result<Beat, Refusal>, ErrorCode> {
-    if !is_served(broker) {
-        return Err(ErrorCode::UnsupportedVersion);
-    }
-    if !broker.allows(context, Operation::Read, Resource::Group(&request.group_id)) {
-        return Err(ErrorCode::GroupAuthorizationFailed);
-    }
-    let mut topics = request.subscribed_topic_names.iter().flatten();
-    if !topics.all(|name| broker.allows(context, Operation::Describe, Resource::Topic(name))) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
-    }
-    if let Err(refusal) =
-        check_fields(request, context.api_version).and_then(|()| check_assignor(broker, request))
-    {
-        return Ok(Err(refusal));
-    }
+) -> Result<Beat<TopicPartition>, Refused> {
+    admit::<Consumer>(broker, context, Operation::Read, &request.group_id)?;
+    check_topics(broker, context, request.subscribed_topic_names.iter().flatten())?;
+    check(request, context.api_version)?;
+    check_assignor(broker, request)?;
     let mut heartbeat = heartbeat(context, request)?;
     heartbeat.expression_fault = fault_of(heartbeat.expression.clone()).await?;
     heartbeat.may_describe = Some(rights_of(broker, context));
     let id = owned(&request.group_id);
 
-    broker
+    Ok(broker
         .groups
         .decide(&request.group_id, move |shard, turn| Ok(shard.consumer_heartbeat(&id, heartbeat, turn)))
-        .await
+        .await??)
 }
 
-fn check_fields(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), Refusal> {
-    let is_blank = |text: &Str| text.chars().all(|it| it <= ' ');
+fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), Refused> {
     let (epoch, joins) = (request.member_epoch, request.member_epoch == JOIN_EPOCH);
     let needs_id = version >= OWN_MEMBER_ID || epoch > JOIN_EPOCH || epoch == LEAVE_EPOCH;
     let subscribes = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
-    let faults = [
+    check_fields([
         (needs_id && is_blank(&request.member_id), "MemberId is empty."),
         (is_blank(&request.group_id), "GroupId is empty."),
         (request.instance_id.as_ref().is_some_and(is_blank), "InstanceId is empty."),
@@ -95,14 +78,12 @@ fn check_fields(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result
         (joins && !subscribes, "A member that joins needs SubscribedTopicNames or a SubscribedTopicRegex."),
         (epoch == AWAY_EPOCH && request.instance_id.is_none(), "MemberEpoch -2 needs an InstanceId."),
         (epoch < AWAY_EPOCH, "MemberEpoch is below -2."),
-    ];
-    let fault = faults.into_iter().find(|(is_there, _)| *is_there);
-    fault.map_or(Ok(()), |(_, why)| Err(Refusal(ErrorCode::InvalidRequest, why.to_owned())))
+    ])
 }
 
 fn check_assignor(broker: &Broker, request: &ConsumerGroupHeartbeatRequest) -> Result<(), Refusal> {
     let Some(asked) = request.server_assignor.as_deref() else { return Ok(()) };
-    let served: Vec<&str> = NodeLimits::of(&broker.config).usual.assignors().map(|it| it.name()).collect();
+    let served: Vec<&str> = OwnLimits::of(&broker.config).assignors().map(|it| it.name()).collect();
     let why = || format!("The assignor {asked} is not served. Choose one of: {}.", served.join(", "));
     if served.contains(&asked) { Ok(()) } else { Err(Refusal(ErrorCode::UnsupportedAssignor, why())) }
 }
@@ -150,7 +131,7 @@ fn rights_of(broker: &Broker, context: &RequestContext) -> MayDescribe {
     Box::new(move |topic| node.would_allow(&context, Operation::Describe, Resource::Topic(topic)))
 }
 
-fn response(beat: Beat) -> ConsumerGroupHeartbeatResponse {
+fn response(beat: Beat<TopicPartition>) -> ConsumerGroupHeartbeatResponse {
     let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions, ..Default::default() };
     let assignment = |assigned: Partitions| Assignment {
         topic_partitions: by_topic(&assigned).into_iter().map(topic).collect(),
@@ -163,8 +144,4 @@ fn response(beat: Beat) -> ConsumerGroupHeartbeatResponse {
         assignment: beat.assignment.map(assignment),
         ..Default::default()
     }
-}
-
-fn refusal(error: ErrorCode, error_message: Option<Str>) -> ConsumerGroupHeartbeatResponse {
-    ConsumerGroupHeartbeatResponse { error_code: error.code(), error_message, ..Default::default() }
 }

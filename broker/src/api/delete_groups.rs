@@ -13,7 +13,7 @@ use crate::broker::Broker;
 use crate::group::record::owned;
 use crate::security::{Operation, Resource};
 
-/// Deletes groups without members, and their committed offsets.
+/// Deletes groups without members, and their committed offsets. A share group's states go first.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -33,6 +33,13 @@ async fn delete(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -> 
     if !broker.allows(context, Operation::Delete, Resource::Group(group)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
-    let id = owned(group);
-    broker.groups.decide(group, move |shard, turn| shard.delete(&id, turn)).await
+    let (id, again) = (owned(group), owned(group));
+    let states =
+        broker.groups.decide(group, move |shard, turn| match shard.delete_share_offsets(&id, None, turn) {
+            Ok(states) if !states.is_empty() => Ok(Some(states)),
+            _ => shard.delete(&id, turn).map(|()| None),
+        });
+    let Some(states) = states.await? else { return Ok(()) };
+    broker.sharing.persister.delete(&again, &states).await.into_values().collect::<Result<(), _>>()?;
+    broker.groups.decide(group, move |shard, turn| shard.delete(&again, turn)).await
 }

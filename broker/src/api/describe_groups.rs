@@ -43,11 +43,7 @@ async fn describe(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -
     let id = owned(group);
     let described = broker.groups.ask(group, move |shard, turn, reply| {
         let why = || {
-            if shard.replicated_consumers(&id, turn).is_some() {
-                "is not a classic group"
-            } else {
-                "not found"
-            }
+            if shard.has_group(&id) { "is not a classic group" } else { "not found" }
         };
         reply.send(Ok(shard.describe(&id, turn).ok_or_else(why)));
     });

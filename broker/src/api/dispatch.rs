@@ -10,7 +10,7 @@ use crate::broker::Broker;
 use crate::net::{Answer, ConnectionContext, Frame, Handling, Resources, Service, timed};
 
 /// Throttles the client for the time that its request took, and says so in the response. `silently` is for
-/// responses without a field for it. Fetch does all this `itself`; markers are never throttled.
+/// responses without a field for it. Fetch does all this `itself`; markers and share states are never throttled.
 macro_rules! throttled {
     ($call:ident, $broker:ident, $response:ident, $spent:ident, itself) => {
         let _ = $spent;
@@ -110,6 +110,21 @@ apis! {
     PushTelemetry: PushTelemetryRequest => push_telemetry,
     DescribeTopicPartitions: DescribeTopicPartitionsRequest => describe_topic_partitions,
     ListConfigResources: ListConfigResourcesRequest => list_config_resources,
+    ShareGroupHeartbeat: ShareGroupHeartbeatRequest => share_group_heartbeat,
+    ShareGroupDescribe: ShareGroupDescribeRequest => share_group_describe,
+    ShareFetch: ShareFetchRequest => share_fetch,
+    ShareAcknowledge: ShareAcknowledgeRequest => share_acknowledge,
+    InitializeShareGroupState: InitializeShareGroupStateRequest => share_group_state itself,
+    ReadShareGroupState: ReadShareGroupStateRequest => share_group_state itself,
+    WriteShareGroupState: WriteShareGroupStateRequest => share_group_state itself,
+    DeleteShareGroupState: DeleteShareGroupStateRequest => share_group_state itself,
+    ReadShareGroupStateSummary: ReadShareGroupStateSummaryRequest => share_group_state itself,
+    StreamsGroupHeartbeat: StreamsGroupHeartbeatRequest => streams_group_heartbeat,
+    StreamsGroupDescribe: StreamsGroupDescribeRequest => streams_group_describe,
+    DescribeShareGroupOffsets: DescribeShareGroupOffsetsRequest => describe_share_group_offsets,
+    AlterShareGroupOffsets: AlterShareGroupOffsetsRequest => alter_share_group_offsets,
+    DeleteShareGroupOffsets: DeleteShareGroupOffsetsRequest => delete_share_group_offsets,
+    StreamsGroupTopologyDescriptionUpdate: StreamsGroupTopologyDescriptionUpdateRequest => streams_group_topology_description_update,
 }
 
 impl Service for Broker {

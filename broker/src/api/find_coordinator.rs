@@ -1,4 +1,4 @@
-//! FindCoordinator (10): which broker coordinates a group or a transactional id.
+//! FindCoordinator (10): which broker coordinates a group, a transactional id or the state of a share partition.
 
 use std::sync::Arc;
 
@@ -11,12 +11,16 @@ use super::RequestContext;
 use crate::broker::Broker;
 use crate::coordinator::{self, Machine, create_internal_topic};
 use crate::security::{Operation, Resource};
+use crate::share::Key;
 
 /// From this version on, a request may have many keys.
 const MANY_KEYS: i16 = 4;
 
 const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
+const SHARE_STATE: i8 = 2;
+/// From this version on, there is that kind of key.
+const SHARE_STATES_FROM: i16 = 6;
 
 /// The message that Kafka gives for success.
 const NO_ERROR: &str = "NONE";
@@ -28,7 +32,7 @@ struct Node {
     port: i32,
 }
 
-/// Finds the coordinators of groups or of transactional ids.
+/// Finds the coordinator of each key.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
@@ -74,6 +78,13 @@ async fn find(
                 return Err(ErrorCode::TransactionalIdAuthorizationFailed);
             }
             leader(broker, context, &broker.transactions, key).await
+        }
+        SHARE_STATE if context.api_version >= SHARE_STATES_FROM => {
+            if !broker.allows(context, Operation::ClusterAction, Resource::Cluster) {
+                return Err(ErrorCode::ClusterAuthorizationFailed);
+            }
+            let key = Key::parse(key).ok_or(ErrorCode::InvalidRequest)?;
+            leader(broker, context, broker.share_states(), &key.to_string()).await
         }
         _ => Err(ErrorCode::InvalidRequest),
     }

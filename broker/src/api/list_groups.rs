@@ -35,7 +35,7 @@ fn filter(request: &ListGroupsRequest) -> ListFilter {
         states: request
             .states_filter
             .iter()
-            .map(|state| state.to_ascii_lowercase().trim().to_owned())
+            .map(|state| state.to_ascii_lowercase().trim().replace("not_ready", "notready"))
             .collect(),
         types: request.types_filter.iter().map(|name| name.to_ascii_lowercase()).collect(),
     }

@@ -1,5 +1,6 @@
 //! What request handlers share, and this broker as a member of its cluster. [`crate::node`] puts it together.
 
+mod attempts;
 pub(crate) mod departed;
 pub(crate) mod lifecycle;
 pub(crate) mod member;
@@ -13,6 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use ottla_quorum::features::SHARE_VERSION;
 use ottla_quorum::image::MetadataImage;
 use ottla_wire::ErrorCode;
 use tokio::sync::watch;
@@ -29,9 +31,12 @@ use crate::group::shard::{Shard, deleted_topics};
 use crate::net::{ConnectionLimits, Resources};
 use crate::partition::{Partition, Partitions};
 use crate::replication::{Connections, Replication};
+use crate::share::ShareState;
+use crate::sharing::Sharing;
 use crate::transaction::Transactions;
 use crate::transaction_links::{Markers, Verifier};
 
+pub use attempts::Attempts;
 pub use departed::Departed;
 pub use lifecycle::Lifecycle;
 pub use node_context::NodeContext;
@@ -72,6 +77,10 @@ pub struct Broker {
     pub groups: Coordinator<Shard>,
     /// The transactions that this broker coordinates.
     pub transactions: Coordinator<Transactions>,
+    /// Share groups on the partitions that this broker leads, and the states that it coordinates.
+    pub sharing: Arc<Sharing>,
+    /// Topics of streams groups that were asked for a moment ago.
+    pub stream_topics: Attempts,
     /// Ids for idempotent producers.
     pub producer_ids: ProducerIds,
     /// The metadata that is in effect here.
@@ -140,11 +149,17 @@ impl Broker {
         while !wanted(&self.image()) && applied.changed().await.is_ok() {}
     }
 
+    /// The states of share partitions that this broker coordinates.
+    pub fn share_states(&self) -> &Coordinator<ShareState> {
+        &self.sharing.persister.coordinator
+    }
+
     /// Whether the node serves: unfenced, logs recovered, coordinators loaded.
     pub fn is_ready(&self) -> bool {
         self.ready.load(Ordering::Acquire)
             && self.groups.is_loaded()
             && self.transactions.is_loaded()
+            && self.share_states().is_loaded()
             && !self.resources.stopping.is_cancelled()
     }
 
@@ -190,6 +205,7 @@ impl Broker {
         self.replication.apply(&MetadataImage::empty(image.cluster_id.clone()), &image);
         self.groups.apply(&image, &self.partitions);
         self.transactions.apply(&image, &self.partitions);
+        self.share_states().apply(&image, &self.partitions);
     }
 
     /// Puts a newer image into effect. Does file I/O, so it must not run on a task of the runtime.
@@ -215,8 +231,13 @@ impl Broker {
         }
         self.groups.apply(&new, &self.partitions);
         self.transactions.apply(&new, &self.partitions);
+        self.share_states().apply(&new, &self.partitions);
+        if new.features.level(SHARE_VERSION) == 0 {
+            self.sharing.close_all();
+        }
         let deleted: Arc<[_]> = deleted_topics(&old, &new).into();
         if !deleted.is_empty() {
+            self.share_states().tell_all(ShareState::forget_deleted_topics);
             self.groups.tell_all(move |shard, turn| shard.on_topics_deleted(&deleted, turn));
         }
         for topic in old.topics.iter() {

@@ -31,7 +31,7 @@ pub(crate) fn request(settings: &ControllerSettings) -> ControllerRegistrationRe
         incarnation_id: settings.identity.incarnation_id,
         zk_migration_ready: false,
         listeners: listeners.map(endpoint).map(listener).collect(),
-        features: features::advertised().map(feature).collect(),
+        features: features::SUPPORTED.iter().copied().map(feature).collect(),
         ..Default::default()
     }
 }

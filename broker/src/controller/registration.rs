@@ -68,7 +68,7 @@ impl BrokerRegistration {
             cluster_id,
             incarnation_id: self.incarnation_id,
             listeners: Self::listeners(&self.endpoints),
-            features: features::advertised().map(feature).collect(),
+            features: features::SUPPORTED.iter().copied().map(feature).collect(),
             rack: self.rack.clone(),
             is_migrating_zk_broker: false,
             log_dirs: self.log_dirs.clone(),

@@ -22,6 +22,9 @@ pub(crate) trait StateLog: Send + Sync {
     /// coordinator may have written to the log: records below the high watermark may then be the other's.
     fn committed(&self) -> Option<i64>;
 
+    /// Moves the log's start up to `offset`, which is replicated.
+    fn delete_before(&self, offset: i64);
+
     /// The log's start offset and end offset.
     fn bounds(&self) -> (i64, i64);
 
@@ -86,6 +89,12 @@ impl StateLog for PartitionLog {
 
     fn committed(&self) -> Option<i64> {
         self.partition.committed_under(self.since).map(|committed| committed.0)
+    }
+
+    fn delete_before(&self, offset: i64) {
+        if let Err(error) = self.partition.delete_records(Some(Offset(offset))) {
+            tracing::warn!(partition = %self.partition.name(), %error, "a coordinator's old records stay");
+        }
     }
 
     fn bounds(&self) -> (i64, i64) {

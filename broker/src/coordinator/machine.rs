@@ -147,6 +147,7 @@ pub struct Turn<M: Machine> {
     pub(super) undos: VecDeque<M::Undo>,
     pub(super) answers: Vec<Held>,
     pub(super) commands: Vec<M::Command>,
+    pub(super) supersedes: bool,
 }
 
 impl<M: Machine> Turn<M> {
@@ -198,6 +199,12 @@ impl<M: Machine> Turn<M> {
     /// Has work done when all records up to this decision are replicated.
     pub fn command(&mut self, command: M::Command) {
         self.commands.push(command);
+    }
+
+    /// Says that the records of this decision hold the whole state. Once they are replicated, the log drops
+    /// all before them.
+    pub fn supersede(&mut self) {
+        self.supersedes = true;
     }
 
     /// What lies between the replicated state and the machine's, oldest first.

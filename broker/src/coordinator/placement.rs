@@ -5,6 +5,9 @@ pub const OFFSETS_TOPIC: &str = "__consumer_offsets";
 /// The topic that holds the states of transactions.
 pub const TRANSACTIONS_TOPIC: &str = "__transaction_state";
 
+/// The topic that holds what share groups have done with each partition.
+pub const SHARE_STATE_TOPIC: &str = "__share_group_state";
+
 /// The partition of `key` if there are `count`; `None` if there are none. Tools compute it too, so it must
 /// be as in Kafka: from the absolute value of Java's string hash.
 pub fn partition_of(key: &str, count: i32) -> Option<i32> {
@@ -13,7 +16,7 @@ pub fn partition_of(key: &str, count: i32) -> Option<i32> {
     positive.checked_rem(count)
 }
 
-fn java_hash(text: &str) -> i32 {
+pub(crate) fn java_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0_i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
 

@@ -48,6 +48,8 @@ pub(crate) struct Runtime<M: Machine> {
     /// With the position that each waits for, and its deadline.
     answers: VecDeque<(usize, i64, Held)>,
     commands: VecDeque<(usize, M::Command)>,
+    /// A position at which the log needs nothing below an offset, and that offset.
+    superseded: Option<(usize, i64)>,
 }
 
 impl<M: Machine> Runtime<M> {
@@ -59,7 +61,7 @@ impl<M: Machine> Runtime<M> {
         let (author, runs, undos, answers, commands) = Default::default();
         Ok(Self {
             machine,
-            turn: Turn { now, epoch, image, author, runs, undos, answers, commands },
+            turn: Turn { now, epoch, image, author, runs, undos, answers, commands, supersedes: false },
             log,
             commit_timeout_ms: settings.commit_timeout_ms,
             loaded_end: Some(end),
@@ -69,6 +71,7 @@ impl<M: Machine> Runtime<M> {
             batches: VecDeque::new(),
             answers: VecDeque::new(),
             commands: VecDeque::new(),
+            superseded: None,
         })
     }
 
@@ -96,6 +99,9 @@ impl<M: Machine> Runtime<M> {
         let deadline = now.monotonic_ms.saturating_add(self.commit_timeout_ms);
         self.answers.extend(self.turn.answers.drain(..).map(|answer| (position, deadline, answer)));
         self.commands.extend(self.turn.commands.drain(..).map(|command| (position, command)));
+        if std::mem::take(&mut self.turn.supersedes) {
+            self.superseded = Some((position, self.log.bounds().1));
+        }
         if let Err(error) = self.gather() {
             self.undo(error);
         }
@@ -188,6 +194,7 @@ impl<M: Machine> Runtime<M> {
             answer(Err(error));
         }
         self.commands.retain(|(position, _)| *position <= self.appended);
+        self.superseded.take_if(|(position, _)| *position > self.appended);
     }
 
     /// Lets go of what has waited for the high watermark, or has waited too long. The records of an answer
@@ -198,6 +205,9 @@ impl<M: Machine> Runtime<M> {
             self.replicated = position;
         }
         let replicated = self.replicated;
+        if let Some((_, offset)) = self.superseded.take_if(|(position, _)| *position <= replicated) {
+            self.log.delete_before(offset);
+        }
         let is_over = |(position, deadline, _): &mut (usize, i64, Held)| {
             *position <= replicated || *deadline <= now.monotonic_ms
         };

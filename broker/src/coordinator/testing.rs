@@ -60,8 +60,13 @@ impl StateLog for Mutex<MemoryLog> {
         (!log.is_taken).then_some(log.high_watermark)
     }
 
+    fn delete_before(&self, offset: i64) {
+        self.lock().batches.retain(|batch| parsed(batch).header.base_offset >= offset);
+    }
+
     fn bounds(&self) -> (i64, i64) {
-        (0, self.lock().end())
+        let log = self.lock();
+        (log.batches.first().map_or(0, |batch| parsed(batch).header.base_offset), log.end())
     }
 
     fn read(&self, offset: i64, max_bytes: usize) -> std::io::Result<Bytes> {

@@ -8,7 +8,7 @@ use ottla_wire::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 
-use super::placement::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use super::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use crate::clock;
 use crate::config::Config;
 use crate::controller::ControllerChannel;
@@ -68,6 +68,8 @@ pub fn internal_topic(name: &str, config: &Config, cluster: &ClusterImage) -> Op
         if !config.settings.is_set(key) && is_whole_cluster(config, cluster) { 1 } else { configured }
     };
     let (offsets, transactions) = (&config.offsets, &config.transaction_coordinator);
+    let state_replicas =
+        replicas("transaction.state.log.replication.factor", transactions.replication_factor);
     let mut settings = vec![("cleanup.policy", "compact".to_owned())];
     let (num_partitions, replication_factor, segment_bytes) = match name {
         OFFSETS_TOPIC => {
@@ -79,9 +81,16 @@ pub fn internal_topic(name: &str, config: &Config, cluster: &ClusterImage) -> Op
             settings.push(("compression.type", "uncompressed".to_owned()));
             settings.push(("min.insync.replicas", transactions.min_isr.to_string()));
             settings.push(("unclean.leader.election.enable", "false".to_owned()));
-            let replicas =
-                replicas("transaction.state.log.replication.factor", transactions.replication_factor);
-            (transactions.num_partitions, replicas, transactions.segment_bytes)
+            (transactions.num_partitions, state_replicas, transactions.segment_bytes)
+        }
+        // Who has sized the state of transactions for a small cluster means this one, too.
+        SHARE_STATE_TOPIC => {
+            let share = &config.group.share.coordinator;
+            let min_isr = share.min_isr.unwrap_or(transactions.min_isr);
+            settings = vec![("cleanup.policy", "delete".to_owned()), ("retention.ms", "-1".to_owned())];
+            settings.push(("compression.type", "producer".to_owned()));
+            settings.push(("min.insync.replicas", min_isr.to_string()));
+            (share.num_partitions, share.replication_factor.unwrap_or(state_replicas), share.segment_bytes)
         }
         _ => return None,
     };
@@ -187,5 +196,31 @@ mod tests {
         let broker = [("process.roles", "broker"), ("listeners", "PLAINTEXT://:9092")];
         assert_eq!(replicas(&broker, 1), 3, "controllers are elsewhere, and brokers may be");
         assert_eq!(replicas(&[(REPLICATION_FACTOR, "1")], 4), 1);
+    }
+
+    #[test]
+    fn the_topic_of_share_states_is_made_as_configured_or_like_that_of_transactions() {
+        let made = |overrides: &[(&str, &str)]| {
+            let topic = named(SHARE_STATE_TOPIC, overrides, 1);
+            let config = |name: &str| {
+                topic.configs.iter().find(|it| it.name == name).unwrap().value.as_deref().unwrap().to_owned()
+            };
+            (
+                topic.num_partitions,
+                topic.replication_factor,
+                config("min.insync.replicas"),
+                config("segment.bytes"),
+            )
+        };
+        let transactions =
+            [("transaction.state.log.replication.factor", "2"), ("transaction.state.log.min.isr", "1")];
+        assert_eq!(made(&transactions), (50, 2, "1".into(), "104857600".into()));
+        let own = [
+            ("share.coordinator.state.topic.num.partitions", "7"),
+            ("share.coordinator.state.topic.replication.factor", "4"),
+            ("share.coordinator.state.topic.min.isr", "3"),
+            ("share.coordinator.state.topic.segment.bytes", "2000000"),
+        ];
+        assert_eq!(made(&[&transactions[..], &own].concat()), (7, 4, "3".into(), "2000000".into()));
     }
 }

@@ -1,6 +1,4 @@
 //! The records of `__consumer_offsets`, in the versions that Kafka 4.4 writes.
-//!
-//! Records of share groups and streams groups are not read. They stay in the log as they are.
 
 use bytes::Bytes;
 use ottla_wire::records::group::{
@@ -12,8 +10,11 @@ use ottla_wire::{EncodeError, Record as _};
 
 use super::Str;
 use super::classic::{GroupSnapshot, MemberSnapshot};
-use super::consumer::{self, Entry};
+use super::consumer::{self, Consumer};
+use super::modern::Entry;
 use super::offsets::{CommittedOffset, TopicIndex};
+use super::share::{self, Share};
+use super::streams::{self, Streams};
 use crate::coordinator::record::{KeyValue, RecordError, decode_key, decode_value};
 
 /// The version of a group's value that has instance ids.
@@ -26,12 +27,12 @@ const EXPIRING_OFFSET_VERSION: i16 = 1;
 /// A record of `__consumer_offsets`.
 #[derive(Debug, Clone, PartialEq)]
 pub enum GroupRecord {
-    /// An entry of a consumer group.
-    Consumer {
+    /// An entry of a consumer, share or streams group.
+    Modern {
         /// The group's id.
         group: Str,
         /// The entry.
-        entry: Entry,
+        entry: AnyEntry,
     },
     /// A classic group. Without a snapshot, this is its tombstone.
     Group {
@@ -58,6 +59,17 @@ pub enum GroupRecord {
     },
 }
 
+/// An entry, of whichever kind of group.
+#[derive(Debug, Clone, PartialEq)]
+pub enum AnyEntry {
+    /// Of a consumer group.
+    Consumer(Entry<Consumer>),
+    /// Of a share group.
+    Share(Entry<Share>),
+    /// Of a streams group.
+    Streams(Entry<Streams>),
+}
+
 impl GroupRecord {
     /// The key and the value for the log.
     ///
@@ -77,7 +89,11 @@ impl GroupRecord {
                 let value = offset.as_ref().map(encode_offset);
                 Ok((encode_key(&key)?, value.transpose()?))
             }
-            Self::Consumer { group, entry } => consumer::record::encode(group, entry),
+            Self::Modern { group, entry } => match entry {
+                AnyEntry::Consumer(entry) => consumer::record::encode(group, entry),
+                AnyEntry::Share(entry) => share::record::encode(group, entry),
+                AnyEntry::Streams(entry) => streams::record::encode(group, entry),
+            },
             Self::Marker { .. } => Ok((Bytes::new(), None)),
         }
     }
@@ -102,10 +118,20 @@ impl GroupRecord {
                 let value = value.map(decode_value::<GroupMetadataValue>).transpose()?;
                 Ok(Some(Self::Group { group: owned(&key.group), snapshot: value.map(group_snapshot) }))
             }
-            _ => Ok(consumer::record::decode(kind, key, value)?
-                .map(|(group, entry)| Self::Consumer { group, entry })),
+            _ => Ok(decode_entry(kind, key, value)?.map(|(group, entry)| Self::Modern { group, entry })),
         }
     }
+}
+
+fn decode_entry(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str, AnyEntry)>, RecordError> {
+    if let Some((group, entry)) = consumer::record::decode(kind, key.clone(), value.clone())? {
+        return Ok(Some((group, AnyEntry::Consumer(entry))));
+    }
+    let value = value.map(|value| Bytes::copy_from_slice(&value));
+    if let Some((group, entry)) = share::record::decode(kind, key.clone(), value.clone())? {
+        return Ok(Some((group, AnyEntry::Share(entry))));
+    }
+    Ok(streams::record::decode(kind, key, value)?.map(|(group, entry)| (group, AnyEntry::Streams(entry))))
 }
 
 fn encode_offset(offset: &CommittedOffset) -> Result<Bytes, EncodeError> {

@@ -36,7 +36,7 @@ fn what_kafka_wrote_is_read_and_written_again_byte_by_byte() {
                 GroupRecord::decode(record.key.clone().unwrap(), record.value.clone()).unwrap().unwrap();
             kinds[match read {
                 GroupRecord::Offset { .. } => 1,
-                GroupRecord::Consumer { .. } => 2,
+                GroupRecord::Modern { .. } => 2,
                 _ => 0,
             }] += 1;
             assert_eq!(read.encode().unwrap(), (record.key.unwrap(), record.value), "{read:?}");
@@ -58,7 +58,12 @@ fn the_groups_that_kafka_wrote_come_back() {
         ("transactional", ClassicGroupState::Empty, 2),
     ];
     assert_eq!(found, expected.map(|(id, state, generation)| (id.to_owned(), state, generation)));
-    assert_eq!(Vec::from_iter(shard.consumer_groups().map(|group| group.id().to_string())), ["newer"]);
+    assert_eq!(
+        Vec::from_iter(
+            shard.groups_of::<crate::group::consumer::Consumer>().map(|group| group.id().to_string())
+        ),
+        ["newer"]
+    );
 
     let offset = |group: &str, partition| {
         let offset = shard.committed(&group.into(), &"events".into(), partition);

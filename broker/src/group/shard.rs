@@ -1,18 +1,21 @@
 //! One partition of `__consumer_offsets`, with its groups and their offsets, as a [`Machine`].
 //!
-//! Offsets, consumer groups and the removal of groups change only by their records. A classic group changes
+//! Offsets, modern groups and the removal of groups change only by their records. A classic group changes
 //! with every event, and its record follows where the next coordinator must know of the change. An id names
-//! one group, of either kind.
+//! one group, of whichever kind.
 
 mod admin;
 mod config;
 mod consumers;
 mod expiry;
 mod members;
+mod modern;
 mod offsets;
 #[cfg(test)]
 mod properties;
 mod requests;
+mod shares;
+mod streams;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -24,29 +27,35 @@ use ottla_wire::EncodeError;
 pub use admin::{DescribedGroup, DescribedMember, ListFilter, ListedGroup};
 pub use config::ShardConfig;
 pub use expiry::deleted_topics;
+pub use modern::Hosted;
 pub use requests::{Commit, CommitPartition, Fetch, FetchedOffset, FetchedTopic, GroupProgress, WantedTopic};
 
 use super::Str;
 use super::classic::{ClassicGroup, GroupSnapshot};
-use super::consumer::{ConsumerGroup, Entry, Work};
+use super::consumer::{Consumer, Work};
 use super::offsets::{CommittedOffset, OffsetStore, Replaced};
-use super::record::GroupRecord;
+use super::record::{AnyEntry, GroupRecord};
+use super::share::Share;
+use super::streams::Streams;
 use super::timers::Timers;
 use crate::clock::Now;
 use crate::coordinator::placement::OFFSETS_TOPIC;
 use crate::coordinator::record::{KeyValue, RecordError};
 use crate::coordinator::{Machine, Turn};
+use modern::Groups;
 
 /// See the module's documentation.
 #[derive(Debug)]
 pub struct Shard {
     config: ShardConfig,
     groups: BTreeMap<Str, ClassicGroup>,
-    consumers: BTreeMap<Str, ConsumerGroup>,
+    consumers: Groups<Consumer>,
+    shares: Groups<Share>,
+    streams: Groups<Streams>,
     offsets: OffsetStore,
     waiting: members::Waiting,
     deadlines: Timers<Str>,
-    consumer_deadlines: Timers<Str>,
+
     next_sweep: i64,
 }
 
@@ -59,8 +68,8 @@ pub enum Change {
     Group(Str, Option<Box<ClassicGroup>>),
     /// A classic group has written itself. The snapshot is there if the group can go back to it.
     Written(Str, Option<GroupSnapshot>),
-    /// An entry of a consumer group.
-    Entry(Str, Entry),
+    /// An entry of a consumer, share or streams group.
+    Entry(Str, AnyEntry),
 }
 
 impl Shard {
@@ -87,7 +96,7 @@ impl Shard {
 
     /// Makes the group if it is missing. A group that never had members has no record of its own.
     fn ensure_group(&mut self, id: &Str, now: Now) -> Option<Change> {
-        let is_new = !self.groups.contains_key(id) && !self.consumers.contains_key(id);
+        let is_new = !self.has_group(id);
         is_new.then(|| self.replace_group(id.clone(), Some(ClassicGroup::new(id.clone(), now))))
     }
 }
@@ -100,9 +109,17 @@ impl Machine for Shard {
     type Command = (Str, Work);
 
     fn new(config: ShardConfig, now: Now) -> Self {
-        let (groups, consumers, offsets, waiting, deadlines, consumer_deadlines) = Default::default();
-        let next_sweep = now.monotonic_ms + config.retention_check_interval_ms;
-        Self { config, groups, consumers, offsets, waiting, deadlines, consumer_deadlines, next_sweep }
+        Self {
+            groups: BTreeMap::new(),
+            consumers: Groups::new(config.consumer.clone()),
+            shares: Groups::new(config.share.clone()),
+            streams: Groups::new(config.streams.clone()),
+            offsets: OffsetStore::default(),
+            waiting: members::Waiting::default(),
+            deadlines: Timers::default(),
+            next_sweep: now.monotonic_ms + config.retention_check_interval_ms,
+            config,
+        }
     }
 
     fn encode(record: &GroupRecord) -> Result<KeyValue, EncodeError> {
@@ -129,7 +146,7 @@ impl Machine for Shard {
             GroupRecord::Marker { producer_id, commit } => {
                 changes(self.offsets.end_transaction(producer_id, commit))
             }
-            GroupRecord::Consumer { group, entry } => self.apply_entry(group, entry, now),
+            GroupRecord::Modern { group, entry } => self.apply_entry(group, entry, now),
             GroupRecord::Group { group, snapshot } => {
                 let loaded = snapshot.map(|snapshot| ClassicGroup::from_snapshot(group.clone(), snapshot));
                 vec![self.replace_group(group, loaded)]
@@ -161,17 +178,15 @@ impl Machine for Shard {
             self.with_group(&id, turn, |group, effects| group.on_loaded(&limits, now, effects));
             turn.split();
         }
-        for id in self.consumers.keys().cloned().collect::<Vec<_>>() {
-            self.with_consumers(&id, turn, |group, step| group.on_loaded(step));
-        }
+        self.with_each::<Consumer>(turn, |group, step| group.on_loaded(step));
+        self.with_each::<Streams>(turn, |group, step| group.on_loaded(step));
+        self.with_each::<Share>(turn, |group, step| group.on_loaded(step));
     }
 
     fn next_deadline(&self) -> i64 {
-        self.deadlines
-            .next()
-            .into_iter()
-            .chain(self.consumer_deadlines.next())
-            .fold(self.next_sweep, i64::min)
+        let all =
+            [&self.deadlines, &self.consumers.deadlines, &self.shares.deadlines, &self.streams.deadlines];
+        all.into_iter().filter_map(Timers::next).fold(self.next_sweep, i64::min)
     }
 
     fn on_deadline(&mut self, turn: &mut Turn<Self>) {
@@ -180,10 +195,9 @@ impl Machine for Shard {
             self.with_group(&id, turn, |group, effects| group.on_deadline(&limits, now, effects));
             turn.split();
         }
-        while let Some(id) = self.consumer_deadlines.pop_due(now.monotonic_ms) {
-            self.with_consumers(&id, turn, ConsumerGroup::on_deadline);
-            turn.split();
-        }
+        self.fence_overdue::<Consumer>(turn);
+        self.fence_overdue::<Share>(turn);
+        self.fence_overdue::<Streams>(turn);
         if now.monotonic_ms >= self.next_sweep {
             self.next_sweep = now.monotonic_ms + self.config.retention_check_interval_ms;
             self.sweep(turn);

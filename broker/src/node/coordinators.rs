@@ -10,6 +10,7 @@ use crate::group::Str;
 use crate::group::consumer::assignor::Assignor;
 use crate::group::consumer::{Outcome, Work};
 use crate::group::shard::{Shard, ShardConfig};
+use crate::share::ShareState;
 use crate::transaction::{Transactions, TransactionsConfig, WriteMarkers};
 use crate::transaction_links::Markers;
 
@@ -30,7 +31,7 @@ pub(super) fn groups(config: &Config) -> Coordinator<Shard> {
         tracing::warn!("group.consumer.assignors: {name} is left out; there are uniform and range");
     }
     let shard = ShardConfig::of(config);
-    Coordinator::new(config.node_id, shard, shard.runtime, on_tokio(run))
+    Coordinator::new(config.node_id, shard.clone(), shard.runtime, on_tokio(run))
 }
 
 /// The coordinator of transactions.
@@ -46,4 +47,15 @@ pub(super) fn transactions(config: &Config, markers: Markers) -> Coordinator<Tra
     };
     let own = TransactionsConfig::of(config);
     Coordinator::new(config.node_id, own, own.runtime, on_tokio(write))
+}
+
+/// The coordinator of the states of share partitions.
+pub(super) fn share_states(config: &Config) -> Coordinator<ShareState> {
+    let own = config.group.share.coordinator;
+    Coordinator::new(
+        config.node_id,
+        own,
+        ShareState::settings(&own),
+        on_tokio::<ShareState>(|never| match never {}),
+    )
 }

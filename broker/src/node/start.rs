@@ -24,7 +24,9 @@ use super::shared_server::{NodeStorage, SharedServer, StartError};
 use crate::admin;
 use crate::api::controllers::ControllerServer;
 use crate::broker::NodeContext;
-use crate::broker::{Broker, Departed, InEffect, Lifecycle, ProducerIds, lifecycle, tell_unreadable};
+use crate::broker::{
+    Attempts, Broker, Departed, InEffect, Lifecycle, ProducerIds, lifecycle, tell_unreadable,
+};
 use crate::cleaner::LogCleaner;
 use crate::client_metrics::ClientMetrics;
 use crate::clock;
@@ -40,6 +42,7 @@ use crate::net::{
 };
 use crate::partition::{Chore, LogDirectory, Partitions};
 use crate::replication::{Connections, Replication, propose};
+use crate::sharing::Sharing;
 use crate::storage::{Directories, FileSystem};
 use crate::telemetry::loggers::Loggers;
 use crate::transaction_links::{Markers, Verifier};
@@ -322,6 +325,7 @@ fn assemble(
     groups.apply(&image, &partitions);
     let transactions = coordinators::transactions(config, markers.clone());
     transactions.apply(&image, &partitions);
+    let sharing = sharing(&context, channel.clone(), &partitions, &image);
     let replication =
         replication(config, &context.controller, &partitions, tasks).registered(lifecycle.epoch());
     replication.apply(&MetadataImage::empty(identity.cluster_id.clone()), &image);
@@ -355,6 +359,8 @@ fn assemble(
         client_metrics: ClientMetrics::default(),
         groups,
         transactions,
+        sharing,
+        stream_topics: Attempts::default(),
         in_effect: InEffect::new(image),
         ready: AtomicBool::new(false),
     });
@@ -378,6 +384,19 @@ fn transaction_links(context: &NodeContext, config: &Config) -> (Verifier, Marke
     let (images, link) = (controller.image_changes(), |purpose| to_brokers(config, controller, purpose));
     let verifier = Verifier::new(link("verifier"), images.clone(), &config.producers, metrics);
     (verifier, Markers::new(link("markers"), images))
+}
+
+fn sharing(
+    context: &NodeContext,
+    channel: ControllerChannel,
+    partitions: &Arc<Partitions>,
+    image: &Arc<MetadataImage>,
+) -> Arc<Sharing> {
+    let (config, controller) = (&context.config, &context.controller);
+    let states = coordinators::share_states(config);
+    states.apply(image, partitions);
+    let links = (controller.image_changes(), channel, to_brokers(config, controller, "sharing"));
+    Sharing::new(Arc::clone(config), links, Arc::clone(partitions), states)
 }
 
 /// Connections to other brokers. Their client id names their purpose.

@@ -38,6 +38,7 @@ impl Node {
         self.broker.resources.stopping.cancel();
         self.broker.groups.stop();
         self.broker.transactions.stop();
+        self.broker.share_states().stop();
         self.broker.replication.stop();
         self.connections.close();
         if tokio::time::timeout(DRAIN, self.connections.wait()).await.is_err() {

@@ -29,6 +29,14 @@ pub(crate) enum Rule {
     AwaitRevocation,
     /// A member whose epoch is behind commits only for partitions that it has held all the time.
     CommitOwn,
+    /// A member of a streams group gets a task only when no other stands in the way.
+    AwaitTask,
+    /// A member of a share group acknowledges only records that it holds.
+    AcknowledgeOwn,
+    /// A record that has reached the delivery limit is not released again.
+    LimitDeliveries,
+    /// A share coordinator takes no state from a former leader.
+    FenceShareLeader,
 }
 
 #[cfg(test)]

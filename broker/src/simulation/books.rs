@@ -16,7 +16,7 @@ use ottla_wire::batch::BatchHeader;
 use super::members::Generations;
 use super::topics::{ATOMIC, KEYED};
 use super::{Counters, Settings};
-use crate::coordinator::placement::OFFSETS_TOPIC;
+use crate::coordinator::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use crate::partition::{Partition, TopicPartition};
 use crate::replication::answers::content;
 
@@ -310,7 +310,8 @@ impl Books {
         }
         let (start, high_watermark) = (partition.log_start_offset().0, partition.high_watermark().0);
         let may_start = if self.retains && &*id.0 != OFFSETS_TOPIC { part.end } else { part.deleted };
-        ensure(start <= may_start, || {
+        // The share coordinator prunes its own log, and its group judges what is left.
+        ensure(start <= may_start || &*id.0 == SHARE_STATE_TOPIC, || {
             format!("{id:?} on {node} begins at {start}, it may up to {may_start}")
         })?;
         if leadership.here {

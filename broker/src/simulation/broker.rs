@@ -22,6 +22,7 @@ use super::topics::KEYED;
 use crate::cleaner::LogCleaner;
 use crate::clock;
 use crate::config::Config;
+use crate::config::ShareCoordinator;
 use crate::fetch_session::{PartitionKey, Sessions};
 use crate::group::shard::{Shard, ShardConfig};
 use crate::partition::{
@@ -29,6 +30,7 @@ use crate::partition::{
     Work,
 };
 use crate::replication::answers::FollowerRequest;
+use crate::share::ShareState;
 use crate::simulation::coordinator::SimulatedCoordinator;
 use crate::transaction::{Transactions, TransactionsConfig};
 
@@ -44,6 +46,7 @@ pub(super) struct Broker {
     pub(super) work: Arc<Mutex<Vec<Work>>>,
     pub(super) groups: SimulatedCoordinator<Shard>,
     pub(super) transactions: SimulatedCoordinator<Transactions>,
+    pub(super) share_states: SimulatedCoordinator<ShareState>,
     parked: Vec<Parked>,
     /// All in the node's monotonic ms.
     pub(super) apply_at: Option<i64>,
@@ -95,7 +98,8 @@ impl Broker {
         }
         let mono = clock::monotonic_ms();
         let cleaner = LogCleaner::new(Arc::clone(&partitions), config.cleaner.clone());
-        let groups = ShardConfig::of(config);
+        let (groups, share) = (ShardConfig::of(config), config.group.share.coordinator);
+        let share = ShareCoordinator { updates_per_snapshot: 5, prune_interval_ms: 3_000, ..share };
         let transactions =
             TransactionsConfig { timeouts_interval_ms: 1_000, ..TransactionsConfig::of(config) };
         let mut broker = Self {
@@ -105,7 +109,8 @@ impl Broker {
             epoch,
             sessions: Sessions::new(100, epoch.cast_unsigned()),
             work,
-            groups: SimulatedCoordinator::new(id, groups, groups.runtime),
+            share_states: SimulatedCoordinator::new(id, share, groups.runtime),
+            groups: SimulatedCoordinator::new(id, groups.clone(), groups.runtime),
             transactions: SimulatedCoordinator::new(id, transactions, transactions.runtime),
             parked: Vec::new(),
             apply_at: None,
@@ -119,6 +124,7 @@ impl Broker {
         };
         broker.groups.apply(&image, &broker.partitions);
         broker.transactions.apply(&image, &broker.partitions);
+        broker.share_states.apply(&image, &broker.partitions);
         Ok(broker)
     }
 
@@ -200,10 +206,12 @@ impl Broker {
             self.loaded.extend(self.groups.turn());
             self.groups.apply(&self.image, &self.partitions);
             self.transactions.apply(&self.image, &self.partitions);
+            self.share_states.apply(&self.image, &self.partitions);
         }
         if self.groups_at == i64::MAX {
             self.loaded.extend(self.groups.turn());
             self.transactions.turn();
+            self.share_states.turn();
         }
         self.engine.hear_calls();
         Out { questions, replies: self.answer_parked(mono) }
@@ -214,6 +222,7 @@ impl Broker {
         let mut due = self.engine.next_deadline();
         if self.groups_at == i64::MAX {
             due = due.min(self.groups.next_deadline()).min(self.transactions.next_deadline());
+            due = due.min(self.share_states.next_deadline());
         }
         due = self.apply_at.into_iter().chain(self.work_at).fold(due.min(self.groups_at), i64::min);
         self.parked.iter().map(|parked| parked.until).fold(due, i64::min)

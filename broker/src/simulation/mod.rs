@@ -58,6 +58,8 @@ pub(crate) enum Broken {
     ForgetEpoch,
     /// Nothing, in a world with transactions and a consumer group.
     NoTransactionRule,
+    /// Nothing, in a world with a share group and a streams group.
+    NoSharingRule,
     /// A leader takes a transaction's first batch without asking its coordinator.
     NoVerification,
     /// An EndTxn of version 1 arrives during the next transaction.
@@ -73,7 +75,7 @@ impl Broken {
         [Self::NoVerification, Self::LateEnd, Self::GiveUpMarkers, Self::MarkerPastGroups];
 
     fn needs_transactions(self) -> bool {
-        self == Self::NoTransactionRule || Self::OF_TRANSACTIONS.contains(&self)
+        matches!(self, Self::NoTransactionRule | Self::NoSharingRule) || Self::OF_TRANSACTIONS.contains(&self)
     }
 }
 
@@ -134,7 +136,7 @@ ottla_testkit::counters! {
         abandoned_transactions,
         compared_ledgers,
         taken_partitions,
-        changes_of_kind,
+        changes_of_kind, taken_tasks, finished_records, redeliveries,
         kills,
         power_cuts,
         pauses,
@@ -161,7 +163,7 @@ impl Counters {
     /// Whether everything happened that is to happen often.
     fn all_happened(&self) -> bool {
         let never = |(_, value): &(_, u64)| *value == 0;
-        let rare = ["doubled", "lost", "voids"];
+        let rare = ["doubled", "lost", "voids", "taken_tasks", "finished_records", "redeliveries"];
         !self.values().into_iter().filter(|(name, _)| !rare.contains(name)).any(|value| never(&value))
     }
 }
@@ -199,6 +201,34 @@ fn a_cluster_loses_nothing_and_comes_together_again() {
     }
     println!("{:?} {total:?}", began.elapsed());
     assert!(total.schedules < 50 || !is_any || total.all_happened(), "something never happens: {total:?}");
+}
+
+#[test]
+fn share_groups_and_streams_groups_keep_their_promises() {
+    let (first, mut total) = (asked("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh), Counters::default());
+    for seed in from_environment("OTTLA_SIMULATION", first, SCHEDULES / 3) {
+        let _told = Told(SEED, seed);
+        total.add(
+            &run(seed, Broken::NoSharingRule)
+                .unwrap_or_else(|violation| panic!("{SEED}={seed}: {violation}")),
+        );
+    }
+    println!("from seed {first} on: {total:?}");
+    assert!(
+        total.schedules < 10 || ![total.taken_tasks, total.finished_records, total.redeliveries].contains(&0)
+    );
+}
+
+#[test]
+fn broken_rules_of_share_groups_and_streams_groups_are_noticed() {
+    use Rule::{AcknowledgeOwn, AwaitRevocation, AwaitTask, FenceShareLeader, LimitDeliveries};
+    for rule in [AwaitTask, AwaitRevocation, AcknowledgeOwn, LimitDeliveries, FenceShareLeader] {
+        found(&format!("{rule:?}"), |seed| {
+            let whole = || run(seed, Broken::NoSharingRule);
+            breaking(rule, whole)
+                .or_else(|violation| whole().map_or(Ok(Counters::default()), |_| Err(violation)))
+        });
+    }
 }
 
 #[test]

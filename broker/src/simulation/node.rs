@@ -284,6 +284,11 @@ impl Node {
             ("group.initial.rebalance.delay.ms", "500"),
             ("group.consumer.session.timeout.ms", "6000"),
             ("group.consumer.heartbeat.interval.ms", "1000"),
+            ("group.share.session.timeout.ms", "6000"),
+            ("group.share.heartbeat.interval.ms", "1000"),
+            ("group.streams.session.timeout.ms", "6000"),
+            ("group.streams.heartbeat.interval.ms", "1000"),
+            ("group.streams.num.standby.replicas", "1"),
             ("leader.imbalance.check.interval.seconds", "10"),
             ("log.flush.interval.messages", if durable { "1" } else { "1000000" }),
         ];

@@ -2,8 +2,8 @@
 
 use ottla_wire::Uuid;
 
-use super::{Further, Settings};
-use crate::coordinator::placement::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use super::{Broken, Further, Settings};
+use crate::coordinator::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 
 /// What clients write to and groups commit for.
 pub(super) const TOPIC: &str = "t";
@@ -77,6 +77,9 @@ pub(super) fn wanted(settings: &Settings) -> Vec<Wanted> {
         ]),
         Further::Growing => wanted.push(topic(GROWING, 1, 1, &[], 9)),
         Further::Compacted => wanted.push(topic(KEYED, 1, 2, COMPACTED, 10)),
+    }
+    if settings.broken == Broken::NoSharingRule {
+        wanted.push(topic(SHARE_STATE_TOPIC, 1, 3, KEPT, 13));
     }
     wanted
 }

@@ -134,7 +134,12 @@ impl World {
             for _ in 0..20 {
                 self.step()?;
             }
-            match self.transactions_lack().or_else(|| self.lacks()).or_else(|| self.consumers_lack()) {
+            match self
+                .transactions_lack()
+                .or_else(|| self.lacks())
+                .or_else(|| self.consumers_lack())
+                .or_else(|| self.sharing_lack())
+            {
                 None => return self.check_transactions(),
                 Some(lack) => ensure(self.now < until, || format!("does not come together: {lack}"))?,
             }

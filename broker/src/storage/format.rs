@@ -226,10 +226,14 @@ fn check_cluster_id(id: &str) -> Result<(), FormatError> {
     Ok(())
 }
 
-/// The features with which a cluster begins, as in Kafka: name, level, and the `metadata.version` from which
-/// on (4.0-IV0 and 4.0-IV2).
-const BY_DEFAULT: [(&str, i16, i16); 2] =
-    [(features::GROUP_VERSION, 1, 22), (features::TRANSACTION_VERSION, 2, 24)];
+/// The features with which a cluster begins, as in Kafka: name, and each level with the `metadata.version` from which
+/// on (4.0-IV0 and -IV2, 4.2-IV0 and -IV1, 4.4-IV0).
+const BY_DEFAULT: [(&str, &[(i16, i16)]); 4] = [
+    (features::GROUP_VERSION, &[(1, 22)]),
+    (features::SHARE_VERSION, &[(1, 28), (2, 31)]),
+    (features::STREAMS_VERSION, &[(1, 29)]),
+    (features::TRANSACTION_VERSION, &[(2, 24)]),
+];
 
 /// The feature levels that the cluster begins with: only features that work here are finalised.
 fn bootstrap(plan: &Plan<'_>) -> Result<Bootstrap, FormatError> {
@@ -253,9 +257,11 @@ fn bootstrap(plan: &Plan<'_>) -> Result<Bootstrap, FormatError> {
             _ => {}
         }
     }
-    for (feature, default, from) in BY_DEFAULT {
-        if level.level() >= from && plan.features.iter().all(|(chosen, _)| chosen != feature) {
-            others.push(bootstrap::feature_level(feature, default));
+    for (feature, levels) in BY_DEFAULT {
+        if let Some((default, _)) = levels.iter().rfind(|(_, from)| level.level() >= *from)
+            && plan.features.iter().all(|(chosen, _)| chosen != feature)
+        {
+            others.push(bootstrap::feature_level(feature, *default));
         }
     }
     let mut bootstrap = Bootstrap::at(level);

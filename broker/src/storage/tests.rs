@@ -87,7 +87,10 @@ fn formatting_writes_what_kafka_writes() {
             bootstrap::read(&StdDisk, &root.path().join(dir)).unwrap().expect("a bootstrap.checkpoint");
         assert_eq!(found.metadata_version().map(|version| version.level()), Some(33));
         assert_eq!((found.level("transaction.version"), found.level("group.version")), (2, 1));
-        assert_eq!(found.records.len(), 3, "no feature that does not work is finalised");
+        assert_eq!(
+            (found.level("share.version"), found.level("streams.version"), found.records.len()),
+            (2, 1, 5)
+        );
     }
     assert!(
         !root.path().join("a").join(FIRST_SNAPSHOT).exists(),
@@ -158,7 +161,7 @@ fn every_first_voter_and_every_broker_that_is_told_of_them_begins_with_the_same_
         assert_eq!(THREE.contains(&format!("{id}@")), THREE.contains(&own), "node {id} has {own}");
         let found =
             bootstrap::read(&StdDisk, &root.path().join("a")).unwrap().expect("a bootstrap.checkpoint");
-        assert_eq!((found.records.len(), found.level("eligible.leader.replicas.version")), (4, 1));
+        assert_eq!((found.records.len(), found.level("eligible.leader.replicas.version")), (6, 1));
         assert_eq!(found.level("transaction.version"), 2);
     }
     assert!(snapshots.windows(2).all(|pair| pair[0] == pair[1]), "byte for byte, with the time of the test");
@@ -198,7 +201,7 @@ fn feature_levels_are_chosen_and_checked() {
     for (release, features, expected) in [
         (Some("4.5"), &[][..], "there is no release 4.5: the first is 3.3-IV3, the last 4.4-IV2"),
         (None, &[("metadata.version", 34)], "metadata.version"),
-        (None, &[("share.version", 1)], "feature share.version is finalised at level 1"),
+        (None, &[("share.version", 3)], "feature share.version is finalised at level 3"),
         (None, &[("no.such.feature", 1)], "no.such.feature"),
         (None, &[("kraft.version", 0)], "kraft.version=0 is for clusters with controller.quorum.voters"),
         (Some("4.2"), &[("metadata.version", 29)], "exclude each other"),

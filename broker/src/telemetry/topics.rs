@@ -83,6 +83,13 @@ impl TopicMetrics {
         }
     }
 
+    /// Counts bytes that a share group has fetched.
+    pub fn shared(&self, topic: &str, bytes: usize) {
+        for label in [&TopicLabel::ALL, &TopicLabel { topic: Some(topic.to_owned()) }] {
+            self.bytes_out.get_or_create(label).inc_by(bytes as u64);
+        }
+    }
+
     /// Of all topics together: records in, bytes in, bytes out.
     pub fn totals(&self) -> (u64, u64, u64) {
         let all = |family: &Family<TopicLabel, Counter>| family.get_or_create(&TopicLabel::ALL).get();

@@ -15,8 +15,8 @@ use ottla_wire::{ErrorCode, Str};
 use tokio::time::Instant;
 use tracing::warn;
 
-use super::outbox::{Errand, Handler, Outbox};
-use super::{Images, by_topic, leader, told, until};
+use super::by_topic;
+use crate::outbox::{Errand, Handler, Images, Outbox, leader, told, until};
 use crate::partition::Marker;
 use crate::partition::rules::{Rule, keeps};
 use crate::replication::Connections;
@@ -152,6 +152,7 @@ impl Errand for Delivery {
     type Request = WriteTxnMarkersRequest;
     type Key = i64;
     /// A request is answered when its slowest partition has replicated; others need not wait for that.
+    type Answer = Vec<ErrorCode>;
     const IN_FLIGHT: usize = 4;
 
     fn key(&self) -> i64 {

@@ -1,8 +1,10 @@
 //! Verifications and markers against brokers that answer as a test wants.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use ottla_quorum::MetadataImage;
 use ottla_wire::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
 };
@@ -13,8 +15,9 @@ use ottla_wire::messages::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnResponse, WriteTxnMarkersRequest, WriteTxnMarkersResponse,
 };
 use ottla_wire::records::metadata::{PartitionRecord, TopicRecord};
-use ottla_wire::{ApiKey, Request, Uuid, decode_exact, encode_to_bytes};
+use ottla_wire::{ApiKey, ErrorCode, Request, Uuid, decode_exact, encode_to_bytes};
 use parking_lot::Mutex;
+use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::*;

@@ -14,10 +14,10 @@ use ottla_wire::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse
 use ottla_wire::{ErrorCode, Str};
 use tokio::time::Instant;
 
-use super::outbox::{Errand, Handler, Outbox};
-use super::{Images, by_topic, leader, told, until};
+use super::by_topic;
 use crate::config::Producers;
 use crate::coordinator::placement::{TRANSACTIONS_TOPIC, partition_of};
+use crate::outbox::{Errand, Handler, Images, Outbox, leader, told, until};
 use crate::replication::Connections;
 use crate::request::Connect;
 use crate::telemetry::Metrics;
@@ -135,6 +135,7 @@ fn coordinator(image: &MetadataImage, transactional_id: &str) -> Option<i32> {
 impl Errand for Question {
     type Request = AddPartitionsToTxnRequest;
     type Key = Str;
+    type Answer = Vec<ErrorCode>;
     const IN_FLIGHT: usize = 1;
 
     fn key(&self) -> Str {

@@ -359,7 +359,7 @@ pub fn registration(broker_id: i32, cluster_id: Str) -> BrokerRegistrationReques
         cluster_id,
         incarnation_id: Uuid::from_bytes([9; 16]),
         listeners: vec![listener],
-        features: features::advertised().map(feature).collect(),
+        features: features::SUPPORTED.iter().copied().map(feature).collect(),
         log_dirs: vec![Uuid::from_bytes([8; 16])],
         previous_broker_epoch: -1,
         ..Default::default()

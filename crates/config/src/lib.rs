@@ -26,6 +26,7 @@ mod reading_tests;
 mod sasl;
 mod security_file;
 mod settings;
+mod share;
 mod ssl;
 #[cfg(test)]
 mod tests;
@@ -47,7 +48,9 @@ pub use dynamic::{
     validate_topic_config,
 };
 pub use error::{ConfigError, ConfigErrors, Origin};
-pub use group::{Bounds, ConsumerGroups, Group, group_synonyms, validate_group_configs};
+pub use group::{
+    Bounds, ConsumerGroups, Group, Membership, StreamsGroups, group_synonyms, validate_group_configs,
+};
 pub use judgement::has_repeats;
 pub use keys::passes_through;
 pub use listener::{Listener, ListenerName, ProtocolMap, SecurityProtocol};
@@ -56,6 +59,7 @@ pub use oauth::{OAuth, TokenCheck};
 pub use sasl::{DelegationTokens, ListenerSasl, Mechanism, Sasl};
 pub use security_file::is_security_by_request;
 pub use settings::{Setting, Settings, Sources};
+pub use share::{OffsetReset, ShareCoordinator, ShareGroups};
 pub use ssl::{ClientAuth, ListenerTls, Secret, Store};
 pub use topic::{TopicConfig, topic_synonyms, topic_value, validate_topic_configs};
 

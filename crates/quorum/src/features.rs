@@ -51,6 +51,10 @@ pub const ELIGIBLE_LEADER_REPLICAS: &str = "eligible.leader.replicas.version";
 /// Groups: at level 1 brokers serve consumer groups (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
 
+/// Share groups: at level 1 brokers serve them (KIP-932), and at 2 their dead letters (KIP-1191).
+pub const SHARE_VERSION: &str = "share.version";
+/// Streams groups: at level 1 brokers serve them (KIP-1071).
+pub const STREAMS_VERSION: &str = "streams.version";
 /// Transactions: from level 1 on their records have tags, and at 2 each end raises the epoch (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
@@ -64,15 +68,10 @@ pub const SUPPORTED: &[SupportedFeature] = &[
         min: MetadataVersion::MINIMUM.level(),
         max: MetadataVersion::LATEST.level(),
     },
-    SupportedFeature { name: "share.version", min: 0, max: 0 },
-    SupportedFeature { name: "streams.version", min: 0, max: 0 },
+    SupportedFeature { name: SHARE_VERSION, min: 0, max: 2 },
+    SupportedFeature { name: STREAMS_VERSION, min: 0, max: 1 },
     SupportedFeature { name: TRANSACTION_VERSION, min: 0, max: 2 },
 ];
-
-/// The features that are advertised: those that may be finalised at a level above 0.
-pub fn advertised() -> impl Iterator<Item = SupportedFeature> {
-    SUPPORTED.iter().copied().filter(|feature| feature.max > 0)
-}
 
 /// A finalised feature or level that this broker does not serve.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -145,20 +144,5 @@ mod tests {
             "feature metadata.version is finalised at level 34; this broker supports levels 7 to 33"
         );
         assert!(refused("a.future.feature", 1).contains("a.future.feature"));
-    }
-
-    #[test]
-    fn features_that_stay_at_zero_are_not_advertised() {
-        let names: Vec<_> = advertised().map(|feature| feature.name).collect();
-        assert_eq!(
-            names,
-            [
-                ELIGIBLE_LEADER_REPLICAS,
-                GROUP_VERSION,
-                "kraft.version",
-                "metadata.version",
-                TRANSACTION_VERSION
-            ]
-        );
     }
 }

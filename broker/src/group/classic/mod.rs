@@ -101,7 +101,8 @@ pub struct ClassicGroup {
     pending_syncs: BTreeSet<Str>,
     initial_delay: Option<InitialDelay>,
     new_member_added: bool,
-    /// Its record has members and no leader: a consumer group has left it with partitions to share out.
+    /// Its record has members and no leader: a consumer group has left it with partitions to share out. This
+    /// ends with the next generation.
     is_unsettled: bool,
     timers: Timers<Timer>,
     /// The topics to which the consumers subscribe; `None` if unknown.
@@ -195,7 +196,7 @@ impl ClassicGroup {
         }
         if self.roster.len() > limits.max_size {
             self.prepare_rebalance("the loaded group is over its maximum size", limits, now, out);
-        } else if std::mem::take(&mut self.is_unsettled) {
+        } else if self.is_unsettled {
             self.prepare_rebalance("the group was a consumer group", limits, now, out);
         }
     }
@@ -205,6 +206,12 @@ impl ClassicGroup {
         if self.state == ClassicGroupState::Stable {
             self.prepare_rebalance("the assignment was not written", limits, now, out);
         }
+    }
+
+    /// Whether a member with this generation is up to date. The members of a consumer group each had an
+    /// epoch of their own, which counts until they have joined again.
+    fn is_current(&self, generation: i32) -> bool {
+        generation == self.generation || (self.is_unsettled && (0..self.generation).contains(&generation))
     }
 
     /// The requests that wait in the group.

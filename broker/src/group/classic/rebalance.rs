@@ -162,6 +162,7 @@ impl ClassicGroup {
     }
 
     fn start_generation(&mut self, now: Now) {
+        self.is_unsettled = false;
         self.generation = if self.generation == i32::MAX { 1 } else { self.generation + 1 };
         self.pending_syncs.clear();
         let next = if self.roster.is_empty() {

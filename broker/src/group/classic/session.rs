@@ -12,7 +12,7 @@ impl ClassicGroup {
     /// [`ErrorCode::RebalanceInProgress`] tells the member to join again. Other errors refuse it.
     pub fn heartbeat(&mut self, from: Identity<'_>, generation: i32, now: Now) -> Result<(), ErrorCode> {
         self.check_member(from)?;
-        if generation != self.generation {
+        if !self.is_current(generation) {
             return Err(ErrorCode::IllegalGeneration);
         }
         self.restart_session(from.member_id, now);
@@ -38,7 +38,7 @@ impl ClassicGroup {
             return Err(ErrorCode::UnknownMemberId);
         }
         self.check_member(from)?;
-        if generation != self.generation {
+        if !self.is_current(generation) {
             return Err(ErrorCode::IllegalGeneration);
         }
         if self.state == ClassicGroupState::CompletingRebalance {
@@ -59,7 +59,7 @@ impl ClassicGroup {
             return Ok(());
         }
         self.check_member(from)?;
-        if generation == self.generation { Ok(()) } else { Err(ErrorCode::IllegalGeneration) }
+        if self.is_current(generation) { Ok(()) } else { Err(ErrorCode::IllegalGeneration) }
     }
 
     /// Handles LeaveGroup. Returns the outcome for each member, in the given order.

@@ -46,7 +46,7 @@ impl ClassicGroup {
             member_id: &request.member_id,
             instance_id: request.instance_id.as_ref(),
         })?;
-        if request.generation != self.generation {
+        if !self.is_current(request.generation) {
             return Err(ErrorCode::IllegalGeneration);
         }
         let differs =

@@ -5,12 +5,13 @@ use ottla_wire::ErrorCode;
 use ottla_wire::messages::ConsumerProtocolSubscription;
 
 use super::migration::{assignment_bytes, partitions_of, subscription_of};
-use super::session::Duty;
-use super::{Classic, ConsumerGroup, Current, Member, MemberState, Step};
+use super::{Classic, ConsumerGroup, Current, Member, Step};
 use crate::group::Str;
 use crate::group::classic::{
     CONSUMER_PROTOCOL_TYPE, Identity, Join, JoinRefused, Joined, Leaving, Protocol, Sync, Synced,
 };
+use crate::group::modern::Duty;
+use crate::group::modern::MemberState;
 use crate::group::record::owned;
 
 impl ConsumerGroup {
@@ -51,7 +52,7 @@ impl ConsumerGroup {
         if replaces_consumer {
             self.downgrade_without(&[], step);
         }
-        let selected = step.successor.as_ref().and_then(|classic| classic.protocol_name.clone());
+        let selected = step.effects.successor.as_ref().and_then(|classic| classic.protocol_name.clone());
         Ok(joined(id, generation, selected.unwrap_or(protocol)))
     }
 
@@ -129,7 +130,7 @@ impl ConsumerGroup {
     }
 
     fn admit_classic(&self, from: Identity<'_>, request: &Join, step: &Step<'_>) -> Result<(), ErrorCode> {
-        if !step.limits.upgrades && !step.limits.downgrades {
+        if !step.limits.own.upgrades && !step.limits.own.downgrades {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
         self.check_room(from, &step.limits).map_err(|refusal| refusal.0)?;

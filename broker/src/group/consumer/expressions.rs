@@ -6,59 +6,71 @@ use std::sync::Arc;
 
 use ottla_quorum::MetadataImage;
 
-use super::work::Seen;
-use super::{ConsumerGroup, Entry, MayDescribe, Resolved, Step, Work};
+use super::{ConsumerGroup, Entry, MayDescribe, Own, Step, Work};
 use crate::clock::Now;
 use crate::group::Str;
+use crate::group::modern::Seen;
 use crate::pattern::Pattern;
 
 /// Topics change with every ISR. Known expressions are matched again at most once in so many milliseconds.
 const REST_MS: i64 = 10_000;
 
+/// The topics that a regular expression has matched.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Resolved {
+    /// Their names.
+    pub topics: BTreeSet<Str>,
+    /// The offset of the metadata that had them.
+    pub metadata_offset: i64,
+    /// Milliseconds since the Unix epoch.
+    pub timestamp_ms: i64,
+}
+
 impl ConsumerGroup {
     /// Has the expressions matched if one is new, if the topics have changed, or if rights may have.
     pub(super) fn resolve_if_due(&mut self, may_describe: Option<MayDescribe>, step: &mut Step<'_>) {
-        if self.wanted_expressions.keys().next().is_none() || self.pace.resolving.is_running(step.now) {
+        if self.own.wanted_expressions.keys().next().is_none() || self.own.pace.resolving.is_running(step.now)
+        {
             return;
         }
         let is_outdated = |(topics, at): &(Seen, i64)| {
             let rest_ms =
-                if topics.is(step.image) { step.limits.expression_refresh_ms.into() } else { REST_MS };
+                if topics.is(step.image) { step.limits.own.expression_refresh_ms.into() } else { REST_MS };
             step.now.monotonic_ms - at >= rest_ms
         };
-        let has_new = self.wanted_expressions.keys().any(|text| !self.expressions.contains_key(text));
+        let has_new = self.own.wanted_expressions.keys().any(|text| !self.own.expressions.contains_key(text));
         if has_new
-            || self.pace.resolving.is_lost(step.now)
-            || self.pace.matched.as_ref().is_none_or(is_outdated)
+            || self.own.pace.resolving.is_lost(step.now)
+            || self.own.pace.matched.as_ref().is_none_or(is_outdated)
         {
-            self.pace.matched = Some((step.image.into(), self.pace.resolving.begin(step.now)));
+            self.own.pace.matched = Some((step.image.into(), self.own.pace.resolving.begin(step.now)));
             let (expressions, image) =
-                (self.wanted_expressions.keys().cloned().collect(), step.image.clone().into());
-            step.work.push(Work::Resolve { began: step.now, expressions, image, may_describe });
+                (self.own.wanted_expressions.keys().cloned().collect(), step.image.clone().into());
+            step.effects.work.push(Work::Resolve { began: step.now, expressions, image, may_describe });
         }
     }
 
     /// Writes the expressions that match other topics than before.
     pub(super) fn on_resolved(&mut self, resolved: BTreeMap<Str, Resolved>, step: &mut Step<'_>) {
-        let (mut has_changed, matched) = (false, self.pace.matched.take());
+        let (mut has_changed, matched) = (false, self.own.pace.matched.take());
         for (text, new) in resolved {
-            let old = self.expressions.get(&text).map(|old| &old.topics);
+            let old = self.own.expressions.get(&text).map(|old| &old.topics);
             // Also without topics, unlike in Kafka: its member may still have others in its target.
-            if self.wanted_expressions.contains(&text) && old != Some(&new.topics) {
+            if self.own.wanted_expressions.contains(&text) && old != Some(&new.topics) {
                 has_changed = true;
-                self.write(Entry::Expression(text, Some(Arc::new(new))), step);
+                self.write(Entry::Own(Own::Expression(text, Some(Arc::new(new)))), step);
             }
         }
-        self.pace.matched = matched;
+        self.own.pace.matched = matched;
         if has_changed {
             self.raise_epoch(step);
         }
     }
 
     pub(super) fn drop_unused_expressions(&mut self, step: &mut Step<'_>) {
-        let unused = self.expressions.keys().filter(|text| !self.wanted_expressions.contains(text));
+        let unused = self.own.expressions.keys().filter(|text| !self.own.wanted_expressions.contains(text));
         for text in unused.cloned().collect::<Vec<_>>() {
-            self.write(Entry::Expression(text, None), step);
+            self.write(Entry::Own(Own::Expression(text, None)), step);
         }
     }
 }

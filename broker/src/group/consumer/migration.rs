@@ -10,14 +10,14 @@ use ottla_wire::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscript
 use ottla_wire::records::{encode_value, split_prefix};
 use ottla_wire::{Decoder, ErrorCode, Message};
 
-use super::hash::metadata_hash;
-use super::{
-    Classic, ConsumerGroup, ConsumerGroupState, Current, Entry, GroupEpoch, Limits, Member, Partitions,
-    Refusal, Step, TargetEpoch, TopicPartition, by_topic,
-};
+use super::{Classic, ConsumerGroup, Current, Entry, Limits, Member, Step};
 use crate::group::Str;
 use crate::group::classic::{
     self, CONSUMER_PROTOCOL_TYPE, ClassicGroup, GroupSnapshot, MemberSnapshot, Protocol,
+};
+use crate::group::modern::metadata_hash;
+use crate::group::modern::{
+    GroupEpoch, GroupState, Partitions, Refusal, TargetEpoch, TopicPartition, by_topic,
 };
 use crate::group::record::owned;
 
@@ -32,7 +32,7 @@ pub fn upgraded(group: &ClassicGroup, limits: &Limits, image: &MetadataImage) ->
             format!("Classic group {} cannot become a consumer group: {why}.", group.id()),
         )
     };
-    if !limits.upgrades {
+    if !limits.own.upgrades {
         return Err(refused("group.consumer.migration.policy forbids it while the group has members"));
     } else if !group.is_consumer() {
         return Err(refused("its members are no consumers"));
@@ -54,10 +54,11 @@ pub fn upgraded(group: &ClassicGroup, limits: &Limits, image: &MetadataImage) ->
             Entry::Current(old.id.clone(), Some(Arc::new(current))),
         ]);
     }
-    // A rebalance that is cut short is still due. A wrong hash raises the epoch.
+    // A rebalance that is cut short is still due. A wrong hash raises the epoch, unless the member that joins
+    // does so anyway.
     let hash = metadata_hash(&topics, image);
     let metadata_hash = if group.state() == classic::ClassicGroupState::Stable { hash } else { !hash };
-    entries.push(Entry::Epoch(Some(GroupEpoch { epoch, metadata_hash })));
+    entries.push(Entry::Epoch(Some(GroupEpoch { epoch, metadata_hash, basis: () })));
     entries.push(Entry::TargetEpoch(Some(TargetEpoch { epoch, timestamp_ms: 0 })));
     Ok(entries)
 }
@@ -111,25 +112,25 @@ impl ConsumerGroup {
     /// Makes way for a classic group, if only classic members stay without those that are `leaving`. Returns
     /// whether it has.
     pub(super) fn downgrade_without(&mut self, leaving: &[Str], step: &mut Step<'_>) -> bool {
-        step.successor = self.classic_successor(leaving, step);
-        if step.successor.is_some() {
+        step.effects.successor = self.classic_successor(leaving, step);
+        if step.effects.successor.is_some() {
             tracing::info!(group = %self.id, "the group becomes a classic group");
             self.dissolve(step);
         }
-        step.successor.is_some()
+        step.effects.successor.is_some()
     }
 
     fn classic_successor(&self, leaving: &[Str], step: &Step<'_>) -> Option<GroupSnapshot> {
         let staying = || self.members.iter().filter(|(id, _)| !leaving.contains(id));
-        if !step.limits.downgrades || staying().any(|(_, member)| member.classic.is_none()) {
+        if !step.limits.own.downgrades || staying().any(|(_, member)| member.classic.is_none()) {
             return None;
         }
         let (first, member) =
-            staying().next().filter(|_| staying().count() <= step.limits.classic_max_size)?;
+            staying().next().filter(|_| staying().count() <= step.limits.own.classic_max_size)?;
         let selected =
             &member.classic.as_ref()?.protocols.iter().find(|it| self.is_common(&it.name, leaving))?.name;
         let members = staying().map(|(id, member)| self.classic_snapshot(id, member, selected, step.image));
-        let is_settled = leaving.is_empty() && self.state() == ConsumerGroupState::Stable;
+        let is_settled = leaving.is_empty() && self.state() == GroupState::Stable;
         Some(GroupSnapshot {
             protocol_type: Some(Str::from_static(CONSUMER_PROTOCOL_TYPE)),
             generation: self.epoch(),

@@ -1,203 +1,155 @@
-//! The consumer group: the coordinator assigns partitions, and each member takes up its part by its own
-//! heartbeats (KIP-848). No member waits for all others.
+//! The consumer group (KIP-848), a kind of [`super::modern`] group that assigns partitions.
 //!
-//! ```text
-//! subscriptions, topics ─▶ group epoch ─assignor─▶ target epoch ─reconcile─▶ each member's epoch
-//! ```
-//!
-//! A pure state machine. Its state is the newest [`Entry`] of each key, so a compacted log gives the same
-//! group. A partition has one holder at most: a member gets it only after the last one has let go.
+//! A partition has one holder at most: a member gets it only after the last one has let go.
 
 pub mod assignor;
 mod classic_members;
-mod counts;
-mod entry;
 mod expressions;
-mod hash;
 mod heartbeat;
 mod limits;
 mod member;
 mod migration;
-mod offsets;
 mod reconcile;
 pub mod record;
-mod session;
 mod target;
 mod work;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::mem::replace;
 use std::sync::Arc;
 
-use ottla_quorum::MetadataImage;
-use ottla_wire::ErrorCode;
-
-pub use entry::{Entry, GroupEpoch, Resolved, TargetEpoch};
-pub use heartbeat::{Beat, Heartbeat};
-pub use limits::{Limits, NodeLimits};
-pub use member::{
-    AWAY_EPOCH, Classic, Current, Held, JOIN_EPOCH, LEAVE_EPOCH, Member, MemberState, Partitions,
-    TopicPartition, by_topic,
-};
+pub use expressions::Resolved;
+pub use heartbeat::Heartbeat;
+pub use limits::OwnLimits;
+pub use member::{Classic, Member};
 pub use migration::upgraded;
 pub use work::{MayDescribe, Outcome, Work};
 
 use super::Str;
-use super::classic::{GroupSnapshot, Identity};
-use super::timers::Timers;
-use crate::clock::Now;
-use counts::Counts;
-use session::Timer;
+use super::classic::GroupSnapshot;
+use super::modern::{self, Configs, Counts, Group, Kind, Terms, TopicPartition, put};
 use work::Pace;
 
-/// The epochs of a group that has written none.
-const FIRST_EPOCH: i32 = 1;
+/// The kind.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Consumer;
 
-/// One consumer group. See the module's documentation.
+/// One consumer group.
+pub type ConsumerGroup = Group<Consumer>;
+type Current = modern::Current<TopicPartition>;
+type Held = modern::Held<TopicPartition>;
+type Entry = modern::Entry<Consumer>;
+type Limits = modern::Limits<Consumer>;
+type Step<'a> = modern::Step<'a, Consumer>;
+
+/// The entries that only consumer groups have.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Own {
+    /// Whether there is a record of Kafka 4.0 with the topics' sizes. Only its tombstone is written.
+    TopicSizes(bool),
+    /// The topics that a regular expression matches.
+    Expression(Str, Option<Arc<Resolved>>),
+}
+
+/// What only consumer groups keep.
 #[derive(Debug, Clone, Default)]
-pub struct ConsumerGroup {
-    id: Str,
-    epoch: Option<GroupEpoch>,
-    target_epoch: Option<TargetEpoch>,
-    members: BTreeMap<Str, Arc<Member>>,
-    targets: BTreeMap<Str, Arc<Partitions>>,
-    currents: BTreeMap<Str, Arc<Current>>,
+pub struct State {
     expressions: BTreeMap<Str, Arc<Resolved>>,
-    /// Kafka 4.0 has written the topics' sizes. That record needs a tombstone.
     has_topic_sizes: bool,
-    // The rest is not written. These follow from the entries.
-    instances: BTreeMap<Str, Str>,
+    // The rest is not written.
     holders: Counts<TopicPartition>,
     named_topics: Counts<Str>,
     wanted_expressions: Counts<Str>,
     wanted_assignors: Counts<Str>,
-    timers: Timers<Timer>,
-    session_timeout_ms: i32,
     pace: Pace,
 }
 
-/// The state of a group, by Kafka's names.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum ConsumerGroupState {
-    /// The group has no members, but may have offsets.
-    Empty,
-    /// The assignor is due.
-    Assigning,
-    /// Some members have not reached their target.
-    Reconciling,
-    /// All members have reached their target.
-    Stable,
-}
-
-impl ConsumerGroupState {
-    /// The name in Kafka's protocol.
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Empty => "Empty",
-            Self::Assigning => "Assigning",
-            Self::Reconciling => "Reconciling",
-            Self::Stable => "Stable",
-        }
-    }
-}
-
-/// Why a request is refused: its error code, and a sentence for the client.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Refusal(pub ErrorCode, pub String);
-
-/// What a group knows of the world during an event, and what follows from the event.
-pub struct Step<'a> {
-    /// The metadata.
-    pub image: &'a MetadataImage,
-    /// The group's settings.
-    pub limits: Limits,
-    /// The time of the event.
-    pub now: Now,
-    /// The entries that the group has applied, each with the one that takes it back.
-    pub written: Vec<(Entry, Entry)>,
+/// What follows from an event, beside entries.
+#[derive(Default)]
+pub struct Effects {
     /// What is to run beside the coordinator.
     pub work: Vec<Work>,
     /// The classic group that takes this one's place.
     pub successor: Option<GroupSnapshot>,
 }
 
-impl ConsumerGroup {
-    /// A group without entries.
-    pub fn new(id: Str, session_timeout_ms: i32) -> Self {
-        Self { id, session_timeout_ms, ..Self::default() }
-    }
+impl Kind for Consumer {
+    const NAME: &str = "consumer";
+    type Unit = TopicPartition;
+    type Member = Member;
+    type Basis = ();
+    type Entry = Own;
+    type State = State;
+    type Limits = OwnLimits;
+    type Effects = Effects;
 
-    /// Its id.
-    pub fn id(&self) -> &Str {
-        &self.id
-    }
-
-    /// Its epoch. It rises whenever the assignor must run.
-    pub fn epoch(&self) -> i32 {
-        self.epoch.map_or(FIRST_EPOCH, |it| it.epoch)
-    }
-
-    /// The epoch for which the assignor has last run.
-    pub fn target_epoch(&self) -> i32 {
-        self.target_epoch.map_or(FIRST_EPOCH, |it| it.epoch)
-    }
-
-    /// Its members, by id.
-    pub fn members(&self) -> &BTreeMap<Str, Arc<Member>> {
-        &self.members
-    }
-
-    /// What a member holds.
-    pub fn current(&self, member_id: &Str) -> Arc<Current> {
-        self.currents.get(member_id).cloned().unwrap_or_default()
-    }
-
-    /// What a member is to hold.
-    pub fn target(&self, member_id: &Str) -> Arc<Partitions> {
-        self.targets.get(member_id).cloned().unwrap_or_default()
-    }
-
-    /// Its state.
-    pub fn state(&self) -> ConsumerGroupState {
-        if self.members.is_empty() {
-            ConsumerGroupState::Empty
-        } else if self.epoch() > self.target_epoch() {
-            ConsumerGroupState::Assigning
-        } else if self.members.keys().all(|id| self.current(id).has_reached(self.target_epoch())) {
-            ConsumerGroupState::Stable
-        } else {
-            ConsumerGroupState::Reconciling
+    fn terms(member: &Member) -> Terms<'_> {
+        Terms {
+            instance_id: member.instance_id.as_ref(),
+            rebalance_timeout_ms: member.rebalance_timeout_ms,
+            session_timeout_ms: member.classic.as_ref().map(|it| it.session_timeout_ms),
         }
     }
 
-    /// Whether a member subscribes to the topic. Then its offsets must stay.
-    pub fn may_consume(&self, topic: &Str) -> bool {
-        self.named_topics.contains(topic) || self.expressions.values().any(|it| it.topics.contains(topic))
+    fn topics(state: &State) -> BTreeSet<&Str> {
+        state.named_topics.keys().chain(state.expressions.values().flat_map(|it| &it.topics)).collect()
     }
 
-    /// The topics to which members subscribe, by name or by expression.
-    fn subscribed_topics(&self) -> BTreeSet<&Str> {
-        self.named_topics.keys().chain(self.expressions.values().flat_map(|it| &it.topics)).collect()
+    fn may_consume(group: &ConsumerGroup, topic: &Str) -> bool {
+        let State { named_topics, expressions, .. } = &group.own;
+        named_topics.contains(topic) || expressions.values().any(|it| it.topics.contains(topic))
     }
 
-    /// Finds the member that a request comes from.
-    fn identify(&self, from: Identity<'_>) -> Result<&Arc<Member>, Refusal> {
-        let Identity { member_id, instance_id } = from;
-        let unknown = |why: String| Refusal(ErrorCode::UnknownMemberId, why);
-        if let Some(instance_id) = instance_id {
-            let holder = self.instances.get(instance_id);
-            let holder = holder.ok_or_else(|| unknown(format!("Instance id {instance_id} is unknown.")))?;
-            if holder != member_id {
-                let why = format!("Member {holder} has the instance id {instance_id}, not {member_id}.");
-                return Err(Refusal(ErrorCode::FencedInstanceId, why));
+    fn apply(state: &mut State, entry: Own) -> Own {
+        match entry {
+            Own::TopicSizes(new) => Own::TopicSizes(replace(&mut state.has_topic_sizes, new)),
+            Own::Expression(text, new) => {
+                // What an undo takes back must be matched again.
+                state.pace.matched = None;
+                Own::Expression(text.clone(), put(&mut state.expressions, &text, new))
             }
         }
-        let member = self.members.get(member_id);
-        member.ok_or_else(|| unknown(format!("Member {member_id} is not a member of group {}.", self.id)))
     }
 
-    fn write(&mut self, entry: Entry, step: &mut Step<'_>) {
-        let replaced = self.apply(entry.clone(), step.now);
-        self.pace.changed_at = Some(step.now.monotonic_ms);
-        step.written.push((entry, replaced));
+    fn has_entries(state: &State) -> bool {
+        state.has_topic_sizes || !state.expressions.is_empty()
+    }
+
+    fn tombstones(state: &State) -> Vec<Own> {
+        let expressions = state.expressions.keys().map(|text| Own::Expression(text.clone(), None));
+        expressions.chain([Own::TopicSizes(false)]).collect()
+    }
+
+    fn note_member(state: &mut State, _: &Str, old: Option<&Member>, new: Option<&Member>) {
+        fn expression(member: Option<&Member>) -> Option<&Str> {
+            member.map(|it| &it.expression).filter(|text| !text.is_empty())
+        }
+        state
+            .named_topics
+            .replace(old.iter().flat_map(|it| &it.topics), new.iter().flat_map(|it| &it.topics));
+        state.wanted_expressions.replace(expression(old), expression(new));
+        state
+            .wanted_assignors
+            .replace(old.and_then(|it| it.assignor.as_ref()), new.and_then(|it| it.assignor.as_ref()));
+    }
+
+    fn note_current(state: &mut State, _: &Str, old: &Current, new: &Current) {
+        state.holders.replace(old.held(), new.held());
+    }
+
+    fn configure(limits: &mut OwnLimits, configs: &Configs<'_>) {
+        configs.of_broker("assignor.offload.enable", &mut limits.offloads_assignor);
+        configs.of_group("assignor.offload.enable", &mut limits.offloads_assignor);
+    }
+
+    fn tidy(group: &mut ConsumerGroup, step: &mut Step<'_>) {
+        group.drop_unused_expressions(step);
+        if group.own.has_topic_sizes {
+            group.write(Entry::Own(Own::TopicSizes(false)), step);
+        }
+    }
+
+    fn makes_way(group: &mut ConsumerGroup, leaving: &[Str], step: &mut Step<'_>) -> bool {
+        group.downgrade_without(leaving, step)
     }
 }

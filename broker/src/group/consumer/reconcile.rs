@@ -1,12 +1,11 @@
 //! Moves one member towards its target. It first gives up what it must. Then its epoch rises, and it takes
 //! what nobody else holds.
 
-use std::sync::Arc;
-
 use ottla_wire::Uuid;
 
-use super::{ConsumerGroup, Current, Entry, Held, MemberState, Partitions, Step, TopicPartition};
+use super::{ConsumerGroup, Current, Held, Step};
 use crate::group::Str;
+use crate::group::modern::{MemberState, Partitions, TopicPartition};
 use crate::partition::rules::{Rule, keeps};
 
 impl ConsumerGroup {
@@ -19,19 +18,13 @@ impl ConsumerGroup {
         step: &mut Step<'_>,
     ) {
         let current = self.current(id);
-        let stays = match current.state {
-            MemberState::Stable => current.epoch == self.target_epoch(),
-            MemberState::Unrevoked => reads_any(owned, &current.revoking),
-            MemberState::Unreleased => false,
-        };
+        let stays = current.stays(self.target_epoch(), owned);
         let next = match (stays, has_resubscribed) {
             (true, false) => return,
             (true, true) => without_others(&current, |topic| self.subscribes(id, topic, step), owned),
             (false, _) => self.advanced(id, &current, owned, step),
         };
-        if next != *current {
-            self.write(Entry::Current(id.clone(), Some(Arc::new(next))), step);
-        }
+        self.hold(id, next, step);
     }
 
     /// Whether others still hold a part of the member's target.
@@ -44,24 +37,25 @@ impl ConsumerGroup {
         let target = self.target(id);
         let wanted: Partitions =
             target.iter().filter(|it| self.subscribes(id, it.0, step)).copied().collect();
-        let (mut assigned, revoking): (Held, Held) =
+        let (assigned, revoking): (Held, Held) =
             current.assigned.iter().partition(|(partition, _)| wanted.contains(partition));
-        if !revoking.is_empty() && reads_any(owned, &revoking) {
-            return Current { state: MemberState::Unrevoked, assigned, revoking, ..*current };
+        let giving_up = current.giving_up(assigned, revoking);
+        if giving_up.must_revoke(owned) {
+            return giving_up;
         }
+        let mut assigned = giving_up.assigned;
         let epoch = self.target_epoch();
         for partition in wanted.iter().filter(|partition| self.is_free_for(current, partition)) {
             assigned.entry(*partition).or_insert(epoch);
         }
         let state =
             if assigned.len() == wanted.len() { MemberState::Stable } else { MemberState::Unreleased };
-        let previous_epoch = if epoch == current.epoch { current.previous_epoch } else { current.epoch };
-        Current { epoch, previous_epoch, state, assigned, revoking: Held::new() }
+        current.at(epoch, state, assigned)
     }
 
     fn is_free_for(&self, current: &Current, partition: &TopicPartition) -> bool {
         let is_own = current.assigned.contains_key(partition) || current.revoking.contains_key(partition);
-        is_own || !self.holders.contains(partition) || !keeps(Rule::AwaitRelease)
+        is_own || !self.own.holders.contains(partition) || !keeps(Rule::AwaitRelease)
     }
 
     fn subscribes(&self, id: &Str, topic: Uuid, step: &Step<'_>) -> bool {
@@ -69,7 +63,7 @@ impl ConsumerGroup {
             return false;
         };
         member.topics.contains(&topic.name)
-            || self.expressions.get(&member.expression).is_some_and(|it| it.topics.contains(&topic.name))
+            || self.own.expressions.get(&member.expression).is_some_and(|it| it.topics.contains(&topic.name))
     }
 }
 
@@ -82,14 +76,10 @@ fn without_others(
     let (assigned, mut revoking): (Held, Held) =
         current.assigned.iter().partition(|(it, _)| subscribes(it.0));
     revoking.extend(&current.revoking);
-    if !revoking.is_empty() && reads_any(owned, &revoking) {
-        Current { state: MemberState::Unrevoked, assigned, revoking, ..*current }
+    let giving_up = current.giving_up(assigned, revoking);
+    if giving_up.must_revoke(owned) {
+        giving_up
     } else {
-        Current { assigned, revoking: Held::new(), ..*current }
+        current.at(current.epoch, current.state, giving_up.assigned)
     }
-}
-
-fn reads_any(owned: Option<&Partitions>, partitions: &Held) -> bool {
-    owned.is_none_or(|owned| partitions.keys().any(|partition| owned.contains(partition)))
-        && keeps(Rule::AwaitRevocation)
 }

@@ -20,16 +20,14 @@ use ottla_wire::records::group::{
     ConsumerGroupTargetAssignmentMetadataKey as TargetEpochKey,
     ConsumerGroupTargetAssignmentMetadataValue as TargetEpochValue,
 };
-use ottla_wire::records::{encode_key, encode_value};
-use ottla_wire::{EncodeError, Message, Record};
+use ottla_wire::{EncodeError, Record};
 
-use super::{
-    Classic, Current, Entry, GroupEpoch, Held, Member, MemberState, Partitions, Resolved, TargetEpoch,
-    by_topic,
-};
-use crate::coordinator::record::{KeyValue, RecordError, decode_key, decode_value};
+use super::{Classic, Current, Entry, Held, Member, Own, Resolved};
+use crate::coordinator::record::{KeyValue, RecordError, decode_key};
 use crate::group::Str;
 use crate::group::classic::Protocol;
+use crate::group::modern::record::{pair, read};
+use crate::group::modern::{GroupEpoch, MemberState, Partitions, TargetEpoch, by_topic};
 use crate::group::record::owned;
 
 /// The key and the value of a group's entry.
@@ -39,8 +37,10 @@ use crate::group::record::owned;
 pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
     let group_id = group.clone();
     match entry {
-        Entry::Epoch(it) => pair(&EpochKey { group_id }, it.map(epoch_value)),
-        Entry::TopicSizes(is_there) => pair(&SizesKey { group_id }, is_there.then(SizesValue::default)),
+        Entry::Epoch(it) => pair(&EpochKey { group_id }, it.as_ref().map(epoch_value)),
+        Entry::Own(Own::TopicSizes(is_there)) => {
+            pair(&SizesKey { group_id }, is_there.then(SizesValue::default))
+        }
         Entry::Member(id, it) => {
             pair(&MemberKey { group_id, member_id: id.clone() }, it.as_deref().map(member_value))
         }
@@ -51,7 +51,7 @@ pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
         Entry::Current(id, it) => {
             pair(&CurrentKey { group_id, member_id: id.clone() }, it.as_deref().map(current_value))
         }
-        Entry::Expression(text, it) => {
+        Entry::Own(Own::Expression(text, it)) => {
             let key = ExpressionKey { group_id, regular_expression: text.clone() };
             pair(&key, it.as_deref().map(expression_value))
         }
@@ -65,7 +65,9 @@ pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
 pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str, Entry)>, RecordError> {
     let (group, entry) = match kind {
         EpochKey::API_KEY => (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(read(value, epoch)?)),
-        SizesKey::API_KEY => (decode_key::<SizesKey>(key)?.group_id, Entry::TopicSizes(value.is_some())),
+        SizesKey::API_KEY => {
+            (decode_key::<SizesKey>(key)?.group_id, Entry::Own(Own::TopicSizes(value.is_some())))
+        }
         TargetEpochKey::API_KEY => {
             (decode_key::<TargetEpochKey>(key)?.group_id, Entry::TargetEpoch(read(value, target_epoch)?))
         }
@@ -83,27 +85,20 @@ pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str
         }
         ExpressionKey::API_KEY => {
             let ExpressionKey { group_id, regular_expression } = decode_key(key)?;
-            (group_id, Entry::Expression(owned(&regular_expression), read(value, resolved)?.map(Arc::new)))
+            let resolved = read(value, resolved)?.map(Arc::new);
+            (group_id, Entry::Own(Own::Expression(owned(&regular_expression), resolved)))
         }
         _ => return Ok(None),
     };
     Ok(Some((owned(&group), entry)))
 }
 
-fn pair(key: &impl Record, value: Option<impl Message>) -> Result<KeyValue, EncodeError> {
-    Ok((encode_key(key)?, value.map(|value| encode_value(&value, 0)).transpose()?))
+fn epoch_value(it: &GroupEpoch<()>) -> EpochValue {
+    EpochValue { epoch: it.epoch, metadata_hash: it.metadata_hash, ..Default::default() }
 }
 
-fn read<M: Message, T>(value: Option<Bytes>, take: fn(&M) -> T) -> Result<Option<T>, RecordError> {
-    Ok(value.map(decode_value::<M>).transpose()?.as_ref().map(take))
-}
-
-fn epoch_value(GroupEpoch { epoch, metadata_hash }: GroupEpoch) -> EpochValue {
-    EpochValue { epoch, metadata_hash, ..Default::default() }
-}
-
-fn epoch(value: &EpochValue) -> GroupEpoch {
-    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash }
+fn epoch(value: &EpochValue) -> GroupEpoch<()> {
+    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis: () }
 }
 
 fn target_epoch_value(it: TargetEpoch) -> TargetEpochValue {

@@ -1,16 +1,15 @@
 //! What takes too long for the coordinator's task, and runs beside it on a copy.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Arc, Weak};
 
 use ottla_quorum::MetadataImage;
-use ottla_quorum::image::TopicsImage;
 
 use super::assignor::Spec;
 use super::expressions::resolve;
-use super::{ConsumerGroup, Partitions, Resolved, Step};
+use super::{ConsumerGroup, Resolved, Step};
 use crate::clock::Now;
 use crate::group::Str;
+use crate::group::modern::{Partitions, Seen};
 
 /// Work is given up after so many milliseconds. The runtime drops it with records that the log refuses.
 const PATIENCE_MS: i64 = 10_000;
@@ -68,10 +67,10 @@ impl ConsumerGroup {
     /// Takes what came of the group's newest work of its kind.
     pub fn on_outcome(&mut self, outcome: Outcome, step: &mut Step<'_>) {
         match outcome {
-            Outcome::Assigned(began, epoch, targets) if self.pace.assigning.end(began) => {
+            Outcome::Assigned(began, epoch, targets) if self.own.pace.assigning.end(began) => {
                 self.on_assigned(epoch, targets, step);
             }
-            Outcome::Resolved(began, resolved) if self.pace.resolving.end(began) => {
+            Outcome::Resolved(began, resolved) if self.own.pace.resolving.end(began) => {
                 self.on_resolved(resolved, step);
             }
             Outcome::Assigned(..) | Outcome::Resolved(..) => {}
@@ -82,30 +81,10 @@ impl ConsumerGroup {
 /// What a group has done lately, so that it does not do it again too soon.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Pace {
-    /// When it last wrote an entry, on the monotonic clock.
-    pub(super) changed_at: Option<i64>,
-    /// The topics with which the group's hash was last compared.
-    pub(super) hashed: Seen,
     /// The topics with which its expressions were last matched, and when.
     pub(super) matched: Option<(Seen, i64)>,
     pub(super) assigning: Run,
     pub(super) resolving: Run,
-}
-
-/// The topics of some metadata, known by their address. They are not kept alive.
-#[derive(Debug, Clone, Default)]
-pub(super) struct Seen(Weak<TopicsImage>);
-
-impl Seen {
-    pub(super) fn is(&self, image: &MetadataImage) -> bool {
-        self.0.as_ptr() == Arc::as_ptr(&image.topics)
-    }
-}
-
-impl From<&MetadataImage> for Seen {
-    fn from(image: &MetadataImage) -> Self {
-        Self(Arc::downgrade(&image.topics))
-    }
 }
 
 /// Since when work of one kind is under way.

@@ -5,11 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use ottla_wire::ErrorCode;
 
-use super::{Change, Shard};
+use super::{Change, Hosted, Shard};
 use crate::coordinator::Turn;
 use crate::group::Str;
-use crate::group::classic::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicGroupState, Member};
+use crate::group::classic::{ClassicGroup, ClassicGroupState, Member};
+use crate::group::consumer::Consumer;
+use crate::group::modern::Group;
 use crate::group::offsets::TopicIndex;
+use crate::group::share::Share;
+use crate::group::streams::Streams;
 
 /// Which groups to list.
 #[derive(Debug, Clone, Default)]
@@ -74,17 +78,23 @@ impl Shard {
             kind: "classic",
             state: group.state().name(),
         });
-        let consumers = self.all_replicated_consumers(turn).into_iter().map(|group| ListedGroup {
-            id: group.id().clone(),
-            protocol_type: Some(Str::from_static(CONSUMER_PROTOCOL_TYPE)),
-            kind: "consumer",
-            state: group.state().name(),
-        });
+        let modern =
+            [self.listed::<Consumer>(turn), self.listed::<Share>(turn), self.listed::<Streams>(turn)];
         let passes = |names: &BTreeSet<String>, name: &str| {
             names.is_empty() || names.contains(&name.to_ascii_lowercase())
         };
         let is_wanted = |it: &ListedGroup| passes(&filter.states, it.state) && passes(&filter.types, it.kind);
-        classic.chain(consumers).filter(is_wanted).collect()
+        classic.chain(modern.into_iter().flatten()).filter(is_wanted).collect()
+    }
+
+    fn listed<K: Hosted>(&self, turn: &Turn<Self>) -> Vec<ListedGroup> {
+        let listed = |group: &Group<K>| ListedGroup {
+            id: group.id().clone(),
+            protocol_type: Some(Str::from_static(K::NAME)),
+            kind: K::NAME,
+            state: group.state().name(),
+        };
+        self.all_replicated(turn).iter().map(|group| listed(group)).collect()
     }
 
     /// Handles DescribeGroups for one group; `None` if there is no such classic group.
@@ -108,13 +118,15 @@ impl Shard {
         })
     }
 
-    /// Handles DeleteGroups for one group. Its offsets go with it.
+    /// Handles DeleteGroups for one group. Its offsets go with it. The states of a share group must be gone.
     ///
     /// # Errors
     /// There is no such group, or it has members.
     pub fn delete(&mut self, id: &Str, turn: &mut Turn<Self>) -> Result<(), ErrorCode> {
         let is_empty = self.groups.get(id).map(|group| group.state() == ClassicGroupState::Empty);
-        let is_empty = is_empty.or_else(|| Some(self.consumers.get(id)?.members().is_empty()));
+        let is_empty = is_empty.or_else(|| Some(self.committing(id)?.size() == 0));
+        let is_empty =
+            is_empty.or_else(|| self.shares.get(id).map(|it| it.members().is_empty() && !it.has_states()));
         if !is_empty.ok_or(ErrorCode::GroupIdNotFound)? {
             return Err(ErrorCode::NonEmptyGroup);
         }
@@ -134,16 +146,15 @@ impl Shard {
         partitions: &[TopicIndex],
         turn: &mut Turn<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
-        let (classic, consumers) = (self.groups.get(id), self.consumers.get(id));
-        if classic.is_none() && consumers.is_none() {
+        let (classic, modern) = (self.groups.get(id), self.committing(id));
+        if classic.is_none() && modern.is_none() {
             return Err(ErrorCode::GroupIdNotFound);
         }
         if classic.is_some_and(|group| group.state() != ClassicGroupState::Empty && !group.is_consumer()) {
             return Err(ErrorCode::NonEmptyGroup);
         }
         let is_kept = |(topic, _): &TopicIndex| {
-            classic.is_some_and(|it| it.may_consume(topic))
-                || consumers.is_some_and(|it| it.may_consume(topic))
+            classic.is_some_and(|it| it.may_consume(topic)) || modern.is_some_and(|it| it.may_consume(topic))
         };
         let fate = |index| if is_kept(index) { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
         let fates = partitions.iter().map(fate).collect();

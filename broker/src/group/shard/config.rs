@@ -5,15 +5,22 @@ use std::time::Duration;
 use crate::config::Config;
 use crate::coordinator::Settings;
 use crate::group::classic::Limits;
-use crate::group::consumer::NodeLimits;
+use crate::group::consumer::{self, Consumer};
+use crate::group::modern::NodeLimits;
+use crate::group::share::Share;
+use crate::group::streams::{self, Streams};
 
 /// The settings that a shard needs.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub struct ShardConfig {
     /// Limits for classic groups.
     pub limits: Limits,
     /// Those for consumer groups.
-    pub consumer: NodeLimits,
+    pub consumer: NodeLimits<Consumer>,
+    /// Those for share groups.
+    pub share: NodeLimits<Share>,
+    /// Those for streams groups.
+    pub streams: NodeLimits<Streams>,
     /// `offset.metadata.max.bytes`.
     pub offset_metadata_max_bytes: usize,
     /// `offsets.retention.minutes`, in milliseconds.
@@ -29,14 +36,21 @@ impl ShardConfig {
     pub fn of(config: &Config) -> Self {
         let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
         let short = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
+        let (node_id, group) = (config.node_id, &config.group);
         Self {
             limits: Limits {
-                min_session_timeout_ms: short(config.group.min_session_timeout),
-                max_session_timeout_ms: short(config.group.max_session_timeout),
-                initial_rebalance_delay_ms: short(config.group.initial_rebalance_delay),
-                max_size: usize::try_from(config.group.max_size).unwrap_or(1),
+                min_session_timeout_ms: short(group.min_session_timeout),
+                max_session_timeout_ms: short(group.max_session_timeout),
+                initial_rebalance_delay_ms: short(group.initial_rebalance_delay),
+                max_size: usize::try_from(group.max_size).unwrap_or(1),
             },
-            consumer: NodeLimits::of(config),
+            consumer: NodeLimits::new(node_id, &group.consumer.membership, consumer::OwnLimits::of(config)),
+            share: NodeLimits::new(node_id, &group.share.membership, ()),
+            streams: NodeLimits::new(
+                node_id,
+                &group.streams.membership,
+                streams::OwnLimits::of(&group.streams),
+            ),
             offset_metadata_max_bytes: usize::try_from(config.offsets.metadata_max_bytes).unwrap_or(0),
             offsets_retention_ms: millis(config.offsets.retention),
             retention_check_interval_ms: millis(config.offsets.retention_check_interval).max(1),

@@ -12,6 +12,8 @@ use crate::group::Str;
 use crate::group::consumer::ConsumerGroup;
 use crate::group::offsets::{CommittedOffset, TopicIndex};
 use crate::group::record::GroupRecord;
+use crate::group::share::ShareGroup;
+use crate::group::streams::StreamsGroup;
 
 /// The topics that `old` has and `new` has not.
 pub fn deleted_topics(old: &MetadataImage, new: &MetadataImage) -> Vec<(Str, Uuid)> {
@@ -23,8 +25,9 @@ pub fn deleted_topics(old: &MetadataImage, new: &MetadataImage) -> Vec<(Str, Uui
 }
 
 impl Shard {
-    /// Removes the offsets of deleted topics.
+    /// Removes the offsets of deleted topics, and what share groups know of them.
     pub fn on_topics_deleted(&mut self, topics: &[(Str, Uuid)], turn: &mut Turn<Self>) {
+        self.with_each(turn, ShareGroup::forget_deleted_topics);
         for (topic, topic_id) in topics {
             for (group, index) in self.offsets.of_topic(topic, *topic_id) {
                 self.remove_offsets(&group, [index], turn);
@@ -38,15 +41,11 @@ impl Shard {
             let start = |topic: &Str, at| group.retention_start(at).filter(|_| !group.may_consume(topic));
             (group.id().clone(), group.is_vacant(), self.expired_offsets(group.id(), start, turn.now))
         });
-        let consumers = self.consumers.values().map(|group| {
+        let modern = self.all_committing().map(|group| {
             let start = |topic: &Str, at| Some(at).filter(|_| !group.may_consume(topic));
-            (
-                group.id().clone(),
-                group.members().is_empty(),
-                self.expired_offsets(group.id(), start, turn.now),
-            )
+            (group.id().clone(), group.size() == 0, self.expired_offsets(group.id(), start, turn.now))
         });
-        for (id, is_vacant, offsets) in classic.chain(consumers).collect::<Vec<_>>() {
+        for (id, is_vacant, offsets) in classic.chain(modern).collect::<Vec<_>>() {
             self.remove_offsets(&id, offsets, turn);
             if is_vacant && !self.offsets.has_any(&id) {
                 self.remove_group(id, turn);
@@ -69,7 +68,9 @@ impl Shard {
 
     pub(super) fn remove_group(&mut self, group: Str, turn: &mut Turn<Self>) {
         tracing::info!(%group, "the group is removed");
-        if self.with_consumers(&group, turn, ConsumerGroup::dissolve).is_none() {
+        let dissolved = self.with(&group, turn, ConsumerGroup::dissolve);
+        let dissolved = dissolved.or_else(|| self.with(&group, turn, StreamsGroup::dissolve));
+        if dissolved.or_else(|| self.with(&group, turn, ShareGroup::dissolve)).is_none() {
             turn.write(self, GroupRecord::Group { group, snapshot: None });
         }
         turn.split();

@@ -1,4 +1,4 @@
-//! The requests of the classic protocol, to groups of both kinds: JoinGroup, SyncGroup, Heartbeat,
+//! The requests of the classic protocol, to classic and consumer groups: JoinGroup, SyncGroup, Heartbeat,
 //! LeaveGroup.
 
 use std::collections::HashMap;
@@ -15,6 +15,7 @@ use crate::group::classic::{
 };
 use crate::group::consumer::ConsumerGroup;
 use crate::group::record::GroupRecord;
+use crate::group::streams::StreamsGroup;
 
 /// The requests that wait in groups.
 #[derive(Debug, Default)]
@@ -70,15 +71,22 @@ impl Shard {
             (!join.member_id.is_empty() && !self.groups.contains_key(id) && !is_mixed)
                 .then_some(ErrorCode::UnknownMemberId)
         };
+        let is_foreign =
+            self.shares.get(id).is_some() || self.streams.get(id).is_some_and(|it| !it.members().is_empty());
+        if is_foreign && limits.allows_session(join.session_timeout_ms) {
+            let error = ErrorCode::InconsistentGroupProtocol;
+            return reply.send(Ok(Err(JoinRefused { member_id: Str::default(), error })));
+        }
         if let Some(error) = refusal {
             return reply.send(Ok(Err(JoinRefused { member_id: join.member_id, error })));
         }
         if is_mixed {
-            let joined = self.with_consumers(id, turn, |group, step| group.join(join, step));
+            let joined = self.with(id, turn, |group: &mut ConsumerGroup, step| group.join(join, step));
             return turn.answer(reply, joined.ok_or(ErrorCode::UnknownMemberId));
         }
-        // An empty consumer group makes way, and leaves its offsets.
-        self.with_consumers(id, turn, ConsumerGroup::dissolve);
+        // An empty group of another kind makes way, and leaves its offsets.
+        self.with(id, turn, ConsumerGroup::dissolve);
+        self.with(id, turn, StreamsGroup::dissolve);
         self.ensure_group(id, now);
         let token = self.waiting.token();
         self.waiting.joins.insert(token, reply);
@@ -88,7 +96,7 @@ impl Shard {
     /// Handles SyncGroup. The answer may follow a later event.
     pub fn sync(&mut self, id: &Str, sync: Sync, reply: Reply<Synced>, turn: &mut Turn<Self>) {
         if !self.groups.contains_key(id) {
-            let synced = self.with_consumers(id, turn, |group, step| group.sync(sync, step));
+            let synced = self.with(id, turn, |group: &mut ConsumerGroup, step| group.sync(sync, step));
             return turn.answer(reply, synced.unwrap_or(Err(ErrorCode::UnknownMemberId)));
         }
         let (token, now) = (self.waiting.token(), turn.now);
@@ -109,8 +117,11 @@ impl Shard {
     ) -> Result<(), ErrorCode> {
         let now = turn.now;
         let answer = self.with_group(id, turn, |group, _| group.heartbeat(from, generation, now));
-        let mixed =
-            || self.with_consumers(id, turn, |group, step| group.classic_heartbeat(from, generation, step));
+        let mixed = || {
+            self.with(id, turn, |group: &mut ConsumerGroup, step| {
+                group.classic_heartbeat(from, generation, step)
+            })
+        };
         answer.or_else(mixed).unwrap_or(Err(ErrorCode::UnknownMemberId))
     }
 
@@ -118,8 +129,8 @@ impl Shard {
     pub fn leave(&mut self, id: &Str, leaving: &[Leaving], turn: &mut Turn<Self>) -> Vec<ErrorCode> {
         let (limits, now) = (self.config.limits, turn.now);
         let fates = self.with_group(id, turn, |group, effects| group.leave(leaving, &limits, now, effects));
-        let fates =
-            fates.or_else(|| self.with_consumers(id, turn, |group, step| group.remove(leaving, step)));
+        let fates = fates
+            .or_else(|| self.with(id, turn, |group: &mut ConsumerGroup, step| group.remove(leaving, step)));
         fates.unwrap_or_else(|| vec![ErrorCode::UnknownMemberId; leaving.len()])
     }
 

@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::{ErrorCode, Uuid};
 
-use super::{Change, Commit, Fetch, FetchedOffset, FetchedTopic, GroupProgress, Shard, WantedTopic};
+use super::{
+    Change, Commit, CommitPartition, Fetch, FetchedOffset, FetchedTopic, GroupProgress, Shard, WantedTopic,
+};
 use crate::coordinator::{Reply, Turn};
 use crate::group::Str;
 use crate::group::classic::Identity;
-use crate::group::consumer::ConsumerGroup;
+use crate::group::modern::{Group, Kind};
 use crate::group::offsets::{CommittedOffset, TopicIndex};
 use crate::group::record::GroupRecord;
 
@@ -48,9 +50,7 @@ impl Shard {
     /// Handles OffsetFetch, from the replicated state. A stable read waits for the commits before it.
     pub fn fetch(&self, fetch: &Fetch, reply: Reply<Vec<FetchedTopic>>, turn: &mut Turn<Self>) {
         let member = (fetch.member_id.as_ref(), fetch.member_epoch);
-        if let Some(Err(error)) =
-            self.consumers.get(&fetch.group).map(|it| it.check_fetch(member.0, member.1))
-        {
+        if let Some(Err(error)) = self.committing(&fetch.group).map(|it| it.check_fetch(member.0, member.1)) {
             return reply.send(Err(error));
         }
         let mut earlier = Earlier::new();
@@ -77,8 +77,9 @@ impl Shard {
             offsets: self.offsets.of_group(id).map(|(index, at)| (index.clone(), at.offset)).collect(),
         };
         let classic = self.groups.iter().map(|(id, group)| (id, group.roster().len()));
-        let consumers = self.consumers.iter().map(|(id, group)| (id, group.members().len()));
-        classic.chain(consumers).map(progress).collect()
+        let committing = self.all_committing().map(|group| (group.id(), group.size()));
+        let shares = self.shares.by_id.iter().map(|(id, group)| (id, group.members().len()));
+        classic.chain(committing).chain(shares).map(progress).collect()
     }
 
     fn read(&self, fetch: &Fetch, earlier: &Earlier<'_>) -> Vec<FetchedTopic> {
@@ -129,7 +130,13 @@ impl Shard {
         let from = Identity { member_id: &commit.member_id, instance_id: commit.instance_id.as_ref() };
         let (now, is_transactional) = (turn.now, turn.transaction().is_some());
         if let Some(group) = self.consumers.get(&commit.group) {
-            return check_consumer(group, commit, is_transactional);
+            return check_member(group, commit, is_transactional, |it| Some((it.topic_id, it.partition)));
+        } else if let Some(group) = self.streams.get(&commit.group) {
+            return check_member(group, commit, is_transactional, |it| {
+                group.task_of(&it.topic, it.partition)
+            });
+        } else if self.shares.get(&commit.group).is_some() {
+            return Err(ErrorCode::GroupIdNotFound);
         }
         let checked = self.with_group(&commit.group, turn, |group, _| match is_transactional {
             true => group.check_transactional_commit(from, commit.generation),
@@ -145,20 +152,22 @@ impl Shard {
     }
 }
 
-fn check_consumer(group: &ConsumerGroup, commit: &Commit, is_transactional: bool) -> Result<(), ErrorCode> {
+/// `unit_of` gives what a member must hold to commit for a partition.
+fn check_member<K: Kind>(
+    group: &Group<K>,
+    commit: &Commit,
+    is_transactional: bool,
+    unit_of: impl Fn(&CommitPartition) -> Option<K::Unit>,
+) -> Result<(), ErrorCode> {
     let Commit { member_id, generation: epoch, knows_consumer_groups, .. } = commit;
     if is_transactional && *epoch == -1 && member_id.is_empty() && commit.instance_id.is_none() {
         return Ok(());
     }
-    let is_consumer = group.members().get(member_id).is_some_and(|member| member.classic.is_none());
-    if is_consumer && !is_transactional && !knows_consumer_groups {
+    let is_modern = group.members().get(member_id).is_some_and(|member| !K::terms(member).is_classic());
+    if is_modern && !is_transactional && !knows_consumer_groups {
         return Err(ErrorCode::UnsupportedVersion);
     }
-    match group.check_commit(
-        member_id,
-        *epoch,
-        commit.partitions.iter().map(|it| (it.topic_id, it.partition)),
-    ) {
+    match group.check_commit(member_id, *epoch, commit.partitions.iter().map(unit_of)) {
         Err(ErrorCode::StaleMemberEpoch) if !knows_consumer_groups => Err(ErrorCode::IllegalGeneration),
         checked => checked,
     }

@@ -2,6 +2,9 @@
 
 mod admin;
 pub(crate) mod consumers;
+mod shares;
+mod streams;
+mod times;
 
 use ottla_wire::{ErrorCode, Uuid};
 
@@ -38,7 +41,7 @@ pub(super) fn world() -> World {
 /// A shard of a broker with these settings.
 fn configured(settings: &[(&str, &str)]) -> World {
     let config = ShardConfig::of(&Config::from_overrides(settings).unwrap());
-    Rig::new(config, config.runtime)
+    Rig::new(config.clone(), config.runtime)
 }
 
 pub(super) fn commit(member: &str, generation: i32, partition: i32, offset: i64) -> Commit {

@@ -36,6 +36,11 @@ impl Waiter {
         self.wake.notified().await;
     }
 
+    /// Has the poll look again, for a reason that no log knows.
+    pub fn wake(&self) {
+        self.wake.notify_one();
+    }
+
     /// Tells what happened; `false` when the waiter needs to hear no more.
     fn tell(&self, what: WakeUp) -> bool {
         let enough = match what {

@@ -12,7 +12,7 @@ use super::Wire;
 use super::consumers::{REBALANCE_TIMEOUT_MS, ask, some_topics};
 use super::holdings::GROUP;
 use crate::group::classic::{Identity, Join, Joined, JoinedMember, Leaving, Protocol, Sync};
-use crate::group::consumer::Partitions;
+use crate::group::modern::Partitions;
 use crate::simulation::topics::{ATOMIC, TOPIC, partitions_of};
 
 /// One life of a member.

@@ -11,9 +11,8 @@ use super::holdings::{GROUP, Seat, Sight};
 use super::{To, Wire, classic_consumers};
 use crate::coordinator::placement::OFFSETS_TOPIC;
 use crate::coordinator::{Reply, Turn};
-use crate::group::consumer::{
-    AWAY_EPOCH, Beat, Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, TopicPartition, Work,
-};
+use crate::group::consumer::{Heartbeat, Work};
+use crate::group::modern::{AWAY_EPOCH, Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, TopicPartition};
 use crate::group::shard::{Commit, CommitPartition, Shard};
 use crate::simulation::broker::Broker;
 use crate::simulation::coordinator::only;

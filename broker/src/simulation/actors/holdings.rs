@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::Str;
 
-use crate::group::consumer::{ConsumerGroup, Partitions, TopicPartition};
+use crate::group::consumer::{Consumer, ConsumerGroup};
+use crate::group::modern::{Partitions, TopicPartition};
 use crate::group::shard::Shard;
 use crate::simulation::books::{Books, Violation, ensure};
 
@@ -48,7 +49,7 @@ pub(super) struct Holdings {
 
 impl Sight {
     pub(super) fn of(shard: &Shard, number: u64, coordinator_epoch: i32) -> Self {
-        let consumers = shard.consumer_groups().find(|group| **group.id() == *GROUP);
+        let consumers = shard.groups_of::<Consumer>().find(|group| **group.id() == *GROUP);
         let classic = shard.groups().find(|group| **group.id() == *GROUP);
         let epochs =
             consumers.iter().flat_map(|it| it.members().keys().map(|id| (id.clone(), it.current(id).epoch)));

@@ -3,6 +3,7 @@
 //! - `producers` write transactions, and coordinators have `markers` written. At the end `ledger` compares
 //!   what producers were told with what every replica shows.
 //! - `consumers` and `classic_consumers` share a group. `holdings` watches who reads what.
+//! - Other worlds have the `threads` of a streams group and the `queue` of a share group instead.
 //!
 //! All these actors are futures. Their requests go through a [`Wire`], which delays and loses them, and
 //! delivers some long after their sender has given up.
@@ -13,6 +14,8 @@ mod holdings;
 mod ledger;
 mod markers;
 mod producers;
+mod queue;
+mod threads;
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -27,10 +30,13 @@ use super::books::Violation;
 use super::broker::Broker;
 use super::world::{World, below};
 use super::{Broken, coordinator::heard};
-use crate::coordinator::Reply;
 use crate::coordinator::placement::OFFSETS_TOPIC;
-use crate::group::consumer::ConsumerGroup;
-use crate::group::shard::Shard;
+use crate::coordinator::{Reply, Turn};
+use crate::group::consumer::Consumer;
+use crate::group::modern::Group;
+use crate::group::shard::{Hosted, Shard};
+use crate::group::share::Share;
+use crate::group::streams::Streams;
 use holdings::{GROUP, Holdings};
 use ledger::Ledger;
 
@@ -66,6 +72,8 @@ struct Shared {
     spawned: RefCell<Vec<LocalBoxFuture<'static, ()>>>,
     ledger: RefCell<Ledger>,
     holdings: RefCell<Holdings>,
+    threads: RefCell<threads::Threads>,
+    queue: RefCell<queue::Queue>,
 }
 
 /// What connects actors with the world.
@@ -89,6 +97,20 @@ impl Wire {
     async fn sleep(&self, ms: i64) {
         let until = self.0.now.get() + ms;
         poll_fn(|_| if self.0.now.get() >= until { Poll::Ready(()) } else { Poll::Pending }).await;
+    }
+
+    /// Has the coordinator of the groups decide, once.
+    async fn decide<T: Send + 'static>(
+        &self,
+        decision: impl FnOnce(&mut Shard, &mut Turn<Shard>) -> T + Send + 'static,
+    ) -> Result<T, ErrorCode> {
+        let handle = |broker: &mut Broker, _| {
+            broker.groups.ask(GROUP, |shard, turn, reply| {
+                let decided = decision(shard, turn);
+                turn.answer(reply, Ok(decided));
+            })
+        };
+        self.call(To::Leader(OFFSETS_TOPIC.into(), 0), false, handle).await
     }
 
     /// Has `handle` run on a broker. A request that `may_be_late` can arrive after its sender has gone on.
@@ -148,6 +170,8 @@ impl World {
             if due.is_empty() && wire.0.spawned.borrow().is_empty() {
                 let is_void = self.books.is_void(OFFSETS_TOPIC);
                 wire.0.holdings.borrow().report(&mut self.books, is_void)?;
+                wire.0.threads.borrow().report(&mut self.books, is_void)?;
+                wire.0.queue.borrow().report(&mut self.books, is_void)?;
                 return wire.0.ledger.borrow_mut().report(&mut self.books);
             }
             for (_, to, handler) in due {
@@ -160,13 +184,27 @@ impl World {
     pub(super) fn consumers_lack(&self) -> Option<String> {
         let wire = self.client.actors.wire.as_ref().filter(|_| !self.books.is_void(OFFSETS_TOPIC))?;
         let lack = wire.0.holdings.borrow().lack();
-        lack.or_else(|| {
-            let entries = |shard: &Shard| Vec::from_iter(shard.consumer_groups().map(ConsumerGroup::entries));
-            let both =
-                |it: &Broker| Some((entries(it.groups.machine(GROUP)?), entries(&it.groups.replay(GROUP)?)));
-            let (alive, replayed) = self.brokers().find_map(both)?;
-            (alive != replayed).then(|| format!("{GROUP} is {alive:?}, and {replayed:?} after a replay"))
-        })
+        lack.or_else(|| self.differs_from_replay::<Consumer>())
+    }
+
+    /// The same of the share group and the streams group.
+    pub(super) fn sharing_lack(&self) -> Option<String> {
+        let wire = self
+            .client
+            .actors
+            .wire
+            .as_ref()
+            .filter(|it| it.0.broken == Broken::NoSharingRule && !self.books.is_void(OFFSETS_TOPIC))?;
+        let lack = wire.0.threads.borrow().lack().or_else(|| wire.0.queue.borrow().lack(&self.books));
+        lack.or_else(|| self.differs_from_replay::<Streams>()).or_else(|| self.differs_from_replay::<Share>())
+    }
+
+    fn differs_from_replay<K: Hosted>(&self) -> Option<String> {
+        let entries = |shard: &Shard| Vec::from_iter(shard.groups_of::<K>().map(Group::entries));
+        let both =
+            |it: &Broker| Some((entries(it.groups.machine(GROUP)?), entries(&it.groups.replay(GROUP)?)));
+        let (alive, replayed) = self.brokers().find_map(both)?;
+        (alive != replayed).then(|| format!("a group is {alive:?}, and {replayed:?} after a replay"))
     }
 
     fn brokers(&self) -> impl Iterator<Item = &Broker> {
@@ -177,7 +215,7 @@ impl World {
         if let Some(wire) = &self.client.actors.wire {
             return wire.clone();
         }
-        let (now, is_faulty, requests, spawned, ledger, holdings) = Default::default();
+        let (now, is_faulty, requests, spawned, ledger, holdings, threads, queue) = Default::default();
         let rng = RefCell::new(Rng::new(self.rng.below(1 << 30) as u64));
         let wire = Wire(Rc::new(Shared {
             broken: self.settings.broken,
@@ -188,9 +226,16 @@ impl World {
             spawned,
             ledger,
             holdings,
+            threads,
+            queue,
         }));
-        producers::start(&wire);
-        consumers::start(&wire);
+        if self.settings.broken == Broken::NoSharingRule {
+            threads::start(&wire);
+            queue::start(&wire);
+        } else {
+            producers::start(&wire);
+            consumers::start(&wire);
+        }
         self.client.actors.wire.insert(wire).clone()
     }
 

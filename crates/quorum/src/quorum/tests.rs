@@ -325,8 +325,8 @@ fn features_that_are_not_served_are_refused_before_any_write() {
     for (name, level) in [
         ("transaction.version", 3),
         ("group.version", 2),
-        ("share.version", 1),
-        ("streams.version", 1),
+        ("share.version", 3),
+        ("streams.version", 2),
         ("eligible.leader.replicas.version", 2),
         ("metadata.version", 34),
         ("from.the.future", 1),

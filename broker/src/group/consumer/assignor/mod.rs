@@ -12,8 +12,9 @@ use std::sync::Arc;
 use ottla_quorum::image::TopicsImage;
 use ottla_wire::Uuid;
 
-use super::{Member, Partitions, Resolved};
+use super::{Member, Resolved};
 use crate::group::Str;
+use crate::group::modern::Partitions;
 
 /// How a group's partitions are shared out.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

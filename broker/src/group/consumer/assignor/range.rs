@@ -1,7 +1,7 @@
 //! `range`: each subscriber gets a run of each topic.
 
 use super::{Candidate, Topic};
-use crate::group::consumer::Partitions;
+use crate::group::modern::Partitions;
 
 pub(super) fn assign(members: &[Candidate], topics: &[Topic]) -> Vec<Partitions> {
     // Static members come first, by their instance ids. So they keep their runs when they get new ids.

@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, HashMap};
 
 use super::{Candidate, Topic};
-use crate::group::consumer::Partitions;
+use crate::group::modern::Partitions;
 
 /// Moves between members with different subscriptions can enable each other. So many rounds are made at most.
 const ROUNDS: usize = 64;

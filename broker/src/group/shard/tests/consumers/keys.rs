@@ -86,7 +86,7 @@ fn the_first_configured_assignor_is_the_default() {
     {
         let mut world = shard(&[("group.consumer.assignors", configured)]);
         world.beats(Heartbeat { assignor: None, ..joining("a") }).unwrap();
-        assert_eq!(world.group().assignor(&world.machine().config.consumer.usual).name(), expected);
+        assert_eq!(world.group().assignor(&world.machine().config.consumer.usual.own).name(), expected);
     }
 }
 

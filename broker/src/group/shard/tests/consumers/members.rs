@@ -1,6 +1,7 @@
 //! Members of the consumer protocol: how partitions change hands, and who is fenced.
 
 use super::*;
+use crate::group::shard::modern::AnyGroup as _;
 
 fn by_expression(member: &str, expression: &str) -> Heartbeat {
     Heartbeat { topics: None, expression: Some(expression.into()), ..joining(member) }
@@ -15,11 +16,11 @@ fn a_partition_changes_hands_only_after_its_holder_has_let_go() {
     assert_eq!(told(world.beats(reading("a", 2, &[0, 1, 2]))), (2, None));
     assert_eq!(
         (told(world.beats(beat("b", 3))), world.group().state()),
-        ((3, None), ConsumerGroupState::Reconciling)
+        ((3, None), GroupState::Reconciling)
     );
     assert_eq!(told(world.beats(reading("a", 2, &[0, 1]))), (3, None));
     assert_eq!(told(world.beats(beat("b", 3))), (3, Some(vec![2, 3])));
-    assert_eq!(world.group().state(), ConsumerGroupState::Stable);
+    assert_eq!(world.group().state(), GroupState::Stable);
 }
 
 #[test]
@@ -90,7 +91,7 @@ fn a_topic_that_is_given_up_goes_before_the_assignor_runs() {
     world.beats(joining("a")).unwrap();
     let unsubscribed = Heartbeat { topics: Some([].into()), ..beat("a", 2) };
     assert_eq!(told(world.beats(unsubscribed)), (2, Some(vec![])));
-    assert_eq!(world.group().state(), ConsumerGroupState::Assigning);
+    assert_eq!(world.group().state(), GroupState::Assigning);
 }
 
 #[test]
@@ -136,7 +137,7 @@ fn offsets_stay_while_subscribed_and_the_group_goes_with_the_last() {
     world.beats(beat("a", -1)).unwrap();
     world.pass(1_000);
     world.settle();
-    assert_eq!((world.offset(0), world.successor().machine().consumer_groups().count()), (None, 0));
+    assert_eq!((world.offset(0), world.successor().machine().groups_of::<Consumer>().count()), (None, 0));
 }
 
 #[test]

@@ -64,10 +64,25 @@ fn a_group_that_has_become_classic_rebalances_under_any_coordinator() {
     assert_eq!(world.tombstones(), [2, 8, 8, 7, 7, 6, 5, 5, 4, 3]);
     for mut world in [world.successor(), world] {
         assert_eq!(
-            (world.states(), world.machine().consumer_groups().count()),
+            (world.states(), world.machine().groups_of::<Consumer>().count()),
             (vec![ClassicGroupState::PreparingRebalance], 0)
         );
         assert_eq!(world.commits_for(CLASSIC, 2, 2), Ok(()));
+    }
+}
+
+#[test]
+fn a_classic_member_that_was_an_epoch_behind_keeps_its_partitions_in_the_classic_group() {
+    let mut world = shard(&[]);
+    world.has_classic_member(b"");
+    world.beats(joining("a")).unwrap();
+    world.beats(beat("a", -1)).unwrap();
+    for mut world in [world.successor(), world] {
+        assert_eq!(world.heartbeat(&CLASSIC.into(), 1), Err(ErrorCode::RebalanceInProgress));
+        assert_eq!(world.commits_for(CLASSIC, 1, 0), Ok(()));
+        world.joins(classic_join(CLASSIC));
+        world.settle();
+        assert_eq!(world.heartbeat(&CLASSIC.into(), 1), Err(ErrorCode::IllegalGeneration));
     }
 }
 
@@ -78,7 +93,7 @@ fn a_change_of_kind_that_the_log_refuses_leaves_the_group_as_it_was() {
     world.refuse(Some(ErrorCode::CoordinatorNotAvailable));
     world.beats(joining("a")).unwrap_err();
     assert_eq!(
-        (world.states(), world.machine().consumer_groups().count()),
+        (world.states(), world.machine().groups_of::<Consumer>().count()),
         (vec![ClassicGroupState::Stable], 0)
     );
     world.refuse(None);

@@ -11,7 +11,8 @@ use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_wire::records::metadata::{ConfigRecord, PartitionRecord, TopicRecord};
 
 use super::*;
-use crate::group::consumer::{Beat, ConsumerGroupState, Heartbeat, Partitions};
+use crate::group::consumer::{ConsumerGroup, Heartbeat};
+use crate::group::modern::{Beat, GroupState, Partitions};
 
 pub(crate) fn topic_id(name: &str) -> Uuid {
     Uuid::from_bytes([name.as_bytes()[0]; 16])
@@ -36,6 +37,20 @@ pub(crate) fn image(topics: &[(&str, i32)]) -> MetadataImage {
             image.apply(&MetadataRecord::Partition(record)).unwrap();
         }
     }
+    image
+}
+
+/// The metadata with a config of a group, or with an empty `group` of all brokers.
+pub(crate) fn with_config(mut image: MetadataImage, group: &str, key: &str, value: &str) -> MetadataImage {
+    let (resource_type, value) = (if group.is_empty() { 4 } else { 32 }, Some(value.into()));
+    let record = ConfigRecord {
+        resource_type,
+        resource_name: group.into(),
+        name: key.into(),
+        value,
+        ..Default::default()
+    };
+    image.apply(&MetadataRecord::Config(record)).unwrap();
     image
 }
 
@@ -68,36 +83,25 @@ fn joining(member: &str) -> Heartbeat {
 }
 
 /// The epoch and the partitions that an answer has.
-fn told(beat: Result<Beat, ErrorCode>) -> (i32, Option<Vec<i32>>) {
+fn told(beat: Result<Beat<(Uuid, i32)>, ErrorCode>) -> (i32, Option<Vec<i32>>) {
     let Beat { epoch, assignment, .. } = beat.unwrap();
     (epoch, assignment.map(|all| all.into_iter().map(|(_, partition)| partition).collect()))
 }
 
 impl World {
-    fn has_topics(&self, topics: &[(&str, i32)]) {
+    pub(super) fn has_topics(&self, topics: &[(&str, i32)]) {
         self.image.store(Arc::new(image(topics)));
     }
 
-    /// Sets a config of the group `g`, or with an empty `group` that of all brokers.
-    fn has_config(&self, group: &str, key: &str, value: &str) {
-        let mut image = (**self.image.load()).clone();
-        let (resource_type, value) = (if group.is_empty() { 4 } else { 32 }, Some(value.into()));
-        let record = ConfigRecord {
-            resource_type,
-            resource_name: group.into(),
-            name: key.into(),
-            value,
-            ..Default::default()
-        };
-        image.apply(&MetadataRecord::Config(record)).unwrap();
-        self.image.store(Arc::new(image));
+    pub(super) fn has_config(&self, group: &str, key: &str, value: &str) {
+        self.image.store(Arc::new(with_config((**self.image.load()).clone(), group, key, value)));
     }
 
-    fn begins_beat(&mut self, request: Heartbeat) -> Asked<Beat> {
+    fn begins_beat(&mut self, request: Heartbeat) -> Asked<Beat<(Uuid, i32)>> {
         self.decide(|shard, turn| shard.consumer_heartbeat(&"g".into(), request, turn).map_err(|it| it.0))
     }
 
-    fn beats(&mut self, request: Heartbeat) -> Result<Beat, ErrorCode> {
+    fn beats(&mut self, request: Heartbeat) -> Result<Beat<(Uuid, i32)>, ErrorCode> {
         let mut asked = self.begins_beat(request);
         self.settle();
         asked.answer().unwrap()
@@ -124,7 +128,7 @@ impl World {
     }
 
     fn group(&self) -> &ConsumerGroup {
-        self.machine().consumer_groups().next().unwrap()
+        self.machine().groups_of::<Consumer>().next().unwrap()
     }
 
     fn member_ids(&self) -> Vec<String> {

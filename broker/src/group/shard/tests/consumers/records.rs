@@ -14,7 +14,7 @@ impl World {
     }
 
     /// The types of the tombstones in the log.
-    pub(super) fn tombstones(&self) -> Vec<i16> {
+    pub(crate) fn tombstones(&self) -> Vec<i16> {
         self.records()
             .into_iter()
             .filter(|(_, value)| value.is_none())
@@ -47,11 +47,15 @@ fn a_compacted_log_gives_the_same_group_however_far_it_is_cleaned() {
     for cleaned in 0..=records.len() {
         let is_kept =
             |at: &usize| records[..cleaned].iter().skip(at + 1).all(|(key, _)| *key != records[*at].0);
-        let mut loaded = Shard::new(world.machine().config, world.now());
+        let mut loaded = Shard::new(world.machine().config.clone(), world.now());
         for (key, value) in (0..records.len()).filter(is_kept).map(|at| records[at].clone()) {
             loaded.apply(Shard::decode(key, value).unwrap().unwrap(), None, world.now());
         }
-        assert_eq!(loaded.consumer_groups().next().unwrap().entries(), world.group().entries(), "{cleaned}");
+        assert_eq!(
+            loaded.groups_of::<Consumer>().next().unwrap().entries(),
+            world.group().entries(),
+            "{cleaned}"
+        );
     }
 }
 
@@ -68,7 +72,7 @@ fn what_the_log_refuses_has_not_happened() {
     assert_eq!(world.group().entries(), before);
     world.refuse(None);
     world.pass(45_000);
-    assert_eq!(world.group().state(), ConsumerGroupState::Empty, "sessions go on");
+    assert_eq!(world.group().state(), GroupState::Empty, "sessions go on");
 }
 
 #[test]
@@ -76,7 +80,7 @@ fn nobody_sees_a_member_before_its_records_are_replicated() {
     let mut world = shard(&[]);
     let members = |world: &mut World| {
         world.read(|shard, turn| {
-            shard.describe_consumers(&"g".into(), turn).ok().map(|it| it.0.members().len())
+            shard.describe_modern::<Consumer>(&"g".into(), turn).ok().map(|it| it.members().len())
         })
     };
     let mut first = world.begins_beat(joining("a"));
@@ -88,7 +92,7 @@ fn nobody_sees_a_member_before_its_records_are_replicated() {
 }
 
 #[test]
-fn tombstones_are_in_the_order_that_apache_kafka_loads() {
+pub(crate) fn tombstones_are_in_the_order_that_apache_kafka_loads() {
     let mut world = shard(&[]);
     world.beats(joining("a")).unwrap();
     world.beats(beat("a", -1)).unwrap();

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 /// Keys with a count above zero.
 #[derive(Debug, Clone)]
-pub(super) struct Counts<K>(BTreeMap<K, u32>);
+pub(in crate::group) struct Counts<K>(BTreeMap<K, u32>);
 
 impl<K: Ord + Clone> Counts<K> {
     /// Counts `new` in the place of `old`.
-    pub(super) fn replace<'a>(
+    pub(in crate::group) fn replace<'a>(
         &mut self,
         old: impl IntoIterator<Item = &'a K>,
         new: impl IntoIterator<Item = &'a K>,
@@ -26,15 +26,15 @@ impl<K: Ord + Clone> Counts<K> {
         }
     }
 
-    pub(super) fn get(&self, key: &K) -> u32 {
+    pub(in crate::group) fn get(&self, key: &K) -> u32 {
         self.0.get(key).copied().unwrap_or(0)
     }
 
-    pub(super) fn contains(&self, key: &K) -> bool {
+    pub(in crate::group) fn contains(&self, key: &K) -> bool {
         self.0.contains_key(key)
     }
 
-    pub(super) fn keys(&self) -> impl Iterator<Item = &K> {
+    pub(in crate::group) fn keys(&self) -> impl Iterator<Item = &K> {
         self.0.keys()
     }
 }

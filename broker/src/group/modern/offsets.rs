@@ -1,14 +1,15 @@
-//! Who may commit and fetch a consumer group's offsets.
+//! Who may commit and fetch a group's offsets.
 
 use ottla_wire::ErrorCode;
 
-use super::{ConsumerGroup, Member, TopicPartition};
+use super::{Group, Kind, Terms};
 use crate::group::Str;
 use crate::partition::rules::{Rule, keeps};
 
-impl ConsumerGroup {
+impl<K: Kind> Group<K> {
     /// Whether a member may commit. Its epoch may be behind for partitions that it has held all the time
-    /// since (KIP-1251). A client that names no member may commit while there are none.
+    /// since (KIP-1251); `None` stands for one that nobody can hold. A client that names no member may commit
+    /// while there are none.
     ///
     /// # Errors
     /// The error that all partitions of the request get.
@@ -16,19 +17,19 @@ impl ConsumerGroup {
         &self,
         member_id: &Str,
         epoch: i32,
-        mut partitions: impl Iterator<Item = TopicPartition>,
+        mut partitions: impl Iterator<Item = Option<K::Unit>>,
     ) -> Result<(), ErrorCode> {
         if epoch < 0 && self.members.is_empty() {
             return Ok(());
         }
         let member = self.members.get(member_id).ok_or(ErrorCode::UnknownMemberId)?;
         let current = self.current(member_id);
-        let is_held = |partition: TopicPartition| {
-            let since = current.assigned.get(&partition).or(current.revoking.get(&partition));
+        let is_held = |unit: Option<K::Unit>| {
+            let since = unit.and_then(|it| current.assigned.get(&it).or(current.revoking.get(&it)));
             since.is_some_and(|since| *since <= epoch) || !keeps(Rule::CommitOwn)
         };
         let may = epoch == current.epoch || (epoch < current.epoch && partitions.all(is_held));
-        if may { Ok(()) } else { Err(stale(member)) }
+        if may { Ok(()) } else { Err(stale(K::terms(member))) }
     }
 
     /// Whether a client may fetch offsets. One that names no member is not checked.
@@ -41,10 +42,10 @@ impl ConsumerGroup {
         }
         let (id, member) =
             member_id.and_then(|id| self.members.get_key_value(id)).ok_or(ErrorCode::UnknownMemberId)?;
-        if self.current(id).epoch == epoch { Ok(()) } else { Err(stale(member)) }
+        if self.current(id).epoch == epoch { Ok(()) } else { Err(stale(K::terms(member))) }
     }
 }
 
-fn stale(member: &Member) -> ErrorCode {
-    if member.classic.is_some() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
+fn stale(member: Terms<'_>) -> ErrorCode {
+    if member.is_classic() { ErrorCode::IllegalGeneration } else { ErrorCode::StaleMemberEpoch }
 }

@@ -11,7 +11,10 @@ use crate::group::Str;
 const MAGIC: u8 = 0;
 
 /// Changes with the ids, the sizes and the racks of the topics that exist. `names` are sorted.
-pub(super) fn metadata_hash<'a>(names: impl IntoIterator<Item = &'a Str>, image: &MetadataImage) -> i64 {
+pub(in crate::group) fn metadata_hash<'a>(
+    names: impl IntoIterator<Item = &'a Str>,
+    image: &MetadataImage,
+) -> i64 {
     let topics = names.into_iter().filter_map(|name| image.topics.by_name(name));
     let hashes: Vec<u8> = topics.flat_map(|topic| topic_hash(topic, image).to_le_bytes()).collect();
     if hashes.is_empty() { 0 } else { XxHash3_64::oneshot(&hashes).cast_signed() }

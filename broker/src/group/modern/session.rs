@@ -1,14 +1,14 @@
 //! The deadlines of members, and the removal of those who miss one or leave.
 
-use super::{ConsumerGroup, Entry, Step, TargetEpoch};
+use super::{Entry, Group, Kind, Step, TargetEpoch};
 use crate::clock::Now;
 use crate::group::Str;
 
 /// What a member must do in time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Duty {
+pub(in crate::group) enum Duty {
     Heartbeat,
-    /// Give up partitions.
+    /// Give up partitions or tasks.
     Revoke,
     /// A classic member: join again, after it was told so.
     Join,
@@ -16,16 +16,14 @@ pub(super) enum Duty {
     Sync,
 }
 
-pub(super) type Timer = (Str, Duty);
-
-impl ConsumerGroup {
-    /// The earliest monotonic deadline at which [`ConsumerGroup::on_deadline`] must be called.
+impl<K: Kind> Group<K> {
+    /// The earliest monotonic deadline at which [`Group::on_deadline`] must be called.
     pub fn next_deadline(&self) -> Option<i64> {
         self.timers.next()
     }
 
     /// Starts the time of all members anew. Nothing is written: a new coordinator begins no rebalance.
-    pub fn on_loaded(&mut self, step: &Step<'_>) {
+    pub fn on_loaded(&mut self, step: &Step<'_, K>) {
         for id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.restart_session(&id, step);
             self.watch_revocation(&id, step.now);
@@ -33,22 +31,21 @@ impl ConsumerGroup {
     }
 
     /// Removes one member whose time is over.
-    pub fn on_deadline(&mut self, step: &mut Step<'_>) {
+    pub fn on_deadline(&mut self, step: &mut Step<'_, K>) {
         let Some((id, duty)) = self.timers.pop_due(step.now.monotonic_ms) else { return };
         tracing::info!(group = %self.id, member = %id, missed = ?duty, "a member is fenced");
         self.remove_members(&[id], step);
     }
 
-    /// Removes members. Their partitions are free at once. If only classic members stay, the group may
-    /// become classic.
-    pub(super) fn remove_members(&mut self, ids: &[Str], step: &mut Step<'_>) {
-        if self.downgrade_without(ids, step) {
+    /// Removes members. What they held is free at once.
+    pub(in crate::group) fn remove_members(&mut self, ids: &[Str], step: &mut Step<'_, K>) {
+        if K::makes_way(self, ids, step) {
             return;
         }
         for id in ids {
             self.remove_member(id, step);
         }
-        self.drop_unused_expressions(step);
+
         self.raise_epoch(step);
         if self.members.is_empty() {
             // No heartbeat will run the assignor for this epoch.
@@ -56,7 +53,7 @@ impl ConsumerGroup {
         }
     }
 
-    pub(super) fn restart_session(&mut self, id: &Str, step: &Step<'_>) {
+    pub(in crate::group) fn restart_session(&mut self, id: &Str, step: &Step<'_, K>) {
         self.session_timeout_ms = step.limits.session_timeout_ms;
         self.watch_member(id, true, step.now);
     }
@@ -67,7 +64,7 @@ impl ConsumerGroup {
             return self.release(id, &[Duty::Heartbeat, Duty::Revoke, Duty::Join, Duty::Sync]);
         };
         if begins {
-            let ms = member.classic.as_ref().map_or(self.session_timeout_ms, |it| it.session_timeout_ms);
+            let ms = K::terms(member).session_timeout_ms.unwrap_or(self.session_timeout_ms);
             self.timers.schedule((id.clone(), Duty::Heartbeat), now.monotonic_ms + i64::from(ms));
         }
     }
@@ -75,21 +72,21 @@ impl ConsumerGroup {
     /// Starts the time in which a member must give up partitions. A classic member does so when it joins.
     pub(super) fn watch_revocation(&mut self, id: &Str, now: Now) {
         self.release(id, &[Duty::Revoke]);
-        let is_classic = self.members.get(id).is_some_and(|member| member.classic.is_some());
+        let is_classic = self.members.get(id).is_some_and(|member| K::terms(member).is_classic());
         if !is_classic && self.currents.get(id).is_some_and(|current| !current.revoking.is_empty()) {
             self.expect(id, Duty::Revoke, now);
         }
     }
 
     /// Gives a member its rebalance timeout for a duty, unless that time runs already.
-    pub(super) fn expect(&mut self, id: &Str, duty: Duty, now: Now) {
+    pub(in crate::group) fn expect(&mut self, id: &Str, duty: Duty, now: Now) {
         let timer = (id.clone(), duty);
         if let Some(member) = self.members.get(id).filter(|_| !self.timers.has(&timer)) {
-            self.timers.schedule(timer, now.monotonic_ms + i64::from(member.rebalance_timeout_ms));
+            self.timers.schedule(timer, now.monotonic_ms + i64::from(K::terms(member).rebalance_timeout_ms));
         }
     }
 
-    pub(super) fn release(&mut self, id: &Str, duties: &[Duty]) {
+    pub(in crate::group) fn release(&mut self, id: &Str, duties: &[Duty]) {
         for duty in duties {
             self.timers.cancel(&(id.clone(), *duty));
         }

@@ -1,0 +1,80 @@
+//! DeleteShareGroupOffsets (92): an empty share group forgets what it has done with some topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_wire::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as Row;
+use ottla_wire::messages::{
+    DeleteShareGroupOffsetsRequest as Request, DeleteShareGroupOffsetsResponse as Response,
+};
+use ottla_wire::{ErrorCode, Str, Uuid};
+
+use super::RequestContext;
+use super::modern_groups::admit;
+use super::share_sessions::message;
+use crate::broker::Broker;
+use crate::group::record::owned;
+use crate::group::share::Share;
+use crate::security::{Operation, Resource};
+
+/// Answers when the share coordinators have deleted the states.
+pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
+    match delete(broker, context, request).await {
+        Ok(responses) => Response { responses, ..Default::default() },
+        Err(error) => {
+            Response { error_code: error.code(), error_message: message(error), ..Default::default() }
+        }
+    }
+}
+
+async fn delete(broker: &Broker, context: &RequestContext, request: Request) -> Result<Vec<Row>, ErrorCode> {
+    admit::<Share>(broker, context, Operation::Delete, &request.group_id)?;
+    if request.group_id.is_empty() {
+        return Err(ErrorCode::InvalidGroupId);
+    }
+    let image = broker.image();
+    let find = |name: &Str| match broker.allows(context, Operation::Read, Resource::Topic(name)) {
+        true => image.topics.by_name(name).map(|it| it.id).ok_or(ErrorCode::UnknownTopicOrPartition),
+        false => Err(ErrorCode::TopicAuthorizationFailed),
+    };
+    let topics: Vec<_> = request.topics.into_iter().map(|it| (find(&it.topic_name), it.topic_name)).collect();
+    let ids = topics.iter().filter_map(|(found, _)| found.ok()).collect();
+    let outcomes = delete_states(broker, owned(&request.group_id), ids).await?;
+    let row = |(found, topic_name): (Result<Uuid, ErrorCode>, Str)| {
+        let known =
+            found.and_then(|id| Ok((id, *outcomes.get(&id).ok_or(ErrorCode::UnknownTopicOrPartition)?)));
+        let (topic_id, error) = known.unwrap_or_else(|error| (Uuid::ZERO, error));
+        Row {
+            topic_name,
+            topic_id,
+            error_code: error.code(),
+            error_message: message(error),
+            ..Default::default()
+        }
+    };
+    Ok(topics.into_iter().map(row).collect())
+}
+
+/// The outcome for each of the topics of which the group has a state.
+async fn delete_states(
+    broker: &Broker,
+    group: Str,
+    topics: BTreeSet<Uuid>,
+) -> Result<BTreeMap<Uuid, ErrorCode>, ErrorCode> {
+    let (id, mut outcomes) = (group.clone(), BTreeMap::new());
+    let states = broker
+        .groups
+        .decide(&group, move |shard, turn| shard.delete_share_offsets(&id, Some(&topics), turn))
+        .await?;
+    for ((topic, _), outcome) in broker.sharing.persister.delete(&group, &states).await {
+        let known = outcomes.entry(topic).or_insert(ErrorCode::None);
+        *known = outcome.err().unwrap_or(*known);
+    }
+    let (id, deleted) =
+        (group.clone(), outcomes.iter().filter(|(_, it)| !it.is_error()).map(|(topic, _)| *topic).collect());
+    let noted = broker.groups.decide(&group, move |shard, turn| {
+        shard.on_share_offsets_deleted(&id, &deleted, turn);
+        Ok(())
+    });
+    noted.await.map(|()| outcomes)
+}

@@ -1,0 +1,112 @@
+//! DescribeShareGroupOffsets (90): where share groups stand in their partitions, and how many records are left.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use ottla_wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as Asked;
+use ottla_wire::messages::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponseGroup as Group, DescribeShareGroupOffsetsResponsePartition as Row,
+    DescribeShareGroupOffsetsResponseTopic as Topic,
+};
+use ottla_wire::messages::read_share_group_state_summary_response::PartitionResult as Summary;
+use ottla_wire::messages::{
+    DescribeShareGroupOffsetsRequest as Request, DescribeShareGroupOffsetsResponse as Response,
+};
+use ottla_wire::{ErrorCode, Str};
+
+use super::modern_groups::admit;
+use super::share_sessions::message;
+use super::{RequestContext, repeats};
+use crate::broker::Broker;
+use crate::group::modern::{Partitions, by_topic};
+use crate::group::record::owned;
+use crate::group::share::Share;
+use crate::security::{Operation, Resource};
+use crate::share::UNCHOSEN;
+
+/// From this version on, the answer has the lag.
+const LAG_FROM: i16 = 1;
+
+/// Asks the share coordinators for the start offsets, and the leaders for the ends.
+pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, mut request: Request) -> Response {
+    repeats::bound(&mut request.groups, |group| Some(group.group_id.clone()));
+    let mut groups = Vec::new();
+    for asked in request.groups {
+        let group_id = asked.group_id.clone();
+        groups.push(match describe(broker, context, asked).await {
+            Ok(topics) => Group { group_id, topics, ..Default::default() },
+            Err(error) => Group { group_id, error_code: error.code(), ..Default::default() },
+        });
+    }
+    Response { groups, ..Default::default() }
+}
+
+async fn describe(broker: &Broker, context: &RequestContext, asked: Asked) -> Result<Vec<Topic>, ErrorCode> {
+    admit::<Share>(broker, context, Operation::Describe, &asked.group_id)?;
+    let (group, image) = (owned(&asked.group_id), broker.image());
+    let may = |name: &Str| broker.allows(context, Operation::Describe, Resource::Topic(name));
+    let wanted: Vec<(Str, Vec<i32>)> = match asked.topics {
+        Some(topics) => topics.into_iter().map(|it| (it.topic_name, it.partitions)).collect(),
+        None => {
+            let id = group.clone();
+            let all = broker.groups.decide(&group, move |shard, _| Ok(shard.initialised(&id))).await?;
+            let named = |(id, partitions)| Some((image.topics.by_id(&id)?.name.clone(), partitions));
+            by_topic(&all).into_iter().filter_map(named).filter(|(name, _)| may(name)).collect()
+        }
+    };
+    let (seen, hidden): (Vec<_>, Vec<_>) = wanted.into_iter().partition(|(name, _)| may(name));
+    let existing =
+        seen.iter().filter_map(|(name, partitions)| Some((image.topics.by_name(name)?, partitions)));
+    let existing: Partitions = existing
+        .flat_map(|(topic, asked)| {
+            asked.iter().filter(|it| topic.partitions.contains_key(it)).map(|it| (topic.id, *it))
+        })
+        .collect();
+    let summaries = broker.sharing.persister.summaries(&group, &existing).await;
+    let rows = summaries.into_iter().filter_map(|(at, summary)| {
+        let name = image.topics.by_id(&at.0)?.name.clone();
+        Some(async move { (at, row(broker, context, &name, at.1, summary).await) })
+    });
+    let rows: Vec<_> = rows.collect();
+    let rows: BTreeMap<_, _> = join_all(rows).await.into_iter().collect();
+    let seen = seen.into_iter().map(|(topic_name, asked)| {
+        let topic_id = image.topics.by_name(&topic_name).map(|it| it.id).unwrap_or_default();
+        let row = |index| {
+            rows.get(&(topic_id, index)).cloned().unwrap_or_else(|| without_offset(index, ErrorCode::None))
+        };
+        Topic { topic_name, topic_id, partitions: asked.into_iter().map(row).collect(), ..Default::default() }
+    });
+    let hidden = hidden.into_iter().map(|(topic_name, asked)| {
+        let partitions =
+            asked.into_iter().map(|it| without_offset(it, ErrorCode::TopicAuthorizationFailed)).collect();
+        Topic { topic_name, partitions, ..Default::default() }
+    });
+    Ok(seen.chain(hidden).collect())
+}
+
+async fn row(
+    broker: &Broker,
+    context: &RequestContext,
+    topic: &Str,
+    partition_index: i32,
+    summary: Result<Summary, ErrorCode>,
+) -> Row {
+    let Summary { start_offset, leader_epoch, delivery_complete_count: done, .. } = match summary {
+        Ok(summary) => summary,
+        Err(error) => return without_offset(partition_index, error),
+    };
+    let row = Row { partition_index, start_offset, leader_epoch, ..Default::default() };
+    if context.api_version < LAG_FROM || start_offset == UNCHOSEN || done < 0 {
+        return row;
+    }
+    match broker.sharing.end_of(topic, partition_index).await {
+        Ok(end) => Row { lag: end.saturating_sub(start_offset).saturating_sub(done.into()).max(0), ..row },
+        Err(error) => without_offset(partition_index, error),
+    }
+}
+
+fn without_offset(partition_index: i32, error: ErrorCode) -> Row {
+    let (error_code, error_message) = (error.code(), message(error));
+    Row { partition_index, start_offset: UNCHOSEN, error_code, error_message, ..Default::default() }
+}

@@ -1,0 +1,137 @@
+//! What the handlers of consumer, share and streams groups have in common.
+
+use std::collections::BTreeSet;
+
+use futures::future::join_all;
+use ottla_quorum::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
+use ottla_wire::{ErrorCode, Str};
+
+use super::operations::{NOT_ASKED, of_group};
+use super::{RequestContext, repeats};
+use crate::broker::Broker;
+use crate::group::consumer::Consumer;
+use crate::group::modern::{Group, Refusal};
+use crate::group::record::owned;
+use crate::group::shard::Hosted;
+use crate::group::share::Share;
+use crate::group::streams::Streams;
+use crate::security::{Operation, Resource};
+
+/// A kind of group that a cluster may not serve.
+pub(super) trait Served: Hosted {
+    /// Whether the cluster's features and this broker's `group.coordinator.rebalance.protocols` allow it.
+    fn is_served(broker: &Broker) -> bool;
+}
+
+impl Served for Consumer {
+    fn is_served(broker: &Broker) -> bool {
+        broker.config.group.consumer.is_enabled && broker.image().features.level(GROUP_VERSION) > 0
+    }
+}
+
+impl Served for Share {
+    fn is_served(broker: &Broker) -> bool {
+        broker.image().features.level(SHARE_VERSION) > 0
+    }
+}
+
+impl Served for Streams {
+    fn is_served(broker: &Broker) -> bool {
+        broker.config.group.streams.is_enabled && broker.image().features.level(STREAMS_VERSION) > 0
+    }
+}
+
+/// Why a request is refused. Errors that need no explanation have no message.
+#[derive(Debug)]
+pub(super) struct Refused(pub(super) ErrorCode, pub(super) Option<Str>);
+
+impl From<ErrorCode> for Refused {
+    fn from(error: ErrorCode) -> Self {
+        Self(error, None)
+    }
+}
+
+impl From<Refusal> for Refused {
+    fn from(Refusal(error, why): Refusal) -> Self {
+        Self(error, Some(why.into()))
+    }
+}
+
+/// Whether such groups are served, and the client may do this to the group.
+pub(super) fn admit<K: Served>(
+    broker: &Broker,
+    context: &RequestContext,
+    operation: Operation,
+    group: &str,
+) -> Result<(), ErrorCode> {
+    if !K::is_served(broker) {
+        Err(ErrorCode::UnsupportedVersion)
+    } else if broker.allows(context, operation, Resource::Group(group)) {
+        Ok(())
+    } else {
+        Err(ErrorCode::GroupAuthorizationFailed)
+    }
+}
+
+/// Whether the client may describe all these topics.
+pub(super) fn check_topics<'a>(
+    broker: &Broker,
+    context: &RequestContext,
+    names: impl IntoIterator<Item = &'a Str>,
+) -> Result<(), ErrorCode> {
+    let names: BTreeSet<_> = names.into_iter().collect();
+    let sees_all =
+        names.into_iter().all(|name| broker.allows(context, Operation::Describe, Resource::Topic(name)));
+    if sees_all { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) }
+}
+
+/// Refuses a request for the first fault that it has.
+pub(super) fn check_fields<const N: usize>(faults: [(bool, &'static str); N]) -> Result<(), Refused> {
+    let fault = faults.into_iter().find(|(is_there, _)| *is_there);
+    fault.map_or(Ok(()), |(_, why)| Err(Refused(ErrorCode::InvalidRequest, Some(Str::from_static(why)))))
+}
+
+/// Whether Java would trim the text to nothing.
+pub(super) fn is_blank(text: &Str) -> bool {
+    text.chars().all(|it| it <= ' ')
+}
+
+/// Describes groups that this broker coordinates. `describe` gives a group's description, and the topics that
+/// it shows. Each comes with its id and the client's operations. Refusals for lack of rights come first.
+pub(super) async fn describe_all<K: Served, D>(
+    broker: &Broker,
+    context: &RequestContext,
+    (mut ids, with_operations): (Vec<Str>, bool),
+    describe: impl Fn(&Group<K>) -> (D, Vec<Str>),
+) -> Vec<(Str, Result<(D, i32), Refused>)> {
+    repeats::bound(&mut ids, |group| Some(group.clone()));
+    let found: Vec<_> = ids.iter().map(|id| find::<K>(broker, context, id)).collect();
+    let found = join_all(found).await;
+    let described = |(id, found): (Str, Result<Group<K>, Refused>)| {
+        let described = found.map(|group| describe(&group)).and_then(|(description, topics)| {
+            let why = Str::from_static("The group reads a topic that the client may not describe.");
+            check_topics(broker, context, &topics).map_err(|error| Refused(error, Some(why)))?;
+            Ok((description, if with_operations { of_group(broker, context, &id) } else { NOT_ASKED }))
+        });
+        (id, described)
+    };
+    let mut all: Vec<_> = ids.into_iter().zip(found).map(described).collect();
+    all.sort_by_key(|(_, it)| !matches!(it, Err(Refused(ErrorCode::GroupAuthorizationFailed, _))));
+    all
+}
+
+async fn find<K: Served>(
+    broker: &Broker,
+    context: &RequestContext,
+    group: &Str,
+) -> Result<Group<K>, Refused> {
+    admit::<K>(broker, context, Operation::Describe, group)?;
+    if group.is_empty() {
+        return Err(ErrorCode::InvalidGroupId.into());
+    }
+    let id = owned(group);
+    Ok(broker
+        .groups
+        .ask(group, move |shard, turn, reply| reply.send(Ok(shard.describe_modern(&id, turn))))
+        .await??)
+}

@@ -1,0 +1,81 @@
+//! ShareAcknowledge (79): a member of a share group says what came of the records that it holds.
+
+use std::sync::Arc;
+
+use ottla_wire::ErrorCode;
+use ottla_wire::messages::share_acknowledge_response::{
+    LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
+};
+use ottla_wire::messages::{ShareAcknowledgeRequest as Request, ShareAcknowledgeResponse as Response};
+
+use super::RequestContext;
+use super::leader_hint::{HintedNode, LeaderHints};
+use super::share_sessions::{Topics, acknowledge, hint, identify, message, rows_by_topic, sent};
+use crate::broker::Broker;
+use crate::group::modern::TopicPartition;
+use crate::sharing::{CLOSING_EPOCH, OPENING_EPOCH};
+
+/// From this version on, the answer says how long a renewed lock lasts (KIP-1222).
+const RENEWALS_FROM: i16 = 2;
+
+/// Answers when the acknowledgements are stored.
+pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
+    serve(broker, context, request)
+        .await
+        .unwrap_or_else(|error| Response { error_code: error.code(), ..Default::default() })
+}
+
+async fn serve(
+    broker: &Broker,
+    context: &RequestContext,
+    mut request: Request,
+) -> Result<Response, ErrorCode> {
+    let (sent, epoch) = (sent!(request), request.share_session_epoch);
+    let (group, member) = identify(broker, context, request.group_id.as_ref(), request.member_id.as_ref())?;
+    if epoch == OPENING_EPOCH {
+        return Err(ErrorCode::InvalidShareSessionEpoch);
+    }
+    let (session, limits) =
+        (broker.sharing.sessions.resume(group, member, epoch)?, broker.sharing.limits(group));
+    let stored = acknowledge(Topics::new(broker, context), &session, sent, (&limits, request.is_renew_ack));
+    if epoch == CLOSING_EPOCH {
+        broker.sharing.close(&session);
+    }
+    let acquisition_lock_timeout_ms = if context.api_version >= RENEWALS_FROM { limits.lock_ms } else { 0 };
+    Ok(Response { acquisition_lock_timeout_ms, ..response(broker, context, stored.await) })
+}
+
+fn response(
+    broker: &Broker,
+    context: &RequestContext,
+    outcomes: Vec<(TopicPartition, ErrorCode)>,
+) -> Response {
+    let image = broker.committed_image();
+    let mut hints = LeaderHints::new(&image, &context.listener);
+    let row = |(at, error): (TopicPartition, ErrorCode)| {
+        let (leader_id, leader_epoch) = hint(&mut hints, &image, at, &[error]);
+        let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
+        let (error_code, error_message) = (error.code(), message(error));
+        (
+            at.0,
+            PartitionData {
+                partition_index: at.1,
+                error_code,
+                error_message,
+                current_leader,
+                ..Default::default()
+            },
+        )
+    };
+    let topic =
+        |(topic_id, partitions)| ShareAcknowledgeTopicResponse { topic_id, partitions, ..Default::default() };
+    let responses = rows_by_topic(outcomes.into_iter().map(row)).into_iter().map(topic).collect();
+    let node = |(node_id, HintedNode { host, port, rack })| NodeEndpoint {
+        node_id,
+        host,
+        port,
+        rack,
+        ..Default::default()
+    };
+    Response { responses, node_endpoints: hints.into_nodes().map(node).collect(), ..Default::default() }
+}

@@ -1,0 +1,175 @@
+//! ShareFetch (78): a member of a share group acknowledges records, and acquires more (KIP-932).
+
+mod poll;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_wire::messages::share_fetch_response::{
+    AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
+};
+use ottla_wire::messages::{ShareFetchRequest as Request, ShareFetchResponse as Response};
+use ottla_wire::{ErrorCode, Str};
+
+use super::RequestContext;
+use super::leader_hint::{HintedNode, LeaderHints};
+use super::share_sessions::{Sent, Topics, acknowledge, hint, identify, message, rows_by_topic, sent};
+use crate::broker::Broker;
+use crate::group::modern::TopicPartition;
+use crate::group::record::owned;
+use crate::quota::QuotaKind;
+use crate::share::Span;
+use crate::sharing::{CLOSING_EPOCH, Fetched, OPENING_EPOCH, Session};
+use poll::Poll;
+
+/// A session keeps at most so many partitions that do not exist. This broker's metadata may be behind.
+const MOST_UNKNOWN: usize = 1_000;
+
+/// What the answer says of a partition.
+#[derive(Debug, Default)]
+struct Row {
+    fetched: Fetched,
+    error: ErrorCode,
+    acknowledged: ErrorCode,
+}
+
+type Rows = BTreeMap<TopicPartition, Row>;
+
+/// Answers when the acknowledgements are stored, and there are records or the time is over.
+pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
+    let wait = max_wait(&request);
+    match serve(broker, context, request).await {
+        Ok(response) => response,
+        Err(error) => {
+            if error == ErrorCode::ShareSessionLimitReached {
+                // The client would ask again at once.
+                drop(tokio::time::timeout(wait, broker.resources.stopping.cancelled()).await);
+            }
+            Response { error_code: error.code(), ..Default::default() }
+        }
+    }
+}
+
+async fn serve(
+    broker: &Broker,
+    context: &RequestContext,
+    mut request: Request,
+) -> Result<Response, ErrorCode> {
+    let (mut sent, epoch) = (sent!(request), request.share_session_epoch);
+    let (group, member) = identify(broker, context, request.group_id.as_ref(), request.member_id.as_ref())?;
+    let session = session(broker, context, (group, member), &request, &sent)?;
+    let (named, limits) = (Vec::from_iter(sent.keys().copied()), broker.sharing.limits(group));
+    if sent.values().all(Vec::is_empty) {
+        sent.clear();
+    }
+    let stored = acknowledge(Topics::new(broker, context), &session, sent, (&limits, request.is_renew_ack));
+    if epoch == CLOSING_EPOCH {
+        broker.sharing.close(&session);
+    } else {
+        change(broker, &session, &named, &request)?;
+    }
+    let poll = Poll::new(broker, context, &session, &limits, &request);
+    let fetched = async { if request.is_renew_ack { Rows::new() } else { poll.run().await } };
+    let (outcomes, mut rows) = tokio::join!(stored, fetched);
+    for (at, outcome) in outcomes {
+        rows.entry(at).or_default().acknowledged = outcome;
+    }
+    let throttle_time_ms = throttle(broker, context, &rows);
+    Ok(Response {
+        throttle_time_ms,
+        acquisition_lock_timeout_ms: limits.lock_ms,
+        ..response(broker, context, rows)
+    })
+}
+
+fn session(
+    broker: &Broker,
+    context: &RequestContext,
+    (group, member): (&Str, &Str),
+    request: &Request,
+    sent: &Sent,
+) -> Result<Arc<Session>, ErrorCode> {
+    let fetches = [request.max_bytes, request.min_bytes, request.max_records, request.max_wait_ms] != [0; 4];
+    let is_known_mode = matches!(request.share_acquire_mode, poll::WHOLE_BATCHES | poll::EXACTLY);
+    match request.share_session_epoch {
+        _ if (request.is_renew_ack && fetches) || !is_known_mode => Err(ErrorCode::InvalidRequest),
+        OPENING_EPOCH if sent.values().any(|ranges| !ranges.is_empty()) => Err(ErrorCode::InvalidRequest),
+        OPENING_EPOCH => broker.sharing.open(owned(group), owned(member), Arc::clone(&context.lifetime)),
+        epoch => broker.sharing.sessions.resume(group, member, epoch),
+    }
+}
+
+fn change(
+    broker: &Broker,
+    session: &Arc<Session>,
+    named: &[TopicPartition],
+    request: &Request,
+) -> Result<(), ErrorCode> {
+    let forgotten =
+        request.forgotten_topics_data.iter().flat_map(|it| it.partitions.iter().map(|at| (it.topic_id, *at)));
+    let image = broker.image();
+    let exists = |(id, index): &TopicPartition| {
+        image.topics.by_id(id).is_some_and(|it| it.partitions.contains_key(index))
+    };
+    if session.change(named, &Vec::from_iter(forgotten), exists) > MOST_UNKNOWN {
+        broker.sharing.close(session);
+        return Err(ErrorCode::ShareSessionNotFound);
+    }
+    Ok(())
+}
+
+/// Counts the answer's bytes. Returns how long a client above its quota must wait, in ms. The records go out
+/// all the same: they are locked for this member.
+fn throttle(broker: &Broker, context: &RequestContext, rows: &Rows) -> i32 {
+    let bytes = rows.values().map(|row| row.fetched.records.len()).sum();
+    let pause = broker.quotas.record(
+        QuotaKind::Fetch,
+        &context.principal.name,
+        context.client(),
+        bytes,
+        Instant::now(),
+    );
+    context.mute.pause(pause)
+}
+
+fn response(broker: &Broker, context: &RequestContext, rows: Rows) -> Response {
+    let image = broker.committed_image();
+    let mut hints = LeaderHints::new(&image, &context.listener);
+    let range = |Span { first, last, value }| AcquiredRecords {
+        first_offset: first,
+        last_offset: last,
+        delivery_count: value,
+        ..Default::default()
+    };
+    let row = |(at, row): (TopicPartition, Row)| {
+        let (leader_id, leader_epoch) = hint(&mut hints, &image, at, &[row.error, row.acknowledged]);
+        let data = PartitionData {
+            partition_index: at.1,
+            error_code: row.error.code(),
+            error_message: message(row.error),
+            acknowledge_error_code: row.acknowledged.code(),
+            acknowledge_error_message: message(row.acknowledged),
+            current_leader: LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() },
+            records: Some(row.fetched.records),
+            acquired_records: row.fetched.acquired.into_iter().map(range).collect(),
+            ..Default::default()
+        };
+        (at.0, data)
+    };
+    let topic =
+        |(topic_id, partitions)| ShareFetchableTopicResponse { topic_id, partitions, ..Default::default() };
+    let responses = rows_by_topic(rows.into_iter().map(row)).into_iter().map(topic).collect();
+    let node = |(node_id, HintedNode { host, port, rack })| NodeEndpoint {
+        node_id,
+        host,
+        port,
+        rack,
+        ..Default::default()
+    };
+    Response { responses, node_endpoints: hints.into_nodes().map(node).collect(), ..Default::default() }
+}
+
+fn max_wait(request: &Request) -> Duration {
+    Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0))
+}

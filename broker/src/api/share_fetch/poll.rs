@@ -1,0 +1,168 @@
+//! The long poll of a ShareFetch: it goes through the session's partitions until it has acquired something.
+
+use std::sync::Arc;
+
+use ottla_wire::ErrorCode;
+use tokio::time::Instant;
+
+use super::{Request, Row, Rows, max_wait};
+use crate::api::RequestContext;
+use crate::api::share_sessions::Topics;
+use crate::broker::Broker;
+use crate::clock::Millis;
+use crate::group::modern::TopicPartition;
+use crate::partition::Waiter;
+use crate::quota::QuotaKind;
+use crate::share::{Key, Limits, Span, Wish};
+use crate::sharing::{Hosted, Session};
+use crate::timer::left_until;
+
+/// The acquire modes (KIP-1206).
+pub(super) const WHOLE_BATCHES: i8 = 0;
+pub(super) const EXACTLY: i8 = 1;
+
+type Found = Vec<(TopicPartition, Result<Arc<Hosted>, ErrorCode>)>;
+
+pub(super) struct Poll<'a> {
+    broker: &'a Broker,
+    context: &'a RequestContext,
+    session: &'a Arc<Session>,
+    limits: &'a Limits,
+    wish: Wish,
+    min_bytes: usize,
+    max_bytes: usize,
+    deadline: Instant,
+    /// Each request begins with another partition, so that none starves.
+    turn: usize,
+}
+
+impl<'a> Poll<'a> {
+    pub(super) fn new(
+        broker: &'a Broker,
+        context: &'a RequestContext,
+        session: &'a Arc<Session>,
+        limits: &'a Limits,
+        request: &Request,
+    ) -> Self {
+        let size = |number: i32| usize::try_from(number).unwrap_or(0);
+        let quota = broker.quotas.largest(QuotaKind::Fetch, &context.principal.name, context.client());
+        let most = size(request.max_bytes.min(broker.config.fetch.max_bytes));
+        let max_bytes =
+            quota.map_or(most, |quota| usize::try_from(quota).unwrap_or(most).clamp(most.min(1), most));
+        let wish = Wish {
+            member: session.member.clone(),
+            records: request.max_records.into(),
+            is_exact: request.share_acquire_mode == EXACTLY,
+            range_size: request.batch_size.into(),
+        };
+        let (min_bytes, turn) = (size(request.min_bytes).min(max_bytes), size(request.share_session_epoch));
+        Self {
+            broker,
+            context,
+            session,
+            limits,
+            wish,
+            min_bytes,
+            max_bytes,
+            deadline: Instant::now() + max_wait(request),
+            turn,
+        }
+    }
+
+    /// The partitions that have records, an error, or no answer in this session yet.
+    pub(super) async fn run(&self) -> Rows {
+        let (mut waiter, stopping) = (None, &self.broker.resources.stopping);
+        loop {
+            let found = self.find();
+            // Before the partitions are looked at, so that nothing comes unnoticed.
+            let lock_ends = waiter
+                .as_ref()
+                .and_then(|it| hosted(&found).filter_map(|one| one.watch(it, self.limits)).min());
+            let is_last =
+                self.is_urgent(&found) || stopping.is_cancelled() || Instant::now() >= self.deadline;
+            let mut rows = Rows::new();
+            if is_last || self.has_min_bytes(&found).await {
+                rows = self.acquire(&found).await;
+            }
+            if is_last || !rows.is_empty() {
+                return self.complete(rows, found);
+            }
+            if let Some(waiter) = waiter.replace(Arc::new(Waiter::new(1))) {
+                let until = lock_ends
+                    .map_or(self.deadline, |at| self.deadline.min(Instant::now() + left_until(Millis(at))));
+                tokio::select! {
+                    () = waiter.woken() => {}
+                    () = stopping.cancelled() => {}
+                    () = self.session.ended.cancelled() => {}
+                    () = tokio::time::sleep_until(until) => {}
+                }
+            }
+        }
+    }
+
+    fn find(&self) -> Found {
+        let mut topics = Topics::new(self.broker, self.context);
+        let mut found = self.session.partitions(|at, known| {
+            topics.name(at.0)?;
+            let key = || Key { group: self.session.group.clone(), topic_id: at.0, partition: at.1 };
+            known.map_or_else(|| Ok(self.broker.sharing.host(key(), topics.led(at)?)), Ok)
+        });
+        let first = self.turn.checked_rem(found.len()).unwrap_or(0);
+        found.rotate_left(first);
+        found
+    }
+
+    /// Whether waiting would gain nothing, or keep an error from the member.
+    fn is_urgent(&self, found: &Found) -> bool {
+        let has_news =
+            found.iter().any(|(at, it)| it.as_ref().is_err_and(|error| self.session.is_news(at, *error)));
+        has_news || hosted(found).next().is_none() || self.wish.records <= 0 || self.min_bytes == 0
+    }
+
+    async fn has_min_bytes(&self, found: &Found) -> bool {
+        let mut missing = if self.min_bytes > 1 { self.min_bytes } else { 0 };
+        for partition in hosted(found) {
+            if missing > 0 {
+                missing = missing.saturating_sub(partition.readable_bytes(self.limits, self.max_bytes).await);
+            }
+        }
+        missing == 0
+    }
+
+    async fn acquire(&self, found: &Found) -> Rows {
+        let (mut rows, mut wish, mut bytes) = (Rows::new(), self.wish.clone(), 0);
+        for (at, partition) in found {
+            let Some(partition) =
+                partition.as_ref().ok().filter(|_| wish.records > 0 && bytes < self.max_bytes)
+            else {
+                continue;
+            };
+            match partition.fetch(&wish, self.limits, (self.max_bytes - bytes, bytes == 0)).await {
+                Ok(fetched) if fetched.acquired.is_empty() => {}
+                Ok(fetched) => {
+                    wish.records -= fetched.acquired.iter().map(Span::size).sum::<i64>();
+                    bytes += fetched.records.len();
+                    self.broker.metrics.topics.shared(partition.topic(), fetched.records.len());
+                    rows.insert(*at, Row { fetched, ..Row::default() });
+                }
+                Err(error) => drop(rows.insert(*at, Row { error, ..Row::default() })),
+            }
+        }
+        rows
+    }
+
+    fn complete(&self, mut rows: Rows, found: Found) -> Rows {
+        for (at, partition) in found {
+            let error = partition.err().or(rows.get(&at).map(|row| row.error)).unwrap_or(ErrorCode::None);
+            if error.is_error() || self.session.is_news(&at, error) {
+                self.session.tell(&at, error);
+                rows.entry(at).or_default().error = error;
+            }
+        }
+        rows
+    }
+}
+
+fn hosted(found: &Found) -> impl Iterator<Item = &Arc<Hosted>> {
+    found.iter().filter_map(|(_, partition)| partition.as_ref().ok())
+}

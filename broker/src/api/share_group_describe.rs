@@ -1,0 +1,70 @@
+//! ShareGroupDescribe (77): the epochs and members of share groups, with the partitions that each fetches from.
+
+use std::sync::Arc;
+
+use ottla_quorum::MetadataImage;
+use ottla_wire::Str;
+use ottla_wire::messages::share_group_describe_response::{
+    Assignment, DescribedGroup, Member, TopicPartitions,
+};
+use ottla_wire::messages::{ShareGroupDescribeRequest as Request, ShareGroupDescribeResponse as Response};
+
+use super::RequestContext;
+use super::modern_groups::{Refused, describe_all};
+use crate::broker::Broker;
+use crate::group::modern::by_topic;
+use crate::group::share::{self, ASSIGNOR, ShareGroup};
+
+/// Describes share groups that this broker coordinates.
+pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
+    let describe = |group: &ShareGroup| {
+        let image = broker.image();
+        let members: Vec<_> = group.members().iter().map(|(id, it)| member(id, it, group, &image)).collect();
+        let topics = members
+            .iter()
+            .flat_map(|it| &it.assignment.topic_partitions)
+            .map(|it| it.topic_name.clone())
+            .collect();
+        let described = DescribedGroup {
+            group_state: group.state().name().into(),
+            group_epoch: group.epoch(),
+            assignment_epoch: group.target_epoch(),
+            assignor_name: ASSIGNOR.into(),
+            members,
+            ..Default::default()
+        };
+        (described, topics)
+    };
+    let row = |(group_id, found)| match found {
+        Ok((described, authorized_operations)) => {
+            DescribedGroup { group_id, authorized_operations, ..described }
+        }
+        Err(Refused(error, error_message)) => {
+            DescribedGroup { group_id, error_code: error.code(), error_message, ..Default::default() }
+        }
+    };
+    let all =
+        describe_all(broker, context, (request.group_ids, request.include_authorized_operations), describe)
+            .await;
+    Response { groups: all.into_iter().map(row).collect(), ..Default::default() }
+}
+
+/// Deleted topics are left out.
+fn member(id: &Str, member: &share::Member, group: &ShareGroup, image: &MetadataImage) -> Member {
+    let named = |(topic_id, partitions)| {
+        let topic_name = image.topics.by_id(&topic_id)?.name.clone();
+        Some(TopicPartitions { topic_id, topic_name, partitions, ..Default::default() })
+    };
+    let current = group.current(id);
+    let topic_partitions = by_topic(current.held()).into_iter().filter_map(named).collect();
+    Member {
+        member_id: id.clone(),
+        rack_id: member.rack_id.clone(),
+        member_epoch: current.epoch,
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        subscribed_topic_names: member.topics.iter().cloned().collect(),
+        assignment: Assignment { topic_partitions, ..Default::default() },
+        ..Default::default()
+    }
+}

@@ -1,0 +1,97 @@
+//! ShareGroupHeartbeat (76): a member of a share group joins, stays or leaves (KIP-932).
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_wire::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
+use ottla_wire::messages::{ShareGroupHeartbeatRequest as Request, ShareGroupHeartbeatResponse as Response};
+use ottla_wire::{ErrorCode, Str};
+
+use super::RequestContext;
+use super::modern_groups::{Refused, admit, check_fields, check_topics, is_blank};
+use super::share_sessions::check_member_id;
+use crate::broker::Broker;
+use crate::group::modern::{Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, TopicPartition, by_topic};
+use crate::group::record::owned;
+use crate::group::share::{Heartbeat, Initialisation, Share};
+use crate::security::Operation;
+
+/// Answers when all that the heartbeat has changed is replicated. New partitions are initialised afterwards.
+pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
+    let topic = |(topic_id, partitions)| TopicPartitions { topic_id, partitions, ..Default::default() };
+    let assignment = |assigned: Partitions| Assignment {
+        topic_partitions: by_topic(&assigned).into_iter().map(topic).collect(),
+        ..Default::default()
+    };
+    match beat(broker, context, &request).await {
+        Ok(beat) => Response {
+            member_id: Some(beat.member_id),
+            member_epoch: beat.epoch,
+            heartbeat_interval_ms: beat.interval_ms,
+            assignment: beat.assignment.map(assignment),
+            ..Default::default()
+        },
+        Err(Refused(error, error_message)) => {
+            Response { error_code: error.code(), error_message, ..Default::default() }
+        }
+    }
+}
+
+/// Has the share coordinators begin the states anew, and tells the group what came of it.
+pub(super) async fn initialise(
+    broker: &Broker,
+    group: &Str,
+    asked: Initialisation,
+) -> BTreeMap<TopicPartition, Result<(), ErrorCode>> {
+    let (outcomes, id) = (broker.sharing.persister.initialise(group, &asked).await, group.clone());
+    let failure = outcomes.values().find_map(|outcome| outcome.err());
+    if let Some(error) = failure {
+        tracing::warn!(%group, %error, "the share group waits for the state of its partitions");
+    }
+    let noted = broker.groups.decide(group, move |shard, turn| {
+        shard.on_initialised(&id, &asked, failure.is_none(), turn);
+        Ok(())
+    });
+    // A group that does not know would initialise the partitions again.
+    let noted = noted.await;
+    outcomes.into_iter().map(|(at, outcome)| (at, outcome.and(noted))).collect()
+}
+
+async fn beat(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: &Request,
+) -> Result<Beat<TopicPartition>, Refused> {
+    admit::<Share>(broker, context, Operation::Read, &request.group_id)?;
+    check_member_id(Some(&request.member_id))?;
+    check_topics(broker, context, request.subscribed_topic_names.iter().flatten())?;
+    let has_no_topics = request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty);
+    check_fields([
+        (is_blank(&request.member_id), "MemberId is empty."),
+        (is_blank(&request.group_id), "GroupId is empty."),
+        (request.rack_id.as_ref().is_some_and(is_blank), "RackId is empty."),
+        (
+            request.member_epoch == JOIN_EPOCH && has_no_topics,
+            "A member that joins needs SubscribedTopicNames.",
+        ),
+        (request.member_epoch < LEAVE_EPOCH, "MemberEpoch is below -1."),
+    ])?;
+    let heartbeat = Heartbeat {
+        member_id: owned(&request.member_id),
+        epoch: request.member_epoch,
+        rack_id: request.rack_id.as_ref().map(owned),
+        client_id: context.client_id.as_ref().map(owned).unwrap_or_default(),
+        client_host: context.client_host.clone(),
+        topics: request.subscribed_topic_names.as_ref().map(|names| names.iter().map(owned).collect()),
+    };
+    let id = owned(&request.group_id);
+    let decided = broker
+        .groups
+        .decide(&request.group_id, move |shard, turn| Ok(shard.share_heartbeat(&id, heartbeat, turn)));
+    let (beat, initialisation) = decided.await??;
+    if let Some(asked) = initialisation {
+        let (broker, group) = (Arc::clone(broker), owned(&request.group_id));
+        tokio::spawn(async move { drop(initialise(&broker, &group, asked).await) });
+    }
+    Ok(beat)
+}

@@ -1,0 +1,171 @@
+//! What ShareFetch and ShareAcknowledge have in common: who asks, and the acknowledgements.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use futures::future::join_all;
+use ottla_quorum::MetadataImage;
+use ottla_wire::{ErrorCode, Str, Uuid};
+
+use super::RequestContext;
+use super::leader_hint::LeaderHints;
+use super::modern_groups::admit;
+use crate::broker::Broker;
+use crate::group::modern::TopicPartition;
+use crate::group::share::Share;
+use crate::partition::Partition;
+use crate::security::{Operation, Resource};
+use crate::share::{Acknowledgement, Key, Limits, Span};
+use crate::sharing::{Hosted, Session};
+
+/// A member's id has at most so many characters.
+const LONGEST_MEMBER_ID: usize = 36;
+
+/// The ranges that a member acknowledges, each with one type for all its offsets, or one for each.
+pub(super) type Sent = BTreeMap<TopicPartition, Vec<Span<Vec<i8>>>>;
+
+/// The acknowledgements of a request. Both requests have types of their own for them.
+macro_rules! sent {
+    ($request:expr) => {{
+        let mut sent = $crate::api::share_sessions::Sent::new();
+        for topic in &mut $request.topics {
+            for row in &mut topic.partitions {
+                let ranges = row.acknowledgement_batches.drain(..);
+                let span = |first, last, value| $crate::share::Span { first, last, value };
+                let spans = ranges.map(|it| span(it.first_offset, it.last_offset, it.acknowledge_types));
+                sent.entry((topic.topic_id, row.partition_index)).or_default().extend(spans);
+            }
+        }
+        sent
+    }};
+}
+pub(super) use sent;
+
+/// The group and the member of a request that may be served.
+pub(super) fn identify<'a>(
+    broker: &Broker,
+    context: &RequestContext,
+    group: Option<&'a Str>,
+    member: Option<&'a Str>,
+) -> Result<(&'a Str, &'a Str), ErrorCode> {
+    let group = group.ok_or(ErrorCode::InvalidRequest)?;
+    admit::<Share>(broker, context, Operation::Read, group)?;
+    Ok((group, check_member_id(member)?))
+}
+
+pub(super) fn check_member_id(id: Option<&Str>) -> Result<&Str, ErrorCode> {
+    id.filter(|id| (1..=LONGEST_MEMBER_ID).contains(&id.encode_utf16().count()))
+        .ok_or(ErrorCode::InvalidRequest)
+}
+
+/// Finds the topics that a client may read. It asks once for a topic that comes many times in a row.
+pub(super) struct Topics<'a> {
+    broker: &'a Broker,
+    context: &'a RequestContext,
+    image: Arc<MetadataImage>,
+    last: Option<(Uuid, Result<Str, ErrorCode>)>,
+}
+
+impl<'a> Topics<'a> {
+    pub(super) fn new(broker: &'a Broker, context: &'a RequestContext) -> Self {
+        Self { broker, context, image: broker.image(), last: None }
+    }
+
+    pub(super) fn name(&mut self, id: Uuid) -> Result<&Str, ErrorCode> {
+        self.last.take_if(|(last, _)| *last != id);
+        let (_, name) = self.last.get_or_insert_with(|| {
+            let name =
+                self.image.topics.by_id(&id).map(|it| it.name.clone()).ok_or(ErrorCode::UnknownTopicId);
+            let may = |name: &Str| self.broker.allows(self.context, Operation::Read, Resource::Topic(name));
+            (id, name.and_then(|name| Some(name).filter(may).ok_or(ErrorCode::TopicAuthorizationFailed)))
+        });
+        name.as_ref().map_err(|error| *error)
+    }
+
+    /// The partition, if this broker leads it.
+    pub(super) fn led(&mut self, (id, index): TopicPartition) -> Result<Arc<Partition>, ErrorCode> {
+        let partition = { self.broker }.find_partition(self.name(id)?, index)?;
+        partition.check_leader(-1).map_err(|error| error.code())?;
+        Ok(partition)
+    }
+}
+
+/// Takes the acknowledgements at once. The future gives the outcome for each partition when that is stored.
+/// Renewals count only in a request that `renews`.
+pub(super) fn acknowledge(
+    mut topics: Topics<'_>,
+    session: &Session,
+    sent: Sent,
+    (limits, renews): (&Limits, bool),
+) -> impl Future<Output = Vec<(TopicPartition, ErrorCode)>> + use<> {
+    let mut take =
+        |at: TopicPartition, ranges: Vec<Span<Vec<i8>>>| -> Result<Option<Arc<Hosted>>, ErrorCode> {
+            let spans = acknowledgements(&ranges, renews);
+            if spans.is_none() && topics.name(at.0) != Err(ErrorCode::UnknownTopicId) {
+                return Err(ErrorCode::InvalidRequest);
+            }
+            topics.led(at)?;
+            let Some(spans) = spans.filter(|spans| !spans.is_empty()) else { return Ok(None) };
+            let key = Key { group: session.group.clone(), topic_id: at.0, partition: at.1 };
+            let hosted = topics.broker.sharing.find(&key).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            hosted.acknowledge(&session.member, &spans, limits).map(|()| Some(hosted))
+        };
+    let taken: Vec<_> = sent.into_iter().map(|(at, ranges)| (at, take(at, ranges))).collect();
+    join_all(taken.into_iter().map(|(at, taken)| async move {
+        let stored = match taken {
+            Ok(Some(hosted)) => hosted.store().await,
+            other => other.map(drop),
+        };
+        (at, stored.err().unwrap_or(ErrorCode::None))
+    }))
+}
+
+/// `None` unless the ranges are sorted, and have known types for all their offsets.
+fn acknowledgements(ranges: &[Span<Vec<i8>>], renews: bool) -> Option<Vec<Span<Acknowledgement>>> {
+    let mut spans: Vec<Span<Acknowledgement>> = Vec::new();
+    for range in ranges {
+        let (types, follows) =
+            (i64::try_from(range.value.len()).ok()?, spans.last().map_or(-1, |it| it.last) < range.first);
+        if !follows || range.first > range.last || (types != 1 && types != range.size()) {
+            return None;
+        }
+        for (first, code) in (range.first..=range.last).zip(&range.value) {
+            let value =
+                Acknowledgement::from_code(*code).filter(|it| renews || *it != Acknowledgement::Renew)?;
+            let last = if types == 1 { range.last } else { first };
+            match spans.last_mut().filter(|it| it.last == first - 1 && it.value == value) {
+                Some(before) => before.last = last,
+                None => spans.push(Span { first, last, value }),
+            }
+        }
+    }
+    Some(spans)
+}
+
+/// The leader and its epoch for a member that has asked the wrong broker; zeros for any other, as in Kafka.
+pub(super) fn hint(
+    hints: &mut LeaderHints<'_>,
+    image: &MetadataImage,
+    at: TopicPartition,
+    errors: &[ErrorCode],
+) -> (i32, i32) {
+    let topic = image.topics.by_id(&at.0).filter(|_| errors.contains(&ErrorCode::NotLeaderOrFollower));
+    topic.map_or((0, 0), |topic| hints.leader(&topic.name, at.1))
+}
+
+/// Each topic once, with its rows. `sorted` has those of a topic in a row.
+pub(super) fn rows_by_topic<T>(sorted: impl IntoIterator<Item = (Uuid, T)>) -> Vec<(Uuid, Vec<T>)> {
+    let mut topics: Vec<(Uuid, Vec<T>)> = Vec::new();
+    for (id, row) in sorted {
+        match topics.last_mut().filter(|(last, _)| *last == id) {
+            Some((_, rows)) => rows.push(row),
+            None => topics.push((id, vec![row])),
+        }
+    }
+    topics
+}
+
+/// The sentence that goes with an error.
+pub(super) fn message(error: ErrorCode) -> Option<Str> {
+    error.is_error().then(|| error.to_string().into())
+}

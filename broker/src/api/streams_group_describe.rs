@@ -1,0 +1,130 @@
+//! StreamsGroupDescribe (89): the topology, the epochs and the members of streams groups, with the tasks that
+//! each holds and is to hold.
+
+use std::sync::Arc;
+
+use ottla_wire::Str;
+use ottla_wire::messages::streams_group_describe_response::{self as told, DescribedGroup};
+use ottla_wire::messages::{
+    StreamsGroupDescribeRequest as Request, StreamsGroupDescribeResponse as Response,
+};
+
+use super::RequestContext;
+use super::modern_groups::{Refused, describe_all};
+use super::streams_topics::names_of;
+use crate::broker::Broker;
+use crate::group::streams::{
+    ASSIGNOR, Layout, Member, Role, StreamsGroup, Subtopology, TaskOffsets, Tasks, TopicInfo, Topology,
+    by_subtopology,
+};
+
+/// From this version on, the answer names the assignor.
+const ASSIGNOR_FROM: i16 = 1;
+/// The status of a description of the topology that was asked for, and that no plugin has.
+const NOT_STORED: i8 = 1;
+
+/// Describes streams groups that this broker coordinates.
+pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
+    let describe = |group: &StreamsGroup| {
+        let topics = group.topology().into_iter().flat_map(|it| it.subtopologies()).flat_map(names_of);
+        let described = DescribedGroup {
+            group_state: group.state().name().into(),
+            group_epoch: group.epoch(),
+            assignment_epoch: group.target_epoch(),
+            topology: group.topology().map(|it| topology(it, group, broker)),
+            members: group.members().iter().map(|(id, it)| member(id, it, group)).collect(),
+            topology_description_status: if request.include_topology_description { NOT_STORED } else { 0 },
+            assignor_name: (context.api_version >= ASSIGNOR_FROM).then(|| ASSIGNOR.into()),
+            ..Default::default()
+        };
+        (described, topics.cloned().collect())
+    };
+    let row = |(group_id, found)| match found {
+        Ok((described, authorized_operations)) => {
+            DescribedGroup { group_id, authorized_operations, ..described }
+        }
+        Err(Refused(error, error_message)) => {
+            DescribedGroup { group_id, error_code: error.code(), error_message, ..Default::default() }
+        }
+    };
+    let all =
+        describe_all(broker, context, (request.group_ids, request.include_authorized_operations), describe)
+            .await;
+    Response { groups: all.into_iter().map(row).collect(), ..Default::default() }
+}
+
+/// Internal topics have the sizes that the broker has chosen, once all topics are there.
+fn topology(topology: &Topology, group: &StreamsGroup, broker: &Broker) -> told::Topology {
+    let laid_out = || Layout::of(topology, &broker.image()).unwrap_or_default().sizes;
+    let sizes = group.layout().map_or_else(laid_out, |it| it.sizes.clone());
+    let topic = |it: &TopicInfo| told::TopicInfo {
+        name: it.name.clone(),
+        partitions: sizes.get(&it.name).copied().unwrap_or(it.partitions),
+        replication_factor: it.replication_factor,
+        topic_configs: it.topic_configs.iter().map(|it| pair((&it.key, &it.value))).collect(),
+        ..Default::default()
+    };
+    let subtopology = |it: &Subtopology| told::Subtopology {
+        subtopology_id: it.subtopology_id.clone(),
+        source_topics: sorted(it.source_topics.iter().cloned(), |name| name),
+        repartition_sink_topics: sorted(it.repartition_sink_topics.iter().cloned(), |name| name),
+        state_changelog_topics: sorted(it.state_changelog_topics.iter().map(topic), |it| &it.name),
+        repartition_source_topics: sorted(it.repartition_source_topics.iter().map(topic), |it| &it.name),
+        ..Default::default()
+    };
+    let subtopologies = Some(topology.subtopologies().iter().map(subtopology).collect());
+    told::Topology { epoch: topology.epoch(), subtopologies, ..Default::default() }
+}
+
+fn member(id: &Str, member: &Member, group: &StreamsGroup) -> told::Member {
+    let (current, progress) = (group.current(id), group.progress(id));
+    told::Member {
+        member_id: id.clone(),
+        member_epoch: current.epoch,
+        instance_id: member.instance_id.clone(),
+        rack_id: member.rack_id.clone(),
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        topology_epoch: member.topology_epoch,
+        process_id: member.process_id.clone(),
+        user_endpoint: member.endpoint.clone().map(|(host, port)| told::Endpoint {
+            host,
+            port,
+            ..Default::default()
+        }),
+        client_tags: member.tags.iter().map(pair).collect(),
+        task_offsets: offsets(&progress.offsets),
+        task_end_offsets: offsets(&progress.end_offsets),
+        assignment: assignment(&current.assigned.keys().cloned().collect()),
+        target_assignment: assignment(&group.target(id)),
+        ..Default::default()
+    }
+}
+
+fn assignment(tasks: &Tasks) -> told::Assignment {
+    let ids =
+        |(subtopology_id, partitions)| told::TaskIds { subtopology_id, partitions, ..Default::default() };
+    let [active_tasks, standby_tasks, warmup_tasks] =
+        Role::ALL.map(|role| by_subtopology(tasks, role).into_iter().map(ids).collect());
+    told::Assignment { active_tasks, standby_tasks, warmup_tasks, ..Default::default() }
+}
+
+fn offsets(all: &TaskOffsets) -> Vec<told::TaskOffset> {
+    let row = |((subtopology_id, partition), offset)| told::TaskOffset {
+        subtopology_id,
+        partition,
+        offset,
+        ..Default::default()
+    };
+    all.clone().into_iter().map(row).collect()
+}
+
+fn pair((key, value): (&Str, &Str)) -> told::KeyValue {
+    told::KeyValue { key: key.clone(), value: value.clone(), ..Default::default() }
+}
+
+fn sorted<T>(all: impl Iterator<Item = T>, name: fn(&T) -> &Str) -> Vec<T> {
+    let mut all: Vec<T> = all.collect();
+    all.sort_by(|a, b| name(a).cmp(name(b)));
+    all
+}

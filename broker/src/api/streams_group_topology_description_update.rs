@@ -1,0 +1,27 @@
+//! StreamsGroupTopologyDescriptionUpdate (93). Kafka hands descriptions to a plugin, and has none unless one
+//! is configured. This broker has none, so it never asks a member for a description.
+
+use std::sync::Arc;
+
+use ottla_wire::messages::{
+    StreamsGroupTopologyDescriptionUpdateRequest as Request,
+    StreamsGroupTopologyDescriptionUpdateResponse as Response,
+};
+use ottla_wire::{ErrorCode, Str};
+
+use super::RequestContext;
+use super::modern_groups::admit;
+use crate::broker::Broker;
+use crate::group::streams::Streams;
+use crate::security::Operation;
+
+/// Answers as Kafka does without a plugin.
+pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {
+    let (error, error_message) = match admit::<Streams>(broker, context, Operation::Read, &request.group_id) {
+        Ok(()) => {
+            (ErrorCode::UnsupportedVersion, Some(Str::from_static("The broker stores no descriptions.")))
+        }
+        Err(error) => (error, None),
+    };
+    Response { error_code: error.code(), error_message, ..Default::default() }
+}

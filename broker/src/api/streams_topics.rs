@@ -1,0 +1,96 @@
+//! The topics of a streams group: which a topology may name, and the creation of its internal ones.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_wire::messages::CreateTopicsRequest;
+use ottla_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_wire::{ErrorCode, Str};
+
+use super::modern_groups::{Refused, check_topics};
+use super::{RequestContext, forward};
+use crate::broker::Broker;
+use crate::clock;
+use crate::controller::check_topic_name;
+use crate::group::modern::Refusal;
+use crate::group::record::owned;
+use crate::group::streams::{Subtopology, TopicInfo};
+use crate::partition::is_internal;
+use crate::quota::Mute;
+use crate::security::{Operation, Resource};
+
+/// The version of the CreateTopics request. It knows every error.
+const VERSION: i16 = 7;
+/// A topic that was made is in this broker's metadata after so many milliseconds.
+const SETTLING_MS: i64 = 500;
+
+/// Whether a client may have these subtopologies.
+pub(super) fn check(broker: &Broker, context: &RequestContext, all: &[Subtopology]) -> Result<(), Refused> {
+    let names: BTreeSet<&Str> = all.iter().flat_map(names_of).collect();
+    if let Some(name) = names.iter().find(|name| is_internal(name) || check_topic_name(name).is_err()) {
+        let why = format!("A topology cannot have a topic named {name}.");
+        return Err(Refusal(ErrorCode::StreamsInvalidTopology, why).into());
+    }
+    Ok(check_topics(broker, context, names)?)
+}
+
+/// All topics that a subtopology names.
+pub(super) fn names_of(it: &Subtopology) -> impl Iterator<Item = &Str> {
+    let internal = it.repartition_source_topics.iter().chain(&it.state_changelog_topics);
+    it.source_topics.iter().chain(&it.repartition_sink_topics).chain(internal.map(|topic| &topic.name))
+}
+
+/// Has the topics created in the client's name, without waiting for that. Those that have failed are tried
+/// again after `pause_ms`. Returns what stands in the way.
+pub(super) fn create(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    mut topics: Vec<TopicInfo>,
+    pause_ms: i64,
+) -> Option<String> {
+    let may_all = broker.allows_everywhere(context, Operation::Create);
+    let may = |topic: &&TopicInfo| {
+        may_all || broker.allows(context, Operation::Create, Resource::Topic(&topic.name))
+    };
+    if let Some(topic) = topics.iter().find(|topic| !may(topic)) {
+        return Some(format!("The client may not create {}.", topic.name));
+    }
+    let failed = |topic: &TopicInfo| {
+        Some(format!("Creating {} has failed: {}", topic.name, broker.stream_topics.failure(&topic.name)?))
+    };
+    let (failure, now) = (topics.iter().find_map(failed), clock::monotonic_ms());
+    broker.stream_topics.begin(&mut topics, |topic| &topic.name, now, now + pause_ms);
+    if !topics.is_empty() {
+        let client_id = context.client_id.as_ref().map(owned);
+        let context =
+            RequestContext { api_version: VERSION, mute: Mute::default(), client_id, ..context.clone() };
+        tokio::spawn(ask(Arc::clone(broker), context, topics));
+    }
+    failure
+}
+
+async fn ask(broker: Arc<Broker>, context: RequestContext, topics: Vec<TopicInfo>) {
+    let topics = topics.into_iter().map(creatable).collect();
+    let request = CreateTopicsRequest { topics, timeout_ms: 30_000, ..Default::default() };
+    for topic in forward::handle(&broker, &context, request).await.topics {
+        let has_failed =
+            ![ErrorCode::None.code(), ErrorCode::TopicAlreadyExists.code()].contains(&topic.error_code);
+        let why = || {
+            topic.error_message.as_ref().map_or_else(|| format!("error {}", topic.error_code).into(), owned)
+        };
+        broker.stream_topics.end(&topic.name, has_failed.then(why), clock::monotonic_ms() + SETTLING_MS);
+    }
+}
+
+fn creatable(topic: TopicInfo) -> CreatableTopic {
+    let configs = topic.topic_configs.into_iter();
+    CreatableTopic {
+        name: topic.name,
+        num_partitions: topic.partitions,
+        replication_factor: if topic.replication_factor == 0 { -1 } else { topic.replication_factor },
+        configs: configs
+            .map(|it| CreatableTopicConfig { name: it.key, value: Some(it.value), ..Default::default() })
+            .collect(),
+        ..Default::default()
+    }
+}

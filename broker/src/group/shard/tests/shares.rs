@@ -1,0 +1,105 @@
+//! Share groups in a partition. `tests/differential` compares their error codes with Apache Kafka's.
+
+use super::consumers::topic_id;
+use super::*;
+use crate::group::modern::{Beat, TopicPartition};
+use crate::group::share::{Heartbeat, Initialisation, ShareGroup};
+
+fn shard() -> World {
+    let world = configured(&[("group.share.assignment.interval.ms", "0")]);
+    world.has_topics(&[("t", 2)]);
+    world
+}
+
+impl World {
+    pub(super) fn shares(
+        &mut self,
+        member: &str,
+        epoch: i32,
+    ) -> Result<(Beat<TopicPartition>, Option<Initialisation>), ErrorCode> {
+        let request = Heartbeat {
+            member_id: member.into(),
+            epoch,
+            topics: Some(["t".into()].into()),
+            ..Heartbeat::default()
+        };
+        let mut asked =
+            self.decide(|shard, turn| shard.share_heartbeat(&"g".into(), request, turn).map_err(|it| it.0));
+        self.settle();
+        asked.answer().unwrap()
+    }
+
+    fn reports(&mut self, asked: &Initialisation, has_worked: bool) {
+        self.read(|shard, turn| shard.on_initialised(&"g".into(), asked, has_worked, turn));
+        self.settle();
+    }
+
+    /// `a` has both partitions at epoch 3.
+    fn has_sharer(&mut self) {
+        let asked = self.shares("a", 0).unwrap().1.unwrap();
+        self.reports(&asked, true);
+        let beat = self.shares("a", 2).unwrap().0;
+        assert_eq!((beat.epoch, beat.assignment.unwrap().len()), (3, 2));
+    }
+
+    fn share_group(&self) -> Option<&ShareGroup> {
+        self.machine().groups_of().next()
+    }
+}
+
+fn starts(asked: &Initialisation) -> Vec<(i32, i64)> {
+    asked.starts.iter().map(|((_, partition), start)| (*partition, *start)).collect()
+}
+
+#[test]
+fn a_partition_that_is_added_later_is_read_from_its_start() {
+    let mut world = shard();
+    world.has_sharer();
+    world.has_topics(&[("t", 3)]);
+    let (beat, asked) = world.shares("a", 3).unwrap();
+    assert_eq!((beat.assignment.unwrap().len(), starts(&asked.unwrap())), (2, vec![(2, 0)]));
+}
+
+#[test]
+fn an_initialisation_is_repeated_under_a_later_epoch_and_with_the_same_start() {
+    let mut world = shard();
+    let first = world.shares("a", 0).unwrap().1.unwrap();
+    assert_eq!((starts(&first), world.shares("a", 2).unwrap().1), (vec![(0, -1), (1, -1)], None));
+    let by_successor = world.successor().shares("a", 2).unwrap().1;
+    world.reports(&first, false);
+    world.pass(1_000);
+    for again in [by_successor, world.shares("a", 2).unwrap().1] {
+        assert_eq!(again, Some(Initialisation { state_epoch: first.state_epoch + 1, ..first.clone() }));
+    }
+}
+
+#[test]
+fn a_group_goes_only_after_its_states() {
+    let (mut world, id) = (shard(), Str::from("g"));
+    world.has_sharer();
+    assert_eq!(
+        world.read(|shard, turn| shard.delete_share_offsets(&id, None, turn)),
+        Err(ErrorCode::NonEmptyGroup)
+    );
+    world.shares("a", -1).unwrap();
+    world.pass(8 * 24 * 3_600_000);
+    assert_eq!(world.read(|shard, turn| shard.delete(&id, turn)), Err(ErrorCode::NonEmptyGroup));
+    for _ in 0..2 {
+        let states = world.read(|shard, turn| shard.delete_share_offsets(&id, None, turn));
+        assert_eq!(states, Ok([(topic_id("t"), 0), (topic_id("t"), 1)].into()));
+    }
+    world.read(|shard, turn| shard.delete(&id, turn)).unwrap();
+    world.settle();
+    assert_eq!(world.tombstones(), [14, 13, 10, 12, 15, 11]);
+    assert!(world.successor().share_group().is_none());
+}
+
+#[test]
+fn the_next_coordinator_has_the_same_group_and_begins_no_rebalance() {
+    let mut world = shard();
+    world.has_sharer();
+    let mut next = world.successor();
+    assert_eq!(next.share_group().unwrap().entries(), world.share_group().unwrap().entries());
+    let (beat, asked) = next.shares("a", 3).unwrap();
+    assert_eq!((beat.epoch, asked), (3, None));
+}

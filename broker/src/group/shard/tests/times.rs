@@ -1,0 +1,75 @@
+//! The settings that share groups and streams groups have in common: the broker's, and a group's own.
+
+use super::streams::{shard, thread};
+use super::*;
+
+/// The epoch and the interval that a member is told.
+fn beat(world: &mut World, kind: &str, member: &str, epoch: i32) -> Result<(i32, i32), ErrorCode> {
+    match kind {
+        "share" => world.shares(member, epoch).map(|(it, _)| (it.epoch, it.interval_ms)),
+        _ => world.streams(thread(member, epoch, &[])).map(|it| (it.beat.epoch, it.beat.interval_ms)),
+    }
+}
+
+/// Keys are named without the kind.
+fn world(kind: &str, of_broker: &[(&str, &str)], of_group: &[(&str, &str)]) -> World {
+    let keys: Vec<_> = of_broker.iter().map(|(key, _)| format!("group.{kind}.{key}")).collect();
+    let world = shard(&Vec::from_iter(keys.iter().zip(of_broker).map(|(key, (_, value))| (&**key, *value))));
+    of_group.iter().for_each(|(key, value)| world.has_config("g", &format!("{kind}.{key}"), value));
+    world
+}
+
+#[test]
+fn heartbeats_and_sessions_are_as_long_as_configured() {
+    for kind in ["share", "streams"] {
+        let times = |of_broker: &[(&str, &str)], of_group: &[(&str, &str)]| {
+            let mut world = world(kind, of_broker, of_group);
+            // With topics, a share group would not rest until their states are initialised.
+            world.has_topics(&[]);
+            let (epoch, _) = beat(&mut world, kind, "a", 0).unwrap();
+            world.pass(25_000);
+            let (interval_ms, began) = (beat(&mut world, kind, "a", epoch).unwrap().1, world.clock);
+            while world.machine().progress()[0].members > 0 {
+                world.pass(1_000);
+            }
+            (interval_ms, world.clock - began)
+        };
+        let set =
+            |heartbeat, session| [("heartbeat.interval.ms", heartbeat), ("session.timeout.ms", session)];
+        assert_eq!([times(&[], &[]), times(&set("6000", "50000"), &[])], [(5_000, 45_000), (6_000, 50_000)]);
+        assert_eq!(times(&[], &set("7000", "55000")), (7_000, 55_000));
+        let least = [("min.heartbeat.interval.ms", "2000"), ("min.session.timeout.ms", "30000")];
+        assert_eq!(times(&least, &set("1", "2")), (2_000, 30_000));
+        let most = [("max.heartbeat.interval.ms", "8000"), ("max.session.timeout.ms", "70000")];
+        assert_eq!(times(&most, &set("90000", "99000")), (8_000, 70_000));
+    }
+}
+
+#[test]
+fn the_assignor_rests_as_long_as_configured() {
+    for kind in ["share", "streams"] {
+        let rest = |of_broker: &[(&str, &str)], own: Option<&str>| {
+            let mut world =
+                world(kind, of_broker, &Vec::from_iter(own.map(|ms| ("assignment.interval.ms", ms))));
+            world.pass(20_000);
+            let (began, (first, _)) = (world.clock, beat(&mut world, kind, "a", 0).unwrap());
+            while beat(&mut world, kind, "b", 0).unwrap().0 == first {
+                world.pass(100);
+            }
+            world.clock - began
+        };
+        let usual = ("assignment.interval.ms", "500");
+        assert_eq!([rest(&[usual], None), rest(&[usual], Some("700"))], [500, 700]);
+        assert_eq!(rest(&[usual, ("min.assignment.interval.ms", "300")], Some("1")), 300);
+        assert_eq!(rest(&[usual, ("max.assignment.interval.ms", "900")], Some("9000")), 900);
+    }
+}
+
+#[test]
+fn a_group_has_at_most_the_configured_members() {
+    for kind in ["share", "streams"] {
+        let mut world = world(kind, &[("max.size", "2")], &[]);
+        let refusals = ["a", "b", "c"].map(|member| beat(&mut world, kind, member, 0).err());
+        assert_eq!(refusals, [None, None, Some(ErrorCode::GroupMaxSizeReached)]);
+    }
+}

@@ -1,0 +1,186 @@
+//! For which partitions the share coordinator has a state of the group. The group writes down what it is
+//! about to initialise or delete before it asks, so that no state is forgotten.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_quorum::MetadataImage;
+use ottla_wire::{ErrorCode, Uuid};
+
+use super::{Entry, ShareGroup, Step};
+use crate::group::Str;
+use crate::group::modern::{Partitions, TopicPartition};
+
+/// The start offset that leaves the choice to `share.auto.offset.reset`.
+const UNCHOSEN: i64 = -1;
+/// A request to initialise counts as lost after so many milliseconds.
+const PATIENCE_MS: i64 = 30_000;
+/// The pause after one that has failed, in milliseconds.
+const PAUSE_MS: i64 = 1_000;
+
+/// Topics by id, with their names and some of their partitions.
+pub(super) type Topics = BTreeMap<Uuid, (Str, BTreeSet<i32>)>;
+
+/// The partitions that have a state, or may have one.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct States {
+    pub(super) initialising: Topics,
+    pub(super) initialised: Topics,
+    pub(super) deleting: BTreeMap<Uuid, Str>,
+}
+
+/// States that the share coordinator is to begin anew.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Initialisation {
+    /// The group's epoch. It fences whoever has read an earlier state.
+    pub state_epoch: i32,
+    /// The start offset of each partition.
+    pub starts: BTreeMap<TopicPartition, i64>,
+}
+
+impl ShareGroup {
+    /// The partitions that have a state.
+    pub fn initialised(&self) -> Partitions {
+        let topics = self.own.states.iter().flat_map(|it| &it.initialised);
+        topics.flat_map(|(id, (_, partitions))| partitions.iter().map(|it| (*id, *it))).collect()
+    }
+
+    /// Takes what came of an initialisation.
+    pub fn on_initialised(&mut self, done: &Initialisation, has_worked: bool, step: &mut Step<'_>) {
+        self.own.quiet_until = (!has_worked).then_some(step.now.monotonic_ms + PAUSE_MS);
+        let mut states = self.states();
+        for (id, partition) in done.starts.keys().filter(|_| has_worked) {
+            // What is no longer awaited was deleted meanwhile.
+            if let Some((name, awaited)) = states.initialising.get_mut(id)
+                && awaited.remove(partition)
+            {
+                add(&mut states.initialised, (*id, *partition), name);
+            }
+        }
+        states.initialising.retain(|_, (_, partitions)| !partitions.is_empty());
+        self.store(states, step);
+    }
+
+    /// Begins AlterShareGroupOffsets, for partitions that exist.
+    ///
+    /// # Errors
+    /// The group has members.
+    pub fn reset(
+        &mut self,
+        starts: BTreeMap<TopicPartition, i64>,
+        step: &mut Step<'_>,
+    ) -> Result<Initialisation, ErrorCode> {
+        self.check_empty()?;
+        Ok(self.announce(starts, step))
+    }
+
+    /// Begins to delete the states of these topics, or of all. Returns the partitions of those that have any.
+    ///
+    /// # Errors
+    /// The group has members.
+    pub fn begin_deletion(
+        &mut self,
+        only: Option<&BTreeSet<Uuid>>,
+        step: &mut Step<'_>,
+    ) -> Result<Partitions, ErrorCode> {
+        self.check_empty()?;
+        let (mut states, is_meant) = (self.states(), |id: &Uuid| only.is_none_or(|it| it.contains(id)));
+        for topics in [&mut states.initialising, &mut states.initialised] {
+            states
+                .deleting
+                .extend(topics.extract_if(.., |id, _| is_meant(id)).map(|(id, (name, _))| (id, name)));
+        }
+        let topics =
+            states.deleting.keys().filter(|id| is_meant(id)).filter_map(|id| step.image.topics.by_id(id));
+        let partitions = topics.flat_map(|topic| topic.partitions.keys().map(|it| (topic.id, *it))).collect();
+        self.store(states, step);
+        Ok(partitions)
+    }
+
+    /// Notes that the states of these topics are deleted.
+    pub fn on_deleted(&mut self, topics: &BTreeSet<Uuid>, step: &mut Step<'_>) {
+        let mut states = self.states();
+        states.deleting.retain(|id, _| !topics.contains(id));
+        self.store(states, step);
+    }
+
+    /// Forgets topics that no longer exist. Share coordinators delete their states by themselves.
+    pub fn forget_deleted_topics(&mut self, step: &mut Step<'_>) {
+        let (mut states, exists) = (self.states(), |id: &Uuid| step.image.topics.by_id(id).is_some());
+        states.initialising.retain(|id, _| exists(id));
+        states.initialised.retain(|id, _| exists(id));
+        states.deleting.retain(|id, _| exists(id));
+        self.store(states, step);
+    }
+
+    /// Whether a partition has a state that the group may still use.
+    pub fn has_states(&self) -> bool {
+        self.own.states.as_ref().is_some_and(|it| !(it.initialising.is_empty() && it.initialised.is_empty()))
+    }
+
+    /// The initialised partitions of these topics.
+    pub(super) fn assignable<'a>(
+        &self,
+        names: impl Iterator<Item = &'a Str>,
+        image: &MetadataImage,
+    ) -> Partitions {
+        let topics = names.filter_map(|name| image.topics.by_name(name));
+        let known = topics.filter_map(|topic| self.own.states.as_ref()?.initialised.get_key_value(&topic.id));
+        known.flat_map(|(id, (_, partitions))| partitions.iter().map(|it| (*id, *it))).collect()
+    }
+
+    /// Announces the partitions of subscribed topics that have no state yet.
+    pub(super) fn initialise_new(&mut self, step: &mut Step<'_>) -> Option<Initialisation> {
+        let (states, mut starts) = (self.own.states.clone().unwrap_or_default(), BTreeMap::new());
+        for topic in self.own.named_topics.keys().filter_map(|name| step.image.topics.by_name(name)) {
+            let known = states.initialised.get(&topic.id).map(|(_, partitions)| partitions);
+            // A partition that is added to a topic in use has nothing that the group may skip.
+            let start = if known.is_some() { 0 } else { UNCHOSEN };
+            let new = topic.partitions.keys().filter(|it| known.is_none_or(|known| !known.contains(it)));
+            starts.extend(new.map(|partition| ((topic.id, *partition), start)));
+        }
+        if starts.is_empty() {
+            self.own.complete_for = step.image.into();
+            return None;
+        }
+        if self.own.quiet_until.is_some_and(|until| step.now.monotonic_ms < until) {
+            return None;
+        }
+        // An earlier request may still arrive, when the partition is in use. A later epoch fences it.
+        if starts.keys().any(|(id, _)| states.initialising.contains_key(id)) {
+            self.raise_epoch(step);
+        }
+        self.own.quiet_until = Some(step.now.monotonic_ms + PATIENCE_MS);
+        Some(self.announce(starts, step))
+    }
+
+    fn announce(&mut self, starts: BTreeMap<TopicPartition, i64>, step: &mut Step<'_>) -> Initialisation {
+        let mut states = self.states();
+        for partition in starts.keys() {
+            if let Some(topic) = step.image.topics.by_id(&partition.0) {
+                add(&mut states.initialising, *partition, &topic.name);
+                states.deleting.remove(&topic.id);
+            }
+        }
+        self.store(states, step);
+        Initialisation { state_epoch: self.epoch(), starts }
+    }
+
+    fn check_empty(&self) -> Result<(), ErrorCode> {
+        if self.members.is_empty() { Ok(()) } else { Err(ErrorCode::NonEmptyGroup) }
+    }
+
+    fn states(&self) -> States {
+        self.own.states.as_deref().cloned().unwrap_or_default()
+    }
+
+    fn store(&mut self, states: States, step: &mut Step<'_>) {
+        if states != *self.own.states.clone().unwrap_or_default() {
+            self.write(Entry::Own(Some(Arc::new(states))), step);
+        }
+    }
+}
+
+fn add(topics: &mut Topics, (id, partition): TopicPartition, name: &Str) {
+    topics.entry(id).or_insert_with(|| (name.clone(), BTreeSet::new())).1.insert(partition);
+}

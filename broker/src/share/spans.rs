@@ -1,0 +1,126 @@
+//! Values for ranges of offsets.
+
+/// The offsets from `first` to `last`, with a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Span<V> {
+    /// The first offset.
+    pub first: i64,
+    /// The last offset.
+    pub last: i64,
+    /// What holds for all of them.
+    pub value: V,
+}
+
+impl<V> Span<V> {
+    /// How many offsets it has.
+    pub fn size(&self) -> i64 {
+        self.last.saturating_sub(self.first).saturating_add(1)
+    }
+
+    /// The same offsets with another value.
+    pub fn with<W>(&self, value: W) -> Span<W> {
+        Span { first: self.first, last: self.last, value }
+    }
+}
+
+/// Sorted spans that do not overlap. Neighbours have different values.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Spans<V>(Vec<Span<V>>);
+
+impl<V: Clone + PartialEq> Spans<V> {
+    pub fn all(&self) -> &[Span<V>] {
+        &self.0
+    }
+
+    /// The offsets from `first` to `last` in pieces, also those that have no value.
+    pub fn pieces(&self, first: i64, last: i64) -> impl Iterator<Item = Span<Option<&V>>> {
+        let mut spans = self.0.iter().skip(self.0.partition_point(|it| it.last < first)).peekable();
+        let mut next = Some(first);
+        std::iter::from_fn(move || {
+            let first = next.filter(|first| *first <= last)?;
+            let (end, value) = match spans.next_if(|it| it.first <= first) {
+                Some(span) => (span.last, Some(&span.value)),
+                None => (spans.peek().map_or(last, |it| it.first - 1), None),
+            };
+            next = end.checked_add(1);
+            Some(Span { first, last: end.min(last), value })
+        })
+    }
+
+    /// Gives each offset from `first` to `last` what `change` makes of its value.
+    pub fn change(&mut self, first: i64, last: i64, mut change: impl FnMut(Option<&V>) -> Option<V>) {
+        if first > last {
+            return;
+        }
+        // With the neighbours, which may merge.
+        let from = self.0.partition_point(|it| it.last < first.saturating_sub(1));
+        let to = self.0.partition_point(|it| it.first <= last.saturating_add(1));
+        let touched = self.0.get(from..to).unwrap_or_default();
+        let head =
+            touched.first().filter(|it| it.first < first).map(|it| Span { last: first - 1, ..it.clone() });
+        let tail =
+            touched.last().filter(|it| it.last > last).map(|it| Span { first: last + 1, ..it.clone() });
+        let changed = self.pieces(first, last).filter_map(|piece| Some(piece.with(change(piece.value)?)));
+        let mut merged: Vec<Span<V>> = Vec::new();
+        for span in head.into_iter().chain(changed).chain(tail) {
+            match merged.last_mut().filter(|it| it.last + 1 == span.first && it.value == span.value) {
+                Some(before) => before.last = span.last,
+                None => merged.push(span),
+            }
+        }
+        self.0.splice(from..to, merged);
+    }
+
+    /// Gives these offsets this value.
+    pub fn set(&mut self, span: &Span<V>) {
+        self.change(span.first, span.last, |_| Some(span.value.clone()));
+    }
+
+    /// Forgets the offsets below `start`.
+    pub fn drop_below(&mut self, start: i64) {
+        self.0.drain(..self.0.partition_point(|it| it.last < start));
+        match self.0.first_mut() {
+            Some(span) => span.first = span.first.max(start),
+            // Most partitions are idle.
+            None => self.0 = Vec::new(),
+        }
+    }
+}
+
+impl<V> Default for Spans<V> {
+    fn default() -> Self {
+        Self(Vec::new())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn spans_hold_what_a_map_of_each_offset_holds(
+            base in prop::sample::select(vec![0, i64::MIN, i64::MAX - 19]),
+            changes in prop::collection::vec((0..20_i64, 0..20_i64, 0..4_u8), 0..20),
+        ) {
+            let (mut spans, mut map) = (Spans::default(), BTreeMap::new());
+            for (first, last, value) in changes {
+                let change = |old: Option<&u8>| (value > 0).then(|| old.map_or(value, |old| value.max(*old)));
+                spans.change(base + first, base + last, change);
+                for offset in base + first..=base + last {
+                    match change(map.get(&offset)) {
+                        Some(new) => map.insert(offset, new),
+                        None => map.remove(&offset),
+                    };
+                }
+                let each = spans.all().iter().flat_map(|it| (it.first..=it.last).map(|offset| (offset, it.value)));
+                prop_assert_eq!(Vec::from_iter(each), Vec::from_iter(map.clone()));
+                prop_assert!(spans.all().windows(2).all(|it| it[0].last + 1 < it[1].first || it[0].value != it[1].value));
+            }
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! A share group that works off two partitions. Their leaders change, and former ones serve on until they are
+//! fenced. Members accept, release and reject records, sleep past their locks, and die.
+//!
+//! The group and the states are the cluster's. The leaders are [`SharePartition`]s over records that are only
+//! counted.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use ottla_wire::{ErrorCode, Str};
+
+use super::{To, Wire};
+use crate::config::OffsetReset;
+use crate::coordinator::Turn;
+use crate::coordinator::placement::SHARE_STATE_TOPIC;
+use crate::group::modern::{JOIN_EPOCH, Partitions, TopicPartition};
+use crate::group::share::{Heartbeat, Initialisation};
+use crate::share::{Acknowledgement, Key, Limits, SharePartition, ShareState, Span, Wish};
+use crate::simulation::books::{Books, Violation, ensure};
+use crate::simulation::broker::Broker;
+use crate::simulation::topics::{ATOMIC, partitions_of};
+
+const GROUP: &str = "queue";
+const MEMBERS: usize = 5;
+/// Each partition has so many records, in batches of five.
+const RECORDS: i64 = 300;
+const LIMITS: Limits = Limits {
+    deliveries: 3,
+    lock_ms: 3_000,
+    max_locks: 40,
+    renews: true,
+    reads_committed: false,
+    reset: OffsetReset::Earliest,
+    dead_letters: None,
+    copies_dead_letters: false,
+};
+
+/// A state as one leader has loaded it.
+#[derive(Debug)]
+struct Leader {
+    epochs: (i32, i32),
+    records: SharePartition,
+    /// Who holds each record until when, by the members' own account.
+    holders: BTreeMap<i64, (Str, i64)>,
+}
+
+#[derive(Debug, Default)]
+struct Line {
+    /// The newest is last.
+    leaders: Vec<Rc<RefCell<Leader>>>,
+    epoch: i32,
+    /// The greatest start offset that a write has confirmed.
+    stored_start: i64,
+    delivered: BTreeMap<i64, u64>,
+    /// Under which leader epoch the acceptance of each record was answered.
+    accepted: BTreeMap<i64, i32>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    lines: BTreeMap<TopicPartition, Line>,
+    fault: Option<String>,
+}
+
+impl Queue {
+    fn check(&mut self, holds: bool, fault: impl FnOnce() -> String) {
+        self.fault = self.fault.take().or_else(|| (!holds).then(fault));
+    }
+
+    pub(super) fn report(&self, books: &mut Books, is_void: bool) -> Result<(), Violation> {
+        books.counters.finished_records = self.lines.values().map(|it| it.stored_start.unsigned_abs()).sum();
+        let counts = self.lines.values().flat_map(|it| it.delivered.values());
+        books.counters.redeliveries = counts.map(|count| count - 1).sum();
+        let is_void = is_void || books.is_void(SHARE_STATE_TOPIC);
+        ensure(is_void || self.fault.is_none(), || self.fault.clone().unwrap_or_default())
+    }
+
+    /// What is left to do: every record is done, and none without a delivery.
+    pub(super) fn lack(&self, books: &Books) -> Option<String> {
+        let is_done =
+            |line: &Line| line.stored_start == RECORDS && (0..RECORDS).eq(line.delivered.keys().copied());
+        let starts: Vec<_> = self.lines.values().map(|it| it.stored_start).collect();
+        let is_all_done = partitions_of(ATOMIC).all(|at| self.lines.get(&at).is_some_and(is_done));
+        (!is_all_done && !books.is_void(SHARE_STATE_TOPIC)).then(|| format!("{GROUP} stands at {starts:?}"))
+    }
+}
+
+pub(super) fn start(wire: &Wire) {
+    for seat in 0..MEMBERS {
+        let wire = wire.clone();
+        wire.clone().spawn(async move {
+            for life in 0.. {
+                live(&wire, format!("worker-{seat}-{life}").into()).await;
+            }
+        });
+    }
+}
+
+async fn live(wire: &Wire, id: Str) {
+    let (mut epoch, mut assigned) = (JOIN_EPOCH, Partitions::new());
+    while !wire.fails(40) {
+        let request = Heartbeat {
+            member_id: id.clone(),
+            epoch,
+            topics: Some([ATOMIC.into()].into()),
+            ..Heartbeat::default()
+        };
+        match wire.decide(|shard, turn| shard.share_heartbeat(&GROUP.into(), request, turn)).await {
+            Ok(Ok((beat, initialisation))) => {
+                (epoch, assigned) = (beat.epoch, beat.assignment.unwrap_or(assigned));
+                initialisation.into_iter().for_each(|asked| wire.spawn(initialise(wire.clone(), asked)));
+            }
+            Ok(Err(_)) => epoch = JOIN_EPOCH,
+            Err(_) => {}
+        }
+        for at in &assigned {
+            work(wire, &id, *at).await;
+        }
+        wire.sleep(if wire.0.is_faulty.get() { 400 } else { 100 }).await;
+    }
+}
+
+async fn initialise(wire: Wire, asked: Initialisation) {
+    let mut has_worked = true;
+    for (at, start) in asked.starts.clone() {
+        let epoch = asked.state_epoch;
+        has_worked &=
+            ask(&wire, at, move |states, key, turn| states.initialise(key, epoch, start, turn)).await.is_ok();
+    }
+    let _ =
+        wire.decide(move |shard, turn| shard.on_initialised(&GROUP.into(), &asked, has_worked, turn)).await;
+}
+
+/// Fetches from a leader, and acknowledges what it has given.
+async fn work(wire: &Wire, id: &Str, at: TopicPartition) -> Option<()> {
+    let leader = leader(wire, at).await?;
+    let acquired = acquire(wire, id, at, &mut leader.borrow_mut());
+    wire.sleep(if wire.fails(15) { 4_000 } else { wire.below(50) }).await;
+    let kinds = [Acknowledgement::Release, Acknowledgement::Reject];
+    let value = if wire.fails(3) { kinds[usize::from(wire.fails(5))] } else { Acknowledgement::Accept };
+    let offsets = || acquired.iter().flat_map(|span| span.first..=span.last);
+    let (epochs, update) = {
+        let (mut leader, now) = (leader.borrow_mut(), wire.0.now.get());
+        leader.records.expire(&LIMITS, now);
+        let start = leader.records.start();
+        leader
+            .records
+            .acknowledge(id, &Vec::from_iter(acquired.iter().map(|it| it.with(value))), &LIMITS, now)
+            .ok()?;
+        for offset in offsets().filter(|offset| *offset >= start) {
+            let is_own = leader.holders.remove(&offset).is_some_and(|(holder, _)| holder == *id);
+            wire.0
+                .queue
+                .borrow_mut()
+                .check(is_own, || format!("{id} acknowledges {offset}, which it does not hold"));
+        }
+        (leader.epochs, leader.records.update())
+    };
+    let (version, start) = (update.version, update.start);
+    let written = ask(wire, at, move |states, key, turn| states.write(key, epochs, &update, turn)).await;
+    let mut queue = wire.0.queue.borrow_mut();
+    let line = queue.lines.get_mut(&at)?;
+    match written {
+        Ok(()) => {
+            leader.borrow_mut().records.on_stored(version);
+            line.stored_start = line.stored_start.max(start);
+            line.accepted
+                .extend(offsets().filter(|_| value == Acknowledgement::Accept).map(|it| (it, epochs.0)));
+        }
+        Err(_) => line.leaders.retain(|other| !Rc::ptr_eq(other, &leader)),
+    }
+    Some(())
+}
+
+fn acquire(wire: &Wire, id: &Str, at: TopicPartition, leader: &mut Leader) -> Vec<Span<i16>> {
+    let (now, mut queue) = (wire.0.now.get(), wire.0.queue.borrow_mut());
+    leader.records.expire(&LIMITS, now);
+    let Some(from) = leader.records.next_offset(&LIMITS) else { return Vec::new() };
+    let batches: Vec<_> = (from / 5..RECORDS / 5)
+        .take(6)
+        .map(|it| Span { first: it * 5, last: it * 5 + 4, value: true })
+        .collect();
+    let wish =
+        Wish { member: id.clone(), records: 1 + wire.below(8), is_exact: wire.below(2) == 0, range_size: 5 };
+    let acquired = leader.records.acquire(&wish, from, &batches, &LIMITS, now);
+    for (offset, count) in
+        acquired.iter().flat_map(|it| (it.first..=it.last).map(|offset| (offset, it.value)))
+    {
+        let before = leader.holders.insert(offset, (id.clone(), now + i64::from(LIMITS.lock_ms)));
+        queue.check(before.is_none_or(|(_, until)| until <= now), || format!("{offset} has two holders"));
+        queue.check(count <= LIMITS.deliveries, || format!("{offset} is delivered {count} times"));
+        // A former leader cannot know what its successor has answered.
+        let is_open = queue.lines[&at].accepted.get(&offset).is_none_or(|epoch| leader.epochs.0 < *epoch);
+        queue.check(is_open, || format!("{offset} comes back after it was accepted"));
+        *queue.lines.get_mut(&at).unwrap().delivered.entry(offset).or_default() += 1;
+    }
+    acquired
+}
+
+/// The leader that a member asks: now and then a former one, or a new one that has to load the state.
+async fn leader(wire: &Wire, at: TopicPartition) -> Option<Rc<RefCell<Leader>>> {
+    let (epoch, known_start) = {
+        let mut queue = wire.0.queue.borrow_mut();
+        let line = queue.lines.entry(at).or_default();
+        let found = line.leaders.iter().rev().nth(usize::from(line.leaders.len() > 1 && wire.fails(3)));
+        if found.is_some() && !wire.fails(20) {
+            return found.cloned();
+        }
+        line.epoch += 1;
+        (line.epoch, line.stored_start)
+    };
+    let stored = ask(wire, at, move |states, key, turn| states.read(key, epoch, turn)).await.ok()?;
+    let (start, mut queue) = (stored.start.max(0), wire.0.queue.borrow_mut());
+    queue.check(start >= known_start, || format!("the start offset falls from {known_start} to {start}"));
+    let records = SharePartition::new(start, stored.fates());
+    let leader = Rc::new(RefCell::new(Leader {
+        epochs: (epoch, stored.state_epoch),
+        records,
+        holders: BTreeMap::new(),
+    }));
+    queue.lines.get_mut(&at)?.leaders.push(Rc::clone(&leader));
+    Some(leader)
+}
+
+/// Asks the share coordinator once. The request may arrive long after.
+async fn ask<T: Send + 'static>(
+    wire: &Wire,
+    (topic_id, partition): TopicPartition,
+    decision: impl FnOnce(&mut ShareState, &Key, &mut Turn<ShareState>) -> Result<T, ErrorCode> + Send + 'static,
+) -> Result<T, ErrorCode> {
+    let key = Key { group: GROUP.into(), topic_id, partition };
+    let handle = move |broker: &mut Broker, _| {
+        broker.share_states.ask(&key.to_string(), move |states, turn, reply| {
+            let decided = decision(states, &key, turn);
+            turn.answer(reply, decided);
+        })
+    };
+    wire.call(To::Leader(SHARE_STATE_TOPIC.into(), 0), true, handle).await
+}

@@ -1,0 +1,193 @@
+//! Share groups over the wire: what holds together the group, the leader and the share coordinator.
+
+use std::time::{Duration, Instant};
+
+use ottla_wire::batch::batches;
+use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use ottla_wire::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
+use ottla_wire::messages::{
+    FindCoordinatorRequest, IncrementalAlterConfigsRequest, ShareFetchRequest, ShareFetchResponse,
+    ShareGroupHeartbeatRequest,
+};
+use ottla_wire::{ErrorCode, Uuid};
+
+use crate::common::{Client, PATIENCE, TestNode, batch, values};
+
+const ACCEPT: i8 = 1;
+const REJECT: i8 = 3;
+const EARLIEST: (&str, &str) = ("share.auto.offset.reset", "earliest");
+
+/// A member of the group `g` that reads the only partition of `t`.
+struct Member {
+    client: Client,
+    id: &'static str,
+    topic_id: Uuid,
+    epoch: i32,
+}
+
+/// A node with the records `a`, `b` and `c` in `t`, and a group with these configs.
+async fn node(settings: &[(&str, &str)], configs: &[(&str, &str)]) -> TestNode {
+    let node =
+        TestNode::start_with(&[settings, &[("group.share.assignment.interval.ms", "0")]].concat()).await;
+    let mut client = node.client().await;
+    client.create_topic("t", 1, &[]).await;
+    client.produce("t", 0, batch(&["a", "b", "c"], None)).await;
+    let config = |(name, value): &(&str, &str)| AlterableConfig {
+        name: (*name).into(),
+        value: Some((*value).into()),
+        ..Default::default()
+    };
+    let configs = configs.iter().map(config).collect();
+    let resources = vec![AlterConfigsResource {
+        resource_type: 32,
+        resource_name: "g".into(),
+        configs,
+        ..Default::default()
+    }];
+    let altered = client.call(&IncrementalAlterConfigsRequest { resources, ..Default::default() }, 1).await;
+    assert_eq!(altered.responses[0].error_code, 0);
+    node
+}
+
+impl Member {
+    async fn join(node: &TestNode, id: &'static str) -> Self {
+        let (mut client, began) = (node.client().await, Instant::now());
+        client.call(&FindCoordinatorRequest { key: "g".into(), ..Default::default() }, 0).await;
+        let subscribed_topic_names = Some(vec!["t".into()]);
+        let request = ShareGroupHeartbeatRequest {
+            group_id: "g".into(),
+            member_id: id.into(),
+            subscribed_topic_names,
+            ..Default::default()
+        };
+        while began.elapsed() < PATIENCE {
+            if let Some(topic) =
+                client.call(&request, 1).await.assignment.and_then(|mut it| it.topic_partitions.pop())
+            {
+                return Self { client, id, topic_id: topic.topic_id, epoch: 0 };
+            }
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+        panic!("no assignment");
+    }
+
+    async fn ask(&mut self, acknowledged: &[(i64, i64, i8)], max_wait_ms: i32) -> ShareFetchResponse {
+        let range = |&(first_offset, last_offset, kind): &_| AcknowledgementBatch {
+            first_offset,
+            last_offset,
+            acknowledge_types: vec![kind],
+            ..Default::default()
+        };
+        let partitions = vec![FetchPartition {
+            acknowledgement_batches: acknowledged.iter().map(range).collect(),
+            ..Default::default()
+        }];
+        let request = ShareFetchRequest {
+            group_id: Some("g".into()),
+            member_id: Some(self.id.into()),
+            share_session_epoch: self.epoch,
+            max_wait_ms,
+            min_bytes: 1,
+            max_records: 500,
+            batch_size: 500,
+            topics: vec![FetchTopic { topic_id: self.topic_id, partitions, ..Default::default() }],
+            ..Default::default()
+        };
+        self.epoch += 1;
+        self.client.call(&request, 2).await
+    }
+
+    /// The ranges that it acquires, with their delivery counts. Without `waits` there may be none.
+    async fn fetch(&mut self, acknowledged: &[(i64, i64, i8)], waits: bool) -> Vec<(i64, i64, i16)> {
+        let response = self.ask(acknowledged, if waits { 60_000 } else { 300 }).await;
+        let rows = || response.responses.iter().flat_map(|it| &it.partitions);
+        assert!(
+            response.error_code == 0 && rows().all(|it| it.error_code == 0 && it.acknowledge_error_code == 0),
+            "{response:?}"
+        );
+        rows()
+            .flat_map(|it| &it.acquired_records)
+            .map(|it| (it.first_offset, it.last_offset, it.delivery_count))
+            .collect()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lost_connection_wakes_another_member_with_its_records() {
+    let node = node(&[], &[EARLIEST]).await;
+    let (mut first, mut second) = (Member::join(&node, "first").await, Member::join(&node, "second").await);
+    assert_eq!(first.fetch(&[], true).await, [(0, 2, 1)]);
+    assert_eq!(second.fetch(&[], false).await, []);
+    let (began, dies) = (Instant::now(), async { drop(first.fetch(&[(0, 0, ACCEPT)], false).await) });
+    let waits = tokio::spawn(async move { second.fetch(&[], true).await });
+    dies.await;
+    drop(first);
+    assert_eq!(waits.await.unwrap(), [(1, 2, 2)]);
+    assert!(began.elapsed() < Duration::from_secs(25), "it has waited for the lock");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_waiting_member_gets_records_whose_lock_ends() {
+    let lock = [
+        ("group.share.min.record.lock.duration.ms", "1000"),
+        ("group.share.record.lock.duration.ms", "1000"),
+    ];
+    let node = node(&lock, &[EARLIEST]).await;
+    let mut member = Member::join(&node, "m").await;
+    assert_eq!(member.fetch(&[], true).await, [(0, 2, 1)]);
+    assert_eq!(member.fetch(&[], true).await, [(0, 2, 2)]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_began_at_the_end_misses_nothing_over_a_restart() {
+    let node = node(&[], &[]).await;
+    let mut member = Member::join(&node, "m").await;
+    let mut producer = node.client().await;
+    while member.fetch(&[], false).await.is_empty() {
+        producer.produce("t", 0, batch(&["later"], None)).await;
+    }
+    let end = producer.list_offset("t", 0, -1).await;
+    let node = node.restart(&[]).await;
+    let acquired = Member::join(&node, "m").await.fetch(&[], true).await;
+    assert!(matches!(acquired[..], [(3.., last, _)] if last == end - 1), "{acquired:?}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_has_at_most_the_configured_sessions() {
+    let node =
+        node(&[("group.share.max.share.sessions", "1"), ("group.share.max.size", "1")], &[EARLIEST]).await;
+    let mut first = Member::join(&node, "first").await;
+    first.fetch(&[], true).await;
+    let mut second = Member { client: node.client().await, id: "second", epoch: 0, ..first };
+    assert_eq!(second.ask(&[], 0).await.error_code, ErrorCode::ShareSessionLimitReached.code());
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn dead_letters_go_where_and_as_configured() {
+    let settings = [
+        ("errors.deadletterqueue.auto.create.topics.enable", "true"),
+        ("errors.deadletterqueue.topic.name.prefix", "dead-"),
+    ];
+    let configs = [
+        EARLIEST,
+        ("errors.deadletterqueue.topic.name", "dead-t"),
+        ("errors.deadletterqueue.copy.record.enable", "true"),
+    ];
+    let node = node(&settings, &configs).await;
+    let (mut member, began) = (Member::join(&node, "m").await, Instant::now());
+    member.fetch(&[], true).await;
+    member.fetch(&[(0, 0, ACCEPT), (1, 2, REJECT)], false).await;
+    while member.client.fetch("dead-t", 0, 0).await.high_watermark < 2 && began.elapsed() < PATIENCE {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    let letters = member.client.fetch("dead-t", 0, 0).await;
+    assert_eq!(values(&letters), [(0, "b".to_owned()), (1, "c".to_owned())]);
+    let batch = batches(letters.records.unwrap().as_bytes().unwrap()).next().unwrap().unwrap();
+    let headers = batch.records().unwrap().next().unwrap().unwrap().headers;
+    assert!(headers.contains(&("__dlq.errors.offset".into(), Some("1".into()))), "{headers:?}");
+    node.stop().await;
+}

@@ -254,7 +254,6 @@ TABLE = [
         ottla="0",
     ),
     # What we do not serve yet.
-    Allowed("ApiVersions", r"supported_features\[eligible.leader.replicas.version\]", "we keep no eligible leaders"),
     Allowed(
         "DescribeConfigs",
         r".*\[(listeners|listener.security.protocol.map)\].read_only",

@@ -56,6 +56,9 @@ class Normal:
             return {key: self.of(inner, key) for key, inner in value.items()}
         if isinstance(value, list) and name in BY_PRODUCER:
             value = sorted(value, key=lambda item: item["producer_id"])
+        if isinstance(value, list) and name == "transaction_states":
+            # Before their producers are numbered.
+            value = ordered(value)
         if isinstance(value, list) and name == "partitions" and all(isinstance(item, int) for item in value):
             value = sorted(value)
         if isinstance(value, list) and name in ENTRIES | SETS:

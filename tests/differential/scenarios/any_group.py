@@ -30,13 +30,13 @@ def emptied(scenario):
 
 def _remove_members(broker: Broker, name: str, kind: str) -> None:
     asked = ("DescribeGroups", 5, {"groups": [name]}) if kind == "Classic" else (f"{kind}GroupDescribe", 1, {"group_ids": [name]})
-    for member in broker.main.exchange(*asked)["groups"][0]["members"]:
-        if kind in ("Classic", "Consumer"):
-            broker.main.exchange("LeaveGroup", 5, _leave(name, (member["member_id"], None)))
-        else:
-            broker.main.exchange(
-                f"{kind}GroupHeartbeat", 1, {"group_id": name, "member_id": member["member_id"], "member_epoch": -1}
-            )
+    members = [member["member_id"] for member in broker.main.exchange(*asked)["groups"][0]["members"]]
+    if kind in ("Share", "Streams"):
+        for member in members:
+            broker.main.exchange(f"{kind}GroupHeartbeat", 1, {"group_id": name, "member_id": member, "member_epoch": -1})
+    elif members:
+        # All at once: one by one, their order would decide whether the group turns classic.
+        broker.main.exchange("LeaveGroup", 5, _leave(name, *((member, None) for member in members)))
 
 
 def configure(broker: Broker, group: str, label: str, configs: dict[str, str | None], **more) -> None:

@@ -11,8 +11,6 @@ from cluster import running
 
 TESTS = PEERS / "franz-go/kgo.test"
 SHARE = "Share"
-# Three levels of groups hand all records on, release and reject some, and lose members meanwhile.
-SHARE_CHAIN = "TestShareGroupETL"
 # Reads the sources beside it, which are not there.
 NOT_HERE = "TestOptValuesCoversEveryOption"
 # A quarter of them need a broker; the rest are cheap. There were 133.
@@ -35,18 +33,14 @@ def test_franz_go_s_own_tests(expected_node, tmp_path, report):
 
 def test_those_of_share_groups(expected_node, tmp_path):
     """They skip themselves where a broker lacks the requests."""
-    passed = run(expected_node, tmp_path, "-test.run", SHARE, "-test.skip", SHARE_CHAIN)
+    passed = run(expected_node, tmp_path, "-test.run", SHARE)
     assert {
         "TestShareGroup",
+        "TestShareGroupETL",
         "TestShareGroupAckOnClose",
         "TestShareGroupOffsetsAdmin",
         "TestConsumeRegexShareSkipsInternal",
     } <= passed
-
-
-@pytest.mark.long
-def test_its_chain_of_share_groups(expected_node, tmp_path):
-    assert run(expected_node, tmp_path, "-test.run", SHARE_CHAIN) == {SHARE_CHAIN}
 
 
 def run(node, home, *selection: str) -> set[str]:

@@ -51,7 +51,7 @@ def load(
     finally:
         load.end()
     report(
-        f"{name}, {cluster.replication} replicas, ELR {cluster.elr}: {summary['acked']} acked in {time.monotonic() - began:.0f} s, 0 lost, 0 reordered, {doubled} duplicated ({anew} times "
+        f"{name}, {cluster.replication} replicas, ELR {'by default' if cluster.elr is None else cluster.elr}: {summary['acked']} acked in {time.monotonic() - began:.0f} s, 0 lost, 0 reordered, {doubled} duplicated ({anew} times "
         f"numbers begun anew), {equal} batches equal on "
         f"all replicas, longest gap {verify.longest_gap(summary):.1f} s"
     )

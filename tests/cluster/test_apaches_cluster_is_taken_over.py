@@ -1,6 +1,7 @@
 """Three nodes of Apache Kafka with its default features are replaced by ours, one by one in the same directories, and then by Apache's again.
 
-Meanwhile idempotent and transactional producers write, and groups of all four kinds read."""
+Meanwhile idempotent and transactional producers write, and groups of all four kinds read. What the groups read, and what is written in
+transactions, is there exactly once. The load beside it has several batches on their way, and `faults.load` says when it may double one."""
 
 from contextlib import ExitStack
 
@@ -37,7 +38,7 @@ class Work:
         for topic, partitions in ((INPUT, PARTITIONS), (OUTPUT, 1), ("counted", PARTITIONS)):
             cluster.create_spread(topic, partitions)
         groups.configure(bootstrap, "share", EARLIEST)
-        self.load, self.tally = Load(bootstrap, INPUT, PARTITIONS, rate=20, suffix=Tally.SUFFIX), Tally(bootstrap)
+        self.load, self.tally = Load(bootstrap, INPUT, PARTITIONS, rate=20, suffix=Tally.SUFFIX, singly=True), Tally(bootstrap)
         self.readers = {it["group.protocol"]: Reader(bootstrap, it["group.protocol"], INPUT, it) for it in (CLASSIC, CONSUMER)}
         self.counting = Counting(bootstrap)
         self.counting.start()
@@ -126,5 +127,4 @@ def test_node_by_node_and_back(tmp_path, report):
                     assert standing(cluster, id) == before, f"node {id} as {kind.__name__}"
         report(f"meanwhile {work.judged()}")
     assert sharing.take(cluster.bootstrap, "has-shared", RESTING, COUNT // 2) == [(offset, 2) for offset in range(1, COUNT, 2)]
-    assert load.summary["duplicated"] == 0
     assert verify.longest_gap(load.summary) <= 5 * AIM_SECONDS

@@ -97,7 +97,7 @@ def test_a_streams_group_counts_words(cluster, tmp_path, report, kind, guarantee
     cluster.create_spread(OUTPUT, 1)
     groups.configure(bootstrap, "words", {"streams.num.standby.replicas": "1"})
     settings = STREAMS | {"processing.guarantee": guarantee, "replication.factor": str(cluster.replication)}
-    load, tally = Load(bootstrap, INPUT, 3, rate=50, suffix=Tally.SUFFIX), Tally(bootstrap)
+    load, tally = Load(bootstrap, INPUT, 3, rate=50, suffix=Tally.SUFFIX, singly=True), Tally(bootstrap)
 
     def standbys() -> int:
         members = groups.describe(bootstrap, "Streams", "words")["members"]

@@ -75,19 +75,23 @@ class Reader(threading.Thread):
 
 
 class Load(threading.Thread):
-    """Writes numbers to all partitions in turn, each with `suffix` after it."""
+    """Writes numbers to all partitions in turn, each with `suffix` after it.
 
-    def __init__(self, bootstrap: str, topic: str, partitions: int, rate: int = 200, suffix: str = ""):
+    `singly` waits for each answer. Else librdkafka may write a record twice when a new leader refuses one batch and sees the next."""
+
+    def __init__(self, bootstrap: str, topic: str, partitions: int, rate: int = 200, suffix: str = "", singly: bool = False):
         super().__init__(daemon=True)
         self.producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True} | QUIET)
         self.topic, self.partitions, self.rate, self.suffix = topic, partitions, rate, suffix
-        self.count, self.goes_on = 0, True
+        self.count, self.goes_on, self.singly = 0, True, singly
         self.start()
 
     def run(self) -> None:
         while self.goes_on:
             self.producer.produce(self.topic, f"{self.count}{self.suffix}", partition=self.count % self.partitions)
             self.count += 1
+            while self.singly and self.goes_on and self.producer.flush(1):
+                pass
             time.sleep(1 / self.rate)
 
     def end(self) -> int:

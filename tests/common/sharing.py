@@ -47,7 +47,7 @@ class Member(Program):
         elif event["name"] == "offsets_acknowledged" and event["success"]:
             self.acknowledgements.update((it["partition"], offset) for it in event["partitions"] for offset in it["offsets"])
         elif event["name"] == "offsets_acknowledged":
-            self.refusals.append(event["error"])
+            self.refusals.append(event.get("error", ""))
 
     def goes_on(self) -> None:
         """Until one more of its acknowledgements is answered."""

@@ -4,6 +4,7 @@ import os
 import re
 import subprocess
 
+import groups
 import nodes
 import pytest
 from apache import PEERS
@@ -33,6 +34,10 @@ def test_franz_go_s_own_tests(expected_node, tmp_path, report):
 
 def test_those_of_share_groups(expected_node, tmp_path):
     """They skip themselves where a broker lacks the requests."""
+    # One of them does not wait for a coordinator that is loading, and so fails on a new node, Apache's too.
+    # A letter's hash is its code: fifty in a row reach every partition of the offsets.
+    for code in range(ord("A"), ord("A") + 50):
+        groups.offsets(expected_node.bootstrap, chr(code))
     passed = run(expected_node, tmp_path, "-test.run", SHARE)
     assert {
         "TestShareGroup",
@@ -60,5 +65,7 @@ def run(node, home, *selection: str) -> set[str]:
 def failures(output: str) -> str:
     """The verdicts of those that failed with what they said, or the end of it all after a panic."""
     parts = re.split(r"^(?=\s*--- |=== )", output, flags=re.MULTILINE)
-    failed = [part for part in parts if part.lstrip().startswith("--- FAIL")]
+    names = set(re.findall(r"--- FAIL: (\S+)", output))
+    # What a test says comes before its verdict, under a heading with its name.
+    failed = [part for part in parts if names & set(part.split()[2:3])]
     return "".join(failed)[:6000] or output[-6000:]

@@ -4,7 +4,9 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
+use ottla_broker::coordinator::Machine as _;
 use ottla_broker::group::record::GroupRecord;
+use ottla_broker::share::ShareState;
 use ottla_broker::transaction::TransactionRecord;
 use ottla_wire::records::split_prefix;
 use ottla_wire::registry::{Kind, SCHEMAS};
@@ -30,6 +32,11 @@ fuzz_target!(|data: &[u8]| {
             && let Ok((key, value)) = record.encode()
         {
             assert_eq!(TransactionRecord::decode(key, value).expect("what was written can be read"), Some(record));
+        }
+        if let Ok(Some(record)) = ShareState::decode(key.clone(), value.clone())
+            && let Ok((key, value)) = ShareState::encode(&record)
+        {
+            assert_eq!(ShareState::decode(key, value).expect("what was written can be read"), Some(record));
         }
         let Ok(Some(record)) = GroupRecord::decode(key.clone(), value) else { continue };
         if let Ok((key, value)) = record.encode() {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::ConfigResource;
+use ottla_quorum::image::resource_type::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
 use ottla_wire::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_wire::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -24,10 +25,6 @@ use crate::controller::check_topic_name;
 use crate::security::{Operation, Resource};
 use crate::telemetry::loggers::Loggers;
 
-const TOPIC: i8 = 2;
-const CLIENT_METRICS: i8 = 16;
-const GROUP: i8 = 32;
-const BROKER: i8 = 4;
 const BROKER_LOGGER: i8 = 8;
 
 /// Answers from the metadata image and this node's own settings.

@@ -60,7 +60,7 @@ fn admit(
 ) -> Result<Compression, ErrorCode> {
     let (mut instances, now) = (broker.client_metrics.instances.lock(), clock::monotonic());
     instances.push(&context.lifetime, demand, request.terminating, now)?;
-    let codec = Compression::ALL.into_iter().find(|codec| *codec as i8 == request.compression_type);
+    let codec = Compression::try_from(request.compression_type.cast_unsigned()).ok();
     let codec = match request.subscription_id == demand.id() {
         true => codec.ok_or(ErrorCode::UnsupportedCompressionType),
         false => Err(ErrorCode::UnknownSubscriptionId),

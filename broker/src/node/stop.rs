@@ -36,6 +36,7 @@ impl Node {
             warn!("the metadata does not say yet that this broker has left");
         }
         self.broker.resources.stopping.cancel();
+        self.broker.sharing.close_all();
         self.broker.groups.stop();
         self.broker.transactions.stop();
         self.broker.share_states().stop();

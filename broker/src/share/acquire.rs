@@ -65,7 +65,7 @@ impl SharePartition {
 
     /// How many more offsets may be in flight.
     fn room(&self, limits: &Limits) -> i64 {
-        i64::from(limits.max_locks) - (self.end() - self.start)
+        i64::from(limits.max_locks) - self.end().saturating_sub(self.start)
     }
 
     /// Archives markers, aborted batches and what the cleaner has removed, so that no member has to. Stops at
@@ -131,7 +131,8 @@ fn deliveries_of(record: Option<&Delivery>) -> Option<i16> {
 /// Records that have failed often come alone, and ever fewer at a time: one bad record must not take its
 /// whole batch to the limit.
 fn rationed(deliveries: i16, batch_size: i64, limits: &Limits) -> Option<i64> {
-    let halvings = u32::try_from(deliveries - (limits.deliveries.saturating_add(1) / 2).max(2)).ok()? + 1;
+    let halvings =
+        u32::try_from(deliveries.saturating_sub((limits.deliveries.saturating_add(1) / 2).max(2))).ok()? + 1;
     let is_last = deliveries >= limits.deliveries - 1;
     Some(if is_last { 1 } else { batch_size.checked_shr(halvings).unwrap_or(0).max(1) })
 }

@@ -151,7 +151,7 @@ where
     loop {
         match tokio::time::timeout_at(deadline, attempt()).await.unwrap_or(Err(ErrorCode::RequestTimedOut)) {
             Err(error) if passes(error) && Instant::now() + pause < deadline => {
-                tokio::time::sleep(pause).await
+                tokio::time::sleep(pause).await;
             }
             outcome => return outcome,
         }

@@ -126,7 +126,7 @@ impl Sharing {
         }
     }
 
-    /// Ends all sessions: the cluster serves share groups no more.
+    /// Ends all sessions: this broker stops, or the cluster serves share groups no more.
     pub fn close_all(&self) {
         let all: Vec<_> = self.sessions.all.lock().values().cloned().collect();
         all.iter().for_each(|session| self.close(session));
@@ -144,6 +144,7 @@ impl Sharing {
         slots
             .into_values()
             .filter_map(|slot| slot.hosted)
+            .filter(|it| it.is_valid())
             .for_each(|it| it.release(&session.member, &limits));
     }
 }

@@ -135,10 +135,10 @@ impl World {
                 self.step()?;
             }
             match self
-                .transactions_lack()
+                .sharing_lack()
+                .or_else(|| self.transactions_lack())
                 .or_else(|| self.lacks())
                 .or_else(|| self.consumers_lack())
-                .or_else(|| self.sharing_lack())
             {
                 None => return self.check_transactions(),
                 Some(lack) => ensure(self.now < until, || format!("does not come together: {lack}"))?,

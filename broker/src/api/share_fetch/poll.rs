@@ -47,8 +47,7 @@ impl<'a> Poll<'a> {
         let size = |number: i32| usize::try_from(number).unwrap_or(0);
         let quota = broker.quotas.largest(QuotaKind::Fetch, &context.principal.name, context.client());
         let most = size(request.max_bytes.min(broker.config.fetch.max_bytes));
-        let max_bytes =
-            quota.map_or(most, |quota| usize::try_from(quota).unwrap_or(most).clamp(most.min(1), most));
+        let max_bytes = quota.map_or(most, |quota| quota.clamp(most.min(1), most));
         let wish = Wish {
             member: session.member.clone(),
             records: request.max_records.into(),

@@ -212,7 +212,13 @@ fn current(value: &CurrentValue) -> Current {
         {
             // Kafka 4.1 has no epoch for each task.
             let otherwise = if role == Role::Active { value.member_epoch.max(0) } else { 0 };
-            let epochs = ids.assignment_epochs.iter().flatten().copied().chain(std::iter::repeat(otherwise));
+            let epochs = ids
+                .assignment_epochs
+                .iter()
+                .flatten()
+                .copied()
+                .filter(|_| role == Role::Active)
+                .chain(std::iter::repeat(otherwise));
             held.extend(
                 ids.partitions
                     .iter()

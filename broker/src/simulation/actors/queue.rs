@@ -155,7 +155,8 @@ async fn work(wire: &Wire, id: &Str, at: TopicPartition) -> Option<()> {
                 .borrow_mut()
                 .check(is_own, || format!("{id} acknowledges {offset}, which it does not hold"));
         }
-        (leader.epochs, leader.records.update())
+        let (version, stored) = leader.records.versions();
+        (stored < version).then(|| (leader.epochs, leader.records.update()))?
     };
     let (version, start) = (update.version, update.start);
     let written = ask(wire, at, move |states, key, turn| states.write(key, epochs, &update, turn)).await;

@@ -53,7 +53,7 @@ pub fn list(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         all.extend(rows(&tunnel, kind)?);
     }
     all.sort();
-    say(table(["GROUP", "STATE", "MEMBERS", "LAG", "TOPICS"], all.into_iter()));
+    say(table(["GROUP", "STATE", "MEMBERS", "LAG", "TOPICS"], all));
     Ok(())
 }
 

@@ -1,4 +1,5 @@
-//! DescribeShareGroupOffsets (90): where share groups stand in their partitions, and how many records are left.
+//! DescribeShareGroupOffsets (90): where share groups stand in their partitions, and how many records are
+//! left.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -10,7 +10,8 @@ use crate::broker::Broker;
 use crate::net::{Answer, ConnectionContext, Frame, Handling, Resources, Service, timed};
 
 /// Throttles the client for the time that its request took, and says so in the response. `silently` is for
-/// responses without a field for it. Fetch does all this `itself`; markers and share states are never throttled.
+/// responses without a field for it. Fetch does all this `itself`; markers and share states are never
+/// throttled.
 macro_rules! throttled {
     ($call:ident, $broker:ident, $response:ident, $spent:ident, itself) => {
         let _ = $spent;

@@ -1,4 +1,5 @@
-//! FindCoordinator (10): which broker coordinates a group, a transactional id or the state of a share partition.
+//! FindCoordinator (10): which broker coordinates a group, a transactional id or the state of a share
+//! partition.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! ShareGroupDescribe (77): the epochs and members of share groups, with the partitions that each fetches from.
+//! ShareGroupDescribe (77): the epochs and members of share groups, with the partitions that each fetches
+//! from.
 
 use std::sync::Arc;
 

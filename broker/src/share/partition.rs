@@ -6,8 +6,8 @@
 //!     └─release, the lock or the session ends
 //! ```
 //!
-//! All records below the start offset are done, and it never falls. A record has one holder at a time. Changes
-//! count at once; whoever answers an acknowledgement waits until the [`Update`] with it is stored.
+//! All records below the start offset are done, and it never falls. A record has one holder at a time.
+//! Changes count at once; whoever answers an acknowledgement waits until the [`Update`] with it is stored.
 
 use super::spans::Spans;
 use super::{Fate, Limits, RecordState, Span};

@@ -226,8 +226,8 @@ fn check_cluster_id(id: &str) -> Result<(), FormatError> {
     Ok(())
 }
 
-/// The features with which a cluster begins, as in Kafka: name, and each level with the `metadata.version` from which
-/// on (4.0-IV0 and -IV2, 4.2-IV0 and -IV1, 4.4-IV0).
+/// The features with which a cluster begins, as in Kafka: name, and each level with the `metadata.version`
+/// from which on (4.0-IV0 and -IV2, 4.2-IV0 and -IV1, 4.4-IV0).
 const BY_DEFAULT: [(&str, &[(i16, i16)]); 4] = [
     (features::GROUP_VERSION, &[(1, 22)]),
     (features::SHARE_VERSION, &[(1, 28), (2, 31)]),

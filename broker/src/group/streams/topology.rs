@@ -56,8 +56,8 @@ impl Topology {
         all.get(all.binary_search_by(|it| it.subtopology_id.cmp(id)).ok()?)
     }
 
-    /// In the order of a Java hash map. The sizes of repartition topics depend on the order, and must be those
-    /// that Apache Kafka has given them.
+    /// In the order of a Java hash map. The sizes of repartition topics depend on the order, and must be
+    /// those that Apache Kafka has given them.
     pub(super) fn in_kafkas_order(&self) -> Vec<&Subtopology> {
         let mut all: Vec<_> = self.subtopologies().iter().collect();
         let buckets = (all.len() * 4).div_ceil(3).next_power_of_two().max(16);

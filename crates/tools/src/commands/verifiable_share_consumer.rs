@@ -43,7 +43,8 @@ pub struct VerifiableShareConsumer {
     /// auto acknowledges with the next fetch, the others at once
     #[arg(long, value_name = "MODE", default_value = "auto", ignore_case = true, value_parser = ["auto", "sync", "async"])]
     acknowledgement_mode: String,
-    /// A cycle of accept, release, reject and renew, in which a record's offset chooses. After renew comes the next
+    /// A cycle of accept, release, reject and renew, in which a record's offset chooses. After renew comes
+    /// the next
     #[arg(long, value_name = "VERDICT,...", value_delimiter = ',', value_parser = verdict)]
     ack_pattern: Vec<Verdict>,
     /// Set the group's share.auto.offset.reset first: earliest or latest

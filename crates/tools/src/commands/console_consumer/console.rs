@@ -49,8 +49,8 @@ pub struct Console {
     /// One of Kafka's formatters, such as org.apache.kafka.tools.consumer.OffsetsMessageFormatter
     #[arg(long, value_name = "CLASS", default_value = "DefaultMessageFormatter")]
     formatter: String,
-    /// Such as print.key=true; also print.timestamp, .partition, .offset, .delivery, .headers, .value, key.separator,
-    /// line.separator, headers.separator, null.literal
+    /// Such as print.key=true; also print.timestamp, .partition, .offset, .delivery, .headers, .value,
+    /// key.separator, line.separator, headers.separator, null.literal
     #[arg(long, value_name = "KEY=VALUE")]
     formatter_property: Vec<String>,
     /// A file with those

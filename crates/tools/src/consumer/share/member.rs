@@ -61,7 +61,8 @@ impl Member {
             self.assigned =
                 topics.flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, *it))).collect();
         }
-        // A new group's partitions are ready a moment after the first heartbeat, so the next ones come sooner.
+        // A new group's partitions are ready a moment after the first heartbeat, so the next ones come
+        // sooner.
         let told = Duration::from_millis(answer.heartbeat_interval_ms.unsigned_abs().into());
         let sooner = (self.heartbeat.every * 2).max(client.backoff);
         self.heartbeat = Chore::new(if self.assigned.is_empty() { told.min(sooner) } else { told });

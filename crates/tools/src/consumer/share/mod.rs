@@ -1,8 +1,8 @@
 //! Reads a topic in a share group (KIP-932).
 //!
 //! The caller takes the records that have arrived, gives each a verdict, and polls. Verdicts go with the next
-//! fetch, or with a commit. What has none when the consumer closes is released. Records come from one answer at
-//! a time, so the session that gave them is at rest until the next poll.
+//! fetch, or with a commit. What has none when the consumer closes is released. Records come from one answer
+//! at a time, so the session that gave them is at rest until the next poll.
 
 mod delivery;
 mod member;

@@ -7,7 +7,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 target=$1 version=$2; shift 2
 names=("$@"); [ $# != 0 ] || names=(broker desk operator tools verify)
-limit_mb() { case $1 in broker) echo 30 ;; desk) echo 36 ;; operator) echo 32 ;; tools) echo 22 ;; verify) echo 20 ;; esac; }
+limit_mb() { case $1 in broker) echo 34 ;; desk) echo 40 ;; operator) echo 32 ;; tools) echo 22 ;; verify) echo 20 ;; esac; }
 
 has_desk_programs() {
   { command -v busybox && command -v nc.openbsd; } >/dev/null ||

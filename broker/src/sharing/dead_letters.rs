@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
+use ottla_config::TopicConfig;
 use ottla_log::compression::decompress_bounded;
 use ottla_log::{LeaderEpoch, Origin};
 use ottla_quorum::MetadataImage;
@@ -108,7 +109,7 @@ impl Sharing {
         let creates = set("errors.deadletterqueue.auto.create.topics.enable");
         let creates = creates.map_or(own.creates_dead_letter_topics, |it| it.eq_ignore_ascii_case("true"));
         let is_enabled =
-            image.configs.topic(topic).get(ENABLED).is_some_and(|it| it.trim().eq_ignore_ascii_case("true"));
+            TopicConfig::resolve(&self.config.layers(), &*image.configs.topic(topic)).takes_dead_letters;
         match image.topics.by_name(topic) {
             _ if topic.starts_with("__") || !topic.starts_with(&prefix) => Some(format!(
                 "its name must begin with errors.deadletterqueue.topic.name.prefix, which is {prefix:?}"

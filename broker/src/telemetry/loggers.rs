@@ -15,7 +15,7 @@ use tracing_subscriber::filter::Targets;
 pub const ROOT: &str = "root";
 
 /// All other loggers.
-const LOGGERS: [&str; 21] = [
+const LOGGERS: [&str; 24] = [
     "ottla_broker",
     "ottla_broker.admin",
     "ottla_broker.api",
@@ -27,10 +27,13 @@ const LOGGERS: [&str; 21] = [
     "ottla_broker.group",
     "ottla_broker.net",
     "ottla_broker.node",
+    "ottla_broker.outbox",
     "ottla_broker.partition",
     "ottla_broker.quota",
     "ottla_broker.replication",
     "ottla_broker.security",
+    "ottla_broker.share",
+    "ottla_broker.sharing",
     "ottla_broker.storage",
     "ottla_broker.telemetry",
     "ottla_broker.transaction",

@@ -548,6 +548,8 @@ fn other_values(key: &keys::Key) -> impl Iterator<Item = &'static str> {
         "3",
         "5",
         "100",
+        "1500",
+        "3000",
         "0.25",
         "1048577",
         "8388609",

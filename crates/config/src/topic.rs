@@ -29,6 +29,8 @@ pub struct TopicConfig {
     pub follower_throttled_replicas: Vec<String>,
     /// `remote.storage.enable`.
     pub remote_storage: bool,
+    /// `errors.deadletterqueue.group.enable`.
+    pub takes_dead_letters: bool,
 }
 
 impl TopicConfig {
@@ -42,6 +44,7 @@ impl TopicConfig {
             leader_throttled_replicas: read.list("leader.replication.throttled.replicas"),
             follower_throttled_replicas: read.list("follower.replication.throttled.replicas"),
             remote_storage: read.flag("remote.storage.enable"),
+            takes_dead_letters: read.flag("errors.deadletterqueue.group.enable"),
         }
     }
 }

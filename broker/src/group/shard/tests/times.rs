@@ -14,7 +14,14 @@ fn beat(world: &mut World, kind: &str, member: &str, epoch: i32) -> Result<(i32,
 /// Keys are named without the kind.
 fn world(kind: &str, of_broker: &[(&str, &str)], of_group: &[(&str, &str)]) -> World {
     let keys: Vec<_> = of_broker.iter().map(|(key, _)| format!("group.{kind}.{key}")).collect();
-    let world = shard(&Vec::from_iter(keys.iter().zip(of_broker).map(|(key, (_, value))| (&**key, *value))));
+    let mut world =
+        shard(&Vec::from_iter(keys.iter().zip(of_broker).map(|(key, (_, value))| (&**key, *value))));
+    if kind == "share" {
+        // With topics, the group would not rest until their states are initialised.
+        world.has_topics(&[]);
+    }
+    // The assignor has rested.
+    world.pass(20_000);
     of_group.iter().for_each(|(key, value)| world.has_config("g", &format!("{kind}.{key}"), value));
     world
 }
@@ -24,8 +31,6 @@ fn heartbeats_and_sessions_are_as_long_as_configured() {
     for kind in ["share", "streams"] {
         let times = |of_broker: &[(&str, &str)], of_group: &[(&str, &str)]| {
             let mut world = world(kind, of_broker, of_group);
-            // With topics, a share group would not rest until their states are initialised.
-            world.has_topics(&[]);
             let (epoch, _) = beat(&mut world, kind, "a", 0).unwrap();
             world.pass(25_000);
             let (interval_ms, began) = (beat(&mut world, kind, "a", epoch).unwrap().1, world.clock);
@@ -51,7 +56,6 @@ fn the_assignor_rests_as_long_as_configured() {
         let rest = |of_broker: &[(&str, &str)], own: Option<&str>| {
             let mut world =
                 world(kind, of_broker, &Vec::from_iter(own.map(|ms| ("assignment.interval.ms", ms))));
-            world.pass(20_000);
             let (began, (first, _)) = (world.clock, beat(&mut world, kind, "a", 0).unwrap());
             while beat(&mut world, kind, "b", 0).unwrap().0 == first {
                 world.pass(100);

@@ -86,7 +86,7 @@ def test_franz_go_s_own_tests(closed, protocol, tmp_path):
         environment |= {"KGO_TEST_SCRAM": f"{USER}:{PASSWORD}:512", "KGO_TEST_SCRAM_SEEDS": closed.addresses["SASL_PLAINTEXT"]}
         # Its other tests know no SASL, and these know no TLS.
         tests = {"TestSCRAMAuth", "TestSCRAMAuthBadCredentials"}
-    command = [test_franz_go.TESTS, "-test.v", "-test.run", f"^({'|'.join(tests)})$", "-test.skip", test_franz_go.NOT_YET]
+    command = [test_franz_go.TESTS, "-test.v", "-test.run", f"^({'|'.join(tests)})$"]
     done = subprocess.run(command, env=os.environ | environment, cwd=tmp_path, capture_output=True, text=True, timeout=240)
     assert set(re.findall(r"^--- PASS: (\S+)", done.stdout, re.MULTILINE)) == tests, (
         test_franz_go.failures(done.stdout) + done.stderr

@@ -58,9 +58,7 @@ def test_the_next_owner_goes_on_with_all_members(tmp_path):
             assert_quiet(owner)
         owner = successor(ours).start()
         written = load.count
-        until(
-            "all read and commit", lambda: all(it.is_committed and int(it.values[-1]) > written for it in everybody if it.values)
-        )
+        until("all read and commit", lambda: all(any(int(value) > written for value in it.last_committed) for it in everybody))
         until("the groups are loaded", lambda: is_stable(bootstrap))
         # A heartbeat makes the coordinator compare its own hash with the one in the log.
         for member in ask(address(bootstrap), "ConsumerGroupDescribe", 1, {"group_ids": ["consumer"]})["groups"][0]["members"]:

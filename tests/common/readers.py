@@ -33,6 +33,7 @@ class Reader(threading.Thread):
         self.partitions: set[tuple[str, int]] = set()
         self.revocations = self.losses = 0
         self.goes_on, self.is_committed = True, True
+        self.last_committed: list[bytes] = []
         self.start()
 
     def run(self) -> None:
@@ -52,7 +53,7 @@ class Reader(threading.Thread):
         try:
             if not self.is_committed:
                 self.consumer.commit(asynchronous=False)
-            self.is_committed = True
+            self.is_committed, self.last_committed = True, self.values[-1:]
         except KafkaException as error:
             self.refusals.append(error.args[0].name())  # The next commit has these offsets, too.
         return time.monotonic()

@@ -16,6 +16,13 @@ PATIENCE = 5.0
 UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 # The id of no topic.
 UNKNOWN_ID = "CQkJCQkJCQkJCQkJCQkJCQ"
+# Apache Kafka's controller answers these before its broker knows of the change.
+CHANGES = {"CreateTopics", "DeleteTopics", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs", "AlterClientQuotas",
+           "CreateAcls", "DeleteAcls", "AlterUserScramCredentials", "CreateDelegationToken", "RenewDelegationToken",
+           "ExpireDelegationToken", "UpdateFeatures"}  # fmt: skip
+# Its broker answers these from what it knows, so they wait for the changes before them.
+LOOKS = {"Metadata", "DescribeTopicPartitions", "DescribeLogDirs", "DescribeConfigs", "ListConfigResources",
+         "DescribeClientQuotas", "DescribeAcls", "DescribeUserScramCredentials", "DescribeDelegationToken"}  # fmt: skip
 
 
 @dataclass
@@ -35,7 +42,7 @@ class Broker:
         self.common: dict[str, range] = {}
         self.steps: list[Step] = []
         self.main = Connection(self)
-        self.fences = 0
+        self.fences, self.is_behind = 0, False
 
     def connection(self, client: str = "differential", address: str = "127.0.0.1") -> "Connection":
         """One more: what the client calls itself, and where it comes from."""
@@ -83,6 +90,33 @@ class Broker:
         self.until(came, label)
         self.steps.append(Step(api, version, label, answers[-1]))
         return answers[-1]
+
+    def fence(self) -> None:
+        """Waits until the changes of metadata that were answered are in effect.
+
+        It makes changes of its own and waits to see them, since the log of metadata is in order. It makes two: Apache Kafka
+        shows a config before it has applied the quotas, entries and partitions that it fetched with it."""
+        resource = {"resource_type": 2, "resource_name": "fence"}
+        with self.connection() as asking:
+
+            def is_shown() -> bool:
+                found = asking.exchange(
+                    "DescribeConfigs", 4, {"resources": [resource | {"configuration_keys": ["retention.ms"]}]}
+                )
+                return [config["value"] for config in found["results"][0]["configs"]] == [str(self.fences)]
+
+            if not self.fences:
+                topic = {"name": "fence", "num_partitions": 1, "replication_factor": 1}
+                asking.exchange("CreateTopics", 7, {"topics": [topic], "timeout_ms": 9999})
+                self.until(
+                    lambda: asking.exchange("DescribeConfigs", 4, {"resources": [resource]})["results"][0]["configs"], "a topic"
+                )
+            for _ in range(2):
+                self.fences += 1
+                config = {"name": "retention.ms", "config_operation": 0, "value": str(self.fences)}
+                asking.exchange("IncrementalAlterConfigs", 1, {"resources": [resource | {"configs": [config]}]})
+                self.until(is_shown, "a changed config")
+        self.is_behind = False
 
     def note(self, label: str, **found: Any) -> None:
         """What a scenario has worked out from answers that cannot be compared as they are."""
@@ -144,6 +178,8 @@ class Connection:
 
     def force(self, api: str, version: int, body: Any, label: str = "", patience: float = PATIENCE) -> dict:
         """As `ask`, whether it is served or not."""
+        if self.broker.is_behind and api in LOOKS:
+            self.broker.fence()
         outcome = self.exchange(api, version, body, patience)
         self.broker.steps.append(Step(api, version, label, outcome))
         return outcome if isinstance(outcome, dict) else {}
@@ -164,6 +200,7 @@ class Connection:
     def send(self, api: str, version: int, body: Any) -> tuple[str, int, int]:
         """Without waiting; what `receive` needs."""
         self.correlation += 1
+        self.broker.is_behind |= api in CHANGES
         data = codec.encode(api, version, self.correlation, body, self.client)
         self.open().sendall(struct.pack(">i", len(data)) + data)
         return api, version, self.correlation

@@ -5,7 +5,7 @@ from brokers import UNKNOWN_ID, Broker
 
 from .mutations import requests
 from .producer import PROTOCOLS, Producer
-from .setup import coordinators, create, fence, fill
+from .setup import coordinators, create, fill
 
 LOGIN = 'org.apache.kafka.common.security.plain.PlainLoginModule required username="x" password="x" user_ada="a" user_root="r";'
 SETTINGS = {
@@ -57,7 +57,7 @@ def _only(broker: Broker, entries: list[dict]) -> None:
         if entries:
             answer = admin.exchange("CreateAcls", 3, {"creations": entries})
             assert not any(result["error_code"] for result in answer["results"]), answer
-        fence(broker)
+        broker.fence()
         there = admin.exchange("DescribeAcls", 3, ALL)["resources"]
         assert sum(len(resource["acls"]) for resource in there) == len(entries), there
 
@@ -120,7 +120,7 @@ def entries_made_and_removed(broker: Broker) -> None:
     for version in broker.versions("CreateAcls"):
         for entry in odd:
             broker.ask("CreateAcls", version, {"creations": [entry, entry]}, f"{entry}")
-    fence(broker)
+    broker.fence()
     filters = [
         ALL, ALL | {"resource_name_filter": "orders"}, ALL | {"resource_name_filter": "orders", "pattern_type_filter": 2},
         ALL | {"pattern_type_filter": PREFIXED}, ALL | {"principal_filter": "User:ada"}, ALL | {"principal_filter": "User:bob"},
@@ -131,7 +131,7 @@ def entries_made_and_removed(broker: Broker) -> None:
             broker.ask("DescribeAcls", version, wanted, f"those of {wanted}")
     for wanted in filters[1:]:
         broker.ask("DeleteAcls", None, {"filters": [wanted, wanted]}, f"without those of {wanted}")
-        fence(broker)
+        broker.fence()
     for version in broker.versions("DeleteAcls"):
         broker.ask("DeleteAcls", version, {"filters": [ALL]}, "without any")
 
@@ -190,13 +190,13 @@ def users_and_their_passwords(broker: Broker) -> None:
         ([right | {"mechanism": 2, "name": "carl"}], [{"name": "bob", "mechanism": 2}]),
     ):
         broker.ask("AlterUserScramCredentials", None, {"upsertions": upsertions, "deletions": deletions}, "odd and right")
-        fence(broker)
+        broker.fence()
     for users in (None, [], [{"name": "bob"}], [{"name": "nobody"}], [{"name": "bob"}, {"name": "bob"}]):
         broker.ask("DescribeUserScramCredentials", None, {"users": users}, f"of {users}")
     for name, mechanism in (("bob", 1), ("carl", 2), ("carl", 2)):
         deletions = [{"name": name, "mechanism": mechanism}]
         broker.ask("AlterUserScramCredentials", None, {"upsertions": [], "deletions": deletions}, f"without {name}")
-        fence(broker)
+        broker.fence()
 
 
 def before_a_client_has_said_who_it_is(broker: Broker) -> None:

@@ -3,7 +3,7 @@
 import codec
 from brokers import Broker
 
-from .setup import coordinators, create, fence
+from .setup import coordinators, create
 
 
 def log_dirs(broker: Broker) -> None:
@@ -36,7 +36,7 @@ def log_dirs(broker: Broker) -> None:
 def cordons(broker: Broker) -> None:
     """What a broker is told of its own directories, and what follows for new topics and for moves (KIP-1066)."""
     create(broker, "cordoned", 1)
-    fence(broker)
+    broker.fence()
     with broker.connection() as asking:
         (own,) = asking.exchange("DescribeLogDirs", 4, {"topics": []})["results"]
 
@@ -44,7 +44,7 @@ def cordons(broker: Broker) -> None:
         config = {"name": "cordoned.log.dirs", "config_operation": operation, "value": value}
         resource = {"resource_type": 4, "resource_name": name, "configs": [config]}
         broker.ask("IncrementalAlterConfigs", 1, {"resources": [resource], "validate_only": validate}, label)
-        fence(broker)
+        broker.fence()
 
     def look(label: str) -> None:
         topics = [{"name": "cordoned", "partitions": [0, 7]}, {"name": "nowhere", "partitions": [0]}]
@@ -208,7 +208,6 @@ def quotas(broker: Broker) -> None:
         ("the rest", entry(("consumer_byte_rate", 0.0, True)), entry()),
     ]:
         broker.ask("AlterClientQuotas", 1, {"entries": [first, second]}, f"entity {label}")
-        fence(broker)
         describe(f"after {label}", ("user", 0, "twice"))
 
 

@@ -5,7 +5,7 @@ import functools
 from brokers import Broker
 
 from .groups import _leave
-from .setup import coordinator, create, fence, gone, settled
+from .setup import coordinator, create, gone, settled
 
 GROUP, SET, DELETE = 32, 0, 1
 
@@ -52,11 +52,11 @@ class AnyGroup:
     def __init__(self, broker: Broker, name: str, partitions: int = 1, **topic_configs: str):
         coordinator(broker)
         self.broker, self.name, self.topic_id = broker, name, create(broker, name, partitions, **topic_configs)
-        fence(broker)  # Apache Kafka's coordinators hear of a topic after its partitions.
+        broker.fence()  # Apache Kafka's coordinators hear of a topic after its partitions.
 
     def configure(self, label: str, **configs: str | None) -> None:
         configure(self.broker, self.name, label, {key.replace("_", "."): value for key, value in configs.items()})
-        fence(self.broker)
+        self.broker.fence()
 
     def commit(self, member: str, epoch: int, partition: int, versions=None, label: str = "") -> None:
         topic = {
@@ -71,9 +71,9 @@ class AnyGroup:
         topics = [{"name": self.name, "count": partitions, "assignments": None}]
         self.broker.ask("CreatePartitions", None, {"topics": topics, "timeout_ms": 9999}, f"{self.name} grows")
         settled(self.broker, self.name, partitions)
-        fence(self.broker)
+        self.broker.fence()
 
     def delete_topic(self) -> None:
         self.broker.ask("DeleteTopics", 5, {"topic_names": [self.name], "timeout_ms": 9999}, f"without topic {self.name}")
         gone(self.broker, self.name)
-        fence(self.broker)
+        self.broker.fence()

@@ -2,7 +2,7 @@
 
 from brokers import Broker
 
-from .setup import create, fence
+from .setup import create
 
 HIGHEST = 2147483647
 
@@ -38,7 +38,7 @@ def elections(broker: Broker) -> None:
 
 def reassignments(broker: Broker) -> None:
     create(broker, "moved", 2)
-    fence(broker)
+    broker.fence()
 
     def alter(label: str, *partitions: tuple, topic: str = "moved", **more: object) -> None:
         rows = [{"partition_index": index, "replicas": replicas} for index, replicas in partitions]

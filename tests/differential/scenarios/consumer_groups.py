@@ -9,7 +9,7 @@ from brokers import Broker
 
 from .any_group import GROUP, AnyGroup, emptied
 from .groups import _heartbeat, _join, _leave, _sync
-from .setup import create, fence, gone, settled
+from .setup import create, gone, settled
 
 
 class _Group(AnyGroup):
@@ -131,11 +131,11 @@ def subscriptions_and_topics_change(broker: Broker) -> None:
     epoch = group.beat("a", epoch)["member_epoch"]
     broker.ask("CreatePartitions", None, {"topics": [{"name": group.name, "count": 5, "assignments": None}], "timeout_ms": 9999})
     settled(broker, group.name, 5)
-    fence(broker)
+    broker.fence()
     epoch = group.beat("a", epoch)["member_epoch"]
     broker.ask("DeleteTopics", 5, {"topic_names": ["changing-later"], "timeout_ms": 9999})
     gone(broker, "changing-later")
-    fence(broker)
+    broker.fence()
     group.beat("a", epoch)
     epoch = group.beat("a", epoch, [0, 1, 2, 3, 4])["member_epoch"]
     epoch = group.beat("a", epoch, server_assignor="uniform")["member_epoch"]
@@ -148,7 +148,7 @@ def expressions(broker: Broker) -> None:
     group = _Group(broker, "matched-one")
     create(broker, "matched-two")
     create(broker, "not-matched-one")
-    fence(broker)
+    broker.fence()
     epoch = group.join("a", subscribed_topic_names=None, subscribed_topic_regex=r"matched-\w{3}")["member_epoch"]
     before = group.described()["assignment_epoch"]
     broker.until(lambda: group.described()["group_epoch"] > before, "the expression's topics")
@@ -234,7 +234,7 @@ def configs_of_a_group(broker: Broker) -> None:
         broker.ask("DescribeConfigs", None, {"resources": [resource], "include_synonyms": True}, f"after {configs}")
     whole = resource | {"configs": [{"name": "consumer.heartbeat.interval.ms", "value": "7000"}]}
     broker.each("AlterConfigs", {"resources": [whole]}, "all of a group's")
-    fence(broker)
+    broker.fence()
     broker.each("DescribeConfigs", {"resources": [resource]}, "replaced")
 
 

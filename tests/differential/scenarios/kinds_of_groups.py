@@ -7,7 +7,7 @@ from .dead_letters import arrived, dead_letters_of
 from .groups import _heartbeat, _join, _leave, _stable, _sync
 from .mutations import requests
 from .producer import Producer
-from .setup import coordinators, fence
+from .setup import coordinators
 from .share_consumer import REJECT, ShareGroup
 from .streams_member import HEARTBEAT, StreamsGroup, join_body, subtopology, topology
 
@@ -159,7 +159,7 @@ def configs(broker: Broker) -> None:
     }
     for changes in (taken, dict.fromkeys(taken)):
         configure(broker, "new-keys", f"{changes}", changes)
-        fence(broker)
+        broker.fence()
         resources = [{"resource_type": GROUP, "resource_name": "new-keys", "configuration_keys": None}]
         broker.ask("DescribeConfigs", None, {"resources": resources, "include_synonyms": True}, f"after {changes}")
 
@@ -171,7 +171,7 @@ def _update(broker: Broker, feature: str, level: int, kind: int, **more) -> None
 
 def _at_level(broker: Broker, feature: str, level: int) -> None:
     _update(broker, feature, level, UPGRADE if level == DEFAULT_LEVELS[feature] else SAFE_DOWNGRADE)
-    fence(broker)
+    broker.fence()
     broker.ask("ApiVersions", None, {"client_software_name": "d", "client_software_version": "1"}, f"{feature} at {level}")
 
 

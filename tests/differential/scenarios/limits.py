@@ -3,7 +3,7 @@
 from batches import batch
 from brokers import Broker
 
-from .setup import create, fence, gone, produce_body, settled
+from .setup import create, gone, produce_body, settled
 
 
 def _limit(broker: Broker, kind: str, name: str, key: str, value: float | None) -> None:
@@ -11,7 +11,7 @@ def _limit(broker: Broker, kind: str, name: str, key: str, value: float | None) 
     entry = {"entity": [{"entity_type": kind, "entity_name": name}], "ops": [op]}
     with broker.connection() as asking:
         asking.ask("AlterClientQuotas", 1, {"entries": [entry]}, f"{key} of {name}")
-    fence(broker)
+    broker.fence()
 
 
 def _topics(*names: str, count: int = 2) -> list[dict]:
@@ -53,7 +53,7 @@ def mutations_of_topics(broker: Broker) -> None:
             {"topics": [{"name": "grown", "count": 1, "assignments": None}], "timeout_ms": 5000},
         )
         ask("delete", "DeleteTopics", 5 - old, {"topic_names": [f"{client}-a", "nowhere"], "timeout_ms": 5000})
-        fence(broker)
+        broker.fence()
         for name in (f"{client}-a", f"{client}-b", f"{client}-c", "grown"):
             broker.ask("Metadata", 12, {"topics": [{"name": name}], "allow_auto_topic_creation": False}, f"{client} {name}")
         _limit(broker, "client-id", client, "controller_mutation_rate", None)

@@ -11,7 +11,7 @@ from brokers import PATIENCE, UNKNOWN_ID, Broker
 from codec import NUMBERS, Field
 
 from .producer import FOREIGN
-from .setup import coordinators, create, fence, fill
+from .setup import coordinators, create, fill
 
 # What a broker would wait for, or what the odd value makes it wait for.
 WAITS = {"max_wait_ms", "min_bytes", "timeout_ms", "rebalance_timeout_ms", "session_timeout_ms"}
@@ -186,7 +186,7 @@ def _one_field_odd(api: str) -> Callable[[Broker], None]:
         right = table[api]
         if "Share" in api:
             # Without a group and its state most of these would be refused before the odd field is looked at.
-            fence(broker)
+            broker.fence()
             broker.ask("AlterShareGroupOffsets", None, table["AlterShareGroupOffsets"], "set up")
         versions = broker.versions(api)
         last = []

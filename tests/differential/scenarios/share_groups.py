@@ -5,7 +5,7 @@ Members that read the same topic share its only partition: who gets which of sev
 from brokers import Broker
 
 from .any_group import emptied
-from .setup import create, fence
+from .setup import create
 from .share_consumer import ShareGroup
 
 
@@ -55,7 +55,7 @@ def subscriptions_and_topics_change(broker: Broker) -> None:
     epoch = group.join("a", subscribed_topic_names=["share-later", "not/a/name"])
     group.look("no topic is there")
     create(broker, "share-later", 2)
-    fence(broker)
+    broker.fence()
     epoch = group.assigned("a", epoch, 2)
     epoch = group.beat("a", epoch, subscribed_topic_names=["share-later", group.name, group.name])["member_epoch"]
     epoch = group.assigned("a", epoch, 3)

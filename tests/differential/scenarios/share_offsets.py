@@ -3,7 +3,7 @@
 from brokers import Broker
 
 from .any_group import emptied
-from .setup import create, fence
+from .setup import create
 from .share_consumer import ACCEPT, REJECT, RELEASE, ShareGroup
 
 
@@ -64,7 +64,7 @@ def only_an_empty_group_is_changed(broker: Broker) -> None:
 def deleted(broker: Broker) -> None:
     group = ShareGroup(broker, "offsets-gone")
     create(broker, "offsets-unread")
-    fence(broker)
+    broker.fence()
     _delete(group, "of no group", group.name)
     group.start_at(0)
     _delete(group, "nothing")

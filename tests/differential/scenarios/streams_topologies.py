@@ -5,7 +5,7 @@ from brokers import Broker
 
 from .any_group import emptied
 from .mutations import _mutations
-from .setup import create, fence, settled
+from .setup import create, settled
 from .streams_member import HEARTBEAT, StreamsGroup, join_body, subtopology, topology
 
 
@@ -35,7 +35,7 @@ def right_and_wrong(broker: Broker) -> None:
     two, also_two, three = names = ("shape-two", "shape-also-two", "shape-three")
     for name, partitions in zip(names, (2, 2, 3)):
         create(broker, name, partitions)
-    fence(broker)
+    broker.fence()
 
     def through(name: str, **more) -> list[dict]:
         writer = subtopology("0", two, repartition_sink_topics=[name])
@@ -88,7 +88,7 @@ def right_and_wrong(broker: Broker) -> None:
 def internal_topics_are_made(broker: Broker) -> None:
     group = StreamsGroup(broker, "made", 2)
     create(broker, "made-table", 3)
-    fence(broker)
+    broker.fence()
     compacted = [{"key": "cleanup.policy", "value": "compact"}, {"key": "retention.ms", "value": "7"}]
     first = subtopology("0", group.name, repartition_sink_topics=["made-free", "made-fixed", "made-joined"])
     group.topology = topology(
@@ -106,7 +106,7 @@ def internal_topics_are_made(broker: Broker) -> None:
     sizes = {"made-store": 2, "made-free": 2, "made-fixed": 4, "made-second": 4, "made-late-store": 4, "made-joined": 3}
     for name, partitions in sizes.items():
         settled(broker, name, partitions)
-    fence(broker)
+    broker.fence()
     broker.ask("Metadata", None, {"topics": [{"name": name} for name in sizes]}, "internal topics")
     resources = [{"resource_type": 2, "resource_name": name, "configuration_keys": None} for name in ("made-store", "made-free")]
     broker.ask("DescribeConfigs", None, {"resources": resources}, "internal topics")
@@ -133,7 +133,7 @@ def sources_come_grow_and_go(broker: Broker) -> None:
     epoch = group.join("a", topology=topology(subtopology("0", group.name, "sources-later")))
     for label, change in (
         ("nothing", lambda: None),
-        ("the source has come", lambda: (create(broker, "sources-later"), fence(broker))),
+        ("the source has come", lambda: (create(broker, "sources-later"), broker.fence())),
         ("a source has grown", lambda: group.grow(3)),
         ("a source has gone", group.delete_topic),
     ):

@@ -3,14 +3,13 @@
 from brokers import Broker, Connection
 
 from .access import OPERATIONS, _entry, _only
-from .setup import fence
 
 TOKEN, USER, CREATE_TOKENS, DESCRIBE_TOKENS = 6, 7, 13, 14
 ADA, ROOT = ({"principal_type": "User", "principal_name": name} for name in ("ada", "root"))
 
 
 def _try_all(client: Connection, token: dict, label: str) -> None:
-    fence(client.broker)
+    client.broker.fence()
     for api, bodies in {
         "DescribeDelegationToken": [{"owners": owners} for owners in (None, [], [ADA], [ROOT])],
         "RenewDelegationToken": [{"hmac": token["hmac"], "renew_period_ms": ms} for ms in (-1, 60_000)],

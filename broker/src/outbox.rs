@@ -54,6 +54,8 @@ pub(crate) trait Errand: Sized + Send + Sync + 'static {
     type Answer: Send;
     /// Requests that may be under way to one broker.
     const IN_FLIGHT: usize;
+    /// Errands of one key travel together, because one row of a request answers them all.
+    const SHARE_ROWS: bool = false;
 
     fn key(&self) -> Self::Key;
 
@@ -164,12 +166,9 @@ fn next_request<E: Errand>(waiting: &mut VecDeque<(E, Reply<E>)>) -> (Vec<E>, Ve
         if reply.is_closed() {
             continue;
         }
-        let into =
-            if taken.first().is_none_or(|(first, _)| errand.goes_with(first)) && keys.insert(errand.key()) {
-                &mut taken
-            } else {
-                &mut later
-            };
+        let fits = taken.first().is_none_or(|(first, _)| errand.goes_with(first))
+            && (E::SHARE_ROWS || keys.insert(errand.key()));
+        let into = if fits { &mut taken } else { &mut later };
         into.push((errand, reply));
     }
     later.into_iter().rev().for_each(|errand| waiting.push_front(errand));

@@ -117,7 +117,14 @@ async fn ask(
     let group = owned(&request.group_id);
     let (member_id, member_epoch) = (request.member_id.as_ref().map(owned), request.member_epoch);
     let fetch = Fetch { group: group.clone(), member_id, member_epoch, topics, require_stable };
-    broker.groups.ask(&group, move |shard, turn, reply| shard.fetch(&fetch, reply, turn)).await
+    let log = broker.groups.log_of(&group);
+    let fetched =
+        broker.groups.ask(&group, move |shard, turn, reply| shard.fetch(&fetch, reply, turn)).await?;
+    if require_stable {
+        // With an old offset, an application would process again what it has committed.
+        broker.witnesses.confirm(log).await?;
+    }
+    Ok(fetched)
 }
 
 fn find_topic(

@@ -24,17 +24,7 @@ pub(super) async fn decide<T: Send + 'static>(
     + Send
     + 'static,
 ) -> Result<T, ErrorCode> {
-    if id.is_empty() {
-        return Err(ErrorCode::InvalidRequest);
-    }
-    let own = owned(id);
-    let answer = broker.transactions.ask(id, move |transactions, turn, reply| {
-        transactions.when_complete(&own.clone(), turn, move |transactions, turn| {
-            let answer = decision(transactions, &own, turn);
-            turn.answer(reply, answer);
-        });
-    });
-    answer.await
+    refused_only_as_leader(broker, id, ask(broker, id, decision)).await
 }
 
 /// As [`decide`], for a decision that may need a fresh producer id.
@@ -46,14 +36,54 @@ pub(super) async fn decide_with_producer_id<T: Send + 'static>(
     + Send
     + 'static,
 ) -> Result<T, ErrorCode> {
-    let mut fresh = None;
-    loop {
-        match decide(broker, id, move |it, id, turn| Ok(decision(it, id, fresh, turn))).await? {
-            Ok(answer) => return Ok(answer),
-            Err(Refusal::Error(error)) => return Err(error),
-            Err(Refusal::NeedsProducerId) => fresh = Some(fresh_producer_id(broker).await?),
+    let answer = async {
+        let mut fresh = None;
+        loop {
+            match ask(broker, id, move |it, id, turn| Ok(decision(it, id, fresh, turn))).await? {
+                Ok(answer) => return Ok(answer),
+                Err(Refusal::Error(error)) => return Err(error),
+                Err(Refusal::NeedsProducerId) => fresh = Some(fresh_producer_id(broker).await?),
+            }
         }
+    };
+    refused_only_as_leader(broker, id, answer).await
+}
+
+/// A refusal writes nothing, so a coordinator that has a successor would give it on what it knew before.
+/// Most refusals end the producer.
+async fn refused_only_as_leader<T>(
+    broker: &Broker,
+    id: &Str,
+    answer: impl Future<Output = Result<T, ErrorCode>>,
+) -> Result<T, ErrorCode> {
+    use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
+    if id.is_empty() {
+        return Err(ErrorCode::InvalidRequest);
     }
+    let log = broker.transactions.log_of(id);
+    match answer.await {
+        answer @ (Ok(_) | Err(NotCoordinator | CoordinatorNotAvailable | CoordinatorLoadInProgress)) => {
+            answer
+        }
+        Err(refusal) => broker.witnesses.confirm(log).await.and(Err(refusal)),
+    }
+}
+
+async fn ask<T: Send + 'static>(
+    broker: &Broker,
+    id: &Str,
+    decision: impl FnOnce(&mut Transactions, &Str, &mut Turn<Transactions>) -> Result<T, ErrorCode>
+    + Send
+    + 'static,
+) -> Result<T, ErrorCode> {
+    let own = owned(id);
+    let answer = broker.transactions.ask(id, move |transactions, turn, reply| {
+        transactions.when_complete(&own.clone(), turn, move |transactions, turn| {
+            let answer = decision(transactions, &own, turn);
+            turn.answer(reply, answer);
+        });
+    });
+    answer.await
 }
 
 /// An id that no producer has had.

@@ -74,6 +74,12 @@ impl<M: Machine> Coordinator<M> {
         partition_of(key, i32::try_from(count).ok()?)
     }
 
+    /// The log of the machine that has `key` now, if that is here.
+    pub(crate) fn log_of(&self, key: &str) -> Option<Arc<PartitionLog>> {
+        let index = self.partition_for(key)?;
+        self.hosted.lock().get(&index).map(|hosted| Arc::clone(&hosted.log))
+    }
+
     /// Whether all partitions that this broker leads have been loaded.
     pub fn is_loaded(&self) -> bool {
         !self.hosted.lock().values().any(Hosted::loads)

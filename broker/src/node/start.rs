@@ -45,7 +45,7 @@ use crate::replication::{Connections, Replication, propose};
 use crate::sharing::Sharing;
 use crate::storage::{Directories, FileSystem};
 use crate::telemetry::loggers::Loggers;
-use crate::transaction_links::{Markers, Verifier};
+use crate::transaction_links::{Markers, Verifier, Witnesses};
 
 /// `queued.max.request.bytes` when it is not set, in bytes. It has room for one of the largest requests of
 /// stock clients and brokers, and for others beside it. It fits a container of 256 MiB.
@@ -319,7 +319,7 @@ fn assemble(
     let Membership { context, channel, lifecycle } = member;
     let Loaded { image, partitions, current_config } = loaded;
     let config = &context.config;
-    let (verifier, markers) = transaction_links(&context, &current_config);
+    let (verifier, markers, witnesses) = transaction_links(&context, &current_config);
     let cleaner = LogCleaner::new(Arc::clone(&partitions), current_config.cleaner.clone());
     let groups = coordinators::groups(config);
     groups.apply(&image, &partitions);
@@ -351,6 +351,7 @@ fn assemble(
         replication,
         verifier,
         markers,
+        witnesses,
         departed: Departed::at_start(&image, Instant::now()),
         partitions,
         cleaner,
@@ -379,11 +380,11 @@ fn replication(
     Replication::new(config, Arc::clone(partitions), connections, Handle::current(), tasks.clone())
 }
 
-fn transaction_links(context: &NodeContext, config: &Config) -> (Verifier, Markers) {
+fn transaction_links(context: &NodeContext, config: &Config) -> (Verifier, Markers, Witnesses) {
     let (controller, metrics) = (&context.controller, Arc::clone(&context.metrics));
     let (images, link) = (controller.image_changes(), |purpose| to_brokers(config, controller, purpose));
     let verifier = Verifier::new(link("verifier"), images.clone(), &config.producers, metrics);
-    (verifier, Markers::new(link("markers"), images))
+    (verifier, Markers::new(link("markers"), images), Witnesses::new(link("witnesses")))
 }
 
 fn sharing(

@@ -24,7 +24,7 @@ mod tests;
 pub use context::{BrokerContext, Work};
 pub use directory::{Checkpoints, LogDirectory, Opening, flush_together};
 pub use error::{PartitionError, ProduceError};
-pub(crate) use partitions::{Assigner, Chore};
+pub(crate) use partitions::{Assigner, Chore, topic_config};
 pub use partitions::{FutureReplica, MoveError, MoveFigures, Partitions, Placement};
 pub use proposals::{Answer, IsrChangeCounts, IsrChanges, IsrProposals, Proposal};
 pub use replica::{

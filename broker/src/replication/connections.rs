@@ -31,6 +31,13 @@ impl Connections {
         let options = Options { client_id, deadline, longest_answer: LONGEST_ANSWER, security };
         Self { image, listener, options }
     }
+
+    /// The same, but a broker is given up after `deadline` at the latest.
+    #[must_use]
+    pub fn within(mut self, deadline: Duration) -> Self {
+        self.options.deadline = deadline.min(self.options.deadline);
+        self
+    }
 }
 
 impl fmt::Debug for Connections {

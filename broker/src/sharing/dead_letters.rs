@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::io;
 
 use bytes::Bytes;
-use ottla_config::TopicConfig;
 use ottla_log::compression::decompress_bounded;
 use ottla_log::{LeaderEpoch, Origin};
 use ottla_quorum::MetadataImage;
@@ -21,7 +20,7 @@ use tracing::warn;
 use super::{Hosted, Sharing, patiently};
 use crate::clock;
 use crate::outbox::{Errand, leader, told};
-use crate::partition::{Read, RequiredAcks};
+use crate::partition::{Read, RequiredAcks, topic_config};
 use crate::share::{Limits, Span};
 
 /// A topic takes dead letters only with this config.
@@ -108,13 +107,13 @@ impl Sharing {
             set("errors.deadletterqueue.topic.name.prefix").unwrap_or_else(|| own.dead_letter_prefix.clone());
         let creates = set("errors.deadletterqueue.auto.create.topics.enable");
         let creates = creates.map_or(own.creates_dead_letter_topics, |it| it.eq_ignore_ascii_case("true"));
-        let is_enabled =
-            TopicConfig::resolve(&self.config.layers(), &*image.configs.topic(topic)).takes_dead_letters;
         match image.topics.by_name(topic) {
             _ if topic.starts_with("__") || !topic.starts_with(&prefix) => Some(format!(
                 "its name must begin with errors.deadletterqueue.topic.name.prefix, which is {prefix:?}"
             )),
-            Some(_) if !is_enabled => Some(format!("it needs the config {ENABLED}=true")),
+            Some(_) if !topic_config(&self.config, &image, topic).takes_dead_letters => {
+                Some(format!("it needs the config {ENABLED}=true"))
+            }
             None if !creates => Some(format!("it does not exist: create it with {ENABLED}=true")),
             _ => None,
         }
@@ -194,24 +193,21 @@ impl Sharing {
 
 /// Waits for the disk.
 fn originals(read: Read, first: i64, last: i64) -> io::Result<Originals> {
-    let mut found = Originals::new();
+    let (mut found, mut bytes) = (Originals::new(), 0);
     for batch in batches(&read.records.read()?) {
         let batch = batch.map_err(io::Error::other)?;
         // Each batch may grow a thousandfold, so one that has enough ends the round.
-        if batch.header.base_offset > last
-            || found.values().flat_map(|it| &it.1).map(Bytes::len).sum::<usize>() > READ_BYTES
-        {
+        if batch.header.base_offset > last || bytes > READ_BYTES {
             break;
         }
         let codec = batch.header.compression().map_err(io::Error::other)?;
         let body = decompress_bounded(codec, &batch.body(), MAX_BODY_BYTES).map_err(io::Error::other)?;
         for record in RecordIter::new(&batch.header, body) {
             let record = record.map_err(io::Error::other)?;
-            found.extend(
-                (first..=last)
-                    .contains(&record.offset)
-                    .then_some((record.offset, (record.key, record.value))),
-            );
+            if (first..=last).contains(&record.offset) {
+                bytes += record.key.iter().chain(&record.value).map(Bytes::len).sum::<usize>();
+                found.insert(record.offset, (record.key, record.value));
+            }
         }
     }
     Ok(found)

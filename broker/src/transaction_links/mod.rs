@@ -2,6 +2,7 @@
 //!
 //! - [`Verifier`]: a partition's leader asks the coordinator before it takes a transaction's first batch.
 //! - [`Markers`]: a coordinator has the leaders of a transaction's partitions append its marker.
+//! - [`Witnesses`]: a coordinator asks its replicas whether it still leads, before it tells what it knows.
 //!
 //! What a broker asks itself goes straight to its own handler. Nobody waits for a broker that the metadata no
 //! longer names as the leader.
@@ -10,9 +11,11 @@ pub(crate) mod markers;
 #[cfg(test)]
 mod tests;
 mod verifier;
+mod witnesses;
 
 pub use markers::{Fenced, Markers};
 pub use verifier::Verifier;
+pub use witnesses::Witnesses;
 
 use std::collections::HashMap;
 

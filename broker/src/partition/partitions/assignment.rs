@@ -7,7 +7,8 @@ use crate::config::{BrokerLayers, Config, TopicConfig};
 use crate::partition::rules::{Rule, keeps};
 use crate::partition::{Leadership, Throttled};
 
-pub(super) fn topic_config(config: &Config, image: &MetadataImage, topic: &str) -> TopicConfig {
+/// A topic's config, with what this broker and the cluster set for all topics.
+pub(crate) fn topic_config(config: &Config, image: &MetadataImage, topic: &str) -> TopicConfig {
     let (broker, cluster) = (image.configs.broker(config.node_id), image.configs.default_broker());
     let layers = BrokerLayers { broker: &*broker, cluster: &*cluster, fixed: &config.settings };
     TopicConfig::resolve(&layers, &*image.configs.topic(topic))

@@ -23,6 +23,7 @@ mod space;
 mod upkeep;
 
 pub(crate) use assigner::Assigner;
+pub(crate) use assignment::topic_config;
 pub(crate) use chore::Chore;
 pub use moving::{FutureReplica, MoveError, MoveFigures};
 pub use placement::Placement;

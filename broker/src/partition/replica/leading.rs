@@ -69,6 +69,11 @@ impl Partition {
         known.unwrap_or_else(|| self.tenure.leadership().isr.clone())
     }
 
+    /// The replicas that the controller may elect in this leader's place; none unless this broker leads.
+    pub fn possible_successors(&self) -> Vec<i32> {
+        self.role.lock().replicas().map(Replicas::possible_successors).unwrap_or_default()
+    }
+
     /// Whether there are as many in sync, or about to be, as must be; asked when an append is to be
     /// acknowledged.
     pub(super) fn has_enough_in_sync(&self) -> bool {

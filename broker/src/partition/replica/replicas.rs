@@ -160,6 +160,12 @@ impl Replicas {
         self.isr.len() + usize::from(self.pending.as_ref().is_some_and(|pending| pending.added.is_some()))
     }
 
+    /// The other replicas that are in sync or about to be. The controller may elect any of them.
+    pub fn possible_successors(&self) -> Vec<i32> {
+        let added = self.pending.as_ref().and_then(|pending| pending.added);
+        self.isr.iter().copied().chain(added).filter(|id| *id != self.node_id).collect()
+    }
+
     /// Whether the replica's fetches count.
     ///
     /// # Errors

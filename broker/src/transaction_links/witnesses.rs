@@ -1,0 +1,125 @@
+//! Proves that a coordinator still leads its partition, before it answers without having written.
+//!
+//! A broker that is cut off from the controller does not learn that it has a successor. What it writes is
+//! never replicated, but what it only reads is old. A successor comes from the replicas in sync. So none has
+//! acted yet if each of them, asked now, knows no later leader epoch. See docs/decisions/0026.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use ottla_wire::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use ottla_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use ottla_wire::{ErrorCode, Str};
+use tokio::time::{sleep, timeout};
+
+use crate::coordinator::log::PartitionLog;
+use crate::outbox::{Errand, Outbox};
+use crate::replication::Connections;
+
+/// How long an answer waits for the replicas: as long as a write does by default.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// The pause before a replica is asked again, and between two looks at who is in sync.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// The other replicas of the partitions that this broker coordinates.
+pub struct Witnesses(Arc<Outbox<Question, Connections>>);
+
+impl Witnesses {
+    /// Asks over connections of its own.
+    pub fn new(connections: Connections) -> Self {
+        // A request that a dead broker never answers must not hold up those to its next start.
+        Self(Outbox::new(connections.within(PATIENCE)))
+    }
+
+    /// Returns once it is certain that nobody else has written to `log` before this call.
+    ///
+    /// # Errors
+    /// This broker no longer leads, or a replica in sync does not confirm that in time.
+    pub(crate) async fn confirm(&self, log: Option<Arc<PartitionLog>>) -> Result<(), ErrorCode> {
+        let log = log.ok_or(ErrorCode::NotCoordinator)?;
+        let all = join_all(log.partition.possible_successors().into_iter().map(|id| self.hear(&log, id)));
+        let are_heard = timeout(PATIENCE, all).await.is_ok();
+        match log.partition.leads_since(log.since.0) {
+            true if are_heard => Ok(()),
+            true => Err(ErrorCode::CoordinatorNotAvailable),
+            false => Err(ErrorCode::NotCoordinator),
+        }
+    }
+
+    /// Returns once the replica has confirmed, or cannot succeed this broker any more.
+    async fn hear(&self, log: &PartitionLog, replica: i32) {
+        let (partition, name) = (&log.partition, log.partition.name());
+        let question = || Question {
+            topic: name.topic.clone(),
+            index: name.partition,
+            epoch: partition.leadership().epoch,
+        };
+        let confirms = async {
+            while self.0.ask(replica, question()).await != Some(true) {
+                sleep(PAUSE).await;
+            }
+        };
+        let leaves = async {
+            while partition.possible_successors().contains(&replica) {
+                sleep(PAUSE).await;
+            }
+        };
+        tokio::select! {
+            () = confirms => {}
+            () = leaves => {}
+        }
+    }
+}
+
+impl std::fmt::Debug for Witnesses {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Witnesses").finish_non_exhaustive()
+    }
+}
+
+/// Whether a replica knows no leader epoch after this one.
+struct Question {
+    topic: Str,
+    index: i32,
+    epoch: i32,
+}
+
+impl Errand for Question {
+    type Request = OffsetForLeaderEpochRequest;
+    type Key = ();
+    type Answer = bool;
+    const IN_FLIGHT: usize = 2;
+    const SHARE_ROWS: bool = true;
+
+    fn key(&self) {}
+
+    /// Names the next epoch. Only a replica that has the partition and is before that epoch calls it unknown.
+    fn request(questions: &[Self]) -> OffsetForLeaderEpochRequest {
+        let mut topics = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for it in questions {
+            let lowest = topics.entry(it.topic.clone()).or_default().entry(it.index).or_insert(it.epoch);
+            *lowest = it.epoch.min(*lowest);
+        }
+        let row = |(partition, epoch): (i32, i32)| OffsetForLeaderPartition {
+            partition,
+            current_leader_epoch: epoch.saturating_add(1),
+            leader_epoch: epoch,
+            ..Default::default()
+        };
+        let topic = |(topic, epochs): (Str, BTreeMap<_, _>)| OffsetForLeaderTopic {
+            topic,
+            partitions: epochs.into_iter().map(row).collect(),
+            ..Default::default()
+        };
+        OffsetForLeaderEpochRequest { topics: topics.into_iter().map(topic).collect(), ..Default::default() }
+    }
+
+    fn answers(questions: &[Self], response: &OffsetForLeaderEpochResponse) -> Vec<bool> {
+        let rows = response.topics.iter().flat_map(|it| it.partitions.iter().map(|row| (&it.topic, row)));
+        let behind = rows.filter(|(_, row)| row.error_code == ErrorCode::UnknownLeaderEpoch.code());
+        let behind: HashSet<_> = behind.map(|(topic, row)| (topic, row.partition)).collect();
+        questions.iter().map(|it| behind.contains(&(&it.topic, it.index))).collect()
+    }
+}

@@ -23,7 +23,7 @@ const GROUP_MEMBERS: usize = 10;
 /// How long many groups take to come to rest, and then how long they are measured.
 const PHASE: Duration = Duration::from_secs(30);
 
-/// A group grows from one member to a hundred. Then each of them is replaced.
+/// A group grows from one member to a hundred. Then each of them is replaced, at a fixed pace.
 pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
     target.find_coordinator(0)?;
     if target.round == 0 {
@@ -39,7 +39,7 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
             members.run_for(START_PACE)
         })
     })?;
-    let restarting = members.measured("their rolling restart", |members| {
+    let restarting = members.measured("their restart at a fixed pace", |members| {
         (0..MEMBERS).try_for_each(|at| {
             members.leave(at)?;
             members.join(&group, MEMBERS + at);
@@ -48,6 +48,22 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
     })?;
     (MEMBERS..2 * MEMBERS).try_for_each(|at| members.leave(at))?;
     Ok([growing, restarting].concat())
+}
+
+/// A hundred members are replaced one by one, each as soon as the group is stable again.
+pub(super) fn rolling_restart(target: &Target) -> anyhow::Result<Figures> {
+    target.find_coordinator(0)?;
+    create(target.address, WIDE, i32::try_from(PARTITIONS)?)?;
+    let (group, mut members) = (Str::from_static("rolled"), Members::new(target, WIDE)?);
+    (0..MEMBERS).for_each(|at| members.join(&group, at));
+    members.until_shared()?;
+    members.measured(&format!("rolling restart of {MEMBERS} members"), |members| {
+        (0..MEMBERS).try_for_each(|at| {
+            members.leave(at)?;
+            members.join(&group, MEMBERS + at);
+            members.until_shared()
+        })
+    })
 }
 
 /// A thousand groups form at once, and then rest.

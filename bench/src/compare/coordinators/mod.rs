@@ -69,6 +69,8 @@ pub enum Load {
     Classic,
     /// Groups of the consumer protocol
     Consumers,
+    /// A rolling restart of such a group; it runs once, and takes Apache Kafka minutes
+    Restart,
     /// Share groups
     Share,
     /// Transactions
@@ -136,6 +138,7 @@ impl Load {
         match self {
             Self::Classic => Ok([groups::commits(target)?, groups::rebalances(target)?].concat()),
             Self::Consumers => consumers::rebalances(target),
+            Self::Restart => Ok(Figures::new()),
             Self::Share => share::queue(target),
             Self::Transactions => transactions::all(target),
         }
@@ -146,6 +149,7 @@ impl Load {
         match self {
             Self::Classic => groups::memory(target),
             Self::Consumers => consumers::many_groups(target),
+            Self::Restart => consumers::rolling_restart(target),
             Self::Share => share::many_groups(target),
             Self::Transactions => transactions::memory(target),
         }

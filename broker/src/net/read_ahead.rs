@@ -12,30 +12,32 @@ use tokio_util::io::poll_read_buf;
 
 /// The most that is read at once, in bytes.
 const PIECE: usize = 64 * 1024;
+/// What rustls asks for, in bytes.
+const ASKED: usize = 4 * 1024;
 
 /// A socket, and what has been read from it ahead. Small requests and idle connections take no memory here.
 #[derive(Debug)]
 pub(super) struct ReadAhead {
     socket: TcpStream,
     unread: BytesMut,
-    /// The last read has filled its buffer, so more is likely to wait.
-    is_busy: bool,
+    /// How many bytes the last read has brought. The next one is likely to bring as many.
+    last: usize,
 }
 
 impl ReadAhead {
     pub(super) fn new(socket: TcpStream) -> Self {
-        Self { socket, unread: BytesMut::new(), is_busy: false }
+        Self { socket, unread: BytesMut::new(), last: 0 }
     }
 
     fn socket(self: Pin<&mut Self>) -> Pin<&mut TcpStream> {
         Pin::new(&mut self.get_mut().socket)
     }
 
-    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<io::Result<usize>> {
+    fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        ready!(self.socket.poll_read_ready(context))?;
         self.unread.reserve(PIECE);
-        let read = poll_read_buf(Pin::new(&mut self.socket), context, &mut self.unread);
-        self.is_busy = self.unread.len() >= PIECE;
-        read
+        self.last = ready!(poll_read_buf(Pin::new(&mut self.socket), context, &mut self.unread))?;
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -46,17 +48,17 @@ impl AsyncRead for ReadAhead {
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        if this.unread.is_empty() && !this.is_busy {
+        if this.unread.is_empty() && this.last < ASKED {
+            let before = buffer.remaining();
             ready!(Pin::new(&mut this.socket).poll_read(context, buffer))?;
-            this.is_busy = buffer.remaining() == 0;
+            this.last = before - buffer.remaining();
             return Poll::Ready(Ok(()));
         }
-        let read =
-            if this.unread.is_empty() { this.poll_piece(context).map_ok(drop) } else { Poll::Ready(Ok(())) };
+        let read = if this.unread.is_empty() { this.poll_piece(context) } else { Poll::Ready(Ok(())) };
         let length = this.unread.len().min(buffer.remaining());
         buffer.put_slice(this.unread.get(..length).unwrap_or_default());
         this.unread.advance(length);
-        if this.unread.is_empty() && !this.is_busy {
+        if this.unread.is_empty() && (read.is_pending() || this.last < PIECE) {
             this.unread = BytesMut::new();
         }
         read

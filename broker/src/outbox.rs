@@ -48,7 +48,7 @@ pub(crate) fn told(code: Option<&i16>) -> ErrorCode {
 pub(crate) trait Errand: Sized + Send + Sync + 'static {
     /// What carries errands.
     type Request: Request + Send;
-    /// By what the response tells errands apart. A request has each key once.
+    /// By what the response tells errands apart. A request has each key once, unless they share rows.
     type Key: Eq + Hash;
     /// What comes of it.
     type Answer: Send;

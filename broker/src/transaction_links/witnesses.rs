@@ -123,3 +123,40 @@ impl Errand for Question {
         questions.iter().map(|it| behind.contains(&(&it.topic, it.index))).collect()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::messages::offset_for_leader_epoch_response::{
+        EpochEndOffset, OffsetForLeaderTopicResult,
+    };
+
+    use super::*;
+
+    fn about(index: i32, epoch: i32) -> Question {
+        Question { topic: "t".into(), index, epoch }
+    }
+
+    #[test]
+    fn questions_about_one_partition_share_the_row_that_is_hardest_to_confirm() {
+        let request = Question::request(&[about(0, 5), about(1, 9), about(0, 4), about(0, 6)]);
+        let rows = request.topics.iter().flat_map(|it| &it.partitions);
+        let rows: Vec<_> = rows.map(|row| (row.partition, row.current_leader_epoch)).collect();
+        assert_eq!(rows, [(0, 5), (1, 10)]);
+    }
+
+    #[test]
+    fn only_a_replica_that_does_not_know_the_next_epoch_confirms() {
+        use ErrorCode::{FencedLeaderEpoch, NotLeaderOrFollower, UnknownLeaderEpoch};
+        let row = |(partition, error): (i32, ErrorCode)| EpochEndOffset {
+            partition,
+            error_code: error.code(),
+            ..Default::default()
+        };
+        let told = [UnknownLeaderEpoch, ErrorCode::None, NotLeaderOrFollower, FencedLeaderEpoch];
+        let partitions = (0..).zip(told).map(row).collect();
+        let topics = vec![OffsetForLeaderTopicResult { topic: "t".into(), partitions, ..Default::default() }];
+        let response = OffsetForLeaderEpochResponse { topics, ..Default::default() };
+        let questions = [0, 1, 2, 3, 4, 0].map(|index| about(index, 1));
+        assert_eq!(Question::answers(&questions, &response), [true, false, false, false, false, true]);
+    }
+}

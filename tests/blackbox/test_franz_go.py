@@ -14,6 +14,8 @@ TESTS = PEERS / "franz-go/kgo.test"
 SHARE = "Share"
 # Reads the sources beside it, which are not there.
 NOT_HERE = "TestOptValuesCoversEveryOption"
+# Counts `__consumer_offsets` among the two topics that it waits for, and so may stop too early. It does with Apache Kafka, too.
+HASTY = "Test848RegexBrokerResolves"
 # A quarter of them need a broker; the rest are cheap. There were 133.
 AT_LEAST = 130
 
@@ -27,8 +29,10 @@ def expected_node(tmp_path_factory):
 
 
 def test_franz_go_s_own_tests(expected_node, tmp_path, report):
-    passed = run(expected_node, tmp_path, "-test.skip", f"{SHARE}|{NOT_HERE}")
+    passed = run(expected_node, tmp_path, "-test.skip", f"{SHARE}|{NOT_HERE}|{HASTY}")
     assert len(passed) >= AT_LEAST and {"TestGroupETL", "TestGroupSimple", "TestPing", "TestTxnEtl"} <= passed, passed
+    passed |= run(expected_node, tmp_path, "-test.run", HASTY, attempts=8)
+    assert HASTY in passed
     report(f"franz-go's own tests: {len(passed)} passed")
 
 
@@ -48,8 +52,8 @@ def test_those_of_share_groups(expected_node, tmp_path):
     } <= passed
 
 
-def run(node, home, *selection: str) -> set[str]:
-    """The names of those that passed. None may fail."""
+def run(node, home, *selection: str, attempts: int = 1) -> set[str]:
+    """The names of those that passed. None may fail in the last attempt."""
     environment = {
         "KGO_SEEDS": node.bootstrap,
         "KGO_TEST_RF": str(nodes.REPLICAS),
@@ -57,7 +61,10 @@ def run(node, home, *selection: str) -> set[str]:
         "KGO_LOG_LEVEL": "none",
     }
     command = [TESTS, "-test.v", "-test.timeout", "240s", *selection]
-    done = subprocess.run(command, env=os.environ | environment, cwd=home, capture_output=True, text=True, timeout=300)
+    for _ in range(attempts):
+        done = subprocess.run(command, env=os.environ | environment, cwd=home, capture_output=True, text=True, timeout=300)
+        if done.returncode == 0:
+            break
     assert done.returncode == 0, failures(done.stdout) + done.stderr[-2000:]
     return set(re.findall(r"^--- PASS: (\S+)", done.stdout, re.MULTILINE))
 

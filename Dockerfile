@@ -45,9 +45,11 @@ WORKDIR /src
 COPY . .
 
 FROM source AS build
-RUN cargo build --release --locked --bin ottla-broker --bin ottla-operator --bin ottla-tools && \
+# `release` builds sooner, and is larger.
+ARG PROFILE=dist
+RUN cargo build --profile $PROFILE --locked --bin ottla-broker --bin ottla-operator --bin ottla-tools && \
     for binary in ottla-broker ottla-operator ottla-tools; do \
-      tools/stage-image.sh /image/$binary target/release/$binary && cp LICENSE /image/$binary/; \
+      tools/stage-image.sh /image/$binary target/$PROFILE/$binary && cp LICENSE /image/$binary/; \
     done
 
 FROM scratch AS operator
@@ -69,8 +71,9 @@ EXPOSE 9092
 ENTRYPOINT ["/usr/bin/ottla-broker"]
 
 FROM build AS build-desk
+ARG PROFILE=dist
 RUN apt-get update && apt-get install -y --no-install-recommends busybox netcat-openbsd
-RUN tools/stage-desk.sh /image/ottla-desk target/release/ottla-broker && cp LICENSE /image/ottla-desk/
+RUN tools/stage-desk.sh /image/ottla-desk target/$PROFILE/ottla-broker && cp LICENSE /image/ottla-desk/
 
 FROM scratch AS desk
 COPY --from=build-desk /image/ottla-desk/ /

@@ -5,7 +5,7 @@
 # make bench  Apache Kafka and ours in turn, measured (BENCH=--quick: whether that works)
 # make lint   the part of it that runs nothing
 # make images the images, from the binaries that cargo builds
-# make release those as archives, with bills of materials and the manifest for krew (docs/releases.md)
+# make release smaller ones as archives, with bills of materials and the manifest for krew (docs/releases.md)
 # make clean  what the above leave in this directory
 
 TARGET  := $(or $(CARGO_TARGET_DIR),target)
@@ -41,7 +41,9 @@ images:
 	kind/engine.sh
 	tools/images.sh $(TARGET) $(VERSION)
 
-release: images
+release:
+	kind/engine.sh
+	OTTLA_PROFILE=dist tools/images.sh $(TARGET) $(VERSION) broker desk operator tools
 	tools/release.py $(VERSION) $(TARGET)/ottla-$(VERSION)
 
 clean:

@@ -2,12 +2,14 @@
 # images.sh TARGET VERSION [NAME...]: builds binaries with cargo and, from them, the images ottla-NAME:VERSION. Fails where one
 # is bigger than it may be. Names: broker, desk (the broker with a shell), operator, tools, verify (the load that proves); all where none is given.
 # Where cargo cannot build for Linux, or the desk's programs cannot be had, an image is built from source.
-# BUILT=1: the binaries are there.
+# BUILT=1: the binaries are there. OTTLA_PROFILE=dist: smaller ones for a release, which take longer to build.
 set -euo pipefail
 cd "$(dirname "$0")/.."
-target=$1 version=$2; shift 2
+target=$1 version=$2 profile=${OTTLA_PROFILE:-release}; shift 2
 names=("$@"); [ $# != 0 ] || names=(broker desk operator tools verify)
-limit_mb() { case $1 in broker) echo 34 ;; desk) echo 40 ;; operator) echo 32 ;; tools) echo 22 ;; verify) echo 20 ;; esac; }
+limit_mb() {
+  case $1-$profile in broker-dist) echo 25 ;; broker-*) echo 34 ;; desk-*) echo 40 ;; operator-*) echo 32 ;; tools-*) echo 22 ;; verify-*) echo 20 ;; esac
+}
 
 has_desk_programs() {
   { command -v busybox && command -v nc.openbsd; } >/dev/null ||
@@ -17,12 +19,12 @@ has_desk_programs() {
 staged=$(mktemp -d); trap 'rm -rf "$staged"' EXIT
 if [ "$(uname)" = Linux ] && command -v cargo >/dev/null; then
   binaries=("${names[@]/desk/broker}")
-  [ -n "${BUILT:-}" ] || cargo build --release --locked --target-dir "$target" "${binaries[@]/#/--bin=ottla-}"
+  [ -n "${BUILT:-}" ] || cargo build --profile "$profile" --locked --target-dir "$target" "${binaries[@]/#/--bin=ottla-}"
   for name in "${names[@]}"; do
     if [ "$name" != desk ]; then
-      tools/stage-image.sh "$staged/$name/ottla-$name" "$target/release/ottla-$name"
+      tools/stage-image.sh "$staged/$name/ottla-$name" "$target/$profile/ottla-$name"
     elif has_desk_programs; then
-      tools/stage-desk.sh "$staged/desk/ottla-desk" "$target/release/ottla-broker"
+      tools/stage-desk.sh "$staged/desk/ottla-desk" "$target/$profile/ottla-broker"
     fi
   done
 fi
@@ -33,7 +35,7 @@ for name in "${names[@]}"; do
     context=$staged/$name suffix=-local
     install -m 644 LICENSE "$context/"
   fi
-  docker build --quiet --file Dockerfile --target "$name$suffix" --tag "ottla-$name:$version" "$context" >/dev/null
+  docker build --quiet --build-arg "PROFILE=$profile" --file Dockerfile --target "$name$suffix" --tag "ottla-$name:$version" "$context" >/dev/null
   bytes=$(docker image inspect --format '{{.Size}}' "ottla-$name:$version")
   mb=$(( (bytes + 999999) / 1000000 ))
   echo "image ottla-$name:$version: $mb MB (at most $(limit_mb "$name"))"

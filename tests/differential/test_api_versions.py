@@ -1,31 +1,38 @@
-"""Whoever asks `kafka-broker-api-versions` sees the same of our broker as of Apache Kafka's: every API, in the same versions."""
+"""`kafka-broker-api-versions` prints the same for our broker as for Apache Kafka's: every API, in the same versions.
 
-import re
+Our broker takes the metrics of clients by itself. Apache Kafka gets a plugin for that."""
+
+import subprocess
 
 import apache
-import codec
+import nodes
 from cluster import each
 
-# `	Fetch(1): 4 to 18 [usable: 18],`
-API = re.compile(r"^\t(\w+\(\d+\)): (.*?),?$", re.MULTILINE)
-APIS = 77
-NOT_SERVED = "UNSUPPORTED"
-# Apache Kafka offers these only with a plugin.
-WITH_A_PLUGIN = {"GetTelemetrySubscriptions(71)", "PushTelemetry(72)"}
+APIS = 79
 
 
-def test_the_tool_shows_the_same_apis_and_versions(pair):
-    apaches, ours = each(shown, pair.nodes)
-    assert len(apaches) == APIS
-    assert len(ours) == len(pair.served) == APIS + len(WITH_A_PLUGIN)
-    assert apaches == {api: versions for api, versions in ours.items() if api not in WITH_A_PLUGIN}
+class WithTelemetry(nodes.Apache):
+    def __init__(self, home):
+        super().__init__(home, {"metric.reporters": "DropsTelemetry"})
+        self.classes = home / "classes"
+        source = apache.LOGGING.with_name("DropsTelemetry.java")
+        subprocess.run(["javac", "-J-XX:TieredStopAtLevel=1", "-cp", apache.class_path(), "-d", self.classes, source], check=True)
+
+    def command(self) -> list[str]:
+        return [f"{word}:{self.classes}" if word == apache.class_path() else word for word in super().command()]
 
 
-def test_those_that_need_a_plugin_have_all_their_versions(pair):
-    for api in (name.partition("(")[0] for name in WITH_A_PLUGIN):
-        assert list(pair.served[api]) == list(codec.request(api).versions)
+def test_the_tool_prints_the_same(tmp_path_factory):
+    apaches, ours = each(printed, [kind(tmp_path_factory.mktemp("node")) for kind in (WithTelemetry, nodes.Ottla)])
+    assert ours.splitlines() == apaches.splitlines()
+    assert ours.count("[usable: ") == APIS
 
 
-def shown(node) -> dict[str, str]:
-    printed = apache.tool("org.apache.kafka.tools.BrokerApiVersionsCommand", "--bootstrap-server", node.bootstrap)
-    return {api: versions for api, versions in API.findall(printed) if versions != NOT_SERVED}
+def printed(node: nodes.Node) -> str:
+    node.format("--standalone", "-t", nodes.CLUSTER_ID)
+    node.start()
+    try:
+        shown = apache.tool("org.apache.kafka.tools.BrokerApiVersionsCommand", "--bootstrap-server", node.bootstrap)
+    finally:
+        node.kill()
+    return shown.replace(node.bootstrap, "<address>")

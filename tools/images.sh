@@ -11,6 +11,13 @@ limit_mb() {
   case $1-$profile in broker-dist) echo 25 ;; broker-*) echo 34 ;; desk-*) echo 40 ;; operator-*) echo 32 ;; tools-*) echo 22 ;; verify-*) echo 20 ;; esac
 }
 
+build() { # NAME...
+  local name cargo=(cargo build --profile "$profile" --locked --target-dir "$target")
+  [ "$profile" = dist ] || { "${cargo[@]}" "${@/#/--bin=ottla-}"; return; }
+  # Built together, the broker would get the features that the operator wants of their libraries.
+  for name; do "${cargo[@]}" --package "ottla-$name"; done
+}
+
 has_desk_programs() {
   { command -v busybox && command -v nc.openbsd; } >/dev/null ||
     { [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null && kind/packages.sh busybox netcat-openbsd; }
@@ -19,7 +26,7 @@ has_desk_programs() {
 staged=$(mktemp -d); trap 'rm -rf "$staged"' EXIT
 if [ "$(uname)" = Linux ] && command -v cargo >/dev/null; then
   binaries=("${names[@]/desk/broker}")
-  [ -n "${BUILT:-}" ] || cargo build --profile "$profile" --locked --target-dir "$target" "${binaries[@]/#/--bin=ottla-}"
+  [ -n "${BUILT:-}" ] || build "${binaries[@]}"
   for name in "${names[@]}"; do
     if [ "$name" != desk ]; then
       tools/stage-image.sh "$staged/$name/ottla-$name" "$target/$profile/ottla-$name"

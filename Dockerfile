@@ -47,9 +47,10 @@ COPY . .
 FROM source AS build
 # `release` builds sooner, and is larger.
 ARG PROFILE=dist
-RUN for binary in ottla-broker ottla-operator ottla-tools; do \
-      cargo build --profile $PROFILE --locked --package $binary && \
-      tools/stage-image.sh /image/$binary target/$PROFILE/$binary && cp LICENSE /image/$binary/ || exit; \
+RUN cargo build --profile $PROFILE --locked --package ottla-broker && \
+    cargo build --profile $PROFILE --locked --bin ottla-operator --bin ottla-tools && \
+    for binary in ottla-broker ottla-operator ottla-tools; do \
+      tools/stage-image.sh /image/$binary target/$PROFILE/$binary && cp LICENSE /image/$binary/; \
     done
 
 FROM scratch AS operator

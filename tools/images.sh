@@ -14,8 +14,10 @@ limit_mb() {
 build() { # NAME...
   local name cargo=(cargo build --profile "$profile" --locked --target-dir "$target")
   [ "$profile" = dist ] || { "${cargo[@]}" "${@/#/--bin=ottla-}"; return; }
-  # Built together, the broker would get the features that the operator wants of their libraries.
-  for name; do "${cargo[@]}" --package "ottla-$name"; done
+  for name; do
+    # As part of the workspace, the broker would get the features that the operator wants of their libraries.
+    if [ "$name" = broker ]; then "${cargo[@]}" --package ottla-broker; else "${cargo[@]}" --bin "ottla-$name"; fi
+  done
 }
 
 has_desk_programs() {

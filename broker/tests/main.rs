@@ -38,6 +38,7 @@ mod node_links;
 mod pipelining;
 mod produce_fetch;
 mod quotas;
+mod requests_in_pieces;
 mod restart;
 mod share_groups;
 mod transactions;

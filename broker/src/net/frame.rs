@@ -135,9 +135,10 @@ impl FrameReader {
     /// no memory for what is not filled.
     async fn read(&mut self, stream: &mut Stream, until: usize, space: usize) -> io::Result<usize> {
         loop {
-            stream.readable().await?;
             let have = self.buffer.len();
-            let room = until.saturating_sub(have).max(SMALL);
+            let missing = until.saturating_sub(have);
+            stream.readable(missing).await?;
+            let room = missing.max(SMALL);
             self.buffer.reserve(space.saturating_sub(have).max(room));
             match stream.try_read(&mut (&mut self.buffer).limit(room)) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
@@ -213,7 +214,7 @@ impl LargeFrame {
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
                     tokio::select! {
-                        ready = stream.readable() => ready?,
+                        ready = stream.readable(self.length - self.filled()) => ready?,
                         () = self.stalled(budget) => {
                             return Err(FrameError::Stalled { arrived: self.filled(), length: self.length });
                         }

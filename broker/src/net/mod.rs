@@ -12,6 +12,7 @@ mod encryption;
 mod frame;
 mod limits;
 mod listener;
+mod low_water;
 mod read_ahead;
 mod service;
 mod slots;

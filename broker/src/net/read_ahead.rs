@@ -10,6 +10,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_util::io::poll_read_buf;
 
+use super::low_water::LowWater;
+
 /// The most that is read at once, in bytes.
 const PIECE: usize = 64 * 1024;
 /// What rustls asks for, in bytes.
@@ -22,15 +24,37 @@ pub(super) struct ReadAhead {
     unread: BytesMut,
     /// How many bytes the last read has brought. The next one is likely to bring as many.
     last: usize,
+    low_water: LowWater,
 }
 
 impl ReadAhead {
     pub(super) fn new(socket: TcpStream) -> Self {
-        Self { socket, unread: BytesMut::new(), last: 0 }
+        Self { socket, unread: BytesMut::new(), last: 0, low_water: LowWater::default() }
+    }
+
+    /// Lets the reader sleep until so much more plain text can be there. rustls must have none left. Returns
+    /// whether the reader has to poll again, which starts the timer of that sleep.
+    pub(super) fn expect(&mut self, missing: usize) -> bool {
+        let is_raised = self.low_water.raise(&self.socket, missing);
+        if is_raised {
+            self.last = self.last.max(missing);
+        }
+        is_raised
     }
 
     fn socket(self: Pin<&mut Self>) -> Pin<&mut TcpStream> {
         Pin::new(&mut self.get_mut().socket)
+    }
+
+    fn poll_ahead(&mut self, context: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        let read = if self.unread.is_empty() { self.poll_piece(context) } else { Poll::Ready(Ok(())) };
+        let length = self.unread.len().min(buffer.remaining());
+        buffer.put_slice(self.unread.get(..length).unwrap_or_default());
+        self.unread.advance(length);
+        if self.unread.is_empty() && (read.is_pending() || self.last < PIECE) {
+            self.unread = BytesMut::new();
+        }
+        read
     }
 
     fn poll_piece(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -47,21 +71,16 @@ impl AsyncRead for ReadAhead {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let this = self.get_mut();
+        let (this, before) = (self.get_mut(), buffer.filled().len());
+        ready!(this.low_water.poll_lowered(&this.socket, context))?;
         if this.unread.is_empty() && this.last < ASKED {
-            let before = buffer.remaining();
             ready!(Pin::new(&mut this.socket).poll_read(context, buffer))?;
-            this.last = before - buffer.remaining();
-            return Poll::Ready(Ok(()));
+            this.last = buffer.filled().len() - before;
+        } else {
+            ready!(this.poll_ahead(context, buffer))?;
         }
-        let read = if this.unread.is_empty() { this.poll_piece(context) } else { Poll::Ready(Ok(())) };
-        let length = this.unread.len().min(buffer.remaining());
-        buffer.put_slice(this.unread.get(..length).unwrap_or_default());
-        this.unread.advance(length);
-        if this.unread.is_empty() && (read.is_pending() || this.last < PIECE) {
-            this.unread = BytesMut::new();
-        }
-        read
+        this.low_water.pass(buffer.filled().get(before..).unwrap_or_default());
+        Poll::Ready(Ok(()))
     }
 }
 
@@ -93,17 +112,29 @@ impl AsyncWrite for ReadAhead {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use futures::FutureExt as _;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
+    use tokio::time::timeout;
 
     use super::*;
 
+    const PATIENCE: Duration = Duration::from_secs(30);
+
+    /// The server has read once and found nothing, as it has whenever it expects something.
+    async fn pair() -> (TcpStream, ReadAhead) {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut server = ReadAhead::new(listener.accept().await.unwrap().0);
+        assert!(server.read_u8().now_or_never().is_none());
+        (client, server)
+    }
+
     #[tokio::test]
     async fn bytes_come_in_their_order_and_an_idle_connection_keeps_no_memory() {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        let mut server = ReadAhead::new(listener.accept().await.unwrap().0);
+        let (mut client, mut server) = pair().await;
         for length in [10, 4096, 4096 + PIECE, 1_000_000] {
             let sent: Vec<u8> = (0..251).cycle().take(length).collect();
             let mut received = vec![0; length];
@@ -117,5 +148,31 @@ mod tests {
             assert!(server.read_u8().now_or_never().is_none());
             assert_eq!(server.unread.capacity(), 0);
         }
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_socket_is_silent_until_what_is_expected_is_there() {
+        let (mut client, mut server) = pair().await;
+        assert!(server.expect(5_000));
+        client.write_all(&[0; 4_999]).await.unwrap();
+        assert!(timeout(Duration::from_millis(100), server.socket.readable()).await.is_err());
+        client.write_all(&[0]).await.unwrap();
+        timeout(PATIENCE, server.socket.readable()).await.unwrap().unwrap();
+        server.read_exact(&mut [0; 5_000]).await.unwrap();
+        client.write_all(&[7]).await.unwrap();
+        assert_eq!(timeout(PATIENCE, server.read_u8()).await.unwrap().unwrap(), 7);
+        assert!(server.expect(5_000));
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test]
+    async fn a_client_that_holds_back_is_read_all_the_same_and_not_waited_for_again() {
+        let (mut client, mut server) = pair().await;
+        assert!(server.expect(5_000));
+        client.write_all(&[7]).await.unwrap();
+        assert_eq!(timeout(PATIENCE, server.read_u8()).await.unwrap().unwrap(), 7);
+        assert!(!server.expect(4_999));
+        assert!((0..1_000).any(|_| server.expect(4_999)));
     }
 }

@@ -38,13 +38,17 @@ impl Stream {
         Self::Tls(Box::new(stream))
     }
 
-    /// Returns when [`Self::try_read`] may have something.
-    pub(super) async fn readable(&mut self) -> io::Result<()> {
+    /// Returns when [`Self::try_read`] may have something. The reader can do nothing before `missing` bytes
+    /// have come, so this may wait for as many.
+    pub(super) async fn readable(&mut self, missing: usize) -> io::Result<()> {
         match self {
             Self::Plain(socket) => socket.readable().await,
             Self::Tls(stream) => {
-                let mut stream = Pin::new(&mut **stream);
-                poll_fn(|context| stream.as_mut().poll_fill_buf(context).map_ok(drop)).await.or_else(left)
+                let filled = poll_fn(|context| match poll_plain_text(stream, context) {
+                    Poll::Pending if stream.get_mut().0.expect(missing) => poll_plain_text(stream, context),
+                    filled => filled,
+                });
+                filled.await.or_else(left)
             }
         }
     }
@@ -55,7 +59,7 @@ impl Stream {
     /// `WouldBlock` when nothing is there.
     pub(super) fn try_read(&mut self, buffer: &mut impl BufMut) -> io::Result<usize> {
         let stream = match self {
-            Self::Plain(socket) => return socket.try_read_buf(buffer),
+            Self::Plain(socket) => return read_plain(socket, buffer),
             Self::Tls(stream) => &mut **stream,
         };
         // Whoever waits for more asks with a waker of its own.
@@ -112,6 +116,21 @@ impl Stream {
             }
         }
     }
+}
+
+fn poll_plain_text(stream: &mut TlsStream<ReadAhead>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+    Pin::new(stream).poll_fill_buf(context).map_ok(drop)
+}
+
+/// A read that does not fill the buffer has emptied the socket. Tokio is told so, which saves the system call
+/// that would find nothing.
+fn read_plain(socket: &TcpStream, buffer: &mut impl BufMut) -> io::Result<usize> {
+    let (room, mut read) = (buffer.chunk_mut().len(), 0);
+    let outcome = socket.try_io(Interest::READABLE, || {
+        read = socket.try_read_buf(buffer)?;
+        if (1..room).contains(&read) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(read) }
+    });
+    if read > 0 { Ok(read) } else { outcome }
 }
 
 /// Many clients leave without saying so in TLS. That is no failure.

@@ -19,6 +19,6 @@ mod retention;
 mod sasl;
 mod segments;
 mod telemetry;
-mod tls;
+pub mod tls;
 mod tokens;
 pub mod topic;

@@ -81,7 +81,7 @@ impl Keys {
     }
 
     /// A connection to it, of a client that shows this certificate.
-    async fn connect(
+    pub async fn connect(
         &self,
         node: &TestNode,
         shown: Option<(String, String)>,

@@ -1,0 +1,81 @@
+//! A request is answered as soon as its last byte is there, wherever packets and records of TLS are cut.
+
+use std::io::Write as _;
+use std::time::Duration;
+
+use ottla_wire::messages::MetadataRequest;
+use ottla_wire::messages::metadata_request::MetadataRequestTopic;
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio_rustls::client::TlsStream;
+
+use crate::common::PATIENCE;
+use crate::keys::tls::Keys;
+
+/// Long enough for the node to read what has come, and to fall asleep.
+const PAUSE: Duration = Duration::from_millis(5);
+
+/// A request of about so many bytes, with its length.
+fn frame(bytes: usize, correlation_id: i32) -> Vec<u8> {
+    let topic = |at| MetadataRequestTopic { name: Some(format!("{at:098}").into()), ..Default::default() };
+    let topics = Some((0..bytes / 100).map(topic).collect());
+    let request = MetadataRequest { topics, allow_auto_topic_creation: false, ..Default::default() };
+    let body = ottla_wire::encode_request(&request, 9, correlation_id, None).unwrap().into_bytes().unwrap();
+    [&i32::try_from(body.len()).unwrap().to_be_bytes()[..], &body].concat()
+}
+
+/// What goes over the wire, in records of at most so many bytes.
+fn encrypted(stream: &mut TlsStream<TcpStream>, frame: &[u8], record: usize) -> Vec<u8> {
+    let (session, mut wire) = (stream.get_mut().1, Vec::new());
+    let (first, rest) = frame.split_at(10);
+    for piece in [first].into_iter().chain(rest.chunks(record)) {
+        session.writer().write_all(piece).unwrap();
+        while session.wants_write() {
+            session.write_tls(&mut wire).unwrap();
+        }
+    }
+    wire
+}
+
+/// Pauses after the first few bytes, and before the last `held_back` ones.
+async fn trickle(socket: &mut TcpStream, wire: &[u8], held_back: usize) {
+    let (most, end) = wire.split_at(wire.len().saturating_sub(held_back));
+    let (first, middle) = most.split_at(most.len().min(40));
+    for piece in [first, middle, end] {
+        tokio::time::sleep(PAUSE).await;
+        socket.write_all(piece).await.unwrap();
+    }
+}
+
+async fn correlation_id(stream: &mut (impl AsyncRead + Unpin)) -> i32 {
+    let mut answer = vec![0; usize::try_from(stream.read_i32().await.unwrap()).unwrap()];
+    stream.read_exact(&mut answer).await.unwrap();
+    i32::from_be_bytes(*answer.first_chunk().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_is_answered_however_it_arrives() {
+    let keys = Keys::new();
+    // The system may fill a small buffer before the node has as much as it waits for.
+    for buffer in ["102400", "4096"] {
+        let node = keys.node(&[("socket.receive.buffer.bytes", buffer)]).await;
+        let mut tls = keys.connect(&node, None).await.unwrap();
+        let mut plain = TcpStream::connect(node.node.address("PLAINTEXT").unwrap()).await.unwrap();
+        tls.get_ref().0.set_nodelay(true).and(plain.set_nodelay(true)).unwrap();
+        for (record, held_back) in [(1_024, 1), (1_024, 3_000), (16_000, 1), (16_000, 3_000)] {
+            // A small one follows each of the others.
+            for (id, bytes) in (0..).zip([12_000, 0, 40_000, 0, 120_000, 0]) {
+                let frame = frame(bytes, id);
+                let wire = encrypted(&mut tls, &frame, record);
+                let answers = async {
+                    trickle(tls.get_mut().0, &wire, held_back).await;
+                    trickle(&mut plain, &frame, held_back).await;
+                    [correlation_id(&mut tls).await, correlation_id(&mut plain).await]
+                };
+                let answers = tokio::time::timeout(PATIENCE, answers).await.ok();
+                assert_eq!(answers, Some([id; 2]), "{bytes} bytes, {record}, {held_back}, {buffer}");
+            }
+        }
+        node.stop().await;
+    }
+}

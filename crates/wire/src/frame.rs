@@ -36,7 +36,7 @@ pub fn encode_request<R: Request>(
         client_id,
         ..Default::default()
     };
-    let mut e = Encoder::new();
+    let mut e = Encoder::for_message();
     header.encode(&mut e, R::KEY.request_header_version(version))?;
     request.encode(&mut e, version)?;
     Ok(e.finish())
@@ -49,7 +49,7 @@ pub fn encode_response<M: Message>(
     version: i16,
     correlation_id: i32,
 ) -> Result<Parts, EncodeError> {
-    let mut e = Encoder::new();
+    let mut e = Encoder::for_message();
     let header = ResponseHeader { correlation_id, ..Default::default() };
     header.encode(&mut e, key.response_header_version(version))?;
     response.encode(&mut e, version)?;

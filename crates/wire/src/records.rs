@@ -69,7 +69,7 @@ pub fn encode_value<M: Message>(value: &M, version: i16) -> Result<Bytes, Encode
 }
 
 fn prefixed<M: Message>(message: &M, prefix: i16, version: i16) -> Result<Bytes, EncodeError> {
-    let mut e = Encoder::new();
+    let mut e = Encoder::for_message();
     e.i16(prefix);
     message.encode(&mut e, version)?;
     let region = EncodeError { message: M::NAME, version, fault: EncodeFault::Region };

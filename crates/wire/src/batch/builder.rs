@@ -8,6 +8,9 @@ use super::{
 use bytes::{BufMut, Bytes, BytesMut};
 use bytestring::ByteString;
 
+/// The lengths and deltas of a record take no more, in bytes.
+const RECORD_OVERHEAD: usize = 36;
+
 /// A record to be put into a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
@@ -124,6 +127,7 @@ impl BatchBuilder {
 
         let out = &mut self.scratch;
         out.clear();
+        out.reserve(RECORD_OVERHEAD + key.map_or(0, <[u8]>::len) + value.map_or(0, <[u8]>::len));
         out.put_u8(0);
         write_varlong(out, timestamp.wrapping_sub(self.header.base_timestamp));
         write_varint(out, offset_delta);
@@ -134,6 +138,7 @@ impl BatchBuilder {
             put_nullable(out, Some(name.as_bytes()));
             put_nullable(out, value.as_deref());
         }
+        self.body.reserve(RECORD_OVERHEAD + self.scratch.len());
         put_len(&mut self.body, self.scratch.len());
         self.body.put_slice(&self.scratch);
     }

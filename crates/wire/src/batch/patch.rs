@@ -2,6 +2,9 @@
 //!
 //! Base offset and leader epoch lie outside the checksum; timestamp type and max timestamp lie inside.
 
+use std::iter::successors;
+use std::sync::LazyLock;
+
 use super::{BatchError, BatchHeader, HEADER_LEN, TimestampType};
 use crc_fast::{CrcAlgorithm, checksum};
 
@@ -81,16 +84,13 @@ impl BatchHeader {
 
 /// A CRC32C times x to the power of the bits in `bytes`. `crc_fast::checksum_combine` does the same by
 /// squaring matrices, which takes longer than the append of a small batch.
-fn shifted(mut crc: u32, mut bytes: usize) -> u32 {
-    // The highest bit stands for 1, so this is x to the power of 8.
-    let mut power = 1 << 23;
-    while bytes > 0 {
-        if bytes & 1 == 1 {
-            crc = product(crc, power);
-        }
-        (power, bytes) = (product(power, power), bytes >> 1);
-    }
-    crc
+fn shifted(crc: u32, bytes: usize) -> u32 {
+    /// For 1, 2, 4 … bytes. The highest bit stands for 1, so the first is x to the power of 8.
+    static POWERS: LazyLock<Vec<u32>> = LazyLock::new(|| {
+        successors(Some(1 << 23), |power| Some(product(*power, *power))).take(usize::BITS as usize).collect()
+    });
+    let bits = successors(Some(bytes), |rest| Some(rest >> 1)).take_while(|rest| *rest > 0);
+    bits.zip(&*POWERS).filter(|(rest, _)| rest & 1 == 1).fold(crc, |crc, (_, power)| product(crc, *power))
 }
 
 /// The product of two polynomials, modulo Castagnoli's.

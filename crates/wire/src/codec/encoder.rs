@@ -11,6 +11,9 @@ use crate::types::Uuid;
 /// Byte fields of at least this size become a part of their own instead of being copied.
 const OWN_PART_FROM: usize = 4 * 1024;
 
+/// The answer to a produce of one partition is no larger, in bytes.
+const SMALL_MESSAGE: usize = 128;
+
 /// The longest string there can be, in bytes. It holds even where the length is written as a varint.
 pub(super) const MAX_STRING_LEN: usize = 0x7fff;
 
@@ -35,6 +38,11 @@ impl Encoder {
     /// An empty encoder.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// An empty encoder for a whole message. A small one fits without growing step by step.
+    pub(crate) fn for_message() -> Self {
+        Self { done: Parts::default(), buffer: BytesMut::with_capacity(SMALL_MESSAGE) }
     }
 
     /// How many bytes were written so far.

@@ -40,11 +40,7 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
         })
     })?;
     let restarting = members.measured("their restart at a fixed pace", |members| {
-        (0..MEMBERS).try_for_each(|at| {
-            members.leave(at)?;
-            members.join(&group, MEMBERS + at);
-            members.run_for(RESTART_PACE)
-        })
+        members.replace_all(&group, |members| members.run_for(RESTART_PACE))
     })?;
     (MEMBERS..2 * MEMBERS).try_for_each(|at| members.leave(at))?;
     Ok([growing, restarting].concat())
@@ -58,11 +54,7 @@ pub(super) fn rolling_restart(target: &Target) -> anyhow::Result<Figures> {
     (0..MEMBERS).for_each(|at| members.join(&group, at));
     members.until_shared()?;
     members.measured(&format!("rolling restart of {MEMBERS} members"), |members| {
-        (0..MEMBERS).try_for_each(|at| {
-            members.leave(at)?;
-            members.join(&group, MEMBERS + at);
-            members.until_shared()
-        })
+        members.replace_all(&group, Members::until_shared)
     })
 }
 
@@ -142,6 +134,15 @@ impl Members {
         self.unread_since.extend(member.partitions.iter().map(|partition| (*partition, Instant::now())));
         let request = request(&Member { epoch: -1, has_told: true, ..member }, at, self.topic);
         insist(&mut self.connection, &request, 1, |it| it.error_code).map(drop)
+    }
+
+    /// Each member leaves and a new one joins. Then `pause` says when the next one does.
+    fn replace_all(&mut self, group: &Str, pause: fn(&mut Self) -> anyhow::Result<()>) -> anyhow::Result<()> {
+        (0..MEMBERS).try_for_each(|at| {
+            self.leave(at)?;
+            self.join(group, MEMBERS + at);
+            pause(self)
+        })
     }
 
     fn until_shared(&mut self) -> anyhow::Result<()> {

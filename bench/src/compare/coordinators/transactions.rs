@@ -28,9 +28,11 @@ pub(super) fn all(target: &Target) -> anyhow::Result<Figures> {
     for (ms, partitions) in [(10, 1), (10, 16), (100, 1), (100, 16)] {
         let (every, name) = (Duration::from_millis(ms), format!("{ms} ms, {partitions} partitions"));
         figures.push((format!("transactions a second: {name}"), most(target, every, partitions)?));
-        let (p99, cpu) = steady(target, every, partitions)?;
+        let (reads, cpu) = steady(target, every, partitions)?;
+        let last_write = |due: Duration| last_write_due(due, every);
         figures.extend([
-            (format!("... at 20 MB/s, p99 ms to a reader: {name}"), p99),
+            (format!("... at 20 MB/s, p99 ms to a reader: {name}"), p99_ms(&reads, |due| due)?),
+            (format!("... of these, after the last write: {name}"), p99_ms(&reads, last_write)?),
             (format!("... CPU-s/GiB: {name}"), cpu),
         ]);
     }
@@ -68,9 +70,9 @@ fn most(target: &Target, every: Duration, partitions: i32) -> anyhow::Result<f64
     Ok(f64::from(counts.into_iter().sum::<u32>()) / seconds)
 }
 
-/// One producer at a fixed rate, and a reader of what is committed. Returns the p99 from when a record was
-/// due until it was read, in ms, and the broker's CPU-seconds for a GiB.
-fn steady(target: &Target, every: Duration, partitions: i32) -> anyhow::Result<(f64, f64)> {
+/// One producer at a fixed rate, and a reader of what is committed. Returns each batch that was read, and the
+/// broker's CPU-seconds for a GiB.
+fn steady(target: &Target, every: Duration, partitions: i32) -> anyhow::Result<(Vec<Read>, f64)> {
     let mut producer = Producer::new(target, "steady".to_owned(), partitions)?;
     let mut reader = Reader::new(target, partitions)?;
     let writes = u32::try_from(target.time.as_millis() / WRITE_EVERY.as_millis())?;
@@ -88,12 +90,29 @@ fn steady(target: &Target, every: Duration, partitions: i32) -> anyhow::Result<(
     };
     let batches = usize::try_from(writes)? * usize::try_from(partitions)?;
     let mut read = || reader.read(batches, began);
-    let both: Vec<&mut (dyn FnMut() -> anyhow::Result<Vec<f64>> + Send)> = vec![&mut write, &mut read];
+    let both: Vec<&mut (dyn FnMut() -> anyhow::Result<Vec<Read>> + Send)> = vec![&mut write, &mut read];
     let (results, _, cpu) = target.together(both, |client| client())?;
-    let mut latencies = results.concat();
-    latencies.sort_by(f64::total_cmp);
-    let p99 = latencies.get(latencies.len() * 99 / 100).context("nothing was read")?;
-    Ok((*p99, cpu * GIB / (batches as f64 * records as f64 * 1_024.0)))
+    Ok((results.concat(), cpu * GIB / (batches as f64 * records as f64 * 1_024.0)))
+}
+
+/// When a batch was due and when it was read, both since the load began.
+#[derive(Clone, Copy)]
+struct Read {
+    due: Duration,
+    at: Duration,
+}
+
+/// `since` says from when a batch counts that was due at a time.
+fn p99_ms(reads: &[Read], since: impl Fn(Duration) -> Duration) -> anyhow::Result<f64> {
+    let mut latencies: Vec<_> = reads.iter().map(|read| read.at.saturating_sub(since(read.due))).collect();
+    latencies.sort();
+    Ok(latencies.get(latencies.len() * 99 / 100).context("nothing was read")?.as_secs_f64() * 1e3)
+}
+
+/// When the last write of the same transaction is due. No broker can show a record before that.
+fn last_write_due(due: Duration, every: Duration) -> Duration {
+    let into_transaction = Duration::from_nanos_u128(due.as_nanos() % every.as_nanos());
+    due - into_transaction + every - WRITE_EVERY
 }
 
 fn init(connection: &mut Connection, id: &Str) -> anyhow::Result<(i64, i16)> {
@@ -173,17 +192,17 @@ impl Reader {
         Ok(Self { connection, positions: ends.into_iter().map(|end| end.offset).collect() })
     }
 
-    /// The latencies of so many batches, in ms.
-    fn read(&mut self, count: usize, began: Instant) -> anyhow::Result<Vec<f64>> {
-        let mut latencies = Vec::with_capacity(count);
-        while latencies.len() < count {
+    /// Reads so many batches.
+    fn read(&mut self, count: usize, began: Instant) -> anyhow::Result<Vec<Read>> {
+        let mut reads = Vec::with_capacity(count);
+        while reads.len() < count {
             anyhow::ensure!(
                 began.elapsed() < super::PATIENCE * 2,
                 "{} of {count} batches were read",
-                latencies.len()
+                reads.len()
             );
             let response = self.connection.call(&self.request(), 12)?;
-            let now = began.elapsed().as_secs_f64() * 1e3;
+            let at = began.elapsed();
             for partition in response.responses.into_iter().flat_map(|topic| topic.partitions) {
                 anyhow::ensure!(partition.error_code == 0, "fetch: error code {}", partition.error_code);
                 let position = self
@@ -197,12 +216,12 @@ impl Reader {
                         let value =
                             batch.records()?.next().context("an empty batch")??.value.unwrap_or_default();
                         let due = u64::from_be_bytes(*value.first_chunk().context("a foreign record")?);
-                        latencies.push(now - due as f64 / 1e3);
+                        reads.push(Read { due: Duration::from_micros(due), at });
                     }
                 }
             }
         }
-        Ok(latencies)
+        Ok(reads)
     }
 
     fn request(&self) -> FetchRequest {
@@ -225,5 +244,18 @@ impl Reader {
             topics: vec![topic],
             ..Default::default()
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_waits_for_the_last_write_of_its_own_transaction() {
+        let last =
+            |due, every| last_write_due(Duration::from_millis(due), Duration::from_millis(every)).as_millis();
+        assert_eq!([0, 10, 90, 100, 190].map(|due| last(due, 100)), [90, 90, 90, 190, 190]);
+        assert_eq!([0, 10, 90].map(|due| last(due, 10)), [0, 10, 90]);
     }
 }

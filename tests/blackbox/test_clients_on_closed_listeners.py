@@ -10,9 +10,9 @@ import subprocess
 from contextlib import ExitStack, suppress
 from pathlib import Path
 
+import franz_go
 import pytest
 import test_connect
-import test_franz_go
 import wordcount
 from aiokafka import AIOKafkaConsumer, AIOKafkaProducer
 from aiokafka.helpers import create_ssl_context
@@ -22,8 +22,7 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from kafka import KafkaConsumer
 
-WITH_GO = pytest.mark.skipif(not test_franz_go.TESTS.exists(), reason="tests/setup.sh found no Go")
-SARAMA = pytest.param([PEERS / "go-clients/go-clients", "sarama"], id="Sarama", marks=WITH_GO)
+SARAMA = pytest.param([PEERS / "go-clients/go-clients", "sarama"], id="Sarama", marks=franz_go.WITH_GO)
 KAFKAJS = pytest.param(["node", Path(__file__).parent.parent / "kafkajs/round-trip.js"], id="kafkajs")
 
 
@@ -75,7 +74,7 @@ def test_python_clients(closed, protocol, name):
     consumer.close()
 
 
-@WITH_GO
+@franz_go.WITH_GO
 def test_franz_go_s_own_tests(closed, protocol, tmp_path):
     environment = {
         "KGO_SEEDS": closed.addresses[protocol], "KGO_TEST_RF": "1", "KGO_TEST_RECORDS": "2000", "KGO_LOG_LEVEL": "none",
@@ -86,11 +85,9 @@ def test_franz_go_s_own_tests(closed, protocol, tmp_path):
         environment |= {"KGO_TEST_SCRAM": f"{USER}:{PASSWORD}:512", "KGO_TEST_SCRAM_SEEDS": closed.addresses["SASL_PLAINTEXT"]}
         # Its other tests know no SASL, and these know no TLS.
         tests = {"TestSCRAMAuth", "TestSCRAMAuthBadCredentials"}
-    command = [test_franz_go.TESTS, "-test.v", "-test.run", f"^({'|'.join(tests)})$"]
+    command = [franz_go.TESTS, "-test.v", "-test.run", f"^({'|'.join(tests)})$"]
     done = subprocess.run(command, env=os.environ | environment, cwd=tmp_path, capture_output=True, text=True, timeout=240)
-    assert set(re.findall(r"^--- PASS: (\S+)", done.stdout, re.MULTILINE)) == tests, (
-        test_franz_go.failures(done.stdout) + done.stderr
-    )
+    assert set(re.findall(r"^--- PASS: (\S+)", done.stdout, re.MULTILINE)) == tests, franz_go.failures(done.stdout) + done.stderr
 
 
 def test_connect_copies_a_file(closed, protocol, name, tmp_path):

@@ -1,24 +1,28 @@
-"""Java's share consumers work while brokers and one of them are killed. Nothing is lost, and nothing comes back once its acknowledgement was answered."""
+"""Share consumers work while brokers and one of them are killed. Nothing is lost, and nothing comes back once its acknowledgement was answered."""
 
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
 import faults
+import franz_go
 import groups
 import pytest
 import sharing
 from conftest import CHOSEN
+from programs import Program
 from readers import Load
 from sharing import EARLIEST, Member
 
 TOPIC, GROUP, PARTITIONS = "jobs", "workers", 3
 STATE = "__share_group_state"
+# At the limit a record would be given up, rightly, before anybody has seen it.
+PATIENT = EARLIEST | {"share.delivery.count.limit": "10", "share.record.lock.duration.ms": "15000"}
 
 
 def shared_under(cluster, home, report, name: str, modes: list[str], trouble) -> None:
     bootstrap = cluster.bootstrap
     cluster.create_spread(TOPIC, PARTITIONS)
-    # At the limit a record would be given up, rightly, before anybody has seen it.
-    groups.configure(bootstrap, GROUP, EARLIEST | {"share.delivery.count.limit": "10", "share.record.lock.duration.ms": "15000"})
+    groups.configure(bootstrap, GROUP, PATIENT)
     load = Load(bootstrap, TOPIC, PARTITIONS, rate=100)
     with ExitStack() as stack:
         stack.callback(setattr, load, "goes_on", False)
@@ -59,3 +63,50 @@ def test_each_broker_and_a_member_are_killed_and_leaders_move(cluster, tmp_path,
         members[-1].kill()
 
     shared_under(cluster, tmp_path, report, f"{kind}: each broker and a member killed", ["sync", "auto", "async"], trouble)
+
+
+@pytest.mark.long
+def test_the_console_prints_every_record_while_each_broker_is_killed(cluster, tmp_path, report, kind):
+    bootstrap = cluster.bootstrap
+    cluster.create_spread(TOPIC, PARTITIONS)
+    groups.configure(bootstrap, GROUP, PATIENT)
+    arguments = ["--bootstrap-server", bootstrap, "--topic", TOPIC, "--group", GROUP, "--command-config"]
+    console = Program(tmp_path, "org.apache.kafka.tools.consumer.ConsoleShareConsumer", {}, arguments=arguments)
+
+    def printed() -> list[int]:
+        return [int(line) for line in console.log.read_text().splitlines() if line.isdigit()]
+
+    load = Load(bootstrap, TOPIC, PARTITIONS, rate=100, singly=True)
+    with console, ExitStack() as stack:
+        stack.callback(setattr, load, "goes_on", False)
+        for id in faults.active_last(cluster, cluster.brokers):
+            console.until("later record", lambda written=load.count: max(printed(), default=0) > written)
+            faults.kill_each(cluster, TOPIC, [id])
+            cluster.until_whole(STATE)
+        count = load.end()
+        groups.until_finished(bootstrap, GROUP, TOPIC, PARTITIONS)
+    assert set(printed()) == set(range(count))
+    report(f"{kind}: the console printed {count} records, {len(printed()) - count} of them again")
+
+
+@pytest.mark.long
+@pytest.mark.timeout(1800)
+@franz_go.WITH_GO
+def test_franz_go_s_chain_outlasts_each_broker_and_its_other_tests_pass_afterwards(cluster, tmp_path):
+    def run(tests: str, records: int) -> set[str]:
+        return franz_go.run(cluster.bootstrap, tmp_path, "-test.run", tests, replicas=cluster.replication, records=records)
+
+    def is_under_way() -> bool:
+        return any(groups.lags(cluster.bootstrap, group) for group in groups.kinds(cluster.bootstrap).keys() - earlier)
+
+    franz_go.load_coordinators(cluster.bootstrap)
+    with ThreadPoolExecutor(1) as beside:
+        for id in faults.active_last(cluster, cluster.brokers):
+            earlier = set(groups.kinds(cluster.bootstrap))
+            chain = beside.submit(run, "TestShareGroupETL", 300_000)
+            cluster.until("a group of the chain reads", lambda chain=chain: chain.done() or is_under_way())
+            assert not chain.done(), f"ended before the kill: {chain.result()}"
+            faults.kill_each(cluster, STATE, [id])
+            assert "TestShareGroupETL" in chain.result()
+    franz_go.load_coordinators(cluster.bootstrap)
+    assert run(franz_go.SHARE, 50_000) >= franz_go.OF_SHARE_GROUPS

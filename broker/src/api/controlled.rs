@@ -3,6 +3,7 @@
 //! those that also have a row in [`dispatch`](super::dispatch).
 
 use std::future::Future;
+use std::pin::pin;
 
 use futures::future::BoxFuture;
 use ottla_wire::messages::{
@@ -263,7 +264,7 @@ fn decide_one<R: ControllerApi>(
 ) -> Result<Deciding<'_>, Refusal> {
     let request = call.decode::<R>(body)?;
     Ok(Box::pin(async move {
-        let (mut response, spent) = timed(R::decide(node, &call.context, request)).await;
+        let (mut response, spent) = timed(pin!(R::decide(node, &call.context, request))).await;
         let pause = call.context.throttle_time(&node.quotas, spent);
         if let Some(time) = R::throttle_time(&mut response) {
             *time = pause.max(*time);

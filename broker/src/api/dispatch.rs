@@ -1,5 +1,6 @@
 //! The table of the APIs that brokers serve. An API that is not in it is not advertised.
 
+use std::pin::pin;
 use std::sync::Arc;
 
 use ottla_wire::{ApiKey, Decoder, messages};
@@ -36,9 +37,9 @@ macro_rules! apis {
                 $(ApiKey::$api => {
                     let request = call.decode::<messages::$request>(body)?;
                     Ok(Box::pin(async move {
-                        let handled = timed(super::$module::handle(&broker, &call.context, request));
                         #[allow(unused_mut, reason = "without the field it is sent as it is")]
-                        let (mut response, spent) = handled.await;
+                        let (mut response, spent) =
+                            timed(pin!(super::$module::handle(&broker, &call.context, request))).await;
                         throttled!(call, broker, response, spent, $($how)?);
                         call.encode(&response).map(Answer::Now)
                     }))

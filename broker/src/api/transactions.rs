@@ -65,7 +65,8 @@ async fn refused_only_as_leader<T>(
         answer @ (Ok(_) | Err(NotCoordinator | CoordinatorNotAvailable | CoordinatorLoadInProgress)) => {
             answer
         }
-        Err(refusal) => broker.witnesses.confirm(log).await.and(Err(refusal)),
+        // Boxed, so that other requests do not carry its memory.
+        Err(refusal) => Box::pin(broker.witnesses.confirm(log)).await.and(Err(refusal)),
     }
 }
 
@@ -88,7 +89,8 @@ async fn ask<T: Send + 'static>(
 
 /// An id that no producer has had.
 pub(super) async fn fresh_producer_id(broker: &Broker) -> Result<i64, ErrorCode> {
-    broker.producer_ids.next().await.map(|id| id.0).map_err(|error| {
+    // Boxed, so that the requests which need no id do not carry the memory of a call to the controller.
+    Box::pin(broker.producer_ids.next()).await.map(|id| id.0).map_err(|error| {
         warn!(%error, "no producer ids from the controller");
         ErrorCode::CoordinatorLoadInProgress
     })

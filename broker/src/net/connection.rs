@@ -1,6 +1,7 @@
 //! One connection: it reads requests, and sends the responses in the same order.
 
 use std::collections::VecDeque;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -190,8 +191,9 @@ impl<S: Service> Connection<S> {
 
     async fn run(&mut self) -> Result<(), End> {
         let stopping = self.service.resources().stopping.clone();
-        let idle = tokio::time::sleep(self.options.patience(&self.peer));
-        tokio::pin!(idle);
+        // Made once: all connections wait in one list for it.
+        let mut stopped = pin!(stopping.cancelled());
+        let mut idle = pin!(tokio::time::sleep(self.options.patience(&self.peer)));
         loop {
             let quiet = self.handling.is_none() && self.answers.is_empty();
             let muted = self.peer.mute.until();
@@ -206,7 +208,7 @@ impl<S: Service> Connection<S> {
                     self.handling = None;
                     self.answers.push(answer?);
                 }
-                () = stopping.cancelled(), if quiet => return Ok(()),
+                () = &mut stopped, if quiet => return Ok(()),
                 () = until(muted), if muted.is_some() => {}
                 frame = self.reader.next(&mut self.stream), if may_read => match frame? {
                     None => return Ok(()),
@@ -240,7 +242,8 @@ impl<S: Service> Connection<S> {
             self.reader.limit(self.options.longest_request(&self.peer));
         }
         let Self { writer, stream, handling, answers, .. } = self;
-        let mut write = std::pin::pin!(timed(writer.write(stream, parts, answers.memory)));
+        let write = pin!(writer.write(stream, parts, answers.memory));
+        let mut write = pin!(timed(write));
         let spent = loop {
             tokio::select! {
                 biased;

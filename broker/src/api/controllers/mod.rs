@@ -8,6 +8,7 @@ mod among_nodes;
 mod envelope;
 
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
@@ -179,9 +180,9 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, 
             let request: DescribeConfigsRequest = call.decode(body)?;
             Ok(Box::pin(async move {
                 let image = node.controller.image();
-                let answered =
-                    timed(async { describe_configs::answer(&node, &image, &call.context, request) });
-                let (mut response, spent) = answered.await;
+                let (mut response, spent) =
+                    timed(pin!(async { describe_configs::answer(&node, &image, &call.context, request) }))
+                        .await;
                 response.throttle_time_ms = call.context.throttle_time(&node.quotas, spent);
                 call.encode(&response).map(Answer::Now)
             }))
@@ -189,8 +190,8 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, 
         ApiKey::DescribeAcls => {
             let request: DescribeAclsRequest = call.decode(body)?;
             Ok(Box::pin(async move {
-                let answered = timed(async { describe_acls::answer(&node, &call.context, request) });
-                let (mut response, spent) = answered.await;
+                let (mut response, spent) =
+                    timed(pin!(async { describe_acls::answer(&node, &call.context, request) })).await;
                 response.throttle_time_ms = call.context.throttle_time(&node.quotas, spent);
                 call.encode(&response).map(Answer::Now)
             }))
@@ -198,8 +199,8 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, 
         ApiKey::DescribeCluster => {
             let request: DescribeClusterRequest = call.decode(body)?;
             Ok(Box::pin(async move {
-                let answered = timed(describe_cluster::controllers(&node, &call.context, request));
-                let (mut response, spent) = answered.await;
+                let (mut response, spent) =
+                    timed(pin!(describe_cluster::controllers(&node, &call.context, request))).await;
                 response.throttle_time_ms = call.context.throttle_time(&node.quotas, spent);
                 call.encode(&response).map(Answer::Now)
             }))

@@ -6,6 +6,7 @@ pub(crate) mod reading;
 pub(crate) mod replica;
 
 use std::collections::HashMap;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -60,7 +61,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
         let find = |key: &PartitionKey| reading::find(broker, context, &image, key, true);
         asked_again = replica::note(find, &wanted, *replica, broker.partitions.context().now());
     }
-    let (reading, spent) = timed(poll(broker, context, &wanted, &limits, deadline, gathering)).await;
+    let (reading, spent) = timed(pin!(poll(broker, context, &wanted, &limits, deadline, gathering))).await;
     if let Some(throttle_time_ms) = throttle(broker, context, &limits, &reading, spent) {
         // Nothing is sent, and the session stays as it was. The client asks again after the pause.
         return FetchResponse { session_id: session.id(), throttle_time_ms, ..Default::default() };

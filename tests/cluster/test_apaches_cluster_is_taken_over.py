@@ -1,7 +1,7 @@
 """Three nodes of Apache Kafka with its default features are replaced by ours, one by one in the same directories, and then by Apache's again.
 
 Meanwhile idempotent and transactional producers write, and groups of all four kinds read. What the groups read, and what is written in
-transactions, is there exactly once. The load beside it has several batches on their way, and `faults.load` says when it may double one."""
+transactions or by Java's producer, is there exactly once. `faults.load` says when librdkafka may double a record of the load beside it."""
 
 from contextlib import ExitStack
 
@@ -11,10 +11,12 @@ import groups
 import pytest
 import readers
 import sharing
+import transactions
 import verify
 from cluster import Cluster, combined
 from counting import PARTITIONS, Counting
 from nodes import Apache, Ottla
+from programs import Program
 from readers import CLASSIC, CONSUMER, Load, Reader
 from sharing import EARLIEST, Member
 from wordcount import EXACTLY_ONCE, INPUT, OUTPUT, STREAMS, Tally, WordCount
@@ -26,8 +28,27 @@ FEATURES = {
 }  # fmt: skip
 KINDS = {"classic": "classic", "consumer": "consumer", "share": "share", "streams": "streams"}
 RESTING, COUNT = "resting", 12
+NUMBERS = "numbers"
 # The bound is five times the aim: the machine is shared with five JVMs.
 AIM_SECONDS = 5
+
+
+class JavaProducer(Program):
+    """Writes numbers, with several batches on their way."""
+
+    def __init__(self, home, bootstrap: str):
+        arguments = ["--bootstrap-server", bootstrap, "--topic", NUMBERS, "--throughput", "500", "--repeating-keys", "24"]
+        settings = {"retries": "2147483647", "enable.idempotence": "true", "linger.ms": "0"}
+        super().__init__(home, "org.apache.kafka.tools.VerifiableProducer", settings, arguments=[*arguments, "--command-config"])
+        self.bootstrap = bootstrap
+
+    def judged(self) -> str:
+        """After its end."""
+        said = self.log.read_text()
+        count = said.count('"producer_send_success"')
+        assert count and '"producer_send_error"' not in said, self.tail()
+        assert sorted(map(int, transactions.read(self.bootstrap, NUMBERS, PARTITIONS))) == list(range(count))
+        return f"Java wrote {count} records, each once"
 
 
 class Work:
@@ -110,11 +131,12 @@ def standing(cluster: Cluster, asked: int) -> dict:
 def test_node_by_node_and_back(tmp_path, report):
     cluster = Cluster(tmp_path, combined(Apache, Apache, Apache), elr=None).start()
     leave_groups_at_rest(cluster)
+    cluster.create_spread(NUMBERS, PARTITIONS)
     with ExitStack() as stack:
-        work = Work(cluster, tmp_path, stack)
+        work, java = Work(cluster, tmp_path, stack), JavaProducer(tmp_path, cluster.bootstrap)
         work.goes_on()
         assert groups.kinds(cluster.bootstrap).items() >= KINDS.items()
-        with faults.load(cluster, tmp_path, report, "Apache's cluster taken over and given back", rate=200) as load:
+        with java, faults.load(cluster, tmp_path, report, "Apache's cluster taken over and given back", rate=200) as load:
             before = standing(cluster, 1)
             assert before["features"].items() >= FEATURES.items()
             assert before["offsets"] == ({(RESTING, 0): COUNT}, {(RESTING, 0): COUNT // 2})
@@ -125,6 +147,6 @@ def test_node_by_node_and_back(tmp_path, report):
                         cluster.until_whole(topic)
                     work.goes_on()
                     assert standing(cluster, id) == before, f"node {id} as {kind.__name__}"
-        report(f"meanwhile {work.judged()}")
+        report(f"meanwhile {work.judged()}; {java.judged()}")
     assert sharing.take(cluster.bootstrap, "has-shared", RESTING, COUNT // 2) == [(offset, 2) for offset in range(1, COUNT, 2)]
     assert verify.longest_gap(load.summary) <= 5 * AIM_SECONDS

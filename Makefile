@@ -1,4 +1,4 @@
-# make up     a Kubernetes cluster (kind) with the operator, a Kafka cluster and a topic in it
+# make up     a Kubernetes cluster (kind) with the operator, a Kafka cluster and a topic in it (OTTLA_PROFILE=release: to measure it)
 # make down   removes it
 # make run    one broker without Kubernetes, on port 9092, data in ./data
 # make test   everything that CI runs
@@ -15,7 +15,7 @@ VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 
 up:
 	kind/engine.sh
-	tools/images.sh $(TARGET) $(VERSION) broker operator
+	OTTLA_PROFILE=$(or $(OTTLA_PROFILE),quick) tools/images.sh $(TARGET) $(VERSION) broker operator
 	VERSION=$(VERSION) kind/up.sh ottla kind/cluster.yaml
 	kind/demo.sh ottla
 

@@ -2,13 +2,13 @@
 # images.sh TARGET VERSION [NAME...]: builds binaries with cargo and, from them, the images ottla-NAME:VERSION. Fails where one
 # is bigger than it may be. Names: broker, desk (the broker with a shell), operator, tools, verify (the load that proves); all where none is given.
 # Where cargo cannot build for Linux, or the desk's programs cannot be had, an image is built from source.
-# BUILT=1: the binaries are there. OTTLA_PROFILE=dist: smaller ones for a release, which take longer to build.
+# BUILT=1: the binaries are there. OTTLA_PROFILE=dist: smaller ones for a release, which take longer to build. quick: larger and slower ones, sooner.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 target=$1 version=$2 profile=${OTTLA_PROFILE:-release}; shift 2
 names=("$@"); [ $# != 0 ] || names=(broker desk operator tools verify)
 limit_mb() {
-  case $1-$profile in broker-dist) echo 25 ;; broker-*) echo 34 ;; desk-*) echo 40 ;; operator-*) echo 32 ;; tools-*) echo 22 ;; verify-*) echo 20 ;; esac
+  case $1-$profile in *-quick) echo 80 ;; broker-dist) echo 25 ;; broker-*) echo 34 ;; desk-*) echo 40 ;; operator-*) echo 32 ;; tools-*) echo 22 ;; verify-*) echo 20 ;; esac
 }
 
 build() { # NAME...

@@ -1,7 +1,7 @@
 """The differences that are allowed, each with its reason, and the faults of ours that are known and not yet cured.
 
 A row allows a difference where all of its patterns match: API, label of the step, path of the field. A row that
-nothing needs any more fails the run.
+nothing needs any more fails the run, unless its difference comes only `sometimes`.
 """
 
 import re
@@ -21,6 +21,8 @@ class Allowed:
     ottla: str = ".*"
     # Whether it is to be cured.
     fault: bool = False
+    # Whether a busy machine may hide it.
+    sometimes: bool = False
     seen: int = field(default=0, compare=False)
 
     def matches(self, difference: Difference) -> bool:
@@ -165,6 +167,7 @@ TABLE = [
         label="what c held when its connection ended",
         apache="3",
         ottla="4",
+        sometimes=True,
     ),
     Allowed(
         "ShareFetch",

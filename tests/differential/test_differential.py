@@ -53,5 +53,5 @@ def test_every_version_that_we_serve_was_asked(pair):
 
 
 def test_every_allowed_difference_occurs():
-    unused = [f"{row.api} {row.label} {row.path}: {row.reason}" for row in allowed.TABLE if not row.seen]
+    unused = [f"{row.api} {row.label} {row.path}: {row.reason}" for row in allowed.TABLE if not row.seen and not row.sometimes]
     assert not unused

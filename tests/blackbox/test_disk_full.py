@@ -2,7 +2,6 @@
 
 import os
 import shutil
-import signal
 import time
 import urllib.error
 import urllib.request
@@ -168,9 +167,9 @@ def test_producers_are_refused_before_the_reserve_is_gone(scene, report):
 
 def test_another_program_fills_the_disk_to_the_last_byte(scene, report):
     # A node that looked at its disk meanwhile would let go of its last blocks, and the filler would take them.
-    scene.node.process.send_signal(signal.SIGSTOP)
+    scene.node.pause()
     scene.fill_wholly()
-    scene.node.process.send_signal(signal.SIGCONT)
+    scene.node.resume()
     scene.until(5, lambda: scene.metric("ottla_disk_available_bytes") < RESERVE / 4)
     assert scene.probe() == KAFKA_STORAGE_ERROR and scene.reads()
     # The coordinator's part of the reserve is gone too. Its members stay, and may commit again later.

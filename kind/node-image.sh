@@ -3,10 +3,10 @@
 # a daemon of its own, a storage class, and a service that plays the cloud (node/cloud.sh).
 
 node_packages=systemd,conntrack,iptables,nftables,iproute2,ethtool,util-linux,mount,kmod,libseccomp2,pigz,bash,ca-certificates,curl,jq,procps,containerd,runc,containernetworking-plugins,hostname,socat
-# Kubernetes' programs collect their garbage a third as often: on two cores memory is cheaper than time.
-collection=GOGC=300
+# Go's programs save CPU, which all nodes share: they collect their garbage a third as often, and wake no second thread to look for work.
+thrift="GOGC=300 GOMAXPROCS=1"
 
-node_image() { echo "ottla.dev/kind/node:v$KUBERNETES-$(cat "$here/versions.env" "$here"/node/* "$here/node-image.sh" | sha256sum | cut -c1-12)"; }
+node_image() { echo "ottla.dev/kind/node:v$KUBERNETES-$(cat "$bin/.from" "$here"/node/* "$here/node-image.sh" | sha256sum | cut -c1-12)"; }
 
 # stage DIR PROGRAM...: copies programs (or files) of the node's root filesystem with the libraries they load.
 stage() {
@@ -34,17 +34,17 @@ preloaded_images() { # the images that kubeadm and kind expect a node to have, a
   local component
   for component in kube-apiserver kube-controller-manager kube-scheduler; do
     mkdir -p "$tmp/$component/usr/local/bin" && cp "$bin/$component" "$tmp/$component/usr/local/bin/"
-    archive "registry.k8s.io/$component:v$KUBERNETES" "$tmp/$component" 'ENV PATH=/usr/local/bin' "ENV $collection"
+    archive "registry.k8s.io/$component:v$KUBERNETES" "$tmp/$component" 'ENV PATH=/usr/local/bin' "ENV $thrift"
   done
   mkdir -p "$tmp/proxy/usr/local/bin" "$tmp/proxy/tmp" "$tmp/proxy/run" "$tmp/proxy/etc" && cp "$bin/kube-proxy" "$tmp/proxy/usr/local/bin/"
   stage "$tmp/proxy" sh iptables iptables-save iptables-restore ip6tables ip6tables-save ip6tables-restore nft conntrack ip \
     $(cd "$cache/node" && printf '/%s ' usr/lib/*/xtables/*.so)
-  archive "registry.k8s.io/kube-proxy:v$KUBERNETES" "$tmp/proxy" 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
+  archive "registry.k8s.io/kube-proxy:v$KUBERNETES" "$tmp/proxy" 'ENV PATH=/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin' "ENV $thrift"
 
   local wanted; wanted=$("$bin/kubeadm" config images list --kubernetes-version "v$KUBERNETES" 2>/dev/null)
   mkdir -p "$tmp/etcd/usr/local/bin" "$tmp/dns" "$tmp/pause" "$tmp/path/usr/local/bin" "$tmp/path/tmp" "$tmp/shell/tmp"
-  cp "$bin/etcd" "$tmp/etcd/usr/local/bin/" && archive "$(grep /etcd: <<<"$wanted")" "$tmp/etcd" 'ENV PATH=/usr/local/bin' "ENV $collection"
-  cp "$bin/coredns" "$tmp/dns/" && archive "$(grep /coredns: <<<"$wanted")" "$tmp/dns" 'ENTRYPOINT ["/coredns"]'
+  cp "$bin/etcd" "$tmp/etcd/usr/local/bin/" && archive "$(grep /etcd: <<<"$wanted")" "$tmp/etcd" 'ENV PATH=/usr/local/bin' "ENV $thrift"
+  cp "$bin/coredns" "$tmp/dns/" && archive "$(grep /coredns: <<<"$wanted")" "$tmp/dns" 'ENTRYPOINT ["/coredns"]' "ENV $thrift"
   gcc -O2 -static -o "$tmp/pause/pause" "$here/node/pause.c"
   archive registry.k8s.io/pause:3.10 "$tmp/pause" 'ENTRYPOINT ["/pause"]'
   cp "$bin/local-path-provisioner" "$tmp/path/usr/local/bin/"
@@ -61,7 +61,7 @@ node_files() { # the root filesystem with kind's files, Kubernetes and what this
   cp -r --no-preserve=mode,ownership "$base/." "$root/"
   chmod 755 "$root"/usr/local/bin/* "$root"/kind/bin/*
   mkdir -p "$root/kind/manifests" "$root/opt/cni/bin" "$root/etc/kubernetes/manifests" "$root/kind/kubelet.conf.d" "$root/kind/images"
-  cp "$bin"/{kubelet,kubeadm,kubectl} "$root/usr/bin/"
+  cp "$bin"/{kubelet,kubeadm,kubectl,policies} "$root/usr/bin/"
   cp "$images"/*.tar "$root/kind/images/"
   cp "$root"/usr/lib/cni/* "$root/opt/cni/bin/"
   ln -sf /usr/bin/containerd /usr/bin/ctr "$root/usr/local/bin/"
@@ -75,7 +75,7 @@ node_files() { # the root filesystem with kind's files, Kubernetes and what this
   printf 'apiVersion: kubelet.config.k8s.io/v1beta1\nkind: KubeletConfiguration\nfailCgroupV1: false\noomScoreAdj: 0\n' >"$root/kind/kubelet.conf.d/sandbox.conf"
   sed -i 's/restrict_oom_score_adj = false/restrict_oom_score_adj = true/' "$root/etc/containerd/config.toml"
   echo 'KUBELET_EXTRA_ARGS="--runtime-cgroups=/system.slice/containerd.service --config-dir=/kind/kubelet.conf.d"' >"$root/etc/default/kubelet"
-  echo "DefaultEnvironment=$collection" >>"$root/etc/systemd/system.conf"
+  echo "DefaultEnvironment=$thrift" >>"$root/etc/systemd/system.conf"
   echo ReadKMsg=no >>"$root/etc/systemd/journald.conf"
   chroot "$root" sh -euc '
     rm -f /lib/systemd/system/multi-user.target.wants/* /etc/systemd/system/*.wants/* /lib/systemd/system/local-fs.target.wants/* \

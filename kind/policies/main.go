@@ -1,5 +1,6 @@
-// Enforces NetworkPolicies on a node of a cluster built here, where there is no CNI that does: the first packet of every connection that
+// Enforces NetworkPolicies on a node of a cluster built here, where there is no CNI that does: the first packet of every TCP connection that
 // the node forwards is queued to this process (see policies.sh), which judges it by the policies of the pods at either end.
+// The library has rules of its own for nftables, but those ask for more than some kernels have.
 package main
 
 import (

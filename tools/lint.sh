@@ -20,13 +20,15 @@ comments() { # as wide as rustfmt makes code
 }
 
 dependencies() { # licences, sources and banned crates; advisories need a database that is not in a package registry
-  local version=0.20.2 tools=${XDG_CACHE_HOME:-$HOME/.cache}/ottla/tools
-  if [ "$("$tools/bin/cargo-deny" --version 2>/dev/null)" != "cargo-deny $version" ]; then # not optimised: it runs for a second
-    CARGO_TARGET_DIR=$tools/target CARGO_PROFILE_DEV_DEBUG=0 kind/retry.sh \
-      cargo install --debug --quiet --locked "cargo-deny@$version" --root "$tools" || return
-    rm -rf "$tools/target"
-  fi
+  local version=0.19.0 tools=${XDG_CACHE_HOME:-$HOME/.cache}/ottla/tools
+  [ "$("$tools/bin/cargo-deny" --version 2>/dev/null)" = "cargo-deny $version" ] || install_deny "$version" "$tools" || return
   PATH=$tools/bin:$PATH cargo deny --log-level error check bans licenses sources
+}
+
+install_deny() { # VERSION DIRECTORY: ready-made where the machine has micromamba, else compiled, which takes minutes even without optimising
+  rm -rf "$2"
+  command -v micromamba >/dev/null && micromamba create --quiet --yes --prefix "$2" --override-channels --channel conda-forge "cargo-deny=$1" && return
+  CARGO_TARGET_DIR=$2/target CARGO_PROFILE_DEV_DEBUG=0 kind/retry.sh cargo install --debug --quiet --locked "cargo-deny@$1" --root "$2" && rm -rf "$2/target"
 }
 
 doc() { RUSTDOCFLAGS="-D warnings" cargo doc --release --locked --workspace --no-deps --quiet; }

@@ -7,6 +7,7 @@ cd "$(dirname "$0")/.."
 export CARGO_TARGET_DIR=${TARGET:-target} CARGO_INCREMENTAL=0
 logs=$(mktemp -d)
 cluster=ottla-e2e
+declare -A running=() # process groups, by the names that `begin` has given them
 engine_was_there=false; docker info >/dev/null 2>&1 && engine_was_there=true
 
 remove_cluster() { (. "$(kind/tools.sh -e)" && kind delete cluster --name "$cluster") >/dev/null 2>&1; }
@@ -14,8 +15,7 @@ remove_cluster() { (. "$(kind/tools.sh -e)" && kind delete cluster --name "$clus
 finish() {
   local status=$?
   trap - EXIT INT TERM
-  [ -z "${peers:-}" ] || kill "$peers" 2>/dev/null
-  [ -z "${others:-}" ] || kill -- "-$others" 2>/dev/null
+  [ ${#running[@]} = 0 ] || kill -- "${running[@]/#/-}" 2>/dev/null
   if docker info >/dev/null 2>&1; then
     remove_cluster
     $engine_was_there || kind/engine.sh stop
@@ -31,12 +31,23 @@ logged() { # FILE COMMAND...: shown and kept
   "$@" 2>&1 | tee "$file"
 }
 
+begin() { # NAME COMMAND...: in the background, as a process group, which ends as a whole
+  set -m; "${@:2}" </dev/null >"$logs/$1.log" 2>&1 & running[$1]=$!; set +m
+}
+await() { # NAME: what it has said, and its status
+  wait "${running[$1]}"; local status=$?
+  unset "running[$1]"; cat "$logs/$1.log"; return $status
+}
+
+fetch_peers() { tests/setup.sh >"$logs/peers"; }
+build_kind() { kind/tools.sh && tools/earlier.sh; }
 lint() { COUNTS=$logs/lint tools/lint.sh; }
 unit() { # what is tried at random the commit decides, so that a failure comes again
   local commit
   commit=$(git rev-parse HEAD 2>/dev/null) &&
     local -x OTTLA_FRESH_SEED=$((16#${commit::12})) PROPTEST_RNG_SEED=$((16#${commit::12}))
-  OTTLA_KAFKA_LIBS=$(cat "$logs/peers")/kafka logged unit cargo test --release --locked --workspace --no-fail-fast --quiet
+  # Tests of whole nodes mostly wait.
+  RUST_TEST_THREADS=6 OTTLA_KAFKA_LIBS=$(cat "$logs/peers")/kafka logged unit cargo test --release --locked --workspace --no-fail-fast --quiet
 }
 pytests() { # DIRECTORY [OPTION...]
   OTTLA_BROKER=$(realpath "$CARGO_TARGET_DIR/release/ottla-broker") OTTLA_PEERS=$(cat "$logs/peers") OTTLA_VERSION=$VERSION COLUMNS=250 \
@@ -49,28 +60,29 @@ beside() { # those that mostly wait, while tests run on kind that do, too
   done
 }
 ended() { cat "$logs/$1"; return "$(cat "$logs/$1.status")"; }
-peers_ready() { wait "$peers"; status=$?; peers=; cat "$logs/peers.log"; return $status; }
 images() { BUILT=1 tools/images.sh "$CARGO_TARGET_DIR" "$VERSION"; }
 
 tools/openssl.sh
-tests/setup.sh >"$logs/peers" 2>"$logs/peers.log" & peers=$!
+# These download much, and use the CPU that cargo leaves while it waits for a single crate.
+begin peers fetch_peers
+begin kind build_kind
 check "build" build || { summary; exit 1; }
 lint; read -r p f <"$logs/lint"; passed=$((passed + p)) failed=$((failed + f)) failures+=$(tail -n +2 "$logs/lint")
-check "foreign clients and tools are there" peers_ready
+check "foreign clients and tools are there" await peers
+on_kind=false
+check "kind" await kind && check "images" images && on_kind=true
 check "unit tests" unit; count "$logs/unit"
 check "black box" pytests blackbox -n 4 --dist loadfile; count "$logs/blackbox"
-on_kind=false
-if check "kind" kind/tools.sh && check "images" images; then
-  on_kind=true
+if $on_kind; then
   remove_cluster
   export OTTLA_E2E_KEEP=1 # from one half to the other
   check "on kind" pytests e2e -m "not alone" -n 5 --dist loadgroup --no-loadscope-reorder; count "$logs/e2e"
 fi
-set -m; beside </dev/null & others=$!; set +m # a process group, which ends as a whole
+begin others beside
 if $on_kind; then
   check "on kind, one after the other" pytests e2e -m alone; count "$logs/e2e"
 fi
-wait "$others"; others=
+await others
 check "beside Apache Kafka" ended differential; count "$logs/differential"
 check "clusters" ended cluster; count "$logs/cluster"
 check "tools beside Apache Kafka's" ended tools; count "$logs/tools"

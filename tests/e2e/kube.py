@@ -56,7 +56,7 @@ def command(*arguments: str, namespace: str = NAMESPACE) -> list[str]:
 
 
 def kubectl(*arguments: str, stdin: str = "", seconds: float = 120) -> str:
-    return run(*command(*arguments), stdin=stdin, seconds=seconds)
+    return run(*command(*arguments), stdin=stdin, seconds=seconds, GOGC="off")  # it ends before its garbage matters
 
 
 def apply(*objects: dict) -> None:

@@ -150,10 +150,10 @@ claims_wait() {
   watched persistentvolumeclaims '' '
     .spec as $spec | .status.capacity.storage as $has
     | select('"$ours"')
-    | select(($spec.volumeName | not) or ($has and $has != $spec.resources.requests.storage)) | ""'
+    | select(($spec.volumeName | not) or ($has and $has != $spec.resources.requests.storage)) | "serve"'
 }
 
-volumes_wait() { watched persistentvolumes "kind.ottla.dev/node=$node" 'select(.status.phase == "Released") | ""'; }
+volumes_wait() { watched persistentvolumes "kind.ottla.dev/node=$node" 'select(.status.phase == "Released") | "remove"'; }
 
 mkdir -p "$home/loop" "$home/shared"
 server=$(field server)
@@ -167,12 +167,11 @@ while :; do
   {
     claims_wait &
     volumes_wait &
-    echo
     wait
-  } | while read -r _; do
-    while read -r -t 0.1 _; do :; done
-    serve
-    remove
+  } | while read -r due; do
+    while read -r -t 0.1 more; do due+=$more; done
+    [[ $due != *serve* ]] || serve
+    [[ $due != *remove* ]] || remove
   done
   sleep 1
 done

@@ -26,7 +26,8 @@ slow() { for limit in */blkio.throttle.read_bps_device; do echo "$device $2" >"$
 device=$(mountpoint -d "$3")
 slow "$@"; sync; echo 3 >/proc/sys/vm/drop_caches
 for process in $(cat */cgroup.procs); do [ "$(cat /proc/$process/comm)" != ottla-broker ] || kill -9 $process; done
-for _ in $(seq 60000); do [ -e cgroup.procs ] && slow "$@" && sleep 0.02 || exit 0; done
+exec 9<> <(:) # Reading this is a pause without a process. Fifty `sleep`s a second took a tenth of a CPU.
+for _ in $(seq 60000); do [ -e cgroup.procs ] && slow "$@" || exit 0; read -r -t 0.02 -u 9; done
 """
 
 

@@ -41,13 +41,12 @@ await() { # NAME: what it has said, and its status
 
 fetch_peers() { tests/setup.sh >"$logs/peers"; }
 build_kind() { kind/tools.sh && tools/earlier.sh; }
-lint() { COUNTS=$logs/lint tools/lint.sh; }
-unit() { # what is tried at random the commit decides, so that a failure comes again
+lint() { COUNTS=$logs/lint nice -n 19 tools/lint.sh; }
+cargo_test() { # TARGET...: what is tried at random the commit decides, so that a failure comes again
   local commit
   commit=$(git rev-parse HEAD 2>/dev/null) &&
     local -x OTTLA_FRESH_SEED=$((16#${commit::12})) PROPTEST_RNG_SEED=$((16#${commit::12}))
-  # Tests of whole nodes mostly wait.
-  RUST_TEST_THREADS=6 OTTLA_KAFKA_LIBS=$(cat "$logs/peers")/kafka logged unit cargo test --release --locked --workspace --no-fail-fast --quiet
+  OTTLA_KAFKA_LIBS=$(cat "$logs/peers")/kafka cargo test --release --locked --workspace --no-fail-fast --quiet "$@"
 }
 pytests() { # DIRECTORY [OPTION...]
   OTTLA_BROKER=$(realpath "$CARGO_TARGET_DIR/release/ottla-broker") OTTLA_PEERS=$(cat "$logs/peers") OTTLA_VERSION=$VERSION COLUMNS=250 \
@@ -67,11 +66,13 @@ tools/openssl.sh
 begin peers fetch_peers
 begin kind build_kind
 check "build" build || { summary; exit 1; }
-lint; read -r p f <"$logs/lint"; passed=$((passed + p)) failed=$((failed + f)) failures+=$(tail -n +2 "$logs/lint")
 check "foreign clients and tools are there" await peers
 on_kind=false
 check "kind" await kind && check "images" images && on_kind=true
-check "unit tests" unit; count "$logs/unit"
+begin crates cargo_test --test '*' # They mostly wait, while the simulations among the unit tests compute.
+check "unit tests" logged unit cargo_test --lib --bins; count "$logs/unit"
+check "examples in documentation" logged examples cargo_test --doc; count "$logs/examples"
+check "tests of whole crates" await crates; count "$logs/crates.log"
 check "black box" pytests blackbox -n 4 --dist loadfile; count "$logs/blackbox"
 if $on_kind; then
   remove_cluster
@@ -79,6 +80,7 @@ if $on_kind; then
   check "on kind" pytests e2e -m "not alone" -n 5 --dist loadgroup --no-loadscope-reorder; count "$logs/e2e"
 fi
 begin others beside
+begin lint lint # with the CPU that the tests leave
 if $on_kind; then
   check "on kind, one after the other" pytests e2e -m alone; count "$logs/e2e"
 fi
@@ -87,4 +89,6 @@ check "beside Apache Kafka" ended differential; count "$logs/differential"
 check "clusters" ended cluster; count "$logs/cluster"
 check "tools beside Apache Kafka's" ended tools; count "$logs/tools"
 check "images on a desk" ended desk; count "$logs/desk"
+await lint; read -r p f <"$logs/lint" || p=0 f=1
+passed=$((passed + p)) failed=$((failed + f)) failures+=$(tail -n +2 "$logs/lint")
 summary

@@ -14,6 +14,8 @@ use super::{Kind, Programs};
 const CLIENTS: usize = 5000;
 /// MB/s of the loads at a rate.
 const RATE: u32 = 20;
+/// A flood in the batches of Java's producer, unless it is told otherwise (`batch.size`).
+const SMALL_FLOOD: &str = "flood --batch=16384";
 
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
@@ -73,8 +75,9 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
 fn encryption(options: &Options, table: &mut Table) -> anyhow::Result<()> {
     let mut ours = Server::encrypted(Kind::Ottla, options, 0)?;
     let mut apache = Server::encrypted(Kind::Apache, options, 1)?;
-    apache.load("flood", Listener::Tls, 0, options.warm_up / 2.0)?;
-    apache.load("pour", Listener::Tls, RATE, options.warm_up / 2.0)?;
+    for (load, rate) in [("flood", 0), (SMALL_FLOOD, 0), ("pour", RATE)] {
+        apache.load(load, Listener::Tls, rate, options.warm_up / 3.0)?;
+    }
     for _ in 0..options.rounds {
         let mut both = |load, rate| -> anyhow::Result<[Phase; 2]> {
             Ok([
@@ -83,8 +86,10 @@ fn encryption(options: &Options, table: &mut Table) -> anyhow::Result<()> {
             ])
         };
         let (steady, peak) = (both("pour", RATE)?, both("flood", 0)?.map(|it| it.outcome.rate));
+        let small = both(SMALL_FLOOD, 0)?.map(|it| it.outcome.rate);
         table.note_steady("TLS, Ottla / Apache", &steady);
         table.note("TLS, Ottla / Apache: peak, MB/s", peak);
+        table.note("TLS, Ottla / Apache: peak in batches of 16 KiB, MB/s", small);
         let plain = ours.load("flood", Listener::Plain, 0, options.seconds)?;
         table.note("Ottla, TLS / plain text: peak, MB/s", [peak[0], plain.outcome.rate]);
     }

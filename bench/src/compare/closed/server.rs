@@ -166,7 +166,7 @@ impl Server {
         })
     }
 
-    /// Runs `pour` or `flood` with values of 1 KiB, at so many MB/s.
+    /// Runs `pour` or `flood`, which flags may follow, with values of 1 KiB, at so many MB/s.
     pub(super) fn load(
         &mut self,
         load: &str,

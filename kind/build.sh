@@ -1,6 +1,6 @@
 #!/bin/bash
 # kind where no image registry is reached: kind, helm, kubectl and a node image, put together from package registries
-# alone (Go modules, Debian's packages). Linux, root, Go, a docker engine. README.md says how long it takes.
+# alone (Go modules, Debian's packages). Linux, root, Go, a docker engine.
 # Prints the settings to load: PATH and KIND_NODE_IMAGE.
 #
 # Cached in ${XDG_CACHE_HOME:-~/.cache}/ottla/kind. Programs and node image are built again when something changes that they are made from.

@@ -20,7 +20,7 @@ subjects: [{kind: Group, name: "system:nodes", apiGroup: rbac.authorization.k8s.
 YAML
 
 # In the table mangle, so that the rules of kube-proxy are still asked; without the agent everything passes.
-# TCP alone: judging every question to DNS took as much CPU as the operator.
+# TCP alone: most new flows are questions to DNS, and judging each of them costs CPU.
 rule='FORWARD -p tcp -m conntrack --ctstate NEW -j NFQUEUE --queue-num 100 --queue-bypass'
 for node in $(kind get nodes --name "$1"); do
   docker exec -i "$node" tee /etc/systemd/system/network-policies.service >/dev/null <<UNIT

@@ -7,6 +7,7 @@ cd "$(dirname "$0")/.."
 export CARGO_TARGET_DIR=${TARGET:-target} CARGO_INCREMENTAL=0
 logs=$(mktemp -d)
 cluster=ottla-e2e
+on_kind=false
 declare -A running=() # process groups, by the names that `begin` has given them
 engine_was_there=false; docker info >/dev/null 2>&1 && engine_was_there=true
 
@@ -17,7 +18,7 @@ finish() {
   trap - EXIT INT TERM
   [ ${#running[@]} = 0 ] || kill -- "${running[@]/#/-}" 2>/dev/null
   if docker info >/dev/null 2>&1; then
-    remove_cluster
+    ! $on_kind || remove_cluster # which would first build kind
     $engine_was_there || kind/engine.sh stop
   fi
   rm -rf "$logs"
@@ -67,7 +68,6 @@ begin peers fetch_peers
 begin kind build_kind
 check "build" build || { summary; exit 1; }
 check "foreign clients and tools are there" await peers
-on_kind=false
 check "kind" await kind && check "images" images && on_kind=true
 begin crates cargo_test --test '*' # They mostly wait, while the simulations among the unit tests compute.
 check "unit tests" logged unit cargo_test --lib --bins; count "$logs/unit"

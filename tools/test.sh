@@ -1,12 +1,13 @@
 #!/bin/bash
 # test.sh fast|full [SUITE...]: runs one tier of the named suites, or of all. A failed suite does not stop the others.
-# Suites run one at a time, with at most one test per CPU. TARGET: cargo's directory; VERSION: the images' tag.
+# Suites run one at a time, except that `install` compiles in the idle time of the later ones.
+# TARGET: cargo's directory; VERSION: the images' tag.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 . tools/checks.sh
 export CARGO_INCREMENTAL=0
 tier=$1; shift
-known=(lint rust blackbox differential cluster tools desk e2e install)
+known=(lint rust tools desk install e2e cluster blackbox differential) # in this order: desk and install both use port 9092
 read -ra suites <<<"${*//,/ }"
 [ ${#suites[@]} != 0 ] || suites=("${known[@]}")
 for suite in "${suites[@]}"; do
@@ -22,8 +23,10 @@ fi
 echo "running the $tier tier of: ${suites[*]}"
 tools/prerequisites.sh "$(selected "${known[@]:2}" && echo test || echo lint)" || exit
 
-workers=$(($(nproc) < 4 ? $(nproc) : 4)) # each has 2,000 ports, and a fifth would get Kubernetes' node ports
-declare -A running=()                    # process groups, by the names given to `begin`
+at_most_four() { echo $(($1 < 4 ? $1 : 4)); } # each worker has 2,000 ports, and a fifth would get Kubernetes' node ports
+workers=$(at_most_four "$(nproc)") scenario_workers=$workers
+[ "$tier" = fast ] || scenario_workers=$(at_most_four $((2 * $(nproc)))) # the long scenarios mostly wait
+declare -A running=() # process groups, by the names given to `begin`
 has_cluster=false can_run_kind=true
 had_engine=false; docker info >/dev/null 2>&1 && had_engine=true
 scratch=$(mktemp -d)
@@ -88,14 +91,15 @@ on_kind() {
   local -x OTTLA_E2E_KEEP=1 # one cluster serves both halves
   has_cluster=true
   remove_cluster
-  pytests e2e e2e -m "not alone" -n "$workers" --dist loadgroup --no-loadscope-reorder
+  pytests e2e e2e -m "not alone" -n "$scenario_workers" --dist loadgroup --no-loadscope-reorder
   pytests e2e-alone e2e -m alone
   remove_cluster
   has_cluster=false
 }
 
 prepare || { summary; exit 1; }
-for suite in "${suites[@]}"; do
+for suite in "${known[@]}"; do
+  selected "$suite" || continue
   case $suite in
     lint) tools/lint.sh --no-summary || check "lint" false ;;
     rust) check "rust" rust_tests; check "rust doc examples" cargo_test --doc ;;
@@ -103,11 +107,13 @@ for suite in "${suites[@]}"; do
       pytests blackbox blackbox -n "$workers" --dist loadfile
       [ "$tier" = fast ] || OTTLA_BLACKBOX_NODES=3 pytests blackbox-3-nodes blackbox -n "$workers" --dist loadfile --tier fast ;;
     cluster)
-      pytests cluster cluster -n "$workers" --dist worksteal
+      pytests cluster cluster -n "$scenario_workers" --dist worksteal
       [ "$tier" = fast ] || OTTLA_CLUSTERS=ottla-separate,ottla-controllers OTTLA_CLUSTER_ELR=1 \
         pytests cluster-elr cluster -n "$workers" --dist worksteal --tier fast ;;
     e2e) ! $can_run_kind || on_kind ;;
+    install) OTTLA_TEST_PORT=20000 begin install pytests install install ;;
     *) pytests "$suite" "$suite" ;;
   esac
 done
+! selected install || await install
 summary

@@ -29,6 +29,14 @@ def debian(tmp_path_factory):
     return DEBIAN
 
 
+@pytest.fixture(scope="session")
+def low_priority():
+    """Options of `docker build` and `docker run` with which a compiler gets only the CPU time that other suites leave."""
+    # kind/engine.sh gives Docker's own control group a high weight.
+    outside = ["--cgroup-parent=/"] if docker("info", "--format={{.CgroupDriver}}") == "cgroupfs\n" else []
+    return [*outside, "--cpu-shares=64"]
+
+
 @pytest.fixture(scope="module", autouse=True)
 def clean():
     containers.remove_all()

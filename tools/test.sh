@@ -82,7 +82,7 @@ rust_tests() {
 }
 
 pytests() { # NAME DIRECTORY [OPTION...]
-  COLUMNS=160 check "$1" "$OTTLA_PEERS/venv/bin/python" -m pytest -c tests/pytest.ini --tier "$tier" \
+  COLUMNS=160 check "$1" "$OTTLA_PEERS/venv/bin/python" -m pytest -c tests/pytest.ini -p failures --tier "$tier" \
     --basetemp "$scratch/$1" --junitxml "$RESULTS/$1.xml" "tests/$2" "${@:3}"
   rm -rf "${scratch:?}/$1"
 }

@@ -17,17 +17,13 @@ def test_an_undisturbed_load_has_none(bootstrap, tmp_path):
 def test_a_record_that_times_out_causes_one(tmp_path):
     node = first_node(tmp_path / "node").start()
     load = verify.Load(node.bootstrap, 22, 120, tmp_path / "log", rate=100, more=["--client=message.timeout.ms=3000"], on=True)
-
-    def stored():
-        return sum(it.stat().st_size for it in node.data.glob(f"{load.topic}-*/*.log"))
-
     try:
-        until("the load writes", lambda: stored() > 30_000)
+        until("the load writes", lambda: node.stored_bytes(load.topic) > 30_000)
         node.pause()
         until("a record times out", lambda: "failed" in load.log.read_text())
         node.resume()
-        goal = stored() + 150_000
-        until("the load continues", lambda: stored() > goal)
+        goal = node.stored_bytes(load.topic) + 150_000
+        until("the load continues", lambda: node.stored_bytes(load.topic) > goal)
         assert json.loads(load.process.communicate(timeout=120)[0])["epoch_bumps"] > 0
     finally:
         load.end()

@@ -76,12 +76,9 @@ def at_its_own_cost(cluster: Cluster, topic: str, id: int):
 
 def until_written(cluster: Cluster, topic: str) -> None:
     """Waits until the load has added about half a second's records."""
-
-    def stored() -> int:
-        return sum(it.stat().st_size for it in cluster.nodes[cluster.brokers[0]].data.glob(f"{topic}-*/*.log"))
-
-    goal = stored() + RATE * SIZE // 2
-    cluster.until("the load writes", lambda: stored() >= goal, 60)
+    node = cluster.nodes[cluster.brokers[0]]
+    goal = node.stored_bytes(topic) + RATE * SIZE // 2
+    cluster.until("the load writes", lambda: node.stored_bytes(topic) >= goal, 60)
 
 
 def active_last(cluster: Cluster, ids: list[int]) -> Iterator[int]:

@@ -158,6 +158,10 @@ class Node:
     def tail(self, lines: int = 30) -> str:
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
 
+    def stored_bytes(self, topic: str) -> int:
+        directories = self.properties["log.dirs"].split(",")
+        return sum(segment.stat().st_size for it in directories for segment in Path(it).glob(f"{topic}-*/*.log"))
+
     def rss_kib(self) -> int:
         for line in Path(f"/proc/{self.process.pid}/status").read_text().splitlines():
             if line.startswith("VmRSS:"):

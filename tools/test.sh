@@ -24,8 +24,8 @@ echo "running the $tier tier of: ${suites[*]}"
 tools/prerequisites.sh "$(selected "${known[@]:2}" && echo test || echo lint)" || exit
 
 at_most_four() { echo $(($1 < 4 ? $1 : 4)); } # each worker has 2,000 ports, and a fifth would get Kubernetes' node ports
-workers=$(at_most_four "$(nproc)") scenario_workers=$workers
-[ "$tier" = fast ] || scenario_workers=$(at_most_four $((2 * $(nproc)))) # the long scenarios mostly wait
+workers=$(at_most_four "$(nproc)") cluster_workers=$workers
+[ "$tier" = fast ] || cluster_workers=$(at_most_four $((2 * $(nproc)))) # its long scenarios mostly wait
 declare -A running=() # process groups, by the names given to `begin`
 has_cluster=false can_run_kind=true
 had_engine=false; docker info >/dev/null 2>&1 && had_engine=true
@@ -91,7 +91,7 @@ on_kind() {
   local -x OTTLA_E2E_KEEP=1 # one cluster serves both halves
   has_cluster=true
   remove_cluster
-  pytests e2e e2e -m "not alone" -n "$scenario_workers" --dist loadgroup --no-loadscope-reorder
+  pytests e2e e2e -m "not alone" -n "$workers" --dist loadgroup --no-loadscope-reorder
   pytests e2e-alone e2e -m alone
   remove_cluster
   has_cluster=false
@@ -107,7 +107,7 @@ for suite in "${known[@]}"; do
       pytests blackbox blackbox -n "$workers" --dist loadfile
       [ "$tier" = fast ] || OTTLA_BLACKBOX_NODES=3 pytests blackbox-3-nodes blackbox -n "$workers" --dist loadfile --tier fast ;;
     cluster)
-      pytests cluster cluster -n "$scenario_workers" --dist worksteal
+      pytests cluster cluster -n "$cluster_workers" --dist worksteal
       [ "$tier" = fast ] || OTTLA_CLUSTERS=ottla-separate,ottla-controllers OTTLA_CLUSTER_ELR=1 \
         pytests cluster-elr cluster -n "$workers" --dist worksteal --tier fast ;;
     e2e) ! $can_run_kind || on_kind ;;

@@ -48,6 +48,7 @@ def copied():
         kube.run("docker", "exec", machine, "rm", "-rf", path)
 
 
+@pytest.mark.warns("ClusterNotFound")  # The topic outlasts its cluster.
 def test_a_cluster_comes_back_from_copies_of_its_volumes(copied):
     resources, snapshots, claims = commands()
     kube.apply(

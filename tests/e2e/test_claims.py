@@ -30,6 +30,7 @@ def is_left_alone(claim):
     return INSTANCE not in metadata["labels"] and {key.split("/")[0] for key in metadata["annotations"]} >= TOOLS
 
 
+@pytest.mark.warns("ClusterNotFound")  # The topic outlasts its cluster.
 def test_retained_claims_are_taken_up_by_the_same_node():
     resource = kube.cluster("kept", deletionPolicy="Retain")
     kube.apply(resource, kube.topic("ledger", "kept", partitions=1, deletionPolicy="Retain"))

@@ -1,6 +1,6 @@
 #!/bin/bash
 # test.sh fast|full [SUITE...]: runs one tier of the named suites, or of all. A failed suite does not stop the others.
-# Suites run one at a time, except that `install` compiles in the idle time of the later ones.
+# Suites run one at a time, except that `install` compiles beside the later ones at a lower priority.
 # TARGET: cargo's directory; VERSION: the images' tag.
 set -uo pipefail
 cd "$(dirname "$0")/.."

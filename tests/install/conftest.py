@@ -31,10 +31,10 @@ def debian(tmp_path_factory):
 
 @pytest.fixture(scope="session")
 def low_priority():
-    """Options of `docker build` and `docker run` with which a compiler gets only the CPU time that other suites leave."""
+    """Options of `docker build` and `docker run` with which a compiler yields to the suites beside it."""
     # kind/engine.sh gives Docker's own control group a high weight.
     outside = ["--cgroup-parent=/"] if docker("info", "--format={{.CgroupDriver}}") == "cgroupfs\n" else []
-    return [*outside, "--cpu-shares=64"]
+    return [*outside, "--cpu-shares=512"]
 
 
 @pytest.fixture(scope="module", autouse=True)

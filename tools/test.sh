@@ -1,13 +1,12 @@
 #!/bin/bash
 # test.sh fast|full [SUITE...]: runs one tier of the named suites, or of all. A failed suite does not stop the others.
-# Suites run one at a time, except that `install` compiles beside the later ones at a lower priority.
-# TARGET: cargo's directory; VERSION: the images' tag.
+# Suites run one at a time, with at most one test per CPU. TARGET: cargo's directory; VERSION: the images' tag.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 . tools/checks.sh
 export CARGO_INCREMENTAL=0
 tier=$1; shift
-known=(lint rust tools desk install e2e cluster blackbox differential) # in this order: desk and install both use port 9092
+known=(lint rust blackbox differential cluster tools desk e2e install)
 read -ra suites <<<"${*//,/ }"
 [ ${#suites[@]} != 0 ] || suites=("${known[@]}")
 for suite in "${suites[@]}"; do
@@ -23,10 +22,8 @@ fi
 echo "running the $tier tier of: ${suites[*]}"
 tools/prerequisites.sh "$(selected "${known[@]:2}" && echo test || echo lint)" || exit
 
-at_most_four() { echo $(($1 < 4 ? $1 : 4)); } # each worker has 2,000 ports, and a fifth would get Kubernetes' node ports
-workers=$(at_most_four "$(nproc)") cluster_workers=$workers
-[ "$tier" = fast ] || cluster_workers=$(at_most_four $((2 * $(nproc)))) # its long scenarios mostly wait
-declare -A running=() # process groups, by the names given to `begin`
+workers=$(($(nproc) < 4 ? $(nproc) : 4)) # each has 2,000 ports, and a fifth would get Kubernetes' node ports
+declare -A running=()                    # process groups, by the names given to `begin`
 has_cluster=false can_run_kind=true
 had_engine=false; docker info >/dev/null 2>&1 && had_engine=true
 scratch=$(mktemp -d)
@@ -98,8 +95,7 @@ on_kind() {
 }
 
 prepare || { summary; exit 1; }
-for suite in "${known[@]}"; do
-  selected "$suite" || continue
+for suite in "${suites[@]}"; do
   case $suite in
     lint) tools/lint.sh --no-summary || check "lint" false ;;
     rust) check "rust" rust_tests; check "rust doc examples" cargo_test --doc ;;
@@ -107,13 +103,12 @@ for suite in "${known[@]}"; do
       pytests blackbox blackbox -n "$workers" --dist loadfile
       [ "$tier" = fast ] || OTTLA_BLACKBOX_NODES=3 pytests blackbox-3-nodes blackbox -n "$workers" --dist loadfile --tier fast ;;
     cluster)
-      pytests cluster cluster -n "$cluster_workers" --dist worksteal
+      pytests cluster cluster -m "not alone" -n "$workers" --dist worksteal
+      [ "$tier" = fast ] || pytests cluster-alone cluster -m alone
       [ "$tier" = fast ] || OTTLA_CLUSTERS=ottla-separate,ottla-controllers OTTLA_CLUSTER_ELR=1 \
         pytests cluster-elr cluster -n "$workers" --dist worksteal --tier fast ;;
     e2e) ! $can_run_kind || on_kind ;;
-    install) OTTLA_TEST_PORT=20000 begin install pytests install install ;;
     *) pytests "$suite" "$suite" ;;
   esac
 done
-! selected install || await install
 summary

@@ -21,7 +21,7 @@ import pytest
 from cluster import Cluster
 from probes import Librdkafka
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.alone]
 
 FAILURES = int(os.environ.get("OTTLA_FAILURES", "30"))
 PARTITIONS = 6

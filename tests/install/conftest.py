@@ -29,14 +29,6 @@ def debian(tmp_path_factory):
     return DEBIAN
 
 
-@pytest.fixture(scope="session")
-def low_priority():
-    """Options of `docker build` and `docker run` with which a compiler yields to the suites beside it."""
-    # kind/engine.sh gives Docker's own control group a high weight.
-    outside = ["--cgroup-parent=/"] if docker("info", "--format={{.CgroupDriver}}") == "cgroupfs\n" else []
-    return [*outside, "--cpu-shares=512"]
-
-
 @pytest.fixture(scope="module", autouse=True)
 def clean():
     containers.remove_all()

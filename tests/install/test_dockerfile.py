@@ -9,7 +9,7 @@ import containers
 import pytest
 from containers import NAME, ROOT, docker, run
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(10_800)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(3600)]
 
 # The packages of the official slim image and no others, so that a missing build dependency fails here, too.
 STAND_IN = """
@@ -38,14 +38,15 @@ def rust_image(request, tmp_path_factory):
 
 
 @pytest.fixture(scope="module")
-def build(rust_image, low_priority):
+def build(rust_image):
     """Builds a target and checks its license files. The images are removed together, because they share the compiled layer."""
     tags = []
 
     def build(target):
         tag = f"ottla-{target}:from-source"
-        options = ["--network=host", *low_priority, f"--build-arg=RUST_IMAGE={rust_image}"]
-        docker("build", *options, "--target", target, "--tag", tag, ROOT, seconds=10_000)
+        docker(
+            "build", "--network=host", f"--build-arg=RUST_IMAGE={rust_image}", "--target", target, "-t", tag, ROOT, seconds=3300
+        )
         tags.append(tag)
         containers.remove_all()
         containers.assert_has_license_files(tag)

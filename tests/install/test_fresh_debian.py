@@ -8,7 +8,7 @@ import nodes
 import pytest
 from containers import NAME, ROOT, docker
 
-pytestmark = [pytest.mark.full, pytest.mark.timeout(10_800)]
+pytestmark = [pytest.mark.full, pytest.mark.timeout(3600)]
 
 ARM64 = "aarch64-unknown-linux-gnu"
 # test_dockerfile.py covers the optimized build. These tests are about dependencies, features and platforms.
@@ -16,15 +16,14 @@ CARGO_OPTIONS = "--locked --quiet --profile quick --target-dir /target"
 
 
 def shell(script, **options):
-    return docker("exec", "--interactive", "--workdir=/ottla", NAME, "bash", "-euc", script, seconds=10_000, **options)
+    return docker("exec", "--interactive", "--workdir=/ottla", NAME, "bash", "-euc", script, seconds=3000, **options)
 
 
 @pytest.fixture(scope="module", autouse=True)
-def machine(debian, clean, low_priority, tmp_path_factory):
+def machine(debian, clean, tmp_path_factory):
     clone = tmp_path_factory.mktemp("clone")
     containers.run("git", "clone", "--quiet", ROOT, clone)
-    options = ["--network=host", *low_priority, f"--volume={clone}:/ottla"]
-    docker("run", "--detach", "--name", NAME, *options, debian, "sleep", "6h")
+    docker("run", "--detach", "--name", NAME, "--network=host", f"--volume={clone}:/ottla", debian, "sleep", "7200")
     assert not shell("command -v cargo go kcat docker python3 java || true")
     shell("tools/prerequisites.sh up")
 
@@ -34,8 +33,6 @@ def broker(command, home):
     """Runs in the container, on this machine's loopback. Yields its address."""
     node = nodes.Ottla(home)
     node.write_properties()
-    priority = docker("inspect", "--format={{.HostConfig.CpuShares}}", NAME).strip()
-    docker("update", "--cpu-shares=1024", NAME)  # clients time out, unlike a compiler
     shell("cat >/tmp/server.properties", stdin=node.properties_file.read_text())
     shell(f"{command} format --standalone -t {nodes.CLUSTER_ID} -c /tmp/server.properties")
     process = subprocess.Popen(
@@ -47,7 +44,6 @@ def broker(command, home):
     finally:
         shell("kill $(cat /tmp/pid)")
         process.wait(60)
-        docker("update", f"--cpu-shares={priority}", NAME)
 
 
 def test_the_programs_of_make_up_and_make_test_are_installed():
@@ -58,7 +54,8 @@ def test_the_programs_of_make_up_and_make_test_are_installed():
 
 
 def test_cargo_installs_the_broker_and_the_tools_from_git(tmp_path):
-    shell(f"cd / && cargo install {CARGO_OPTIONS} --root /usr/local --git file:///ottla ottla-broker ottla-tools")
+    with_git = "--config net.git-fetch-with-cli=true"  # Debian 12's cargo-web cannot clone with its libgit2
+    shell(f"cd / && cargo install {with_git} {CARGO_OPTIONS} --root /usr/local --git file:///ottla ottla-broker ottla-tools")
     with broker("ottla-broker", tmp_path) as address:
         topic = f"--bootstrap-server {address} --topic orders"
         shell(f"ottla-tools topics {topic} --create && echo one | ottla-tools console-producer {topic}")

@@ -51,10 +51,12 @@ def test_what_was_acked_from_disk_is_there(tmp_path, report, kind, seed):
 
 
 def cut_power(cluster: Cluster, mounts: dict[int, disks.Disk]) -> None:
+    # Processes first, as in a real power cut. An fdatasync that races with ext4's shutdown can succeed and lose its data.
+    for node in cluster.nodes.values():
+        node.process.kill()
     for disk in mounts.values():
         disk.die()
     for node in cluster.nodes.values():
-        # It may have seen that its disk is gone, and ended.
         if node.is_running():
             node.kill()
     for disk in mounts.values():

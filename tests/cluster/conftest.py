@@ -34,6 +34,7 @@ CLUSTERS = {
     "ottla-controllers-rf4": lambda: separate([Ottla] * 3, [Ottla, Apache, Ottla, Apache]),
 }
 CHOSEN = [kind for kind in os.environ.get("OTTLA_CLUSTERS", "ottla,apache-controllers").split(",") if kind]
+WITH_STANDBYS = [kind for kind in CHOSEN if sum("controller" in it.roles for it in CLUSTERS[kind]()) > 1]
 ELR = int(os.environ.get("OTTLA_CLUSTER_ELR", "0"))
 
 

@@ -88,16 +88,16 @@ def test_what_is_refused_is_named_as_by_apache(cluster, asked):
 
 def test_the_quorum_and_features_are_told(cluster, asked):
     host, port = cluster.voter_addresses[cluster.active_controller()]
-    active = cluster.active_controller()
+    active, only_brokers = cluster.active_controller(), set(cluster.brokers) - set(cluster.controllers)
     for where in (["--bootstrap-server", asked], [CONTROLLER_LISTENERS, f"{host}:{port}"]):
         status = run("MetadataQuorumCommand", *where, "describe", "--status")
         assert re.search(rf"LeaderId:\s+{active}\b", status), status
         voters, observers = (re.search(rf"{who}:\s+(\[.*\])", status)[1] for who in ("CurrentVoters", "CurrentObservers"))
         assert {voter["id"] for voter in json.loads(voters)} == set(cluster.controllers), status
-        assert {observer["id"] for observer in json.loads(observers)} == set(cluster.brokers), status
+        assert {observer["id"] for observer in json.loads(observers)} == only_brokers, status
         replication = run("MetadataQuorumCommand", *where, "describe", "--replication")
         assert len(re.findall("Follower", replication)) == len(cluster.controllers) - 1, replication
-        assert len(re.findall("Observer", replication)) == len(cluster.brokers), replication
+        assert len(re.findall("Observer", replication)) == len(only_brokers), replication
         features = run("FeatureCommand", *where, "describe")
         assert re.search(r"Feature: metadata.version\s.*FinalizedVersionLevel: 4\.\d-IV\d", features), features
         assert re.search(r"Feature: kraft.version\s.*FinalizedVersionLevel: 1\s", features), features

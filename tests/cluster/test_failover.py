@@ -15,10 +15,11 @@ import time
 from dataclasses import dataclass
 
 import pytest
-from cluster import Cluster
+from cluster import COMBINED, Cluster
+from conftest import CHOSEN, CLUSTERS, WITH_STANDBYS
 from probes import ByHand, Changes, Java, Librdkafka
 
-pytestmark = pytest.mark.full
+pytestmark = [pytest.mark.full, pytest.mark.alone]
 
 ROUNDS = int(os.environ.get("OTTLA_FAILOVER_ROUNDS", "1"))
 PARTITIONS = 16
@@ -48,9 +49,11 @@ CASES = [
 # Seconds: p50 and the longest, for stock clients; the longest for the probe by hand.
 LIMITS = {"kill": (1.5, 3.0, 3.0), "pause": (6.5, 6.5, 4.0), "stop": (0.2, 1.0, 1.0)}
 BY_HAND_ACTIVE_STOPPED = 6.0
+# Only a combined node can both lead partitions and be the active controller.
+RUNS = [(kind, case) for kind in CHOSEN for case in CASES if not case.active or CLUSTERS[kind]()[0].roles == COMBINED]
 
 
-@pytest.mark.parametrize("case", CASES, ids=lambda case: case.name)
+@pytest.mark.parametrize("kind, case", RUNS, ids=lambda it: getattr(it, "name", it))
 @pytest.mark.timeout(3600)
 def test_the_leader_goes(cluster, tmp_path, report, kind, case):
     waits: dict[str, list[float]] = {}
@@ -123,6 +126,7 @@ def gap_is_over(client, partition: int, at: float) -> bool:
     return now > at + 3 and client.acks.since(partition, now - 1) >= 5
 
 
+@pytest.mark.parametrize("kind", WITH_STANDBYS)
 @pytest.mark.timeout(3600)
 def test_the_active_controller_goes(cluster, tmp_path, report, kind):
     """It leads no partition and has no replica: only metadata has to wait."""

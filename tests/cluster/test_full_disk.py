@@ -1,6 +1,7 @@
 """A disk without a free byte: the others go on, it says so, and it is back when there is space."""
 
 import contextlib
+import os
 import time
 from dataclasses import replace
 
@@ -9,7 +10,7 @@ import faults
 import pytest
 import raw
 from cluster import Cluster
-from conftest import CLUSTERS
+from conftest import CLUSTERS, WITH_STANDBYS
 from nodes import Ottla
 
 pytestmark = pytest.mark.full
@@ -17,6 +18,7 @@ pytestmark = pytest.mark.full
 REQUEST_TIMED_OUT = 7
 
 
+@pytest.mark.parametrize("kind", WITH_STANDBYS)
 def test_a_follower_of_the_quorum_without_space(tmp_path, report, kind):
     members = CLUSTERS[kind]()
     with contextlib.ExitStack() as mounted:
@@ -47,7 +49,8 @@ def test_a_replica_without_space_leaves_the_isr_at_once(tmp_path, report, kind):
         mounts = {member.id: mounted.enter_context(disks.mounted(tmp_path, f"disk-{member.id}", 2048)) for member in members}
         cluster = Cluster(tmp_path, members, disks={id: disk.path / "data" for id, disk in mounts.items()}).start()
         with faults.load(cluster, tmp_path, report, f"{kind}: a broker without space", rate=500) as load:
-            id = next(broker for broker in cluster.brokers if broker != cluster.active_controller())
+            ours = [broker for broker in cluster.brokers if isinstance(cluster.nodes[broker], Ottla)]
+            id = next(broker for broker in ours if broker != cluster.active_controller())
             filler = mounts[id].fill()
 
             def is_left_out():
@@ -69,6 +72,11 @@ def test_a_replica_that_there_was_no_space_for_follows_as_soon_as_there_is(tmp_p
     with disks.mounted(tmp_path, f"disk-{id}", 512) as disk:
         cluster = Cluster(tmp_path, members, disks={id: disk.path / "data"}).start()
         leader, other = [broker for broker in cluster.brokers if broker != id]
+        disk.fill()
+        cluster.until(
+            "it frees its reserve", lambda: not any(it.stat().st_blocks for it in disk.path.glob("data/.ottla-reserve")), 30
+        )
+        os.sync()  # ext4 reuses freed blocks only after a commit
         filler = disk.fill()
         cluster.create("t", [[leader, other, id]])
         cluster.until("it says so", lambda: "no space" in cluster.nodes[id].log.read_text(), 30)
@@ -85,7 +93,8 @@ def test_a_replica_that_there_was_no_space_for_follows_as_soon_as_there_is(tmp_p
 
 def make(cluster: Cluster, topic: str, brokers: list[int]) -> None:
     """Without waiting for who cannot learn of it."""
-    replicas = [{"partition_index": 0, "broker_ids": brokers[:2]}]
+    # Enough records to outgrow the last block of the metadata log, which a full disk still has.
+    replicas = [{"partition_index": index, "broker_ids": brokers[:2]} for index in range(5)]
     spec = {"name": topic, "num_partitions": -1, "replication_factor": -1, "assignments": replicas}
     (answer,) = cluster.ask("CreateTopics", 5, {"topics": [spec], "timeout_ms": 10_000}, brokers[0], 15)["topics"]
     assert answer["error_code"] == 0, answer

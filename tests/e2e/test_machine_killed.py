@@ -16,7 +16,8 @@ def three():
     return "three"
 
 
-@pytest.mark.warns("MachineAway", "BrokerFenced")
+# Until Kubernetes notices, its pods look ready and do not answer; `demo` may have its only one there. Later they have failed.
+@pytest.mark.warns("MachineAway", "BrokerFenced", "BrokerUnreached", "ControllersUnreachable", "PodFailing")
 def test_clients_go_on_while_a_machine_is_away_and_all_is_whole_afterwards(three, report):
     topic = replicated.made(three)
     replicated.until_whole(three, topic)

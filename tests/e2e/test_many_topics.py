@@ -66,6 +66,7 @@ def crowded():
     kube.until("topics gone", lambda: not any(many.topics()), 300)
 
 
+@pytest.mark.warns("ClusterNotFound")  # The cluster is deleted before its topics.
 def test_thousands_of_topics_are_seen_to_while_clusters_are_looked_after(crowded, report):
     alone = mended(BESIDE)
     applied = [("POST", many.TOPICS, kube.topic(name(i), CLUSTER, partitions=1, replicas=1)) for i in range(COUNT)]

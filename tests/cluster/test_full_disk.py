@@ -55,7 +55,9 @@ def test_a_replica_without_space_leaves_the_isr_at_once(tmp_path, report, kind):
 
             def is_left_out():
                 mounts[id].fill()
-                return all(id not in state.isr for state in cluster.describe(load.topic).values() if state.leader != id)
+                # An Apache leader waits for replica.lag.time.max.ms.
+                led = [state for state in cluster.describe(load.topic).values() if state.leader in set(ours) - {id}]
+                return led and all(id not in state.isr for state in led)
 
             took = cluster.until("it is in no ISR of what others lead", is_left_out, 15)
             report(f"{kind}: out of the ISRs after {took:.1f} s")

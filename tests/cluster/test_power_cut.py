@@ -14,7 +14,8 @@ import pytest
 from cluster import Cluster
 from conftest import CLUSTERS
 
-pytestmark = pytest.mark.full
+# Alone, because `ip netns exec` in another test copies these mounts, and a dead disk then stays dead when it is mounted again.
+pytestmark = [pytest.mark.full, pytest.mark.alone]
 
 SEEDS = (
     [int(os.environ["OTTLA_POWER_SEED"])]

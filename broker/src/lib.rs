@@ -31,7 +31,6 @@ pub mod node;
 #[expect(clippy::disallowed_methods, reason = "a task sends what waits")]
 mod outbox;
 pub mod partition;
-mod pattern;
 pub mod quota;
 pub mod replication;
 pub mod request;

@@ -13,11 +13,13 @@
 
 mod admin;
 mod admin_port;
+mod auto_join;
 mod bad_input;
 mod budgets;
 mod common;
 mod controller_listener;
 mod cordons;
+mod damaged_segment;
 mod every_version;
 mod failing_disk;
 mod fetch_sessions;

@@ -193,3 +193,28 @@ async fn dead_letters_go_where_and_as_configured() {
     assert!(headers.contains(&("__dlq.errors.offset".into(), Some("1".into()))), "{headers:?}");
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_lag_leaves_out_finished_records_and_outlasts_the_members() {
+    let node = node(&[], &[EARLIEST]).await;
+    let mut member = Member::join(&node, "only").await;
+    member.fetch(&[], true).await;
+    member.fetch(&[(0, 0, ACCEPT), (2, 2, REJECT)], false).await;
+    drop(member);
+    let lag = r#"kafka_sharegroup_lag{sharegroup="g",topic="t",partition="0"}"#;
+    assert_eq!(crate::metrics::scrape(&node).await[lag], 1.0);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn states_are_compressed_as_configured() {
+    let settings = [
+        ("share.coordinator.state.topic.compression.codec", "4"),
+        ("share.coordinator.state.topic.num.partitions", "1"),
+    ];
+    let node = node(&settings, &[]).await;
+    let stored = Member::join(&node, "only").await.client.fetch("__share_group_state", 0, 0).await;
+    let first = batches(&stored.records.unwrap().read().unwrap()).next().unwrap().unwrap();
+    assert_eq!(first.header.compression().unwrap().name(), "zstd");
+    node.stop().await;
+}

@@ -5,9 +5,12 @@
 use libfuzzer_sys::fuzz_target;
 use ottla_broker::security::oauth::KeySet;
 use ottla_broker::security::sasl::{Credentials, Exchange, ScramCredential, Step};
-use ottla_broker::security::tls::read_store;
-use ottla_config::Mechanism;
+use ottla_client::pkix::{ClientVerifier, Truststore, subject};
+use ottla_client::stores::{read_keystore, read_truststore};
+use ottla_config::{MappingRules, Mechanism, jaas};
 use ottla_fuzz::flags;
+use rustls::pki_types::UnixTime;
+use rustls::server::danger::ClientCertVerifier as _;
 
 /// The public key of RFC 8037, A.2.
 const KEYS: &[u8] =
@@ -30,7 +33,12 @@ fuzz_target!(|data: &[u8]| {
     let Some((flags, data)) = flags(data) else { return };
     let Some(mechanism) = Mechanism::EACH.get(usize::from(flags)) else {
         drop(KeySet::read(data));
-        if let Err(reason) = read_store(data, Some("changeit"), None) {
+        let verifier = ClientVerifier { truststore: Truststore::default(), is_required: true };
+        assert!(verifier.verify_client_cert(&data.into(), &[data.into()], UnixTime::now()).is_err());
+        let text = String::from_utf8_lossy(data);
+        drop((subject::of_certificate(data), subject::respelled(&text), read_truststore(data, None)));
+        drop((jaas::parse_sections(&text), MappingRules::parse(&text).map(|it| it.apply("CN=ada,O=Shop"))));
+        if let Err(reason) = read_keystore(data, Some("changeit"), None) {
             assert!(!reason.to_string().is_empty());
         }
         return;

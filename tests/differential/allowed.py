@@ -54,13 +54,6 @@ TABLE = [
         ottla="closed",
     ),
     Allowed(
-        "ApiVersions",
-        "",
-        "a client that sends anything but a proof while it authenticates is sent away; Apache Kafka answers it first",
-        label="versions after a mechanism",
-        ottla="closed",
-    ),
-    Allowed(
         "DescribeAcls",
         "",
         "codes that stand for nothing are answered; Apache Kafka ends the connection",

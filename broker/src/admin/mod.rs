@@ -25,7 +25,7 @@ use tracing::warn;
 use crate::broker::Broker;
 use crate::broker::NodeContext;
 
-use metrics::{AccessState, BrokerState, ClientState, ControllerState, GroupState};
+use metrics::{AccessState, BrokerState, ClientState, ControllerState, GroupState, ShareGroupLag};
 
 pub use questions::Questions;
 
@@ -43,6 +43,7 @@ impl Admin {
     pub fn of_broker(broker: &Arc<Broker>) -> Self {
         let mut registry = broker.metrics.registry();
         registry.register_collector(Box::new(BrokerState(Arc::downgrade(broker))));
+        registry.register_collector(Box::new(ShareGroupLag(Arc::downgrade(broker))));
         registry.register_collector(Box::new(GroupState(Arc::downgrade(broker))));
         registry.register_collector(Box::new(ClientState(Arc::downgrade(broker))));
         registry.register_collector(Box::new(AccessState(Arc::clone(&broker.node))));

@@ -5,7 +5,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use ottla_wire::messages::{
-    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
+    ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
 };
 use ottla_wire::{ApiKey, Decoder, ErrorCode, Parts, Str};
 use tracing::info;
@@ -38,6 +39,18 @@ pub(super) fn start(
         let request = call.decode(body)?;
         authenticate(node, peer, call, request)
     }
+}
+
+/// Answers an ApiVersions request within a SASL exchange, and ends the connection.
+pub(super) fn refuse_api_versions(
+    node: &NodeContext,
+    peer: &ConnectionContext,
+    call: Call,
+) -> Result<Handling, Refusal> {
+    let response =
+        ApiVersionsResponse { error_code: ErrorCode::IllegalSaslState.code(), ..Default::default() };
+    let reason = "ApiVersions must come before SaslHandshake".to_owned();
+    Ok(denied(node, &peer.listener, Some(call.encode(&response)?), reason))
 }
 
 fn handshake(

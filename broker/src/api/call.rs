@@ -66,7 +66,11 @@ impl Call {
         }
         // Not before: a client that has asked for a newer ApiVersions than ours asks again.
         let client_id = header.client_id.as_deref().unwrap_or_default();
-        peer.admit(api, client_id, &node.access.trial, frame.arrived)?;
+        let interrupts_sasl = api == ApiKey::ApiVersions
+            && peer.authentication.as_ref().is_some_and(Authentication::is_proving);
+        if !interrupts_sasl {
+            peer.admit(api, client_id, &node.access.trial, frame.arrived)?;
+        }
         let context = RequestContext {
             api,
             api_version: version,
@@ -82,6 +86,9 @@ impl Call {
         };
         let counted = node.quotas.limits_time();
         let call = Self { api, context, timing, share: frame.share, counted };
+        if interrupts_sasl {
+            return Ok(Opened::Answered(authentication::refuse_api_versions(node, peer, call)?));
+        }
         if [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate].contains(&api) {
             return Ok(Opened::Answered(authentication::start(node, peer, call, body)?));
         }

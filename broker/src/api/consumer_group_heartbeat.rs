@@ -10,12 +10,12 @@ use super::RequestContext;
 use super::modern_groups::{Refused, admit, check_fields, check_topics, is_blank};
 use crate::blocking;
 use crate::broker::Broker;
+use crate::config::re2::Pattern;
 use crate::group::consumer::{Consumer, Heartbeat, MayDescribe, OwnLimits};
 use crate::group::modern::{
     AWAY_EPOCH, Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, Refusal, TopicPartition, by_topic,
 };
 use crate::group::record::owned;
-use crate::pattern::Pattern;
 use crate::security::{Operation, Resource};
 use crate::storage::random_uuid;
 
@@ -23,6 +23,9 @@ use crate::storage::random_uuid;
 const OWN_MEMBER_ID: i16 = 1;
 /// The rebalance timeout in a request that does not change it.
 const UNCHANGED: i32 = -1;
+/// librdkafka 2.12 stops its heartbeats for good if it unsubscribes and subscribes during a revocation. So a
+/// revocation must not arrive within a burst of subscription changes (decision 24).
+const RESUBSCRIPTION_DELAY: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// Answers when all that the heartbeat has changed is replicated.
 pub async fn handle(
@@ -31,7 +34,14 @@ pub async fn handle(
     request: ConsumerGroupHeartbeatRequest,
 ) -> ConsumerGroupHeartbeatResponse {
     match beat(broker, context, &request).await {
-        Ok(beat) => response(beat),
+        Ok(beat) => {
+            let subscribes =
+                request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
+            if subscribes && request.member_epoch > JOIN_EPOCH && beat.assignment.is_some() {
+                tokio::time::sleep(RESUBSCRIPTION_DELAY).await;
+            }
+            response(beat)
+        }
         Err(Refused(error, error_message)) => {
             ConsumerGroupHeartbeatResponse { error_code: error.code(), error_message, ..Default::default() }
         }

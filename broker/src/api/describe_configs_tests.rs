@@ -18,7 +18,7 @@ fn ask(
     let config = Config::from_overrides(&[
         ("log.retention.minutes", "5"),
         ("ssl.key.password", "secret"),
-        ("listener.name.external.ssl.key.password", "secret"),
+        ("listener.name.plaintext.ssl.key.password", "secret"),
     ])
     .unwrap();
     let topics = |asked: &str| {
@@ -119,7 +119,7 @@ fn a_brokers_value_has_its_source_and_says_whether_it_can_change() {
 
 #[test]
 fn secrets_are_not_shown() {
-    for key in ["ssl.key.password", "listener.name.external.ssl.key.password"] {
+    for key in ["ssl.key.password", "listener.name.plaintext.ssl.key.password"] {
         let found = ask((BROKER, "1"), &[key], (&[], &[], &[]));
         assert_eq!(value(&found).0, "null", "{key}");
         assert!(found.configs[0].is_sensitive);

@@ -64,7 +64,7 @@ fn describe(
     (all, future): &Replicas,
     asked: &RequestedPartitions,
 ) -> DescribeLogDirsResult {
-    let log_dir = Str::from(directory.path().to_string_lossy().into_owned());
+    let log_dir = Str::from(directory.absolute_path().to_string_lossy().into_owned());
     let space = if directory.is_offline() { None } else { space(directory.path()) };
     let Some((total_bytes, usable_bytes)) = space else {
         return DescribeLogDirsResult {

@@ -9,7 +9,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::pattern::Pattern;
+use crate::config::re2::Pattern;
 use crate::security::{Operation, Resource};
 use crate::transaction::{Transaction, TransactionState};
 

@@ -75,7 +75,16 @@ impl NodeContext {
         purpose: Purpose,
     ) -> bool {
         let Some(authoriser) = &*self.access.authoriser() else { return true };
-        let image = self.controller.image();
-        authoriser.allows(&image.security, context.requester(), operation, resource, purpose)
+        let client = context.requester();
+        match self.controller.stale_security() {
+            None => {
+                authoriser.allows(&self.controller.image().security, client, operation, resource, purpose)
+            }
+            // The quorum could never form if nodes that are not super users were refused, too.
+            Some(stale) if operation == Operation::ClusterAction => {
+                authoriser.allows(&stale, client, operation, resource, purpose)
+            }
+            Some(_) => authoriser.allows_before_loading(client, operation, resource, purpose),
+        }
     }
 }

@@ -8,8 +8,8 @@ use twox_hash::XxHash3_64;
 
 use crate::config::Lookup;
 use crate::config::keys::{self, Scope};
+use crate::config::re2::Pattern;
 use crate::config::value::Value;
-use crate::pattern::Pattern;
 
 /// Stands for all metrics.
 const ALL: &str = "*";

@@ -7,20 +7,23 @@ use ottla_wire::ErrorCode;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use super::{ControllerChannel, ControllerHandle, ControllerSettings, controller_registration};
+use super::{ControllerChannel, ControllerHandle, ControllerSettings, auto_join, controller_registration};
 
 /// Pause between two attempts.
 const AGAIN: Duration = Duration::from_millis(500);
 
-/// Registers this run of the controller whenever the metadata does not have it, until `stopping`.
+/// Registers this run of the controller whenever the metadata does not have it, and joins the quorum if
+/// configured, until `stopping`.
 pub async fn announce(
     controller: ControllerHandle,
     channel: ControllerChannel,
     settings: ControllerSettings,
     stopping: CancellationToken,
 ) {
+    let voting = auto_join::keep_voting(&controller, channel.clone(), &settings);
+    let registered = keep_registered(controller.clone(), channel, settings.clone());
     // This also ends while a controller does not answer.
-    stopping.run_until_cancelled(keep_registered(controller, channel, settings)).await;
+    stopping.run_until_cancelled(futures::future::join(voting, registered)).await;
 }
 
 async fn keep_registered(

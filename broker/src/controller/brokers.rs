@@ -8,7 +8,7 @@
 //!
 //! All times are on the controller's clock, in milliseconds. A request counts from its arrival, before it
 //! waits for its turn. Time in which the controller itself stood still does not count, because it could not
-//! hear anybody.
+//! hear anybody. Nor is a broker silent while the response to its heartbeat waits for a commit.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -37,6 +37,10 @@ pub(crate) struct Brokers {
 struct Session {
     epoch: i64,
     contact_ms: i64,
+    /// The log end that must be committed before the last heartbeat is answered.
+    awaits_commit: Option<i64>,
+    /// When a heartbeat last waited for that.
+    waited_ms: i64,
     /// Whether this controller has heard from the broker itself.
     heard: bool,
     /// Whether the broker fetches metadata from this controller, even if it has sent no heartbeat.
@@ -58,6 +62,8 @@ impl Session {
         Self {
             epoch,
             contact_ms: now,
+            awaits_commit: None,
+            waited_ms: now,
             heard: false,
             fetches: false,
             gaps: VecDeque::new(),
@@ -82,7 +88,16 @@ impl Session {
 
     /// Whether the broker has been silent for longer than is normal for it.
     fn is_strange(&self, now: i64) -> bool {
-        self.patience().is_some_and(|patience| self.contact_ms.saturating_add(patience) < now)
+        self.patience().is_some_and(|patience| self.silence(now) > patience)
+    }
+
+    /// Brokers that fall silent together have left this state before the first of them is strange.
+    fn is_heard_lately(&self, now: i64) -> bool {
+        self.patience().is_none_or(|patience| self.silence(now) <= patience / 2)
+    }
+
+    fn silence(&self, now: i64) -> i64 {
+        now.saturating_sub(self.contact_ms.max(self.waited_ms))
     }
 
     /// How long a silence is normal; `None` while the broker's habit is unknown. A broker that does not even
@@ -143,6 +158,19 @@ impl Brokers {
     pub(crate) fn heartbeat(&mut self, id: i32, epoch: i64, offset: i64, now: i64) {
         self.session(id, epoch, now).metadata_offset = offset;
         self.contact(id, epoch, now);
+    }
+
+    /// Notes that the broker gets no response, and so sends no heartbeat, until `end` is committed.
+    pub(crate) fn await_commit(&mut self, id: i32, end: i64) {
+        self.sessions.entry(id).and_modify(|session| session.awaits_commit = Some(end));
+    }
+
+    /// Notes the high watermark. Call this before [`Brokers::expired`].
+    pub(crate) fn committed(&mut self, high_watermark: i64, now: i64) {
+        for session in self.sessions.values_mut().filter(|session| session.awaits_commit.is_some()) {
+            session.waited_ms = now;
+            session.awaits_commit.take_if(|end| *end <= high_watermark);
+        }
     }
 
     /// Whether the broker lives: this controller has heard from it, and not too long ago.
@@ -209,8 +237,8 @@ impl Brokers {
     pub(crate) fn expired(&mut self, now: i64) -> Vec<(i32, i64)> {
         self.forgive_standstill(now);
         let over = |session: &Session| self.is_expired(session, now);
-        let strange = self.sessions.values().filter(|it| over(it) || it.is_strange(now)).count();
-        let most_are_heard = strange.saturating_mul(2) < self.sessions.len();
+        let heard = self.sessions.values().filter(|it| !over(it) && it.is_heard_lately(now)).count();
+        let most_are_heard = heard.saturating_mul(2) > self.sessions.len();
         let ended = self.sessions.iter().filter(|(_, it)| over(it) || (most_are_heard && it.is_strange(now)));
         let mut expired: Vec<_> =
             ended.map(|(id, session)| (session.contact_ms, *id, session.epoch)).collect();
@@ -237,7 +265,7 @@ impl Brokers {
     }
 
     fn is_expired(&self, session: &Session, now: i64) -> bool {
-        session.contact_ms.saturating_add(self.session_timeout_ms) < now
+        session.silence(now) > self.session_timeout_ms
     }
 
     /// Takes out the time in which the controller stood still: more than twice the usual time has passed
@@ -252,6 +280,7 @@ impl Brokers {
         }
         for session in self.sessions.values_mut() {
             session.contact_ms = session.contact_ms.saturating_add(since - usual).min(now);
+            session.waited_ms = session.waited_ms.saturating_add(since - usual).min(now);
         }
     }
 
@@ -264,3 +293,7 @@ impl Brokers {
         session
     }
 }
+
+#[cfg(test)]
+#[path = "silence_tests.rs"]
+mod tests;

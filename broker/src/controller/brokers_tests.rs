@@ -153,6 +153,7 @@ impl Controller {
     }
 
     pub(super) fn run_upkeep(&mut self) {
+        self.upkeep.limit_skew(&self.image, &self.service(), self.now);
         for duty in self.upkeep.due(&mut self.brokers, self.now) {
             let records = duty.records(&View::new(&self.image, &self.config).served(self.service()));
             self.write(&records);

@@ -19,6 +19,7 @@ use super::task::Leadership;
 use crate::clock;
 use crate::quota::MutationQuota;
 use crate::request::{AsksForIsrs, PeerError};
+use crate::security::connect_to_node;
 
 /// The longest response of a controller, in bytes.
 const LONGEST_ANSWER: usize = 16 << 20;
@@ -119,7 +120,7 @@ impl ControllerChannel {
                 Some((_, connection)) => connection,
                 None => {
                     let (host, port) = leader.address.as_ref().ok_or_else(nobody)?;
-                    let opened = Connection::open(&address(host, *port), self.options.clone()).await;
+                    let opened = connect_to_node(&address(host, *port), self.options.clone()).await;
                     let opened = opened.map_err(told)?;
                     *self.served.lock() = Some((leader.clone(), Arc::clone(opened.versions())));
                     opened

@@ -138,7 +138,9 @@ pub(super) fn target(image: &MetadataImage, kind: i8, name: &Str) -> Result<Targ
         resource_type::TOPIC => Ok(Target::Topic),
         resource_type::BROKER if name.is_empty() => Ok(Target::Broker(BrokerScope::Cluster)),
         resource_type::BROKER => match name.parse() {
-            Ok(id) if image.broker(id).is_some() => Ok(Target::Broker(BrokerScope::PerBroker)),
+            Ok(id) if image.broker(id).is_some() || image.cluster.controllers.contains_key(&id) => {
+                Ok(Target::Broker(BrokerScope::PerBroker))
+            }
             Ok(id) => invalid(format!("No broker with id {id} is registered.")),
             Err(_) => invalid(format!("Node id must be an integer, but it is: {name}")),
         },

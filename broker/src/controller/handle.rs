@@ -6,9 +6,10 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::Instant;
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use ottla_client::Options;
 use ottla_log::disk::Disk;
+use ottla_quorum::image::SecurityImage;
 use ottla_quorum::{
     LastRoom, MetadataImage, Quorum, QuorumConfig, QuorumError, QuorumRequest, QuorumResponse, QuorumStatus,
 };
@@ -38,6 +39,7 @@ use crate::storage::random_uuid;
 pub struct ControllerHandle {
     jobs: Sender<Message>,
     current: Arc<ArcSwap<MetadataImage>>,
+    stale_security: Arc<ArcSwapOption<SecurityImage>>,
     changes: watch::Receiver<Arc<MetadataImage>>,
     leadership: watch::Receiver<Leadership>,
     links: NodeLinks,
@@ -69,6 +71,7 @@ impl ControllerHandle {
         let config = QuorumConfig { last_room, ..settings.quorum() };
         let quorum = Quorum::open(config, disk, now())?;
         let (mut handle, publisher, messages) = Self::wired(settings.identity.cluster_id.clone());
+        handle.stale_security.store(Some(Arc::clone(&quorum.local_image().security)));
         handle.links = settings.links.clone();
         let controller = Controller::new(quorum, settings, now())?;
         let network = Network::new(runtime, options, handle.jobs.clone());
@@ -86,9 +89,19 @@ impl ControllerHandle {
         let current = Arc::new(ArcSwap::new(Arc::clone(&empty)));
         let (sender, changes) = watch::channel(empty);
         let (leaders, leadership) = watch::channel(Leadership::default());
-        let publisher = Publisher { current: Arc::clone(&current), changes: sender, leadership: leaders };
+        let stale_security = Arc::default();
+        let publisher = Publisher {
+            stale_security: Arc::clone(&stale_security),
+            current: Arc::clone(&current),
+            changes: sender,
+            leadership: leaders,
+        };
         let (jobs, messages) = channel();
-        (Self { jobs, current, changes, leadership, links: NodeLinks::default() }, publisher, messages)
+        (
+            Self { jobs, current, stale_security, changes, leadership, links: NodeLinks::default() },
+            publisher,
+            messages,
+        )
     }
 
     /// Sends a message to the controller.
@@ -105,6 +118,16 @@ impl ControllerHandle {
     /// The newest committed metadata.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.current.load_full()
+    }
+
+    /// The ACLs in this node's own log at its start, until [`Self::has_caught_up`].
+    pub fn stale_security(&self) -> Option<Arc<SecurityImage>> {
+        self.stale_security.load_full()
+    }
+
+    /// Whether [`Self::image`] has what the quorum had committed when this node started.
+    pub fn has_caught_up(&self) -> bool {
+        self.stale_security.load().is_none()
     }
 
     /// Receives every new image. A slow reader sees only the newest.

@@ -50,9 +50,13 @@ impl ControllerHandle {
         let result = self.ask(move |task| {
             let asks = request.want_shut_down && !request.want_fence;
             request.want_shut_down &= !(asks && task.is_held_back(request.broker_id, request.broker_epoch));
-            task.carry_out(|view, brokers, next_offset| {
+            let response = task.carry_out(|view, brokers, next_offset| {
                 heartbeat::heartbeat(view, brokers, &request, next_offset, arrived_ms)
-            })
+            })?;
+            if task.quorum.high_watermark() < task.quorum.next_offset() {
+                task.brokers.await_commit(request.broker_id, task.quorum.next_offset());
+            }
+            Ok(response)
         });
         result.await.unwrap_or_else(|error| heartbeat::refuse(error.code()))
     }

@@ -15,6 +15,7 @@
 
 mod alter_partition;
 mod announce;
+mod auto_join;
 mod brokers;
 #[expect(clippy::disallowed_methods, reason = "calls the active controller")]
 mod channel;

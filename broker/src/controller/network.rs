@@ -11,6 +11,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tracing::debug;
 
 use super::task::{Message, NetworkChannel};
+use crate::security::connect_to_node;
 
 /// A request that waits for its turn.
 struct PendingRequest {
@@ -85,7 +86,7 @@ impl OtherNode {
         let address = address(&to.host, to.port);
         let connection = match self.connection.take().filter(|(known, _)| *known == address) {
             Some((_, connection)) => connection,
-            None => Connection::open(&address, self.options.clone()).await?,
+            None => connect_to_node(&address, self.options.clone()).await?,
         };
         let (_, connection) = self.connection.insert((address, connection));
         let answer = exchange(connection, request).await;

@@ -355,7 +355,8 @@ fn leaders_are_elected_on_demand() {
     controller.topic(2, &[1, 2]);
     controller.fence(1);
     assert_eq!(elect(&mut controller, 0, Some(&["t1"])), [("t1".into(), 0, E::PreferredLeaderNotAvailable)]);
-    controller.unfence(1);
+    controller.restart(1, 9, -1).expect("registered");
+    controller.beat(1);
     set_isr(&mut controller, 1, &[2, 1]);
     let early = elect(&mut controller, 0, Some(&["t1"]));
     assert_eq!(early, [("t1".into(), 0, E::PreferredLeaderNotAvailable)], "clients still look for it");

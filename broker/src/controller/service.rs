@@ -41,6 +41,11 @@ impl ServingTimes {
         if served + ALIKE_MS >= self.served(leader) { 0 } else { FOUND_MS - served }
     }
 
+    /// How many ms clients may still look for the broker.
+    pub(crate) fn until_found(&self, id: i32) -> i64 {
+        FOUND_MS - self.served(id)
+    }
+
     /// How long the broker has served, in ms. Longer times than [`FOUND_MS`] make no difference.
     fn served(&self, id: i32) -> i64 {
         let since = self.returned.since(id);

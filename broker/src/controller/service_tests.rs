@@ -66,6 +66,28 @@ fn who_has_just_come_back_does_not_lead_while_another_can() {
 }
 
 #[test]
+fn a_broker_that_was_only_paused_leads_again_at_once() {
+    let mut controller = cluster();
+    controller.fence(1);
+    controller.beat(1);
+    assert_eq!(set_isr(&mut controller, 1, &[1, 2, 3]), ErrorCode::None);
+    controller.fence(2);
+    assert_eq!(controller.leader(), 1);
+}
+
+#[test]
+fn a_broker_that_was_passed_over_gets_its_partitions_once_clients_have_found_it() {
+    let mut controller = cluster();
+    controller.fails_for(1, 500);
+    controller.live(1_000, &[1, 2, 3]);
+    controller.fence(2);
+    controller.live(5_000, &[1, 3]);
+    assert_eq!(controller.leader(), 3);
+    controller.live(6_000, &[1, 3]);
+    assert_eq!(controller.leader(), 1);
+}
+
+#[test]
 fn who_has_served_for_long_leads_in_the_order_of_the_replicas() {
     let mut controller = cluster();
     controller.fails_for(1, 2_000);

@@ -300,6 +300,8 @@ impl Controller {
             return Ok(());
         }
         self.quorum.fetching().for_each(|id| self.brokers.fetches(id));
+        self.brokers.committed(self.quorum.high_watermark(), now);
+        self.upkeep.limit_skew(self.quorum.image(), &self.service(), now);
         for duty in self.upkeep.due(&mut self.brokers, now) {
             let service = self.service();
             let view = View::new(self.quorum.image(), &self.settings.config).served(service.clone());

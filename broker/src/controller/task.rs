@@ -6,7 +6,8 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
+use ottla_quorum::image::SecurityImage;
 use ottla_quorum::{
     Correlation, Destination, Inbound, MetadataImage, Now, Outbound, QuorumError, QuorumRequest,
     QuorumResponse, Token,
@@ -58,6 +59,7 @@ pub struct Leadership {
 /// Publishes the image and the leader.
 pub(super) struct Publisher {
     pub(super) current: Arc<ArcSwap<MetadataImage>>,
+    pub(super) stale_security: Arc<ArcSwapOption<SecurityImage>>,
     pub(super) changes: watch::Sender<Arc<MetadataImage>>,
     pub(super) leadership: watch::Sender<Leadership>,
 }
@@ -69,6 +71,9 @@ impl Publisher {
             let image = Arc::new(image.clone());
             self.current.store(Arc::clone(&image));
             self.changes.send_replace(image);
+        }
+        if self.stale_security.load().is_some() && controller.quorum.has_caught_up() {
+            self.stale_security.store(None);
         }
         let leadership = Leadership {
             id: controller.quorum.leader_id(),

@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
-use ottla_quorum::MetadataRecord;
+use ottla_quorum::{MetadataImage, MetadataRecord};
 
 use super::brokers::Brokers;
+use super::service::ServingTimes;
 use super::view::View;
 use super::{elections, registration};
 use crate::config::Elections;
@@ -35,6 +36,8 @@ pub(crate) struct Upkeep {
     unclean_every_ms: i64,
     rebalance_at: i64,
     unclean_at: i64,
+    /// The active brokers at the last [`Upkeep::limit_skew`].
+    active: Option<Vec<i32>>,
 }
 
 impl Upkeep {
@@ -46,6 +49,7 @@ impl Upkeep {
         Self {
             rebalance_every_ms,
             unclean_every_ms,
+            active: None,
             rebalance_at: now.saturating_add(rebalance_every_ms.unwrap_or_default()),
             unclean_at: now.saturating_add(unclean_every_ms),
         }
@@ -56,6 +60,19 @@ impl Upkeep {
         let rebalance = self.rebalance_every_ms.map(|_| self.rebalance_at);
         let due = [brokers.next_look(), rebalance, Some(self.unclean_at)];
         due.into_iter().flatten().min().unwrap_or(i64::MAX)
+    }
+
+    /// If a broker leaves while another has just returned, elections pass over the latter, and one broker may
+    /// come to lead everything. So leadership is rebalanced as soon as clients have found the returned one.
+    pub(crate) fn limit_skew(&mut self, image: &MetadataImage, service: &ServingTimes, now: i64) {
+        let active: Vec<_> =
+            image.cluster.brokers.values().filter(|it| it.is_active()).map(|it| it.id).collect();
+        let waits = active.iter().map(|id| service.until_found(*id)).filter(|wait| *wait > 0);
+        let before = self.active.take().unwrap_or_else(|| image.cluster.brokers.keys().copied().collect());
+        if let Some(wait) = waits.min().filter(|_| before.iter().any(|id| !active.contains(id))) {
+            self.rebalance_at = self.rebalance_at.min(now.saturating_add(wait));
+        }
+        self.active = Some(active);
     }
 
     /// The duties that are due. Handle the heartbeats that have arrived before calling this.

@@ -57,6 +57,7 @@ pub(super) fn replay(
 }
 
 fn replay_batch<M: Machine>(machine: &mut M, batch: &Batch, now: Now) -> Result<(), LoadError> {
+    batch.verify_crc()?;
     let header = &batch.header;
     let body = decompress_bounded(header.compression()?, &batch.body(), MAX_BODY_BYTES)?;
     for record in RecordIter::new(header, body) {

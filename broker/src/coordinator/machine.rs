@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use arc_swap::ArcSwap;
 use bytes::Bytes;
 use ottla_quorum::MetadataImage;
+use ottla_wire::batch::Compression;
 use ottla_wire::{EncodeError, ErrorCode};
 use tokio::sync::oneshot;
 
@@ -75,6 +76,8 @@ pub struct Settings {
     pub commit_timeout_ms: i64,
     /// How many bytes a load reads at a time.
     pub load_buffer_bytes: usize,
+    /// The codec of the batches that are written.
+    pub compression: Compression,
 }
 
 /// A producer in whose transaction a decision is written.

@@ -8,9 +8,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use ottla_log::CompressionLevels;
+use ottla_log::compression::{CompressionError, compress};
 use ottla_quorum::MetadataImage;
 use ottla_wire::ErrorCode;
-use ottla_wire::batch::{BatchBuilder, NO_SEQUENCE, Record};
+use ottla_wire::batch::{BatchBuilder, BatchError, Compression, NO_SEQUENCE, Record};
 
 use super::load::{LoadError, replay};
 use super::log::StateLog;
@@ -22,6 +24,13 @@ use crate::partition::rules::{Rule, keeps};
 
 /// A batch grows beyond so many bytes only if one decision is larger.
 const BATCH_BYTES: usize = 128 * 1024;
+
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+enum BatchBuildError {
+    Batch(#[from] BatchError),
+    Compression(#[from] CompressionError),
+}
 
 /// Everything that a runtime begins with.
 pub(crate) struct Start<M: Machine> {
@@ -38,6 +47,7 @@ pub(crate) struct Runtime<M: Machine> {
     turn: Turn<M>,
     log: Arc<dyn StateLog>,
     commit_timeout_ms: i64,
+    compression: Compression,
     /// The end of what was loaded, until that is replicated.
     loaded_end: Option<i64>,
     replicated: usize,
@@ -64,6 +74,7 @@ impl<M: Machine> Runtime<M> {
             turn: Turn { now, epoch, image, author, runs, undos, answers, commands, supersedes: false },
             log,
             commit_timeout_ms: settings.commit_timeout_ms,
+            compression: settings.compression,
             loaded_end: Some(end),
             replicated: 0,
             appended: 0,
@@ -174,7 +185,13 @@ impl<M: Machine> Runtime<M> {
 
     fn append_batch(&mut self, batch: BatchBuilder, guard: Option<Guard>) -> Result<(), ErrorCode> {
         let records = usize::try_from(batch.record_count()).unwrap_or(0);
-        self.log.append(batch.build(), guard).map(|end| self.note_appended(end, records))
+        let codec = self.compression;
+        let batch = batch.build_with(codec, |body| Ok(compress(codec, CompressionLevels::default(), body)?));
+        let batch = batch.map_err(|error: BatchBuildError| {
+            tracing::error!(topic = M::TOPIC, %error, "a batch cannot be built");
+            ErrorCode::UnknownServerError
+        })?;
+        self.log.append(batch, guard).map(|end| self.note_appended(end, records))
     }
 
     fn note_appended(&mut self, end: i64, records: usize) {

@@ -77,7 +77,11 @@ impl StateLog for Mutex<MemoryLog> {
     }
 }
 
-pub(crate) const SETTINGS: Settings = Settings { commit_timeout_ms: 5_000, load_buffer_bytes: 1_000 };
+pub(crate) const SETTINGS: Settings = Settings {
+    commit_timeout_ms: 5_000,
+    load_buffer_bytes: 1_000,
+    compression: ottla_wire::batch::Compression::None,
+};
 
 /// A machine under test.
 pub(crate) struct Rig<M: Machine> {

@@ -45,7 +45,7 @@ use crate::replication::{Connections, Replication, propose};
 use crate::sharing::Sharing;
 use crate::storage::{Directories, FileSystem};
 use crate::telemetry::loggers::Loggers;
-use crate::transaction_links::{Markers, Verifier, Witnesses};
+use crate::transaction_links::{FreshMetadata, Markers, Verifier, Witnesses};
 
 /// `queued.max.request.bytes` when it is not set, in bytes. It has room for one of the largest requests of
 /// stock clients and brokers, and for others beside it. It fits a container of 256 MiB.
@@ -384,7 +384,8 @@ fn transaction_links(context: &NodeContext, config: &Config) -> (Verifier, Marke
     let (controller, metrics) = (&context.controller, Arc::clone(&context.metrics));
     let (images, link) = (controller.image_changes(), |purpose| to_brokers(config, controller, purpose));
     let verifier = Verifier::new(link("verifier"), images.clone(), &config.producers, metrics);
-    (verifier, Markers::new(link("markers"), images), Witnesses::new(link("witnesses")))
+    let witnesses = Witnesses::new(link("witnesses"), FreshMetadata::new(controller.clone(), config));
+    (verifier, Markers::new(link("markers"), images), witnesses)
 }
 
 fn sharing(

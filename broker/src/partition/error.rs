@@ -24,6 +24,9 @@ pub enum PartitionError {
     /// The log directory is offline, or the log failed right now.
     #[error("storage: {0}")]
     Storage(String),
+    /// The records on disk are damaged.
+    #[error("{0}")]
+    Corrupt(String),
 }
 
 impl PartitionError {
@@ -35,6 +38,7 @@ impl PartitionError {
             Self::UnknownLeaderEpoch(_) => ErrorCode::UnknownLeaderEpoch,
             Self::OffsetOutOfRange(_) => ErrorCode::OffsetOutOfRange,
             Self::Compacted => ErrorCode::PolicyViolation,
+            Self::Corrupt(_) => ErrorCode::CorruptMessage,
             Self::Storage(_) => ErrorCode::KafkaStorageError,
         }
     }

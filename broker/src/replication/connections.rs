@@ -9,6 +9,7 @@ use ottla_quorum::MetadataImage;
 use ottla_wire::{Request, Str};
 
 use crate::request::{Connect, Peer, PeerError};
+use crate::security::connect_to_node;
 
 /// Longest answer of a broker, in bytes: its first batch may be larger than what was asked for.
 const LONGEST_ANSWER: usize = i32::MAX as usize;
@@ -85,7 +86,7 @@ impl Peer for Broker {
             Some(connection) => connection,
             None => {
                 let options = self.connections.options.clone();
-                Connection::open(&self.address()?, options).await.map_err(told)?
+                connect_to_node(&self.address()?, options).await.map_err(told)?
             }
         };
         let result = connection.send_for(build).await;

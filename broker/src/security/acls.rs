@@ -7,6 +7,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::net::IpAddr;
 
+use ottla_client::pkix::subject::respelled;
 use ottla_wire::Str;
 use ottla_wire::records::metadata::AccessControlEntryRecord;
 
@@ -18,7 +19,7 @@ pub(super) const WILDCARD: &str = "*";
 const LITERAL: i8 = 3;
 pub(super) const PREFIXED: i8 = 4;
 const DENY: i8 = 2;
-const ALLOW: i8 = 3;
+pub(super) const ALLOW: i8 = 3;
 
 /// All access control entries of a cluster.
 #[derive(Debug, Default)]
@@ -29,11 +30,36 @@ pub struct Acls {
 /// The entries about resources of one type.
 #[derive(Debug, Default)]
 struct OfType {
+    /// ALLOW entries.
     by_principal: HashMap<Principal, Patterns<Entry>>,
+    /// DENY entries by [`without_new_escapes`], so that those in the spelling of release bebfa6a still match.
+    denials: HashMap<Principal, Patterns<Entry>>,
     /// Those for `User:*`.
     everybody: Patterns<Entry>,
     /// What there are entries about at all.
     all: Patterns<()>,
+}
+
+impl OfType {
+    fn of<'a>(
+        &'a self,
+        principal: &Principal,
+    ) -> impl Iterator<Item = &'a Patterns<Entry>> + Clone + use<'a> {
+        let denials = (!self.denials.is_empty()).then(|| self.denials.get(&without_new_escapes(principal)));
+        self.by_principal.get(principal).into_iter().chain(denials.flatten()).chain([&self.everybody])
+    }
+}
+
+/// Removes the escapes that Java writes in a subject and release bebfa6a did not. This also works on the part
+/// of a subject that a mapping rule has kept.
+fn without_new_escapes(principal: &Principal) -> Principal {
+    if !principal.name.contains('\\') {
+        return principal.clone();
+    }
+    let pairs = [(r"\=", "="), (r"\#", "#"), (r"\ ", " "), ("\\\r", "\r"), (r"\00", "\0")];
+    let unescape = |part: &str| pairs.iter().fold(part.to_owned(), |part, (from, to)| part.replace(from, to));
+    let parts: Vec<_> = principal.name.split(r"\\").map(unescape).collect();
+    Principal { kind: principal.kind.clone(), name: parts.join(r"\\").into() }
 }
 
 /// One access control entry.
@@ -158,8 +184,15 @@ impl Acls {
             };
             let patterns = if principal.is_everybody() {
                 &mut of_type.everybody
-            } else {
+            } else if entry.allows {
                 of_type.by_principal.entry(principal).or_default()
+            } else {
+                let name = respelled(&principal.name)
+                    .map(|name| Principal { name: name.into(), ..principal.clone() });
+                if let Some((principal, entry)) = name.zip(Entry::of(record)) {
+                    of_type.denials.entry(without_new_escapes(&principal)).or_default().add(record, entry);
+                }
+                of_type.denials.entry(without_new_escapes(&principal)).or_default()
             };
             patterns.add(record, entry);
         }
@@ -180,9 +213,9 @@ impl Acls {
         resource: Resource<'_>,
     ) -> Option<&Entry> {
         let of_type = self.by_type.get(&resource.kind())?;
+        let patterns = of_type.of(principal);
         let entries = || {
-            let patterns = of_type.by_principal.get(principal).into_iter().chain([&of_type.everybody]);
-            let about = patterns.flat_map(|patterns| patterns.about(resource.name()));
+            let about = patterns.clone().flat_map(|patterns| patterns.about(resource.name()));
             about.filter(|entry| entry.is_about(operation) && entry.hosts.contains(client))
         };
         entries().find(|entry| !entry.allows).or_else(|| entries().next())
@@ -197,7 +230,7 @@ impl Acls {
         kind: ResourceType,
     ) -> bool {
         let Some(of_type) = self.by_type.get(&kind) else { return false };
-        let patterns = of_type.by_principal.get(principal).into_iter().chain([&of_type.everybody]);
+        let patterns = of_type.of(principal);
         // Here, no operation implies another.
         let entries: Vec<_> = patterns
             .flat_map(Patterns::all)

@@ -33,6 +33,19 @@ fn decide(acls: &Acls, user: &str, operation: Operation, topic: &str) -> Option<
 }
 
 #[test]
+fn only_denials_match_in_the_spelling_of_an_earlier_release() {
+    for (former, today) in
+        [("CN=a=b,O=x#1", r"CN=a\=b,O=x\#1"), ("a=b", r"a\=b"), ("2.5.4.3=#1e020061", "CN=a")]
+    {
+        let acls =
+            acls(&[&format!("deny {former} READ literal t *"), &format!("allow {former} WRITE literal t *")]);
+        assert_eq!(decide(&acls, today, Operation::Read, "t"), Some(false));
+        assert_eq!(decide(&acls, today, Operation::Write, "t"), None);
+        assert_eq!(decide(&acls, r"CN=a\=b\,O\=x\#1", Operation::Read, "t"), None);
+    }
+}
+
+#[test]
 fn names_prefixes_and_wildcards_count_and_whoever_denies_wins() {
     let acls = acls(&[
         "allow ada READ literal orders *",

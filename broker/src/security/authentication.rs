@@ -100,6 +100,11 @@ impl Authentication {
         std::mem::replace(self, lent)
     }
 
+    /// Whether the client has chosen a mechanism and not finished its exchange.
+    pub fn is_proving(&self) -> bool {
+        matches!(self.stage, Stage::Proving { .. })
+    }
+
     /// Whether the next frame is a bare message of the mechanism, as after version 0 of SaslHandshake.
     pub fn takes_bare_messages(&self) -> bool {
         matches!(self.stage, Stage::Proving { framed: false, .. })

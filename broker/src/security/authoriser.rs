@@ -7,10 +7,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
+use ottla_client::pkix::subject::respelled;
 use ottla_quorum::image::{AclRecords, SecurityImage};
 use ottla_wire::ApiKey;
 
-use super::acls::{Acls, Entry};
+use super::acls::{ALLOW, Acls, Entry};
 use super::audit;
 use super::{Operation, Principal, Resource, ResourceType, Trial};
 use crate::{clock, config};
@@ -58,6 +59,7 @@ struct Indexed {
 /// Why an action is allowed or denied.
 pub(super) enum Rule<'a> {
     SuperUser,
+    NotLoaded,
     Acl(&'a Entry),
     /// No entry is about the resource.
     NoAcl {
@@ -69,6 +71,7 @@ impl Rule<'_> {
     pub(super) fn allows(&self) -> bool {
         match self {
             Self::SuperUser => true,
+            Self::NotLoaded => false,
             Self::Acl(entry) => entry.allows(),
             Self::NoAcl { allows } => *allows,
         }
@@ -80,9 +83,18 @@ impl fmt::Display for Rule<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::SuperUser => f.write_str("SuperUser"),
+            Self::NotLoaded => f.write_str("AclsNotLoaded"),
             Self::Acl(entry) => write!(f, "MatchingAcl(acl={entry})"),
             Self::NoAcl { allows } => f.write_str(if *allows { "DefaultAllow" } else { "DefaultDeny" }),
         }
+    }
+}
+
+fn warn_if_misspelled(principal: &str, place: &str) {
+    if let Some(name) = principal.strip_prefix("User:").and_then(respelled) {
+        let (principal, name) =
+            (principal.replace(char::is_control, "?"), name.replace(char::is_control, "?"));
+        tracing::warn!("{principal} in {place} matches no certificate's subject: write User:{name}");
     }
 }
 
@@ -99,6 +111,7 @@ impl Authoriser {
 
     /// As the node is configured.
     pub(super) fn of(settings: &config::Authoriser, trial: &Arc<Trial>) -> Self {
+        settings.super_users.iter().for_each(|user| warn_if_misspelled(user, "super.users"));
         let super_users = settings.super_users.iter().filter_map(|user| Principal::parse(user));
         let trial = settings.is_trial.then(|| Arc::clone(trial));
         Self { trial, ..Self::new(super_users, settings.allows_without_acls) }
@@ -111,10 +124,36 @@ impl Authoriser {
             return indexed;
         }
         let records = Arc::clone(&security.acls);
+        let new = records
+            .iter()
+            .filter(|(id, it)| it.permission_type == ALLOW && !indexed.records.contains_key(*id));
+        for principal in new.map(|(_, record)| &*record.principal).collect::<HashSet<_>>() {
+            warn_if_misspelled(principal, "an ACL");
+        }
         let acls = Acls::of(records.values());
         let indexed = Arc::new(Indexed { records, acls });
         self.indexed.store(Arc::clone(&indexed));
         Guard::from_inner(indexed)
+    }
+
+    fn is_super_user(&self, principal: &Principal) -> bool {
+        principal.is_node() || self.super_users.contains(principal)
+    }
+
+    /// As [`Self::allows`], while the node has not caught up with the ACLs.
+    pub fn allows_before_loading(
+        &self,
+        client: Client<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+        purpose: Purpose,
+    ) -> bool {
+        if self.trial.is_some() {
+            return true;
+        }
+        let rule = if self.is_super_user(client.principal) { Rule::SuperUser } else { Rule::NotLoaded };
+        audit::tell(client, operation, resource, &rule, purpose);
+        rule.allows()
     }
 
     fn rule<'a>(
@@ -124,7 +163,7 @@ impl Authoriser {
         operation: Operation,
         resource: Resource<'_>,
     ) -> Rule<'a> {
-        if client.principal.is_node() || self.super_users.contains(client.principal) {
+        if self.is_super_user(client.principal) {
             return Rule::SuperUser;
         }
         match acls.deciding(client.principal, client.address, operation, resource) {

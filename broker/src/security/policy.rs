@@ -3,14 +3,15 @@
 use std::sync::Arc;
 
 use ottla_client::admin::Lack;
+use ottla_client::pkix::subject;
 use rustls::ServerConfig;
 use rustls::pki_types::{CertificateDer, UnixTime};
 
 use super::Principal;
 use super::oauth::Validator;
 use super::reload::{Files, InForce};
-use super::tls::{Leaf, MappingRules, NodeTls, Stores, TlsError, common_name, subject};
-use crate::config::{ClientAuth, Config, ListenerName, ListenerSasl, ListenerTls};
+use super::tls::{Leaf, NodeTls, Stores, TlsError};
+use crate::config::{ClientAuth, Config, ListenerName, ListenerSasl, ListenerTls, MappingRules};
 
 /// What a listener does with a connection that lacks something.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -62,9 +63,11 @@ impl Handshake {
     pub fn principal(&self, certificate: &CertificateDer<'static>) -> Option<Principal> {
         match &self.0 {
             Peers::Clients { rules, .. } => {
-                Some(Principal::user(rules.apply(&subject(certificate)?)?.into()))
+                Some(Principal::user(rules.apply(&subject::of_certificate(certificate)?)?.into()))
             }
-            Peers::Nodes(_) => Some(Principal::node(common_name(certificate).unwrap_or_default().into())),
+            Peers::Nodes(_) => {
+                Some(Principal::node(subject::common_name(certificate).unwrap_or_default().into()))
+            }
         }
     }
 }

@@ -65,7 +65,11 @@ impl ShareState {
     /// The settings of its runtime.
     pub fn settings(config: &ShareCoordinator) -> Settings {
         let load_buffer_bytes = usize::try_from(config.load_buffer_bytes).unwrap_or(0).max(1);
-        Settings { commit_timeout_ms: config.write_timeout_ms.into(), load_buffer_bytes }
+        Settings {
+            commit_timeout_ms: config.write_timeout_ms.into(),
+            load_buffer_bytes,
+            compression: config.compression,
+        }
     }
 
     /// Handles InitializeShareGroupState: the state begins anew.
@@ -130,6 +134,12 @@ impl ShareState {
     /// The partition does not exist.
     pub fn summary(&self, key: &Key, turn: &Turn<Self>) -> Result<Option<&Stored>, ErrorCode> {
         check_partition(key, turn).map(|()| self.states.get(key))
+    }
+
+    /// For up to `limit` share partitions: the start offset plus the records above it that are done.
+    pub fn progress(&self, limit: usize) -> Vec<(Key, i64)> {
+        let known = self.states.iter().filter(|(_, it)| it.start != UNCHOSEN && it.done >= 0).take(limit);
+        known.map(|(key, it)| (key.clone(), it.start.saturating_add(it.done.into()))).collect()
     }
 
     /// Handles DeleteShareGroupState.

@@ -94,10 +94,14 @@ impl Hosted {
         take: impl FnOnce(Read) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
         let (partition, isolation) = (Arc::clone(&self.partition), isolation(limits));
-        let read = move || match partition.read(Offset(from), max_bytes, isolation, min_one) {
-            Ok(read) => take(read).map(Ok),
-            Err(PartitionError::OffsetOutOfRange(_)) => Ok(Ok(T::default())),
-            Err(error) => Ok(Err(error.code())),
+        let read = move || {
+            // Finds damage, which the read reports.
+            drop(partition.lookup(Offset(from)).map(|lookup| lookup.run(max_bytes)));
+            match partition.read(Offset(from), max_bytes, isolation, min_one) {
+                Ok(read) => take(read).map(Ok),
+                Err(PartitionError::OffsetOutOfRange(_)) => Ok(Ok(T::default())),
+                Err(error) => Ok(Err(error.code())),
+            }
         };
         blocking::disk_read(read).await.unwrap_or(Err(ErrorCode::KafkaStorageError))
     }
@@ -112,8 +116,11 @@ fn scan(read: Read, from: i64, mut wanted: i64) -> io::Result<Found> {
             window =
                 (position, part(&found.records, position..found.records.len().min(position + ahead)).read()?);
         }
-        let header = BatchHeader::parse(window.1.get(position - window.0..).unwrap_or_default())
-            .map_err(io::Error::other)?;
+        let header = match BatchHeader::parse(window.1.get(position - window.0..).unwrap_or_default()) {
+            // The next read begins at the damage.
+            Err(_) if position > 0 => break,
+            header => header.map_err(io::Error::other)?,
+        };
         let (first, last, size) = (header.base_offset, header.last_offset(), header.size_in_bytes());
         let is_aborted = header.is_transactional()
             && read.aborted.iter().any(|it| {

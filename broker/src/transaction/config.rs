@@ -33,6 +33,7 @@ impl TransactionsConfig {
             id_expiration_ms: millis(config.id_expiration),
             runtime: Settings {
                 commit_timeout_ms: COMMIT_TIMEOUT_MS,
+                compression: ottla_wire::batch::Compression::None,
                 load_buffer_bytes: usize::try_from(config.load_buffer_bytes).unwrap_or(0).max(1),
             },
         }

@@ -7,12 +7,14 @@
 //! What a broker asks itself goes straight to its own handler. A request is abandoned when the metadata names
 //! another leader, unless it is a marker that could do harm by arriving late.
 
+mod fresh_metadata;
 pub(crate) mod markers;
 #[cfg(test)]
 mod tests;
 mod verifier;
 mod witnesses;
 
+pub use fresh_metadata::FreshMetadata;
 pub use markers::{Fenced, Markers};
 pub use verifier::Verifier;
 pub use witnesses::Witnesses;

@@ -2,7 +2,8 @@
 //!
 //! A broker that is cut off from the controller does not learn that it has a successor. What it writes is
 //! never replicated, but what it only reads is old. A successor comes from the replicas in sync. So none has
-//! acted yet if each of them, asked now, knows no later leader epoch. See docs/decisions/0026.
+//! acted yet if each of them, asked now, knows no later leader epoch. If one of them is silent, the
+//! quorum can prove the same. See docs/decisions/0026.
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use ottla_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResp
 use ottla_wire::{ErrorCode, Str};
 use tokio::time::{sleep, timeout};
 
+use super::FreshMetadata;
 use crate::coordinator::log::PartitionLog;
 use crate::outbox::{Errand, Outbox};
 use crate::replication::Connections;
@@ -24,27 +26,48 @@ const PATIENCE: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(20);
 
 /// The other replicas of the partitions that this broker coordinates.
-pub struct Witnesses(Arc<Outbox<Question, Connections>>);
+pub struct Witnesses {
+    replicas: Arc<Outbox<Question, Connections>>,
+    metadata: FreshMetadata,
+}
 
 impl Witnesses {
     /// Asks over connections of its own.
-    pub fn new(connections: Connections) -> Self {
+    pub fn new(connections: Connections, metadata: FreshMetadata) -> Self {
         // A request that a dead broker never answers must not hold up those to its next start.
-        Self(Outbox::new(connections.within(PATIENCE)))
+        Self { replicas: Outbox::new(connections.within(PATIENCE)), metadata }
     }
 
     /// Returns once it is certain that nobody else has written to `log` before this call.
     ///
     /// # Errors
-    /// This broker no longer leads, or a replica in sync does not confirm that in time.
+    /// This broker no longer leads, or neither the in-sync replicas nor the quorum confirm that in time.
     pub(crate) async fn confirm(&self, log: Option<Arc<PartitionLog>>) -> Result<(), ErrorCode> {
         let log = log.ok_or(ErrorCode::NotCoordinator)?;
         let all = join_all(log.partition.possible_successors().into_iter().map(|id| self.hear(&log, id)));
-        let are_heard = timeout(PATIENCE, all).await.is_ok();
+        let are_heard = tokio::select! {
+            biased;
+            heard = timeout(PATIENCE, all) => heard.is_ok(),
+            () = self.hear_quorum(&log) => true,
+        };
         match log.partition.leads_since(log.since.0) {
             true if are_heard => Ok(()),
             true => Err(ErrorCode::CoordinatorNotAvailable),
             false => Err(ErrorCode::NotCoordinator),
+        }
+    }
+
+    /// Returns once current metadata has this broker's leader epoch. The replicas get a head start.
+    async fn hear_quorum(&self, log: &PartitionLog) {
+        let (name, mut pause) = (log.partition.name(), PAUSE);
+        loop {
+            sleep(pause).await;
+            let image = Box::pin(self.metadata.read()).await;
+            let epoch = image.and_then(|it| Some(it.partition(&name.topic, name.partition)?.leader_epoch));
+            if epoch == Some(log.partition.leadership().epoch) {
+                return;
+            }
+            pause = (pause * 2).min(PATIENCE / 10);
         }
     }
 
@@ -57,7 +80,7 @@ impl Witnesses {
             epoch: partition.leadership().epoch,
         };
         let confirms = async {
-            while self.0.ask(replica, question()).await != Some(true) {
+            while self.replicas.ask(replica, question()).await != Some(true) {
                 sleep(PAUSE).await;
             }
         };

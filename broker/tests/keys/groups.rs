@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use ottla_wire::messages::join_group_request::JoinGroupRequestProtocol;
 use ottla_wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
+use ottla_wire::messages::sync_group_request::SyncGroupRequestAssignment;
 use ottla_wire::messages::{
     ConsumerGroupDescribeRequest, FindCoordinatorRequest, HeartbeatRequest, JoinGroupRequest,
-    JoinGroupResponse, MetadataRequest, OffsetCommitRequest,
+    JoinGroupResponse, MetadataRequest, OffsetCommitRequest, SyncGroupRequest,
 };
 use ottla_wire::{ErrorCode, Str};
 
@@ -171,6 +172,30 @@ async fn consumer_groups_are_served_where_their_protocol_is_named() {
         let node = TestNode::start_with(&[("group.coordinator.rebalance.protocols", protocols)]).await;
         let request = ConsumerGroupDescribeRequest { group_ids: vec![Str::default()], ..Default::default() };
         assert_eq!(node.client().await.call(&request, 1).await.groups[0].error_code, expected.code());
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_above_the_batch_limit_fits_if_it_is_compressed() {
+    for (codec, expected) in [("0", ErrorCode::UnknownServerError), ("1", ErrorCode::None)] {
+        let node = TestNode::start_with(&[AT_ONCE, ("offsets.topic.compression.codec", codec)]).await;
+        let mut client = node.client().await;
+        let JoinGroupResponse { member_id, generation_id, .. } = join(&mut client, "g", 10_000).await;
+        let assignment = vec![7; 1_300_000].into();
+        let assignments = vec![SyncGroupRequestAssignment {
+            member_id: member_id.clone(),
+            assignment,
+            ..Default::default()
+        }];
+        let sync = SyncGroupRequest {
+            group_id: "g".into(),
+            member_id,
+            generation_id,
+            assignments,
+            ..Default::default()
+        };
+        assert_eq!(client.call(&sync, 3).await.error_code, expected.code());
         node.stop().await;
     }
 }

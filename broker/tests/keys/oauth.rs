@@ -163,7 +163,20 @@ async fn keys_follow_the_provider() {
     assert_eq!(login(&node, &of_new).await, Ok(10));
     *provider.answer.lock() = Value::Null;
     assert_eq!(tokio::join!(login(&node, &of_new), login(&node, &of_old)), (Ok(10), Err("closed")));
+    let asked = provider.requests.lock().len();
+    for _ in 0..10 {
+        assert_eq!(login(&node, &of_new).await, Ok(10));
+    }
+    assert!(provider.requests.lock().len() < asked + 10, "logins with a known key wait for the provider");
     *provider.answer.lock() = old.published();
+    // Without any login. A request begins when the one before it has taken effect.
+    let asked = provider.requests.lock().len();
+    let refreshed = async {
+        while provider.requests.lock().len() < asked + 2 {
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+    };
+    tokio::time::timeout(crate::common::PATIENCE, refreshed).await.unwrap();
     assert_eq!(login(&node, &of_new).await, Err("denied"), "its key was taken back");
     node.stop().await;
 }

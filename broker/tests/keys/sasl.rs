@@ -148,3 +148,13 @@ async fn a_client_of_a_later_release_asks_for_the_versions_again() {
     assert_eq!(client.call(&ApiVersionsRequest::default(), 0).await.error_code, 0);
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn api_versions_after_the_handshake_gets_an_error_before_the_connection_ends() {
+    let node = node(&[PLAIN]).await;
+    let mut client = connect(&node).await;
+    assert_eq!(choose(&mut client, "PLAIN").await, 0);
+    assert_eq!(client.call(&ApiVersionsRequest::default(), 0).await.error_code, 34);
+    assert!(client.is_closed().await);
+    node.stop().await;
+}

@@ -88,6 +88,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: A volume of {{ $labels.namespace }}/{{ $labels.pod }} has failed
+      - alert: OttlaLogUnreadable
+        expr: max by (cluster, namespace, ottla_cluster, pod, topic, partition) (ottla_log_failed_reads_total) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.namespace }}/{{ $labels.pod }} cannot read a part of {{ $labels.topic }}-{{ $labels.partition }}"
       - alert: OttlaDiskFull
         expr: max by (cluster, namespace, ottla_cluster, pod, logDirectory) (ottla_disk_full) == 1
         for: 1m

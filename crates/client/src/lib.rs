@@ -4,10 +4,14 @@
 
 #[cfg(feature = "admin")]
 pub mod admin;
+#[cfg(feature = "stores")]
+mod der;
 mod encryption;
 mod hash;
 mod login;
 mod pipeline;
+#[cfg(feature = "stores")]
+pub mod pkix;
 mod scram;
 #[cfg(feature = "stores")]
 pub mod stores;

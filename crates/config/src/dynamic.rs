@@ -181,6 +181,7 @@ pub enum BrokerScope {
 /// # Errors
 /// An unknown key, one that may not be changed this way, or a value that does not fit.
 pub fn validate_broker_config(key: &str, value: &str, scope: BrokerScope) -> Result<(), ConfigError> {
+    super::security_keys::refusal(key, value, &super::Origin::Request).map_or(Ok(()), Err)?;
     let Some(known) = keys::broker(key) else {
         if scope == BrokerScope::Cluster && super::is_security_by_request(key) {
             return Err(ConfigError::NotDynamic { key: key.into(), how: "for all brokers at once" });

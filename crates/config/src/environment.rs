@@ -45,7 +45,7 @@ pub(super) fn expected_cluster_id(environment: &[(String, String)]) -> Option<&s
     variable(environment, "OTTLA_CLUSTER_ID")
 }
 
-fn variable<'a>(environment: &'a [(String, String)], wanted: &str) -> Option<&'a str> {
+pub(super) fn variable<'a>(environment: &'a [(String, String)], wanted: &str) -> Option<&'a str> {
     let found = environment.iter().find(|(name, value)| name == wanted && !value.is_empty());
     found.map(|(_, value)| value.as_str())
 }
@@ -69,7 +69,10 @@ pub(super) fn setting(variable: &str, value: &str) -> EnvironmentSetting {
 }
 
 fn is_known(key: &str) -> bool {
-    keys::broker(key).is_some() || keys::removed(key).is_some() || keys::passes_through(key)
+    keys::broker(key).is_some()
+        || keys::removed(key).is_some()
+        || keys::passes_through(key)
+        || super::security_keys::misspells_client_auth(key)
 }
 
 /// The order of the replacements is that of Kafka's image, which settles runs of underscores.

@@ -21,6 +21,36 @@ const FLAGS: [&str; 4] = ["required", "requisite", "sufficient", "optional"];
 /// Where it is not one. The message never holds a value: that may be a password.
 pub fn parse(text: &str) -> Result<LoginModule, String> {
     let mut words = Words { rest: text.chars().peekable() };
+    let module = module(&mut words)?;
+    if words.next().is_some() {
+        return Err("names more than one login module".to_owned());
+    }
+    Ok(module)
+}
+
+/// Reads the sections of a JAAS file: `Name { entries };`.
+///
+/// # Errors
+/// As [`parse`].
+pub fn parse_sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, String> {
+    let (mut words, mut sections) = (Words { rest: text.chars().peekable() }, BTreeMap::new());
+    while words.next().is_some() {
+        let name =
+            words.word()?.filter(|_| words.takes('{')).ok_or("a section must look like Name { ... };")?;
+        let mut modules = Vec::new();
+        while !words.takes('}') {
+            words.next().ok_or_else(|| format!("section {name} lacks its closing }};"))?;
+            modules.push(module(&mut words).map_err(|reason| format!("an entry of {name}: {reason}"))?);
+        }
+        words.takes(';');
+        if sections.insert(name.clone(), modules).is_some() {
+            return Err(format!("section {name} is there twice"));
+        }
+    }
+    Ok(sections)
+}
+
+fn module(words: &mut Words<'_>) -> Result<LoginModule, String> {
     let class = words.word()?.ok_or("is empty: it has to name a login module")?;
     let flag = words.word()?.unwrap_or_default();
     if !FLAGS.iter().any(|known| known.eq_ignore_ascii_case(&flag)) {
@@ -36,9 +66,6 @@ pub fn parse(text: &str) -> Result<LoginModule, String> {
     }
     if !words.takes(';') {
         return Err("has to end with a semicolon".to_owned());
-    }
-    if words.next().is_some() {
-        return Err("names more than one login module".to_owned());
     }
     Ok(LoginModule { class, options })
 }
@@ -79,7 +106,7 @@ impl Words<'_> {
     /// A word, quoted or not; none before a semicolon or the end.
     fn word(&mut self) -> Result<Option<String>, String> {
         match self.next() {
-            None | Some(';') => Ok(None),
+            None | Some(';' | '}') => Ok(None),
             Some(quote @ ('"' | '\'')) => {
                 self.rest.next();
                 self.quoted(quote).map(Some)
@@ -89,12 +116,9 @@ impl Words<'_> {
                 while let Some(it) = self.rest.next_if(|it| it.is_alphanumeric() || "-_$.".contains(*it)) {
                     word.push(it);
                 }
-                let stopped = || {
-                    format!(
-                        "a value with other signs than letters, digits and -_$. needs quotes (after {word:?})"
-                    )
-                };
-                let is_whole = self.rest.peek().is_none_or(|it| it.is_whitespace() || "=;/".contains(*it));
+                let stopped =
+                    || "a value with other signs than letters, digits and -_$. needs quotes".to_owned();
+                let is_whole = self.rest.peek().is_none_or(|it| it.is_whitespace() || "=;/{".contains(*it));
                 if word.is_empty() || !is_whole { Err(stopped()) } else { Ok(Some(word)) }
             }
         }

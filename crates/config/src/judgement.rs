@@ -7,10 +7,10 @@
 use super::authoriser;
 use super::error::ConfigError;
 use super::keys::{self, Key, Scope, Status, Visibility};
-use super::sasl;
 use super::settings::{Setting, Settings};
 use super::ssl;
 use super::value::{self, Type, Valid};
+use super::{sasl, security_keys};
 
 enum Judgement {
     /// It stays, with this value and these warnings.
@@ -30,6 +30,10 @@ pub(super) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<
     let has_authoriser = has_authoriser || settings.is_set("ottla.security.config.path");
     let mut errors = Vec::new();
     settings.amend(|name, setting| {
+        if let Some(error) = security_keys::refusal(name, &setting.value, &setting.origin) {
+            errors.push(error);
+            return None;
+        }
         let judgement = match keys::broker(name).filter(|key| key.visibility != Visibility::DynamicOnly) {
             Some(key) => known(key, setting),
             None if authoriser::reads(name) && !has_authoriser => unknown(name, setting, strictly),

@@ -294,7 +294,7 @@ fn default_value(text: &'static str) -> DefaultValue {
 }
 
 /// Levenshtein distance.
-fn distance(a: &[u8], b: &[u8]) -> usize {
+pub(super) fn distance(a: &[u8], b: &[u8]) -> usize {
     let mut row: Vec<usize> = (0..=b.len()).collect();
     for (i, x) in a.iter().enumerate() {
         let mut previous = i;

@@ -5,6 +5,7 @@
 //! reads. Errors are reported once, at the start, each with the key, the reason and the place.
 
 mod authoriser;
+mod backslashes;
 mod calls;
 mod conflicts;
 mod dynamic;
@@ -14,17 +15,22 @@ mod error;
 mod file_tests;
 mod group;
 pub mod jaas;
+mod jaas_file;
+mod java_regex;
 mod judgement;
 pub mod keys;
 mod listener;
+mod mapping_rules;
 mod node;
 mod oauth;
 mod providers;
+pub mod re2;
 mod reader;
 #[cfg(test)]
 mod reading_tests;
 mod sasl;
 mod security_file;
+mod security_keys;
 mod settings;
 mod share;
 mod ssl;
@@ -51,9 +57,12 @@ pub use error::{ConfigError, ConfigErrors, Origin};
 pub use group::{
     Bounds, ConsumerGroups, Group, Membership, StreamsGroups, group_synonyms, validate_group_configs,
 };
+pub use jaas_file::{JaasFile, JaasFileError};
+pub use java_regex::{JavaRegex, JavaRegexError};
 pub use judgement::has_repeats;
 pub use keys::passes_through;
 pub use listener::{Listener, ListenerName, ProtocolMap, SecurityProtocol};
+pub use mapping_rules::{MappingRuleError, MappingRules};
 use node::Assumed;
 pub use oauth::{OAuth, TokenCheck};
 pub use sasl::{DelegationTokens, ListenerSasl, Mechanism, Sasl};
@@ -190,6 +199,8 @@ pub struct Quorum {
     pub voters: Vec<Voter>,
     /// `controller.quorum.bootstrap.servers`.
     pub bootstrap_servers: Vec<(String, u16)>,
+    /// `controller.quorum.auto.join.enable`.
+    pub auto_join: bool,
     /// `metadata.log.max.record.bytes.between.snapshots`.
     pub snapshot_after_bytes: u64,
     /// `metadata.log.max.snapshot.interval.ms`; zero is never.
@@ -270,6 +281,8 @@ pub struct Offsets {
     pub metadata_max_bytes: i32,
     /// `offsets.commit.timeout.ms`.
     pub commit_timeout: Duration,
+    /// `offsets.topic.compression.codec`.
+    pub compression: ottla_wire::batch::Compression,
     /// `offsets.load.buffer.size`.
     pub load_buffer_bytes: i32,
 }
@@ -468,6 +481,11 @@ impl Config {
         settings.mirror("node.id", "broker.id");
         let assumed = node::assume_single_node(&mut settings);
         let mut config = typed::config(&settings, &sources.host_name)?;
+        let mut unmet = security_keys::of_unknown_listeners(&settings, &settings);
+        unmet.extend(security_keys::unmet_variables(&config, &sources.environment));
+        if !unmet.is_empty() {
+            return Err(ConfigErrors(unmet));
+        }
         let odd = conflicts::tolerated(&settings);
         if sources.is_judged() && !odd.is_empty() {
             return Err(ConfigErrors(odd));

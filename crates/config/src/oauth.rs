@@ -8,9 +8,10 @@ use super::{ConfigError, ListenerName, Secret, Settings};
 
 const JWKS: &str = "sasl.oauthbearer.jwks.endpoint.url";
 const INTROSPECTION: &str = "ottla.oauthbearer.introspection.endpoint.url";
-const HANDLER: &str = "sasl.server.callback.handler.class";
+pub(super) const HANDLER: &str = "sasl.server.callback.handler.class";
 /// Kafka's handler that checks signatures. Its default takes tokens that nobody has signed.
-const VALIDATOR: &str = "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
+pub(super) const VALIDATOR: &str =
+    "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler";
 
 /// Which tokens count on one listener.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -9,8 +9,8 @@
 use std::fmt;
 use std::path::{Path, PathBuf};
 
+use crate::JavaRegex;
 use ottla_log::properties;
-use regex::Regex;
 
 use super::error::ConfigError;
 use super::settings::Settings;
@@ -23,7 +23,7 @@ const ALLOWED_PATHS: &str = "allowed.paths";
 #[derive(Debug)]
 enum Provider {
     /// `EnvVarConfigProvider`: variables whose whole name matches.
-    Environment(Regex),
+    Environment(JavaRegex),
     /// `FileConfigProvider`: a key of a properties file.
     File(AllowedPaths),
     /// `DirectoryConfigProvider`: the content of a file in a directory.
@@ -220,12 +220,11 @@ fn parameter<T>(
     })
 }
 
-fn allowed_names(settings: &mut Settings, provider: &str) -> Result<Regex, ConfigError> {
-    let whole = |pattern: &str| Regex::new(&format!("^(?:{pattern})$"));
+fn allowed_names(settings: &mut Settings, provider: &str) -> Result<JavaRegex, ConfigError> {
     let given = parameter(settings, provider, "allowlist.pattern", |pattern| {
-        whole(pattern).map_err(|_| "must be a regular expression".to_owned())
+        JavaRegex::new(pattern).map_err(|_| "must be a regular expression".to_owned())
     })?;
-    Ok(given.unwrap_or_else(|| whole(".*").expect("this is a regular expression")))
+    Ok(given.unwrap_or_else(|| JavaRegex::new(".*").expect("this is a regular expression")))
 }
 
 fn allowed_paths(settings: &mut Settings, provider: &str) -> Result<AllowedPaths, ConfigError> {

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use ottla_wire::batch::Compression;
+
 use super::value::Value;
 use super::{ConfigError, Settings};
 
@@ -36,6 +38,11 @@ impl Reader<'_> {
             Some(Value::Number(number)) => nearest(number),
             _ => T::default(),
         }
+    }
+
+    /// A codec by its number. Earlier releases started with any number, so an unknown one means none.
+    pub(super) fn codec(&self, key: &str) -> Compression {
+        Compression::ALL.get(self.number::<usize>(key)).copied().unwrap_or_default()
     }
 
     pub(super) fn double(&self, key: &str) -> f64 {

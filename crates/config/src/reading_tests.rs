@@ -95,6 +95,8 @@ fn in_effect(key: &Key, value: &Value) -> Value {
     match value {
         // As many as there are directories.
         Value::Number(..=0) if key.name == "num.replica.alter.log.dirs.threads" => Value::Number(1),
+        // No such codec. Earlier releases started with it and did not compress.
+        Value::Number(5..) if key.name.ends_with(".compression.codec") => Value::Number(0),
         // As wide as in a request.
         Value::Number(number) if key.name == "default.replication.factor" => {
             Value::Number((*number).clamp(0, i16::MAX.into()))

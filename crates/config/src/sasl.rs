@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::listener::{TAKES_ANONYMOUS, overridden};
 use super::oauth::{self, OAuth};
 use super::reader::{Reader, nearest};
-use super::{ConfigError, Listener, ListenerName, Secret, jaas};
+use super::{ConfigError, JaasFile, JaasFileError, Listener, ListenerName, Secret, jaas};
 
 const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS: &str = "sasl.jaas.config";
@@ -137,7 +137,9 @@ fn tokens(read: &Reader<'_>) -> Option<DelegationTokens> {
 pub(super) fn reads(key: &str) -> bool {
     let Some(own) = overridden(key) else { return false };
     let bare = without_prefixes(key);
-    own == MECHANISMS || (bare != own && [MAX_REAUTH, JAAS].contains(&bare)) || oauth::reads(bare)
+    [MECHANISMS, MAX_REAUTH].contains(&own)
+        || (bare != own && [MAX_REAUTH, JAAS].contains(&bare))
+        || oauth::reads(bare)
 }
 
 /// What a key is called without the listener and the mechanism that it is for.
@@ -163,7 +165,7 @@ fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, C
             return Err(read.invalid(key, reason));
         };
         let prefix = name.key(&format!("{}.", mechanism.name().to_lowercase()));
-        sasl.mechanisms.insert(mechanism, max_session(read, &prefix)?);
+        sasl.mechanisms.insert(mechanism, max_session(read, name, &prefix)?);
         match mechanism {
             Mechanism::Plain => sasl.users = users(read, name)?,
             Mechanism::OAuthBearer => sasl.oauth = Some(oauth::of_listener(read, name)?),
@@ -177,8 +179,13 @@ fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, C
 }
 
 /// How long a client is believed; for ever where that is not limited.
-fn max_session(read: &Reader<'_>, prefix: &str) -> Result<Option<Duration>, ConfigError> {
+fn max_session(
+    read: &Reader<'_>,
+    listener: &ListenerName,
+    prefix: &str,
+) -> Result<Option<Duration>, ConfigError> {
     let key = format!("{prefix}{MAX_REAUTH}");
+    let key = if read.is_set(&key) { key } else { listener.key(MAX_REAUTH) };
     let millis = match read.0.text(&key) {
         None => read.number(MAX_REAUTH),
         Some(text) => match text.parse() {
@@ -191,9 +198,36 @@ fn max_session(read: &Reader<'_>, prefix: &str) -> Result<Option<Duration>, Conf
 
 /// The users of PLAIN, which are options of its login module.
 fn users(read: &Reader<'_>, listener: &ListenerName) -> Result<BTreeMap<String, String>, ConfigError> {
-    let (_, module) = login_module(read, listener, Mechanism::Plain)?;
+    let modules = match from_file(read, listener, Mechanism::Plain, JaasFile::section)? {
+        Some(modules) if modules.iter().any(|module| module.class == PLAIN_MODULE) => modules.to_vec(),
+        Some(_) => {
+            let reason =
+                format!("listener {listener} has PLAIN and no users: add {PLAIN_MODULE} to the JAAS file");
+            return Err(ConfigError::Conflict(reason));
+        }
+        None => vec![login_module(read, listener, Mechanism::Plain)?.1],
+    };
     let user = |(name, password): (String, String)| Some((name.strip_prefix(USER)?.to_owned(), password));
-    Ok(module.options.into_iter().filter_map(user).collect())
+    // The first module that names a user decides.
+    let plain = modules.into_iter().rev().filter(|module| module.class == PLAIN_MODULE);
+    Ok(plain.flat_map(|module| module.options).filter_map(user).collect())
+}
+
+fn jaas_key(listener: &ListenerName, mechanism: Mechanism) -> String {
+    listener.key(&format!("{}.{JAAS}", mechanism.name().to_lowercase()))
+}
+
+/// Looks into the listener's section of the JAAS file. `None` without a file, or if a key overrides it.
+fn from_file<'a, T>(
+    read: &Reader<'a>,
+    listener: &ListenerName,
+    mechanism: Mechanism,
+    look: fn(&'a JaasFile, &[&str]) -> Result<T, JaasFileError>,
+) -> Result<Option<T>, ConfigError> {
+    let file = read.0.jaas_file.as_deref().filter(|_| !read.is_set(&jaas_key(listener, mechanism)));
+    let own = format!("{}.KafkaServer", listener.as_str().to_lowercase());
+    let found = file.map(|file| look(file, &[&own, "KafkaServer"])).transpose();
+    found.map_err(|error| ConfigError::Conflict(error.to_string()))
 }
 
 /// The login module of a mechanism on a listener, and the key that has it.
@@ -205,7 +239,10 @@ pub(super) fn login_module(
     listener: &ListenerName,
     mechanism: Mechanism,
 ) -> Result<(String, jaas::LoginModule), ConfigError> {
-    let key = listener.key(&format!("{}.{JAAS}", mechanism.name().to_lowercase()));
+    let key = jaas_key(listener, mechanism);
+    if let Some(module) = from_file(read, listener, mechanism, JaasFile::login)? {
+        return Ok((key, module.clone()));
+    }
     let (class, example) = match mechanism {
         Mechanism::Plain => (PLAIN_MODULE, "user_ada"),
         _ => (SCRAM_MODULE, "username=\"admin\" password"),

@@ -41,7 +41,10 @@ impl Config {
             }
             settings.set(key, &setting.value, setting.origin.clone());
         }
-        let errors = judgement::judge(&mut settings, false, &mut Vec::new());
+        let mut errors = judgement::judge(&mut settings, false, &mut Vec::new());
+        // Keys of `server.properties` may outlast a listener that the file's map no longer has.
+        let unknown = crate::security_keys::of_unknown_listeners(&settings, &file);
+        errors.extend(unknown);
         if errors.is_empty() { Ok(settings) } else { Err(ConfigErrors(errors)) }
     }
 }
@@ -112,6 +115,7 @@ mod tests {
         for (lines, expected) in [
             ("num.partitions=3", "num.partitions is no key of security"),
             ("ssl.client.aut=required", "ssl.client.aut is no key of security"),
+            ("listener.name.OUT.ssl.client.auth=required", "there is no listener OUT"),
             ("authorizer.class.name=Mine", "no such authorizer"),
             ("listener.name.out.ottla.anonymous.enable=no", "must be true or false"),
             ("sasl.enabled.mechanisms=OAUTHBEARER", "takes no unsigned tokens"),

@@ -9,9 +9,9 @@ use ottla_log::properties;
 
 use super::environment::{self, EnvironmentSetting};
 use super::error::{ConfigError, ConfigErrors, Origin};
-use super::keys;
 use super::providers::Providers;
 use super::value::Value;
+use super::{JaasFile, backslashes, keys, security_keys};
 
 /// Where a node's configuration comes from.
 #[derive(Debug, Clone, Default)]
@@ -49,6 +49,8 @@ pub struct Setting {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Settings {
     by_key: BTreeMap<String, Setting>,
+    /// Stands in where a listener has no `sasl.jaas.config`.
+    pub(super) jaas_file: Option<Arc<JaasFile>>,
 }
 
 impl Settings {
@@ -69,6 +71,9 @@ impl Settings {
             settings.set(key, value, Origin::Override);
         }
         settings.resolve(sources, warnings)?;
+        security_keys::resolve_listener_names(&mut settings);
+        let jvm_options = environment::variable(&sources.environment, "KAFKA_OPTS");
+        settings.jaas_file = jvm_options.and_then(JaasFile::named_by).map(Arc::new);
         Ok(settings)
     }
 
@@ -91,7 +96,13 @@ impl Settings {
     fn add_environment(&mut self, environment: &[(String, String)], warnings: &mut Vec<String>) {
         for (variable, value) in environment {
             match environment::setting(variable, value) {
-                EnvironmentSetting::Key(key) => self.set(&key, value, Origin::Environment(variable.clone())),
+                EnvironmentSetting::Key(key) => {
+                    let (value, is_ambiguous) = backslashes::read(&key, value);
+                    warnings.extend(is_ambiguous.then(|| format!(
+                        "environment variable {variable} keeps a backslash that Apache Kafka's image would remove: if the value was written for that image, unescape it"
+                    )));
+                    self.set(&key, &value, Origin::Environment(variable.clone()));
+                }
                 EnvironmentSetting::Unknown(key) => warnings
                     .push(format!("environment variable {variable} is ignored: there is no key {key}")),
                 EnvironmentSetting::Foreign => {}

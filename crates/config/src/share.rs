@@ -35,6 +35,8 @@ pub struct ShareCoordinator {
     pub min_isr: Option<i32>,
     /// `share.coordinator.state.topic.segment.bytes`.
     pub segment_bytes: i32,
+    /// `share.coordinator.state.topic.compression.codec`.
+    pub compression: ottla_wire::batch::Compression,
     /// `share.coordinator.load.buffer.size`.
     pub load_buffer_bytes: i32,
     /// `share.coordinator.write.timeout.ms`.
@@ -71,6 +73,7 @@ impl ShareCoordinator {
             min_isr: read.is_set(min_isr).then(|| read.number(min_isr)),
             segment_bytes: read.number("share.coordinator.state.topic.segment.bytes"),
             load_buffer_bytes: read.number("share.coordinator.load.buffer.size"),
+            compression: read.codec("share.coordinator.state.topic.compression.codec"),
             write_timeout_ms: read.number("share.coordinator.write.timeout.ms"),
             updates_per_snapshot: read.number("share.coordinator.snapshot.update.records.per.snapshot"),
             prune_interval_ms: read.number("share.coordinator.state.topic.prune.interval.ms"),

@@ -124,9 +124,23 @@ impl Keys<'_> {
         self.text(key).map(|text| Secret(text.to_owned()))
     }
 
-    fn file(&self, of: &str) -> Option<Store> {
-        let path = PathBuf::from(self.text(&format!("{of}.location"))?);
-        Some(Store::File { path, password: self.secret(&format!("{of}.password")) })
+    /// A store from its file, or from the PEM in the keys `inline`. The listener's own keys win.
+    fn store(&self, prefix: &str, inline: &[&str]) -> Result<Option<Store>, ConfigError> {
+        let set = |name: &str| self.set(&format!("{prefix}.{name}"));
+        let is_own = |(key, _): &(String, &str)| overridden(key).is_some();
+        let parts: Vec<_> = inline.iter().filter_map(|name| set(name)).collect();
+        match (set("location"), parts.iter().max_by_key(|part| is_own(part))) {
+            (None, None) => Ok(None),
+            (Some(file), Some(part)) if is_own(&file) == is_own(part) => {
+                Err(ConfigError::Conflict(format!("{} and {} are both set: remove one", file.0, part.0)))
+            }
+            (Some((_, path)), part) if !part.is_some_and(is_own) => Ok(Some(Store::File {
+                path: path.into(),
+                password: self.secret(&format!("{prefix}.password")),
+            })),
+            _ if parts.len() < inline.len() => Ok(None),
+            _ => Ok(Some(Store::Text(Secret(parts.iter().map(|it| it.1).collect::<Vec<_>>().join("\n"))))),
+        }
     }
 
     /// Those elements of a list that are known; an error if none is.
@@ -151,15 +165,12 @@ pub(super) fn of_listener(
     protocol: SecurityProtocol,
 ) -> Result<ListenerTls, ConfigError> {
     let keys = Keys { read, listener: name };
-    let text = keys.text("ssl.keystore.key").zip(keys.text("ssl.keystore.certificate.chain"));
-    let in_text = text.map(|(key, chain)| Store::Text(Secret(format!("{key}\n{chain}"))));
-    let keystore = keys.file("ssl.keystore").or(in_text).ok_or_else(|| {
+    let keystore = keys.store("ssl.keystore", &["key", "certificate.chain"])?.ok_or_else(|| {
         ConfigError::Conflict(format!(
             "listener {name} has TLS and no certificate: set ssl.keystore.location to a file with key and certificate"
         ))
     })?;
-    let in_text = || keys.secret("ssl.truststore.certificates").map(Store::Text);
-    let truststore = keys.file("ssl.truststore").or_else(in_text);
+    let truststore = keys.store("ssl.truststore", &["certificates"])?;
     let client_auth = client_auth(&keys, protocol)?;
     if matches!(client_auth, ClientAuth::Expected | ClientAuth::Required) && truststore.is_none() {
         return Err(ConfigError::Conflict(format!(

@@ -160,6 +160,7 @@ fn quorum(read: &Reader<'_>) -> Quorum {
     Quorum {
         voters: Vec::new(),
         bootstrap_servers: Vec::new(),
+        auto_join: read.flag("controller.quorum.auto.join.enable"),
         snapshot_after_bytes: read.number("metadata.log.max.record.bytes.between.snapshots"),
         snapshot_interval: read.millis("metadata.log.max.snapshot.interval.ms"),
         segment_bytes: read.number("metadata.log.segment.bytes"),
@@ -202,6 +203,7 @@ fn offsets(read: &Reader<'_>) -> Offsets {
         retention: Duration::from_secs(minutes.saturating_mul(60)),
         retention_check_interval: read.millis("offsets.retention.check.interval.ms"),
         metadata_max_bytes: read.number("offset.metadata.max.bytes"),
+        compression: read.codec("offsets.topic.compression.codec"),
         commit_timeout: read.millis("offsets.commit.timeout.ms"),
         load_buffer_bytes: read.number("offsets.load.buffer.size"),
     }

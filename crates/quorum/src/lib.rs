@@ -33,7 +33,7 @@ pub mod voters;
 
 pub use features::{FeatureError, KRaftVersion};
 pub use image::MetadataImage;
-pub use messages::{QuorumRequest, QuorumResponse};
+pub use messages::{METADATA_TOPIC_ID, QuorumRequest, QuorumResponse};
 pub use metadata_version::MetadataVersion;
 pub use observer::{FetchOutcome, Observer, ObserverError};
 pub use quorum::{

@@ -346,6 +346,16 @@ impl Quorum {
         self.committed.image()
     }
 
+    /// The newest image in this node's log that is at hand, committed or not.
+    pub fn local_image(&self) -> &MetadataImage {
+        self.tip.as_ref().unwrap_or(&self.committed).image()
+    }
+
+    /// Whether the committed image has what was committed when this node started.
+    pub fn has_caught_up(&self) -> bool {
+        self.is_active() || self.raft.has_caught_up()
+    }
+
     /// Everything below is committed; -1 if nothing is known to be.
     pub fn high_watermark(&self) -> i64 {
         self.raft.high_watermark().unwrap_or(-1)

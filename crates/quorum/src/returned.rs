@@ -1,8 +1,8 @@
 //! Brokers that failed while they led partitions, and since when they are back, by the times in the log.
 //!
 //! Clients find such a broker again only when they next try it. A broker that was told to stop gave its
-//! leadership away before, so clients have not missed it. Neither images nor snapshots have this: it matters
-//! for some seconds only.
+//! leadership away before, so clients have not missed it, and one that was only paused has kept their
+//! connections. Neither images nor snapshots have this: it matters for some seconds only.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,6 +15,8 @@ use crate::record::MetadataRecord;
 pub struct ReturnedBrokers {
     since: Arc<BTreeMap<i32, i64>>,
     missed: Arc<BTreeSet<i32>>,
+    /// Those of `missed` that have registered again.
+    restarted: Arc<BTreeSet<i32>>,
     /// Who lost leadership in the batch that is being read.
     deposed: BTreeSet<i32>,
     /// Who has come back in it.
@@ -46,6 +48,11 @@ impl ReturnedBrokers {
         let before = Self::before(record, image);
         image.apply(record)?;
         self.after(before, image);
+        if let MetadataRecord::RegisterBroker(record) = record
+            && self.missed.contains(&record.broker_id)
+        {
+            Arc::make_mut(&mut self.restarted).insert(record.broker_id);
+        }
         Ok(())
     }
 
@@ -53,7 +60,7 @@ impl ReturnedBrokers {
     pub fn batch_ends(&mut self, timestamp: i64) {
         self.deposed.clear();
         for id in std::mem::take(&mut self.back) {
-            if Arc::make_mut(&mut self.missed).remove(&id) {
+            if Arc::make_mut(&mut self.missed).remove(&id) && Arc::make_mut(&mut self.restarted).remove(&id) {
                 Arc::make_mut(&mut self.since).insert(id, timestamp);
             } else if self.since.contains_key(&id) {
                 Arc::make_mut(&mut self.since).remove(&id);

@@ -20,6 +20,8 @@ const REMOVED: [(&str, &str); 6] = [
     ("--new-consumer", "nothing: there is no other consumer"),
 ];
 
+const STRAY: &str = "stray-words";
+
 /// A command line that makes no sense. Each tool ends with 1 after it.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
@@ -39,7 +41,7 @@ pub(crate) use demand;
 /// Reads the arguments of a tool. Each tool gets `--output` and `--version` here.
 pub fn read(command: Command, words: &[OsString]) -> Result<(ArgMatches, Output), clap::Error> {
     let output = Arg::new("output").short('o').long("output").value_parser(["text", "json"]).global(true);
-    let mut command = takes_any_value(command)
+    let mut command = takes_stray_words(takes_any_value(command))
         .arg(output.help("json: one object a line, and failures on standard error"))
         .version(concat!("(Ottla ", env!("CARGO_PKG_VERSION"), ") as in Kafka 4.4.0"))
         .arg_required_else_help(true);
@@ -52,8 +54,22 @@ pub fn read(command: Command, words: &[OsString]) -> Result<(ArgMatches, Output)
         Some(advice) => command.error(ErrorKind::UnknownArgument, advice),
         None => error,
     })?;
+    // Not the words themselves: one may be the rest of an unquoted password.
+    if matches.try_contains_id(STRAY).unwrap_or(false) {
+        eprintln!("{}: words that belong to no option are ignored", command.get_name());
+    }
     let is_json = matches.get_one::<String>("output").is_some_and(|format| format == "json");
     Ok((matches, if is_json { Output::Json } else { Output::Text }))
+}
+
+/// Kafka's older parser ignores words without an option, as in `--cluster kafka-cluster`.
+fn takes_stray_words(command: Command) -> Command {
+    let newer = ["kafka-groups", "kafka-producer-perf-test", "kafka-verifiable-"];
+    let is_newer = command.has_subcommands() || newer.iter().any(|it| command.get_name().starts_with(it));
+    if is_newer || command.get_positionals().next().is_some() {
+        return command;
+    }
+    command.arg(Arg::new(STRAY).action(ArgAction::Append).hide(true))
 }
 
 /// As in `--time -1` and `--property key.separator=-`. A switch may be repeated.
@@ -164,6 +180,13 @@ mod tests {
     fn one_dash_and_negative_values_are_read_as_kafka_reads_them() {
         let matches = read_words("-bootstrap-server=a:1 -time -2").unwrap();
         assert_eq!(matches.get_one::<String>("time").unwrap(), "-2");
+    }
+
+    #[test]
+    fn stray_words_are_ignored_and_unknown_options_are_not() {
+        let matches = read_words("one --bootstrap-server a:1 two --time 5 three").unwrap();
+        assert_eq!(matches.get_one::<String>("time").unwrap(), "5");
+        assert!(read_words("--bootstrap-server a:1 --tiem 5").is_err());
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp};
-use regex::Regex;
+use ottla_config::JavaRegex;
 
 use crate::arguments::Usage;
 
@@ -68,14 +68,12 @@ pub fn ago(text: &str) -> Result<i64, Usage> {
 }
 
 /// A pattern that must match a whole name.
-pub fn pattern(text: &str) -> Result<Regex, Usage> {
-    Regex::new(text)
-        .and_then(|_| Regex::new(&format!("^(?:{text})$")))
-        .map_err(|error| Usage(error.to_string()))
+pub fn pattern(text: &str) -> Result<JavaRegex, Usage> {
+    JavaRegex::new(text).map_err(|error| Usage(error.to_string()))
 }
 
 /// A pattern of topics, in which a comma means "or".
-pub fn topic_pattern(text: &str) -> Result<Regex, Usage> {
+pub fn topic_pattern(text: &str) -> Result<JavaRegex, Usage> {
     pattern(text.replace(',', "|").replace(' ', "").trim_matches(['"', '\'']))
 }
 

@@ -39,6 +39,7 @@ impl Collector for BrokerState {
         uncleanable(&broker, &mut encoder)?;
         cordons(&broker, &mut encoder)?;
         disks(&broker, &mut encoder)?;
+        failed_reads(&broker, &mut encoder)?;
         logs(&broker, &mut encoder)
     }
 }
@@ -283,6 +284,18 @@ fn logs(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Erro
             let label = PartitionLabel { topic: id.topic.to_string(), partition: id.partition };
             ConstGauge::new(read(partition)).encode(family.encode_family(&label)?)?;
         }
+    }
+    Ok(())
+}
+
+/// Only partitions that have any.
+fn failed_reads(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
+    let (name, help) = ("ottla_log_failed_reads", "Reads that met damaged records or an I/O error");
+    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
+    for partition in broker.partitions.all().iter().filter(|partition| partition.failed_reads() > 0) {
+        let id = partition.name();
+        let label = PartitionLabel { topic: id.topic.to_string(), partition: id.partition };
+        ConstCounter::new(partition.failed_reads()).encode(family.encode_family(&label)?)?;
     }
     Ok(())
 }

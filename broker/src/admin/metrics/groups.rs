@@ -19,10 +19,10 @@ use crate::broker::Broker;
 use crate::group::shard::GroupProgress;
 
 /// How long a scrape waits for the groups of one partition of `__consumer_offsets`.
-const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const PATIENCE: Duration = Duration::from_secs(1);
 /// The most offsets that a scrape reports. Clients choose the names of groups, so there may be any number. A
 /// group that would exceed the limit is left out as a whole.
-const MOST_OFFSETS: usize = 20_000;
+pub(super) const MOST_OFFSETS: usize = 20_000;
 
 /// Reads the groups that a broker coordinates. Encoding blocks, so it needs a thread that may block.
 #[derive(Debug)]

@@ -6,6 +6,7 @@ mod clients;
 mod controller;
 mod groups;
 mod late_transactions;
+mod share_groups;
 
 pub use access::AccessState;
 pub use broker::BrokerState;
@@ -13,3 +14,4 @@ pub use clients::ClientState;
 pub use controller::ControllerState;
 pub use groups::{GroupState, group_progress};
 pub use late_transactions::late_transactions;
+pub use share_groups::ShareGroupLag;

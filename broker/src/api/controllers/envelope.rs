@@ -16,6 +16,10 @@ pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeReq
     if !node.allows(&call.context, Operation::ClusterAction, Resource::Cluster) {
         return refused(ErrorCode::ClusterAuthorizationFailed);
     }
+    // The client would be refused only because the ACLs are not loaded.
+    if !node.controller.has_caught_up() {
+        return refused(ErrorCode::NotController);
+    }
     let (inner, body) = match open(call, request) {
         Ok(opened) => opened,
         Err(code) => return refused(code),

@@ -143,6 +143,9 @@ impl ControllerService {
 
     fn limit(&self, image: &MetadataImage) {
         self.node.quotas.set(&image.security);
+        if !self.node.config.roles.broker {
+            self.node.access.configure(image.configs.broker(self.node.node_id));
+        }
         self.resources
             .connections
             .limit(ConnectionLimits::of(&current_config(&self.node.config, image).network));

@@ -8,9 +8,9 @@ use ottla_quorum::MetadataImage;
 
 use super::{ConsumerGroup, Entry, MayDescribe, Own, Step, Work};
 use crate::clock::Now;
+use crate::config::re2::Pattern;
 use crate::group::Str;
 use crate::group::modern::Seen;
-use crate::pattern::Pattern;
 
 /// Topics change with every ISR. Known expressions are matched again at most once in so many milliseconds.
 const REST_MS: i64 = 10_000;

@@ -56,6 +56,7 @@ impl ShardConfig {
             retention_check_interval_ms: millis(config.offsets.retention_check_interval).max(1),
             runtime: Settings {
                 commit_timeout_ms: millis(config.offsets.commit_timeout),
+                compression: config.offsets.compression,
                 load_buffer_bytes: usize::try_from(config.offsets.load_buffer_bytes).unwrap_or(0).max(1),
             },
         }

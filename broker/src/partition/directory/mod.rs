@@ -207,6 +207,11 @@ impl LogDirectory {
         self.fence(&format!("{partition}: {error}"));
     }
 
+    /// The path that clients see.
+    pub fn absolute_path(&self) -> PathBuf {
+        std::path::absolute(&self.path).unwrap_or_else(|_| self.path.clone())
+    }
+
     /// Takes the directory offline; its partitions refuse everything from now on.
     pub fn fence(&self, reason: &str) {
         if !self.offline.swap(true, Ordering::AcqRel) {

@@ -42,6 +42,7 @@ pub use waiters::{Told, Waiter};
 pub(super) use flushing::FlushTurn;
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 
 use ottla_log::{LeaderEpoch, Log, LogConfig, LogError, Offset, Purge, TimestampMs};
 use ottla_wire::Uuid;
@@ -79,6 +80,7 @@ pub struct Partition {
     refusals: Mutex<Refusals>,
     guards: Mutex<Guards>,
     followed: Mutex<Followed>,
+    failed_reads: AtomicU64,
 }
 
 impl Partition {
@@ -110,6 +112,7 @@ impl Partition {
             waiters: Waiters::default(),
             refusals: Mutex::default(),
             guards: Mutex::default(),
+            failed_reads: AtomicU64::new(0),
             followed: Mutex::default(),
         });
         partition.with_log(|log| partition.enter(log));

@@ -2,8 +2,12 @@
 
 use std::ops::ControlFlow;
 use std::sync::Weak;
+use std::sync::atomic::Ordering;
 
-use ottla_log::{AbortedTxn, ActiveProducer, LeaderEpoch, Log, Lookup, Offset, TimestampMs, TimestampOffset};
+use ottla_log::{
+    AbortedTxn, ActiveProducer, LeaderEpoch, Log, LogError, Lookup, Offset, ReadError, TimestampMs,
+    TimestampOffset,
+};
 use ottla_wire::Records;
 
 use super::Partition;
@@ -68,7 +72,10 @@ impl Partition {
             aborted: Vec::new(),
         };
         if offset < up_to {
-            let slice = log.read(offset, max_bytes, up_to, min_one)?;
+            let slice = log.read(offset, max_bytes, up_to, min_one).map_err(|error| match error {
+                ReadError::Log(error) => self.read_failed(error),
+                other => other.into(),
+            })?;
             if isolation == Isolation::ReadCommitted {
                 let aborted = log.aborted_transactions(offset, slice.next_offset);
                 read.aborted = aborted.inspect_err(|error| self.judge(error))?;
@@ -76,6 +83,31 @@ impl Partition {
             read.records = slice.records;
         }
         Ok(read)
+    }
+
+    /// How many reads have met damaged records or an I/O error.
+    pub fn failed_reads(&self) -> u64 {
+        self.failed_reads.load(Ordering::Relaxed)
+    }
+
+    fn read_failed(&self, error: LogError) -> PartitionError {
+        let count = self.failed_reads.fetch_add(1, Ordering::Relaxed) + 1;
+        // Clients retry at once.
+        if count.is_power_of_two() {
+            tracing::error!(partition = %self.name, %error, count, "the log cannot be read: restore this replica from another one (docs/operations/disks.md)");
+        }
+        match error {
+            LogError::Corrupt { .. } => PartitionError::Corrupt(error.to_string()),
+            other => other.into(),
+        }
+    }
+
+    /// One damaged batch is no reason to take the whole directory offline.
+    fn search_failed(&self, error: LogError) -> PartitionError {
+        if !matches!(error, LogError::Corrupt { .. }) {
+            self.judge(&error);
+        }
+        self.read_failed(error)
     }
 
     /// What to read from files before [`Partition::read`] from `offset` on, away from the threads that serve
@@ -105,7 +137,7 @@ impl Partition {
         let mut next = Offset::ZERO;
         loop {
             let sought = self.log.read()?.seek_time(at, next);
-            match sought.inspect_err(|error| self.judge(error))? {
+            match sought.map_err(|error| self.search_failed(error))? {
                 ControlFlow::Break(found) => return Ok(found),
                 ControlFlow::Continue(further) => next = further,
             }
@@ -120,7 +152,7 @@ impl Partition {
         // Afterwards every segment's largest timestamp is in memory.
         self.offset_for_timestamp(TimestampMs(i64::MAX))?;
         let found = self.log.read()?.offset_of_max_timestamp();
-        Ok(found.inspect_err(|error| self.judge(error))?)
+        found.map_err(|error| self.search_failed(error))
     }
 
     /// The leader epoch of the batch at the log's end, or of its start when it is empty.

@@ -1,9 +1,10 @@
 //! The keys that an identity provider publishes (RFC 7517), and the tokens that it has signed with them.
 //!
-//! Keys are fetched when they are old, or when a token names one that is not among them. One request is under
-//! way at a time, with a pause after it, so that false tokens do not flood the provider.
+//! From the first token on, keys are refreshed in the background. A login waits for the provider only if its
+//! token names an unknown key. One request is under way at a time, with a pause after it, so that false
+//! tokens do not flood the provider.
 
-use std::sync::Arc;
+use std::sync::{Arc, Once, Weak};
 use std::time::{Duration, Instant};
 
 use arc_swap::ArcSwapOption;
@@ -17,6 +18,8 @@ use super::{Claims, Provider, TokenError};
 
 /// The least time between two requests for the keys.
 const PAUSE: Duration = Duration::from_secs(2);
+/// The longest pause after a failed refresh.
+const RETRY: Duration = Duration::from_secs(10);
 
 /// Public keys for signatures.
 pub struct KeySet(Vec<(Jwk, DecodingKey)>);
@@ -63,7 +66,8 @@ fn header(token: &str) -> Result<Header, TokenError> {
 pub(super) struct PublishedKeys {
     provider: Provider,
     refresh: Duration,
-    known: ArcSwapOption<(KeySet, Instant)>,
+    known: ArcSwapOption<KeySet>,
+    refresher: Once,
     /// Locked while a request is under way.
     last: Mutex<Option<Attempt>>,
 }
@@ -75,23 +79,39 @@ struct Attempt {
 
 impl PublishedKeys {
     pub(super) fn new(provider: Provider, refresh: Duration) -> Self {
-        Self { provider, refresh, known: ArcSwapOption::empty(), last: Mutex::new(None) }
+        Self {
+            provider,
+            refresh,
+            known: ArcSwapOption::empty(),
+            refresher: Once::new(),
+            last: Mutex::new(None),
+        }
     }
 
     /// The claims of a token that the provider has signed. Known keys count while the provider is away.
-    pub(super) async fn verify(&self, token: &str) -> Result<Claims, TokenError> {
+    pub(super) async fn verify(self: &Arc<Self>, token: &str) -> Result<Claims, TokenError> {
         header(token)?;
         let by_known =
-            || self.known.load().as_ref().map_or(Err(TokenError::UnknownKey), |it| it.0.verify(token));
-        let is_fresh = self.known.load().as_ref().is_some_and(|it| it.1.elapsed() < self.refresh);
+            || self.known.load().as_ref().map_or(Err(TokenError::UnknownKey), |it| it.verify(token));
+        self.refresher.call_once(|| drop(tokio::spawn(Self::keep_fresh(Arc::downgrade(self), self.refresh))));
         let verdict = by_known();
-        if is_fresh && verdict != Err(TokenError::UnknownKey) {
+        if verdict != Err(TokenError::UnknownKey) {
             return verdict;
         }
         let fetched = self.fetch().await;
         match by_known() {
             Err(TokenError::UnknownKey) => fetched.and(Err(TokenError::UnknownKey)),
             verdict => verdict,
+        }
+    }
+
+    /// Ends when the listener no longer uses these keys.
+    async fn keep_fresh(keys: Weak<Self>, interval: Duration) {
+        let mut pause = interval;
+        loop {
+            tokio::time::sleep(pause).await;
+            let Some(keys) = keys.upgrade() else { return };
+            pause = if keys.fetch().await.is_ok() { interval } else { interval.min(RETRY) };
         }
     }
 
@@ -106,7 +126,7 @@ impl PublishedKeys {
         }
         let no_keys = || TokenError::Provider("sasl.oauthbearer.jwks.endpoint.url has no JWKS".to_owned());
         let keys = self.provider.get().await.and_then(|json| KeySet::read(&json).ok_or_else(no_keys));
-        let outcome = keys.map(|keys| self.known.store(Some(Arc::new((keys, Instant::now())))));
+        let outcome = keys.map(|keys| self.known.store(Some(Arc::new(keys))));
         if let Err(error) = &outcome {
             warn!(%error, "the keys of the identity provider stay as they were");
         }

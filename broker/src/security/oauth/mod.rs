@@ -6,6 +6,8 @@ mod introspection;
 mod keys;
 mod provider;
 
+use std::sync::Arc;
+
 use super::sasl::{Bearer, Identity};
 use super::tls::TlsError;
 use crate::clock;
@@ -54,7 +56,7 @@ pub struct Validator {
 }
 
 enum Voucher {
-    Keys(PublishedKeys),
+    Keys(Arc<PublishedKeys>),
     Introspection(Introspection),
 }
 
@@ -64,7 +66,7 @@ impl Validator {
         let provider = |url| Provider::new(url, settings.authorities.as_deref());
         let voucher = match &settings.check {
             TokenCheck::Signature { url, refresh } => {
-                Voucher::Keys(PublishedKeys::new(provider(url)?, *refresh))
+                Voucher::Keys(Arc::new(PublishedKeys::new(provider(url)?, *refresh)))
             }
             TokenCheck::Introspection { url, client, secret } => {
                 Voucher::Introspection(Introspection::new(provider(url)?, client, secret))

@@ -9,15 +9,17 @@ use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
 use hyper::http::request::Builder;
 use hyper::{Method, Request, Uri};
 use hyper_util::rt::TokioIo;
+use ottla_client::pkix::{ServerVerifier, Truststore};
+use ottla_client::stores::read_truststore;
+use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, RootCertStore};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 use tokio_rustls::TlsConnector;
 use tokio_util::either::Either;
 
 use super::TokenError;
-use crate::security::tls::{TlsError, read_store};
+use crate::security::tls::TlsError;
 
 /// For a request with its wait for a turn. Java's clients give a new connection ten seconds.
 const DEADLINE: Duration = Duration::from_secs(5);
@@ -38,19 +40,20 @@ pub(super) struct Provider {
 impl Provider {
     /// `authorities` is PEM. Without it the public ones count.
     pub(super) fn new(url: &str, authorities: Option<&str>) -> Result<Self, TlsError> {
-        let mut roots = RootCertStore::empty();
-        if let Some(pem) = authorities {
-            let store = "ottla.oauthbearer.truststore.certificates".to_owned();
-            let found =
-                read_store(pem.as_bytes(), None, None).map_err(|source| TlsError::Store { store, source })?;
-            roots.add_parsable_certificates(found.trusted);
-        } else {
-            roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned());
-        }
+        let store = "ottla.oauthbearer.truststore.certificates".to_owned();
+        let truststore = match authorities {
+            Some(pem) => {
+                read_truststore(pem.as_bytes(), None).map_err(|source| TlsError::Store { store, source })?
+            }
+            None => Truststore::of_anchors(webpki_roots::TLS_SERVER_ROOTS),
+        };
+        let verifier = Arc::new(ServerVerifier { truststore, checks_host: true });
         let config =
             ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
         let config = config.with_safe_default_protocol_versions().map_err(TlsError::Settings)?;
-        let tls = Arc::new(config.with_root_certificates(roots).with_no_client_auth()).into();
+        let tls =
+            Arc::new(config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
+                .into();
         Ok(Self { url: url.to_owned(), tls, turns: Semaphore::new(AT_ONCE) })
     }
 

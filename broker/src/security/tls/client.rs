@@ -2,11 +2,10 @@
 
 use std::sync::Arc;
 
-use ottla_client::stores::AnyName;
-use rustls::client::WebPkiServerVerifier;
+use ottla_client::pkix::ServerVerifier;
+use rustls::ClientConfig;
 use rustls::pki_types::UnixTime;
 use rustls::sign::SingleCertAndKey;
-use rustls::{ClientConfig, RootCertStore};
 
 use super::server::{Stores, TlsError};
 use crate::config::{Calls, Config, ListenerTls};
@@ -49,13 +48,9 @@ impl Files for Believed {
         let config = ClientConfig::builder_with_provider(Arc::clone(&opened.provider))
             .with_protocol_versions(&opened.versions)
             .map_err(TlsError::Settings)?;
-        let roots = Arc::new(stores.roots(tls)?.unwrap_or_else(RootCertStore::empty));
-        if tls.checks_names {
-            return Ok(config.with_root_certificates(roots).with_client_cert_resolver(own));
-        }
-        let verifier = WebPkiServerVerifier::builder_with_provider(roots, opened.provider).build();
-        let verifier = verifier.map_err(|error| TlsError::NoAuthority(error.to_string()))?;
-        let config = config.dangerous().with_custom_certificate_verifier(Arc::new(AnyName(verifier)));
+        let truststore = stores.truststore(tls)?.unwrap_or_default();
+        let verifier = ServerVerifier { truststore, checks_host: tls.checks_names };
+        let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         Ok(config.with_client_cert_resolver(own))
     }
 }

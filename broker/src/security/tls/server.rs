@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use ottla_client::stores::{self, Contents, StoreError};
+use ottla_client::pkix::{self, ClientVerifier, PkixError, Truststore};
+use ottla_client::stores::{self, StoreError};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
-use rustls::{RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
+use rustls::{ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 
 use super::Leaf;
-use crate::config::{ClientAuth, ListenerTls, Secret, Store};
+use crate::config::{ClientAuth, ListenerTls, MappingRuleError, Secret, Store};
 
 /// Why a listener cannot have TLS.
 #[derive(Debug, thiserror::Error)]
@@ -35,18 +36,15 @@ pub enum TlsError {
     /// The keystore lacks a key, or a certificate for it.
     #[error("{0} has no key with a certificate")]
     NoKey(String),
-    /// The key is another certificate's.
-    #[error("the key does not go with the certificate: {0}")]
-    Key(rustls::Error),
-    /// No certificate in the truststore is an authority's.
-    #[error("the truststore has no authority: {0}")]
-    NoAuthority(String),
+    /// The key or its certificate cannot be used.
+    #[error("{0}: {1}")]
+    Key(String, PkixError),
     /// The certificate must not take the place of the one in force.
     #[error("the certificate {0}")]
     Unfit(String),
     /// A rule cannot be read.
     #[error("ssl.principal.mapping.rules: {0}")]
-    Rules(String),
+    Rules(MappingRuleError),
     /// What is asked for does not go together.
     #[error("{0}")]
     Settings(rustls::Error),
@@ -82,30 +80,30 @@ impl Stores {
     /// # Errors
     /// They cannot be used.
     pub(super) fn open(&self, settings: &ListenerTls) -> Result<Opened, TlsError> {
-        let Contents { key, chain, .. } = contents(settings, &settings.keystore, &self.keys)?;
-        let leaf = chain.first().and_then(|certificate| Leaf::of(certificate));
-        let (key, leaf) = key.zip(leaf).ok_or_else(|| TlsError::NoKey(name(&settings.keystore)))?;
+        let (store, key_password) = (&settings.keystore, settings.key_password.as_ref().map(|it| &*it.0));
+        let keystore = stores::read_keystore(&self.keys, password(store), key_password)
+            .map_err(|source| TlsError::Store { store: name(store), source })?;
+        let leaf = keystore.chain.first().and_then(|certificate| Leaf::of(certificate));
+        let leaf = leaf.ok_or_else(|| TlsError::NoKey(name(store)))?;
         let provider = provider(&settings.cipher_suites);
-        let own = CertifiedKey::from_der(chain, key, &provider).map_err(TlsError::Key)?;
+        let own =
+            pkix::certified_key(keystore, &provider).map_err(|error| TlsError::Key(name(store), error))?;
         let all = [("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)];
         let wanted = all.into_iter().filter(|(name, _)| settings.versions.contains(name));
         let versions = wanted.map(|(_, version)| version).collect();
         Ok(Opened { own, leaf, provider, versions })
     }
 
-    /// The authorities that are believed; `None` without a truststore.
+    /// The trusted certificates; `None` without a truststore.
     ///
     /// # Errors
     /// The truststore cannot be read.
-    pub(super) fn roots(&self, settings: &ListenerTls) -> Result<Option<RootCertStore>, TlsError> {
+    pub(super) fn truststore(&self, settings: &ListenerTls) -> Result<Option<Truststore>, TlsError> {
         let Some((store, bytes)) = settings.truststore.as_ref().zip(self.trusted.as_ref()) else {
             return Ok(None);
         };
-        let trusted = contents(settings, store, bytes)?;
-        let mut roots = RootCertStore::empty();
-        // A truststore that is a keystore, too, has its own certificates behind the key.
-        roots.add_parsable_certificates(trusted.trusted.iter().chain(&trusted.chain).cloned());
-        Ok(Some(roots))
+        let read = stores::read_truststore(bytes, password(store));
+        read.map(Some).map_err(|source| TlsError::Store { store: name(store), source })
     }
 
     /// The settings of a listener, and the certificate that it shows.
@@ -118,9 +116,11 @@ impl Stores {
     ) -> Result<(ServerConfig, Leaf), TlsError> {
         let Opened { own, leaf, provider, versions } = self.open(settings)?;
         // Where no client is asked, nobody needs the truststore to be readable.
-        let roots = if settings.client_auth == ClientAuth::None { None } else { self.roots(settings)? };
-        let verifier = match roots {
-            Some(roots) => verifier(roots, settings.client_auth, &provider)?,
+        let truststore =
+            if settings.client_auth == ClientAuth::None { None } else { self.truststore(settings)? };
+        let is_required = settings.client_auth == ClientAuth::Required;
+        let verifier: Arc<dyn ClientCertVerifier> = match truststore {
+            Some(truststore) => Arc::new(ClientVerifier { truststore, is_required }),
             None => WebPkiClientVerifier::no_client_auth(),
         };
         // Sessions to be resumed are this configuration's own: what another one let in is asked anew.
@@ -130,15 +130,11 @@ impl Stores {
     }
 }
 
-fn contents(settings: &ListenerTls, store: &Store, bytes: &[u8]) -> Result<Contents, TlsError> {
-    let password = match store {
-        Store::File { password, .. } => password.as_ref(),
+fn password(store: &Store) -> Option<&str> {
+    match store {
+        Store::File { password, .. } => password.as_ref().map(|it| &*it.0),
         Store::Text(_) => None,
-    };
-    let text = |secret: Option<&'_ Secret>| secret.map(|secret| secret.0.clone());
-    let (password, key_password) = (text(password), text(settings.key_password.as_ref()));
-    stores::read(bytes, password.as_deref(), key_password.as_deref())
-        .map_err(|source| TlsError::Store { store: name(store), source })
+    }
 }
 
 fn bytes(store: &Store) -> Result<Vec<u8>, TlsError> {
@@ -155,17 +151,6 @@ fn name(store: &Store) -> String {
         Store::File { path, .. } => path.display().to_string(),
         Store::Text(_) => "the configuration".to_owned(),
     }
-}
-
-/// Believes clients with a certificate of one of the authorities.
-fn verifier(
-    roots: RootCertStore,
-    client_auth: ClientAuth,
-    provider: &Arc<CryptoProvider>,
-) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
-    let builder = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), Arc::clone(provider));
-    let builder = if client_auth == ClientAuth::Required { builder } else { builder.allow_unauthenticated() };
-    builder.build().map_err(|error| TlsError::NoAuthority(error.to_string()))
 }
 
 /// The library of cryptography with the wanted cipher suites, all if none is named.

@@ -5,7 +5,8 @@
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use rustls::pki_types::{CertificateDer, PrivatePkcs8KeyDer};
 
-use super::{Contents, StoreError};
+use super::{Keystore, StoreError};
+use crate::der;
 
 /// Length of a digest, in bytes.
 const DIGEST: usize = 20;
@@ -16,58 +17,62 @@ const CERTIFICATE: u32 = 2;
 /// Version 1 does not name the kinds of certificates.
 const VERSION: u32 = 2;
 
-/// Reads a store. Without a password nothing is checked, and its keys stay closed.
-///
-/// # Errors
-/// The store is damaged, or a password is wrong.
-pub(super) fn read(
+/// A key with its chain, or one trusted certificate.
+struct JksEntry<'a> {
+    encrypted_key: Option<&'a [u8]>,
+    chain: Vec<CertificateDer<'static>>,
+}
+
+pub(super) fn keystore(
     bytes: &[u8],
     password: Option<&str>,
     key_password: Option<&str>,
-) -> Result<Contents, StoreError> {
-    let damaged = || StoreError::Unreadable("the file ends too early".to_owned());
+) -> Result<Keystore, StoreError> {
+    let first = read(bytes, password)?.into_iter().find_map(|it| Some((it.encrypted_key?, it.chain)));
+    let (encrypted, chain) = first.ok_or(StoreError::NoKey)?;
+    let key = decrypted(encrypted, key_password.unwrap_or_default())
+        .ok_or_else(|| StoreError::locked(key_password, "the key has another password"))?;
+    Ok(Keystore { key: PrivatePkcs8KeyDer::from(key).into(), chain })
+}
+
+/// The first certificate of each entry.
+pub(super) fn certificates(
+    bytes: &[u8],
+    password: Option<&str>,
+) -> Result<Vec<CertificateDer<'static>>, StoreError> {
+    Ok(read(bytes, password)?.into_iter().filter_map(|entry| entry.chain.into_iter().next()).collect())
+}
+
+/// Without a password the digest is not checked.
+fn read<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<JksEntry<'a>>, StoreError> {
+    let damaged = || StoreError::damaged("the file ends too early");
     let (body, sum) = bytes.split_last_chunk::<DIGEST>().ok_or_else(damaged)?;
     if password.is_some_and(|password| sha1(&[&wide(password), SALT, body]) != *sum) {
         return Err(StoreError::Unreadable("its digest does not fit".to_owned()));
     }
-    entries(&mut Bytes(body), key_password).ok_or_else(damaged)?
+    entries(Bytes(body)).ok_or_else(damaged)
 }
 
-fn entries(rest: &mut Bytes<'_>, key_password: Option<&str>) -> Option<Result<Contents, StoreError>> {
+fn entries(mut rest: Bytes<'_>) -> Option<Vec<JksEntry<'_>>> {
     let (_magic, version, count) = (rest.u32()?, rest.u32()?, rest.u32()?);
-    let mut contents = Contents::default();
-    for _ in 0..count {
-        let kind = rest.u32()?;
-        let _alias = rest.short()?;
-        let _created = (rest.u32()?, rest.u32()?);
-        match kind {
-            KEY => {
-                let encrypted = rest.long()?;
-                let certificates = rest.u32()?;
-                let chain = (0..certificates).map(|_| rest.certificate(version)).collect::<Option<_>>()?;
-                if contents.key.is_some() {
-                    continue;
-                }
-                let Some(password) = key_password else { return Some(Err(StoreError::NoPassword)) };
-                let Some(key) = decrypted(encrypted, password) else {
-                    return Some(Err(StoreError::Unreadable("the key has another password".to_owned())));
-                };
-                (contents.key, contents.chain) = (Some(PrivatePkcs8KeyDer::from(key).into()), chain);
-            }
-            CERTIFICATE => contents.trusted.push(rest.certificate(version)?),
+    let entry = |_| {
+        let (kind, _alias, _created) = (rest.u32()?, rest.short()?, rest.take(8)?);
+        let (encrypted_key, certificates) = match kind {
+            KEY => (Some(rest.long()?), rest.u32()?),
+            CERTIFICATE => (None, 1),
             _ => return None,
-        }
-    }
-    Some(Ok(contents))
+        };
+        let chain = (0..certificates).map(|_| rest.certificate(version)).collect::<Option<_>>()?;
+        Some(JksEntry { encrypted_key, chain })
+    };
+    (0..count).map(entry).collect()
 }
 
 /// A key, by Java's own cipher: digests of the password, each with the one before it, laid over the key.
 fn decrypted(encrypted: &[u8], password: &str) -> Option<Vec<u8>> {
     // SEQUENCE { SEQUENCE { algorithm }, OCTET STRING }
-    let (fields, _) = element(encrypted)?;
-    let (_algorithm, rest) = element(fields)?;
-    let (octets, _) = element(rest)?;
-    let (salt, data) = octets.split_first_chunk::<DIGEST>()?;
+    let [_algorithm, octets] = der::split(der::first(encrypted)?.content)?[..] else { return None };
+    let (salt, data) = octets.content.split_first_chunk::<DIGEST>()?;
     let (data, sum) = data.split_last_chunk::<DIGEST>()?;
     let (password, mut last) = (wide(password), *salt);
     let mut plain = Vec::with_capacity(data.len());
@@ -76,18 +81,6 @@ fn decrypted(encrypted: &[u8], password: &str) -> Option<Vec<u8>> {
         plain.extend(block.iter().zip(last).map(|(byte, over)| byte ^ over));
     }
     (sha1(&[&password, &plain]) == *sum).then_some(plain)
-}
-
-/// The content of the first DER element, and what follows it.
-fn element(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let [_tag, first, rest @ ..] = bytes else { return None };
-    if *first < 0x80 {
-        return rest.split_at_checked(usize::from(*first));
-    }
-    let (length, rest) =
-        rest.split_at_checked(usize::from(first & 0x7F)).filter(|(length, _)| length.len() <= 4)?;
-    let length = length.iter().fold(0, |length, byte| length << 8 | usize::from(*byte));
-    rest.split_at_checked(length)
 }
 
 /// A password as the digests take it: two bytes for each character.

@@ -1,114 +1,121 @@
-//! Keys and certificates out of files as people have them: PEM, PKCS12 or JKS. What a file is its first bytes
-//! say, and never its name: Java opens each kind under any name, so files are called anything.
+//! Keystores and truststores in PEM, PKCS12 or JKS. The first bytes decide the format, not the file's name or
+//! `ssl.*.type`: Java opens PKCS12 and JKS under either type.
 
-mod any_name;
 mod jks;
+mod pem;
 
 use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
-use pkcs8::EncryptedPrivateKeyInfoRef;
-use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
-use x509_parser::pem::Pem;
 
-pub use any_name::AnyName;
+use crate::pkix::Truststore;
 
-/// What a store has.
-#[derive(Debug, Default)]
-pub struct Contents {
+/// The first key of a store.
+#[derive(Debug)]
+pub struct Keystore {
     /// The private key.
-    pub key: Option<PrivateKeyDer<'static>>,
-    /// The key's certificate and those between it and an authority.
+    pub key: PrivateKeyDer<'static>,
+    /// The key's certificate, followed by its issuers.
     pub chain: Vec<CertificateDer<'static>>,
-    /// Certificates without a key: authorities.
-    pub trusted: Vec<CertificateDer<'static>>,
 }
 
-/// Why a store cannot be read.
+/// Why a store cannot be read. A message follows the store's name.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StoreError {
-    /// No kind that is known.
+    /// The format is not known.
     #[error("is neither PEM nor PKCS12 nor JKS")]
     Unknown,
-    /// A kind with a password, and there is none.
+    /// No password is set, and the empty one does not open it.
     #[error(
         "has a password, and none is set (ssl.keystore.password, ssl.key.password, ssl.truststore.password)"
     )]
     NoPassword,
-    /// Something in it cannot be read, mostly for a wrong password.
+    /// Decryption or the integrity check failed.
     #[error("cannot be read, maybe for a wrong password: {0}")]
     Unreadable(String),
+    /// No password would help.
+    #[error("is damaged: {0}")]
+    Damaged(String),
+    /// The key's cipher is not supported.
+    #[error("has a key with an unsupported encryption: convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc")]
+    KeyEncryption,
+    /// It is not a keystore.
+    #[error("has no key with a certificate")]
+    NoKey,
+    /// It is not a truststore.
+    #[error("has no trusted certificate: use a PEM file, or add one with keytool -importcert")]
+    NoCertificate,
 }
 
-/// Reads a store. The key may have a password of its own.
+impl StoreError {
+    fn damaged(reason: impl ToString) -> Self {
+        Self::Damaged(reason.to_string())
+    }
+
+    fn locked(password: Option<&str>, reason: impl ToString) -> Self {
+        password.map_or(Self::NoPassword, |_| Self::Unreadable(reason.to_string()))
+    }
+}
+
+enum StoreFormat {
+    Jks,
+    Pkcs12,
+    Pem,
+}
+
+/// Reads a keystore. The key may have a password of its own.
 ///
 /// # Errors
-/// It cannot be read.
-pub fn read(
+/// It cannot be read, or has no key.
+pub fn read_keystore(
     bytes: &[u8],
     password: Option<&str>,
     key_password: Option<&str>,
-) -> Result<Contents, StoreError> {
-    let of_key = key_password.or(password);
-    match bytes {
-        [0xFE, 0xED, 0xFE, 0xED, ..] => jks::read(bytes, password, of_key),
-        [0x30, ..] => pkcs12(bytes, password.ok_or(StoreError::NoPassword)?),
-        _ if bytes.windows(11).any(|window| window == b"-----BEGIN ") => {
-            pem(in_lines(bytes).as_bytes(), of_key)
+) -> Result<Keystore, StoreError> {
+    match format(bytes)? {
+        StoreFormat::Jks => jks::keystore(bytes, password, key_password.or(password)),
+        StoreFormat::Pem => pem::keystore(bytes, key_password.or(password)),
+        StoreFormat::Pkcs12 => {
+            let store = pkcs12(bytes, password)?;
+            let (_, entry) = store.private_key_chain().ok_or(StoreError::NoKey)?;
+            let key = PrivatePkcs8KeyDer::from(entry.key().as_der().to_vec()).into();
+            Ok(Keystore { key, chain: entry.certs().iter().map(|it| it.as_der().to_vec().into()).collect() })
         }
+    }
+}
+
+/// Reads a truststore. As in Java, a key entry contributes its own certificate, but not its issuers.
+///
+/// # Errors
+/// It cannot be read, or has no certificate.
+pub fn read_truststore(bytes: &[u8], password: Option<&str>) -> Result<Truststore, StoreError> {
+    let entries = match format(bytes)? {
+        StoreFormat::Jks => jks::certificates(bytes, password)?,
+        StoreFormat::Pem => pem::certificates(bytes)?,
+        StoreFormat::Pkcs12 => {
+            let store = pkcs12(bytes, password)?;
+            let trusted = store.entries().filter_map(|(_, entry)| match entry {
+                KeyStoreEntry::PrivateKeyChain(key) => key.certs().first(),
+                KeyStoreEntry::Certificate(certificate) => Some(certificate),
+                KeyStoreEntry::Secret(_) => None,
+            });
+            trusted.map(|it| it.as_der().to_vec().into()).collect()
+        }
+    };
+    Truststore::new(entries).map_err(|_| StoreError::NoCertificate)
+}
+
+fn format(bytes: &[u8]) -> Result<StoreFormat, StoreError> {
+    match bytes {
+        [0xFE, 0xED, 0xFE, 0xED, ..] => Ok(StoreFormat::Jks),
+        _ if bytes.windows(11).any(|window| window == b"-----BEGIN ") => Ok(StoreFormat::Pem),
+        [0x30, ..] => Ok(StoreFormat::Pkcs12),
         _ => Err(StoreError::Unknown),
     }
 }
 
-/// PEM with its line breaks. A value in `server.properties` has lost them, and a file may begin with a BOM.
-fn in_lines(pem: &[u8]) -> String {
-    let part = |part: &str| match part.starts_with("BEGIN ") || part.starts_with("END ") {
-        true => format!("-----{part}-----\n"),
-        false => part.split_whitespace().flat_map(|word| [word, "\n"]).collect(),
-    };
-    String::from_utf8_lossy(pem).split("-----").map(part).collect()
-}
-
-/// A PEM file has either a key with its certificates, or authorities.
-fn pem(bytes: &[u8], password: Option<&str>) -> Result<Contents, StoreError> {
-    let unreadable = |error: rustls::pki_types::pem::Error| StoreError::Unreadable(error.to_string());
-    let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(bytes).collect();
-    let certificates = certificates.map_err(unreadable)?;
-    if let Some(key) = Pem::iter_from_buffer(bytes).flatten().find(|it| it.label == "ENCRYPTED PRIVATE KEY") {
-        let key = decrypted(&key.contents, password.ok_or(StoreError::NoPassword)?)?;
-        return Ok(Contents { key: Some(key), chain: certificates, trusted: Vec::new() });
-    }
-    match PrivateKeyDer::from_pem_slice(bytes) {
-        Ok(key) => Ok(Contents { key: Some(key), chain: certificates, trusted: Vec::new() }),
-        Err(rustls::pki_types::pem::Error::NoItemsFound) => {
-            Ok(Contents { trusted: certificates, ..Contents::default() })
-        }
-        Err(error) => Err(unreadable(error)),
-    }
-}
-
-fn decrypted(key: &[u8], password: &str) -> Result<PrivateKeyDer<'static>, StoreError> {
-    let key = EncryptedPrivateKeyInfoRef::try_from(key).and_then(|key| key.decrypt(password));
-    let key = key.map_err(|error| StoreError::Unreadable(error.to_string()))?;
-    Ok(PrivatePkcs8KeyDer::from(key.as_bytes().to_vec()).into())
-}
-
-fn pkcs12(bytes: &[u8], password: &str) -> Result<Contents, StoreError> {
-    // Truststores of other makers than Java do not mark what is trusted.
-    let store = KeyStore::from_pkcs12(bytes, password, Pkcs12ImportPolicy::Relaxed)
-        .map_err(|error| StoreError::Unreadable(error.to_string()))?;
-    let mut contents = Contents::default();
-    for (_, entry) in store.entries() {
-        match entry {
-            KeyStoreEntry::PrivateKeyChain(found) if contents.key.is_none() => {
-                let key = PrivatePkcs8KeyDer::from(found.key().as_der().to_vec());
-                contents.key = Some(key.into());
-                contents.chain = found.certs().iter().map(|it| it.as_der().to_vec().into()).collect();
-            }
-            KeyStoreEntry::Certificate(trusted) => contents.trusted.push(trusted.as_der().to_vec().into()),
-            _ => {}
-        }
-    }
-    Ok(contents)
+fn pkcs12(bytes: &[u8], password: Option<&str>) -> Result<KeyStore, StoreError> {
+    KeyStore::from_pkcs12(bytes, password.unwrap_or_default(), Pkcs12ImportPolicy::Strict)
+        .map_err(|error| StoreError::locked(password, error))
 }
 
 #[cfg(test)]
@@ -130,7 +137,7 @@ qO1WQWWC9JVKdx0SiJYQtmiMu7elDyHcvkZyCZbk0O5KzC3L/EM87C63qnmt8Rg=
 
     #[test]
     fn a_pem_key_may_have_a_password() {
-        let key = |password, own| read(WITH_PASSWORD.as_bytes(), password, own).map(|it| it.key.unwrap());
+        let key = |password, own| read_keystore(WITH_PASSWORD.as_bytes(), password, own).map(|it| it.key);
         let opened = key(Some("secret"), None).unwrap();
         assert_eq!(key(Some("of the file"), Some("secret")).unwrap(), opened, "ssl.key.password is stronger");
         rustls::crypto::aws_lc_rs::sign::any_supported_type(&opened).unwrap();
@@ -140,7 +147,7 @@ qO1WQWWC9JVKdx0SiJYQtmiMu7elDyHcvkZyCZbk0O5KzC3L/EM87C63qnmt8Rg=
 
     #[test]
     fn pem_is_read_as_people_save_and_paste_it() {
-        let key = |text: &str| read(text.as_bytes(), Some("secret"), None).unwrap().key.unwrap();
+        let key = |text: &str| read_keystore(text.as_bytes(), Some("secret"), None).unwrap().key;
         for (start, line_end) in [("", ""), ("", " "), ("\u{feff}", "\r\n"), ("  ", "\n  ")] {
             assert_eq!(key(&format!("{start}{}", WITH_PASSWORD.replace('\n', line_end))), key(WITH_PASSWORD));
         }
@@ -154,8 +161,8 @@ qO1WQWWC9JVKdx0SiJYQtmiMu7elDyHcvkZyCZbk0O5KzC3L/EM87C63qnmt8Rg=
             password in prop::option::of("[a-z]{0,3}"),
         ) {
             let bytes = [start, &rest].concat();
-            let found = read(&bytes, password.as_deref(), None);
-            prop_assert!(found.is_err() || found.is_ok_and(|contents| contents.key.is_none()));
+            prop_assert!(read_keystore(&bytes, password.as_deref(), None).is_err());
+            prop_assert!(read_truststore(&bytes, password.as_deref()).is_err());
         }
     }
 }

@@ -42,7 +42,8 @@ impl Lookup {
     /// When files cannot be read, or have changed meanwhile. The read itself will report it.
     pub fn run(&self, max_bytes: usize) -> Result<usize, LogError> {
         let base = self.segment.base();
-        let first = match self.places.holding(base, self.offset) {
+        let known = self.places.holding(base, self.offset);
+        let first = match known {
             Some(known) => known,
             None => match self.segment.find(self.offset)? {
                 Some(batch) => self.noted(&batch),
@@ -50,6 +51,7 @@ impl Lookup {
             },
         };
         let limit = first.position.saturating_add(u64::try_from(max_bytes).unwrap_or(u64::MAX));
+        self.verify(first, known.is_none(), limit);
         if limit < self.segment.size()
             && self.places.across(base, limit).is_none()
             && let Some(batch) = self.segment.across(limit)?
@@ -58,6 +60,20 @@ impl Lookup {
         }
         let found = limit.min(self.segment.size()) - first.position;
         Ok(usize::try_from(found).unwrap_or(usize::MAX))
+    }
+
+    /// Records are sent unread, so CRCs are checked where a reader may have met damage. A consumer then asks
+    /// for exactly that batch, and a follower repeats its request.
+    fn verify(&self, first: Place, is_seek: bool, limit: u64) {
+        let reads = self.places.count_read(self.segment.base(), first);
+        let crcs_end = match reads {
+            4.. if reads.is_power_of_two() => limit.max(first.end),
+            _ if is_seek => first.end,
+            _ => first.position,
+        };
+        if let Some(damage) = self.segment.first_damage(first.position, first.base_offset, crcs_end) {
+            self.places.note_damage(self.segment.base(), damage);
+        }
     }
 
     fn noted(&self, batch: &BatchAt) -> Place {

@@ -39,6 +39,11 @@ impl Log {
             return Ok(nothing(offset));
         }
         let (end, next_offset) = self.extent(segment, &first, max_bytes, up_to, min_one)?;
+        let (end, next_offset) = match self.places.damage(segment.base(), first.position..end) {
+            Some(damage) if damage.position == first.position => return Err(LogError::from(damage).into()),
+            Some(damage) => (damage.position, damage.offset),
+            None => (end, next_offset),
+        };
         if end == first.position {
             return Ok(nothing(offset));
         }
@@ -82,7 +87,11 @@ impl Log {
             let end = if min_one { first.end } else { first.position };
             return Ok((end, first.last_offset.plus(1)));
         }
-        self.last_whole(segment, limit)
+        match self.last_whole(segment, limit) {
+            // Damage further on must not hide the intact batches before it.
+            Err(LogError::Corrupt { .. }) => Ok((first.end, first.last_offset.plus(1))),
+            found => found,
+        }
     }
 
     /// Where the batches below `up_to` end in this segment.

@@ -16,7 +16,7 @@ mod tests;
 pub(crate) use files::{DirtyFile, rename_to_deleted};
 pub(crate) use recover::{Recovered, Scanned, info};
 pub(crate) use scan::{BatchAt, HeaderWalk};
-pub(crate) use view::SegmentView;
+pub(crate) use view::{Damage, SegmentView};
 
 use crate::config::LogConfig;
 use crate::disk::{self, Disk, DiskFile, FileSlot, OpenMode};

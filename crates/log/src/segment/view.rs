@@ -5,8 +5,28 @@ use crate::disk::DiskFile;
 use crate::error::LogError;
 use crate::index::{IndexView, OffsetEntry};
 use crate::types::Offset;
+use ottla_wire::batch::Batch;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+
+/// The largest batch whose CRC a read checks, in bytes.
+const LARGEST_CHECKED: usize = 16 << 20;
+
+/// A batch with an invalid header or CRC.
+#[derive(Clone, Debug)]
+pub(crate) struct Damage {
+    pub position: u64,
+    /// The offset after the last intact batch.
+    pub offset: Offset,
+    path: PathBuf,
+    reason: String,
+}
+
+impl From<Damage> for LogError {
+    fn from(Damage { path, reason, .. }: Damage) -> Self {
+        Self::Corrupt { path, reason }
+    }
+}
 
 /// A segment's files and size as they were at one moment. Batches that are appended later are not seen.
 /// Batches that are cut off or removed later look damaged or missing.
@@ -54,6 +74,31 @@ impl SegmentView {
     pub(crate) fn across(&self, position: u64) -> Result<Option<BatchAt>, LogError> {
         let below = |entry: &OffsetEntry| u64::try_from(entry.position).is_ok_and(|at| at <= position);
         self.walk_from((position, self.size), below)?.find(|batch| batch.end() > position)
+    }
+
+    /// Checks the header at `position`, which is that of `offset`, and whole batches up to `crcs_end`.
+    pub(crate) fn first_damage(
+        &self,
+        mut position: u64,
+        mut offset: Offset,
+        crcs_end: u64,
+    ) -> Option<Damage> {
+        let mut walk = HeaderWalk::new(self.path.clone(), Arc::clone(&self.file), position, self.size);
+        let reason = loop {
+            let batch = match walk.next() {
+                Err(LogError::Corrupt { reason, .. }) => break reason,
+                other => other.ok()??,
+            };
+            // A damaged length must not decide how much is allocated.
+            let size = Some(batch.header.size_in_bytes()).filter(|size| *size <= LARGEST_CHECKED);
+            let mut raw = vec![0; size.filter(|_| batch.end() <= crcs_end)?];
+            self.file.read_at(&mut raw, position).ok()?;
+            if let Err(error) = Batch::parse(&raw.into()).and_then(|batch| batch.verify_crc()) {
+                break format!("at position {position}: {error}");
+            }
+            (position, offset) = (batch.end(), Offset(batch.header.next_offset()));
+        };
+        Some(Damage { position, offset, path: self.path.clone(), reason })
     }
 
     /// Headers from a batch on that is at or before the one with `offset`.

@@ -121,7 +121,13 @@ impl Raft {
         self.follow_high_watermark(high_watermark, log);
     }
 
+    /// Whether this node has reached the first high watermark that a leader has reported to it.
+    pub fn has_caught_up(&self) -> bool {
+        self.catch_up_offset.is_some() && self.high_watermark >= self.catch_up_offset
+    }
+
     fn follow_high_watermark(&mut self, high_watermark: i64, log: &dyn LogView) {
+        self.catch_up_offset = self.catch_up_offset.or((high_watermark > 0).then_some(high_watermark));
         let to = high_watermark.min(log.flushed_end());
         if to > 0 {
             self.advance_high_watermark(to);

@@ -266,6 +266,8 @@ pub struct Raft {
     leader: Option<Leader>,
     role: Role,
     high_watermark: Option<i64>,
+    /// The first high watermark that a leader has reported since this node started.
+    catch_up_offset: Option<i64>,
     peers: Peers,
     random: Random,
     is_stopping: bool,
@@ -306,6 +308,7 @@ impl Raft {
             leader: None,
             role: Role::Unattached(Unattached { election_deadline: now, next_discovery: now }),
             high_watermark: None,
+            catch_up_offset: None,
             peers,
             random,
             is_stopping: false,

@@ -3,10 +3,13 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use ottla_client::stores::{self, AnyName, Contents};
+use ottla_client::pkix::{self, ServerVerifier, Truststore};
+use ottla_client::stores::{self, StoreError};
 use ottla_client::{Encryption, Login, Mechanism, Security};
-use rustls::client::WebPkiServerVerifier;
-use rustls::{ClientConfig, RootCertStore};
+use ottla_config::JaasFile;
+use ottla_config::jaas::{self, LoginModule};
+use rustls::ClientConfig;
+use rustls::sign::SingleCertAndKey;
 
 use crate::properties::{Properties, PropertyError, read};
 
@@ -37,53 +40,57 @@ fn login(properties: &Properties) -> Result<Login> {
     })?;
     let mechanism = properties.choice("sasl.mechanism", &mechanisms)?;
     let wrong = |reason: String| PropertyError::value("sasl.jaas.config", reason);
-    let entry = properties.raw("sasl.jaas.config").unwrap_or_default();
-    let mut options = ottla_config::jaas::parse(entry).map_err(wrong)?.options;
+    let mut options = login_module(properties).map_err(wrong)?.options;
     let is_token = options.get("tokenauth").is_some_and(|it| it.eq_ignore_ascii_case("true"));
     let mut option = |name: &str| options.remove(name).ok_or_else(|| wrong(format!("lacks {name}=\"...\"")));
     Ok(Login { mechanism, user: option("username")?, password: option("password")?, is_token })
 }
 
+fn login_module(properties: &Properties) -> std::result::Result<LoginModule, String> {
+    if let Some(entry) = properties.text("sasl.jaas.config") {
+        return jaas::parse(entry);
+    }
+    let file = std::env::var("KAFKA_OPTS").ok().and_then(|options| JaasFile::named_by(&options));
+    let file = file.ok_or("is empty: set it, or name a JAAS file in KAFKA_OPTS")?;
+    file.login(&["KafkaClient"]).cloned().map_err(|error| format!("is not set; {error}"))
+}
+
 fn tls(properties: &Properties) -> Result<ClientConfig> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-    let verifier =
-        WebPkiServerVerifier::builder_with_provider(Arc::new(roots(properties)?), Arc::clone(&provider));
-    let verifier =
-        verifier.build().map_err(|_| PropertyError::value("ssl.truststore.location", "has no authority"))?;
-    let config = ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+    let truststore = store(properties, "ssl.truststore", &["certificates"], stores::read_truststore)?;
+    let verifier = ServerVerifier {
+        truststore: truststore.unwrap_or_else(|| Truststore::of_anchors(webpki_roots::TLS_SERVER_ROOTS)),
+        checks_host: properties.raw("ssl.endpoint.identification.algorithm").map(str::trim) != Some(""),
+    };
+    let config =
+        ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions();
     let config = config.map_err(|error| PropertyError::value("ssl.enabled.protocols", error))?;
-    let config = match properties.raw("ssl.endpoint.identification.algorithm").map(str::trim) {
-        Some("") => config.dangerous().with_custom_certificate_verifier(Arc::new(AnyName(verifier))),
-        _ => config.with_webpki_verifier(verifier),
-    };
-    match store(properties, "ssl.keystore", &["key", "certificate.chain"])? {
-        None => Ok(config.with_no_client_auth()),
-        Some(Contents { key: Some(key), chain, .. }) => {
-            config.with_client_auth_cert(chain, key).map_err(|error| {
-                PropertyError::value("ssl.keystore.location", format!("cannot be used: {error}"))
-            })
-        }
-        Some(_) => Err(PropertyError::value("ssl.keystore.location", "has no key")),
-    }
+    let config = config.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+    let keystore = store(properties, "ssl.keystore", &["key", "certificate.chain"], |bytes, password| {
+        stores::read_keystore(bytes, password, properties.text("ssl.key.password"))
+    })?;
+    let Some(keystore) = keystore else { return Ok(config.with_no_client_auth()) };
+    let own = pkix::certified_key(keystore, &provider)
+        .map_err(|error| PropertyError::value("ssl.keystore.location", format!("cannot be used: {error}")))?;
+    Ok(config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))))
 }
 
-/// Without a truststore the public authorities count.
-fn roots(properties: &Properties) -> Result<RootCertStore> {
-    let mut roots = RootCertStore::empty();
-    match store(properties, "ssl.truststore", &["certificates"])? {
-        Some(store) => drop(roots.add_parsable_certificates(store.trusted.into_iter().chain(store.chain))),
-        None => roots.extend(webpki_roots::TLS_SERVER_ROOTS.iter().cloned()),
-    }
-    Ok(roots)
-}
-
-/// A store out of the file that `PREFIX.location` names, or out of the PEM in these keys.
-fn store(properties: &Properties, prefix: &str, inline: &[&str]) -> Result<Option<Contents>> {
+/// Opens the file that `PREFIX.location` names, or the PEM in the keys `inline`.
+fn store<T>(
+    properties: &Properties,
+    prefix: &str,
+    inline: &[&str],
+    open: impl FnOnce(&[u8], Option<&str>) -> std::result::Result<T, StoreError>,
+) -> Result<Option<T>> {
     let value = |name: &str| properties.text(&format!("{prefix}.{name}"));
-    let bytes = match value("location") {
-        Some(path) => read(Path::new(path))?,
-        None => inline.iter().filter_map(|name| value(name)).collect::<String>().into_bytes(),
+    let pem: String = inline.iter().filter_map(|name| value(name)).collect();
+    let bytes = match (value("location"), pem.is_empty()) {
+        (None, true) => return Ok(None),
+        (None, false) => pem.into_bytes(),
+        (Some(path), true) => read(Path::new(path))?,
+        (Some(_), false) => {
+            return Err(PropertyError::value(prefix, "has a location and PEM text: remove one"));
+        }
     };
-    let contents = || stores::read(&bytes, value("password"), properties.text("ssl.key.password"));
-    (!bytes.is_empty()).then(contents).transpose().map_err(|error| PropertyError::value(prefix, error))
+    open(&bytes, value("password")).map(Some).map_err(|error| PropertyError::value(prefix, error))
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::{ArgGroup, Args, Parser, value_parser};
-use regex::Regex;
+use ottla_config::JavaRegex;
 use serde_json::json;
 use tokio::time::{Instant, timeout_at};
 
@@ -28,7 +28,7 @@ pub struct ConsumerPerfTest {
     topic: Option<String>,
     /// A regular expression for topics
     #[arg(long, group = "topics", value_name = "REGEX", value_parser = java::pattern)]
-    include: Option<Regex>,
+    include: Option<JavaRegex>,
     /// Begin at the end of the log where the group has no offset
     #[arg(long)]
     from_latest: bool,

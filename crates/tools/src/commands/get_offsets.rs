@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use anyhow::ensure;
 use clap::Parser;
-use regex::Regex;
+use ottla_config::JavaRegex;
 use serde_json::json;
 
 use super::Tool;
@@ -42,7 +42,7 @@ pub struct GetOffsets {
 
 /// Some partitions of some topics.
 #[derive(Debug, Clone)]
-struct Rule(Regex, Range<i32>);
+struct Rule(JavaRegex, Range<i32>);
 
 impl Rule {
     fn read(text: &str) -> Result<Self, Usage> {

@@ -15,8 +15,8 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::rc::Rc;
 use std::time::Duration;
 
+use ottla_config::JavaRegex;
 use ottla_wire::{Str, Uuid};
-use regex::Regex;
 use tokio::time::Instant;
 
 use crate::client::{Client, Result};
@@ -36,7 +36,7 @@ pub enum Subscription {
     /// Its share of this topic.
     Topic(Str),
     /// Its share of the topics that match.
-    Pattern(Regex),
+    Pattern(JavaRegex),
 }
 
 /// A change of the partitions that a consumer reads.

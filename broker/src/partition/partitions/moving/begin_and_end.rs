@@ -34,7 +34,8 @@ impl Partitions {
         if future_name(name, &"0".repeat(32)).len() > LONGEST_NAME {
             return Err(MoveError::NameTooLong);
         }
-        let known = self.directories().iter().find(|directory| directory.path() == Path::new(path));
+        let known =
+            self.directories().iter().find(|it| [it.path(), &it.absolute_path()].contains(&Path::new(path)));
         let target = known.ok_or(MoveError::NoSuchDirectory)?;
         if target.is_offline() {
             return Err(MoveError::Storage("log directory is offline".into()));

@@ -26,11 +26,19 @@ pub fn line(group: Option<&str>, partition: &TopicPartition, offset: i64) -> Str
 pub fn read(text: &str, group: &Str, is_one: bool) -> anyhow::Result<Offsets> {
     let mut offsets = Offsets::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-        let fields = fields(line).filter(|(named, ..)| named.is_some() || is_one);
+        // A row with a field too many would pass for that of another group.
+        let is_whole = |named: &String| {
+            !named.contains(',')
+                || line.trim_start().starts_with('"') && !named.contains("\",")
+                || *named == **group
+        };
+        let fields = fields(line).filter(|(named, ..)| named.as_ref().map_or(is_one, is_whole));
         let (named, partition, offset) = fields
             .with_context(|| format!("line {number} of --from-file is not GROUP,TOPIC,PARTITION,OFFSET"))?;
         if named.is_none_or(|named| named == **group) {
             offsets.insert(partition, offset);
+        } else if is_one {
+            eprintln!("line {number} of --from-file is skipped: its first field is not the group {group}");
         }
     }
     Ok(offsets)
@@ -60,6 +68,13 @@ mod tests {
             let partition = TopicPartition::new(&"orders".into(), 3);
             let text = format!("{}\r\n\r\nother-1,orders,4,1\r\n", line(Some(&group), &partition, offset));
             prop_assert_eq!(read(&text, &group.into(), false).unwrap(), Offsets::from([(partition, offset)]));
+        }
+    }
+
+    #[test]
+    fn a_field_too_many_is_an_error() {
+        for line in ["g,orders,0,7,9", "\"g\",orders,0,7,9", "g,orders,0,7,"] {
+            assert!(read(line, &"g".into(), false).is_err(), "{line}");
         }
     }
 

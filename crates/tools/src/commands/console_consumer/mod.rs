@@ -8,7 +8,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::time::Duration;
 
 use clap::{ArgGroup, Parser};
-use regex::Regex;
+use ottla_config::JavaRegex;
 
 use super::Tool;
 use crate::arguments::demand;
@@ -35,7 +35,7 @@ pub struct ConsoleConsumer {
     topic: Option<String>,
     /// A regular expression for topics
     #[arg(long, group = "topics", value_name = "REGEX", value_parser = java::pattern)]
-    include: Option<Regex>,
+    include: Option<JavaRegex>,
     /// Begin at the start of the log where the group has no offset
     #[arg(long)]
     from_beginning: bool,

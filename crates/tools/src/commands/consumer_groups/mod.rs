@@ -99,7 +99,7 @@ impl ConsumerGroups {
 }
 
 fn validate(pattern: &str, out: Output) {
-    let fault = regex::Regex::new(pattern)
+    let fault = ottla_config::re2::Pattern::new(pattern)
         .err()
         .map(|error| error.to_string().rsplit("error: ").take(1).collect::<String>());
     let verdict = fault.as_ref().map_or("valid".to_owned(), |fault| format!("invalid: {fault}"));

@@ -85,7 +85,12 @@ fn class(rest: &mut Rest<'_>, out: &mut String) -> Result<(), PatternError> {
     out.extend(rest.next_if_eq(&']').map(|_| r"\]"));
     while let Some(next) = rest.next() {
         match next {
-            '\\' => escape(rest, out)?,
+            '\\' => {
+                let is_class = rest.peek().is_some_and(|letter| "dDsSwWpP".contains(*letter));
+                escape(rest, out)?;
+                // No range can start at a class, so `[\w-.]` has a hyphen.
+                out.extend(rest.next_if(|next| is_class && *next == '-').map(|_| r"\x2D"));
+            }
             '[' if rest.peek() == Some(&':') => {
                 out.extend(['['].into_iter().chain(rest.take_while(|next| *next != ']')).chain([']']));
             }
@@ -141,6 +146,7 @@ mod tests {
             ("[a&&b]", "&", "c"),
             ("[[a]b]", "ab]", "b"),
             ("[]a][^]]", "]x", "]]"),
+            (r"[\w-.]+", "a-b.c", "a,b"),
             ("[+--]", ",", "."),
             (r"[[:digit:]]\p{Lu}(?i)x", "1AX", "1aX"),
             ("(?P<name>a)b", "ab", "b"),

@@ -1,0 +1,64 @@
+//! The lag of share groups, as `kafka-share-groups --describe` computes it. The share coordinator reports it,
+//! so a group without members has one, too.
+
+use std::collections::{BTreeSet, HashMap};
+use std::fmt::Error;
+use std::sync::Weak;
+
+use futures::future::join_all;
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
+use prometheus_client::metrics::MetricType;
+use prometheus_client::metrics::gauge::ConstGauge;
+use tokio::runtime::Handle;
+use tokio::time::timeout;
+
+use super::groups::{MOST_OFFSETS, PATIENCE};
+use crate::broker::Broker;
+
+/// Reads the share partitions that a broker coordinates. Encoding blocks.
+#[derive(Debug)]
+pub struct ShareGroupLag(pub Weak<Broker>);
+
+#[derive(EncodeLabelSet)]
+struct SharePartitionLabel {
+    sharegroup: String,
+    topic: String,
+    partition: i32,
+}
+
+impl Collector for ShareGroupLag {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
+        let (Some(broker), Ok(runtime)) = (self.0.upgrade(), Handle::try_current()) else { return Ok(()) };
+        let (name, help) = ("kafka_sharegroup_lag", "Records that a share group has not finished");
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (label, lag) in runtime.block_on(lags(&broker)) {
+            ConstGauge::new(lag).encode(family.encode_family(&label)?)?;
+        }
+        Ok(())
+    }
+}
+
+/// Leaves out partitions whose coordinator or leader does not answer in time.
+async fn lags(broker: &Broker) -> Vec<(SharePartitionLabel, i64)> {
+    let answers = broker.share_states().read_all(|states, _| states.progress(MOST_OFFSETS));
+    let answers = join_all(answers.into_iter().map(|answer| timeout(PATIENCE, answer))).await;
+    let (image, progress) = (broker.image(), answers.into_iter().flatten().flatten().flatten());
+    let rows: Vec<_> = progress
+        .take(MOST_OFFSETS)
+        .filter_map(|(key, done)| {
+            Some((key.group, (&image.topics.by_id(&key.topic_id)?.name, key.partition), done))
+        })
+        .collect();
+    let partitions: BTreeSet<_> = rows.iter().map(|(_, partition, _)| *partition).collect();
+    let ends = partitions.into_iter().map(async |(topic, index)| {
+        Some(((topic, index), timeout(PATIENCE, broker.sharing.end_of(topic, index)).await.ok()?.ok()?))
+    });
+    let ends: HashMap<_, _> = join_all(ends).await.into_iter().flatten().collect();
+    let lags = rows.into_iter().filter_map(|(group, (topic, partition), done)| {
+        let label =
+            SharePartitionLabel { sharegroup: group.to_string(), topic: topic.to_string(), partition };
+        Some((label, ends.get(&(topic, partition))?.saturating_sub(done).max(0)))
+    });
+    lags.collect()
+}

@@ -1,0 +1,65 @@
+//! `controller.quorum.auto.join.enable`: a controller that is not a voter adds itself (KIP-853).
+
+use std::time::Duration;
+
+use ottla_quorum::features::KRaftVersion;
+use ottla_wire::messages::add_raft_voter_request::Listener;
+use ottla_wire::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
+use ottla_wire::{ErrorCode, Uuid};
+use tracing::info;
+
+use super::{ControllerChannel, ControllerHandle, ControllerSettings};
+
+const PAUSE: Duration = Duration::from_secs(1);
+const TIMEOUT_MS: i32 = 2_000;
+
+/// Runs until the controller stops. A voter with this node's id and a former disk is removed first.
+pub(super) async fn keep_voting(
+    controller: &ControllerHandle,
+    mut channel: ControllerChannel,
+    settings: &ControllerSettings,
+) {
+    let mut last = None;
+    while settings.config.quorum.auto_join
+        && let Ok(status) = controller.quorum_status().await
+    {
+        let voter =
+            status.voters.iter().find(|it| it.id == settings.config.node_id).map(|it| it.directory_id);
+        let can_join = status.kraft_version == KRaftVersion::Dynamic && controller.has_caught_up();
+        if can_join && voter != Some(settings.identity.directory_id) {
+            let code = match voter {
+                Some(former) => channel.remote(|_| removal(settings, former)).await.map(|it| it.error_code),
+                None => channel.remote(|_| addition(settings)).await.map(|it| it.error_code),
+            };
+            let outcome = code.ok().and_then(|code| ErrorCode::try_from(code).ok());
+            if let Some(error) = outcome.filter(|_| last.replace((voter, outcome)) != Some((voter, outcome)))
+            {
+                info!(
+                    removes_former_disk = voter.is_some(),
+                    error = error.name(),
+                    "asked to join the quorum"
+                );
+            }
+        }
+        channel.pause(PAUSE).await;
+    }
+}
+
+fn addition(settings: &ControllerSettings) -> AddRaftVoterRequest {
+    let endpoints = settings.quorum().endpoints.into_iter();
+    AddRaftVoterRequest {
+        cluster_id: Some(settings.identity.cluster_id.clone()),
+        timeout_ms: TIMEOUT_MS,
+        voter_id: settings.config.node_id,
+        voter_directory_id: settings.identity.directory_id,
+        listeners: endpoints
+            .map(|it| Listener { name: it.name, host: it.host, port: it.port, ..Default::default() })
+            .collect(),
+        ..Default::default()
+    }
+}
+
+fn removal(settings: &ControllerSettings, voter_directory_id: Uuid) -> RemoveRaftVoterRequest {
+    let (cluster_id, voter_id) = (Some(settings.identity.cluster_id.clone()), settings.config.node_id);
+    RemoveRaftVoterRequest { cluster_id, voter_id, voter_directory_id, ..Default::default() }
+}

@@ -1,0 +1,47 @@
+//! Connections to other nodes. Their users retry quietly, so a TLS or SASL failure is logged here.
+
+use std::collections::BTreeMap;
+use std::io::ErrorKind;
+use std::time::{Duration, Instant};
+
+use ottla_client::{CallError, Connection, Options};
+use parking_lot::Mutex;
+
+/// The pause between two warnings about one address.
+const INTERVAL: Duration = Duration::from_secs(30);
+/// A node that restarts closes connections, too, but not for this long.
+const RESTART: Duration = Duration::from_secs(3);
+
+/// When the next warning is due, for each address whose handshakes are failing.
+static DUE: Mutex<BTreeMap<String, Instant>> = Mutex::new(BTreeMap::new());
+
+/// [`Connection::open`], with a warning if the other node can be reached but the handshake fails.
+///
+/// # Errors
+/// Those of [`Connection::open`].
+pub async fn connect_to_node(address: &str, options: Options) -> Result<Connection, CallError> {
+    let opened = Connection::open(address, options).await;
+    let (mut all, now) = (DUE.lock(), Instant::now());
+    let Some((error, delay)) = opened.as_ref().err().and_then(|it| Some((it, warning_delay(it)?))) else {
+        all.remove(address);
+        return opened;
+    };
+    let due = all.entry(address.to_owned()).or_insert(now + delay);
+    if *due <= now {
+        *due = now + INTERVAL;
+        tracing::warn!(address, %error, "the handshake with another node failed: compare the TLS and SASL settings of both");
+    }
+    opened
+}
+
+fn warning_delay(error: &CallError) -> Option<Duration> {
+    match error {
+        CallError::Io { source, .. } => match source.kind() {
+            ErrorKind::InvalidData | ErrorKind::Other => Some(Duration::ZERO),
+            ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset | ErrorKind::BrokenPipe => Some(RESTART),
+            _ => None,
+        },
+        CallError::Deadline(_) => None,
+        _ => Some(Duration::ZERO),
+    }
+}

@@ -1,0 +1,76 @@
+//! What a single certificate may be used for.
+
+use x509_parser::prelude::{FromDer as _, ParsedExtension, X509Certificate, X509Version};
+use x509_parser::public_key::PublicKey;
+
+use super::{PkixError, subject};
+
+/// The side of a connection that presents a certificate.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PeerRole {
+    Client,
+    Server,
+}
+
+pub(super) fn parse(der: &[u8]) -> Result<X509Certificate<'_>, PkixError> {
+    match X509Certificate::from_der(der) {
+        Ok(([], certificate)) => Ok(certificate),
+        _ => Err(PkixError::Malformed),
+    }
+}
+
+/// For messages. Quoted, because a peer chooses it.
+pub(super) fn name(certificate: &X509Certificate<'_>) -> String {
+    format!("{:?}", subject::of_name(certificate.subject().as_raw()).unwrap_or_default())
+}
+
+pub(super) fn is_self_issued(certificate: &X509Certificate<'_>) -> bool {
+    certificate.subject().as_raw() == certificate.issuer().as_raw()
+}
+
+/// Version 1 has no CA flag. A self-signed one counts as a root, whereas the JDK lets any such entry sign.
+pub(super) fn is_ca(certificate: &X509Certificate<'_>) -> bool {
+    if certificate.version() != X509Version::V3 {
+        return is_self_issued(certificate);
+    }
+    let may_sign = certificate.key_usage().is_ok_and(|it| it.is_none_or(|it| it.value.key_cert_sign()));
+    certificate.is_ca() && may_sign
+}
+
+pub(super) fn check_usage(leaf: &X509Certificate<'_>, role: PeerRole) -> Result<(), PkixError> {
+    let lacks = |what| Err(PkixError::Usage(name(leaf), what));
+    if leaf.key_usage().map_err(|_| PkixError::Malformed)?.is_some_and(|it| !it.value.digital_signature()) {
+        return lacks("the key usage digitalSignature");
+    }
+    let extended = leaf.extended_key_usage().map_err(|_| PkixError::Malformed)?;
+    match (extended.map(|it| it.value).filter(|it| !it.any), role) {
+        (Some(it), PeerRole::Client) if !it.client_auth => return lacks("the extended key usage clientAuth"),
+        (Some(it), PeerRole::Server) if !it.server_auth => return lacks("the extended key usage serverAuth"),
+        _ => {}
+    }
+    leaf.extensions().iter().try_for_each(|extension| match (extension.parsed_extension(), role) {
+        (ParsedExtension::NSCertType(it), PeerRole::Client) if !it.ssl_client() => lacks("nsCertType client"),
+        (ParsedExtension::NSCertType(it), PeerRole::Server) if !it.ssl_server() => lacks("nsCertType server"),
+        _ => Ok(()),
+    })
+}
+
+/// Names the reason for keys that the signature library refuses without one.
+pub(super) fn check_key(certificate: &X509Certificate<'_>) -> Result<(), PkixError> {
+    match certificate.public_key().parsed() {
+        Ok(PublicKey::RSA(key)) if key.modulus.len() < 256 => Err(PkixError::ShortKey(name(certificate))),
+        Ok(PublicKey::DSA(_)) => Err(PkixError::UnsupportedKey(name(certificate))),
+        _ => Ok(()),
+    }
+}
+
+/// The same for signatures.
+pub(super) fn check_digest(certificate: &X509Certificate<'_>) -> Result<(), PkixError> {
+    let digest = match certificate.signature_algorithm.algorithm.to_id_string().as_str() {
+        "1.2.840.113549.1.1.4" => "MD5",
+        "1.2.840.113549.1.1.5" | "1.2.840.10045.4.1" | "1.3.14.3.2.29" => "SHA-1",
+        "1.2.840.113549.1.1.14" | "1.2.840.10045.4.3.1" => "SHA-224",
+        _ => return Ok(()),
+    };
+    Err(PkixError::WeakDigest(name(certificate), digest))
+}

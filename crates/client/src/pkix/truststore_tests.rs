@@ -1,0 +1,62 @@
+//! That normalizing lets no forgery through. `tests/differential/test_tls.py` compares with the JDK.
+
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+
+use super::*;
+
+type Made = CertifiedIssuer<'static, KeyPair>;
+const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
+
+fn make(name: &str, is_ca: IsCa, issuer: Option<&Made>) -> Made {
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = is_ca;
+    match issuer {
+        Some(issuer) => Made::signed_by(params, key, issuer).unwrap(),
+        None => Made::self_signed(params, key).unwrap(),
+    }
+}
+
+fn verify(trusted: &Made, chain: &[&[u8]]) -> Result<(), String> {
+    let chain: Vec<_> = chain.iter().copied().map(CertificateDer::from).collect();
+    let store = Truststore::new(vec![trusted.der().clone()]).unwrap();
+    store
+        .verify(&chain[0], &chain[1..], (PeerRole::Client, None), UnixTime::now())
+        .map_err(|it| it.to_string())
+}
+
+#[test]
+fn an_entry_that_is_not_a_ca_matches_only_itself() {
+    let ca = make("ca", CA, None);
+    for (flag, issuer) in [(IsCa::ExplicitNoCa, None), (IsCa::NoCa, None), (IsCa::NoCa, Some(&ca))] {
+        let client = make("client", flag, issuer);
+        let forged = make("admin", IsCa::NoCa, Some(&client));
+        assert_eq!(verify(&client, &[client.der()]), Ok(()));
+        for trusted in [&client, &ca] {
+            assert!(verify(trusted, &[forged.der(), client.der()]).unwrap_err().contains("is not a CA"));
+        }
+    }
+}
+
+#[test]
+fn no_signed_byte_can_change_even_beside_the_original() {
+    let ca = make("ca", CA, None);
+    let client = make("admin", CA, Some(&ca));
+    assert_eq!(verify(&ca, &[client.der()]), Ok(()));
+    // 0x20 changes the case of a letter, which the copies ignore. The first byte is a tag that is not signed.
+    for (index, bit) in (1..client.der().len()).flat_map(|index| [(index, 0x01), (index, 0x20)]) {
+        let mut changed = client.der().to_vec();
+        changed[index] ^= bit;
+        assert!(verify(&ca, &[&changed, client.der()]).is_err(), "byte {index}");
+    }
+}
+
+#[test]
+fn a_peer_cannot_present_a_copy() {
+    let ca = make("ca", CA, None);
+    let middle = make("middle", CA, Some(&ca));
+    let client = make("client", IsCa::NoCa, Some(&middle));
+    assert_eq!(verify(&ca, &[client.der(), middle.der()]), Ok(()));
+    assert!(verify(&ca, &[&normalized::leaf(client.der(), Some("other")).unwrap(), middle.der()]).is_err());
+    assert!(verify(&ca, &[client.der(), &normalized::issuer(middle.der()).unwrap()]).is_err());
+}

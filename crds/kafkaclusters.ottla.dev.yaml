@@ -1957,6 +1957,22 @@ spec:
                     nullable: true
                     type: string
                 type: object
+              topicDeletion:
+                description: When deleting KafkaTopics needs confirmation.
+                nullable: true
+                properties:
+                  maxUnconfirmed:
+                    description: |-
+                      The most topics that are deleted at once without confirmation. If more KafkaTopics disappear, their
+                      topics are kept and the event `TopicDeletionHeld` has the command that confirms the deletion. With 0,
+                      every deletion needs confirmation. When absent, there is no limit. Deleting all KafkaTopics of a
+                      cluster that has several always needs confirmation.
+                    format: int32
+                    maximum: 1000000.0
+                    minimum: 0.0
+                    nullable: true
+                    type: integer
+                type: object
               version:
                 description: |-
                   Release of the brokers, e.g. `0.1.0`: the tag of the image that the operator was installed with. When

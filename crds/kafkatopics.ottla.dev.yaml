@@ -57,7 +57,9 @@ spec:
                 - message: spec.cluster cannot be changed
                   rule: self == oldSelf
               config:
-                description: Kafka's topic configuration, under Kafka's names. What is not here is at the cluster's default.
+                description: |-
+                  Kafka's topic configuration, under Kafka's names. A property that is neither here nor in
+                  `status.adoptedConfig` has the cluster's default.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               deletionPolicy:
@@ -105,6 +107,13 @@ spec:
             description: What the operator found and did.
             nullable: true
             properties:
+              adoptedConfig:
+                additionalProperties:
+                  type: string
+                description: |-
+                  Overrides that protect data, such as `cleanup.policy` and `retention.ms`, which the topic had when
+                  this resource adopted it. The operator maintains each one until `spec.config` sets the same property.
+                type: object
               conditions:
                 description: '`Ready`, `Progressing`, `Degraded`.'
                 items:

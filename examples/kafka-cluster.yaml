@@ -36,3 +36,5 @@ spec:
   config:
     auto.create.topics.enable: false
     log.retention.hours: 72
+  # Deleting more than 10 KafkaTopics at once keeps their topics until you confirm it.
+  topicDeletion: {maxUnconfirmed: 10}

@@ -32,6 +32,8 @@ spec:
     type: simple
     # May do everything: the KafkaUser admin, who has a certificate.
     superUsers: [CN=admin]
+  # Deleting more than 10 KafkaTopics at once keeps their topics until you confirm it.
+  topicDeletion: {maxUnconfirmed: 10}
 ---
 # Its Secret `admin` has client.properties for Kafka's own tools.
 apiVersion: ottla.dev/v1alpha1

@@ -39,3 +39,5 @@ spec:
   authorization: {type: simple}
   # A new cluster begins closed. One that ran open before closes once that would refuse none of its clients.
   security: {target: closed}
+  # Deleting more than 10 KafkaTopics at once keeps their topics until you confirm it.
+  topicDeletion: {maxUnconfirmed: 10}

@@ -18,3 +18,5 @@ spec:
     - name: internal
       port: 9092
       type: internal
+  # Deleting more than 10 KafkaTopics at once keeps their topics until you confirm it.
+  topicDeletion: {maxUnconfirmed: 10}

@@ -4,6 +4,7 @@ use super::{ConfigMapping, DeletionPolicy};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema, ResourceExt};
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 
 /// A topic of a `KafkaCluster` in the same namespace.
 #[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -59,7 +60,8 @@ pub struct KafkaTopicSpec {
     #[schemars(range(min = 1, max = 32767))]
     pub replicas: Option<i16>,
 
-    /// Kafka's topic configuration, under Kafka's names. What is not here is at the cluster's default.
+    /// Kafka's topic configuration, under Kafka's names. A property that is neither here nor in
+    /// `status.adoptedConfig` has the cluster's default.
     #[serde(default, skip_serializing_if = "is_empty")]
     #[schemars(schema_with = "super::open_object_schema")]
     pub config: ConfigMapping,
@@ -108,4 +110,22 @@ pub struct KafkaTopicStatus {
     /// Number of partitions that the topic has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub partitions: Option<i32>,
+
+    /// Overrides that protect data, such as `cleanup.policy` and `retention.ms`, which the topic had when
+    /// this resource adopted it. The operator maintains each one until `spec.config` sets the same property.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub adopted_config: BTreeMap<String, String>,
+}
+
+/// When deleting `KafkaTopic` resources needs confirmation.
+#[derive(KubeSchema, Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct TopicDeletion {
+    /// The most topics that are deleted at once without confirmation. If more KafkaTopics disappear, their
+    /// topics are kept and the event `TopicDeletionHeld` has the command that confirms the deletion. With 0,
+    /// every deletion needs confirmation. When absent, there is no limit. Deleting all KafkaTopics of a
+    /// cluster that has several always needs confirmation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 0, max = 1_000_000))]
+    pub max_unconfirmed: Option<i32>,
 }

@@ -26,6 +26,8 @@ pub struct Left<'a> {
     pub open: BTreeSet<&'a str>,
     /// Why.
     pub failure: Option<KafkaError>,
+    /// Topics whose config change the cluster acknowledged.
+    pub altered: BTreeSet<&'a str>,
 }
 
 /// A step, and what a request says of it.
@@ -90,7 +92,10 @@ impl<'a> Left<'a> {
         let mut taken = 0;
         for Request { name, step, .. } in batch {
             match results.remove(*name) {
-                Some(Ok(())) => taken += 1,
+                Some(Ok(())) => {
+                    taken += 1;
+                    self.altered.extend(matches!(step, Step::AlterConfig(_)).then_some(*name));
+                }
                 // Somebody was faster, or an answer was lost. The metadata shows it.
                 Some(Err(error)) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
                 Some(Err(error)) => match judge(step, &error) {

@@ -1,7 +1,7 @@
 //! Keeps the record of a cluster's topics, and deletes in Kafka what [`deletion`] says.
 
 use super::{
-    deletion::{self, Decision, SETTLE, Surroundings},
+    deletion::{self, Confirmed, Decision, SETTLE, Surroundings},
     pass::{Input, Memory, Pass, PassError},
     plan::Claims,
     record::{Data, PARTS, Record},
@@ -87,22 +87,32 @@ pub async fn keep_record(
     memory: &mut Memory,
 ) -> Result<Option<Duration>, PassError> {
     let Pass { input, cluster, claims, context, .. } = *pass;
+    // A resource that came back starts over if it is deleted again.
+    memory.gone.retain(|name, _| !claims.contains_key(name.as_str()));
+    memory.confirmed.topics.retain(|name| !claims.contains_key(name.as_str()));
     let before = match memory.record.take() {
         Some(record) => record,
         None => read(input, context).await?,
     };
     let changes = Changes::of(&before, claims, image);
-    if changes.is_empty() {
+    // A restored record gets this cluster's UID right away, so that later deletions count.
+    let is_restored = !before.topics.is_empty() && before.cluster != cluster.metadata.uid;
+    if changes.is_empty() && before.held.is_empty() && !is_restored {
         memory.record = Some(before);
         return Ok(None);
     }
-    let surroundings = surroundings(input, cluster, context).await?;
+    let surroundings = surroundings(input, cluster, &memory.confirmed, context).await?;
     let live = claims.keys().map(|name| (*name).to_owned()).collect();
     let decision = deletion::decide(&before, &live, &surroundings, &mut memory.gone, input.now);
+    memory.confirmed =
+        Confirmed { value: surroundings.confirmed.clone(), topics: decision.confirmed.clone() };
     let mut record = updated(&before, changes, &surroundings, &decision);
     save(cluster, &before, &record, context).await?;
+    if !decision.forget.is_empty() {
+        report_retained(cluster, &decision.forget, context).await;
+    }
     if let Some(value) = &decision.confirmation {
-        tell_held(cluster, decision.hold.len(), value, context).await;
+        tell_held(cluster, decision.hold.len(), value, &surroundings, context).await;
     }
     let again = delete(pass, &mut record, &decision, memory).await?;
     memory.record = Some(record);
@@ -111,7 +121,10 @@ pub async fn keep_record(
 
 /// The record with what is there now.
 fn updated(before: &Record, changes: Changes, surroundings: &Surroundings, decision: &Decision) -> Record {
-    let Some(definition) = surroundings.definition.clone() else { return before.clone() };
+    if surroundings.is_terminating() {
+        return before.clone();
+    }
+    let definition = surroundings.definition.clone().or_else(|| before.definition.clone());
     let mut topics = before.topics.clone();
     topics.retain(|name, _| !decision.forget.contains(name));
     topics.extend(changes.add);
@@ -119,7 +132,7 @@ fn updated(before: &Record, changes: Changes, surroundings: &Surroundings, decis
         topics.remove(name);
     }
     let held = decision.hold.iter().filter(|name| topics.contains_key(*name)).cloned().collect();
-    Record { definition: Some(definition), topics, held, is_long: before.is_long }
+    Record { cluster: surroundings.cluster.clone(), definition, topics, held, is_long: before.is_long }
 }
 
 /// Deletes what is decided, and what of it is gone in the record, too.
@@ -263,22 +276,35 @@ fn map(cluster: &KafkaCluster, place: usize, data: Data) -> ConfigMap {
 async fn surroundings(
     input: &Input,
     cluster: &KafkaCluster,
+    earlier: &Confirmed,
     context: &Context,
 ) -> Result<Surroundings, PassError> {
     let client = context.writer.client();
     let definitions: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(client.clone());
     let namespaces: Api<PartialObjectMeta<Namespace>> = Api::all(client.clone());
-    // Where it may not ask, nobody knows what the resources vanished with: what they were about is held until
-    // it is confirmed.
-    let definition = permitted(definitions.get_opt("kafkatopics.ottla.dev").await)?.flatten();
-    let namespace = permitted(namespaces.get_opt(&input.key.namespace).await)?.flatten();
+    let clusters: Api<PartialObjectMeta<KafkaCluster>> =
+        Api::namespaced(client.clone(), &input.key.namespace);
+    // The outer `None` means forbidden, as in an installation without a ClusterRole.
+    let definition = permitted(definitions.get_opt("kafkatopics.ottla.dev").await)?.map(active_uid);
+    let namespace = permitted(namespaces.get_opt(&input.key.namespace).await)?.map(active_uid);
+    // The watch of clusters may lag behind the watch of topics.
+    let current = active_uid(clusters.get_opt(&input.key.name).await?);
+    let confirmed = cluster.annotations().get(deletion::CONFIRM).cloned();
+    let limit = cluster.spec.topic_deletion.as_ref().and_then(|it| it.max_unconfirmed);
     Ok(Surroundings {
-        definition: definition
-            .filter(|d| d.metadata.deletion_timestamp.is_none())
-            .and_then(|d| d.metadata.uid),
-        leaving: namespace.is_none_or(|n| n.metadata.deletion_timestamp.is_some()),
-        confirmed: cluster.annotations().get(deletion::CONFIRM).cloned(),
+        leaving: current != cluster.uid() || namespace == Some(None) || definition == Some(None),
+        is_forbidden: definition.is_none() || namespace.is_none(),
+        cluster: cluster.uid(),
+        definition: definition.flatten(),
+        already_confirmed: if earlier.value == confirmed { earlier.topics.clone() } else { BTreeSet::new() },
+        confirmed,
+        max_unconfirmed: limit.map(|max| usize::try_from(max).unwrap_or_default()),
     })
+}
+
+/// The UID of an object that exists and is not terminating.
+fn active_uid<K>(object: Option<PartialObjectMeta<K>>) -> Option<String> {
+    object.filter(|it| it.metadata.deletion_timestamp.is_none())?.metadata.uid
 }
 
 /// Asks the API server itself, and not what its watch has shown, whether no resource is about the topics that
@@ -300,10 +326,36 @@ async fn are_gone(input: &Input, topics: &[(&String, &Uuid)], context: &Context)
     }
 }
 
-async fn tell_held(cluster: &KafkaCluster, count: usize, value: &str, context: &Context) {
+async fn report_retained(cluster: &KafkaCluster, topics: &BTreeSet<String>, context: &Context) {
+    let named = topics.iter().take(NAMED).map(String::as_str).collect::<Vec<_>>().join(", ");
+    let more = if topics.len() > NAMED { " and others" } else { "" };
     let note = format!(
-        "the resources of {count} topics, all that there were, vanished at once; the topics stay. Apply the resources again to go on with them. Only to delete the topics with their records for good: kubectl annotate kc {} --overwrite {}={value}",
+        "kept {} topic(s) without a KafkaTopic, because the KafkaCluster or the CRD was re-created: {named}{more}. Apply their KafkaTopics to manage them again",
+        topics.len()
+    );
+    tracing::info!(cluster = cluster.name_any(), "{note}");
+    report::event(context, &cluster.object_ref(&()), EventType::Normal, "TopicsRetained", note).await;
+}
+
+async fn tell_held(
+    cluster: &KafkaCluster,
+    count: usize,
+    value: &str,
+    surroundings: &Surroundings,
+    context: &Context,
+) {
+    let why = match surroundings.max_unconfirmed {
+        Some(max) if count > max => format!("spec.topicDeletion.maxUnconfirmed is {max}"),
+        _ if surroundings.is_forbidden => {
+            "the operator has no permission to check whether the namespace or the CRD is being deleted"
+                .to_owned()
+        }
+        _ => "many disappeared at once".to_owned(),
+    };
+    let note = format!(
+        "the KafkaTopics of {count} topic(s) are gone, and the topics are kept because {why}. Apply the KafkaTopics again to manage them. To delete the topics and their records permanently: kubectl annotate kafkaclusters.ottla.dev {} -n {} --overwrite {}={value}",
         cluster.name_any(),
+        cluster.namespace().unwrap_or_default(),
         deletion::CONFIRM
     );
     tracing::warn!(cluster = cluster.name_any(), "{note}");

@@ -4,7 +4,8 @@
 //! A topic is deleted because its resource was deleted, and for no other reason. Resources vanish in other
 //! ways too: with their definition, with their namespace, or all at once by a mistake. Then the topics stay;
 //! where all vanish at once, until somebody confirms it or their resources are back, and neither other
-//! resources nor a restart of the operator changes that.
+//! resources nor a restart of the operator changes that. The same applies when more disappear than the
+//! cluster's limit allows. A record from another `KafkaCluster` UID, as after a restore, deletes nothing.
 
 use super::record::Record;
 use crate::{digest::digest, ids::Uuid};
@@ -25,12 +26,32 @@ pub const CONFIRM: &str = "ottla.dev/delete-topics";
 /// The surroundings of a decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Surroundings {
+    /// UID of the `KafkaCluster`.
+    pub cluster: Option<String>,
     /// Uid of the definition of `KafkaTopic`; none while it is missing or on its way out.
     pub definition: Option<String>,
-    /// The namespace or the cluster is on its way out.
+    /// The namespace, the cluster or the CRD is terminating or gone.
     pub leaving: bool,
     /// The cluster's annotation [`CONFIRM`].
     pub confirmed: Option<String>,
+    /// Topics that this same annotation confirmed in an earlier decision.
+    pub already_confirmed: BTreeSet<String>,
+    /// RBAC forbids reading the CRD or the namespace, so every deletion needs confirmation.
+    pub is_forbidden: bool,
+    /// `spec.topicDeletion.maxUnconfirmed`.
+    pub max_unconfirmed: Option<usize>,
+}
+
+impl Surroundings {
+    /// Whether the namespace, the cluster or the CRD is known to be terminating or gone.
+    pub fn is_terminating(&self) -> bool {
+        self.leaving || (self.definition.is_none() && !self.is_forbidden)
+    }
+
+    /// Whether `record` was written under this cluster and, if it can be read, this CRD.
+    fn is_origin_of(&self, record: &Record) -> bool {
+        record.cluster == self.cluster && (self.definition.is_none() || record.definition == self.definition)
+    }
 }
 
 /// What to do.
@@ -38,7 +59,9 @@ pub struct Surroundings {
 pub struct Decision {
     /// Delete in Kafka, then forget.
     pub delete: BTreeMap<String, Uuid>,
-    /// Recorded under another definition, and without a resource: forget, the topics stay.
+    /// The topics in [`Self::delete`] whose deletion was confirmed.
+    pub confirmed: BTreeSet<String>,
+    /// Recorded under another cluster or CRD, and without a resource: forget, the topics stay.
     pub forget: BTreeSet<String>,
     /// All gone at once, now or earlier: they stay until [`Self::confirmation`].
     pub hold: BTreeSet<String>,
@@ -51,6 +74,18 @@ pub struct Decision {
 /// When each topic's resource was first seen to be gone, as a time since any fixed point.
 pub type GoneSince = BTreeMap<String, Duration>;
 
+/// Topics whose deletion was confirmed and is not finished. A large deletion takes several reconciliations,
+/// and the confirmation does not match the topics that remain after the first.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Confirmed {
+    /// The value of [`CONFIRM`]. Changing or removing it withdraws the confirmation.
+    pub value: Option<String>,
+    /// The topics' names.
+    pub topics: BTreeSet<String>,
+}
+
+type Topics = BTreeMap<String, Uuid>;
+
 /// Decides. `live` are the topics that a resource is about, `gone` is kept from decision to decision.
 pub fn decide(
     record: &Record,
@@ -59,48 +94,67 @@ pub fn decide(
     gone: &mut GoneSince,
     now: Duration,
 ) -> Decision {
-    let missing: BTreeMap<_, _> = record.topics.iter().filter(|(name, _)| !live.contains(*name)).collect();
+    let missing = record.topics.iter().filter(|(name, _)| !live.contains(*name));
+    let missing: Topics = missing.map(|(name, id)| (name.clone(), *id)).collect();
     gone.retain(|name, _| missing.contains_key(name));
     for name in missing.keys() {
-        gone.entry((*name).clone()).or_insert(now);
+        gone.entry(name.clone()).or_insert(now);
     }
-    let Some(definition) = surroundings.definition.as_ref().filter(|_| !surroundings.leaving) else {
+    if surroundings.is_terminating() {
         return Decision { hold: record.held.clone(), ..Decision::default() };
-    };
-    if record.definition.as_ref() != Some(definition) {
-        let forget = missing.into_keys().cloned().collect();
-        return Decision { forget, ..Decision::default() };
     }
-    let (held, fresh): (BTreeMap<_, _>, BTreeMap<_, _>) = missing
-        .into_iter()
-        .map(|(name, id)| (name.clone(), *id))
-        .partition(|(name, _)| record.held.contains(name));
+    if !surroundings.is_origin_of(record) {
+        return Decision { forget: missing.into_keys().collect(), ..Decision::default() };
+    }
+    let (confirmed, missing): (Topics, Topics) =
+        missing.into_iter().partition(|(name, _)| surroundings.already_confirmed.contains(name));
+    let is_all = missing.len() + confirmed.len() == record.topics.len();
+    let (held, fresh): (Topics, Topics) =
+        missing.into_iter().partition(|(name, _)| record.held.contains(name));
+    // Held topics count toward the limit, or the last few of a mass deletion would pass it.
+    let is_over_limit = surroundings.max_unconfirmed.is_some_and(|max| held.len() + fresh.len() > max);
     // Held at once: until the resources have settled, some may be back and make the rest look like less than
     // all.
-    if fresh.len() > 1 && fresh.len() + held.len() == record.topics.len() {
-        return release(held.into_iter().chain(fresh).collect(), BTreeMap::new(), surroundings);
+    let mut decision = if (is_all && fresh.len() > 1) || is_over_limit || surroundings.is_forbidden {
+        release(held.into_iter().chain(fresh).collect(), Topics::new(), surroundings)
+    } else {
+        settle(held, fresh, surroundings, gone, now)
+    };
+    // The confirmation changes with every resource that disappears, so it is offered once they have stopped.
+    let is_recent = |name| gone.get(name).is_some_and(|since| now.saturating_sub(*since) < SETTLE);
+    if !is_all && (is_over_limit || surroundings.is_forbidden) && decision.hold.iter().any(is_recent) {
+        (decision.confirmation, decision.look_again) = (None, true);
     }
+    decision.confirmed.extend(confirmed.keys().cloned());
+    decision.delete.extend(confirmed);
+    decision
+}
+
+/// Deletes the `fresh` topics once resources have stopped disappearing.
+fn settle(
+    held: Topics,
+    fresh: Topics,
+    surroundings: &Surroundings,
+    gone: &GoneSince,
+    now: Duration,
+) -> Decision {
     let since = || gone.iter().filter(|(name, _)| fresh.contains_key(*name)).map(|(_, since)| *since);
     let is_over = |from: Option<Duration>, time| from.is_none_or(|from| now.saturating_sub(from) >= time);
     if !is_over(since().max(), SETTLE) && !is_over(since().min(), LONGEST) {
         return Decision { hold: held.into_keys().collect(), look_again: true, ..Decision::default() };
     }
     let is_settled = |name: &str| is_over(gone.get(name).copied(), SETTLE);
-    let (settled, others): (BTreeMap<_, _>, BTreeMap<_, _>) =
-        fresh.into_iter().partition(|(name, _)| is_settled(name));
+    let (settled, others): (Topics, Topics) = fresh.into_iter().partition(|(name, _)| is_settled(name));
     Decision { look_again: !others.is_empty(), ..release(held, settled, surroundings) }
 }
 
 /// Deletes what is `fresh`, and what is `held` if just that is confirmed.
-fn release(
-    held: BTreeMap<String, Uuid>,
-    mut fresh: BTreeMap<String, Uuid>,
-    surroundings: &Surroundings,
-) -> Decision {
+fn release(held: Topics, mut fresh: Topics, surroundings: &Surroundings) -> Decision {
     let confirmation = (!held.is_empty()).then(|| confirmation(&held));
     if confirmation.is_some() && surroundings.confirmed == confirmation {
+        let confirmed = held.keys().cloned().collect();
         fresh.extend(held);
-        return Decision { delete: fresh, ..Decision::default() };
+        return Decision { delete: fresh, confirmed, ..Decision::default() };
     }
     Decision { delete: fresh, hold: held.into_keys().collect(), confirmation, ..Decision::default() }
 }
@@ -246,6 +300,26 @@ mod tests {
         for surroundings in [missing, leaving] {
             assert_eq!(settled(&record, &live(&["b"]), &surroundings), Decision::default());
         }
+    }
+
+    #[test]
+    fn deletions_up_to_the_limit_need_no_confirmation() {
+        let record = record(&["a", "b", "c", "d"]);
+        let limit = |max| Surroundings { max_unconfirmed: Some(max), ..calm() };
+        assert_eq!(settled(&record, &live(&["d"]), &calm()).delete.len(), 3, "no limit by default");
+        assert_eq!(settled(&record, &live(&["d"]), &limit(3)).delete.len(), 3);
+        assert_eq!(settled(&record, &live(&["d"]), &limit(2)).hold, live(&["a", "b", "c"]));
+        assert_eq!(settled(&record, &live(&["b", "c", "d"]), &limit(0)).hold, live(&["a"]));
+        assert_eq!(settled(&record, &live(&[]), &limit(9)).hold.len(), 4, "all at once is always held");
+    }
+
+    #[test]
+    fn a_deletion_over_the_limit_is_held_at_once_and_reported_when_it_has_settled() {
+        let (record, live) = (record(&["a", "b", "c"]), live(&["c"]));
+        let surroundings = Surroundings { max_unconfirmed: Some(1), ..calm() };
+        let first = decide(&record, &live, &surroundings, &mut GoneSince::new(), Duration::ZERO);
+        assert_eq!((first.hold.len(), first.confirmation, first.look_again), (2, None, true));
+        assert!(settled(&record, &live, &surroundings).confirmation.is_some());
     }
 
     #[test]

@@ -3,8 +3,9 @@
 //! metadata and of what was tried before.
 
 use super::{
+    adoption,
     plan::{self, Claims, Plan, Present, Step},
-    resource::Topic,
+    resource::{Overrides, Topic},
     status_update::{InKafka, StatusUpdate},
 };
 use crate::crd::conditions::Outcome;
@@ -129,7 +130,8 @@ impl<'a> Situation<'a, '_> {
 
     /// What is still to be done about a topic, and what is to be said of it once that is done.
     fn judge(&self, name: &str, owner: &Topic) -> (Vec<Step>, Outcome) {
-        let Plan { mut steps, refused } = plan::plan(owner, Present::of(name, self.image).as_ref());
+        let present = Present::of(name, self.image);
+        let Plan { mut steps, refused } = plan::plan(owner, present.as_ref());
         let mut wrong = refused.map(|it| Outcome::degraded(it.reason, it.message, false));
         steps.retain(|step| match self.tried.recall(name, step, self.now) {
             Some(attempt) => {
@@ -140,7 +142,7 @@ impl<'a> Situation<'a, '_> {
         });
         let outcome = wrong
             .or_else(|| plan::lacking(owner, self.image))
-            .unwrap_or_else(|| Outcome::ready("the topic is as specified"));
+            .unwrap_or_else(|| ready(&adoption::adopted_config(owner, present.as_ref())));
         (steps, outcome)
     }
 
@@ -169,7 +171,18 @@ impl<'a> Situation<'a, '_> {
             None => InKafka::Missing,
             Some(topic) => InKafka::There(topic.id, partitions(topic)),
         };
-        StatusUpdate::new(it.topic, outcome, found, at)
+        let adopted = match is_owner {
+            true => adoption::adopted_config(it.topic, Present::of(it.name, self.image).as_ref()),
+            false => Overrides::default(),
+        };
+        StatusUpdate::new(it.topic, outcome, found, &adopted, at)
+    }
+
+    /// Whether the next status of `it` completes the adoption of an existing topic.
+    pub fn is_adopting(&self, it: &Due<'_>) -> bool {
+        let is_owner = self.claims.get(it.name).is_some_and(|claim| claim.owner.name == it.topic.name);
+        let topic = self.image.topics.by_name(it.name);
+        is_owner && topic.is_some_and(|topic| !adoption::is_managed(it.topic, topic.id))
     }
 
     /// The steps of `it` that were taken, and have changed nothing of a topic that is there.
@@ -178,6 +191,16 @@ impl<'a> Situation<'a, '_> {
         let left = if is_there { self.judge(it.name, it.topic).0 } else { Vec::new() };
         left.into_iter().filter(|step| it.steps.contains(step)).collect()
     }
+}
+
+fn ready(adopted: &Overrides) -> Outcome {
+    if adopted.is_empty() {
+        return Outcome::ready("the topic is as specified");
+    }
+    let keys = adopted.iter().map(|(key, _)| &**key).collect::<Vec<_>>().join(", ");
+    Outcome::ready(format!(
+        "the topic is as specified and keeps the overrides in status.adoptedConfig: {keys}"
+    ))
 }
 
 /// Pieces of `items` for one request each: no more than `count`, and together no heavier than `weight` unless

@@ -5,7 +5,9 @@
 //! [`record`] what is kept of that. [`pass`] does one pass, with [`changes`], [`deleting`] and [`tell`] for
 //! its requests; [`controller`] decides when there is one, from what [`watch`] and [`store`] know.
 
+pub mod adoption;
 pub mod changes;
+pub mod config_events;
 pub mod controller;
 pub mod deleting;
 pub mod deletion;

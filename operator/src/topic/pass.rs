@@ -2,9 +2,9 @@
 //! number of topics; the next pass goes on with the rest, from what is known then.
 
 use super::{
-    changes,
+    changes, config_events,
     deleting::keep_record,
-    deletion::GoneSince,
+    deletion::{Confirmed, GoneSince},
     due::{Due, REFUSED_FOR, Situation, Tried},
     plan::{self, Claims},
     record::Record,
@@ -98,6 +98,8 @@ pub struct Memory {
     cluster: Option<String>,
     /// Topics whose resources are gone.
     pub gone: GoneSince,
+    /// The remainder of a confirmed deletion.
+    pub confirmed: Confirmed,
     /// Steps that would come to the same again.
     pub tried: Tried,
     /// Topics that the cluster did not delete, and when it was asked to.
@@ -194,21 +196,31 @@ impl Pass<'_> {
         let before = Situation { claims, image: &image, tried: &memory.tried, now };
         let (due, count) = before.due(AT_ONCE, |name| memory.silent.is(name, now));
         done.pending = count;
+        let is_adopting = due.iter().any(|it| before.is_adopting(it));
 
         let left = changes::carry_out(&self.admin, &due, &mut memory.tried, now).await;
         let is_taken = |it: &Due<'_>| !left.open.contains(it.name);
         let has_changed = due.iter().any(|it| !it.steps.is_empty());
-        let image = if has_changed { self.confirmed().await.unwrap_or(image) } else { image };
+        let current = if has_changed || is_adopting { self.confirmed().await } else { None };
+        config_events::publish(self, &due, &left.altered, &image, current.as_deref()).await;
+        // Stale metadata may lack an override, which would be reset as a manual change after the adoption.
+        let postpones_adoption = is_adopting && current.is_none();
+        let image = current.unwrap_or(image);
         note_idle(claims, &image, due.iter().filter(|it| is_taken(it)), &mut memory.tried, now);
 
         let settled = keep_record(self, &image, memory).await?;
         let after = Situation { claims, image: &image, tried: &memory.tried, now };
         let audible = due.iter().filter(|it| !memory.silent.is(&it.topic.name, now));
+        let audible = audible.filter(|it| !(postpones_adoption && after.is_adopting(it)));
         let updates = audible.filter_map(|it| after.update(it, is_taken(it), Timestamp::now())).collect();
         tell(self.input, updates, &mut memory.silent, &mut done.told, self.context).await?;
         done.pending = done.pending.saturating_sub(done.told.len());
         done.again = again(count > due.len(), settled, memory);
-        left.failure.map_or(Ok(()), |error| Err(error.into()))
+        match left.failure {
+            Some(error) => Err(error.into()),
+            None if postpones_adoption => Err(PassError::Unknown),
+            None => Ok(()),
+        }
     }
 
     /// The metadata with all that the cluster has confirmed until now; none where that takes too long.

@@ -9,15 +9,17 @@ use crate::{
 use http::{Request, Response};
 use kube::{Client, client::Body, runtime::watcher::Event};
 use ottla_client::testing::{framed, serving};
+use ottla_quorum::image::ConfigResource;
 use ottla_wire::{
     ApiKey, Decoder, ErrorCode, Message, Uuid,
     messages::{
         CreateTopicsRequest, CreateTopicsResponse, DeleteTopicsRequest, DeleteTopicsResponse,
-        DescribeQuorumResponse,
+        DescribeQuorumResponse, IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse,
         create_topics_request::CreatableTopic,
         create_topics_response::CreatableTopicResult,
         delete_topics_response::DeletableTopicResult,
         describe_quorum_response::{PartitionData, TopicData},
+        incremental_alter_configs_response::AlterConfigsResourceResponse,
     },
     records::metadata::RemoveTopicRecord,
 };
@@ -27,11 +29,16 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
+#[path = "adoption_tests.rs"]
+mod adoption;
+#[path = "deleting_tests.rs"]
+mod deleting;
+
 /// What there is, and what was asked for.
 struct Scene {
     context: Context,
     key: ClusterKey,
-    cluster: KafkaCluster,
+    cluster: Mutex<KafkaCluster>,
     topics: Mutex<Topics>,
     world: Mutex<World>,
     /// Names of the topics of each request to make or delete some.
@@ -40,11 +47,19 @@ struct Scene {
     told: Mutex<Vec<String>>,
     /// ConfigMaps by name.
     maps: Mutex<BTreeMap<String, Value>>,
+    /// The last status of each resource.
+    statuses: Mutex<BTreeMap<String, Value>>,
+    /// Events, in order.
+    events: Mutex<Vec<Value>>,
+    /// Status code and object metadata that replace the response to requests whose path ends with the key.
+    responses: Mutex<BTreeMap<&'static str, (u16, Value)>>,
 }
 
 /// Its status is refused, and it cannot be made.
 const DEAF: &str = "topic-0003";
 const REFUSED: &str = "topic-0005";
+/// A config value that the broker rejects.
+const INVALID: &str = "typo";
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap()
@@ -72,12 +87,15 @@ impl Scene {
         let scene = Arc::new(Self {
             context: context(Client::new(service, "shop")),
             key: ClusterKey::of(&cluster),
-            cluster,
+            cluster: Mutex::new(cluster),
             topics: Mutex::new(topics),
             world: Mutex::new(World::new(&[(0, None)])),
             requests: Mutex::default(),
             told: Mutex::default(),
             maps: Mutex::default(),
+            statuses: Mutex::default(),
+            events: Mutex::default(),
+            responses: Mutex::default(),
         });
         let server = Arc::clone(&scene);
         tokio::spawn(async move {
@@ -104,9 +122,23 @@ impl Scene {
                 json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "message": "no", "reason": reason, "code": code}),
             )
         };
+        let object =
+            |metadata: Value| (200, json!({"apiVersion": "v1", "kind": "Any", "metadata": metadata}));
+        match lock(&self.responses).iter().find(|(end, _)| path.ends_with(**end)).map(|(_, it)| it.clone()) {
+            Some((200, metadata)) => return object(metadata),
+            Some((404, _)) => return refusal(404, "NotFound"),
+            Some((code, _)) => return refusal(code, "Forbidden"),
+            None => {}
+        }
         match (method, path) {
+            ("POST", path) if path.ends_with("/events") => {
+                lock(&self.events).push(body.clone());
+                (201, body)
+            }
+            ("GET", path) if path.contains("/kafkaclusters/") => object(json!(lock(&self.cluster).metadata)),
             ("PATCH", path) if path.ends_with("/status") && name == DEAF => refusal(422, "Invalid"),
             ("PATCH", path) if path.ends_with("/status") => {
+                lock(&self.statuses).insert(name.clone(), body["status"].clone());
                 lock(&self.told).push(name);
                 (200, body)
             }
@@ -167,6 +199,25 @@ impl Scene {
                 let responses = ids.into_iter().map(result).collect();
                 framed(&DeleteTopicsResponse { responses, ..Default::default() }, key, version, id)
             }
+            ApiKey::IncrementalAlterConfigs => {
+                let request = IncrementalAlterConfigsRequest::decode(&mut body, version).unwrap();
+                let mut responses = Vec::new();
+                for it in &request.resources {
+                    let is_invalid = it.configs.iter().any(|it| it.value.as_deref() == Some(INVALID));
+                    for config in it.configs.iter().filter(|_| !is_invalid) {
+                        let topic = ConfigResource::topic(it.resource_name.clone());
+                        world.set(topic, &config.name, config.value.as_deref());
+                    }
+                    let error = if is_invalid { ErrorCode::InvalidConfig } else { ErrorCode::None };
+                    responses.push(AlterConfigsResourceResponse {
+                        error_code: error.code(),
+                        resource_type: it.resource_type,
+                        resource_name: it.resource_name.clone(),
+                        ..Default::default()
+                    });
+                }
+                framed(&IncrementalAlterConfigsResponse { responses, ..Default::default() }, key, version, id)
+            }
             _ => {
                 let partition =
                     PartitionData { high_watermark: world.image.offset() + 1, ..Default::default() };
@@ -186,7 +237,7 @@ impl Scene {
     fn input(&self, at: u64) -> Input {
         Input {
             key: self.key.clone(),
-            cluster: Some(self.cluster.clone()),
+            cluster: Some(lock(&self.cluster).clone()),
             topics: lock(&self.topics).of(&self.key),
             has_unreadable: false,
             writes: Arc::new(Semaphore::new(8)),
@@ -200,14 +251,28 @@ impl Scene {
         let input = self.input(at);
         let claims = plan::claimants(input.topics.iter().map(AsRef::as_ref));
         let admin = self.context.kafka.admin(&self.key, address);
-        let pass =
-            Pass { input: &input, cluster: &self.cluster, claims: &claims, admin, context: &self.context };
+        let cluster = input.cluster.as_ref().unwrap();
+        let pass = Pass { input: &input, cluster, claims: &claims, admin, context: &self.context };
         let (image, mut done) = (Arc::new(lock(&self.world).image.clone()), Done::default());
         pass.reconcile(image, memory, &mut done).await.unwrap();
         for (name, said) in &done.told {
-            lock(&self.topics).said(&self.key, name, *said);
+            lock(&self.topics).said(&self.key, name, said.clone());
         }
         (done.told.len(), done.again == Some(Duration::ZERO))
+    }
+
+    /// Waits for `count` events with this reason, which are published in the background. Returns their notes.
+    async fn events(&self, reason: &str, count: usize) -> Vec<String> {
+        for _ in 0..1_000 {
+            let events = lock(&self.events).clone();
+            let matching = events.iter().filter(|it| it["reason"] == reason);
+            let notes: Vec<_> = matching.map(|it| it["note"].as_str().unwrap().to_owned()).collect();
+            if notes.len() >= count {
+                return notes;
+            }
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        panic!("fewer than {count} {reason} events: {:?}", lock(&self.events));
     }
 
     fn delete(&self, names: &[&str]) {

@@ -1,10 +1,11 @@
 //! What to do about the topics of one cluster: a function of the resources and of what the cluster has.
 
-use super::resource::Topic;
+use super::{adoption, resource::Topic};
 use crate::{
     cluster::plan::reassignment::{headed_for, settings::THROTTLED},
     context::ReplicationFactors,
     crd::conditions::{Outcome, State},
+    ids::Uuid,
     kafka::{ConfigChange, configs},
 };
 use ottla_quorum::{
@@ -96,6 +97,8 @@ pub struct Refusal {
 /// A topic as the cluster has it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Present {
+    /// The topic ID.
+    pub id: Uuid,
     /// Number of partitions.
     pub partitions: i32,
     /// What is set on the topic itself.
@@ -108,7 +111,7 @@ impl Present {
         let topic = image.topics.by_name(name)?;
         let config = image.configs.get(&ConfigResource::topic(topic.name.clone())).cloned();
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        Some(Self { partitions, config: config.unwrap_or_default() })
+        Some(Self { id: topic.id, partitions, config: config.unwrap_or_default() })
     }
 }
 
@@ -120,6 +123,7 @@ pub fn plan(topic: &Topic, present: Option<&Present>) -> Plan {
             return refuse("InvalidConfig", format!("spec.config[{}]: {}", error.key, error.reason));
         }
     };
+    let config = &adoption::desired_config(config, &adoption::adopted_config(topic, present));
     let Some(present) = present else {
         let config = config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
         let step = Step::Create { partitions: topic.partitions, replicas: topic.replicas, config };

@@ -5,7 +5,7 @@ use serde_json::json;
 
 fn present(partitions: i32, config: &[(&str, &str)]) -> Present {
     let config = config.iter().map(|(k, v)| ((*k).into(), (*v).into())).collect();
-    Present { partitions, config: Arc::new(config) }
+    Present { partitions, config: Arc::new(config), ..Present::default() }
 }
 
 fn change(key: &str, value: Option<&str>) -> ConfigChange {

@@ -10,6 +10,7 @@ use k8s_openapi::api::core::v1::ConfigMap;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
+const CLUSTER: &str = "cluster";
 const DEFINITION: &str = "definition";
 const TOPICS: &str = "topics";
 const HELD: &str = "held";
@@ -23,6 +24,9 @@ const SHORT: usize = 500;
 /// What is recorded for one cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Record {
+    /// UID of the `KafkaCluster` under which the topics were recorded. Every ConfigMap has it, because a
+    /// restore brings them back one at a time. `None` if it is unknown or they disagree.
+    pub cluster: Option<String>,
     /// Uid of the definition of `KafkaTopic` under which the topics were recorded.
     pub definition: Option<String>,
     /// Names and ids of the topics that go with their resources.
@@ -55,6 +59,9 @@ impl Record {
             if place == 0 {
                 record.is_long = Self::goes_on(map);
                 record.definition = map.data.as_ref().and_then(|data| data.get(DEFINITION)).cloned();
+                record.cluster = cluster_of(map);
+            } else if record.cluster != cluster_of(map) {
+                record.cluster = None;
             }
             record.add(map);
         }
@@ -78,7 +85,7 @@ impl Record {
             return vec![definition.into_iter().chain(self.part(None)).collect()];
         }
         let spread = (SPREAD.to_owned(), PARTS.to_string());
-        let first = definition.into_iter().chain([spread]).collect();
+        let first = definition.into_iter().chain([spread]).chain(self.cluster_entry()).collect();
         std::iter::once(first).chain((0..PARTS).map(|part| self.part(Some(part)).collect())).collect()
     }
 
@@ -91,8 +98,19 @@ impl Record {
         let held: Vec<_> = self.held.iter().filter(is_here).collect();
         let held = (!held.is_empty())
             .then(|| (HELD.to_owned(), serde_json::to_string(&held).expect("a list of strings is JSON")));
-        held.into_iter().chain([(TOPICS.to_owned(), topics)])
+        held.into_iter().chain([(TOPICS.to_owned(), topics)]).chain(self.cluster_entry())
     }
+
+    fn cluster_entry(&self) -> Option<(String, String)> {
+        self.cluster.clone().map(|uid| (CLUSTER.to_owned(), uid))
+    }
+}
+
+/// Earlier releases wrote the cluster's UID only in the owner reference.
+fn cluster_of(map: &ConfigMap) -> Option<String> {
+    let owner = || map.metadata.owner_references.iter().flatten().find(|it| it.kind == "KafkaCluster");
+    let recorded = map.data.as_ref().and_then(|data| data.get(CLUSTER));
+    recorded.or_else(|| owner().map(|it| &it.uid)).cloned()
 }
 
 /// Where a topic is recorded: the same for ever (FNV-1a).
@@ -115,6 +133,7 @@ mod tests {
         let topic =
             |i: usize| (format!("topic-{i:05}"), Uuid::from_bytes([u8::try_from(i % 251).unwrap(); 16]));
         Record {
+            cluster: Some("cluster-uid".into()),
             definition: Some("uid".into()),
             topics: (0..count).map(topic).collect(),
             held: BTreeSet::from(["topic-00000".into()]),
@@ -149,6 +168,13 @@ mod tests {
         let changed =
             before.data().iter().zip(after.data()).filter(|(before, after)| *before != after).count();
         assert_eq!(changed, 1);
+    }
+
+    #[test]
+    fn a_part_restored_from_another_cluster_makes_the_cluster_unknown() {
+        let mut all = maps(&of(2_000));
+        all[7] = maps(&Record { cluster: Some("other".into()), ..of(2_000) })[7].clone();
+        assert_eq!(Record::read(&all).cluster, None);
     }
 
     #[test]

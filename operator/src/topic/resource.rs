@@ -41,8 +41,11 @@ pub struct Topic {
     pub said: Said,
 }
 
-/// Keys and values as Kafka takes them, in the keys' order; or what cannot be rendered.
-pub type Config = Result<Box<[(Box<str>, Box<str>)]>, Box<ConfigValueError>>;
+/// Topic config properties and their values as Kafka takes them, sorted by name.
+pub type Overrides = Box<[(Box<str>, Box<str>)]>;
+
+/// `spec.config`, or why it cannot be rendered.
+pub type Config = Result<Overrides, Box<ConfigValueError>>;
 
 impl Topic {
     fn new(metadata: &Metadata, spec: KafkaTopicSpec, status: Option<&KafkaTopicStatus>) -> Self {

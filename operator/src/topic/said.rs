@@ -1,7 +1,7 @@
 //! What the status of a `KafkaTopic` says, in a few bytes: enough to see whether another one would say the
 //! same, and since when it does.
 
-use super::status_update::InKafka;
+use super::{resource::Overrides, status_update::InKafka};
 use crate::{
     crd::{
         KafkaTopicStatus,
@@ -17,7 +17,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 const TYPES: [ConditionType; 3] = [ConditionType::Ready, ConditionType::Progressing, ConditionType::Degraded];
 
 /// What a status says.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Said {
     /// Of everything but the times; none where nothing is said.
     digest: Option<u64>,
@@ -30,6 +30,7 @@ pub struct Said {
     conditions: [Option<(bool, i64)>; 3],
     /// Id and partitions of the topic in Kafka.
     topic: Option<(Uuid, i32)>,
+    adopted_config: Overrides,
 }
 
 impl Said {
@@ -37,8 +38,10 @@ impl Said {
     pub fn of(status: &KafkaTopicStatus) -> Self {
         let conditions = TYPES.map(|type_| conditions::of(type_, &status.conditions));
         let mut digest = DefaultHasher::new();
-        let KafkaTopicStatus { observed_generation, topic_name, topic_id, partitions, .. } = status;
-        (observed_generation, topic_name, topic_id, partitions).hash(&mut digest);
+        let KafkaTopicStatus {
+            observed_generation, topic_name, topic_id, partitions, adopted_config, ..
+        } = status;
+        (observed_generation, topic_name, topic_id, partitions, adopted_config).hash(&mut digest);
         for condition in conditions {
             condition
                 .map(|it| (&it.status, &it.reason, &it.message, it.observed_generation))
@@ -53,6 +56,10 @@ impl Said {
             conditions: conditions
                 .map(|it| it.map(|it| (it.status == "True", it.last_transition_time.0.as_second()))),
             topic: topic_id.as_ref().and_then(|id| Some((id.parse().ok()?, (*partitions)?))),
+            adopted_config: adopted_config
+                .iter()
+                .map(|(k, v)| (k.as_str().into(), v.as_str().into()))
+                .collect(),
         }
     }
 
@@ -75,6 +82,11 @@ impl Said {
     /// What it has of the topic in Kafka.
     pub fn found(&self) -> InKafka {
         self.topic.map_or(InKafka::Unknown, |(id, partitions)| InKafka::There(id, partitions))
+    }
+
+    /// `status.adoptedConfig`.
+    pub fn adopted_config(&self) -> &Overrides {
+        &self.adopted_config
     }
 
     /// The conditions, as far as those that follow depend on them.

@@ -1,6 +1,9 @@
 //! What is to be said to one topic.
 
-use super::{resource::Topic, said::Said};
+use super::{
+    resource::{Overrides, Topic},
+    said::Said,
+};
 use crate::{
     crd::{KafkaTopicStatus, conditions::Outcome},
     ids::Uuid,
@@ -31,7 +34,13 @@ pub struct StatusUpdate<'a> {
 
 impl<'a> StatusUpdate<'a> {
     /// None where the topic's status says the same already.
-    pub fn new(topic: &'a Topic, outcome: Outcome, found: InKafka, at: Timestamp) -> Option<Self> {
+    pub fn new(
+        topic: &'a Topic,
+        outcome: Outcome,
+        found: InKafka,
+        adopted: &Overrides,
+        at: Timestamp,
+    ) -> Option<Self> {
         let (id, partitions) = match found {
             InKafka::There(id, partitions) => (Some(id.to_string()), Some(partitions)),
             _ => (None, None),
@@ -42,12 +51,13 @@ impl<'a> StatusUpdate<'a> {
             topic_name: (found != InKafka::Unknown).then(|| topic.topic_name().to_owned()),
             topic_id: id,
             partitions,
+            adopted_config: adopted.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
         };
         (!topic.said.is_same(&Said::of(&status))).then_some(Self { topic, status, outcome })
     }
 
     /// The same with what the status has of the topic in Kafka.
     pub fn about_the_rest(topic: &'a Topic, outcome: Outcome, at: Timestamp) -> Option<Self> {
-        Self::new(topic, outcome, topic.said.found(), at)
+        Self::new(topic, outcome, topic.said.found(), topic.said.adopted_config(), at)
     }
 }

@@ -22,6 +22,7 @@ use super::{
     pods::{PodSettings, Resources},
     reassignment::Reassignment,
     rollout::Rollout,
+    topic::TopicDeletion,
 };
 use kube::{CustomResource, KubeSchema};
 use schemars::JsonSchema;
@@ -144,6 +145,10 @@ pub struct KafkaClusterSpec {
     /// When nodes restart to take a changed spec.
     #[serde(default, skip_serializing_if = "Rollout::is_default")]
     pub rollout: Rollout,
+
+    /// When deleting KafkaTopics needs confirmation.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub topic_deletion: Option<TopicDeletion>,
 }
 
 /// Whether a cluster's nodes run.

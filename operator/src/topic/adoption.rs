@@ -1,0 +1,60 @@
+//! Which overrides a topic keeps when a `KafkaTopic` adopts it.
+//!
+//! A resource manages a topic once its status has the topic's ID. Until then the overrides that protect data
+//! are read from Kafka and left alone. The status write that records the ID also records these overrides, so
+//! adoption is atomic: after a crash, or the loss of the status, it starts again with the same result.
+
+use super::{
+    plan::Present,
+    resource::{Overrides, Topic},
+    status_update::InKafka,
+};
+use crate::{ids::Uuid, kafka::configs};
+use std::collections::BTreeMap;
+
+/// Whether resetting this topic config can delete records or make them less durable.
+fn protects_data(key: &str) -> bool {
+    const KEYS: [&str; 8] = [
+        "cleanup.policy",
+        "delete.retention.ms",
+        "file.delete.delay.ms",
+        "max.compaction.lag.ms",
+        "min.cleanable.dirty.ratio",
+        "min.compaction.lag.ms",
+        "min.insync.replicas",
+        "unclean.leader.election.enable",
+    ];
+    const PREFIXES: [&str; 5] = ["flush.", "local.retention.", "message.timestamp.", "remote.", "retention."];
+    KEYS.contains(&key) || PREFIXES.iter().any(|prefix| key.starts_with(prefix))
+}
+
+/// Whether the resource's status records that it manages the topic with this ID.
+pub fn is_managed(topic: &Topic, id: Uuid) -> bool {
+    matches!(topic.said.found(), InKafka::There(recorded, _) if recorded == id)
+}
+
+/// The value of `status.adoptedConfig`.
+///
+/// An override stays until the value in `spec.config` is in effect. Otherwise, removing a value that the
+/// brokers rejected would reset the override.
+pub fn adopted_config(topic: &Topic, present: Option<&Present>) -> Overrides {
+    let Some(present) = present else { return topic.said.adopted_config().clone() };
+    let mut adopted: Vec<_> = if is_managed(topic, present.id) {
+        topic.said.adopted_config().to_vec()
+    } else {
+        let protective = present.config.iter().filter(|(key, _)| protects_data(key));
+        protective.map(|(key, value)| (Box::from(&**key), Box::from(&**value))).collect()
+    };
+    if let (Ok(config), false) = (&topic.config, adopted.is_empty()) {
+        let pending = configs::changes(config, &*present.config, |_| false);
+        let is_named = |key: &str| config.iter().any(|(named, _)| **named == *key);
+        adopted.retain(|(key, _)| !is_named(key) || pending.iter().any(|(it, _)| **it == **key));
+    }
+    adopted.into()
+}
+
+/// The overrides that the topic should have: the adopted ones, with `config` taking precedence.
+pub fn desired_config(config: &Overrides, adopted: &Overrides) -> Overrides {
+    let merged: BTreeMap<_, _> = adopted.iter().chain(config.iter()).cloned().collect();
+    merged.into_iter().collect()
+}

@@ -1,0 +1,54 @@
+//! Publishes an event for every topic whose config a reconciliation changed.
+
+use super::{
+    due::Due,
+    pass::Pass,
+    plan::{Present, Step},
+};
+use crate::{context::report, kafka::ConfigChange};
+use kube::runtime::events::EventType;
+use ottla_quorum::MetadataImage;
+use std::collections::BTreeSet;
+
+/// Reports the config changes of `due`.
+///
+/// `after` is the metadata that includes them. It also shows a change whose response was lost, and a request
+/// that changed nothing. Without it, the topics in `acknowledged` count as changed.
+pub async fn publish(
+    pass: &Pass<'_>,
+    due: &[Due<'_>],
+    acknowledged: &BTreeSet<&str>,
+    before: &MetadataImage,
+    after: Option<&MetadataImage>,
+) {
+    for it in due {
+        for step in &it.steps {
+            let Step::AlterConfig(changes) = step else { continue };
+            let Some(old) = Present::of(it.name, before) else { continue };
+            let has_changed = match after.and_then(|image| Present::of(it.name, image)) {
+                Some(new) => changes.iter().any(|(key, _)| value(&new, key) != value(&old, key)),
+                None => acknowledged.contains(it.name),
+            };
+            if has_changed {
+                let note = message(it.name, changes, &old, before.offset());
+                tracing::info!(cluster = pass.input.key.name, "{note}");
+                let object = it.topic.reference(&pass.input.key.namespace);
+                report::event(pass.context, &object, EventType::Normal, "TopicConfigChanged", note).await;
+            }
+        }
+    }
+}
+
+fn value<'a>(topic: &'a Present, key: &str) -> Option<&'a str> {
+    topic.config.iter().find(|(name, _)| ***name == *key).map(|(_, value)| &**value)
+}
+
+/// Identical events are suppressed for a while. The offset distinguishes a change that is made twice.
+fn message(topic: &str, changes: &[ConfigChange], old: &Present, offset: i64) -> String {
+    const DEFAULT: &str = "the cluster default";
+    let describe = |(key, new): &ConfigChange| {
+        format!("{key} from {} to {}", value(old, key).unwrap_or(DEFAULT), new.as_deref().unwrap_or(DEFAULT))
+    };
+    let changes = changes.iter().map(describe).collect::<Vec<_>>().join("; ");
+    format!("changed the config of topic {topic} after metadata offset {offset}: {changes}")
+}

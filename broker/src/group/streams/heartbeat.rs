@@ -160,14 +160,14 @@ impl StreamsGroup {
             tracing::info!(group = %self.id, member = %id, client = %request.client_id, "a member joins");
             self.take_over_instance(request.identity(), step);
         }
-        let before = self.current(&id);
+        let (before, needs_tasks) = (self.current(&id), self.needs_tasks(&request));
         self.take_in(&mut request, layout, step);
         self.assign_if_due(layout, step);
         self.reconcile(&id, request.owned.as_ref(), step);
-        // Unlike in Kafka, a member that may have missed an answer is told again.
-        let is_astray = request.epoch != before.epoch
-            || request.owned.is_some_and(|it| !it.iter().eq(before.assigned.keys()));
-        let mut beat = self.answer(&id, &before, request.epoch == JOIN_EPOCH || is_astray, step);
+        let mut beat = self.answer(&id, &before, needs_tasks, step);
+        if beat.epoch != before.epoch && beat.assignment.is_some() {
+            self.own.tasks_sent_with.insert(id.clone(), beat.epoch);
+        }
         if matches!(layout.trouble, Some(Trouble::MissingSources(_))) {
             // The client gives up after two intervals.
             beat.interval_ms = step.limits.heartbeat_interval_ms;
@@ -186,6 +186,22 @@ impl StreamsGroup {
             endpoints: (request.endpoints_epoch != endpoints_epoch).then(|| self.served(step.image)),
             missing: layout.missing.clone(),
         }
+    }
+
+    /// Whether the response must have the member's tasks even if they do not change. Unlike Kafka, we send
+    /// them again to a member that may have missed a response. One that has only not started them yet gets
+    /// nothing, since it could take the old tasks for the result of a rebalance.
+    fn needs_tasks(&self, request: &Heartbeat) -> bool {
+        let current = self.current(&request.member_id);
+        let has_received =
+            self.own.tasks_sent_with.get(&request.member_id).is_some_and(|it| *it <= request.epoch);
+        let differs = |owned: &Tasks| {
+            owned.iter().any(|task| !current.assigned.contains_key(task))
+                || (owned.len() < current.assigned.len() && !has_received)
+        };
+        request.epoch == JOIN_EPOCH
+            || request.epoch != current.epoch
+            || request.owned.as_ref().is_some_and(differs)
     }
 
     /// Stores what the heartbeat tells, and raises the epoch if the assignor must run.

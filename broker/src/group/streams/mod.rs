@@ -65,6 +65,9 @@ pub struct State {
     /// Who holds each task, and in which role.
     holders: BTreeSet<(Task, Str)>,
     progress: BTreeMap<Str, Arc<Progress>>,
+    /// For each member, the epoch that was sent in the same response as its current tasks, if there is one.
+    /// A member that uses this epoch or a later one has received them.
+    tasks_sent_with: BTreeMap<Str, i32>,
     /// Rises when the endpoints of interactive queries serve other partitions.
     endpoints_epoch: i32,
     /// Until when the first assignment waits for more members, on the monotonic clock.
@@ -146,6 +149,7 @@ impl Kind for Streams {
     fn note_member(state: &mut State, id: &Str, old: Option<&Member>, new: Option<&Member>) {
         if new.is_none() {
             state.progress.remove(id);
+            state.tasks_sent_with.remove(id);
         }
         if old.and_then(|it| it.endpoint.as_ref()) != new.and_then(|it| it.endpoint.as_ref()) {
             state.endpoints_epoch = state.endpoints_epoch.wrapping_add(1);
@@ -153,6 +157,9 @@ impl Kind for Streams {
     }
 
     fn note_current(state: &mut State, id: &Str, old: &Current, new: &Current) {
+        if new.epoch < old.epoch || !old.assigned.keys().eq(new.assigned.keys()) {
+            state.tasks_sent_with.remove(id);
+        }
         for task in old.held() {
             state.holders.remove(&(task.clone(), id.clone()));
         }

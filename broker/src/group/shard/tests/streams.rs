@@ -165,3 +165,57 @@ fn members_are_told_the_configured_tags_lag_and_interval() {
         .for_each(|(key, value)| world.has_config("g", &format!("streams.{key}"), value));
     assert_eq!(told(&mut world), (vec![Status::MissingTags(vec!["Rack".into()])], 6, 30_000));
 }
+
+/// `a` and `b` have one task each, which they received together with epoch 3.
+fn running_group() -> World {
+    let mut world = shard(&[("group.streams.assignment.interval.ms", "1000")]);
+    world.has_topics(&[("t", 2)]);
+    world.pass(1_000);
+    world.runs(thread("a", 0, &[]));
+    world.has_topics(&[("t", 2), ("changelog", 2)]);
+    world.pass(1_000);
+    assert_eq!(world.runs(thread("b", 0, &[])), Some(tasks(&[(1, Role::Active)])));
+    assert_eq!(world.runs(thread("a", 2, &[])), Some(tasks(&[(0, Role::Active)])));
+    world
+}
+
+#[test]
+fn the_first_assignment_after_a_config_change_has_the_new_standbys() {
+    let mut world = running_group();
+    assert_eq!(world.runs(thread("a", 3, &[])), None, "its epoch proves that it knows its tasks");
+    world.has_config("g", "streams.num.standby.replicas", "1");
+    assert_eq!(world.runs(thread("a", 3, &[])), None, "the assignment interval has not passed");
+    world.pass(1_000);
+    assert_eq!(world.runs(thread("a", 3, &[])), Some(tasks(&[(0, Role::Active), (1, Role::Standby)])));
+    assert_eq!(world.runs(thread("b", 3, &[])), Some(tasks(&[(0, Role::Standby), (1, Role::Active)])));
+    world.has_config("g", "streams.num.standby.replicas", "0");
+    world.pass(1_000);
+    assert_eq!(world.runs(thread("a", 4, &[])), Some(tasks(&[(0, Role::Active)])));
+}
+
+#[test]
+fn every_config_that_the_assignor_reads_starts_one_rebalance() {
+    for (key, value) in [("num.standby.replicas", "1"), ("rack.aware.assignment.tags", "zone")] {
+        let mut world = running_group();
+        world.has_config("g", &format!("streams.{key}"), value);
+        for _ in 0..2 {
+            world.pass(1_000);
+            world.runs(thread("a", 3, &[(0, Role::Active)]));
+            assert_eq!((world.streams_group().epoch(), world.streams_group().target_epoch()), (4, 4));
+        }
+    }
+}
+
+#[test]
+fn a_task_that_was_added_within_an_epoch_is_sent_until_the_member_runs_it() {
+    let mut world = shard(&[]);
+    world.runs(thread("a", 0, &[]));
+    assert_eq!(world.runs(thread("b", 0, &[])), Some(tasks(&[])));
+    world.runs(thread("a", 2, &BOTH));
+    world.runs(thread("a", 2, &BOTH[..1]));
+    for _ in 0..2 {
+        assert_eq!(world.runs(thread("b", 3, &[])), Some(tasks(&BOTH[1..])));
+    }
+    assert_eq!(world.successor().runs(thread("b", 3, &[])), Some(tasks(&BOTH[1..])));
+    assert_eq!(world.runs(thread("b", 3, &BOTH[1..])), None);
+}

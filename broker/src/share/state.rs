@@ -56,6 +56,9 @@ impl Stored {
 pub struct ShareState {
     config: ShareCoordinator,
     states: BTreeMap<Key, Stored>,
+    /// The start offsets with which the states were initialized. Records have no field for this, so a
+    /// coordinator that loads a pruned log may not know them.
+    initial_starts: BTreeMap<Key, i64>,
     /// The records in the log.
     records: usize,
     next_prune: i64,
@@ -72,7 +75,8 @@ impl ShareState {
         }
     }
 
-    /// Handles InitializeShareGroupState: the state begins anew.
+    /// Handles InitializeShareGroupState: the state begins anew. A request with the same epoch and start
+    /// offset as the previous one is a duplicate, and changes nothing.
     ///
     /// # Errors
     /// The partition does not exist, or has a later state.
@@ -87,9 +91,15 @@ impl ShareState {
         let old = self.states.get(key);
         check(old.is_none_or(|old| old.state_epoch <= state_epoch), ErrorCode::FencedStateEpoch)?;
         check_partition(key, turn)?;
+        if old.is_some_and(|old| old.state_epoch == state_epoch)
+            && self.initial_starts.get(key) == Some(&start)
+        {
+            return Ok(());
+        }
         let (snapshot_epoch, done) =
             (old.map_or(-1, |old| old.snapshot_epoch), if start == UNCHOSEN { -1 } else { 0 });
         self.snapshot(key, Stored { state_epoch, start, done, snapshot_epoch, ..Stored::default() }, turn);
+        self.initial_starts.insert(key.clone(), start);
         Ok(())
     }
 
@@ -188,12 +198,33 @@ impl ShareState {
         turn.write(self, StateRecord::Snapshot(key.clone(), state, turn.now.wall_ms));
     }
 
-    fn put(&mut self, key: Key, state: Option<Stored>) -> (Key, Option<Stored>) {
+    /// The initial start offset after a snapshot. An initialization wrote the snapshot if it has no progress,
+    /// and is neither a copy of the previous state nor due after many updates.
+    fn initial_start(&self, key: &Key, snapshot: &Stored) -> Option<i64> {
+        let own = (snapshot.fates().is_empty() && snapshot.done <= 0).then_some(snapshot.start);
+        let Some(old) = self.states.get(key).filter(|old| old.state_epoch == snapshot.state_epoch) else {
+            return own;
+        };
+        let is_copy = (old.start, old.done, old.fates()) == (snapshot.start, snapshot.done, snapshot.fates());
+        let is_periodic = is_copy || old.updates >= self.config.updates_per_snapshot;
+        own.filter(|_| !is_periodic).or_else(|| self.initial_starts.get(key).copied())
+    }
+
+    fn put(
+        &mut self,
+        key: Key,
+        state: Option<Stored>,
+        initial_start: Option<i64>,
+    ) -> <Self as Machine>::Undo {
+        let old_start = match initial_start {
+            Some(start) => self.initial_starts.insert(key.clone(), start),
+            None => self.initial_starts.remove(&key),
+        };
         let old = match state {
             Some(state) => self.states.insert(key.clone(), state),
             None => self.states.remove(&key),
         };
-        (key, old)
+        (key, old, old_start)
     }
 }
 
@@ -212,12 +243,12 @@ impl Machine for ShareState {
     const TOPIC: &str = SHARE_STATE_TOPIC;
     type Config = ShareCoordinator;
     type Record = StateRecord;
-    type Undo = (Key, Option<Stored>);
+    type Undo = (Key, Option<Stored>, Option<i64>);
     type Command = std::convert::Infallible;
 
     fn new(config: ShareCoordinator, now: Now) -> Self {
         let next_prune = now.monotonic_ms + i64::from(config.prune_interval_ms);
-        Self { config, states: BTreeMap::new(), records: 0, next_prune }
+        Self { config, states: BTreeMap::new(), initial_starts: BTreeMap::new(), records: 0, next_prune }
     }
 
     fn encode(record: &StateRecord) -> Result<KeyValue, EncodeError> {
@@ -231,11 +262,12 @@ impl Machine for ShareState {
     fn apply(&mut self, record: StateRecord, _: Option<i64>, _: Now) -> Self::Undo {
         self.records += 1;
         match record {
-            StateRecord::Deleted(key) => self.put(key, None),
+            StateRecord::Deleted(key) => self.put(key, None, None),
             StateRecord::Snapshot(key, state, _) => {
                 let latest_leader =
                     self.states.get(&key).map_or(0, |old| old.latest_leader).max(state.leader_epoch);
-                self.put(key, Some(Stored { latest_leader, ..state }))
+                let initial_start = self.initial_start(&key, &state);
+                self.put(key, Some(Stored { latest_leader, ..state }), initial_start)
             }
             StateRecord::Update(key, change) => {
                 // The snapshot of an update that has none was dropped, and a later one follows.
@@ -247,13 +279,14 @@ impl Machine for ShareState {
                     state.merge(change.fates());
                     state
                 });
-                self.put(key, state)
+                let initial_start = self.initial_starts.get(&key).copied();
+                self.put(key, state, initial_start)
             }
         }
     }
 
-    fn undo(&mut self, (key, old): Self::Undo, _: Now) {
-        self.put(key, old);
+    fn undo(&mut self, (key, old, initial_start): Self::Undo, _: Now) {
+        self.put(key, old, initial_start);
     }
 
     fn on_loaded(&mut self, turn: &mut Turn<Self>) {

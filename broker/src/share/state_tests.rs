@@ -140,3 +140,50 @@ fn a_key_is_read_as_it_is_written() {
     assert_eq!(Key::parse(&key.to_string()), Some(key));
     assert_eq!((Key::parse("g:7"), Key::parse(&format!(" :{}:7", topic_id("t")))), (None, None));
 }
+
+/// Initializes partition 0. Returns its start offset afterwards, and how many ranges of records it has.
+fn initialise(world: &mut World, state_epoch: i32, start: i64) -> (i64, usize) {
+    world.read(|it, turn| it.initialise(&key(0), state_epoch, start, turn)).unwrap();
+    world.settle();
+    state(world, 0).map(|it| (it.start, it.fates().len())).unwrap()
+}
+
+#[test]
+fn a_duplicate_initialization_keeps_what_was_written_since() {
+    for (start, per_snapshot) in [(0, "500"), (5, "500"), (UNCHOSEN, "500"), (5, "1")] {
+        let mut world = world(&[("share.coordinator.snapshot.update.records.per.snapshot", per_snapshot)]);
+        initialise(&mut world, 1, start);
+        for offset in 6..9 {
+            write(&mut world, 0, &update(offset, 0, 1, RecordState::Acknowledged)).unwrap();
+        }
+        write(&mut world, 0, &update(9, 11, 1, RecordState::Acknowledged)).unwrap();
+        assert_eq!(initialise(&mut world.successor(), 1, start), (9, 1));
+        assert_eq!(initialise(&mut world, 1, start), (9, 1));
+        world.pass(300_000);
+        world.settle();
+        assert_eq!(initialise(&mut world, 1, start), (9, 1), "after the log was pruned");
+    }
+}
+
+#[test]
+fn an_initialization_with_another_offset_or_a_later_epoch_resets_the_state() {
+    let mut world = world(&[]);
+    for (state_epoch, start) in [(1, UNCHOSEN), (1, 0), (1, 9), (2, 9), (2, UNCHOSEN), (3, UNCHOSEN)] {
+        let change = update(9, 11, 1, RecordState::Acknowledged);
+        world.read(|it, turn| it.write(&key(0), (0, state_epoch), &change, turn)).unwrap();
+        world.settle();
+        assert_eq!(initialise(&mut world.successor(), state_epoch, start), (start, 0));
+        assert_eq!(initialise(&mut world, state_epoch, start), (start, 0));
+    }
+}
+
+#[test]
+fn an_initialization_that_the_log_refused_is_not_taken_for_the_original() {
+    let mut world = world(&[]);
+    world.refuse(Some(ErrorCode::CoordinatorNotAvailable));
+    world.decide(|it, turn| it.initialise(&key(0), 1, 5, turn));
+    world.settle();
+    world.refuse(None);
+    assert_eq!(state(&mut world, 0).unwrap().start, 0);
+    assert_eq!(initialise(&mut world, 1, 5), (5, 0));
+}

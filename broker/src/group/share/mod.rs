@@ -52,6 +52,8 @@ pub struct State {
     quiet_until: Option<i64>,
     /// The target has all initialised partitions of the subscribed topics, and these have no others.
     complete_for: modern::Seen,
+    /// The latest start offsets that were sent with the latest state epoch; `None` after a load.
+    announced: Option<Initialisation>,
 }
 
 impl Kind for Share {

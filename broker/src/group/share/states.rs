@@ -71,6 +71,9 @@ impl ShareGroup {
         step: &mut Step<'_>,
     ) -> Result<Initialisation, ErrorCode> {
         self.check_empty()?;
+        if self.needs_new_epoch(&starts) {
+            self.raise_epoch(step);
+        }
         Ok(self.announce(starts, step))
     }
 
@@ -101,6 +104,9 @@ impl ShareGroup {
     pub fn on_deleted(&mut self, topics: &BTreeSet<Uuid>, step: &mut Step<'_>) {
         let mut states = self.states();
         states.deleting.retain(|id, _| !topics.contains(id));
+        if let Some(announced) = &mut self.own.announced {
+            announced.starts.retain(|(id, _), _| !topics.contains(id));
+        }
         self.store(states, step);
     }
 
@@ -154,6 +160,20 @@ impl ShareGroup {
         Some(self.announce(starts, step))
     }
 
+    /// Whether the share coordinator could confuse a reset at the current epoch with an earlier request: one
+    /// with the same start offset, or one that may still arrive. Otherwise the epoch stays, as in Kafka.
+    fn needs_new_epoch(&self, starts: &BTreeMap<TopicPartition, i64>) -> bool {
+        let Some(states) = &self.own.states else { return false };
+        let Some(announced) = &self.own.announced else { return **states != States::default() };
+        let is_pending = |(id, partition): &TopicPartition| {
+            states.initialising.get(id).is_some_and(|(_, partitions)| partitions.contains(partition))
+        };
+        let conflicts = |(at, start): (&TopicPartition, &i64)| {
+            announced.starts.get(at).is_some_and(|earlier| earlier == start || is_pending(at))
+        };
+        announced.state_epoch == self.epoch() && starts.iter().any(conflicts)
+    }
+
     fn announce(&mut self, starts: BTreeMap<TopicPartition, i64>, step: &mut Step<'_>) -> Initialisation {
         let mut states = self.states();
         for partition in starts.keys() {
@@ -163,7 +183,12 @@ impl ShareGroup {
             }
         }
         self.store(states, step);
-        Initialisation { state_epoch: self.epoch(), starts }
+        let state_epoch = self.epoch();
+        let earlier = self.own.announced.take().filter(|it| it.state_epoch == state_epoch);
+        let mut all = earlier.map(|it| it.starts).unwrap_or_default();
+        all.extend(&starts);
+        self.own.announced = Some(Initialisation { state_epoch, starts: all });
+        Initialisation { state_epoch, starts }
     }
 
     fn check_empty(&self) -> Result<(), ErrorCode> {

@@ -103,3 +103,34 @@ fn the_next_coordinator_has_the_same_group_and_begins_no_rebalance() {
     let (beat, asked) = next.shares("a", 3).unwrap();
     assert_eq!((beat.epoch, asked), (3, None));
 }
+
+impl World {
+    fn resets_to(&mut self, start: i64) -> Initialisation {
+        let starts = [((topic_id("t"), 0), start)].into();
+        let asked = self.read(|shard, turn| shard.reset_share_offsets(&"g".into(), starts, turn)).unwrap();
+        self.settle();
+        asked
+    }
+
+    /// Returns the state epoch.
+    fn completes_reset_to(&mut self, start: i64) -> i32 {
+        let asked = self.resets_to(start);
+        self.reports(&asked, true);
+        asked.state_epoch
+    }
+}
+
+#[test]
+fn a_reset_raises_the_epoch_only_if_it_would_look_like_a_duplicate() {
+    let mut world = shard();
+    assert_eq!([3, -1, 3, 3, 0].map(|start| world.completes_reset_to(start)), [1, 1, 1, 2, 2]);
+    assert_eq!(world.successor().completes_reset_to(0), 3);
+}
+
+#[test]
+fn a_reset_fences_an_earlier_one_that_has_not_succeeded() {
+    let mut world = shard();
+    let failed = world.resets_to(3);
+    world.reports(&failed, false);
+    assert_eq!(world.resets_to(5).state_epoch, failed.state_epoch + 1);
+}

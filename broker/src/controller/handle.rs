@@ -83,6 +83,12 @@ impl ControllerHandle {
         Ok(handle)
     }
 
+    /// A handle without a controller behind it.
+    #[cfg(test)]
+    pub(crate) fn detached() -> Self {
+        Self::wired("cluster".into()).0
+    }
+
     /// A handle, and the other ends of its channels for the controller's thread.
     pub(super) fn wired(cluster_id: Str) -> (Self, Publisher, Receiver<Message>) {
         let empty = Arc::new(MetadataImage::empty(cluster_id));

@@ -11,6 +11,7 @@
 mod dead_letters;
 mod ends;
 mod hosted;
+mod key_locks;
 mod persister;
 mod reading;
 mod requests;

@@ -1,4 +1,9 @@
 //! Asks the share coordinator of a key, wherever that is, and again while it moves.
+//!
+//! A retry does not wait for the attempt that it replaces, so that attempt may be handled later. Epochs make
+//! late reads and writes harmless. But a deletion has no epoch, it erases the stored ones, and consecutive
+//! offset resets can share one. So initializations and deletions of a key run one at a time: the next starts
+//! when every attempt of the previous one has a response or has lost its connection.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -10,8 +15,10 @@ use ottla_wire::messages::{
     ReadShareGroupStateRequest as Read, ReadShareGroupStateSummaryRequest as Summary,
     WriteShareGroupStateRequest as Write, write_share_group_state_request,
 };
-use ottla_wire::{ErrorCode, Request, Str, Uuid};
+use ottla_wire::{ApiKey, ErrorCode, Request, Str, Uuid};
+use tokio::sync::OnceCell;
 
+use super::key_locks::{KeyGuard, KeyLocks};
 use super::patiently;
 use super::requests::{Asked, StateRequest, Told, decide};
 use crate::config::Config;
@@ -33,6 +40,7 @@ pub struct Persister {
     /// Whoever holds this has the topic created.
     channel: tokio::sync::Mutex<ControllerChannel>,
     outboxes: Outboxes,
+    locks: KeyLocks,
 }
 
 /// Where requests of one kind wait for other brokers.
@@ -65,7 +73,7 @@ impl Persister {
             deletions: outbox(connections),
             summaries: outbox(connections),
         };
-        Self { coordinator, config, images, channel: channel.into(), outboxes }
+        Self { coordinator, config, images, channel: channel.into(), outboxes, locks: KeyLocks::default() }
     }
 
     /// Has a group's states begin anew.
@@ -153,18 +161,31 @@ impl Persister {
             ErrorCode::FencedLeaderEpoch => false,
             other => other.is_retriable(),
         };
-        let outcome = patiently(|| self.ask_once::<R>(key, asked.clone()), passes).await;
+        let (guard, asked) = (&OnceCell::new(), &asked);
+        let attempt = move || async move {
+            let guard = guard.get_or_init(|| self.lock::<R>(key)).await.clone();
+            self.ask_once(Row::<R> { key: key.clone(), asked: asked.clone(), _guard: guard }).await
+        };
+        let outcome = patiently(attempt, passes).await;
         outcome.map_err(|error| if passes(error) { ErrorCode::CoordinatorNotAvailable } else { error })
     }
 
-    async fn ask_once<R: StateRequest>(&self, key: &Key, asked: R::Asked) -> Result<R::Told, ErrorCode> {
-        let text = key.to_string();
+    /// Locks the key if the request replaces or deletes its state.
+    async fn lock<R: StateRequest>(&self, key: &Key) -> Option<Arc<KeyGuard>> {
+        if !matches!(R::KEY, ApiKey::InitializeShareGroupState | ApiKey::DeleteShareGroupState) {
+            return None;
+        }
+        Some(Arc::new(Box::pin(self.locks.lock(key)).await))
+    }
+
+    async fn ask_once<R: StateRequest>(&self, row: Row<R>) -> Result<R::Told, ErrorCode> {
+        let text = row.key.to_string();
         let found = coordinator(&self.images.borrow(), &text);
         match found {
             Some(node) if node == self.config.node_id => {
-                decide::<R>(&self.coordinator, key.clone(), asked).await
+                decide::<R>(&self.coordinator, row.key, row.asked).await
             }
-            Some(node) => Box::pin(self.ask_broker::<R>(node, &text, Row { key: key.clone(), asked })).await,
+            Some(node) => Box::pin(self.ask_broker::<R>(node, &text, row)).await,
             None => Box::pin(self.create_topic()).await.and(Err(ErrorCode::CoordinatorNotAvailable)),
         }
     }
@@ -199,6 +220,8 @@ fn coordinator(image: &MetadataImage, key: &str) -> Option<i32> {
 struct Row<R: StateRequest> {
     key: Key,
     asked: R::Asked,
+    /// The outbox keeps a row until its request has ended, even if the caller has stopped waiting.
+    _guard: Option<Arc<KeyGuard>>,
 }
 
 impl<R: StateRequest> Errand for Row<R> {
@@ -234,3 +257,7 @@ impl<R: StateRequest> Errand for Row<R> {
         rows.iter().map(answer).collect()
     }
 }
+
+#[cfg(test)]
+#[path = "persister_tests.rs"]
+mod tests;

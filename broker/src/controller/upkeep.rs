@@ -3,8 +3,10 @@
 //!
 //! Each of these is a duty. If one cannot be written, the others are still done, and it is tried again.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_quorum::image::ClusterImage;
 use ottla_quorum::{MetadataImage, MetadataRecord};
 
 use super::brokers::Brokers;
@@ -36,8 +38,8 @@ pub(crate) struct Upkeep {
     unclean_every_ms: i64,
     rebalance_at: i64,
     unclean_at: i64,
-    /// The active brokers at the last [`Upkeep::limit_skew`].
-    active: Option<Vec<i32>>,
+    /// The brokers at the last [`Upkeep::limit_skew`].
+    cluster: Option<Arc<ClusterImage>>,
 }
 
 impl Upkeep {
@@ -49,7 +51,7 @@ impl Upkeep {
         Self {
             rebalance_every_ms,
             unclean_every_ms,
-            active: None,
+            cluster: None,
             rebalance_at: now.saturating_add(rebalance_every_ms.unwrap_or_default()),
             unclean_at: now.saturating_add(unclean_every_ms),
         }
@@ -65,14 +67,19 @@ impl Upkeep {
     /// If a broker leaves while another has just returned, elections pass over the latter, and one broker may
     /// come to lead everything. So leadership is rebalanced as soon as clients have found the returned one.
     pub(crate) fn limit_skew(&mut self, image: &MetadataImage, service: &ServingTimes, now: i64) {
-        let active: Vec<_> =
-            image.cluster.brokers.values().filter(|it| it.is_active()).map(|it| it.id).collect();
-        let waits = active.iter().map(|id| service.until_found(*id)).filter(|wait| *wait > 0);
-        let before = self.active.take().unwrap_or_else(|| image.cluster.brokers.keys().copied().collect());
-        if let Some(wait) = waits.min().filter(|_| before.iter().any(|id| !active.contains(id))) {
+        if self.cluster.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &image.cluster)) {
+            return;
+        }
+        let is_inactive = |id: i32| image.active_broker(id).is_none();
+        let has_lost_broker = match self.cluster.replace(Arc::clone(&image.cluster)) {
+            Some(before) => before.brokers.values().any(|it| it.is_active() && is_inactive(it.id)),
+            None => image.cluster.brokers.values().any(|it| !it.is_active()),
+        };
+        let active = image.cluster.brokers.values().filter(|it| it.is_active());
+        let waits = active.map(|it| service.until_found(it.id)).filter(|wait| *wait > 0);
+        if let Some(wait) = waits.min().filter(|_| has_lost_broker) {
             self.rebalance_at = self.rebalance_at.min(now.saturating_add(wait));
         }
-        self.active = Some(active);
     }
 
     /// The duties that are due. Handle the heartbeats that have arrived before calling this.

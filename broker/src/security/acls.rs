@@ -3,6 +3,7 @@
 //! Kafka's `StandardAuthorizer` decides by the same rules: any entry that denies wins; entries that allow
 //! come after; without one of either kind nobody may, unless the node is configured otherwise.
 
+use std::borrow::Cow;
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
 use std::net::IpAddr;
@@ -20,6 +21,9 @@ const LITERAL: i8 = 3;
 pub(super) const PREFIXED: i8 = 4;
 const DENY: i8 = 2;
 pub(super) const ALLOW: i8 = 3;
+/// What [`without_new_escapes`] replaces.
+const NEW_ESCAPES: [(&str, &str); 5] =
+    [(r"\=", "="), (r"\#", "#"), (r"\ ", " "), ("\\\r", "\r"), (r"\00", "\0")];
 
 /// All access control entries of a cluster.
 #[derive(Debug, Default)]
@@ -30,8 +34,8 @@ pub struct Acls {
 /// The entries about resources of one type.
 #[derive(Debug, Default)]
 struct OfType {
-    /// ALLOW entries.
-    by_principal: HashMap<Principal, Patterns<Entry>>,
+    /// ALLOW entries by principal.
+    grants: HashMap<Principal, Patterns<Entry>>,
     /// DENY entries by [`without_new_escapes`], so that those in the spelling of release bebfa6a still match.
     denials: HashMap<Principal, Patterns<Entry>>,
     /// Those for `User:*`.
@@ -45,21 +49,22 @@ impl OfType {
         &'a self,
         principal: &Principal,
     ) -> impl Iterator<Item = &'a Patterns<Entry>> + Clone + use<'a> {
-        let denials = (!self.denials.is_empty()).then(|| self.denials.get(&without_new_escapes(principal)));
-        self.by_principal.get(principal).into_iter().chain(denials.flatten()).chain([&self.everybody])
+        let denials = (!self.denials.is_empty()).then(|| self.denials.get(&*without_new_escapes(principal)));
+        self.grants.get(principal).into_iter().chain(denials.flatten()).chain([&self.everybody])
     }
 }
 
 /// Removes the escapes that Java writes in a subject and release bebfa6a did not. This also works on the part
 /// of a subject that a mapping rule has kept.
-fn without_new_escapes(principal: &Principal) -> Principal {
-    if !principal.name.contains('\\') {
-        return principal.clone();
+fn without_new_escapes(principal: &Principal) -> Cow<'_, Principal> {
+    let name = &principal.name;
+    if !name.contains('\\') || !NEW_ESCAPES.iter().any(|(escape, _)| name.contains(escape)) {
+        return Cow::Borrowed(principal);
     }
-    let pairs = [(r"\=", "="), (r"\#", "#"), (r"\ ", " "), ("\\\r", "\r"), (r"\00", "\0")];
-    let unescape = |part: &str| pairs.iter().fold(part.to_owned(), |part, (from, to)| part.replace(from, to));
-    let parts: Vec<_> = principal.name.split(r"\\").map(unescape).collect();
-    Principal { kind: principal.kind.clone(), name: parts.join(r"\\").into() }
+    let unescape =
+        |part: &str| NEW_ESCAPES.iter().fold(part.to_owned(), |part, (from, to)| part.replace(from, to));
+    let parts: Vec<_> = name.split(r"\\").map(unescape).collect();
+    Cow::Owned(Principal { kind: principal.kind.clone(), name: parts.join(r"\\").into() })
 }
 
 /// One access control entry.
@@ -185,14 +190,18 @@ impl Acls {
             let patterns = if principal.is_everybody() {
                 &mut of_type.everybody
             } else if entry.allows {
-                of_type.by_principal.entry(principal).or_default()
+                of_type.grants.entry(principal).or_default()
             } else {
                 let name = respelled(&principal.name)
                     .map(|name| Principal { name: name.into(), ..principal.clone() });
                 if let Some((principal, entry)) = name.zip(Entry::of(record)) {
-                    of_type.denials.entry(without_new_escapes(&principal)).or_default().add(record, entry);
+                    of_type
+                        .denials
+                        .entry(without_new_escapes(&principal).into_owned())
+                        .or_default()
+                        .add(record, entry);
                 }
-                of_type.denials.entry(without_new_escapes(&principal)).or_default()
+                of_type.denials.entry(without_new_escapes(&principal).into_owned()).or_default()
             };
             patterns.add(record, entry);
         }

@@ -149,8 +149,7 @@ pub fn plan(cluster: &ValidatedCluster, workload: &Workload, observed: &Observed
         plan.is_asked |= (view.kept.is_none() && view.is_told) || (is_asked && held.is_none());
         plan.held = plan.held.or_else(|| held.filter(|_| is_asked).cloned());
     }
-    let away = views.iter().filter(|view| views.len() > 1 && view.is_restarting(observed.at));
-    plan.away = away.map(|view| view.node.id).collect();
+    plan.away = away(&views, cluster.rollout.at_a_time(), observed.at);
     plan.lead = leadership::due(cluster, &views, answers.image.as_deref(), observed.at);
     let mut brokers = views.iter().filter(|v| v.node.is_broker());
     plan.is_settling = !plan.lead.is_empty() || brokers.any(|v| v.is_settling(observed.at));
@@ -159,6 +158,15 @@ pub fn plan(cluster: &ValidatedCluster, workload: &Workload, observed: &Observed
     plan.rollout = plan.to_come.as_ref().map(|to_come| rollout(&plan, &views, to_come, waits));
     drain::take_part(&mut plan, cluster, &views, observed, answers);
     plan
+}
+
+/// The nodes that are down for a rolling restart, which is no outage. If more are down than a rolling restart
+/// takes at once, as after a pause, or if no broker is ready, it is an outage and no node counts.
+fn away(views: &[View<'_>], at_a_time: usize, now: Timestamp) -> BTreeSet<NodeId> {
+    let away: Vec<_> = views.iter().filter(|view| view.is_restarting(now)).map(|view| view.node).collect();
+    let is_rolling = away.len() <= at_a_time && away.iter().filter(|node| node.is_controller()).count() <= 1;
+    let serves = views.iter().any(|view| view.node.is_broker() && view.is_ready());
+    away.iter().filter(|_| is_rolling && serves).map(|node| node.id).collect()
 }
 
 /// Whether a node may take its template without anybody's consent. It may where all nodes of its pool that

@@ -18,6 +18,7 @@ use std::sync::Arc;
 mod drain;
 mod mending;
 mod properties;
+mod resume;
 
 /// A cluster of nodes, what is rendered for it, what is there, and what the brokers say.
 struct World {

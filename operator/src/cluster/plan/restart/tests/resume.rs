@@ -1,0 +1,45 @@
+//! A paused cluster that is resumed with a changed spec starts all nodes at once.
+
+use super::*;
+
+/// Every node has the new template and is starting.
+fn resumed(shape: impl Fn(&mut Value)) -> World {
+    let mut world = world(shape, more_partitions);
+    world.observed.pods.clear();
+    world.written(&world.plan());
+    assert!(world.plan().away.is_empty(), "there are no pods");
+    world.observed.pods = world.observed.stateful_sets.iter().map(|set| pod(set, false)).collect();
+    world
+}
+
+impl World {
+    fn away_once_ready(&mut self, index: usize) -> Vec<i32> {
+        self.observed.pods[index] = pod(&self.observed.stateful_sets[index], true);
+        self.plan().away.iter().map(|id| id.0).collect()
+    }
+}
+
+#[test]
+fn nodes_that_start_together_are_an_outage() {
+    for max_unavailable in [1, 5] {
+        let mut world = resumed(|spec| {
+            three(spec);
+            spec["rollout"] = json!({"maxUnavailable": max_unavailable});
+        });
+        assert!(world.plan().away.is_empty(), "no pod is ready");
+        assert!(world.away_once_ready(0).is_empty(), "there is no quorum");
+        assert_eq!(world.away_once_ready(1), [2]);
+    }
+}
+
+#[test]
+fn ready_controllers_without_a_broker_are_an_outage() {
+    let mut world = resumed(|spec| {
+        apart(spec);
+        spec["rollout"] = json!({"maxUnavailable": 2});
+    });
+    for controller in 2..5 {
+        assert!(world.away_once_ready(controller).is_empty());
+    }
+    assert_eq!(world.away_once_ready(0), [1]);
+}

@@ -12,6 +12,9 @@ use std::{collections::BTreeMap, fmt};
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const PROTOCOLS: &str = "listener.security.protocol.map";
+/// The keys with which a listener admits clients that lack TLS or authentication.
+const PERMISSIVE_KEYS: [(Lack, &str); 2] =
+    [(Lack::Tls, "ottla.plaintext.enable"), (Lack::Authentication, "ottla.anonymous.enable")];
 
 /// In `server.properties` of a cluster with protections. A release that does not follow the security file
 /// would serve everybody. With these lines it does not start, or allows nothing. They restart no node.
@@ -42,6 +45,9 @@ impl SecurityFile {
         file.add_authorizer(cluster);
         if cluster.has(protections::NODES, Stage::Enforced) {
             file.set(names::PLAINTEXT_BETWEEN_NODES, "false");
+        }
+        if node.container().is_some_and(|it| it.env_from.iter().flatten().next().is_some()) {
+            file.pin_defaults(cluster, node);
         }
         let asked = configuration::fixed(cluster, node);
         file.0.retain(|key, _| !asked.contains_key(key.as_str()));
@@ -110,12 +116,27 @@ impl SecurityFile {
         }
         let oauth = listener.authentication.iter().flat_map(|it| &it.oauth);
         oauth.flat_map(of_provider).for_each(|(key, value)| set(key, value));
-        for (lack, key) in
-            [(Lack::Tls, "ottla.plaintext.enable"), (Lack::Authentication, "ottla.anonymous.enable")]
-        {
+        for (lack, key) in PERMISSIVE_KEYS {
             if cluster.has(&protections::name(&listener.name, lack), Stage::Trial) {
                 set(key, "true");
             }
+        }
+    }
+
+    /// Variables from `envFrom` cannot be validated. This file overrides them, so it states the secure values
+    /// that are otherwise left to the broker's defaults.
+    fn pin_defaults(&mut self, cluster: &ValidatedCluster, node: &Node) {
+        let is_enforced = |name: &str| cluster.has(name, Stage::Enforced);
+        for listener in cluster.listeners.iter().filter(|_| node.is_broker()) {
+            for (lack, key) in PERMISSIVE_KEYS {
+                if is_enforced(&protections::name(&listener.name, lack)) {
+                    self.set_on(&listener.name, key, "false");
+                }
+            }
+        }
+        if is_enforced(protections::AUTHORIZATION) {
+            self.set("ottla.authorizer.trial.enable", "false");
+            self.set("allow.everyone.if.no.acl.found", "false");
         }
     }
 

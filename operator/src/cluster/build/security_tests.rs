@@ -98,3 +98,19 @@ fn what_the_user_says_about_a_listener_holds() {
         Store::File { path: "/etc/own/both.pem".into(), password: None }
     );
 }
+
+#[test]
+fn variables_from_env_from_cannot_open_a_secured_listener() {
+    let mut cluster = wanted(|spec| {
+        close(spec, "scram-sha-512");
+        let container = json!({"name": "broker", "envFrom": [{"configMapRef": {"name": "extra"}}]});
+        spec["nodePools"][0]["podOverrides"] = json!({"spec": {"containers": [container]}});
+    });
+    // What the kubelet would add.
+    let variables = ["ANONYMOUS", "PLAINTEXT"].map(
+        |it| json!({"name": format!("KAFKA_LISTENER_NAME_EXTERNAL_OTTLA_{it}_ENABLE"), "value": "true"}),
+    );
+    cluster.nodes[0].pods.env = serde_json::from_value(json!(variables)).unwrap();
+    let config = of_node(&cluster, &cluster.nodes[0]).unwrap();
+    assert!(!config.sasl.listeners[&external()].takes_anonymous && !config.tls[&external()].takes_plain_text);
+}

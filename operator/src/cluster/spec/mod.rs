@@ -1,6 +1,7 @@
 //! What a `KafkaCluster` asks for, resolved once: a [`ValidatedCluster`], or what is wrong with it.
 
 pub mod configuration;
+mod enforcement;
 pub mod identity;
 pub mod overrides;
 pub mod pods;

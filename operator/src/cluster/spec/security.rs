@@ -11,22 +11,6 @@ use crate::{
 };
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use kube::ResourceExt;
-use std::collections::BTreeMap;
-
-/// The key that `spec.authorization.superUsers` becomes.
-const SUPER_USERS: &str = "super.users";
-
-/// Refuses what is said twice.
-///
-/// # Errors
-/// `spec.config` names super users beside `spec.authorization`.
-pub fn check(spec: &KafkaClusterSpec, config: &BTreeMap<String, String>) -> Result<(), Invalid> {
-    if spec.authorization.is_none() || !config.contains_key(SUPER_USERS) {
-        return Ok(());
-    }
-    let reason = "is set by the operator: set spec.authorization.superUsers".to_owned();
-    Err(Invalid::Spec { field: format!("spec.config[{SUPER_USERS}]"), reason })
-}
 
 /// Refuses a listener that asks nobody who he is, where the installation wants none such.
 ///

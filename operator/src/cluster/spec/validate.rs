@@ -1,7 +1,7 @@
 //! Resolves a spec into a [`ValidatedCluster`], by what is there. What is wrong is named by its field.
 
 use super::{
-    Invalid, Node, NodeVolume, ValidatedCluster, configuration,
+    Invalid, Node, NodeVolume, ValidatedCluster, configuration, enforcement,
     identity::{self, Directory, Identity},
     overrides, pods, protections, quantity, reassignment, request, security, warnings,
 };
@@ -49,7 +49,7 @@ pub fn validate(
     }
     identity.note_formatted(&observed.pods);
     let nodes = nodes(cluster, &identity, observed)?;
-    security::check(&cluster.spec, &config)?;
+    enforcement::check(&cluster.spec, &config, &nodes)?;
     let image = cluster.spec.image.clone();
     let image = image.unwrap_or_else(|| of_release(default_image, cluster.spec.version.as_deref()));
     let chooses = |node: &Node| node.container().is_some_and(|c| c.image.is_some());

@@ -1,0 +1,101 @@
+use crate::{
+    cluster::observe::Observed,
+    fixtures::{cluster, validated},
+};
+use serde_json::{Value, json};
+
+const WEAKENING: [(&str, &str); 13] = [
+    ("listener.name.by-password.ottla.anonymous.enable", "true"),
+    ("listener.name.by-password.ottla.anonymous.enable", "${env:OPEN}"),
+    ("listener.name.by-password.ottla.plaintext.enable", "TRUE"),
+    ("listener.name.by-password.sasl.enabled.mechanisms", "SCRAM-SHA-512,PLAIN"),
+    ("listener.name.mtls.ssl.client.auth", "requested"),
+    ("listener.name.mtls.ottla.anonymous.enable", "true"),
+    ("listener.name.tokens.sasl.oauthbearer.expected.audience", "other"),
+    ("listener.name.tokens.oauthbearer.sasl.oauthbearer.jwks.endpoint.url", "file:/other"),
+    ("listener.name.replication.ottla.anonymous.enable", "true"),
+    ("ottla.nodes.plaintext.enable", "true"),
+    ("ottla.authorizer.trial.enable", "true"),
+    ("allow.everyone.if.no.acl.found", "true"),
+    ("super.users", "User:ANONYMOUS"),
+];
+
+fn secure(spec: &mut Value) {
+    let oauth =
+        json!({"type": "oauth", "oauth": {"issuer": "us", "audience": "kafka", "jwksUrl": "file:/keys"}});
+    let listener = |name: &str, port: i32, authentication: Value| json!({"name": name, "port": port, "type": "internal", "tls": true, "authentication": authentication});
+    spec["listeners"] = json!([
+        listener("by-password", 9092, json!({"type": "scram-sha-512"})),
+        listener("mtls", 9093, json!({"type": "tls"})),
+        listener("tokens", 9094, oauth),
+    ]);
+    spec["authorization"] = json!({"type": "simple"});
+}
+
+fn error(change: impl FnOnce(&mut Value)) -> Option<String> {
+    let cluster = cluster(|spec| {
+        secure(spec);
+        change(spec);
+    });
+    validated(&cluster, &Observed::default()).err().map(|it| it.to_string())
+}
+
+fn assert_rejected(field: &str, change: impl FnOnce(&mut Value)) {
+    let error = error(change).unwrap_or_default();
+    assert!(error.starts_with(&format!("{field}: ")), "{field}: {error:?}");
+}
+
+fn container(spec: &mut Value, field: &str, value: Value) {
+    spec["nodePools"][0]["podOverrides"] =
+        json!({"spec": {"containers": [{"name": "broker", field: value}]}});
+}
+
+#[test]
+fn a_property_that_weakens_security_is_rejected_in_every_config() {
+    for (key, value) in WEAKENING {
+        assert_rejected(&format!("spec.config[{key}]"), |it| it["config"][key] = json!(value));
+        assert_rejected(&format!("spec.nodePools[main].config[{key}]"), |it| {
+            it["nodePools"][0]["config"] = json!({key: value});
+        });
+        assert_rejected(&format!("spec.nodeConfig[0].config[{key}]"), |it| {
+            it["nodeConfig"] = json!([{"node": 0, "config": {key: value}}]);
+        });
+    }
+}
+
+#[test]
+fn it_is_rejected_as_a_variable_or_an_argument_too() {
+    for (key, value) in WEAKENING {
+        for (prefix, dash) in [("KAFKA_", "___"), ("KAFKA_CFG_", "_")] {
+            let name = format!("{prefix}{}", key.to_uppercase().replace('.', "_").replace('-', dash));
+            let env = json!([{"name": name, "valueFrom": {"secretKeyRef": {"name": "a", "key": "b"}}}]);
+            assert_rejected(&format!("spec.pods.env[{name}]"), |it| it["pods"] = json!({"env": env}));
+            assert_rejected(&format!("spec.nodePools[main].pods.env[{name}]"), |it| {
+                it["nodePools"][0]["pods"] = json!({"env": env});
+            });
+            assert_rejected(&format!("spec.nodePools[main].podOverrides, variable {name}"), |it| {
+                container(it, "env", json!([{"name": name, "value": value}]));
+            });
+        }
+        assert_rejected(&format!("spec.nodePools[main].podOverrides, argument {key}"), |it| {
+            container(it, "args", json!(["--override", format!("{key}={value}")]));
+        });
+    }
+}
+
+#[test]
+fn a_property_that_weakens_nothing_is_accepted() {
+    for (key, value) in [
+        ("listener.name.by-password.ottla.anonymous.enable", "false"),
+        ("listener.name.by-password.sasl.enabled.mechanisms", "SCRAM-SHA-256, SCRAM-SHA-512"),
+        ("listener.name.by-password.ssl.client.auth", "requested"),
+        ("listener.name.mtls.ssl.client.auth", "required"),
+        ("listener.name.mtls.ssl.principal.mapping.rules", "DEFAULT"),
+        ("listener.name.tokens.sasl.oauthbearer.clock.skew.seconds", "5"),
+        ("allow.everyone.if.no.acl.found", "false"),
+    ] {
+        assert_eq!(error(|it| it["config"][key] = json!(value)), None);
+    }
+    let unsecured = cluster(|it| it["config"]["allow.everyone.if.no.acl.found"] = json!(true));
+    assert!(validated(&unsecured, &Observed::default()).is_ok());
+}

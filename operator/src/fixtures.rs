@@ -1,5 +1,9 @@
 //! Resources for tests.
 
+mod secret_store;
+
+pub use secret_store::SecretStore;
+
 use crate::{
     cluster::{
         observe::Observed,

@@ -11,6 +11,7 @@ from test_foreign_claims import until_paused, volume
 pytestmark = pytest.mark.full
 
 CLAIM = "data-0-saved-main-0"
+CAS = ["saved-admin-ca", "saved-clients-ca", "saved-cluster-ca-cert"]
 
 
 def commands():
@@ -50,7 +51,7 @@ def copied():
 
 @pytest.mark.warns("ClusterNotFound")  # The topic outlasts its cluster.
 def test_a_cluster_comes_back_from_copies_of_its_volumes(copied):
-    resources, snapshots, claims = commands()
+    resources, secrets, snapshots, claims = commands()
     kube.apply(
         kube.cluster("saved", deletionPolicy="Retain"), kube.topic("ledger", "saved", partitions=1, deletionPolicy="Retain")
     )
@@ -58,6 +59,7 @@ def test_a_cluster_comes_back_from_copies_of_its_volumes(copied):
     kube.until_ready("kafkatopic", "ledger")
     kube.inside(kube.bootstrap("saved"), "-P", "-t", "ledger", stdin="before\n")
     (saved,) = made(resources, kube.kubectl("get", "kafkaclusters", "saved", "-o", "json").join(['{"items": [', "]}"]))
+    (cas,) = made(secrets, kube.kubectl("get", "secret", *CAS, "-o", "json"))
     kube.patch("saved", mode="paused")
     until_paused("saved")
     found = kube.kubectl("get", "pvc", "-l", "ottla.dev/cluster=saved", "-o", "json")
@@ -70,9 +72,11 @@ def test_a_cluster_comes_back_from_copies_of_its_volumes(copied):
 
     remove("saved")
     kube.kubectl("delete", "pvc", CLAIM)
+    kube.kubectl("delete", "secret", *CAS)
     (claim,) = made(claims, found)
     assert claim["spec"].pop("dataSource")["name"] == CLAIM
     claim["spec"]["volumeName"] = copy["metadata"]["name"]
-    kube.apply(copy, claim, *saved["items"])
+    kube.apply(copy, claim, *cas["items"], *saved["items"])
     kube.until_served("saved")
+    assert [kube.get("secret", name)["data"] for name in CAS] == [it["data"] for it in cas["items"]]
     assert kube.inside(kube.bootstrap("saved"), "-C", "-t", "ledger", "-e", "-q") == "before\n"

@@ -12,6 +12,11 @@ def claims(cluster):
     return [item["metadata"]["name"] for item in kube.items("pvc", f"ottla.dev/cluster={cluster}")]
 
 
+def ca_secrets(cluster):
+    found = [kube.get("secret", f"{cluster}-{name}") for name in ("admin-ca", "clients-ca", "cluster-ca-cert")]
+    return [secret["data"] for secret in found if secret]
+
+
 def remove(cluster):
     kube.delete("kafkacluster", cluster)
     kube.until("pods gone", lambda: not kube.items("pods", f"ottla.dev/cluster={cluster}"))
@@ -43,6 +48,7 @@ def test_retained_claims_are_taken_up_by_the_same_node():
     kube.until("the claim is mended", lambda: is_left_alone(claim), 30)
     before = kube.get("kafkacluster", "kept")["status"]
     topic_id = kube.get("kafkatopic", "ledger")["status"]["topicId"]
+    cas = ca_secrets("kept")
 
     remove("kept")
     assert len(claims("kept")) == 1
@@ -51,11 +57,12 @@ def test_retained_claims_are_taken_up_by_the_same_node():
     kube.until_served("kept")
     after = kube.get("kafkacluster", "kept")["status"]
     assert (before["clusterId"], before["nodeIds"]) == (after["clusterId"], after["nodeIds"])
+    assert len(cas) == 3 and ca_secrets("kept") == cas
     kube.until_ready("kafkatopic", "ledger")
     assert kube.get("kafkatopic", "ledger")["status"]["topicId"] == topic_id
     assert kube.inside(kube.bootstrap("kept"), "-C", "-t", "ledger", "-e", "-q") == "entry\n"
     remove("kept")
-    kube.kubectl("delete", "pvc", "-l", "ottla.dev/cluster=kept")
+    kube.kubectl("delete", "pvc,secret", "-l", "ottla.dev/cluster=kept")
     kube.delete("kafkatopic", "ledger")
 
 
@@ -65,3 +72,4 @@ def test_claims_go_with_the_cluster_if_its_policy_says_so():
     assert len(claims("gone")) == 1
     remove("gone")
     kube.until("claims gone", lambda: not claims("gone"))
+    kube.until("CA Secrets gone", lambda: not ca_secrets("gone"))

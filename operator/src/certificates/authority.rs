@@ -115,8 +115,11 @@ impl fmt::Display for Why {
 pub fn step(authority: Option<&Authority>, wish: &Wish, now: Timestamp) -> Step {
     let Some(authority) = authority else { return Step::Make(Why::Lost) };
     let has_expired = |pem: &str| each(pem).any(|(_, facts)| now >= facts.not_after);
+    let is_expired = now >= authority.current.facts.not_after;
     match authority.next_signs_at(wish) {
-        _ if now >= authority.current.facts.not_after => Step::Make(Why::Expired),
+        // A generated CA never takes the place of the one that the spec names.
+        _ if is_expired && wish.spec.secret_name.is_some() && wish.given.is_none() => Step::Keep,
+        _ if is_expired => Step::Make(Why::Expired),
         _ if wish.replaces(authority) => Step::AddNext,
         // One that has come by age has been in the nodes' Secrets for months.
         Some(due) if now >= due && (wish.nodes_follow || authority.asked_at.is_none()) => Step::Promote,

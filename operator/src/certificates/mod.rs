@@ -35,6 +35,9 @@ pub enum IssueError {
     /// The file for Java.
     #[error("a PKCS12 file cannot be made: {0}")]
     Store(#[from] p12_keystore::error::Error),
+    /// The user-provided CA cannot sign, and there is no usable copy of it: field, Secret and problem.
+    #[error("{0}")]
+    UnusableAuthority(String),
 }
 
 /// What a certificate says.
@@ -150,7 +153,7 @@ pub fn bytes(text: &str) -> ByteString {
 }
 
 /// The authority that signs the certificates of a cluster's users. There is none before the cluster's first
-/// pass.
+/// pass, or while it has expired.
 ///
 /// # Errors
 /// The API server does not answer, or refuses.
@@ -162,7 +165,7 @@ pub async fn of_clients(
     let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
     let secret = api.get_opt(&names::clients_authority_secret(cluster)).await?;
     let secret = secret.filter(|secret| secret.labels().get(names::CLUSTER).is_some_and(|it| it == cluster));
-    Ok(secret.as_ref().and_then(Authority::read))
+    Ok(secret.as_ref().and_then(Authority::read).filter(|it| Timestamp::now() < it.current.facts.not_after))
 }
 
 #[cfg(test)]

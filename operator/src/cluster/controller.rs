@@ -152,6 +152,7 @@ async fn pass(
 ) -> Result<Duration, Interruption> {
     *observed = observe::observe(cluster, context).await?;
     act::keep_serving(cluster, observed, context).await?;
+    act::resume::carry_out(cluster, observed, context).await?;
     let volumes = volumes::look_after(cluster, observed, context).await;
     if context.requires_authentication {
         spec::security::require_authentication(&cluster.spec)?;
@@ -187,3 +188,7 @@ async fn check_configuration(
     }
     Ok(())
 }
+
+#[cfg(test)]
+#[path = "controller_tests.rs"]
+mod tests;

@@ -107,6 +107,11 @@ impl Metadata {
         clusters.insert(key.clone(), Followed { cluster, task });
     }
 
+    /// Whether the cluster is being followed, even if no controller has responded yet.
+    pub fn is_followed(&self, key: &ClusterKey) -> bool {
+        lock(&self.clusters).contains_key(key)
+    }
+
     /// The cluster is gone.
     pub fn forget(&self, key: &ClusterKey) {
         if lock(&self.clusters).remove(key).is_some() {

@@ -18,13 +18,14 @@ use kube::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use std::{fmt::Debug, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};
 use tokio::time::sleep;
 
 /// What fails for so long is told to users.
 pub const TOLD_AFTER: Duration = Duration::from_secs(2);
 /// Objects that are written at the same time.
 const AT_ONCE: usize = 8;
+const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 
 /// The one way to change the Kubernetes cluster.
 #[derive(Clone)]
@@ -49,6 +50,28 @@ pub enum WriteError {
         /// Its name.
         name: String,
     },
+    /// A Secret with the name of one of the cluster's CAs lacks the cluster's labels.
+    #[error(
+        "Secret {name} exists and does not belong to this cluster, so it is left unchanged. If it holds this cluster's CA, run: kubectl label secret {name} --overwrite {}={cluster} {MANAGED_BY}={FIELD_MANAGER}",
+        names::CLUSTER
+    )]
+    ForeignAuthority {
+        /// Name of the Secret.
+        name: String,
+        /// Name of the cluster.
+        cluster: String,
+    },
+    /// An object that was to be created exists by now.
+    #[error("{kind} {name} was created by somebody else during this reconciliation; it will be read again")]
+    Appeared {
+        /// Kind of the object.
+        kind: String,
+        /// Its name.
+        name: String,
+    },
+    /// The cluster cannot go on without a Secret that its spec names: field, Secret and problem.
+    #[error("{0}")]
+    SecretUnusable(String),
     /// The API server did not answer in time.
     #[error("{kind} {name}: the API server does not answer")]
     Deadline {
@@ -77,14 +100,16 @@ impl WriteError {
     /// again.
     pub fn refusal(&self) -> Option<String> {
         match self {
-            Self::NameTaken { .. } => Some(self.to_string()),
+            Self::NameTaken { .. } | Self::ForeignAuthority { .. } | Self::SecretUnusable(_) => {
+                Some(self.to_string())
+            }
             Self::Api { kind, name, source } => match source.as_ref() {
                 kube::Error::Api(status) if matches!(status.code, 400 | 403 | 422) => {
                     Some(format!("{kind} {name}: {}", status.message))
                 }
                 _ => None,
             },
-            Self::NotLeader | Self::Deadline { .. } | Self::Certificate(_) => None,
+            Self::NotLeader | Self::Deadline { .. } | Self::Appeared { .. } | Self::Certificate(_) => None,
         }
     }
 
@@ -210,6 +235,26 @@ impl Writer {
         Ok(became)
     }
 
+    /// Applies an object that must not replace an existing one, not even one of the same cluster.
+    ///
+    /// # Errors
+    /// It exists, or the API server rejects it.
+    pub async fn apply_new<K>(&self, namespace: &str, object: &K) -> Result<(), WriteError>
+    where
+        K: Resource<DynamicType = (), Scope = NamespaceResourceScope>
+            + Clone
+            + Debug
+            + Serialize
+            + DeserializeOwned,
+    {
+        let (api, name) = (Api::<K>::namespaced(self.client.clone(), namespace), object.name_any());
+        if api.get_metadata_opt(&name).await.map_err(|e| failed::<K>(&name, e))?.is_some() {
+            return Err(WriteError::Appeared { kind: K::kind(&()).into_owned(), name });
+        }
+        let parameters = PatchParams::apply(FIELD_MANAGER);
+        self.write::<K, _>(&name, api.patch(&name, &parameters, &Patch::Apply(object))).await.map(drop)
+    }
+
     /// Has the API server judge an object without writing it.
     ///
     /// # Errors
@@ -231,8 +276,7 @@ impl Writer {
         let Some(found) = api.get_metadata_opt(name).await.map_err(|e| failed::<K>(name, e))? else {
             return Ok(());
         };
-        let ours = |key: &str| found.labels().get(key) == object.labels().get(key);
-        if ours(names::CLUSTER) && ours("app.kubernetes.io/managed-by") {
+        if has_same_owner(found.labels(), object.labels()) {
             return Ok(());
         }
         Err(WriteError::NameTaken { kind: K::kind(&()).into_owned(), name: name.to_owned() })
@@ -389,6 +433,12 @@ impl Writer {
             }
         }
     }
+}
+
+/// Whether two sets of labels name the same cluster and manager. Readers must use the same test as the
+/// writer, which would otherwise overwrite an object that they took for missing.
+pub fn has_same_owner(found: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
+    [names::CLUSTER, MANAGED_BY].into_iter().all(|key| found.get(key) == wanted.get(key))
 }
 
 fn failed<K: Resource<DynamicType = ()>>(name: &str, source: kube::Error) -> WriteError {

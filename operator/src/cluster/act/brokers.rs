@@ -37,7 +37,8 @@ pub async fn ask(
 ) -> Answers {
     let key = cluster.key();
     let security = context.kafka.identities.security(&key);
-    context.metadata.follow(&key, &cluster.cluster_id.to_string(), controllers(cluster, observed), security);
+    let controllers = controllers(&cluster.namespace, observed);
+    context.metadata.follow(&key, &cluster.cluster_id.to_string(), controllers, security);
     let image = context.metadata.image(&key);
     let is_several = cluster.nodes.len() + leaving.len() > 1;
     let is_broker = |pod: &&Pod| pod.labels().contains_key(names::BROKER);
@@ -52,10 +53,10 @@ pub async fn ask(
 }
 
 /// Where the controllers that have pods answer, those on their way out too.
-fn controllers(cluster: &ValidatedCluster, observed: &Observed) -> Vec<String> {
+pub(super) fn controllers(namespace: &str, observed: &Observed) -> Vec<String> {
     let pods = observed.pods.iter().filter(|pod| pod.labels().contains_key(names::CONTROLLER));
     let nodes = pods.filter_map(|pod| Some(pod.metadata.name.as_deref()?.strip_suffix("-0")?.to_owned()));
-    nodes.map(|node| names::voter_address(&node, &cluster.namespace)).collect()
+    nodes.map(|node| names::voter_address(&node, namespace)).collect()
 }
 
 async fn answer<T>(

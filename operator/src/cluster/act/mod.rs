@@ -13,6 +13,7 @@ mod pod_creation;
 mod prune;
 mod reassignment;
 mod restart;
+pub mod resume;
 mod scale_down;
 pub mod security;
 mod voters;

@@ -199,12 +199,17 @@ async fn refusal(
     let failing_for = context.backoff.failing_for(&key(cluster));
     let Some(message) = error.told(failing_for) else { return Err(error.into()) };
     let reason = match error {
-        WriteError::NameTaken { .. } => "NameTaken",
+        WriteError::NameTaken { .. } | WriteError::ForeignAuthority { .. } => "NameTaken",
+        WriteError::SecretUnusable(_) => "SecretUnusable",
         _ => "ApplyRefused",
     };
     let outcome = Outcome::degraded(reason, message, serving(observed));
     write_and_close_budgets(cluster, observed, &outcome, context).await?;
-    Err(error.into())
+    match error {
+        // Secrets are not watched, so a backoff would delay the recovery.
+        WriteError::SecretUnusable(_) | WriteError::ForeignAuthority { .. } => Ok(Action::requeue(UNDER_WAY)),
+        error => Err(error.into()),
+    }
 }
 
 /// Whether every node that is there serves.

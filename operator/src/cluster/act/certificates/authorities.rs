@@ -68,12 +68,9 @@ impl Situation<'_> {
     ) -> Result<Authority, IssueError> {
         let (cluster, secret) = (&self.cluster.name, role.secret);
         let spec = role.spec.cloned().unwrap_or_default();
-        let given = spec.secret_name.as_ref().and_then(|name| {
-            let field = format!("spec.security.{}.secretName", role.field);
-            self.given_authority(name, role, other).map_err(|why| renewal.refuse(&field, name, &why)).ok()
-        });
-        let wish = Wish { spec, given, is_for_users: role.is_for_users, nodes_follow: self.nodes_follow };
         let before = self.find(secret).and_then(Authority::read);
+        let given = self.provided(role, before.as_ref(), other, renewal)?;
+        let wish = Wish { spec, given, is_for_users: role.is_for_users, nodes_follow: self.nodes_follow };
         let step = authority::step(before.as_ref(), &wish, self.now);
         if let Step::Make(why) = step
             && self.find(role.witness).is_some()
@@ -94,6 +91,31 @@ impl Situation<'_> {
             trusts_former: !authority.old.is_empty(),
         });
         Ok(authority)
+    }
+
+    /// The user-provided CA, if the spec names a usable one. Otherwise the stored CA stays in use. Without
+    /// one, or if nodes depend on one that has expired, no certificate can be issued.
+    fn provided(
+        &self,
+        role: &Role<'_>,
+        stored: Option<&Authority>,
+        other: Option<&Authority>,
+        renewal: &mut Renewal,
+    ) -> Result<Option<Authority>, IssueError> {
+        let Some(name) = role.spec.and_then(|it| it.secret_name.as_ref()) else { return Ok(None) };
+        let why = match self.given_authority(name, role, other) {
+            Ok(given) => return Ok(Some(given)),
+            Err(why) => why,
+        };
+        let field = format!("spec.security.{}.secretName", role.field);
+        if stored.is_some_and(|it| role.is_for_users || self.now < it.current.facts.not_after) {
+            renewal.refuse(&field, name, &why);
+            return Ok(None);
+        }
+        Err(IssueError::UnusableAuthority(format!(
+            "{field}: Secret {name} {why}, and Secret {} has no valid CA to use instead. Put a valid CA into Secret {name}",
+            role.secret
+        )))
     }
 
     fn given_authority(

@@ -9,14 +9,16 @@ mod authorities;
 mod node_file;
 mod renewal;
 mod reports;
+pub mod retention;
+pub mod stored;
 
 use crate::{
-    certificates::text,
+    certificates::{IssueError, authority::AT_TIMES, text},
     cluster::{build::address::Addresses, observe::Observed, plan::closing::Reports, spec::ValidatedCluster},
     context::Context,
     crd::cluster::{AuthorityStatus, SecurityStatus, Stage},
     ids, names,
-    write::WriteError,
+    write::{self, WriteError},
 };
 use futures::future::try_join_all;
 use jiff::Timestamp;
@@ -66,7 +68,9 @@ pub async fn carry_out(
 ) -> Result<Certificates, WriteError> {
     let (client, named) = (context.writer.client(), named(cluster));
     let is_polled = !named.is_empty();
-    let (present, given) = futures::try_join!(present(client, cluster), read(client, cluster, named))?;
+    let (present, given) =
+        futures::try_join!(present(client, cluster), read(client, &cluster.namespace, named))?;
+    retention::update(&cluster.key(), retention::owner(cluster, observed), &present, &context.writer).await?;
     let (present, given, now) = (&*present, &*given, Timestamp::now());
     let situation = Situation { cluster, addresses, observed, present, given, nodes_follow: false, now };
     let mut renewal = write(&situation, context).await?;
@@ -98,13 +102,47 @@ async fn write(situation: &Situation<'_>, context: &Context) -> Result<Renewal, 
         key: &mut || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256),
         password: &mut || ids::random().to_string(),
     });
-    let renewal = renewal.map_err(|error| WriteError::Certificate(error.to_string()))?;
+    let renewal = renewal.map_err(|error| match error {
+        IssueError::UnusableAuthority(why) => WriteError::SecretUnusable(why),
+        error => WriteError::Certificate(error.to_string()),
+    })?;
     let Situation { cluster, present, .. } = situation;
+    let is_authority = |secret: &Secret| is_authority(&cluster.name, secret);
+    let (authorities, others): (Vec<_>, Vec<_>) = renewal.secrets.iter().cloned().partition(is_authority);
+    for secret in &authorities {
+        write_authority(secret, situation, context).await?;
+    }
     let is_first = |secret: &Secret| renewal::common_secrets(&cluster.name).contains(&secret.name_any());
-    let (first, others): (Vec<_>, Vec<_>) = renewal.secrets.iter().cloned().partition(is_first);
+    let (first, others): (Vec<_>, Vec<_>) = others.into_iter().partition(is_first);
     context.writer.apply(&cluster.namespace, &first, present).await?;
     context.writer.apply(&cluster.namespace, &others, present).await?;
     Ok(renewal)
+}
+
+fn is_authority(cluster: &str, secret: &Secret) -> bool {
+    [names::authority_secret(cluster), names::clients_authority_secret(cluster)].contains(&secret.name_any())
+}
+
+/// Writes a CA Secret, but never over one that this pass has not read.
+async fn write_authority(
+    secret: &Secret,
+    situation: &Situation<'_>,
+    context: &Context,
+) -> Result<(), WriteError> {
+    let (namespace, name) = (&situation.cluster.namespace, secret.name_any());
+    if situation.find(&name).is_none() {
+        return context.writer.apply_new(namespace, secret).await;
+    }
+    let written = context.writer.apply(namespace, std::slice::from_ref(secret), situation.present).await?;
+    // Server-side apply keeps keys of other field managers. In a restored Secret that would keep a previous
+    // CA trusted, or repeat a rotation step forever.
+    let is_stale =
+        |key: &&str| text(secret, key).is_none() && written.iter().any(|it| text(it, key).is_some());
+    let stale: BTreeMap<_, _> = AT_TIMES.into_iter().filter(is_stale).map(|key| (key, json!(null))).collect();
+    if !stale.is_empty() {
+        context.writer.amend::<Secret>(namespace, &name, &json!({"data": stale})).await?;
+    }
+    Ok(())
 }
 
 /// Whether anything depends on when nodes have their Secrets.
@@ -143,23 +181,25 @@ async fn hurry(
     try_join_all(due.map(amend)).await.map(drop)
 }
 
-/// Those that are the cluster's; one of somebody else's with such a name is refused when it would be written.
+/// The cluster's Secrets. A foreign one with a CA's name ends the pass, so that nothing is signed by a CA that
+/// cannot be stored. Any other foreign one is refused when it would be written.
 async fn present(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Secret>, WriteError> {
     let names = cluster.nodes.iter().map(|node| names::node_secret(&node.name));
     let names = names.chain(renewal::common_secrets(&cluster.name)).collect();
-    let found = read(client, cluster, names).await?.into_iter();
+    let found = read(client, &cluster.namespace, names).await?.into_iter();
     let wanted = names::labels(&cluster.name);
-    let is_ours = |secret: &Secret| wanted.iter().all(|(key, value)| secret.labels().get(key) == Some(value));
-    Ok(found.filter(is_ours).collect())
+    let (ours, foreign): (Vec<_>, Vec<_>) = found.partition(|it| write::has_same_owner(it.labels(), &wanted));
+    match foreign.iter().find(|secret| is_authority(&cluster.name, secret)) {
+        Some(secret) => {
+            Err(WriteError::ForeignAuthority { name: secret.name_any(), cluster: cluster.name.clone() })
+        }
+        None => Ok(ours),
+    }
 }
 
 /// Those of these Secrets that are there.
-async fn read(
-    client: &Client,
-    cluster: &ValidatedCluster,
-    names: BTreeSet<String>,
-) -> Result<Vec<Secret>, WriteError> {
-    let api = &Api::<Secret>::namespaced(client.clone(), &cluster.namespace);
+async fn read(client: &Client, namespace: &str, names: BTreeSet<String>) -> Result<Vec<Secret>, WriteError> {
+    let api = &Api::<Secret>::namespaced(client.clone(), namespace);
     let one =
         |name: String| async move { api.get_opt(&name).await.map_err(|error| unreadable(&name, error)) };
     Ok(try_join_all(names.into_iter().map(one)).await?.into_iter().flatten().collect())

@@ -1,5 +1,6 @@
 //! What is due of a cluster's certificates, made with keys that are given.
 
+use super::retention;
 use crate::{
     certificates::{
         Authority, DAY, Due, IssueError, Signed, Wanted, authority::AT_TIMES, bytes, given::Unusable, text,
@@ -199,8 +200,14 @@ impl Situation<'_> {
         let there = self.find(name).and_then(|secret| secret.data.as_ref());
         let is_same = |key: &str| there.is_some_and(|there| there.get(key) == data.get(key));
         let has_all = data.keys().map(String::as_str).chain(AT_TIMES).all(is_same);
+        let mut metadata = build::metadata(self.cluster, name.to_owned(), labels);
+        if retention::is_retained(&self.cluster.name, name) {
+            metadata.owner_references =
+                retention::owner(self.cluster, self.observed).map(|it| vec![it.clone()]);
+            metadata.annotations = Some(build::claim::marks());
+        }
         (!has_all).then(|| Secret {
-            metadata: build::metadata(self.cluster, name.to_owned(), labels),
+            metadata,
             type_: Some(type_.to_owned()),
             data: Some(data),
             ..Secret::default()

@@ -1,4 +1,5 @@
 mod changes;
+mod restore;
 
 use super::*;
 use crate::{
@@ -48,6 +49,10 @@ impl World {
 
     /// What a pass writes is there afterwards.
     fn pass(&mut self) -> Renewal {
+        self.try_pass().unwrap()
+    }
+
+    fn try_pass(&mut self) -> Result<Renewal, IssueError> {
         let keys = &mut self.keys;
         let mut key = || {
             *keys += 1;
@@ -64,12 +69,12 @@ impl World {
             nodes_follow: self.nodes_follow,
             now: self.now,
         };
-        let renewal = situation.renew(&mut fresh).unwrap();
+        let renewal = situation.renew(&mut fresh)?;
         for secret in &renewal.secrets {
             self.secrets.retain(|s| s.name_any() != secret.name_any());
             self.secrets.push(secret.clone());
         }
-        renewal
+        Ok(renewal)
     }
 
     fn after(&mut self, seconds: i64) -> Vec<String> {
@@ -137,7 +142,9 @@ fn a_new_cluster_gets_an_authority_and_a_certificate_for_each_node_and_for_the_o
     assert_eq!(names, [CA, CLIENTS_CA, TRUST, NODE, "demo-main-1-admin", OPERATORS]);
     assert_eq!(world.keys, 5);
     for secret in &world.secrets {
-        assert_eq!(secret.owner_references()[0].uid, "uid-demo");
+        let owners: Vec<_> = secret.owner_references().iter().map(|it| it.uid.as_str()).collect();
+        let is_retained = [CA, CLIENTS_CA, TRUST].contains(&&*secret.name_any());
+        assert_eq!(owners, if is_retained { vec![] } else { vec!["uid-demo"] }, "the PVCs are retained");
         let keys: Vec<_> = secret.data.as_ref().unwrap().keys().map(String::as_str).collect();
         let has_ca_key = keys.contains(&"ca.key");
         assert_eq!(

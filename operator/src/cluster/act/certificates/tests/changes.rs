@@ -122,3 +122,43 @@ fn a_wrong_certificate_never_replaces_a_good_one() {
         assert!(renewal.secrets.is_empty() && renewal.unusable.first().unwrap().contains(why), "{why}");
     }
 }
+
+#[test]
+fn a_missing_user_provided_ca_is_not_replaced_by_a_generated_one() {
+    for (field, secret) in [("clusterCa", CA), ("clientsCa", CLIENTS_CA)] {
+        let mut world = World::new();
+        world.cluster = cluster_with(2, |spec| spec["security"] = json!({field: {"secretName": "mine"}}));
+        world.forget(secret);
+        let error = world.try_pass().map(|it| written(&it)).unwrap_err().to_string();
+        let expected = format!("spec.security.{field}.secretName: Secret mine does not exist");
+        assert!(error.starts_with(&expected), "{error}");
+        world.given = vec![mine(AUTHORITY, "ca", 2040)];
+        world.pass();
+        assert_eq!(world.text(secret, "origin"), "given");
+    }
+}
+
+#[test]
+fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
+    for (field, secret) in [("clusterCa", CA), ("clientsCa", CLIENTS_CA)] {
+        let mut world = World::new();
+        world.secrets.clear();
+        world.given = vec![mine(AUTHORITY, "ca", 2028)];
+        world.ask(json!({field: {"secretName": "mine"}}));
+        let before = world.text(secret, "ca.crt");
+        world.now = "2028-01-02T00:00:00Z".parse().unwrap();
+        let result = world.try_pass();
+        assert_eq!(world.text(secret, "ca.crt"), before, "{field}");
+        if secret == CA {
+            assert!(matches!(result, Err(IssueError::UnusableAuthority(_))));
+        } else {
+            let renewal = result.unwrap();
+            assert!(renewal.unusable.first().unwrap().contains("and not now"));
+            assert!(written(&renewal).contains(&NODE.to_owned()), "node certificates are still renewed");
+        }
+        world.given = vec![mine(AUTHORITY, "ca", 2040)];
+        world.pass();
+        assert_ne!(world.text(secret, "ca.crt"), before, "{field}");
+        assert_eq!(world.text(secret, "origin"), "given");
+    }
+}

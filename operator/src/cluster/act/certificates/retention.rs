@@ -1,0 +1,68 @@
+//! CA Secrets live as long as the data: the `KafkaCluster` owns them only if it owns every PVC
+//! (docs/decisions/0029).
+
+use crate::{
+    cluster::{build::claim, observe::Observed, spec::ValidatedCluster},
+    crd::DeletionPolicy,
+    names,
+    triggers::ClusterKey,
+    write::{WriteError, Writer},
+};
+use k8s_openapi::{api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::OwnerReference};
+use kube::ResourceExt;
+use serde_json::{Value, json};
+
+/// Whether the Secret holds one of the cluster's CAs, or the truststore whose password clients have.
+pub fn is_retained(cluster: &str, secret: &str) -> bool {
+    [names::authority_secret, names::clients_authority_secret, names::trust_secret]
+        .iter()
+        .any(|name| name(cluster) == secret)
+}
+
+/// Whether a PVC would outlive the `KafkaCluster` with this `uid`. PVCs of removed nodes count too.
+pub fn has_retained_claim(observed: &Observed, uid: &str) -> bool {
+    observed.claims.iter().any(|claim| claim.owner_references().iter().all(|owner| owner.uid != uid))
+}
+
+/// The owner that the CA Secrets should have.
+pub fn owner<'a>(cluster: &'a ValidatedCluster, observed: &Observed) -> Option<&'a OwnerReference> {
+    let deletes_all = cluster.nodes.iter().all(|node| node.deletion_policy == DeletionPolicy::Delete);
+    (deletes_all && !has_retained_claim(observed, &cluster.owner.uid)).then_some(&cluster.owner)
+}
+
+/// Sets or removes the owner reference of the CA Secrets among `present`. Their data is not sent.
+///
+/// # Errors
+/// The first write that fails.
+pub async fn update(
+    cluster: &ClusterKey,
+    owner: Option<&OwnerReference>,
+    present: &[Secret],
+    writer: &Writer,
+) -> Result<(), WriteError> {
+    for secret in present.iter().filter(|it| is_retained(&cluster.name, &it.name_any())) {
+        if let Some(patch) = patch(secret, &cluster.name, owner) {
+            writer.amend_if_there::<Secret>(&cluster.namespace, &secret.name_any(), &patch).await?;
+        }
+    }
+    Ok(())
+}
+
+/// A merge patch, because server-side apply cannot remove a reference that a restore tool has written. Owners
+/// other than the cluster stay. The annotations keep GitOps tools from pruning a Secret without an owner.
+fn patch(secret: &Secret, cluster: &str, owner: Option<&OwnerReference>) -> Option<Value> {
+    let (ours, others): (Vec<_>, Vec<_>) =
+        secret.owner_references().iter().partition(|it| it.kind == "KafkaCluster" && it.name == cluster);
+    let mut missing = claim::marks();
+    missing.retain(|key, _| !secret.annotations().contains_key(key));
+    if missing.is_empty() && ours.iter().map(|it| &it.uid).eq(owner.map(|it| &it.uid)) {
+        return None;
+    }
+    let owners: Vec<_> = others.into_iter().chain(owner).collect();
+    Some(json!({"metadata": {
+        "uid": secret.uid(),
+        "resourceVersion": secret.resource_version(),
+        "ownerReferences": (!owners.is_empty()).then_some(owners),
+        "annotations": missing,
+    }}))
+}

@@ -1,0 +1,130 @@
+//! Secrets that outlive the cluster or the operator, or come from a backup.
+
+use super::*;
+use crate::{
+    fixtures::{self, SecretStore},
+    triggers::ClusterKey,
+};
+
+/// The Secrets that the first pass over `cluster` writes.
+async fn created(cluster: &ValidatedCluster) -> SecretStore {
+    let store = SecretStore::default();
+    pass(&store, cluster, &Observed::default()).await.unwrap();
+    store
+}
+
+/// The bodies of the writes.
+async fn pass(
+    store: &SecretStore,
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+) -> Result<Vec<Value>, WriteError> {
+    carry_out(cluster, observed, &Addresses::default(), None, &store.context(Vec::new())).await?;
+    Ok(store.take_writes())
+}
+
+fn with_policy(policy: &str) -> ValidatedCluster {
+    cluster_with(1, |spec| spec["nodePools"][0]["storage"]["deletionPolicy"] = json!(policy))
+}
+
+fn owners(store: &SecretStore) -> [usize; 3] {
+    [CA, CLIENTS_CA, TRUST].map(|name| store.get(name).owner_references().len())
+}
+
+#[tokio::test]
+async fn ca_secrets_have_an_owner_only_if_every_pvc_has() {
+    let (delete, retain, none) = (with_policy("Delete"), with_policy("Retain"), Observed::default());
+    let store = created(&delete).await;
+    assert_eq!(owners(&store), [1; 3]);
+    let writes = pass(&store, &retain, &none).await.unwrap();
+    assert_eq!((owners(&store), writes.len()), ([0; 3], 3));
+    assert!(writes.iter().all(|it| it.get("data").is_none()), "no key or certificate changes");
+    assert!(pass(&store, &retain, &none).await.unwrap().is_empty());
+
+    let leftover = Observed { claims: fixtures::claims(&cluster(|_| {})), ..Observed::default() };
+    assert!(pass(&store, &delete, &leftover).await.unwrap().is_empty(), "a retained PVC is left");
+    pass(&store, &delete, &none).await.unwrap();
+    assert_eq!(owners(&store), [1; 3]);
+}
+
+#[tokio::test]
+async fn a_recreated_cluster_adopts_its_cas_and_other_owners_stay() {
+    let mut cluster = with_policy("Retain");
+    let store = created(&cluster).await;
+    let owner = |kind: &str| json!({"apiVersion": "v1", "kind": kind, "name": "demo", "uid": kind});
+    let owners = [owner("KafkaCluster"), owner("SealedSecret")];
+    store.patch(CA, &json!({"metadata": {"ownerReferences": owners, "annotations": null}}));
+    let before = [CA, CLIENTS_CA, TRUST].map(|name| store.get(name).data);
+    [NODE, OPERATORS].into_iter().for_each(|name| store.remove(name));
+    cluster.owner.uid = "second".to_owned();
+    pass(&store, &cluster, &Observed::default()).await.unwrap();
+    assert_eq!([CA, CLIENTS_CA, TRUST].map(|name| store.get(name).data), before);
+    let ca = store.get(CA);
+    assert_eq!(json!(ca.owner_references()), json!([owner("SealedSecret")]));
+    assert_eq!(ca.annotations()["helm.sh/resource-policy"], "keep");
+}
+
+#[tokio::test]
+async fn a_ca_secret_with_a_changed_label_is_never_overwritten() {
+    let cluster = with_policy("Retain");
+    for (name, label) in [CA, CLIENTS_CA]
+        .into_iter()
+        .flat_map(|it| names::labels("demo").into_keys().map(move |key| (it, key)))
+    {
+        let store = created(&cluster).await;
+        store.patch(name, &json!({"metadata": {"labels": {&label: "restored"}}}));
+        let result = pass(&store, &cluster, &Observed::default()).await;
+        if [names::CLUSTER, "app.kubernetes.io/managed-by"].contains(&label.as_str()) {
+            assert!(result.unwrap_err().refusal().unwrap().contains(&format!("kubectl label secret {name}")));
+            assert!(store.take_writes().is_empty(), "{name}: {label}");
+        } else {
+            assert!(result.unwrap().is_empty(), "{name}: {label}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_ca_secret_that_is_restored_during_a_pass_is_not_overwritten() {
+    let (cluster, addresses, observed) = (with_policy("Retain"), Addresses::default(), Observed::default());
+    let store = created(&cluster).await;
+    let situation = Situation {
+        cluster: &cluster,
+        addresses: &addresses,
+        observed: &observed,
+        present: &[],
+        given: &[],
+        nodes_follow: false,
+        now: Timestamp::now(),
+    };
+    let result = write(&situation, &store.context(Vec::new())).await;
+    assert!(matches!(result, Err(WriteError::Appeared { .. })));
+    assert!(store.take_writes().is_empty());
+}
+
+#[tokio::test]
+async fn an_expired_previous_ca_is_removed_from_a_restored_secret() {
+    let cluster = with_policy("Retain");
+    let store = created(&cluster).await;
+    let mut expired = rcgen::CertificateParams::default();
+    expired.not_after = rcgen::date_time_ymd(2020, 1, 1);
+    let expired = expired.self_signed(&KeyPair::generate().unwrap()).unwrap().pem();
+    store.patch(CA, &json!({"data": {"old.crt": bytes(&expired)}}));
+    pass(&store, &cluster, &Observed::default()).await.unwrap();
+    assert_eq!(text(&store.get(CA), "old.crt"), None);
+}
+
+#[tokio::test]
+async fn the_operator_has_a_valid_certificate_even_if_its_secret_is_lost_or_expired() {
+    let store = created(&with_policy("Retain")).await;
+    let key = ClusterKey::of(&cluster(|_| {}));
+    let mut secrets = stored::read(store.context(Vec::new()).writer.client(), &key).await.unwrap();
+    let now = Timestamp::now();
+    assert!(stored::identity(&secrets, "demo", now) == identity(&store.get(OPERATORS)));
+    let check = |secrets: &[Secret], at: Timestamp| {
+        let time = UnixTime::since_unix_epoch(at.as_duration().unsigned_abs());
+        stored::identity(secrets, "demo", at).unwrap().check(Purpose::Client, time).unwrap();
+    };
+    check(&secrets, later(now, 100 * DAY));
+    secrets.retain(|it| it.name_any() != OPERATORS);
+    check(&secrets, now);
+}

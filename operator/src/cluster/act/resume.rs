@@ -1,0 +1,102 @@
+//! Rebuilds what a restarted operator needs to reach an existing cluster: its client certificate and the
+//! metadata observer. Nothing here reads the spec, so topics, users and the configuration check work even if
+//! the spec is invalid or not yet checked.
+
+use super::{
+    brokers,
+    certificates::{retention, stored},
+    security::NOT_IN_FORCE,
+};
+use crate::{
+    cluster::{observe::Observed, spec::protections},
+    context::Context,
+    crd::{
+        KafkaCluster,
+        cluster::Stage,
+        conditions::{self, ConditionType},
+    },
+    triggers::ClusterKey,
+    write::WriteError,
+};
+use jiff::Timestamp;
+
+/// Loads whatever is not in memory yet. Makes no request once the certificate is loaded.
+///
+/// # Errors
+/// The cluster's Secrets cannot be read.
+pub async fn carry_out(
+    cluster: &KafkaCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Result<(), WriteError> {
+    let key = ClusterKey::of(cluster);
+    if context.kafka.identities.of(&key).is_none() && !observed.claims.is_empty() {
+        let secrets = stored::read(context.writer.client(), &key).await?;
+        if let Some(identity) = stored::identity(&secrets, &key.name, Timestamp::now())
+            && let Err(error) = context.kafka.identities.know(&key, &identity, requires_tls(cluster))
+        {
+            tracing::warn!(cluster = key.name, %error, "the operator's certificate cannot be used");
+        }
+        // An earlier release may have left owner references, and an invalid spec must not keep them there.
+        if retention::has_retained_claim(observed, cluster.metadata.uid.as_deref().unwrap_or_default())
+            && let Err(error) = retention::update(&key, None, &secrets, &context.writer).await
+        {
+            tracing::warn!(cluster = key.name, %error, "cannot remove the owner reference of a CA Secret");
+        }
+    }
+    follow_metadata(cluster, observed, context);
+    Ok(())
+}
+
+/// Whether the last complete pass found that all nodes refuse plaintext on their internal listeners.
+fn requires_tls(cluster: &KafkaCluster) -> bool {
+    let conditions = cluster.status.as_ref().map(|it| it.conditions.as_slice()).unwrap_or_default();
+    protections::before(cluster).get(protections::NODES) == Some(&Stage::Enforced)
+        && !conditions::lacks(ConditionType::ConfigurationApplied, NOT_IN_FORCE, conditions)
+}
+
+/// Never replaces a running observer: that one has the validated cluster id, and the status may be stale.
+fn follow_metadata(cluster: &KafkaCluster, observed: &Observed, context: &Context) {
+    let key = ClusterKey::of(cluster);
+    let id = cluster.status.as_ref().and_then(|status| status.cluster_id.as_deref());
+    if let Some(id) = id.filter(|_| !context.metadata.is_followed(&key)) {
+        let controllers = brokers::controllers(&key.namespace, observed);
+        context.metadata.follow(&key, id, controllers, context.kafka.identities.security(&key));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{fixtures, lease::Leadership, write::tests::writer};
+    use serde_json::{Value, json};
+
+    fn with_status(status: Value) -> KafkaCluster {
+        KafkaCluster { status: serde_json::from_value(status).unwrap(), ..fixtures::cluster(|_| {}) }
+    }
+
+    #[tokio::test]
+    async fn the_metadata_is_followed_without_a_validated_spec() {
+        let (writer, _) = writer(Leadership::always(), |_, _| (500, Value::Null));
+        let context = fixtures::context(writer.client().clone());
+        let cluster = with_status(json!({"clusterId": "id"}));
+        let observed = Observed { claims: Vec::new(), ..fixtures::volumes_there(&cluster) };
+        // Nothing yields from here on, so the observer's task never connects.
+        carry_out(&cluster, &observed, &context).await.unwrap();
+        assert!(context.metadata.is_followed(&ClusterKey::of(&cluster)));
+        context.metadata.forget(&ClusterKey::of(&cluster));
+    }
+
+    #[test]
+    fn a_restart_does_not_allow_plaintext_to_a_secured_cluster() {
+        let status = |stage: &str| json!({"security": {"protections": {"nodes": stage}}});
+        assert!(requires_tls(&with_status(status("Enforced"))));
+        assert!(!requires_tls(&with_status(status("Absent"))));
+        let mut refused = status("Enforced");
+        refused["conditions"] = json!([{
+            "type": "ConfigurationApplied", "status": "False", "reason": NOT_IN_FORCE, "message": "",
+            "lastTransitionTime": "2026-03-01T12:00:00Z",
+        }]);
+        assert!(!requires_tls(&with_status(refused)));
+    }
+}

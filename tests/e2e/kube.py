@@ -198,7 +198,7 @@ CLEARED: set[str] = set()  # UIDs of the resources that `clear` has found
 
 
 def clear(*kept: str) -> None:
-    """Nothing of what was applied stays but the clusters `kept`, and no volume of others."""
+    """Nothing of what was applied stays but the clusters `kept`, and no volume or CA of others."""
     if items("pods", "ottla-test=load"):
         kubectl("delete", "pods", "-l", "ottla-test=load", "--wait=true", AT_ONCE)
     CLEARED.update(it["metadata"]["uid"] for kind in ("kafkaclusters", "kafkatopics", "kafkausers") for it in items(kind))
@@ -211,6 +211,8 @@ def clear(*kept: str) -> None:
     until("pods of cleared clusters gone", lambda: killed(others), 150)
     if items("pvc", others):
         kubectl("delete", "pvc", "-l", others, "--wait=true", "--timeout=90s")
+    if items("secrets", others):
+        kubectl("delete", "secrets", "-l", others, "--ignore-not-found")
 
 
 def killed(labels: str) -> bool:

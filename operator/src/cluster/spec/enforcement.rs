@@ -155,8 +155,8 @@ fn of_listener(listener: &Listener, key: &str, value: Option<&str>) -> Option<St
     }
 }
 
-/// Whether a list names only `mechanism`. The two SCRAM mechanisms count as one: both check the users that the
-/// cluster manages.
+/// Whether a list names only `mechanism`. The two SCRAM mechanisms count as one: both check the users that
+/// the cluster manages.
 fn is_equivalent(list: Option<&str>, mechanism: &str) -> bool {
     let is_scram = |name: &str| name.starts_with("SCRAM-SHA-");
     let is_same = |name: &str| name == mechanism || (is_scram(name) && is_scram(mechanism));

@@ -181,8 +181,8 @@ async fn hurry(
     try_join_all(due.map(amend)).await.map(drop)
 }
 
-/// The cluster's Secrets. A foreign one with a CA's name ends the pass, so that nothing is signed by a CA that
-/// cannot be stored. Any other foreign one is refused when it would be written.
+/// The cluster's Secrets. A foreign one with a CA's name ends the pass, so that nothing is signed by a CA
+/// that cannot be stored. Any other foreign one is refused when it would be written.
 async fn present(client: &Client, cluster: &ValidatedCluster) -> Result<Vec<Secret>, WriteError> {
     let names = cluster.nodes.iter().map(|node| names::node_secret(&node.name));
     let names = names.chain(renewal::common_secrets(&cluster.name)).collect();

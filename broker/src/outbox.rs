@@ -66,6 +66,11 @@ pub(crate) trait Errand: Sized + Send + Sync + 'static {
         true
     }
 
+    /// Whether the same request may be sent again when the first may still arrive.
+    fn is_idempotent(&self) -> bool {
+        true
+    }
+
     /// One for each errand.
     fn answers(errands: &[Self], response: &<Self::Request as Request>::Response) -> Vec<Self::Answer>;
 }
@@ -150,7 +155,9 @@ async fn send<E: Errand>(peer: &mut impl Peer, errands: &[E]) -> Result<Vec<E::A
     let began = Instant::now();
     match peer.call(|_| E::request(errands)).await {
         Ok(response) => return Ok(E::answers(errands, &response)),
-        Err(error) if began.elapsed() > AT_ONCE => return Err(error),
+        Err(error) if began.elapsed() > AT_ONCE || !errands.iter().all(E::is_idempotent) => {
+            return Err(error);
+        }
         Err(_) => {}
     }
     peer.call(|_| E::request(errands)).await.map(|response| E::answers(errands, &response))

@@ -8,12 +8,12 @@ use crate::common::{
 use crate::keys::topic::alter;
 use crate::metrics::scrape;
 use ottla_broker::partition::Marker;
-use ottla_broker::transaction_links::Fenced;
+use ottla_broker::transaction_links::{Fenced, MarkerToken};
 use ottla_wire::batch::{BatchBuilder, Record};
 use ottla_wire::messages::describe_producers_request::TopicRequest;
 use ottla_wire::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use ottla_wire::messages::{DescribeProducersRequest, FetchRequest, ProduceRequest, WriteTxnMarkersRequest};
-use ottla_wire::{ErrorCode, Str};
+use ottla_wire::{ErrorCode, Str, Uuid};
 
 const VERIFIES: &str = "transaction.partition.verification.enable";
 const LAG: &str = "kafka_cluster_partition_laststableoffsetlag{topic=\"t\",partition=\"0\"}";
@@ -151,6 +151,65 @@ async fn a_broker_sends_markers_to_itself() {
     assert_eq!(markers.write(marker, partitions.clone()).await, Ok(()));
     assert_eq!((client.list_offset("t", 1, -1).await, described(&mut client).await), (1, (5, -1)));
     assert_eq!(markers.write(Marker { coordinator_epoch: 4, ..marker }, partitions).await, Err(Fenced));
+    node.stop().await;
+}
+
+fn first_token(node: &TestNode, topic: &str) -> MarkerToken {
+    let topic_id = node.node.broker().partitions.find(topic, 0).unwrap().topic_id();
+    MarkerToken { sender: 1, generation: 0, topic_id, leader_epoch: 0 }
+}
+
+/// An abort of producer 7 in partition 0, as a coordinator sends it in transaction version 1.
+async fn abort_with(client: &mut Client, topic: &str, tokens: &[MarkerToken]) -> ErrorCode {
+    let topics = vec![WritableTxnMarkerTopic {
+        name: topic.into(),
+        partition_indexes: vec![0],
+        unknown_tagged_fields: vec![MarkerToken::encode(tokens.iter().copied())],
+    }];
+    let marker = WritableTxnMarker { producer_id: 7, topics, coordinator_epoch: 5, ..Default::default() };
+    let request = WriteTxnMarkersRequest { markers: vec![marker], ..Default::default() };
+    let response = client.call(&request, 1).await;
+    ErrorCode::try_from(response.markers[0].topics[0].partitions[0].error_code).unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_marker_that_arrives_after_its_retry_does_not_end_the_next_transaction() {
+    let node = TestNode::start_with(&[(VERIFIES, "false")]).await;
+    let mut client = node.client().await;
+    client.create_topic("t", 1, &[]).await;
+    let original = first_token(&node, "t");
+    let retry = MarkerToken { generation: 1, ..original };
+    assert_eq!(abort_with(&mut client, "t", &[retry]).await, ErrorCode::None);
+    assert_eq!(produce(&mut client, &in_transaction(0, 7, "next"), 11).await, [ErrorCode::None]);
+    let for_deleted_topic = MarkerToken { topic_id: Uuid::from_bytes([9; 16]), ..retry };
+    for late in [original, MarkerToken { leader_epoch: 1, ..retry }, for_deleted_topic] {
+        assert_eq!(abort_with(&mut client, "t", &[late]).await, ErrorCode::NotLeaderOrFollower, "{late:?}");
+    }
+    assert_eq!(abort_with(&mut client, "t", &[retry, retry]).await, ErrorCode::InvalidRequest);
+    assert_eq!(described(&mut client).await, (5, 1), "the next transaction is still open");
+    assert_eq!(abort_with(&mut client, "t", &[MarkerToken { sender: 2, ..original }]).await, ErrorCode::None);
+    assert_eq!(described(&mut client).await, (5, -1));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_group_coordinator_rejects_a_marker_that_arrives_after_its_retry() {
+    const OFFSETS: &str = "__consumer_offsets";
+    let node = TestNode::start().await;
+    let mut client = node.client().await;
+    client.create_topic(OFFSETS, 1, &[("cleanup.policy", "compact")]).await;
+    let original = first_token(&node, OFFSETS);
+    let retry = MarkerToken { generation: 1, ..original };
+    let loaded = async {
+        while abort_with(&mut client, OFFSETS, &[retry]).await != ErrorCode::None {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), loaded).await.expect("the coordinator loads");
+    for late in [original, MarkerToken { leader_epoch: 1, ..retry }] {
+        assert_eq!(abort_with(&mut client, OFFSETS, &[late]).await, ErrorCode::NotLeaderOrFollower);
+    }
+    assert_eq!(client.list_offset(OFFSETS, 0, -1).await, 1);
     node.stop().await;
 }
 

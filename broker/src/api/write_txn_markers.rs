@@ -1,7 +1,7 @@
 //! WriteTxnMarkers (27): ends transactions in partitions, for their coordinator or for an administrator. A
 //! partition is answered when its marker is replicated.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -18,14 +18,18 @@ use super::RequestContext;
 use crate::broker::Broker;
 use crate::clock;
 use crate::coordinator::placement::OFFSETS_TOPIC;
-use crate::partition::Marker;
+use crate::partition::{Marker, Partition};
 use crate::security::{Operation, Resource};
+use crate::transaction_links::{MalformedTokens, MarkerToken};
 
 /// How long a marker waits for the replicas. Coordinators give up their request after 30 s.
 const PATIENCE: Duration = Duration::from_secs(25);
 
 /// The error of each partition, by producer id, topic and index. The response has each of them once.
 type Outcomes = BTreeMap<i64, BTreeMap<Str, BTreeMap<i32, ErrorCode>>>;
+
+/// A partition's token, if the coordinator attached one.
+type DecodedToken = Result<Option<MarkerToken>, MalformedTokens>;
 
 /// Appends all markers, and then waits for all of them.
 pub async fn handle(
@@ -45,16 +49,19 @@ pub(super) async fn answer(
 ) -> WriteTxnMarkersResponse {
     let deadline = Instant::now() + PATIENCE;
     let (mut outcomes, mut writes) = (Outcomes::new(), Vec::new());
-    for (marker, topic, index) in request.markers.iter().flat_map(partitions) {
+    for (marker, topic, index, token) in request.markers.iter().flat_map(partitions) {
         let refusal = if is_allowed {
             refusal(broker, &marker, topic, index)
         } else {
             Some(ErrorCode::ClusterAuthorizationFailed)
         };
-        match refusal {
-            Some(code) => note(&mut outcomes, (marker.producer_id, topic, index), code),
-            None => writes.push(async move {
-                let written = timeout_at(deadline, write(broker, topic, index, marker)).await;
+        match (refusal, token) {
+            (Some(code), _) => note(&mut outcomes, (marker.producer_id, topic, index), code),
+            (None, Err(MalformedTokens)) => {
+                note(&mut outcomes, (marker.producer_id, topic, index), ErrorCode::InvalidRequest);
+            }
+            (None, Ok(token)) => writes.push(async move {
+                let written = timeout_at(deadline, write(broker, (topic, index), marker, token)).await;
                 ((marker.producer_id, topic, index), written.unwrap_or(ErrorCode::RequestTimedOut))
             }),
         }
@@ -66,7 +73,7 @@ pub(super) async fn answer(
 }
 
 /// The marker with each of its partitions. One that is repeated counts once.
-fn partitions(entry: &WritableTxnMarker) -> impl Iterator<Item = (Marker, &Str, i32)> {
+fn partitions(entry: &WritableTxnMarker) -> impl Iterator<Item = (Marker, &Str, i32, DecodedToken)> {
     let marker = Marker {
         producer_id: entry.producer_id,
         producer_epoch: entry.producer_epoch,
@@ -74,11 +81,15 @@ fn partitions(entry: &WritableTxnMarker) -> impl Iterator<Item = (Marker, &Str, 
         commit: entry.transaction_result,
         transaction_version: entry.transaction_version,
     };
-    let mut distinct = BTreeSet::new();
+    let mut distinct = BTreeMap::new();
     for topic in &entry.topics {
-        distinct.extend(topic.partition_indexes.iter().map(|index| (&topic.name, *index)));
+        let tokens = MarkerToken::decode(topic);
+        for (position, index) in topic.partition_indexes.iter().enumerate() {
+            let token = tokens.as_ref().map(|tokens| tokens.get(position).copied()).map_err(|error| *error);
+            distinct.insert((&topic.name, *index), token);
+        }
     }
-    distinct.into_iter().map(move |(topic, index)| (marker, topic, index))
+    distinct.into_iter().map(move |((topic, index), token)| (marker, topic, index, token))
 }
 
 fn refusal(broker: &Broker, marker: &Marker, topic: &str, index: i32) -> Option<ErrorCode> {
@@ -90,17 +101,38 @@ fn refusal(broker: &Broker, marker: &Marker, topic: &str, index: i32) -> Option<
     (marker.producer_id == -1 || marker.producer_epoch == -1).then_some(ErrorCode::UnknownServerError)
 }
 
-async fn write(broker: &Broker, topic: &str, index: i32, marker: Marker) -> ErrorCode {
+async fn write(
+    broker: &Broker,
+    (topic, index): (&str, i32),
+    marker: Marker,
+    token: Option<MarkerToken>,
+) -> ErrorCode {
+    let Some(partition) = broker.partitions.find(topic, index) else {
+        return ErrorCode::UnknownTopicOrPartition;
+    };
+    let (fence, topic_id) = (Arc::clone(&broker.marker_fence), partition.topic_id());
+    let is_current =
+        move |leader_epoch| token.is_none_or(|token| fence.admits(token, topic_id, leader_epoch));
     if topic == OFFSETS_TOPIC {
-        return to_group_coordinator(broker, index, marker).await;
+        let is_current = move || is_current(partition.leadership().epoch);
+        return to_group_coordinator(broker, index, marker, is_current).await;
     }
-    append(broker, topic, index, marker).await
+    append(&partition, marker, is_current).await
 }
 
 /// Ends a transaction in a partition of `__consumer_offsets`. Its offsets count, or are gone, before the
 /// producer's next transaction brings new ones.
-async fn to_group_coordinator(broker: &Broker, partition_index: i32, marker: Marker) -> ErrorCode {
+async fn to_group_coordinator(
+    broker: &Broker,
+    partition_index: i32,
+    marker: Marker,
+    is_current: impl FnOnce() -> bool + Send + 'static,
+) -> ErrorCode {
     let written = broker.groups.ask_partition(partition_index, move |shard, turn, reply| {
+        // Checked in the coordinator's task, which puts the partition's markers in order.
+        if !is_current() {
+            return reply.send(Err(ErrorCode::NotLeaderOrFollower));
+        }
         turn.end_transaction(shard, marker);
         turn.answer(reply, Ok(()));
     });
@@ -115,11 +147,9 @@ async fn to_group_coordinator(broker: &Broker, partition_index: i32, marker: Mar
     }
 }
 
-async fn append(broker: &Broker, topic: &str, index: i32, marker: Marker) -> ErrorCode {
-    let Some(partition) = broker.partitions.find(topic, index) else {
-        return ErrorCode::UnknownTopicOrPartition;
-    };
-    let replicated = match partition.append_marker(marker, clock::now()) {
+async fn append(partition: &Arc<Partition>, marker: Marker, is_current: impl Fn(i32) -> bool) -> ErrorCode {
+    let appended = partition.append_marker_if(marker, &is_current, clock::now());
+    let replicated = match appended {
         Ok(appended) => {
             partition.wait_committed_under(appended.leader_epoch, appended.last_offset.plus(1)).await
         }

@@ -34,7 +34,7 @@ use crate::replication::{Connections, Replication};
 use crate::share::ShareState;
 use crate::sharing::Sharing;
 use crate::transaction::Transactions;
-use crate::transaction_links::{Markers, Verifier, Witnesses};
+use crate::transaction_links::{MarkerFence, Markers, Verifier, Witnesses};
 
 pub use attempts::Attempts;
 pub use departed::Departed;
@@ -60,6 +60,8 @@ pub struct Broker {
     pub verifier: Verifier,
     /// Has the leaders of partitions end transactions.
     pub markers: Markers,
+    /// Rejects markers that arrive after their own retry.
+    pub marker_fence: Arc<MarkerFence>,
     /// Confirm that a coordinator here still leads.
     pub witnesses: Witnesses,
     /// The active controller, where that is another node.

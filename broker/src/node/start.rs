@@ -319,7 +319,8 @@ fn assemble(
     let Membership { context, channel, lifecycle } = member;
     let Loaded { image, partitions, current_config } = loaded;
     let config = &context.config;
-    let (verifier, markers, witnesses) = transaction_links(&context, &current_config);
+    let seed = u64::from_be_bytes(*identity.incarnation_id.as_bytes().first_chunk().unwrap_or(&[0; 8]));
+    let (verifier, markers, witnesses) = transaction_links(&context, &current_config, seed);
     let cleaner = LogCleaner::new(Arc::clone(&partitions), current_config.cleaner.clone());
     let groups = coordinators::groups(config);
     groups.apply(&image, &partitions);
@@ -332,7 +333,6 @@ fn assemble(
     lifecycle.set_metadata_offset(image.offset(), false);
     lifecycle.cordon(partitions.cordoned());
     let slots = usize::try_from(config.fetch.session_slots).unwrap_or(0);
-    let seed = u64::from_be_bytes(*identity.incarnation_id.as_bytes().first_chunk().unwrap_or(&[0; 8]));
     let client_id = Str::from(format!("broker-{}-forwarding", config.node_id));
     let forwarding = ControllerChannel::new(context.controller.clone(), client_id, FORWARDING_DEADLINE);
     let resources = Resources {
@@ -351,6 +351,7 @@ fn assemble(
         replication,
         verifier,
         markers,
+        marker_fence: Arc::default(),
         witnesses,
         departed: Departed::at_start(&image, Instant::now()),
         partitions,
@@ -380,12 +381,12 @@ fn replication(
     Replication::new(config, Arc::clone(partitions), connections, Handle::current(), tasks.clone())
 }
 
-fn transaction_links(context: &NodeContext, config: &Config) -> (Verifier, Markers, Witnesses) {
+fn transaction_links(context: &NodeContext, config: &Config, seed: u64) -> (Verifier, Markers, Witnesses) {
     let (controller, metrics) = (&context.controller, Arc::clone(&context.metrics));
     let (images, link) = (controller.image_changes(), |purpose| to_brokers(config, controller, purpose));
     let verifier = Verifier::new(link("verifier"), images.clone(), &config.producers, metrics);
     let witnesses = Witnesses::new(link("witnesses"), FreshMetadata::new(controller.clone(), config));
-    (verifier, Markers::new(link("markers"), images), witnesses)
+    (verifier, Markers::new(link("markers"), images, seed), witnesses)
 }
 
 fn sharing(

@@ -16,6 +16,7 @@ use tokio::time::Instant;
 use tracing::warn;
 
 use super::by_topic;
+use super::marker_fence::{MarkerGenerations, MarkerToken};
 use crate::outbox::{Errand, Handler, Images, Outbox, leader, told, until};
 use crate::partition::Marker;
 use crate::partition::rules::{Rule, keeps};
@@ -37,11 +38,14 @@ pub struct Fenced;
 pub struct Markers<C: Connect = Connections> {
     outbox: Arc<Outbox<Delivery, C>>,
     images: Images,
+    sender: u64,
+    generations: Arc<MarkerGenerations>,
 }
 
 impl<C: Connect> Clone for Markers<C> {
     fn clone(&self) -> Self {
-        Self { outbox: Arc::clone(&self.outbox), images: self.images.clone() }
+        let (outbox, generations) = (Arc::clone(&self.outbox), Arc::clone(&self.generations));
+        Self { outbox, images: self.images.clone(), sender: self.sender, generations }
     }
 }
 
@@ -56,6 +60,8 @@ impl<C: Connect> fmt::Debug for Markers<C> {
 struct Delivery {
     marker: Marker,
     partitions: Vec<(Str, i32)>,
+    /// By partition. Empty if the marker has its own epoch, which already fences a late copy.
+    tokens: HashMap<(Str, i32), MarkerToken>,
 }
 
 /// Partitions by the broker that leads them.
@@ -65,9 +71,9 @@ type ByLeader = BTreeMap<i32, Vec<(Str, i32)>>;
 type Lacking = ((Str, i32), ErrorCode);
 
 impl<C: Connect> Markers<C> {
-    /// Finds leaders in the newest of the `images`.
-    pub fn new(connections: C, images: Images) -> Self {
-        Self { outbox: Outbox::new(connections), images }
+    /// Finds leaders in the newest of the `images`. `sender` is a random ID of this process.
+    pub fn new(connections: C, images: Images, sender: u64) -> Self {
+        Self { outbox: Outbox::new(connections), images, sender, generations: Arc::default() }
     }
 
     /// Asks `handler` wherever the broker `node` is to be asked: that is this one.
@@ -83,8 +89,9 @@ impl<C: Connect> Markers<C> {
     pub async fn write(&self, marker: Marker, mut partitions: Vec<(Str, i32)>) -> Result<(), Fenced> {
         let (mut pause, mut quiet_since) = (FIRST_PAUSE, Instant::now());
         loop {
-            let (led, mut lacking) = route(&self.images.borrow(), partitions);
-            let deliveries = led.into_iter().map(|(node, partitions)| self.deliver(node, marker, partitions));
+            let image = Arc::clone(&self.images.borrow());
+            let (led, mut lacking) = route(&image, partitions);
+            let deliveries = led.into_iter().map(|(node, led)| self.deliver(&image, node, marker, led));
             lacking.extend(try_join_all(deliveries).await?.into_iter().flatten());
             let Some(((topic, partition), error)) = lacking.first() else { return Ok(()) };
             if quiet_since.elapsed() >= LATE {
@@ -97,19 +104,29 @@ impl<C: Connect> Markers<C> {
         }
     }
 
-    /// Sends the marker to one broker, once.
+    /// Sends the marker to one broker, once. That broker leads the partitions in `image`.
     async fn deliver(
         &self,
+        image: &MetadataImage,
         node: i32,
         marker: Marker,
         partitions: Vec<(Str, i32)>,
     ) -> Result<Vec<Lacking>, Fenced> {
+        let mut attempt = self.generations.begin(node);
+        let (sender, generation) = (self.sender, attempt.generation);
+        let token = |(topic, index): &(Str, i32)| {
+            let leader_epoch = image.partition(topic, *index)?.leader_epoch;
+            let topic_id = image.topics.by_name(topic)?.id;
+            Some(((topic.clone(), *index), MarkerToken { sender, generation, topic_id, leader_epoch }))
+        };
+        let tokens = partitions.iter().filter(|_| !marker.has_own_epoch()).filter_map(token).collect();
         let can_abandon = |image: &MetadataImage| can_abandon(image, node, marker, &partitions);
         let codes = tokio::select! {
             biased;
-            codes = self.outbox.ask(node, Delivery { marker, partitions: partitions.clone() }) => codes,
+            codes = self.outbox.ask(node, Delivery { marker, partitions: partitions.clone(), tokens }) => codes,
             () = until(&self.images, can_abandon) => None,
         };
+        attempt.has_response = codes.is_some();
         let codes = codes.unwrap_or_else(|| vec![ErrorCode::NetworkException; partitions.len()]);
         still_lacking(partitions, codes)
     }
@@ -118,10 +135,11 @@ impl<C: Connect> Markers<C> {
 /// Whether to stop waiting for the response of the broker `node`, although the request may still arrive.
 ///
 /// From transaction version 2 on, each transaction has its own epoch, so a leader rejects a late marker.
-/// Before that, a late marker ends the producer's next transaction. The coordinator then waits until the
-/// broker is fenced or shutting down, and other brokers lead all the partitions.
+/// Before that, only a [`MarkerToken`] keeps it from ending the next transaction, and Apache Kafka and
+/// earlier releases ignore the token. The coordinator therefore waits until the broker is fenced or shutting
+/// down, and other brokers lead all the partitions.
 fn can_abandon(image: &MetadataImage, node: i32, marker: Marker, partitions: &[(Str, i32)]) -> bool {
-    if marker.transaction_version >= 2 {
+    if marker.has_own_epoch() {
         return partitions.iter().any(|(topic, index)| leader(image, topic, *index) != Some(node));
     }
     let has_moved = |(topic, index): &(Str, i32)| {
@@ -161,6 +179,15 @@ pub(crate) fn still_lacking(
     Ok(lacking)
 }
 
+impl Delivery {
+    fn topic(&self, name: Str, partition_indexes: Vec<i32>) -> WritableTxnMarkerTopic {
+        let token = |index: &i32| self.tokens.get(&(name.clone(), *index)).copied();
+        let tokens: Option<Vec<_>> = partition_indexes.iter().map(token).collect();
+        let unknown_tagged_fields = tokens.map(MarkerToken::encode).into_iter().collect();
+        WritableTxnMarkerTopic { name, partition_indexes, unknown_tagged_fields }
+    }
+}
+
 impl Errand for Delivery {
     type Request = WriteTxnMarkersRequest;
     type Key = i64;
@@ -173,21 +200,23 @@ impl Errand for Delivery {
     }
 
     fn request(deliveries: &[Self]) -> WriteTxnMarkersRequest {
-        let topic = |(name, partition_indexes)| WritableTxnMarkerTopic {
-            name,
-            partition_indexes,
-            ..Default::default()
-        };
-        let entry = |Self { marker, partitions }: &Self| WritableTxnMarker {
+        let entry = |delivery @ Self { marker, partitions, .. }: &Self| WritableTxnMarker {
             producer_id: marker.producer_id,
             producer_epoch: marker.producer_epoch,
             transaction_result: marker.commit,
-            topics: by_topic(partitions).into_iter().map(topic).collect(),
+            topics: by_topic(partitions)
+                .into_iter()
+                .map(|(name, indexes)| delivery.topic(name, indexes))
+                .collect(),
             coordinator_epoch: marker.coordinator_epoch,
             transaction_version: marker.transaction_version,
             ..Default::default()
         };
         WriteTxnMarkersRequest { markers: deliveries.iter().map(entry).collect(), ..Default::default() }
+    }
+
+    fn is_idempotent(&self) -> bool {
+        self.marker.has_own_epoch()
     }
 
     fn answers(deliveries: &[Self], response: &WriteTxnMarkersResponse) -> Vec<Vec<ErrorCode>> {
@@ -199,7 +228,7 @@ impl Errand for Delivery {
                 }
             }
         }
-        let answer = |Self { marker, partitions }: &Self| {
+        let answer = |Self { marker, partitions, .. }: &Self| {
             let code = |(topic, index): &(Str, i32)| told(codes.get(&(marker.producer_id, topic, *index)));
             partitions.iter().map(code).collect()
         };

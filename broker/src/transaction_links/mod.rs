@@ -2,12 +2,16 @@
 //!
 //! - [`Verifier`]: a partition's leader asks the coordinator before it takes a transaction's first batch.
 //! - [`Markers`]: a coordinator has the leaders of a transaction's partitions append its marker.
+//! - [`MarkerFence`]: a leader rejects a marker that arrives after its own retry.
 //! - [`Witnesses`]: a coordinator asks its replicas whether it still leads, before it tells what it knows.
 //!
 //! What a broker asks itself goes straight to its own handler. A request is abandoned when the metadata names
 //! another leader, unless it is a marker that could do harm by arriving late.
 
 mod fresh_metadata;
+mod marker_fence;
+#[cfg(test)]
+mod marker_simulation;
 pub(crate) mod markers;
 #[cfg(test)]
 mod tests;
@@ -15,6 +19,7 @@ mod verifier;
 mod witnesses;
 
 pub use fresh_metadata::FreshMetadata;
+pub use marker_fence::{MalformedTokens, MarkerFence, MarkerToken};
 pub use markers::{Fenced, Markers};
 pub use verifier::Verifier;
 pub use witnesses::Witnesses;

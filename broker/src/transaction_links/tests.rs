@@ -28,6 +28,7 @@ use crate::request::{Connect, Peer, PeerError};
 const STATES: &str = "__transaction_state";
 /// A broker that never answers.
 const SILENT: i32 = 9;
+const SENDER: u64 = 77;
 const LONG: Duration = Duration::from_secs(20);
 const MOMENT: Duration = Duration::from_millis(50);
 const MARKER: Marker =
@@ -45,6 +46,8 @@ struct Script {
     failures: usize,
     /// Of each request that was answered: the broker, and the producer id and partition of each row.
     seen: Vec<(i32, Vec<(i64, i32)>)>,
+    /// The token of each marker that was sent, with or without a response.
+    tokens: Vec<Option<MarkerToken>>,
 }
 
 struct Link(i32, Brokers);
@@ -65,6 +68,11 @@ impl Peer for Link {
         // The oldest versions that brokers use among each other.
         let version = if R::KEY == ApiKey::WriteTxnMarkers { 1 } else { 4 };
         let request = encode_to_bytes(&build(version), version).unwrap();
+        if R::KEY == ApiKey::WriteTxnMarkers {
+            let sent: WriteTxnMarkersRequest = decode_exact(request.clone(), version).unwrap();
+            let tokens = sent.markers.iter().map(|it| MarkerToken::decode(&it.topics[0]).unwrap().pop());
+            self.1.0.lock().tokens.extend(tokens);
+        }
         if self.0 == SILENT {
             std::future::pending::<()>().await;
         }
@@ -89,7 +97,7 @@ impl Peer for Link {
     }
 }
 
-fn marked(
+pub(super) fn marked(
     request: WriteTxnMarkersRequest,
     code: &mut impl FnMut(i64, i32) -> i16,
 ) -> WriteTxnMarkersResponse {
@@ -168,7 +176,7 @@ fn verifier(coordinators: &[i32], overrides: &[(&str, &str)]) -> (Verifier<Broke
 
 fn markers(leaders: &[i32]) -> (Markers<Brokers>, Brokers, Metadata) {
     let (brokers, (metadata, images)) = (Brokers::default(), watch::channel(image("t", leaders)));
-    (Markers::new(brokers.clone(), images), brokers, metadata)
+    (Markers::new(brokers.clone(), images, SENDER), brokers, metadata)
 }
 
 async fn verify(verifier: &Verifier<Brokers>, verify_only: bool) -> ErrorCode {
@@ -277,6 +285,33 @@ async fn a_marker_without_its_own_epoch_is_not_resent_until_its_broker_is_fenced
     }
     publish(&[1, 1], true);
     assert_eq!(timeout(LONG, written).await, Ok(Ok(())));
+}
+
+#[tokio::test]
+async fn a_marker_without_a_response_is_never_resent_in_the_same_generation() {
+    let (markers, brokers, _metadata) = markers(&[1, SILENT]);
+    let marker = Marker { transaction_version: 0, ..MARKER };
+    let generations = || {
+        let tokens = std::mem::take(&mut brokers.0.lock().tokens);
+        tokens.iter().map(|token| token.map(|it| it.generation)).collect::<Vec<_>>()
+    };
+    brokers.0.lock().failures = 2;
+    for _ in 0..2 {
+        assert_eq!(markers.write(marker, of_t(&[0])).await, Ok(()));
+    }
+    assert_eq!(generations(), [0, 1, 2, 2].map(Some), "lost connections");
+    for generation in 0..2 {
+        let written = markers.write(marker, of_t(&[1]));
+        let sent = async {
+            while brokers.0.lock().tokens.is_empty() {
+                sleep(Duration::from_millis(1)).await;
+            }
+        };
+        tokio::select! { _ = written => panic!("the broker never responds"), () = sent => {} }
+        assert_eq!(generations(), [Some(generation)], "cancelled writes");
+    }
+    assert_eq!(markers.write(MARKER, of_t(&[0])).await, Ok(()));
+    assert_eq!(generations(), [None], "version 2 needs no token");
 }
 
 #[tokio::test]

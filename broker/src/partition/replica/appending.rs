@@ -22,12 +22,14 @@ pub enum RequiredAcks {
 }
 
 /// What entitles a batch to begin or end a transaction.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Claim {
+#[derive(Clone, Copy)]
+pub(super) enum Claim<'a> {
     /// The caller knows.
     Standing(Standing),
     /// This guard, if it still holds when the log is locked.
     Guard(Guard),
+    /// A marker, if `is_current` accepts the leader epoch when the log is locked.
+    Marker { standing: Standing, is_current: &'a dyn Fn(i32) -> bool },
 }
 
 impl Partition {
@@ -86,6 +88,9 @@ impl Partition {
     fn standing(&self, claim: Claim, batch: Option<&BatchHeader>) -> Result<Standing, ProduceError> {
         match (claim, batch) {
             (Claim::Standing(standing), _) => Ok(standing),
+            (Claim::Marker { standing, is_current }, _) => {
+                is_current(self.tenure.leadership().epoch).then_some(standing).ok_or(ProduceError::NotLeader)
+            }
             // Another broker has led meanwhile. That is not the producer's fault: it is to try again.
             (Claim::Guard(guard), _) if !self.tenure.epochs_led().contains(guard.leader_epoch) => {
                 Err(ProduceError::NotLeader)

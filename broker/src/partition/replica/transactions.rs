@@ -30,6 +30,11 @@ pub struct Marker {
 }
 
 impl Marker {
+    /// Whether its epoch is higher than that of the transaction's data.
+    pub fn has_own_epoch(&self) -> bool {
+        self.transaction_version >= BUMPS_FROM
+    }
+
     /// The control batch: version and kind as key, version and coordinator epoch as value.
     pub fn batch(&self, now: TimestampMs) -> Bytes {
         let [a, b, c, d] = self.coordinator_epoch.to_be_bytes();
@@ -51,8 +56,21 @@ impl Partition {
         marker: Marker,
         now: TimestampMs,
     ) -> Result<Appended, ProduceError> {
-        let bumps = marker.transaction_version >= BUMPS_FROM;
-        let claim = Claim::Standing(if bumps { Standing::BumpingMarker } else { Standing::Trusted });
+        self.append_marker_if(marker, &|_| true, now)
+    }
+
+    /// As [`Partition::append_marker`], if `is_current` accepts the leader epoch while the log is locked.
+    ///
+    /// # Errors
+    /// As [`Partition::append_marker`]; [`ProduceError::NotLeader`] if `is_current` does not accept it.
+    pub fn append_marker_if(
+        self: &Arc<Self>,
+        marker: Marker,
+        is_current: &dyn Fn(i32) -> bool,
+        now: TimestampMs,
+    ) -> Result<Appended, ProduceError> {
+        let standing = if marker.has_own_epoch() { Standing::BumpingMarker } else { Standing::Trusted };
+        let claim = Claim::Marker { standing, is_current };
         self.append_claiming(marker.batch(now), Origin::Coordinator, RequiredAcks::All, claim, now)
     }
 

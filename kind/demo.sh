@@ -17,7 +17,7 @@ The cluster is up. From this machine it is 127.0.0.1:32092, inside Kubernetes $(
   kcat -b 127.0.0.1:32092 -C -t orders -e
 
   . "\$(kind/tools.sh -e)"                # kind, kubectl and helm, where they are not installed
-  kubectl --context kind-$name get kc,kt
+  kubectl --context kind-$name get kafkaclusters.ottla.dev,kafkatopics.ottla.dev
   kubectl --context kind-$name exec demo-main-0-0 -- bin/kafka-topics.sh --bootstrap-server localhost:9092 --describe
   make down
 X

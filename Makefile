@@ -3,6 +3,7 @@
 # make run        one broker without Kubernetes, on port 9092, data in ./data
 # make test       the linters and the fast tier of the tests; CI runs this
 # make test-full  all tests (SUITE=e2e: one suite; CONTRIBUTING.md lists them)
+# make conformance  Apache Kafka's integration tests against the broker (SUITE=core, clients or tools)
 # make lint       the linters alone
 # make bench      Apache Kafka and Ottla in turn, measured (BENCH=--quick: a smoke test)
 # make images     the images, from the binaries that cargo builds
@@ -14,7 +15,7 @@ VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 # Includes the toolchains that tools/prerequisites.sh installs.
 export PATH := $(shell bash -c '. tools/toolchains.sh && echo "$$PATH"')
 
-.PHONY: up down run test test-full bench lint images release clean
+.PHONY: up down run test test-full conformance bench lint images release clean
 
 up:
 	tools/prerequisites.sh up
@@ -35,6 +36,11 @@ test:
 
 test-full:
 	TARGET="$(TARGET)" VERSION=$(VERSION) tools/test.sh full "$(SUITE)"
+
+conformance:
+	tools/prerequisites.sh test
+	cargo build --release --locked --bin ottla-broker
+	tests/conformance/run.sh $(TARGET)/release/ottla-broker $(TARGET)/conformance "$(SUITE)"
 
 bench:
 	tools/prerequisites.sh lint

@@ -64,6 +64,7 @@ check "width of comments" comments
 check "dependencies" dependencies
 check "Python" python
 check "Python types" python_types
+check "Java" tests/conformance/run.sh --compile
 check "license files" license_files
 check "alerts" alerts
 check "clippy" cargo clippy --release --locked --workspace --all-targets --quiet -- "$warnings"

@@ -1,0 +1,18 @@
+package kafka.server;
+
+import harness.Node;
+
+import kafka.log.LogManager;
+
+/** The part of BrokerServer whose signature differs between Kafka releases. */
+public class VersionedBroker {
+    final Node node;
+
+    VersionedBroker(Node node) {
+        this.node = node;
+    }
+
+    public LogManager logManager() {
+        return node.view.logManager(LogManager.class);
+    }
+}

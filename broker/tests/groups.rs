@@ -256,6 +256,23 @@ async fn offsets_are_stored_and_told_in_every_version_and_survive_a_restart() {
 }
 
 #[tokio::test]
+async fn offset_fetch_lists_topics_with_an_error_last() {
+    let node = start(&[]).await;
+    let mut client = node.client().await;
+    client.create_topic("t", 1, &[]).await;
+    ready(&mut client, "g").await;
+    let (known, unknown) = (topic_id(&mut client, "t").await, Uuid::from_bytes([7; 16]));
+    let topic =
+        |topic_id| OffsetFetchRequestTopics { topic_id, partition_indexes: vec![0], ..Default::default() };
+    let topics = Some(vec![topic(unknown), topic(known)]);
+    let groups = vec![OffsetFetchRequestGroup { group_id: "g".into(), topics, ..Default::default() }];
+    let response = client.call(&OffsetFetchRequest { groups, ..Default::default() }, 10).await;
+    let rows = response.groups[0].topics.iter().map(|it| (it.topic_id, it.partitions[0].error_code));
+    assert_eq!(Vec::from_iter(rows), [(known, 0), (unknown, ErrorCode::UnknownTopicId.code())]);
+    node.stop().await;
+}
+
+#[tokio::test]
 async fn a_stable_group_survives_a_restart() {
     let node = start(&[]).await;
     let mut client = node.client().await;

@@ -34,6 +34,7 @@ mod loggers;
 mod long_poll;
 mod many_partitions;
 mod markers;
+mod metadata;
 mod metrics;
 mod moves;
 mod node_links;

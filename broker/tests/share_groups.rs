@@ -165,6 +165,16 @@ async fn a_broker_has_at_most_the_configured_sessions() {
     first.fetch(&[], true).await;
     let mut second = Member { client: node.client().await, id: "second", epoch: 0, ..first };
     assert_eq!(second.ask(&[], 0).await.error_code, ErrorCode::ShareSessionLimitReached.code());
+    second.epoch = 0;
+    let disconnect = async {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        drop(first.client);
+    };
+    let waiting = tokio::time::timeout(PATIENCE, second.ask(&[], i32::MAX));
+    let (response, ()) = tokio::join!(waiting, disconnect);
+    response.expect("the wait ends when a session is free");
+    second.epoch = 0;
+    assert_eq!(second.ask(&[], 0).await.error_code, 0);
     node.stop().await;
 }
 

@@ -209,7 +209,7 @@ impl View<'_> {
             (true, false) if self.context.api_version >= 6 => ErrorCode::ListenerNotFound,
             _ => ErrorCode::LeaderNotAvailable,
         };
-        MetadataResponsePartition {
+        let mut row = MetadataResponsePartition {
             error_code: error.code(),
             partition_index: index,
             leader_id: if reachable { state.leader } else { -1 },
@@ -218,7 +218,21 @@ impl View<'_> {
             isr_nodes: state.isr.clone(),
             offline_replicas: offline(self.image, self.context, state),
             ..Default::default()
+        };
+        if self.context.api_version == 0 {
+            omit_offline_replicas(&mut row);
         }
+        row
+    }
+}
+
+/// Clients of version 0 expect an address for every replica in the response.
+fn omit_offline_replicas(row: &mut MetadataResponsePartition) {
+    let offline = std::mem::take(&mut row.offline_replicas);
+    row.replica_nodes.retain(|id| !offline.contains(id));
+    row.isr_nodes.retain(|id| !offline.contains(id));
+    if !offline.is_empty() && row.error_code == ErrorCode::None.code() {
+        row.error_code = ErrorCode::ReplicaNotAvailable.code();
     }
 }
 

@@ -75,13 +75,15 @@ async fn fetch_topics(
     let wanted = found.iter().flatten().cloned().collect();
     let mut fetched = ask(broker, context, request, Some(wanted), require_stable).await?.into_iter();
     let mut responses = Vec::with_capacity(topics.len());
+    let mut refused = Vec::new();
     for (topic, found) in topics.iter().zip(found) {
-        let response = match found {
-            Ok(_) => fetched.next().map(|fetched| answer(context, topic.topic_id, fetched)),
-            Err(error) => Some(refused_topic(topic, error)),
-        };
-        responses.extend(response);
+        match found {
+            Ok(_) => responses.extend(fetched.next().map(|fetched| answer(context, topic.topic_id, fetched))),
+            Err(error) => refused.push(refused_topic(topic, error)),
+        }
     }
+    // As in Kafka, topics with an error come last.
+    responses.append(&mut refused);
     Ok(responses)
 }
 

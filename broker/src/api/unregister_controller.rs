@@ -1,4 +1,4 @@
-//! UnregisterController (94): removes a controller from the metadata that has left the quorum (KIP-1312).
+//! UnregisterController (94): removes a controller's registration from the metadata (KIP-1312).
 
 use ottla_quorum::{MetadataImage, MetadataRecord};
 use ottla_wire::ErrorCode;
@@ -19,24 +19,28 @@ pub(crate) async fn decide(
     if !node.allows(context, Operation::Alter, Resource::Cluster) {
         return refused(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
-    node.controller.decide(request, refused, unregister).await
+    let active = node.node_id;
+    node.controller
+        .decide(request, refused, move |controller, request| unregister(controller, request, active))
+        .await
 }
 
 fn unregister(
     controller: &mut Controller,
     request: &UnregisterControllerRequest,
+    active: i32,
 ) -> Result<UnregisterControllerResponse, ControllerError> {
     let id = request.controller_id;
-    match forgotten(controller.image(), controller.is_voter(id), id) {
+    match forgotten(controller.image(), id == active, id) {
         Ok(record) => Ok(controller.write(Decision { records: vec![record], response: Default::default() })?),
         Err(error) => Ok(refused(request, &error)),
     }
 }
 
 /// The record that removes a controller.
-fn forgotten(image: &MetadataImage, is_voter: bool, id: i32) -> Result<MetadataRecord, TopicError> {
-    if is_voter {
-        let message = format!("controller {id} is a voter: remove it from the quorum first");
+fn forgotten(image: &MetadataImage, is_active: bool, id: i32) -> Result<MetadataRecord, TopicError> {
+    if is_active {
+        let message = format!("controller {id} is the active controller: stop it first");
         return Err(TopicError::new(ErrorCode::InvalidRequest, message));
     }
     if !image.metadata_version().is_some_and(|level| level.has_controller_unregistration()) {
@@ -67,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_votes_stays_and_who_has_left_is_forgotten() {
+    fn only_the_active_controller_cannot_be_unregistered() {
         let image = |level: &str| {
             let level = MetadataVersion::from_name(level).unwrap().level();
             let registered = RegisterControllerRecord { controller_id: 7, ..Default::default() };
@@ -77,8 +81,9 @@ mod tests {
             image
         };
         let mut newest = image("4.4-IV2");
-        let code =
-            |image: &MetadataImage, is_voter, id| forgotten(image, is_voter, id).map_err(|error| error.code);
+        let code = |image: &MetadataImage, is_active, id| {
+            forgotten(image, is_active, id).map_err(|error| error.code)
+        };
         assert_eq!(code(&newest, true, 7), Err(ErrorCode::InvalidRequest));
         assert_eq!(code(&image("4.4-IV1"), false, 7), Err(ErrorCode::UnsupportedVersion));
         newest.apply(&code(&newest, false, 7).unwrap()).unwrap();

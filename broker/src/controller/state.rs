@@ -179,11 +179,6 @@ impl Controller {
         self.quorum.fetching().any(|id| id == node)
     }
 
-    /// Whether the node votes in the quorum.
-    pub(crate) fn is_voter(&self, id: i32) -> bool {
-        self.quorum.status().voters.iter().any(|voter| voter.id == id)
-    }
-
     fn voters(&self) -> Vec<VoterState> {
         let status = self.quorum.status();
         let caught_up = |id: i32| {

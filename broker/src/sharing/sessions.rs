@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use ottla_wire::ErrorCode;
 use parking_lot::Mutex;
+use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
 use super::{Hosted, Sharing};
@@ -29,6 +30,7 @@ const SHORTEST_SLEEP: Duration = Duration::from_millis(500);
 pub struct Sessions {
     most: usize,
     all: Mutex<HashMap<(Str, Str), Arc<Session>>>,
+    closed: Notify,
 }
 
 /// One member's session.
@@ -56,7 +58,19 @@ struct Slot {
 
 impl Sessions {
     pub(super) fn new(most: usize) -> Self {
-        Self { most, all: Mutex::default() }
+        Self { most, all: Mutex::default(), closed: Notify::new() }
+    }
+
+    /// Returns when there are fewer sessions than the limit.
+    pub async fn has_room(&self) {
+        loop {
+            // Created before the check, so that no wakeup is lost.
+            let closed = self.closed.notified();
+            if self.all.lock().len() < self.most {
+                return;
+            }
+            closed.await;
+        }
     }
 
     /// Finds the session of a request that does not open one.
@@ -137,6 +151,7 @@ impl Sharing {
         let (key, mut all) = ((session.group.clone(), session.member.clone()), self.sessions.all.lock());
         if all.get(&key).is_some_and(|it| Arc::ptr_eq(it, session)) {
             all.remove(&key);
+            self.sessions.closed.notify_waiters();
         }
         drop(all);
         session.ended.cancel();

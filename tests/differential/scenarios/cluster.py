@@ -81,7 +81,7 @@ def reassignments(broker: Broker) -> None:
 
 
 def nodes_to_be_forgotten(broker: Broker) -> None:
-    """None of them is: they are unknown, or vote."""
+    """None of them is: they are unknown, or active."""
     for identity in (99, -1, HIGHEST, -HIGHEST):
         broker.each("UnregisterBroker", {"broker_id": identity}, f"broker {identity}")
     for identity in (1, 99, -1, HIGHEST, -HIGHEST):

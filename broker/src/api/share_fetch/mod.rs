@@ -43,8 +43,9 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
         Ok(response) => response,
         Err(error) => {
             if error == ErrorCode::ShareSessionLimitReached {
-                // The client would ask again at once.
-                drop(tokio::time::timeout(wait, broker.resources.stopping.cancelled()).await);
+                // The client retries at once, so the response waits until a retry can succeed.
+                let room = broker.resources.stopping.run_until_cancelled(broker.sharing.sessions.has_room());
+                drop(tokio::time::timeout(wait, room).await);
             }
             Response { error_code: error.code(), ..Default::default() }
         }

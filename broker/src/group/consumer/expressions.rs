@@ -55,9 +55,9 @@ impl ConsumerGroup {
         let (mut has_changed, matched) = (false, self.own.pace.matched.take());
         for (text, new) in resolved {
             let old = self.own.expressions.get(&text).map(|old| &old.topics);
-            // Also without topics, unlike in Kafka: its member may still have others in its target.
             if self.own.wanted_expressions.contains(&text) && old != Some(&new.topics) {
-                has_changed = true;
+                // A new expression without topics matters only if its members still have others.
+                has_changed |= old.is_some() || !new.topics.is_empty() || self.may_have_targets(&text);
                 self.write(Entry::Own(Own::Expression(text, Some(Arc::new(new)))), step);
             }
         }
@@ -65,6 +65,13 @@ impl ConsumerGroup {
         if has_changed {
             self.raise_epoch(step);
         }
+    }
+
+    /// Whether a member with this expression has partitions in its target, or may get some from an assignor
+    /// that started with its previous subscription.
+    fn may_have_targets(&self, expression: &Str) -> bool {
+        let mut members = self.members.iter().filter(|(_, member)| member.expression == *expression);
+        self.target_epoch() < self.epoch() || members.any(|(id, _)| !self.target(id).is_empty())
     }
 
     pub(super) fn drop_unused_expressions(&mut self, step: &mut Step<'_>) {

@@ -53,15 +53,14 @@ impl ShareGroup {
         let (before, asks) = (self.current(&id), request.topics.is_some());
         let has_resubscribed = self.subscribe(request, step);
         let is_complete = self.own.complete_for.is(step.image) && self.hashed.is(step.image);
-        if has_resubscribed
-            || self.has_other_topics(step.image)
-            || (!is_complete && self.is_target_short(step))
-        {
+        let has_other_topics = has_resubscribed || self.has_other_topics(step.image);
+        if has_other_topics || (!is_complete && self.is_target_short(step)) {
             self.raise_epoch(step);
         }
         let initialisation = if is_complete { None } else { self.initialise_new(step) };
         self.assign_if_due(step);
-        if has_resubscribed || before.epoch != self.target_epoch() {
+        // The member loses a deleted topic at once, even if the assignor has not run yet.
+        if has_other_topics || before.epoch != self.target_epoch() {
             self.reconcile(&id, step);
         }
         let mut beat = self.answer(&id, &before, asks, step);

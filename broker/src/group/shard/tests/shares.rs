@@ -61,6 +61,20 @@ fn a_partition_that_is_added_later_is_read_from_its_start() {
 }
 
 #[test]
+fn a_deleted_topic_is_unassigned_before_the_assignor_runs() {
+    let mut world = configured(&[("group.share.assignment.interval.ms", "1000")]);
+    world.has_topics(&[("t", 2)]);
+    let asked = world.shares("a", 0).unwrap().1.unwrap();
+    world.reports(&asked, true);
+    world.pass(1_000);
+    let beat = world.shares("a", world.share_group().unwrap().target_epoch()).unwrap().0;
+    assert_eq!(beat.assignment.unwrap().len(), 2);
+    world.has_topics(&[]);
+    let next = world.shares("a", beat.epoch).unwrap().0;
+    assert_eq!((next.epoch, next.assignment.unwrap().len()), (beat.epoch, 0));
+}
+
+#[test]
 fn an_initialisation_is_repeated_under_a_later_epoch_and_with_the_same_start() {
     let mut world = shard();
     let first = world.shares("a", 0).unwrap().1.unwrap();

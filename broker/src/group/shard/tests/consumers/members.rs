@@ -178,6 +178,19 @@ fn partitions_move_on_when_their_member_turns_to_an_expression_without_topics() 
 }
 
 #[test]
+fn a_first_expression_without_topics_starts_no_rebalance() {
+    let mut world = shard(&[]);
+    let (epoch, _) = told(world.beats(by_expression("a", "nothing")));
+    assert_eq!(world.works(), 1);
+    assert_eq!(told(world.beats(beat("a", epoch))), (epoch, None));
+    world.has_topics(&[("nothing", 1)]);
+    world.pass(10_000);
+    world.beats(beat("a", epoch)).unwrap();
+    assert_eq!(world.works(), 1);
+    assert_eq!(told(world.beats(beat("a", epoch))), (epoch + 1, Some(vec![0])));
+}
+
+#[test]
 fn an_expression_is_matched_again_if_the_log_has_refused_its_topics() {
     let mut world = shard(&[]);
     world.beats(by_expression("a", "[tu]")).unwrap();

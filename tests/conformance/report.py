@@ -39,8 +39,8 @@ def verdict(result: Result, known: list[KnownFailure]) -> str:
     if result.status != "FAIL":
         return {"PASS": "passed", "N/A": "not applicable", "SKIP": "skipped"}[result.status]
     name = result.test.rsplit(".", 1)[-1]
-    is_known = any(re.fullmatch(it.test, name) and re.search(it.message, result.message) for it in known)
-    return "known failures" if is_known else "failed"
+    matches = (it for it in known if re.fullmatch(it.test, name) and re.search(it.message, result.message))
+    return next((f"known failures ({it.reason.split(':')[0]})" for it in matches), "failed")
 
 
 def final_results(suite: Path) -> list[Result]:
@@ -58,7 +58,8 @@ def report(run: Path, known: list[KnownFailure]) -> int:
         failed = [result for result in results if verdict(result, known) == "failed"]
         for result in failed:
             print(f"FAILED {result.test} (logs: {result.logs}): {result.message[:200]}")
-        retried = {result.test for result in read_results(suite / "again")} - {result.test for result in failed}
+        again = read_results(suite / "again")
+        retried = {result.test for result in again} - {result.test for result in again if result.status == "FAIL"}
         for test in sorted(retried):
             print(f"failed in the first run only: {test}")
         print(f"{suite.name}: " + ", ".join(f"{count} {name}" for name, count in sorted(counts.items())))

@@ -118,6 +118,7 @@ public final class Node {
         if (!teardown && has("broker") && has("controller"))
             throw run.notApplicable("stops one role of a combined node");
         try {
+            if (!teardown && has("controller")) awaitRegistration();
             if (!teardown) process.destroy();
             if (teardown
                     || !process.waitFor(
@@ -125,6 +126,15 @@ public final class Node {
                             TimeUnit.MILLISECONDS)) process.destroyForcibly().waitFor();
         } catch (InterruptedException e) {
             process.destroyForcibly();
+        }
+    }
+
+    /** Tests assume that controllers register before the brokers are ready. Ours can be later. */
+    private void awaitRegistration() throws InterruptedException {
+        for (int i = 0; i < 40; i++) {
+            if (view.metadata.refresh().cluster().controllers().containsKey(config.nodeId()))
+                return;
+            Thread.sleep(50);
         }
     }
 

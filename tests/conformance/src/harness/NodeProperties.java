@@ -51,6 +51,8 @@ final class NodeProperties {
         emulatePrincipalBuilder();
         if (node.bootstrap != null && !p.getProperty("controller.quorum.voters", "").isEmpty())
             writeBootstrap();
+        if (p.getProperty("controller.quorum.auto.join.enable", "").equals("true"))
+            writeDirectoryId();
         Path path =
                 Files.createDirectories(run.dir).resolve("node-" + config.nodeId() + ".properties");
         try (Writer out = Files.newBufferedWriter(path)) {
@@ -133,6 +135,15 @@ final class NodeProperties {
         Files.deleteIfExists(dir.resolve("bootstrap.checkpoint"));
         try (BatchFileWriter writer = BatchFileWriter.open(dir.resolve("bootstrap.checkpoint"))) {
             writer.append(node.bootstrap.records());
+        }
+    }
+
+    /** The test kit simulates a replaced disk with a directory id that is in memory only. */
+    private void writeDirectoryId() throws IOException {
+        String dir = config.metadataLogDir();
+        var properties = node.shared.metaPropsEnsemble().logDirProps().get(dir).toProperties();
+        try (Writer out = Files.newBufferedWriter(Path.of(dir, "meta.properties"))) {
+            properties.store(out, null);
         }
     }
 

@@ -148,14 +148,32 @@ public final class View {
                         });
     }
 
+    /** A move between log directories ends with two renames. Between them, neither has the name. */
+    private File directory(TopicPartition partition) {
+        long deadline = System.currentTimeMillis() + 5000;
+        while (true) {
+            boolean moving = find(partition + ".", "-future") != null;
+            for (String parent : node.config.logDirs()) {
+                File dir = new File(parent, partition.toString()).getAbsoluteFile();
+                if (dir.exists()) return dir;
+            }
+            if (!moving || System.currentTimeMillis() > deadline) return null;
+            java.util.concurrent.locks.LockSupport.parkNanos(10_000_000);
+        }
+    }
+
+    private File find(String prefix, String suffix) {
+        return node.config.logDirs().stream()
+                .map(d -> new File(d).listFiles((p, n) -> n.startsWith(prefix) && n.endsWith(suffix)))
+                .filter(Objects::nonNull)
+                .flatMap(Stream::of)
+                .findFirst()
+                .orElse(null);
+    }
+
     /** Null if the node has no directory for the partition. */
     private Object log(TopicPartition partition) {
-        File dir =
-                node.config.logDirs().stream()
-                        .map(d -> new File(d, partition.toString()).getAbsoluteFile())
-                        .filter(File::exists)
-                        .findFirst()
-                        .orElse(null);
+        File dir = directory(partition);
         return dir == null
                 ? null
                 : fake(

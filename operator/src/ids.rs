@@ -15,6 +15,10 @@ impl fmt::Display for NodeId {
 
 /// Fills `bytes` with random ones.
 pub fn fill(bytes: &mut [u8]) {
+    #[cfg(test)]
+    if seeded::fill(bytes) {
+        return;
+    }
     while getrandom::fill(bytes).is_err() {
         // No entropy yet, early in a machine's life.
         std::thread::yield_now();
@@ -47,8 +51,28 @@ fn version_4(mut bytes: [u8; 16]) -> Uuid {
 /// A random byte, to spread retries.
 pub fn jitter() -> u8 {
     let mut byte = [0; 1];
-    // Without entropy all retry at once, which is no more than inconvenient.
-    let _ = getrandom::fill(&mut byte);
+    fill(&mut byte);
     let [byte] = byte;
     byte
+}
+
+/// Lets a simulation derive this thread's random bytes from its seed.
+#[cfg(test)]
+pub mod seeded {
+    use ottla_testkit::Rng;
+    use std::cell::RefCell;
+
+    thread_local! {
+        static RNG: RefCell<Option<Rng>> = const { RefCell::new(None) };
+    }
+
+    /// Sets this thread's generator. `None` restores the system's.
+    pub fn set(rng: Option<Rng>) {
+        RNG.set(rng);
+    }
+
+    pub(super) fn fill(bytes: &mut [u8]) -> bool {
+        let draw = |rng: &mut Rng| bytes.fill_with(|| u8::try_from(rng.below(256)).unwrap());
+        RNG.with_borrow_mut(|rng| rng.as_mut().map(draw).is_some())
+    }
 }

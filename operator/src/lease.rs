@@ -214,7 +214,7 @@ impl Keeper {
     async fn pass(&mut self) -> Result<bool, kube::Error> {
         let lease = self.api.get_opt(&self.name).await?;
         let step = self.election.step(lease.as_ref(), self.epoch.elapsed());
-        let claim = self.election.claim(lease, &self.name, Timestamp::now());
+        let claim = self.election.claim(lease, &self.name, crate::clock::now());
         let written = match step {
             Step::Wait => return Ok(false),
             Step::Create => self.api.create(&PostParams::default(), &claim).await,

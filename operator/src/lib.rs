@@ -4,6 +4,7 @@
 //! `KafkaUser`s. All read what is there, decide, and write. What decides is a function of what was read.
 
 pub mod certificates;
+pub mod clock;
 pub mod cluster;
 pub mod context;
 pub mod crd;

@@ -92,6 +92,21 @@ pub fn run(options: Options) -> anyhow::Result<()> {
 async fn operate(options: Options) -> anyhow::Result<()> {
     let stop = stop_on_signal()?;
     let client = client().await?;
+    let serve = |health, context| telemetry::serve(options.http, health, page::routes(context), stop.clone());
+    operate_with(client, &options, &stop, serve).await
+}
+
+/// Runs the operator until `stop`. The caller provides the API client and the HTTP server, so that the
+/// simulation runs the same wiring.
+pub(crate) async fn operate_with<Server>(
+    client: Client,
+    options: &Options,
+    stop: &CancellationToken,
+    serve: impl FnOnce(Health, Arc<Context>) -> Server,
+) -> anyhow::Result<()>
+where
+    Server: Future<Output = std::io::Result<()>> + Send + 'static,
+{
     let lease_namespace =
         options.lease_namespace.clone().unwrap_or_else(|| client.default_namespace().to_owned());
     let (keeper, leadership) =
@@ -130,13 +145,8 @@ async fn operate(options: Options) -> anyhow::Result<()> {
     // writing.
     let rested = CancellationToken::new();
     let lease = tokio::spawn(keeper.run(rested.clone()));
-    let http = tokio::spawn(telemetry::serve(
-        options.http,
-        health,
-        page::routes(Arc::clone(&context)),
-        stop.clone(),
-    ));
-    let controllers = controllers(&context, &options, &leadership, &warm, &stop);
+    let http = tokio::spawn(serve(health, Arc::clone(&context)));
+    let controllers = controllers(&context, options, &leadership, &warm, stop);
     tokio::select! {
         _ = future::join(controllers, watching) => {}
         result = http => result?.with_context(|| format!("cannot serve on {}", options.http))?,
@@ -155,7 +165,7 @@ async fn client() -> anyhow::Result<Client> {
 }
 
 /// A server that is gone without a word is given up. A watch has its answer at once, and may last.
-async fn in_time<T>(answer: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
+pub(crate) async fn in_time<T>(answer: impl Future<Output = Result<T, BoxError>>) -> Result<T, BoxError> {
     tokio::time::timeout(REQUEST, answer).await.unwrap_or_else(|late| Err(late.into()))
 }
 

@@ -7,14 +7,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustls::ClientConfig;
 use rustls::pki_types::ServerName;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
-/// The bytes of a connection, whatever carries them.
-pub(crate) trait Stream: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin {}
-
-impl<T: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin> Stream for T {}
+use crate::environment::Stream;
 
 /// Returns the settings for a new connection; `None` while there is no certificate.
 type Settings = dyn Fn() -> Option<Arc<ClientConfig>> + Send + Sync;
@@ -52,7 +47,7 @@ impl Encryption {
     }
 
     /// Shakes hands with the node at `address`, a `host:port`. It must have a certificate for that host.
-    pub(crate) async fn begin(&self, address: &str, socket: TcpStream) -> io::Result<Box<dyn Stream>> {
+    pub(crate) async fn begin(&self, address: &str, socket: Box<dyn Stream>) -> io::Result<Box<dyn Stream>> {
         let settings =
             (self.settings)().ok_or_else(|| io::Error::other("this node has no certificate that holds"))?;
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);

@@ -7,6 +7,7 @@ pub mod admin;
 #[cfg(feature = "stores")]
 mod der;
 mod encryption;
+pub mod environment;
 mod hash;
 mod login;
 mod pipeline;
@@ -29,11 +30,10 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use ottla_wire::messages::ApiVersionsRequest;
 use ottla_wire::{ApiKey, DecodeError, EncodeError, ErrorCode, Request, Str, encode_request};
-use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
 pub use encryption::Encryption;
-use encryption::Stream;
+use environment::Stream;
 pub use hash::ScramHash;
 pub use login::{Login, Mechanism};
 pub use pipeline::Sent;
@@ -108,13 +108,8 @@ pub fn address(host: &str, port: u16) -> String {
     if host.contains(':') { format!("[{host}]:{port}") } else { format!("{host}:{port}") }
 }
 
-async fn connect(address: &str, options: &Options) -> Result<TcpStream, CallError> {
-    in_time(address, options, async {
-        let socket = TcpStream::connect(address).await?;
-        socket.set_nodelay(true)?;
-        Ok(socket)
-    })
-    .await
+async fn connect(address: &str, options: &Options) -> Result<Box<dyn Stream>, CallError> {
+    in_time(address, options, environment::connect(address)).await
 }
 
 async fn in_time<T>(
@@ -156,7 +151,7 @@ impl Connection {
     pub async fn open(address: &str, options: Options) -> Result<Self, CallError> {
         let socket = connect(address, &options).await?;
         let Some(encryption) = options.security.encryption.clone().filter(Encryption::is_possible) else {
-            return Self::greet(Box::new(socket), address, options).await;
+            return Self::greet(socket, address, options).await;
         };
         let encrypted = async {
             let stream = in_time(address, &options, encryption.begin(address, socket)).await?;
@@ -165,7 +160,7 @@ impl Connection {
         match encrypted.await {
             Err(CallError::Io { .. }) if !encryption.is_needed() => {
                 let socket = connect(address, &options).await?;
-                Self::greet(Box::new(socket), address, options).await
+                Self::greet(socket, address, options).await
             }
             result => result,
         }

@@ -165,7 +165,10 @@ pub async fn of_clients(
     let api: Api<Secret> = Api::namespaced(client.clone(), namespace);
     let secret = api.get_opt(&names::clients_authority_secret(cluster)).await?;
     let secret = secret.filter(|secret| secret.labels().get(names::CLUSTER).is_some_and(|it| it == cluster));
-    Ok(secret.as_ref().and_then(Authority::read).filter(|it| Timestamp::now() < it.current.facts.not_after))
+    Ok(secret
+        .as_ref()
+        .and_then(Authority::read)
+        .filter(|it| crate::clock::now() < it.current.facts.not_after))
 }
 
 #[cfg(test)]

@@ -37,10 +37,8 @@ use kube::{
         watcher,
     },
 };
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Watches clusters in `namespace` (all without one) until `stop`. The store is for whoever else needs to

@@ -29,8 +29,9 @@ use kube::runtime::events::EventType;
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
+use tokio::time::Instant;
 
 /// A reconcile that takes longer is broken off and tried again, so that others have their turn. Each request
 /// has a deadline of its own, and what was written before is not written again.

@@ -6,9 +6,9 @@ use serde::Serialize;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     sync::{Mutex, MutexGuard, PoisonError},
-    time::Instant,
 };
 use tokio::sync::Notify;
+use tokio::time::Instant;
 
 /// By cluster.
 #[derive(Debug, Default)]

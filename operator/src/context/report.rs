@@ -2,6 +2,7 @@
 
 use super::Context;
 use crate::{
+    clock,
     crd::conditions::{self, Outcome},
     lease::REQUEST,
     names::FIELD_MANAGER,
@@ -19,9 +20,10 @@ use serde_json::{Value, json};
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
 use tokio::sync::Semaphore;
+use tokio::time::Instant;
 
 /// Why an object could not be reported on.
 #[derive(Debug, thiserror::Error)]
@@ -115,7 +117,7 @@ pub async fn invalid<K: Resource<DynamicType = ()>>(
     let namespace = invalid.metadata.namespace.clone().unwrap_or_default();
     let before =
         read_status::<K>(context.writer.client().clone(), &namespace, &name).await.map_err(Box::new)?;
-    let Some(after) = with_reason(&before, invalid, Timestamp::now()) else { return Ok(()) };
+    let Some(after) = with_reason(&before, invalid, clock::now()) else { return Ok(()) };
     context.writer.status::<K>(&namespace, &name, &after).await?;
     Ok(())
 }

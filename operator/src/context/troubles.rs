@@ -5,8 +5,9 @@ use crate::{crd::conditions::ConditionType, triggers::ClusterKey};
 use std::{
     collections::HashMap,
     sync::{Mutex, MutexGuard, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
+use tokio::time::Instant;
 
 /// Nodes that do not answer, or do not hear each other.
 const PASSING: Duration = Duration::from_secs(30);

@@ -11,8 +11,9 @@ use std::{
     path::Path,
     process::{Child, Command, Stdio},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
+use tokio::time::Instant;
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// A virtual machine starts slowly where others do.

@@ -2,6 +2,7 @@
 //! operator's memory, and can change nothing.
 
 use crate::{
+    clock,
     context::{
         Context,
         readings::{Disk, Lags, Rates, Reading},
@@ -115,7 +116,7 @@ async fn clusters(
             partitions: context.metadata.image(&key).as_deref().map(partitions),
             reported: context.readings.read(&key, Reported::of).unwrap_or_default(),
             rolls: context.rolls.of(&key),
-            now: jiff::Timestamp::now().as_millisecond(),
+            now: clock::now().as_millisecond(),
         }
     };
     let mut all: Vec<_> = context.metrics.clusters.all().iter().map(|cluster| shown(cluster)).collect();

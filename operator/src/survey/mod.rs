@@ -7,6 +7,7 @@ mod lag;
 mod rates;
 
 use crate::{
+    clock,
     context::Context,
     crd::{KafkaCluster, cluster::Role},
     names,
@@ -14,14 +15,14 @@ use crate::{
 };
 use futures::future::{join, join_all};
 use hanging::Suspects;
-use jiff::Timestamp;
 use ottla_client::admin::{Activity, AdminClient, AdminError, LateTransaction};
 use rates::Counters;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::Arc,
-    time::{Duration, Instant},
+    time::Duration,
 };
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// The pause between two rounds that ask for traffic and late transactions.
@@ -100,7 +101,7 @@ fn surveyed(cluster: &KafkaCluster) -> Surveyed {
 
 async fn round(cluster: &Surveyed, memory: &mut Memory, context: &Context) {
     let (answers, is_complete) = ask(cluster, context, async |broker| broker.activity().await).await;
-    let rates = memory.counters.advance(&answers, Timestamp::now());
+    let rates = memory.counters.advance(&answers, clock::now());
     let late: BTreeSet<_> = answers.into_values().flat_map(|it: Activity| it.late_transactions).collect();
     let orphans = orphans(cluster, &late, context).await;
     let verdict = memory.suspects.judge(&late, orphans, is_complete);

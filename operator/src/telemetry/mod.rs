@@ -25,7 +25,7 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
@@ -123,7 +123,7 @@ impl Following {
     /// The image up to `offset` is everything at this moment. Partitions, and those out of sync, are counted
     /// where more than the offset has changed.
     pub fn confirmed(&self, of: &ClusterLabels, offset: i64, counted: Option<(usize, usize)>) {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = crate::clock::now().as_duration();
         self.confirmed.get_or_create(of).set(now.as_secs_f64());
         self.offset.get_or_create(of).set(offset);
         if let Some((partitions, out_of_sync)) = counted {

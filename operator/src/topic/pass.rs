@@ -13,6 +13,7 @@ use super::{
     tell::{Silent, Told, tell},
 };
 use crate::{
+    clock,
     context::Context,
     crd::{
         KafkaCluster,
@@ -24,7 +25,6 @@ use crate::{
     triggers::ClusterKey,
     write::{TOLD_AFTER, WriteError},
 };
-use jiff::Timestamp;
 use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
@@ -212,7 +212,7 @@ impl Pass<'_> {
         let after = Situation { claims, image: &image, tried: &memory.tried, now };
         let audible = due.iter().filter(|it| !memory.silent.is(&it.topic.name, now));
         let audible = audible.filter(|it| !(postpones_adoption && after.is_adopting(it)));
-        let updates = audible.filter_map(|it| after.update(it, is_taken(it), Timestamp::now())).collect();
+        let updates = audible.filter_map(|it| after.update(it, is_taken(it), clock::now())).collect();
         tell(self.input, updates, &mut memory.silent, &mut done.told, self.context).await?;
         done.pending = done.pending.saturating_sub(done.told.len());
         done.again = again(count > due.len(), settled, memory);
@@ -307,7 +307,7 @@ async fn tell_all(
     context: &Context,
 ) -> Result<(), PassError> {
     let concerned = input.topics.iter().filter(|it| whom(it) && !memory.silent.is(&it.name, input.now));
-    let update = |topic| StatusUpdate::about_the_rest(topic, outcome.clone(), Timestamp::now());
+    let update = |topic| StatusUpdate::about_the_rest(topic, outcome.clone(), clock::now());
     let mut updates: Vec<_> = concerned.filter_map(|topic| update(topic)).take(WAITING + 1).collect();
     let has_more = updates.len() > WAITING;
     updates.truncate(WAITING);

@@ -77,7 +77,7 @@ impl Scene {
     async fn new(count: usize) -> (Arc<Self>, String) {
         let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let mut cluster = cluster(|_| {});
-        let ready = Outcome::ready("x").conditions(&[], Some(1), Timestamp::UNIX_EPOCH);
+        let ready = Outcome::ready("x").conditions(&[], Some(1), jiff::Timestamp::UNIX_EPOCH);
         cluster.status = Some(serde_json::from_value(json!({"conditions": ready})).unwrap());
         let mut topics = Topics::default();
         for place in 0..count {

@@ -9,10 +9,8 @@ use crate::{
     triggers::ClusterKey,
     write::TOLD_AFTER,
 };
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{sync::Arc, time::Duration};
+use tokio::time::Instant;
 
 /// For telling why a pass has failed.
 pub const REPORT_DEADLINE: Duration = Duration::from_secs(5);

@@ -10,6 +10,7 @@ use super::{
     work::{Look, Work},
 };
 use crate::{
+    clock,
     crd::{
         conditions::{Outcome, State},
         user::AuthenticationType,
@@ -18,7 +19,6 @@ use crate::{
     kafka::Salted,
 };
 use futures::{StreamExt, stream};
-use jiff::Timestamp;
 use kube::ResourceExt;
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 
@@ -112,7 +112,7 @@ async fn certified(pass: &Pass<'_>, work: &Work<'_>, secrets: &Secrets) -> Resul
         return Err(waiting());
     };
     let wanted = certificate::wanted(&work.user.common_name(), authentication);
-    let now = Timestamp::now();
+    let now = clock::now();
     let why = match Certified::read(secrets.own.as_ref(), &wanted, authority, now) {
         Ok(there) => return Ok(there),
         Err(why) => why,

@@ -3,6 +3,7 @@
 use super::*;
 use crate::{
     certificates::authority::{Wish, take},
+    clock,
     fixtures::{cluster, context, user},
     user::{
         entrance::Door,
@@ -67,7 +68,7 @@ impl Scene {
     async fn new() -> (Arc<Self>, String) {
         let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let mut key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
-        let signer = take(None, &Wish::default(), ("Clients", "demo"), Timestamp::now(), &mut key);
+        let signer = take(None, &Wish::default(), ("Clients", "demo"), clock::now(), &mut key);
         let scene = Arc::new(Self {
             signer: signer.unwrap(),
             context: context(Client::new(service, "shop")),
@@ -561,7 +562,7 @@ async fn a_certificate_comes_with_its_key_and_its_end() {
     let status = scene.user("ada").status.unwrap();
     assert_eq!((status.username.as_deref(), scene.reason("ada")), (Some("CN=ada"), "NoListener".to_owned()));
     let end: Timestamp = status.certificate_not_after.unwrap().parse().unwrap();
-    assert!((end.as_second() - Timestamp::now().as_second() - 365 * 86_400).abs() < 600);
+    assert!((end.as_second() - clock::now().as_second() - 365 * 86_400).abs() < 600);
     scene.done();
     for at in [1, 100, 200] {
         scene.pass(&address, &mut memory, at).await;

@@ -7,6 +7,7 @@ use super::{
     work::{Errand, Known, Work},
 };
 use crate::{
+    clock,
     context::Context,
     crd::{
         KafkaUser, KafkaUserStatus,
@@ -15,7 +16,6 @@ use crate::{
     write::WriteError,
 };
 use futures::{StreamExt, stream};
-use jiff::Timestamp;
 use kube::{Resource, ResourceExt};
 use std::{
     collections::{BTreeMap, HashMap},
@@ -52,7 +52,7 @@ async fn announce_one(context: &Context, work: &mut Work<'_>) -> Result<(), Pass
         let mut status = KafkaUserStatus { made, username, ..work.known.status.clone() };
         if status.conditions.is_empty() {
             let creating = Outcome::progressing("Creating", "the user is being created");
-            status.conditions = creating.conditions(&[], work.user.metadata.generation, Timestamp::now());
+            status.conditions = creating.conditions(&[], work.user.metadata.generation, clock::now());
         }
         write(context, work.user, work.known, status).await?;
     }
@@ -68,7 +68,7 @@ pub async fn tell(pass: &Pass<'_>, works: &mut [Work<'_>]) {
             if work.problem.is_none() { Some(work.user.name_any()) } else { had }
         });
         let outcome = outcome(work, pass);
-        let status = work.status(&outcome, secret, Timestamp::now());
+        let status = work.status(&outcome, secret, clock::now());
         if let Err(error) = say(pass.context, work.user, work.known, status, &outcome, &events).await {
             work.failed(error);
         }
@@ -132,7 +132,7 @@ fn about_the_rest(user: &KafkaUser, known: &Known, outcome: &Outcome) -> KafkaUs
     let generation = user.metadata.generation;
     KafkaUserStatus {
         observed_generation: generation,
-        conditions: outcome.conditions(&known.status.conditions, generation, Timestamp::now()),
+        conditions: outcome.conditions(&known.status.conditions, generation, clock::now()),
         ..known.status.clone()
     }
 }

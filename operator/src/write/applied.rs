@@ -10,8 +10,9 @@ use serde_json::Value;
 use std::{
     collections::HashMap,
     sync::{Mutex, PoisonError},
-    time::{Duration, Instant},
+    time::Duration,
 };
+use tokio::time::Instant;
 
 /// What nobody has looked at for so long is gone, with its cluster.
 const KEPT: Duration = Duration::from_secs(3600);

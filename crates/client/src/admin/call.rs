@@ -14,7 +14,6 @@ use hyper_util::rt::TokioIo;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName};
 use serde::de::DeserializeOwned;
-use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{
@@ -190,7 +189,7 @@ impl AdminClient {
 
     async fn exchange(&self, method: Method, path: &str, body: Vec<u8>) -> Result<Bytes, AdminError> {
         let told = |error: hyper::Error| self.io(io::Error::other(error));
-        let stream = TcpStream::connect(&self.address).await.map_err(|error| self.io(error))?;
+        let stream = crate::environment::connect(&self.address).await.map_err(|error| self.io(error))?;
         let connector = TlsConnector::from(Arc::clone(&self.config));
         let stream = connector.connect(self.name.clone(), stream).await.map_err(|error| self.io(error))?;
         if let Some([certificate, ..]) = stream.get_ref().1.peer_certificates() {

@@ -17,6 +17,8 @@ use rustls::{
 };
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
+use crate::environment::WallClock;
+
 /// The name that the operator's certificate is for.
 pub const OPERATOR: &str = "ottla-operator";
 /// `id-kp-clientAuth` (RFC 5280), 1.3.6.1.5.5.7.3.2, as DER has it without tag and length.
@@ -132,7 +134,8 @@ impl Identity {
     }
 
     fn serving(&self, verifier: Arc<dyn ClientCertVerifier>) -> Result<ServerConfig, IdentityError> {
-        let config = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
+        let config = ServerConfig::builder_with_details(provider(), Arc::new(WallClock))
+            .with_protocol_versions(&[&TLS13]);
         let config = config.map_err(|error| IdentityError::Authorities(error.to_string()))?;
         let own = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&self.certified)));
         Ok(config.with_client_cert_verifier(verifier).with_cert_resolver(own))
@@ -152,7 +155,8 @@ impl Identity {
     /// # Errors
     /// The authorities cannot be used.
     pub fn client(&self) -> Result<ClientConfig, IdentityError> {
-        let config = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]);
+        let config = ClientConfig::builder_with_details(provider(), Arc::new(WallClock))
+            .with_protocol_versions(&[&TLS13]);
         let config = config.map_err(|error| IdentityError::Authorities(error.to_string()))?;
         let own = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&self.certified)));
         Ok(config.with_root_certificates(Arc::clone(&self.roots)).with_client_cert_resolver(own))

@@ -7,6 +7,7 @@
 
 use crate::{
     certificates::Facts,
+    clock,
     cluster::{
         build::{
             address::{Addresses, When},
@@ -20,7 +21,6 @@ use crate::{
     names,
 };
 use futures::future::join_all;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use ottla_client::admin::{self, Address, AdminClient, AdminError, Identity};
@@ -164,7 +164,7 @@ async fn tell_one(
         false => client_of_node.addresses().await?,
     };
     let shown = client_of_node.shown().and_then(Facts::of);
-    let is_ending = shown.is_some_and(|it| it.is_late(Timestamp::now()));
+    let is_ending = shown.is_some_and(|it| it.is_late(clock::now()));
     let (mut wanted, mut answer) = (broker.addresses.clone(), Answer { is_ending, ..Answer::default() });
     let to_certify = to_certify(&registered, broker);
     for (listener, host) in &to_certify {

@@ -23,12 +23,10 @@ use futures::future::try_join_all;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use ottla_client::environment::connect;
 use ottla_quorum::MetadataImage;
 use std::{io::ErrorKind, time::Duration};
-use tokio::{
-    net::{TcpStream, ToSocketAddrs},
-    time::{sleep, timeout},
-};
+use tokio::time::{sleep, timeout};
 
 /// Who has not answered after so long is not there.
 const ANSWER: Duration = Duration::from_secs(1);
@@ -61,7 +59,7 @@ pub async fn update(
             // By its machine's last word it serves, and the controllers know better. Once it is out nobody is
             // asked again.
             None if broker.is_some_and(|it| it.fenced) && is_said_ready(pod) => {
-                is_reached(pod) && answers(address(pod)).await
+                is_reached(pod) && answers(&address(pod)).await
             }
             // Its machine is away, and without metadata nobody knows whether it serves: it stays as it is.
             None if image.is_none() && is_said_ready(pod) && !pod::is_ready(pod) => is_reached(pod),
@@ -83,14 +81,17 @@ fn is_said_ready(pod: &Pod) -> bool {
 }
 
 /// Where other brokers reach it.
-fn address(pod: &Pod) -> (&str, u16) {
+fn address(pod: &Pod) -> String {
     let address = pod.status.as_ref().and_then(|status| status.pod_ip.as_deref());
-    (address.unwrap_or_default(), u16::try_from(names::REPLICATION_PORT).unwrap_or_default())
+    ottla_client::address(
+        address.unwrap_or_default(),
+        u16::try_from(names::REPLICATION_PORT).unwrap_or_default(),
+    )
 }
 
 /// Whether somebody is there: who refuses is.
-async fn answers(address: impl ToSocketAddrs) -> bool {
-    match timeout(ANSWER, TcpStream::connect(address)).await {
+async fn answers(address: &str) -> bool {
+    match timeout(ANSWER, connect(address)).await {
         Ok(Err(error)) => error.kind() == ErrorKind::ConnectionRefused,
         Ok(Ok(_)) => true,
         Err(_) => false,
@@ -115,7 +116,7 @@ pub async fn set(
 /// Waits until the Service at `address`, whose pod has left it, refuses connections; for some seconds at the
 /// most.
 pub async fn until_refused(address: &str) {
-    let connects = async || timeout(ANSWER, TcpStream::connect(address)).await.is_ok_and(|it| it.is_ok());
+    let connects = async || timeout(ANSWER, connect(address)).await.is_ok_and(|it| it.is_ok());
     let refused = async {
         while connects().await {
             sleep(AGAIN).await;
@@ -140,7 +141,7 @@ fn is_reached(pod: &Pod) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use tokio::net::{TcpListener, TcpSocket};
+    use tokio::net::{TcpListener, TcpSocket, TcpStream};
 
     #[tokio::test]
     async fn a_pod_that_has_left_its_services_is_waited_for_while_it_is_reached() {
@@ -157,13 +158,13 @@ mod tests {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = socket.local_addr().unwrap();
-        assert!(answers(address).await, "nobody listens");
+        assert!(answers(&address.to_string()).await, "nobody listens");
         let _listener = socket.listen(1).unwrap();
         // Nobody takes them: once its queue is full the kernel drops what comes.
         let mut waiting = Vec::new();
         while let Ok(Ok(stream)) = timeout(AGAIN, TcpStream::connect(address)).await {
             waiting.push(stream);
         }
-        assert!(!answers(address).await, "{} wait", waiting.len());
+        assert!(!answers(&address.to_string()).await, "{} wait", waiting.len());
     }
 }

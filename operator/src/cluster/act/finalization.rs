@@ -2,6 +2,7 @@
 
 use super::brokers;
 use crate::{
+    clock,
     cluster::{
         plan::finalization::{self, Levels},
         spec::ValidatedCluster,
@@ -9,7 +10,6 @@ use crate::{
     context::Context,
     crd::rollout::FinalizationStatus,
 };
-use jiff::Timestamp;
 use ottla_quorum::MetadataVersion;
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ pub async fn carry_out(
         return Finalization { status: noted.cloned(), ..Finalization::default() };
     };
     let Some(levels) = finalization::possible(&image) else { return Finalization::default() };
-    let (status, wait) = finalization::plan(levels, &cluster.rollout, noted, Timestamp::now());
+    let (status, wait) = finalization::plan(levels, &cluster.rollout, noted, clock::now());
     if wait != Some(Duration::ZERO) || !is_settled {
         return Finalization {
             status: Some(status),

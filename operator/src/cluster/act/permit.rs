@@ -300,7 +300,7 @@ mod tests {
 
     #[test]
     fn who_opens_its_logs_is_let_through_with_it_and_who_has_just_been_started_may_do_that() {
-        let now = Timestamp::now();
+        let now = crate::clock::now();
         let restart = |seconds: Option<i64>| Restart {
             node: NodeId(1),
             is_running: true,

@@ -5,6 +5,7 @@ use super::{
     permit::{self, StopPermit},
 };
 use crate::{
+    clock,
     cluster::{
         observe::{Answers, Observed, pod},
         plan::restart,
@@ -18,7 +19,6 @@ use crate::{
     triggers::ClusterKey,
     write::WriteError,
 };
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt, core::NamespaceResourceScope};
 use ottla_client::admin::Identity;
@@ -75,7 +75,7 @@ pub async fn carry_out(
             take_restart(asking, next, permit, context).await?;
             let planned = plan.to_come.iter().flat_map(|it| &it.nodes).find(|it| it.node == next.node.0);
             let changes = planned.map(|it| it.changes.as_slice()).unwrap_or_default();
-            context.rolls.began(&asking.cluster.key(), next.node.0, &next.uid, changes, Timestamp::now());
+            context.rolls.began(&asking.cluster.key(), next.node.0, &next.uid, changes, clock::now());
             Ok(None)
         }
         Err(why) => Ok(Some((next.node, why))),

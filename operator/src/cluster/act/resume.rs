@@ -8,6 +8,7 @@ use super::{
     security::NOT_IN_FORCE,
 };
 use crate::{
+    clock,
     cluster::{observe::Observed, spec::protections},
     context::Context,
     crd::{
@@ -18,7 +19,6 @@ use crate::{
     triggers::ClusterKey,
     write::WriteError,
 };
-use jiff::Timestamp;
 
 /// Loads whatever is not in memory yet. Makes no request once the certificate is loaded.
 ///
@@ -32,7 +32,7 @@ pub async fn carry_out(
     let key = ClusterKey::of(cluster);
     if context.kafka.identities.of(&key).is_none() && !observed.claims.is_empty() {
         let secrets = stored::read(context.writer.client(), &key).await?;
-        if let Some(identity) = stored::identity(&secrets, &key.name, Timestamp::now())
+        if let Some(identity) = stored::identity(&secrets, &key.name, clock::now())
             && let Err(error) = context.kafka.identities.know(&key, &identity, requires_tls(cluster))
         {
             tracing::warn!(cluster = key.name, %error, "the operator's certificate cannot be used");

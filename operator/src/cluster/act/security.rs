@@ -2,10 +2,10 @@
 
 use super::{certificates::Certificates, dynamic_config::PENDING};
 use crate::{
+    clock,
     cluster::{plan::closing, spec::ValidatedCluster},
     crd::cluster::SecurityStatus,
 };
-use jiff::Timestamp;
 use std::time::Duration;
 
 /// A node does not protect what the spec says.
@@ -34,7 +34,7 @@ impl Secured {
         before: Option<&SecurityStatus>,
         done: &Certificates,
     ) -> Self {
-        let planned = closing::plan(cluster, before, &done.reports, Timestamp::now());
+        let planned = closing::plan(cluster, before, &done.reports, clock::now());
         let status = SecurityStatus { authorities: done.authorities.clone(), ..planned };
         let is_polled = done.is_polled || status.authorities.iter().any(|it| it.next_signs_at.is_some());
         let waits = [

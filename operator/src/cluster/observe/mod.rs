@@ -6,6 +6,7 @@ pub mod pod;
 pub mod pod_events;
 
 use crate::{
+    clock,
     context::{Context, PodIds},
     crd::KafkaCluster,
     machines::Machines,
@@ -108,7 +109,7 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
         config_maps.into_iter().filter(|m| m.metadata.name.as_deref() != Some(&record)).collect();
     let owner = cluster.metadata.uid.as_deref().unwrap_or_default();
     let lost_sets = last_served::lost_sets(owner, &config_maps, &stateful_sets);
-    let at = Timestamp::now();
+    let at = clock::now();
     let pod_failures = pod_events::read(client, namespace, &stateful_sets, &pods, at).await?;
     Ok(Observed {
         claims,

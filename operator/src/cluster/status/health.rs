@@ -10,7 +10,7 @@ use crate::{
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use ottla_quorum::MetadataImage;
-use std::time::Instant;
+use tokio::time::Instant;
 
 /// A cluster that does not serve although its pods are ready.
 #[derive(Clone, Debug)]

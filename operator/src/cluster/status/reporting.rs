@@ -1,6 +1,7 @@
 //! Writes the status of a `KafkaCluster`, and tells why a pass has ended early.
 
 use crate::{
+    clock,
     cluster::{
         act::{self, dynamic_config},
         observe::{Observed, pod},
@@ -19,13 +20,13 @@ use crate::{
     triggers::ClusterKey,
     write::WriteError,
 };
-use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{
     Resource, ResourceExt,
     runtime::{controller::Action, events::EventType},
 };
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Looked at again while something is under way.
 pub const UNDER_WAY: Duration = Duration::from_secs(10);
@@ -264,7 +265,7 @@ pub async fn about(
         report::event(context, &cluster.object_ref(&()), severity, reason, message.clone()).await;
     }
     let generation = cluster.metadata.generation;
-    conditions::about(type_, lacking.is_none(), lacking, previous, generation, Timestamp::now())
+    conditions::about(type_, lacking.is_none(), lacking, previous, generation, clock::now())
 }
 
 /// What is said while brokers do not answer for a moment: of their configuration that it is not in effect
@@ -285,8 +286,7 @@ pub async fn write(
     let previous = cluster.status.clone().unwrap_or_default();
     status.observed_generation = cluster.metadata.generation;
     status.operator = Some(context.operator.clone());
-    status.conditions =
-        outcome.conditions(&previous.conditions, cluster.metadata.generation, Timestamp::now());
+    status.conditions = outcome.conditions(&previous.conditions, cluster.metadata.generation, clock::now());
     status.conditions.extend(about);
     conditions::keep(&mut status.conditions, &previous.conditions);
     if status == previous {

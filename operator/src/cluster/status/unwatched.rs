@@ -5,6 +5,7 @@
 //! is left alone.
 
 use crate::{
+    clock,
     context::{Context, report::ReportError},
     crd::{
         Guarded, KafkaCluster, KafkaClusterStatus,
@@ -64,7 +65,7 @@ async fn tell(context: &Context, looked_after: &[String]) -> Result<(), ReportEr
         if looked_after.contains(&namespace) {
             continue;
         }
-        if let Some(status) = unwatched(&cluster, &context.operator, Timestamp::now()) {
+        if let Some(status) = unwatched(&cluster, &context.operator, clock::now()) {
             tracing::info!(namespace, cluster = cluster.name_any(), "is not looked after any more");
             context.writer.status::<KafkaCluster>(&namespace, &cluster.name_any(), &status).await?;
         }

@@ -22,11 +22,8 @@ use kube::{
     runtime::{events::EventType, reflector::Store},
 };
 use serde_json::json;
-use std::{
-    collections::HashMap,
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// How often it is decided who is due.

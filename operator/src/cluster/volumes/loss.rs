@@ -6,6 +6,7 @@
 
 use super::{Note, PresentVolume, present};
 use crate::{
+    clock,
     cluster::observe::{Observed, pod},
     context::{Context, report},
     crd::{KafkaCluster, cluster::Role},
@@ -14,7 +15,6 @@ use crate::{
     names,
     triggers::ClusterKey,
 };
-use jiff::Timestamp;
 use k8s_openapi::{
     api::core::v1::{PersistentVolumeClaim, Pod},
     apimachinery::pkg::apis::meta::v1::Time,
@@ -262,7 +262,7 @@ async fn begin_anew(
     done.map_err(|error| note(volume, &refused(error)))?;
     if volume.loss == Loss::Lost {
         let gone = observed.claims.iter_mut().find(|c| c.name_any() == volume.claim);
-        gone.into_iter().for_each(|c| c.metadata.deletion_timestamp = Some(Time(Timestamp::now())));
+        gone.into_iter().for_each(|c| c.metadata.deletion_timestamp = Some(Time(clock::now())));
     }
     let from = if volume.is_asked { "as asked for" } else { "from the other replicas" };
     let news = format!("claim {}: node {} begins with an empty volume, {from}", volume.claim, volume.node);

@@ -133,7 +133,7 @@ fn a_volume_that_begins_anew_has_another_id_and_no_old_vote() {
 fn a_claim_that_was_deleted_under_a_node_that_runs_is_told() {
     let (cluster, mut observed) = world("", true);
     assert_eq!(leaving_claims(&present(&cluster, &observed)), []);
-    observed.claims[2].metadata.deletion_timestamp = Some(Time(Timestamp::UNIX_EPOCH));
+    observed.claims[2].metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
     let [note] = leaving_claims(&present(&cluster, &observed)).try_into().unwrap();
     assert!(
         note.message.contains("data-0-demo-main-2 was deleted and goes with pod demo-main-2-0"),

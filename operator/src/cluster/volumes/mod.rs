@@ -13,6 +13,7 @@ pub mod marks;
 
 use super::{observe::Observed, spec::identity::Removal};
 use crate::{
+    clock,
     context::{Context, report},
     crd::{
         KafkaCluster,
@@ -22,7 +23,6 @@ use crate::{
     ids::NodeId,
     names,
 };
-use jiff::Timestamp;
 use k8s_openapi::{
     api::core::v1::{PersistentVolumeClaim, Pod},
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Condition},
@@ -189,8 +189,7 @@ async fn tell(cluster: &mut KafkaCluster, notes: &[Note], context: &Context) -> 
     let why = lacks.or(notes.first()).map(|n| (n.reason, messages.join("; ")));
     let mut status = cluster.status.clone().unwrap_or_default();
     let (type_, generation) = (ConditionType::VolumesReady, cluster.metadata.generation);
-    let now =
-        conditions::about(type_, lacks.is_none(), why, &status.conditions, generation, Timestamp::now());
+    let now = conditions::about(type_, lacks.is_none(), why, &status.conditions, generation, clock::now());
     let before = status.conditions.iter().find(|c| c.type_ == now.type_);
     let is_news = match before {
         Some(before) => {

@@ -14,6 +14,7 @@ pub mod stored;
 
 use crate::{
     certificates::{IssueError, authority::AT_TIMES, text},
+    clock,
     cluster::{build::address::Addresses, observe::Observed, plan::closing::Reports, spec::ValidatedCluster},
     context::Context,
     crd::cluster::{AuthorityStatus, SecurityStatus, Stage},
@@ -21,7 +22,6 @@ use crate::{
     write::{self, WriteError},
 };
 use futures::future::try_join_all;
-use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::{Api, Client, ResourceExt};
 use node_file::Taken;
@@ -71,7 +71,7 @@ pub async fn carry_out(
     let (present, given) =
         futures::try_join!(present(client, cluster), read(client, &cluster.namespace, named))?;
     retention::update(&cluster.key(), retention::owner(cluster, observed), &present, &context.writer).await?;
-    let (present, given, now) = (&*present, &*given, Timestamp::now());
+    let (present, given, now) = (&*present, &*given, clock::now());
     let situation = Situation { cluster, addresses, observed, present, given, nodes_follow: false, now };
     let mut renewal = write(&situation, context).await?;
     let mut reports = Reports::default();

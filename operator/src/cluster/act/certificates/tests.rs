@@ -6,6 +6,7 @@ use crate::{
     certificates::{Authority, DAY, Facts, Wanted, authority::LEAD, bytes, later},
     fixtures::{cluster, validated},
 };
+use jiff::Timestamp;
 use ottla_client::admin::{Purpose, UnixTime};
 use serde_json::Value;
 

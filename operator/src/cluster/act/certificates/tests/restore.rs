@@ -2,6 +2,7 @@
 
 use super::*;
 use crate::{
+    clock,
     fixtures::{self, SecretStore},
     triggers::ClusterKey,
 };
@@ -94,7 +95,7 @@ async fn a_ca_secret_that_is_restored_during_a_pass_is_not_overwritten() {
         present: &[],
         given: &[],
         nodes_follow: false,
-        now: Timestamp::now(),
+        now: clock::now(),
     };
     let result = write(&situation, &store.context(Vec::new())).await;
     assert!(matches!(result, Err(WriteError::Appeared { .. })));
@@ -118,7 +119,7 @@ async fn the_operator_has_a_valid_certificate_even_if_its_secret_is_lost_or_expi
     let store = created(&with_policy("Retain")).await;
     let key = ClusterKey::of(&cluster(|_| {}));
     let mut secrets = stored::read(store.context(Vec::new()).writer.client(), &key).await.unwrap();
-    let now = Timestamp::now();
+    let now = clock::now();
     assert!(stored::identity(&secrets, "demo", now) == identity(&store.get(OPERATORS)));
     let check = |secrets: &[Secret], at: Timestamp| {
         let time = UnixTime::since_unix_epoch(at.as_duration().unsigned_abs());

@@ -1,0 +1,80 @@
+//! The network and the wall clock that connections use. With the feature `testing`, a simulation can replace
+//! both for its thread.
+
+use std::fmt;
+use std::io;
+
+use rustls::pki_types::UnixTime;
+use rustls::time_provider::TimeProvider;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+
+/// The bytes of a connection, whatever carries them.
+pub trait Stream: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + fmt::Debug + Send + Sync + Unpin> Stream for T {}
+
+/// Opens a TCP connection to a `host:port`.
+///
+/// # Errors
+/// The name does not resolve, or the connection is refused.
+pub async fn connect(address: &str) -> io::Result<Box<dyn Stream>> {
+    #[cfg(feature = "testing")]
+    if let Some(simulation) = simulated::current() {
+        return simulation.connect(address).await;
+    }
+    let socket = TcpStream::connect(address).await?;
+    socket.set_nodelay(true)?;
+    Ok(Box::new(socket))
+}
+
+/// The clock by which TLS decides whether a certificate is valid.
+#[derive(Debug)]
+pub struct WallClock;
+
+impl TimeProvider for WallClock {
+    fn current_time(&self) -> Option<UnixTime> {
+        #[cfg(feature = "testing")]
+        if let Some(simulation) = simulated::current() {
+            return Some(UnixTime::since_unix_epoch(simulation.now()));
+        }
+        Some(UnixTime::now())
+    }
+}
+
+/// Replaces the network and the wall clock on one thread.
+#[cfg(feature = "testing")]
+pub mod simulated {
+    use std::cell::RefCell;
+    use std::io;
+    use std::pin::Pin;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    use super::Stream;
+
+    /// A connection attempt. It never finishes if the host does not answer.
+    pub type Connecting = Pin<Box<dyn Future<Output = io::Result<Box<dyn Stream>>> + Send>>;
+
+    /// A simulated network and wall clock.
+    pub trait Environment: Send + Sync {
+        /// Connects to a `host:port`.
+        fn connect(&self, address: &str) -> Connecting;
+        /// The time since the Unix epoch.
+        fn now(&self) -> Duration;
+    }
+
+    thread_local! {
+        static CURRENT: RefCell<Option<Arc<dyn Environment>>> = const { RefCell::new(None) };
+    }
+
+    /// Sets this thread's environment. `None` restores the real one.
+    pub fn set(environment: Option<Arc<dyn Environment>>) {
+        CURRENT.set(environment);
+    }
+
+    /// This thread's environment, if it is simulated.
+    pub fn current() -> Option<Arc<dyn Environment>> {
+        CURRENT.with_borrow(Clone::clone)
+    }
+}

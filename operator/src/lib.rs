@@ -19,6 +19,8 @@ pub mod metadata;
 pub mod names;
 pub mod page;
 pub mod run;
+#[cfg(test)]
+mod simulation;
 pub mod survey;
 pub mod telemetry;
 pub mod topic;

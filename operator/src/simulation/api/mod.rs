@@ -1,0 +1,31 @@
+//! The API server: [`store`] holds the objects, [`fields`] tracks who owns which field, and [`server`]
+//! answers the operator's HTTP requests and watches.
+//!
+//! Schemas, defaulting, RBAC, admission and pagination are not modeled.
+
+mod fields;
+pub mod server;
+pub mod store;
+
+pub use store::{Actor, Change, Key, Object, Store};
+
+pub const CLUSTERS: &str = "kafkaclusters";
+pub const TOPICS: &str = "kafkatopics";
+pub const USERS: &str = "kafkausers";
+pub const CLAIMS: &str = "persistentvolumeclaims";
+pub const CONFIG_MAPS: &str = "configmaps";
+pub const NAMESPACES: &str = "namespaces";
+pub const PODS: &str = "pods";
+pub const SECRETS: &str = "secrets";
+pub const SERVICES: &str = "services";
+pub const SETS: &str = "statefulsets";
+
+/// A JSON string, or "" for anything else.
+pub fn text(value: &serde_json::Value) -> &str {
+    value.as_str().unwrap_or_default()
+}
+
+/// The elements of a JSON array, or none for anything else.
+pub fn items(value: &serde_json::Value) -> &[serde_json::Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}

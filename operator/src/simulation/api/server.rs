@@ -1,0 +1,262 @@
+//! The API server's HTTP interface, with its faults: latency, rejected writes, lost responses, stale caches
+//! and dropped watches.
+
+use super::{
+    Actor, Change, Key, Object, Store,
+    store::{Rejection, Written, not_found},
+};
+use crate::simulation::world::{Ms, Shared, World};
+use axum::body::Body;
+use futures::{StreamExt, channel::mpsc};
+use http::{Method, Request, Response, request::Parts};
+use serde_json::{Value, json};
+use std::{borrow::Cow, collections::BTreeMap, convert::Infallible, sync::Arc, time::Duration};
+use tower::BoxError;
+
+/// A client of the simulated API server.
+pub fn client(world: &Shared) -> kube::Client {
+    let world = world.clone();
+    let service = tower::service_fn(move |request| crate::run::in_time(serve(world.clone(), request)));
+    kube::Client::new(service, "ottla-system")
+}
+
+async fn serve(world: Shared, request: Request<kube::client::Body>) -> Result<Response<Body>, BoxError> {
+    let (parts, body) = request.into_parts();
+    let body = serde_json::from_slice(&body.collect_bytes().await?).unwrap_or_default();
+    let latency = world.lock().api_latency();
+    tokio::time::sleep(Duration::from_millis(latency)).await;
+    world.while_operator_runs().await;
+    let response = world.lock().answer(&Call::parse(&parts), &body);
+    world.while_operator_runs().await;
+    Ok(response.unwrap_or_else(|rejection| {
+        Response::builder().status(rejection.0).body(status(&rejection).to_string().into()).unwrap()
+    }))
+}
+
+fn status(Rejection(code, reason, message): &Rejection) -> Value {
+    json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "code": code, "reason": reason,
+        "message": message})
+}
+
+/// A parsed request. The key's name is empty for a collection.
+#[derive(Clone)]
+struct Call {
+    method: Method,
+    key: Key,
+    is_status: bool,
+    is_metadata_only: bool,
+    is_apply: bool,
+    query: BTreeMap<String, String>,
+}
+
+impl Call {
+    fn parse(parts: &Parts) -> Self {
+        let path: Vec<_> = parts.uri.path().split('/').collect();
+        let (namespace, rest) = match &path[if path[1] == "api" { 3 } else { 4 }..] {
+            ["namespaces", namespace, rest @ ..] if !rest.is_empty() => (*namespace, rest),
+            rest => ("", rest),
+        };
+        let has = |name, part| parts.headers.get(name).is_some_and(|it| it.to_str().unwrap().contains(part));
+        Self {
+            method: parts.method.clone(),
+            key: Key::new(rest[0], namespace, rest.get(1).unwrap_or(&"")),
+            is_status: rest.get(2) == Some(&"status"),
+            is_metadata_only: has("accept", "PartialObjectMetadata"),
+            is_apply: has("content-type", "apply-patch"),
+            query: form_urlencoded::parse(parts.uri.query().unwrap_or("").as_bytes()).into_owned().collect(),
+        }
+    }
+
+    fn parameter(&self, name: &str) -> &str {
+        self.query.get(name).map_or("", String::as_str)
+    }
+
+    fn selects(&self, object: &Object) -> bool {
+        let (wanted, key, labels) = (&self.key, &object.key, &object["metadata"]["labels"]);
+        let terms = |name| self.parameter(name).split(',').filter(|it| !it.is_empty());
+        let has_label = |term: &str| match term.split_once('=') {
+            Some((name, value)) => labels[name.trim_end_matches('!')].eq(value) != name.ends_with('!'),
+            None => labels[term.trim_start_matches('!')].is_null() == term.starts_with('!'),
+        };
+        let has_field = |term: &str| {
+            term.split_once('=')
+                .is_some_and(|(path, value)| path.split('.').fold(&**object, |it, name| &it[name]) == value)
+        };
+        key.kind == wanted.kind
+            && (wanted.namespace.is_empty() || key.namespace == wanted.namespace)
+            && (wanted.name.is_empty() || key.name == wanted.name)
+            && terms("labelSelector").all(has_label)
+            && terms("fieldSelector").all(has_field)
+    }
+
+    fn render<'a>(&self, object: &'a Object) -> Cow<'a, str> {
+        const HEAD: &str = r#"{"apiVersion":"meta.k8s.io/v1","kind":"PartialObjectMetadata","metadata":"#;
+        match self.is_metadata_only {
+            true => format!("{HEAD}{}}}", object["metadata"]).into(),
+            false => object.json().into(),
+        }
+    }
+}
+
+struct Watch {
+    call: Call,
+    /// The resource version up to which events were sent.
+    version: usize,
+    ends: Ms,
+    events: mpsc::UnboundedSender<String>,
+}
+
+impl Watch {
+    fn send(&self, change: &Change) {
+        let was_selected = change.before.as_ref().is_some_and(|it| self.call.selects(it));
+        let type_ = match (was_selected, !change.is_removed && self.call.selects(&change.after)) {
+            (false, false) => return,
+            (false, true) => "ADDED",
+            (true, true) => "MODIFIED",
+            (true, false) => "DELETED",
+        };
+        let object = self.call.render(&change.after);
+        drop(self.events.unbounded_send(format!("{{\"type\":\"{type_}\",\"object\":{object}}}\n")));
+    }
+}
+
+/// The watch cache, which also serves reads with `resourceVersion=0`.
+#[derive(Default)]
+pub struct Cache {
+    watches: Vec<Watch>,
+    /// Kinds whose cache is stuck: at which resource version, and until when.
+    stale: BTreeMap<String, (usize, Ms)>,
+    /// Watches from before this resource version get 410 Gone.
+    compacted: usize,
+}
+
+impl Cache {
+    pub fn freeze(&mut self, kind: &str, store: &Store, until: Ms) {
+        self.stale.entry(kind.to_owned()).or_insert((store.changes.len(), until));
+    }
+
+    pub fn drop_watches(&mut self) {
+        self.watches.clear();
+    }
+
+    /// Makes watchers list again when they reconnect, so that they miss the events in between.
+    pub fn compact(&mut self, store: &Store) {
+        self.compacted = store.changes.len();
+    }
+
+    pub fn send_events(&mut self, store: &Store, now: Ms) {
+        self.stale.retain(|_, (_, until)| now < *until);
+        self.watches.retain(|it| now < it.ends && !it.events.is_closed());
+        for watch in self.watches.iter_mut().filter(|it| !self.stale.contains_key(&it.call.key.kind)) {
+            let changes = store.changes[watch.version..].iter();
+            changes.filter(|it| it.after.key.kind == watch.call.key.kind).for_each(|it| watch.send(it));
+            watch.version = store.changes.len();
+        }
+    }
+
+    fn watch(&mut self, call: &Call, now: Ms) -> Body {
+        let version = call.parameter("resourceVersion").parse().unwrap();
+        if version < self.compacted {
+            let gone = status(&Rejection(410, "Expired", "too old resource version".to_owned()));
+            return format!("{}\n", json!({"type": "ERROR", "object": gone})).into();
+        }
+        let (events, receiver) = mpsc::unbounded();
+        let ends = now + call.parameter("timeoutSeconds").parse().unwrap_or(1800) * 1000;
+        self.watches.push(Watch { call: call.clone(), version, ends, events });
+        Body::from_stream(receiver.map(Ok::<_, Infallible>))
+    }
+}
+
+impl World {
+    fn api_latency(&mut self) -> Ms {
+        let is_slow = self.now < self.faults.api_fails_until && self.rng.one_in(8);
+        self.random(1, if is_slow { 1500 } else { 8 })
+    }
+
+    fn answer(&mut self, call: &Call, body: &Value) -> Result<Response<Body>, Rejection> {
+        let verb = if call.parameter("watch") == "true" { "WATCH" } else { call.method.as_str() };
+        *self.requests.entry(format!("{verb} {}", call.key.kind)).or_default() += 1;
+        let body = match call.method {
+            Method::GET if verb == "WATCH" => Ok(self.cache.watch(call, self.now)),
+            Method::GET => self.read(call).map(Body::from),
+            _ if call.key.kind == "events" => {
+                self.log(format!("event {}: {}", body["reason"], body["note"]));
+                Ok(body.to_string().into())
+            }
+            _ => self.write_unreliably(call, body).map(|it| call.render(&it).into_owned().into()),
+        };
+        self.cache.send_events(&self.store, self.now);
+        body.map(Response::new)
+    }
+
+    fn read(&self, call: &Call) -> Result<String, Rejection> {
+        let key = &call.key;
+        let stale = self.cache.stale.get(&key.kind).filter(|_| call.parameter("resourceVersion") == "0");
+        let (version, mut found) = match stale {
+            Some((version, _)) => (*version, self.store.list_at(&key.kind, *version)),
+            None if key.name.is_empty() => {
+                (self.store.changes.len(), self.store.list(&key.kind, &key.namespace))
+            }
+            None => (0, Vec::from_iter(self.store.get(key))),
+        };
+        found.retain(|it| call.selects(it));
+        let items = found.iter().map(|it| call.render(it)).collect::<Vec<_>>().join(",");
+        match key.name.is_empty() {
+            true => Ok(format!(r#"{{"metadata":{{"resourceVersion":"{version}"}},"items":[{items}]}}"#)),
+            false if found.is_empty() => Err(not_found(key)),
+            false => Ok(items),
+        }
+    }
+
+    fn write_unreliably(&mut self, call: &Call, body: &Value) -> Written {
+        let fails = self.now < self.faults.api_fails_until && self.rng.one_in(3);
+        if fails && !self.rng.one_in(3) {
+            return Err(Rejection(500, "InternalError", "a webhook does not respond".to_owned()));
+        }
+        let written = self.write(call, body);
+        if call.key.kind != "leases" {
+            let part = if call.is_status { "/status" } else { "" };
+            let result = written.as_ref().map_or_else(|it| it.1, |it| summary(it, call));
+            self.operator_wrote(format!("{} {}{part} {result}", call.method, call.key));
+        }
+        match fails {
+            true => Err(Rejection(504, "Timeout", "the request may have been carried out".to_owned())),
+            false => written,
+        }
+    }
+
+    fn write(&mut self, call: &Call, body: &Value) -> Written {
+        assert!(call.parameter("dryRun").is_empty(), "dry runs are not modeled");
+        let (store, key, by) = (&mut self.store, &call.key, Actor::Operator);
+        match call.method {
+            Method::POST => store.create(
+                &key.sibling(&key.kind, super::text(&body["metadata"]["name"])),
+                body.clone(),
+                by,
+            ),
+            Method::PUT => store.update(key, by, |it| it.clone_from(body)),
+            Method::PATCH if call.is_status && call.is_apply => store.update(key, by, |it| {
+                require(it, &body["metadata"]);
+                it["status"] = Value::Null;
+                super::fields::merge(&mut it["status"], &body["status"]);
+            }),
+            Method::PATCH if call.is_apply => store.apply(key, body, call.parameter("force") == "true"),
+            Method::PATCH => store.patch(key, by, body),
+            _ => {
+                let checked: Arc<Object> = store.update(key, by, |it| require(it, &body["preconditions"]))?;
+                store.delete(&checked.key, by)
+            }
+        }
+    }
+}
+
+/// Copies preconditions into an object, where [`Store::update`] checks them.
+fn require(object: &mut Value, preconditions: &Value) {
+    for field in ["uid", "resourceVersion"].into_iter().filter(|it| preconditions[it].is_string()) {
+        object["metadata"][field] = preconditions[field].clone();
+    }
+}
+
+fn summary<'a>(object: &'a Object, call: &Call) -> &'a str {
+    if call.is_status { super::text(&object.condition("Ready")["reason"]) } else { "" }
+}

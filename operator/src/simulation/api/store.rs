@@ -1,0 +1,282 @@
+//! The API server's objects: UIDs, resource versions, generations, finalizers and graceful deletion.
+
+use super::{
+    CLAIMS, NAMESPACES, PODS, SERVICES,
+    fields::{self, Owners},
+    items, text,
+};
+use crate::clock;
+use k8s_openapi::api::core::v1::Secret;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    ops::Deref,
+    sync::{Arc, OnceLock},
+};
+
+/// Identifies an object. `kind` is the plural of its URL, and `namespace` is empty if it has none.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Key {
+    pub kind: String,
+    pub namespace: String,
+    pub name: String,
+}
+
+impl Key {
+    pub fn new(kind: &str, namespace: &str, name: &str) -> Self {
+        Self { kind: kind.to_owned(), namespace: namespace.to_owned(), name: name.to_owned() }
+    }
+
+    /// Another object in the same namespace.
+    pub fn sibling(&self, kind: &str, name: &str) -> Self {
+        Self::new(kind, &self.namespace, name)
+    }
+}
+
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}/{}", self.kind, self.name)
+    }
+}
+
+/// One version of an object.
+#[derive(Debug)]
+pub struct Object {
+    pub key: Key,
+    value: Value,
+    owners: Owners,
+    json: OnceLock<String>,
+}
+
+impl Deref for Object {
+    type Target = Value;
+
+    fn deref(&self) -> &Value {
+        &self.value
+    }
+}
+
+impl Object {
+    pub fn json(&self) -> &str {
+        self.json.get_or_init(|| self.value.to_string())
+    }
+
+    pub fn uid(&self) -> &str {
+        text(&self["metadata"]["uid"])
+    }
+
+    pub fn is_terminating(&self) -> bool {
+        !self["metadata"]["deletionTimestamp"].is_null()
+    }
+
+    /// A condition of the status, or null.
+    pub fn condition(&self, type_: &str) -> &Value {
+        items(&self["status"]["conditions"]).iter().find(|it| it["type"] == type_).unwrap_or(&Value::Null)
+    }
+
+    pub fn is_ready(&self) -> bool {
+        self.condition("Ready")["status"] == "True"
+    }
+
+    pub fn secret(&self) -> Secret {
+        Secret::deserialize(&self.value).unwrap()
+    }
+}
+
+/// Who made a change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Actor {
+    Operator,
+    User,
+    Kubernetes,
+}
+
+/// A write that changed something. Its resource version is its position in the log, from 1.
+#[derive(Clone, Debug)]
+pub struct Change {
+    pub before: Option<Arc<Object>>,
+    /// The new version, or the last one if the object is removed.
+    pub after: Arc<Object>,
+    pub is_removed: bool,
+    pub by: Actor,
+}
+
+/// A rejected request: HTTP status, reason and message.
+#[derive(Debug)]
+pub struct Rejection(pub u16, pub &'static str, pub String);
+
+pub type Written = Result<Arc<Object>, Rejection>;
+
+pub fn not_found(key: &Key) -> Rejection {
+    Rejection(404, "NotFound", format!("{key} not found"))
+}
+
+#[derive(Default)]
+pub struct Store {
+    objects: BTreeMap<Key, Arc<Object>>,
+    pub changes: Vec<Change>,
+    node_ports: u16,
+}
+
+impl Store {
+    pub fn get(&self, key: &Key) -> Option<Arc<Object>> {
+        self.objects.get(key).cloned()
+    }
+
+    /// The objects of a kind in a namespace, or in all if it is empty.
+    pub fn list(&self, kind: &str, namespace: &str) -> Vec<Arc<Object>> {
+        let from = self.objects.range(Key::new(kind, namespace, "")..);
+        let is_in = |key: &Key| key.kind == kind && (namespace.is_empty() || key.namespace == namespace);
+        from.take_while(|(key, _)| is_in(key)).map(|(_, it)| Arc::clone(it)).collect()
+    }
+
+    pub fn all(&self) -> impl Iterator<Item = &Arc<Object>> {
+        self.objects.values()
+    }
+
+    /// The objects of a kind as they were at an earlier resource version.
+    pub fn list_at(&self, kind: &str, version: usize) -> Vec<Arc<Object>> {
+        let mut all: BTreeMap<_, _> =
+            self.list(kind, "").into_iter().map(|it| (it.key.clone(), it)).collect();
+        for change in self.changes[version..].iter().rev().filter(|it| it.after.key.kind == kind) {
+            all.remove(&change.after.key);
+            all.extend(change.before.clone().map(|it| (it.key.clone(), it)));
+        }
+        all.into_values().collect()
+    }
+
+    pub fn create(&mut self, key: &Key, value: Value, by: Actor) -> Written {
+        if self.objects.contains_key(key) {
+            return Err(Rejection(409, "AlreadyExists", format!("{key} already exists")));
+        }
+        let mut owners = Owners::default();
+        owners.update(&Value::Null, &value);
+        self.insert(key, value, owners, by)
+    }
+
+    /// Changes an object. A UID or resource version that `change` sets is a precondition.
+    pub fn update(&mut self, key: &Key, by: Actor, change: impl FnOnce(&mut Value)) -> Written {
+        let before = self.get(key).ok_or_else(|| not_found(key))?;
+        let (mut value, mut owners) = (before.value.clone(), before.owners.clone());
+        change(&mut value);
+        if ["metadata", "spec", "data"].iter().any(|part| value[part] != before[part]) {
+            owners.update(&before, &value);
+        }
+        self.replace(before, value, owners, by)
+    }
+
+    pub fn patch(&mut self, key: &Key, by: Actor, patch: &Value) -> Written {
+        self.update(key, by, |value| fields::merge(value, patch))
+    }
+
+    /// A server-side apply by the operator.
+    pub fn apply(&mut self, key: &Key, config: &Value, is_forced: bool) -> Written {
+        let before = self.get(key);
+        let (mut value, mut owners) =
+            before.as_ref().map(|it| (it.value.clone(), it.owners.clone())).unwrap_or_default();
+        let conflict = |field| Rejection(409, "Conflict", format!("{key}: another manager owns {field}"));
+        owners.apply(&mut value, config, is_forced).map_err(conflict)?;
+        match before {
+            Some(before) => self.replace(before, value, owners, Actor::Operator),
+            None if config["metadata"]["uid"].is_string() => Err(conflict("the UID".to_owned())),
+            None => self.insert(key, value, owners, Actor::Operator),
+        }
+    }
+
+    /// Deletes an object, or marks it if it has finalizers or is a scheduled pod.
+    pub fn delete(&mut self, key: &Key, by: Actor) -> Written {
+        let before = self.get(key).ok_or_else(|| not_found(key))?;
+        if before.is_terminating() {
+            return Ok(before);
+        }
+        let is_graceful = key.kind == PODS && before["spec"]["nodeName"].is_string();
+        if !is_graceful && items(&before["metadata"]["finalizers"]).is_empty() {
+            return Ok(self.remove(before, by));
+        }
+        let grace = before["spec"]["terminationGracePeriodSeconds"].as_i64().unwrap_or_default();
+        let mut value = before.value.clone();
+        value["metadata"]["deletionTimestamp"] = timestamp(grace);
+        value["metadata"]["deletionGracePeriodSeconds"] = json!(grace);
+        let owners = before.owners.clone();
+        Ok(self.commit(key, value, owners, false, by))
+    }
+
+    /// Removes an object at once.
+    pub fn remove(&mut self, object: Arc<Object>, by: Actor) -> Arc<Object> {
+        self.commit(&object.key, object.value.clone(), Owners::default(), true, by)
+    }
+
+    fn insert(&mut self, key: &Key, mut value: Value, owners: Owners, by: Actor) -> Written {
+        let namespace = Key::new(NAMESPACES, "", &key.namespace);
+        if !key.namespace.is_empty() && self.get(&namespace).ok_or(not_found(&namespace))?.is_terminating() {
+            return Err(Rejection(403, "Forbidden", format!("{namespace} is being terminated")));
+        }
+        let uid = format!("uid-{:06}", self.changes.len());
+        let own = json!({"name": key.name, "uid": uid, "generation": 1, "creationTimestamp": timestamp(0)});
+        fields::merge(&mut value["metadata"], &own);
+        if !key.namespace.is_empty() {
+            value["metadata"]["namespace"] = json!(key.namespace);
+        }
+        if key.kind == CLAIMS {
+            value["metadata"]["finalizers"] = json!(["kubernetes.io/pvc-protection"]);
+        }
+        self.allocate_node_ports(key, &mut value, &Value::Null);
+        Ok(self.commit(key, value, owners, false, by))
+    }
+
+    fn replace(&mut self, before: Arc<Object>, mut value: Value, owners: Owners, by: Actor) -> Written {
+        let key = &before.key;
+        if ["uid", "resourceVersion"].iter().any(|it| value["metadata"][it] != before["metadata"][it]) {
+            return Err(Rejection(409, "Conflict", format!("{key} has been modified")));
+        }
+        self.allocate_node_ports(key, &mut value, &before);
+        if value == before.value {
+            let same = Arc::new(Object { key: key.clone(), value, owners, json: before.json.clone() });
+            self.objects.insert(key.clone(), Arc::clone(&same));
+            return Ok(same);
+        }
+        if value["spec"] != before["spec"] {
+            value["metadata"]["generation"] = json!(before["metadata"]["generation"].as_i64().unwrap() + 1);
+        }
+        let is_released = before.is_terminating() && items(&value["metadata"]["finalizers"]).is_empty();
+        Ok(self.commit(key, value, owners, is_released && key.kind != PODS, by))
+    }
+
+    fn allocate_node_ports(&mut self, key: &Key, service: &mut Value, before: &Value) {
+        if key.kind != SERVICES || service["spec"]["type"] != "NodePort" {
+            return;
+        }
+        for port in service["spec"]["ports"].as_array_mut().unwrap() {
+            let known = items(&before["spec"]["ports"]).iter().find(|it| it["name"] == port["name"]);
+            if port["nodePort"].is_null() {
+                self.node_ports += u16::from(known.is_none());
+                port["nodePort"] = known.map_or(json!(30_000 + self.node_ports), |it| it["nodePort"].clone());
+            }
+        }
+    }
+
+    fn commit(
+        &mut self,
+        key: &Key,
+        mut value: Value,
+        owners: Owners,
+        is_removed: bool,
+        by: Actor,
+    ) -> Arc<Object> {
+        value["metadata"]["resourceVersion"] = json!((self.changes.len() + 1).to_string());
+        let after = Arc::new(Object { key: key.clone(), value, owners, json: OnceLock::new() });
+        let before = match is_removed {
+            true => self.objects.remove(key),
+            false => self.objects.insert(key.clone(), Arc::clone(&after)),
+        };
+        self.changes.push(Change { before, after: Arc::clone(&after), is_removed, by });
+        after
+    }
+}
+
+/// The time in `seconds` from now, in Kubernetes' format.
+pub fn timestamp(seconds: i64) -> Value {
+    json!(jiff::Timestamp::from_second(clock::now().as_second() + seconds).unwrap().to_string())
+}

@@ -1,0 +1,108 @@
+//! Kubernetes' built-in controllers: garbage collection, namespace deletion, StatefulSets with one replica
+//! and `OnDelete`, and PVC binding and protection.
+
+use super::{
+    api::{Actor::Kubernetes, CLAIMS, NAMESPACES, Object, PODS, SETS, items, text},
+    kubelet::Volume,
+    world::World,
+};
+use serde_json::json;
+use std::collections::BTreeSet;
+
+impl World {
+    /// Runs the controllers for the namespaces in which something changed.
+    pub fn run_controllers(&mut self) {
+        let changes = self.store.changes[self.controlled..].iter().filter(|it| it.after.key.kind != "leases");
+        let has_orphans = changes.clone().any(|it| it.is_removed || has_absent_owner(self, &it.after));
+        let namespaces: BTreeSet<_> = changes.map(|it| it.after.key.namespace.clone()).collect();
+        self.controlled = self.store.changes.len();
+        if has_orphans {
+            let orphans: Vec<_> = self.store.all().filter(|it| has_absent_owner(self, it)).cloned().collect();
+            orphans.iter().for_each(|it| drop(self.store.delete(&it.key, Kubernetes)));
+        }
+        for namespace in namespaces {
+            self.store.list(CLAIMS, &namespace).iter().for_each(|claim| self.control_claim(claim));
+            self.store.list(SETS, &namespace).iter().for_each(|set| self.control_set(set));
+            self.store.list(PODS, &namespace).iter().for_each(|pod| self.schedule(pod));
+        }
+        for namespace in self.store.list(NAMESPACES, "").iter().filter(|it| it.is_terminating()) {
+            self.empty_namespace(namespace);
+        }
+    }
+
+    /// Deletes the objects of one random kind per tick.
+    fn empty_namespace(&mut self, namespace: &Object) {
+        let inside = self.store.all().filter(|it| it.key.namespace == namespace.key.name);
+        let kinds: Vec<_> = inside.map(|it| it.key.kind.clone()).collect();
+        let Some(kind) = kinds.get(self.rng.below(kinds.len())) else {
+            return drop(self.store.patch(
+                &namespace.key,
+                Kubernetes,
+                &json!({"metadata": {"finalizers": null}}),
+            ));
+        };
+        for object in self.store.list(kind, &namespace.key.name) {
+            drop(self.store.delete(&object.key, Kubernetes));
+        }
+    }
+
+    fn control_claim(&mut self, claim: &Object) {
+        let patch = if claim.is_terminating() {
+            let pods = self.store.list(PODS, &claim.key.namespace);
+            let mounts = |pod: &Object| {
+                pod["spec"]["nodeName"].is_string() && claims_of(pod).any(|it| it == claim.key.name)
+            };
+            if pods.iter().any(|pod| mounts(pod)) {
+                return;
+            }
+            json!({"metadata": {"finalizers": null}})
+        } else if claim["status"]["phase"].is_null() {
+            let name =
+                claim["spec"]["volumeName"].as_str().map_or(format!("pv-{}", claim.uid()), str::to_owned);
+            self.volumes.entry(name.clone()).or_insert(Volume::Empty);
+            let capacity = &claim["spec"]["resources"]["requests"];
+            json!({"spec": {"volumeName": name, "storageClassName": "standard"},
+                "status": {"phase": "Bound", "capacity": capacity}})
+        } else {
+            return;
+        };
+        self.store.patch(&claim.key, Kubernetes, &patch).unwrap();
+    }
+
+    fn control_set(&mut self, set: &Object) {
+        let generation = &set["metadata"]["generation"];
+        if set["status"]["observedGeneration"] != *generation {
+            let status =
+                json!({"status": {"observedGeneration": generation, "replicas": set["spec"]["replicas"]}});
+            self.store.patch(&set.key, Kubernetes, &status).unwrap();
+        }
+        let key = set.key.sibling(PODS, &format!("{}-0", set.key.name));
+        match (self.store.get(&key), set["spec"]["replicas"] == 0) {
+            (None, false) => {
+                let mut pod = set["spec"]["template"].clone();
+                (pod["apiVersion"], pod["kind"]) = (json!("v1"), json!("Pod"));
+                pod["metadata"]["ownerReferences"] = json!([{"apiVersion": "apps/v1", "kind": "StatefulSet",
+                    "name": set.key.name, "uid": set.uid()}]);
+                pod["status"] = json!({"phase": "Pending"});
+                drop(self.store.create(&key, pod, Kubernetes));
+            }
+            (Some(_), true) => drop(self.store.delete(&key, Kubernetes)),
+            _ => {}
+        }
+    }
+}
+
+/// The names of the PVCs that a pod mounts.
+pub fn claims_of(pod: &Object) -> impl Iterator<Item = &str> {
+    items(&pod["spec"]["volumes"]).iter().filter_map(|it| it["persistentVolumeClaim"]["claimName"].as_str())
+}
+
+fn has_absent_owner(world: &World, object: &Object) -> bool {
+    let owners = items(&object["metadata"]["ownerReferences"]);
+    let is_absent = |owner: &serde_json::Value| {
+        let key =
+            object.key.sibling(&format!("{}s", text(&owner["kind"]).to_lowercase()), text(&owner["name"]));
+        world.store.get(&key).is_none_or(|it| owner["uid"] != it.uid())
+    };
+    !owners.is_empty() && owners.iter().all(is_absent)
+}

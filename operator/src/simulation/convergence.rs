@@ -1,0 +1,122 @@
+//! Invariant 5: once edits and faults stop, the cluster reaches its spec and the operator stops writing.
+
+use super::{
+    api::{CLUSTERS, SECRETS, TOPICS, USERS, text},
+    harness::Verdict,
+    invariants::has_access,
+    kafka::Kafka,
+    manifests::{CLUSTER, DYNAMIC, STATIC, key},
+    play::{Player, RESYNC_SECONDS, Wanted, ensure},
+    world::World,
+};
+use crate::{certificates, user::scram::Mechanism};
+
+/// How long convergence may take, in seconds.
+const PATIENCE: u64 = 900;
+
+impl Player {
+    pub fn converge(&mut self) -> Verdict {
+        let wanted = self.wanted.clone();
+        let check = |world: &World| {
+            let kafka = world.kafka().ok_or("no node has started")?;
+            wanted.check_cluster(world, kafka)?;
+            wanted.check_topics(world, kafka)?;
+            wanted.users.iter().try_for_each(|name| check_user(world, kafka, name))
+        };
+        // A resource that was still terminating has to be applied again.
+        for _ in 0..PATIENCE / 10 {
+            self.apply();
+            self.harness.run_for(10)?;
+            if check(&self.harness.world.lock()).is_ok() {
+                break;
+            }
+        }
+        check(&self.harness.world.lock()).map_err(|why| format!("5: after {PATIENCE} s, {why}"))
+    }
+
+    /// Waits for a whole resync period without a write.
+    pub fn await_silence(&mut self) -> Verdict {
+        self.harness.run_until(PATIENCE + RESYNC_SECONDS, |world| {
+            let (at, what) = &world.last_write;
+            ensure(world.now > at + RESYNC_SECONDS * 1000, format!("the operator still writes: {what}"))
+        })?;
+        self.converge()
+    }
+}
+
+fn check_ready(world: &World, kind: &str, name: &str) -> Verdict {
+    let object = world
+        .store
+        .get(&key(kind, name))
+        .filter(|it| !it.is_terminating())
+        .ok_or(format!("{name} is missing"))?;
+    let ready = object.condition("Ready");
+    let is_current = ready["observedGeneration"] == object["metadata"]["generation"];
+    ensure(
+        object.is_ready() && is_current,
+        format!("{} is {}: {}", object.key, text(&ready["reason"]), ready["message"]),
+    )
+}
+
+impl Wanted {
+    fn check_cluster(&self, world: &World, kafka: &Kafka) -> Verdict {
+        check_ready(world, CLUSTERS, CLUSTER)?;
+        let sizes = [
+            kafka.nodes.len(),
+            kafka.serving().count(),
+            kafka.image.cluster.brokers.len(),
+            kafka.live_voters().len(),
+            kafka.voter_count(),
+        ];
+        ensure(
+            sizes == [self.spec.replicas; 5],
+            format!("processes, serving and registered brokers, live and all voters are {sizes:?}"),
+        )?;
+        for node in kafka.nodes.values() {
+            let is_current = node.config.settings.text(STATIC) == Some(self.spec.static_setting().as_str());
+            ensure(is_current, format!("node {} has an old {STATIC}", node.id))?;
+            let is_secured =
+                ["internal.tls", "internal.authentication", "authorization"].map(|it| node.enforces(it));
+            ensure(
+                is_secured == [self.spec.is_secured; 3],
+                format!("node {} enforces {is_secured:?}", node.id),
+            )?;
+        }
+        ensure(
+            kafka.setting(DYNAMIC) == Some(self.spec.dynamic_setting()),
+            format!("the cluster has an old {DYNAMIC}"),
+        )
+    }
+
+    fn check_topics(&self, world: &World, kafka: &Kafka) -> Verdict {
+        for (name, count) in &self.topics {
+            check_ready(world, TOPICS, name)?;
+            let found = kafka.image.topics.by_name(name).map(|it| it.partitions.len());
+            ensure(found == Some(*count), format!("topic {name} has {found:?} partitions"))?;
+        }
+        let replicas = self.spec.replicas.min(3);
+        for (topic, index, it) in kafka.partitions() {
+            let is_small = topic.name.starts_with("__") && it.replicas.len() < replicas;
+            let is_settled = it.leader >= 0 && it.isr.len() == it.replicas.len() && !it.is_reassigning();
+            ensure(
+                is_settled && !is_small,
+                format!("{}-{index} has replicas {:?} and ISR {:?}", topic.name, it.replicas, it.isr),
+            )?;
+        }
+        let default = kafka.setting("default.replication.factor");
+        ensure(
+            default == Some(replicas.to_string()),
+            format!("the default replication factor is {default:?}"),
+        )
+    }
+}
+
+fn check_user(world: &World, kafka: &Kafka, name: &str) -> Verdict {
+    check_ready(world, USERS, name)?;
+    let secret = world.store.get(&key(SECRETS, name)).ok_or(format!("user {name} has no Secret"))?.secret();
+    let stored = kafka.image.security.scram.get(&(Mechanism::Sha512.code(), name.into()));
+    let password = certificates::text(&secret, "password");
+    let can_log_in =
+        password.is_none_or(|password| stored.is_some_and(|it| Mechanism::Sha512.is_of(it, password)));
+    ensure(can_log_in && has_access(kafka, name), format!("user {name} has no access"))
+}

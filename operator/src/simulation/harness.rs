@@ -1,0 +1,159 @@
+//! Runs the operator against the [`World`] in virtual time. Each operator process has its own paused tokio
+//! runtime, so a crash drops all of its tasks and memory.
+
+use super::{
+    api::{self, Actor, Key, NAMESPACES},
+    kafka::network,
+    kubelet::MACHINES,
+    world::{Ms, Shared, World},
+};
+use crate::{ids, run};
+use futures::future::LocalBoxFuture;
+use ottla_client::environment::simulated::{self, Connecting, Environment};
+use ottla_testkit::Rng;
+use serde_json::json;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+use tokio::runtime::{Builder, Runtime};
+use tokio_util::sync::CancellationToken;
+
+const TICK: Ms = 500;
+/// 2030-01-01, in milliseconds since the Unix epoch.
+const START: u64 = 1_893_456_000_000;
+
+struct Outside {
+    world: Shared,
+    wall_clock: AtomicU64,
+}
+
+impl Environment for Outside {
+    fn connect(&self, address: &str) -> Connecting {
+        Box::pin(network::connect(self.world.clone(), address.to_owned()))
+    }
+
+    fn now(&self) -> Duration {
+        Duration::from_millis(self.wall_clock.load(Relaxed))
+    }
+}
+
+struct Process {
+    main: LocalBoxFuture<'static, anyhow::Result<()>>,
+    runtime: Runtime,
+}
+
+/// `Err` has the violated invariant.
+pub type Verdict = Result<(), String>;
+
+pub struct Harness {
+    pub world: Shared,
+    outside: Arc<Outside>,
+    operator: Option<Process>,
+    /// How long the operator stays down after its next crash.
+    pub downtime: Ms,
+}
+
+impl Harness {
+    /// A Kubernetes cluster with a few nodes and a running operator.
+    pub fn new(seed: u64) -> Self {
+        let world = Shared::new(World::new(seed));
+        let outside = Arc::new(Outside { world: world.clone(), wall_clock: AtomicU64::new(START) });
+        simulated::set(Some(outside.clone()));
+        ids::seeded::set(Some(Rng::new(!seed)));
+        let harness = Self { world, outside, operator: None, downtime: 0 };
+        let create = |kind, name: &str, object| {
+            harness.world.lock().store.create(&Key::new(kind, "", name), object, Actor::User).unwrap();
+        };
+        for index in 0..MACHINES {
+            let addresses = json!([{"type": "InternalIP", "address": format!("192.0.2.{}", index + 1)}]);
+            create("nodes", &format!("machine-{index}"), json!({"status": {"addresses": addresses}}));
+        }
+        for kind in [api::CLUSTERS, api::TOPICS, api::USERS] {
+            create("customresourcedefinitions", &format!("{kind}.ottla.dev"), json!({}));
+        }
+        let annotations = json!({"storageclass.kubernetes.io/is-default-class": "true"});
+        create(
+            "storageclasses",
+            "standard",
+            json!({"metadata": {"annotations": annotations}, "provisioner": "model"}),
+        );
+        harness.create_namespace("ottla-system");
+        harness
+    }
+
+    pub fn create_namespace(&self, name: &str) {
+        let namespace = json!({"metadata": {"finalizers": ["kubernetes"]}});
+        self.world.lock().store.create(&Key::new(NAMESPACES, "", name), namespace, Actor::User).unwrap();
+    }
+
+    pub fn run_for(&mut self, seconds: u64) -> Verdict {
+        (0..seconds * 1000 / TICK).try_for_each(|_| self.tick())
+    }
+
+    /// Runs until `check` passes. Fails with its last message if that takes more than `seconds`.
+    pub fn run_until(&mut self, seconds: u64, check: impl Fn(&World) -> Verdict) -> Verdict {
+        for _ in 0..seconds / 2 {
+            if check(&self.world.lock()).is_ok() {
+                return Ok(());
+            }
+            self.run_for(2)?;
+        }
+        check(&self.world.lock()).map_err(|why| format!("5: after {seconds} s, {why}"))
+    }
+
+    /// Advances only the wall clock.
+    pub fn skip_days(&self, days: u64) {
+        self.outside.wall_clock.fetch_add(days * 86_400_000, Relaxed);
+    }
+
+    fn tick(&mut self) -> Verdict {
+        if self.world.lock().faults.is_operator_down {
+            self.kill();
+            self.downtime = self.downtime.saturating_sub(TICK);
+            self.world.lock().faults.is_operator_down = self.downtime > 0;
+        } else {
+            let Process { main, runtime } = self.operator.get_or_insert_with(|| start(&self.world));
+            let ended =
+                runtime.block_on(async { tokio::time::timeout(Duration::from_millis(TICK), main).await });
+            assert!(ended.is_err(), "the operator has exited: {ended:?}");
+        }
+        self.outside.wall_clock.fetch_add(TICK, Relaxed);
+        let mut world = self.world.lock();
+        world.tick(TICK);
+        world.violation.clone().map_or(Ok(()), Err)
+    }
+
+    fn kill(&mut self) {
+        if let Some(Process { main, runtime }) = self.operator.take() {
+            let _entered = runtime.enter();
+            drop(main);
+        }
+    }
+}
+
+impl Drop for Harness {
+    fn drop(&mut self) {
+        self.kill();
+        simulated::set(None);
+        ids::seeded::set(None);
+    }
+}
+
+fn start(world: &Shared) -> Process {
+    world.lock().log("the operator starts".to_owned());
+    let options = run::Options {
+        identity: "operator".to_owned(),
+        namespace: Some("ottla-system".to_owned()),
+        ..run::Options::parse_from_defaults()
+    };
+    let world = world.clone();
+    let main = Box::pin(async move {
+        let client = api::server::client(&world);
+        run::operate_with(client, &options, &CancellationToken::new(), |_, _| std::future::pending()).await
+    });
+    Process { main, runtime: Builder::new_current_thread().enable_time().start_paused(true).build().unwrap() }
+}

@@ -1,0 +1,124 @@
+//! Histories: what the user does and what goes wrong, generated from a seed.
+
+use super::api::{CLUSTERS, CONFIG_MAPS, PODS, SECRETS, SERVICES, SETS, TOPICS, USERS};
+use ottla_testkit::Rng;
+
+/// Topics, users and nodes are given by index.
+#[derive(Clone, Copy, Debug)]
+pub enum Step {
+    Wait {
+        seconds: u64,
+    },
+    /// Months pass without faults.
+    Age {
+        days: u64,
+    },
+    EditStatic,
+    EditDynamic,
+    ToggleTypo,
+    ToggleMissingImage,
+    ToggleApproval,
+    Approve,
+    ToggleHibernation,
+    Scale(usize),
+    RotateCa,
+    ApplyTopic(usize),
+    DeleteTopic(usize),
+    ApplyUser(usize),
+    DeleteUser(usize),
+    /// Deletes the cluster, keeps its PVCs and applies it again.
+    Reapply,
+    /// Deletes the cluster and the users, and applies all but one user again.
+    ReapplyWithoutUser(usize),
+    /// Deletes the namespace and restores it with new UIDs, one object at a time, without one topic.
+    RestoreWithoutTopic(usize),
+    Crash {
+        after_writes: usize,
+        down_seconds: u64,
+    },
+    KillProcess(usize),
+    DeleteOfNode(&'static str, usize),
+    LoseVolume {
+        node: usize,
+        is_wiped: bool,
+    },
+    DropWatches,
+    StaleCache {
+        kind: &'static str,
+        seconds: u64,
+    },
+    RejectWrites {
+        seconds: u64,
+    },
+    Partition {
+        seconds: u64,
+    },
+}
+
+/// Starts with a ready cluster that has all topics and, if it is secured, all users.
+#[derive(Clone, Debug)]
+pub struct History {
+    pub replicas: usize,
+    pub is_secured: bool,
+    pub steps: Vec<Step>,
+}
+
+impl History {
+    pub fn generate(seed: u64) -> Self {
+        let rng = &mut Rng::new(seed);
+        let (replicas, is_secured) = (if rng.one_in(3) { 1 } else { 3 }, !rng.one_in(4));
+        let mut steps = Vec::new();
+        for _ in 0..3 + rng.below(6) {
+            steps.extend(rng.one_in(2).then(|| fault(rng)));
+            steps.extend(action(rng));
+            steps.push(Step::Wait { seconds: pick(rng, &[0, 1, 3, 10, 30, 60]) });
+        }
+        Self { replicas, is_secured, steps }
+    }
+}
+
+fn pick<T: Copy>(rng: &mut Rng, all: &[T]) -> T {
+    all[rng.below(all.len())]
+}
+
+fn action(rng: &mut Rng) -> Vec<Step> {
+    let index = rng.below(3);
+    vec![match rng.below(22) {
+        0..=2 => Step::EditStatic,
+        3 => Step::EditDynamic,
+        4 | 5 => Step::ToggleTypo,
+        6 => Step::ToggleMissingImage,
+        7 => Step::ToggleApproval,
+        8 => Step::Approve,
+        9 => Step::ToggleHibernation,
+        10 => {
+            let wait = Step::Wait { seconds: pick(rng, &[2, 60]) };
+            return [&[Step::ToggleHibernation, wait][..], &action(rng), &[Step::ToggleHibernation]].concat();
+        }
+        11 | 12 => Step::Scale(pick(rng, &[3, 3, 4, 5])),
+        13 => Step::RotateCa,
+        14 => Step::ApplyTopic(index),
+        15 => Step::DeleteTopic(index),
+        16 => Step::ApplyUser(index),
+        17 => Step::DeleteUser(index),
+        18 => Step::Reapply,
+        19 => Step::ReapplyWithoutUser(index),
+        20 => Step::RestoreWithoutTopic(index),
+        _ => Step::Age { days: pick(rng, &[75, 100]) },
+    }]
+}
+
+fn fault(rng: &mut Rng) -> Step {
+    let (node, seconds) = (rng.below(3), pick(rng, &[2, 10, 40]));
+    match rng.below(11) {
+        0 => Step::Crash { after_writes: 0, down_seconds: seconds },
+        1..=3 => Step::Crash { after_writes: 1 + rng.below(12), down_seconds: seconds },
+        4 => Step::KillProcess(node),
+        5 => Step::DeleteOfNode(pick(rng, &[PODS, PODS, SETS, CONFIG_MAPS, SERVICES, SECRETS]), node),
+        6 => Step::LoseVolume { node, is_wiped: rng.one_in(2) },
+        7 => Step::DropWatches,
+        8 => Step::StaleCache { kind: pick(rng, &[CLUSTERS, TOPICS, USERS, PODS, SECRETS]), seconds },
+        9 => Step::RejectWrites { seconds },
+        _ => Step::Partition { seconds },
+    }
+}

@@ -1,0 +1,227 @@
+//! Invariants 1 to 4, which hold throughout a history. Each message starts with the invariant's number.
+
+use super::{
+    api::{Actor, CLAIMS, CLUSTERS, Change, Object, PODS, SECRETS, SETS, USERS, items, text},
+    kafka::Kafka,
+    manifests::{CLUSTER, NAMESPACE, key},
+    world::{Ms, World},
+};
+use crate::{
+    certificates::{self, Authority, Facts},
+    clock, names,
+};
+use ottla_quorum::MetadataImage;
+use ottla_wire::Uuid;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How long a status may be wrong, or a deleted user keep access, while nothing hinders the operator.
+const BOUND: Ms = 150_000;
+/// How old the operator's view of a node may be: a restart permit is valid for 30 s.
+const VIEW: Ms = 35_000;
+
+/// What the user has asked for, and what the invariants remember.
+#[derive(Default)]
+pub struct Ledger {
+    pub deleted_topics: BTreeSet<String>,
+    pub deleted_users: BTreeSet<String>,
+    /// Names of PersistentVolumes that a fault destroyed.
+    pub lost_volumes: BTreeSet<String>,
+    pub has_rotated_ca: bool,
+    pub has_hibernated: bool,
+    /// Directory IDs of the first voters that were formatted.
+    pub formatted: BTreeSet<Uuid>,
+    /// CA keys and passwords, by Secret.
+    pub secrets: BTreeMap<String, String>,
+    checked: usize,
+    available_at: Option<Ms>,
+    /// Since when each problem has lasted.
+    problems: BTreeMap<String, Ms>,
+}
+
+impl World {
+    /// The Kafka cluster of the history. Its PVCs are retained, so there is only one.
+    pub fn kafka(&self) -> Option<&Kafka> {
+        self.clusters.values().next()
+    }
+
+    pub fn check_changes(&mut self) {
+        let changes = self.store.changes[self.ledger.checked..].to_vec();
+        self.ledger.checked = self.store.changes.len();
+        for change in changes.iter().filter(|it| it.after.key.namespace == NAMESPACE) {
+            let (after, before) = (&change.after, change.before.as_ref());
+            let is_deleted = change.is_removed || after.is_terminating();
+            let deletes = is_deleted && before.is_some_and(|it| !it.is_terminating());
+            let volume = text(&after["spec"]["volumeName"]);
+            match after.key.kind.as_str() {
+                SECRETS if !change.is_removed => self.check_secret(after),
+                CLUSTERS if after.is_ready() && !before.is_some_and(|it| it.is_ready()) => self.check_ready(),
+                CLAIMS
+                    if deletes
+                        && !self.is_namespace_deleted()
+                        && !self.ledger.lost_volumes.contains(volume) =>
+                {
+                    self.violate(format!("1: {} is deleted, although its policy is Retain", after.key));
+                }
+                PODS | SETS if deletes && change.by == Actor::Operator => self.check_stop(change),
+                SETS if after["spec"]["replicas"] == 0 && !self.ledger.has_hibernated => {
+                    self.check_stop(change)
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn is_namespace_deleted(&self) -> bool {
+        let namespace = super::api::Key::new(super::api::NAMESPACES, "", NAMESPACE);
+        self.store.get(&namespace).is_none_or(|it| it.is_terminating())
+    }
+
+    fn check_secret(&mut self, object: &Object) {
+        let (name, secret) = (&object.key.name, object.secret());
+        let (value, may_change) = match name.ends_with("-ca") {
+            true => {
+                let is_rotated = self.ledger.has_rotated_ca && *name == names::authority_secret(CLUSTER);
+                (Authority::read(&secret).map(|it| it.current.key), is_rotated)
+            }
+            false => (
+                certificates::text(&secret, "password").map(str::to_owned),
+                self.ledger.deleted_users.contains(name),
+            ),
+        };
+        let Some(value) = value else { return };
+        if self.ledger.secrets.insert(name.clone(), value.clone()).is_some_and(|it| it != value)
+            && !may_change
+        {
+            self.violate(format!("1: the key or password in Secret {name} is replaced"));
+        }
+    }
+
+    fn check_ready(&mut self) {
+        let is_available = self.kafka().is_some_and(is_available);
+        if !is_available && self.ledger.available_at.is_none_or(|at| self.now > at + VIEW) {
+            self.violate("4: Ready becomes True while no broker serves".to_owned());
+        }
+    }
+
+    /// The operator stops a node. It cannot know of faults that are more recent than its view.
+    fn check_stop(&mut self, change: &Change) {
+        let id: i32 = text(&change.after["metadata"]["labels"][names::NODE]).parse().unwrap();
+        let is_surprised = self.faults.node_lost_at.is_some_and(|at| self.now < at + VIEW);
+        let Some(kafka) = self.kafka().filter(|it| it.nodes.contains_key(&id) && !is_surprised) else {
+            return;
+        };
+        let stays = |other: &i32| {
+            let name = names::node(CLUSTER, "main", crate::ids::NodeId(*other));
+            let pod = self.store.get(&key(PODS, &names::pod(&name)));
+            kafka.nodes.contains_key(other)
+                && pod.is_some_and(|it| !it.is_terminating())
+                && self.store.get(&key(SETS, &name)).is_some()
+        };
+        let away = kafka.image.cluster.brokers.keys().copied().filter(|it| *it != id && !stays(it)).collect();
+        if let Some(harm) = kafka.without(id, &away).0.first().filter(|_| kafka.voter_count() >= 3) {
+            self.violate(format!("2: the operator stops node {id}, although {harm}"));
+        }
+    }
+
+    /// The operator has sent a request that changes the metadata.
+    pub fn check_kafka_change(&mut self, cluster: &str, before: &MetadataImage, are_new_voters: bool) {
+        let kafka = &self.clusters[cluster];
+        let (after, ledger) = (&kafka.image, &self.ledger);
+        let topics =
+            before.topics.iter().filter(|it| after.topics.by_id(&it.id).is_none()).map(|it| &it.name);
+        let topics = topics
+            .filter(|it| !ledger.deleted_topics.contains(&***it))
+            .map(|it| format!("1: topic {it} is deleted"));
+        let users =
+            before.security.scram.keys().filter(|it| !after.security.scram.contains_key(*it)).map(|it| &it.1);
+        let users = users
+            .filter(|it| !ledger.deleted_users.contains(&***it))
+            .map(|it| format!("1: the password of {it} is deleted"));
+        let is_surprised = self.faults.node_lost_at.is_some_and(|at| self.now < at + VIEW);
+        let has_no_majority =
+            are_new_voters && !is_surprised && kafka.live_voters().len() <= kafka.voter_count() / 2;
+        let quorum = has_no_majority.then(|| "2: the new voters have no majority".to_owned());
+        if let Some(message) = topics.chain(users).chain(quorum).collect::<Vec<_>>().pop() {
+            self.violate(message);
+        }
+    }
+
+    /// Checks the conditions that may be wrong for a bounded time.
+    pub fn check_state(&mut self) {
+        let is_available = self.kafka().is_some_and(is_available);
+        if is_available {
+            self.ledger.available_at = Some(self.now);
+        }
+        if !self.now.is_multiple_of(5000) {
+            return;
+        }
+        let mut found = Vec::new();
+        if let (Some(cluster), Some(kafka)) = (self.store.get(&key(CLUSTERS, CLUSTER)), self.kafka()) {
+            found.extend(
+                (cluster.is_ready() && !is_available)
+                    .then(|| "4: Ready is True while no broker serves".to_owned()),
+            );
+            found.extend(unenforced(&cluster, kafka));
+            let is_gone =
+                |name: &&String| self.store.get(&key(USERS, name)).is_none_or(|it| it.is_terminating());
+            let kept = self
+                .ledger
+                .deleted_users
+                .iter()
+                .filter(is_gone)
+                .filter(|name| is_available && has_access(kafka, name));
+            found.extend(kept.map(|name| format!("3: the deleted user {name} keeps access")));
+        }
+        self.ledger.problems.retain(|problem, _| found.contains(problem));
+        for problem in found {
+            let since = *self.ledger.problems.entry(problem.clone()).or_insert(self.now);
+            if self.now > since.max(self.faults.hindered_until) + BOUND {
+                self.violate(problem);
+            }
+        }
+    }
+
+    /// Checks the certificates of running nodes, and those of users unless the cluster is down.
+    pub fn check_certificates(&mut self) {
+        let Some(kafka) = self.kafka() else { return };
+        let nodes =
+            kafka.nodes.values().map(|it| (format!("node {}", it.id), it.identity.as_ref().map(|it| it.1)));
+        let users = self.store.list(USERS, NAMESPACE).into_iter().filter(|_| is_available(kafka)).filter_map(
+            |user| {
+                let secret = self.store.get(&key(SECRETS, &user.key.name))?.secret();
+                let facts = Facts::read(certificates::text(&secret, "user.crt")?)?;
+                Some((user.key.to_string(), Some(facts.not_after)))
+            },
+        );
+        let expired: Vec<_> =
+            nodes.chain(users).filter(|(_, end)| end.is_none_or(|it| it <= clock::now())).collect();
+        if let Some((owner, _)) = expired.first() {
+            self.violate(format!("3: the certificate of {owner} has expired"));
+        }
+    }
+}
+
+pub fn is_available(kafka: &Kafka) -> bool {
+    kafka.leader.is_some() && kafka.serving().next().is_some()
+}
+
+/// Whether a user has a password, or an ACL that allows something.
+pub fn has_access(kafka: &Kafka, name: &str) -> bool {
+    const ALLOW: i8 = 3;
+    let (security, principals) = (&kafka.image.security, [format!("User:{name}"), format!("User:CN={name}")]);
+    security.scram.keys().any(|(_, user)| **user == *name)
+        || security
+            .acls
+            .values()
+            .any(|it| it.permission_type == ALLOW && principals.iter().any(|p| **p == *it.principal))
+}
+
+fn unenforced(cluster: &Object, kafka: &Kafka) -> Option<String> {
+    let security = &cluster["status"]["security"];
+    let is_pending = |id: i32| items(&security["pendingNodes"]).iter().any(|it| *it == id);
+    let mut enforced = security["protections"].as_object()?.iter().filter(|(_, stage)| *stage == "Enforced");
+    enforced.find_map(|(name, _)| {
+        let node = kafka.nodes.values().find(|it| it.is_ready && !is_pending(it.id) && !it.enforces(name))?;
+        Some(format!("4: the status says that {name} is enforced, and node {} does not enforce it", node.id))
+    })
+}

@@ -1,0 +1,103 @@
+//! A node's admin port: one HTTP request per connection.
+
+use super::{Kafka, network::Peer};
+use crate::simulation::world::Ms;
+use ottla_client::{
+    admin::{self, AccessReport, Activity, CaughtUp, Logs, NodeState, NotActive, PermitRequest, QuorumState},
+    environment::Stream,
+};
+use serde_json::{Value, json};
+use std::io;
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+
+pub async fn serve(peer: &Peer, stream: Box<dyn Stream>) -> io::Result<()> {
+    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    while stream.read_line(&mut head).await? > 2 {}
+    let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+    let mut body = vec![0; length.map_or(0, |it| it.parse().unwrap())];
+    stream.read_exact(&mut body).await?;
+    let [method, path, ..] = head.split(' ').collect::<Vec<_>>()[..] else { return Ok(()) };
+    peer.transmit().await;
+    let now = peer.world.lock().now;
+    let (status, answer) = peer.with(|kafka| kafka.answer_admin(peer.id, (method, path), &body, now));
+    if method != "GET" {
+        peer.world
+            .lock()
+            .operator_wrote(format!("{method} {path} {}: {answer}", String::from_utf8_lossy(&body)));
+    }
+    peer.transmit().await;
+    let answer = answer.to_string();
+    let response = format!("HTTP/1.1 {status} \r\ncontent-length: {}\r\n\r\n{answer}", answer.len());
+    stream.write_all(response.as_bytes()).await?;
+    stream.shutdown().await
+}
+
+impl Kafka {
+    fn answer_admin(&mut self, id: i32, request: (&str, &str), body: &[u8], now: Ms) -> (u16, Value) {
+        let node = &self.nodes[&id];
+        let answer = match request {
+            (_, path) if path.starts_with(admin::PERMIT) && self.leader != Some(id) => {
+                return (421, json!(NotActive { active_controller: self.leader }));
+            }
+            ("POST", admin::PERMIT) => {
+                json!(self.ask_permit(serde_json::from_slice::<PermitRequest>(body).unwrap().node, now))
+            }
+            ("DELETE", path) => {
+                self.permits.give_back(path.rsplit_once('/').unwrap().1.parse().unwrap());
+                Value::Null
+            }
+            ("GET", admin::ACCESS) => {
+                json!(AccessReport { watched_ms: now - node.started, ..node.access.clone() })
+            }
+            ("GET", admin::CAUGHT_UP) => json!(self.caught_up(id, now)),
+            ("GET", admin::STATE) => json!(self.state(id)),
+            _ if !node.config.roles.broker => return (404, Value::Null),
+            ("GET", admin::ACTIVITY) => json!(Activity::default()),
+            ("GET", admin::ADDRESSES) => json!(node.addresses),
+            ("PUT", admin::ADDRESSES) => {
+                self.nodes.get_mut(&id).unwrap().addresses = serde_json::from_slice(body).unwrap();
+                if self.leader.is_some() && self.serving().any(|it| it == id) {
+                    self.register(id, false);
+                }
+                Value::Null
+            }
+            _ => panic!("{request:?} is not modeled"),
+        };
+        (200, answer)
+    }
+
+    fn caught_up(&self, id: i32, now: Ms) -> CaughtUp {
+        let (node, lagging) = (&self.nodes[&id], self.lagging(id));
+        let found = usize::from(node.epoch.is_some());
+        let open_for_ms = now.checked_sub(node.recovered_at).filter(|_| found > 0);
+        CaughtUp {
+            caught_up: node.is_ready && lagging.is_empty(),
+            logs: node
+                .config
+                .roles
+                .broker
+                .then_some(Logs { found, opened: usize::from(open_for_ms.is_some()) }),
+            open_for_ms,
+            coordinators_loaded: node.is_ready,
+            lagging_count: lagging.len(),
+            lagging,
+        }
+    }
+
+    fn state(&self, id: i32) -> NodeState {
+        let is_active_here = self.leader == Some(id);
+        NodeState {
+            node: id,
+            cluster_id: self.image.cluster_id.to_string(),
+            roles: Vec::new(),
+            ready: self.nodes[&id].is_ready,
+            broker: None,
+            quorum: QuorumState {
+                leader: self.leader,
+                epoch: super::EPOCH,
+                is_active_here,
+                metadata_offset: self.end() - 1,
+            },
+        }
+    }
+}

@@ -1,0 +1,232 @@
+//! A Kafka cluster: a real metadata log and image, written by a simplified controller. There are no records,
+//! so replicas catch up after a random delay.
+//!
+//! [`node`] is one process, [`partitions`] maintains ISRs and leaders, and [`permits`] answers whether a node
+//! may stop. [`network`] routes the operator's connections to [`requests`], [`users`] and [`admin_port`].
+
+mod admin_port;
+pub mod network;
+mod node;
+mod partitions;
+mod permits;
+mod requests;
+mod users;
+
+pub use node::Node;
+
+use super::world::Ms;
+use crate::ids;
+use bytes::Bytes;
+use ottla_config::{BrokerLayers, Config};
+use ottla_quorum::{
+    MetadataImage, MetadataRecord, MetadataVersion, Voter, VoterSet,
+    bootstrap::feature_level,
+    control::{ControlRecord, control_batch},
+    voters::VoterEndpoint,
+};
+use ottla_testkit::Rng;
+use ottla_wire::{
+    Uuid,
+    batch::{BatchBuilder, Record},
+    records::metadata::{
+        BrokerRegistrationChangeRecord, RegisterBrokerRecord, register_broker_record::BrokerEndpoint,
+    },
+};
+use std::{collections::BTreeMap, sync::Arc};
+use tokio::sync::Notify;
+
+/// The epoch of every batch. Elections do not truncate the modeled log.
+const EPOCH: i32 = 1;
+
+pub struct Kafka {
+    pub image: MetadataImage,
+    /// One record per batch, so the index is the offset.
+    log: Vec<Bytes>,
+    appended: Arc<Notify>,
+    pub voters: Option<VoterSet>,
+    pub leader: Option<i32>,
+    /// The running processes.
+    pub nodes: BTreeMap<i32, Node>,
+    permits: permits::Permits,
+}
+
+impl Kafka {
+    pub fn new(id: &str) -> Self {
+        let mut kafka = Self {
+            image: MetadataImage::empty(id.into()),
+            log: Vec::new(),
+            appended: Arc::default(),
+            voters: None,
+            leader: None,
+            nodes: BTreeMap::new(),
+            permits: permits::Permits::default(),
+        };
+        kafka.append_control(ControlRecord::kraft_version(1));
+        kafka.append(feature_level(MetadataVersion::FEATURE, MetadataVersion::LATEST.level()).record);
+        kafka
+    }
+
+    /// Takes the first voters from `--initial-controllers`, and returns the directory ID of node `id`.
+    pub fn bootstrap(&mut self, list: &str, id: i32) -> Uuid {
+        let voter = |entry: &str| {
+            let [id, host, port, directory] = entry.split(['@', ':']).collect::<Vec<_>>()[..] else {
+                panic!("{entry}")
+            };
+            let endpoint =
+                VoterEndpoint { name: "CONTROLLER".into(), host: host.into(), port: port.parse().unwrap() };
+            Voter::standalone(id.parse().unwrap(), directory.parse().unwrap(), vec![endpoint])
+        };
+        let mut all = list.split(',').map(voter);
+        let first = VoterSet::of_one(all.next().unwrap());
+        let voters = all.fold(first, VoterSet::with);
+        let directory = voters.get(id).unwrap().directory_id;
+        if self.voters.is_none() {
+            self.set_voters(voters);
+        }
+        directory
+    }
+
+    pub fn tick(&mut self, now: Ms, rng: &mut Rng) {
+        self.elect(now, rng);
+        let is_led = self.leader.is_some();
+        for node in self.nodes.values_mut().filter(|it| !it.config.roles.broker) {
+            node.is_ready = is_led;
+        }
+        if is_led {
+            self.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| self.heartbeat(id, now));
+            let brokers = self.image.cluster.brokers.values();
+            let silent: Vec<_> =
+                brokers.filter(|it| !it.fenced && self.broker(it.id).is_none()).map(|it| it.id).collect();
+            // The session times out after a few seconds.
+            silent.into_iter().filter(|_| rng.one_in(4)).for_each(|id| self.change_broker(id, 1, 0));
+            self.create_internal_topics(rng);
+            self.maintain_partitions(now, rng);
+            self.observe_permits(now);
+        }
+        self.nodes.retain(|_, node| node.stopping_since.is_none_or(|since| now < since + 1500));
+    }
+
+    /// The process that holds a broker's registration.
+    pub fn broker(&self, id: i32) -> Option<&Node> {
+        let epoch = self.image.broker(id)?.epoch;
+        self.nodes.get(&id).filter(|it| it.epoch == Some(epoch))
+    }
+
+    /// The brokers that clients can use.
+    pub fn serving(&self) -> impl Iterator<Item = i32> {
+        self.nodes
+            .keys()
+            .copied()
+            .filter(|id| self.broker(*id).is_some() && self.image.active_broker(*id).is_some())
+    }
+
+    pub fn voter_count(&self) -> usize {
+        self.voters.as_ref().map_or(0, VoterSet::len)
+    }
+
+    /// The voters that run with the directory that they vote with.
+    pub fn live_voters(&self) -> Vec<i32> {
+        let runs = |voter: &&Voter| {
+            self.nodes
+                .get(&voter.id)
+                .is_some_and(|it| it.config.roles.controller && it.directory == voter.directory_id)
+        };
+        self.voters.iter().flat_map(VoterSet::iter).filter(runs).map(|it| it.id).collect()
+    }
+
+    /// The active controller's value of a broker property, dynamic defaults included.
+    pub fn setting(&self, key: &'static str) -> Option<String> {
+        let (cluster, fixed) = (self.image.configs.default_broker(), &self.controller()?.settings);
+        let layers = BrokerLayers { cluster: &*cluster, ..BrokerLayers::fixed(fixed) };
+        layers.synonyms(&[key]).into_iter().next().map(|it| it.value)
+    }
+
+    fn controller(&self) -> Option<&Config> {
+        Some(&self.nodes.get(&self.leader?)?.config)
+    }
+
+    fn elect(&mut self, now: Ms, rng: &mut Rng) {
+        let live = self.live_voters();
+        let has_majority = live.len() > self.voter_count() / 2;
+        if self.leader.is_some() {
+            self.leader = self.leader.filter(|id| has_majority && live.contains(id));
+        } else if has_majority && rng.one_in(2) {
+            self.leader = Some(live[rng.below(live.len())]);
+            self.permits = permits::Permits::after_election(now, self.image.cluster.brokers.is_empty());
+        }
+    }
+
+    fn heartbeat(&mut self, id: i32, now: Ms) {
+        let node = &self.nodes[&id];
+        let registration = self.broker(id).and(self.image.broker(id));
+        match registration.map(|it| (it.fenced, it.in_controlled_shutdown)) {
+            _ if !node.config.roles.broker => {}
+            None if node.stopping_since.is_none() && node.epoch.is_none() => self.register(id, true),
+            Some((false, false)) if node.stopping_since.is_some() => self.change_broker(id, 0, 1),
+            Some((false, true)) => self.change_broker(id, 1, 0),
+            Some((true, false)) if now >= node.recovered_at => {
+                self.change_broker(id, -1, 0);
+                self.nodes.get_mut(&id).unwrap().is_ready = true;
+            }
+            _ => {}
+        }
+    }
+
+    /// Registers a broker, or updates its addresses.
+    fn register(&mut self, id: i32, fenced: bool) {
+        let (epoch, node) = (self.end(), self.nodes.get_mut(&id).unwrap());
+        let endpoint = |(name, address): (&String, &Option<ottla_client::admin::Address>)| {
+            let address = address.as_ref()?;
+            let (name, host) = (name.as_str().into(), address.host.as_str().into());
+            Some(BrokerEndpoint { name, host, port: address.port, ..Default::default() })
+        };
+        let record = RegisterBrokerRecord {
+            broker_id: id,
+            incarnation_id: ids::random(),
+            broker_epoch: *node.epoch.get_or_insert(epoch),
+            end_points: node.addresses.0.iter().filter_map(endpoint).collect(),
+            fenced,
+            log_dirs: vec![node.directory],
+            ..Default::default()
+        };
+        if self.image.broker(id).is_some_and(|it| it.log_dirs != record.log_dirs) {
+            self.drop_from_isrs(id);
+        }
+        self.append(record);
+    }
+
+    fn change_broker(&mut self, broker_id: i32, fenced: i8, in_controlled_shutdown: i8) {
+        let broker_epoch = self.image.broker(broker_id).unwrap().epoch;
+        self.append(BrokerRegistrationChangeRecord {
+            broker_id,
+            broker_epoch,
+            fenced,
+            in_controlled_shutdown,
+            ..Default::default()
+        });
+    }
+
+    fn set_voters(&mut self, voters: VoterSet) {
+        self.append_control(ControlRecord::Voters(voters.to_record()));
+        self.voters = Some(voters);
+    }
+
+    fn end(&self) -> i64 {
+        i64::try_from(self.log.len()).unwrap()
+    }
+
+    fn append(&mut self, record: impl Into<MetadataRecord>) {
+        let record: MetadataRecord = record.into();
+        self.image.apply(&record).unwrap();
+        let mut batch = BatchBuilder::new(self.end()).leader_epoch(EPOCH);
+        let value = Some(record.encode(MetadataVersion::LATEST).unwrap());
+        batch.push(Record { timestamp: 0, key: None, value, headers: Vec::new() });
+        self.log.push(batch.build());
+        self.appended.notify_waiters();
+    }
+
+    fn append_control(&mut self, record: ControlRecord) {
+        self.log.push(control_batch(&[record], self.end(), EPOCH, 0).unwrap());
+        self.appended.notify_waiters();
+    }
+}

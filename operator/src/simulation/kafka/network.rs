@@ -1,0 +1,111 @@
+//! The operator's connections to Kafka nodes: routed through Services, with real TLS over in-memory streams.
+//! NetworkPolicies and the traffic between nodes are not modeled.
+
+use super::{Kafka, admin_port, node::unix_time, requests};
+use crate::{
+    names,
+    simulation::{
+        api::{Key, SERVICES, items},
+        kubelet::Sandbox,
+        world::{Shared, World},
+    },
+};
+use ottla_client::environment::Stream;
+use std::{
+    io::{self, Cursor, ErrorKind},
+    sync::Arc,
+    time::Duration,
+};
+use tokio::io::{AsyncReadExt, DuplexStream};
+use tokio_rustls::TlsAcceptor;
+
+/// The first byte of a TLS handshake.
+const HELLO: u8 = 0x16;
+
+/// The node at the other end of a connection.
+#[derive(Clone)]
+pub struct Peer {
+    pub world: Shared,
+    pub cluster: String,
+    pub id: i32,
+}
+
+impl Peer {
+    pub fn with<T>(&self, action: impl FnOnce(&mut Kafka) -> T) -> T {
+        action(self.world.lock().clusters.get_mut(&self.cluster).unwrap())
+    }
+
+    /// Delays a message, for as long as the operator is partitioned from the nodes.
+    pub async fn transmit(&self) {
+        transmit(&self.world).await;
+    }
+}
+
+async fn transmit(world: &Shared) {
+    let delay = {
+        let mut world = world.lock();
+        world.faults.partitioned_until.saturating_sub(world.now) + world.random(1, 4)
+    };
+    tokio::time::sleep(Duration::from_millis(delay)).await;
+    world.while_operator_runs().await;
+}
+
+pub async fn connect(world: Shared, address: String) -> io::Result<Box<dyn Stream>> {
+    transmit(&world).await;
+    let (host, port) = address.rsplit_once(':').unwrap();
+    let port = port.parse().unwrap();
+    let (cluster, id) = world.lock().route(host, port).ok_or(ErrorKind::ConnectionRefused)?;
+    let peer = Peer { world, cluster, id };
+    let (client, server) = tokio::io::duplex(1 << 16);
+    let exited = peer.with(|kafka| kafka.nodes[&id].exited.clone());
+    tokio::spawn(async move {
+        tokio::select! {
+            biased;
+            () = exited.cancelled() => {}
+            _ = accept(&peer, i32::from(port) == names::ADMIN_PORT, server) => {}
+        }
+    });
+    Ok(Box::new(client))
+}
+
+async fn accept(peer: &Peer, is_admin: bool, mut stream: DuplexStream) -> io::Result<()> {
+    let first = stream.read_u8().await?;
+    let (read, write) = tokio::io::split(stream);
+    let stream = tokio::io::join(Cursor::new([first]).chain(read), write);
+    if first != HELLO {
+        return if is_admin { Ok(()) } else { requests::serve(peer, Box::new(stream), false).await };
+    }
+    let (identity, _) =
+        peer.with(|kafka| kafka.nodes[&peer.id].identity.clone()).ok_or(ErrorKind::NotFound)?;
+    let mut config = if is_admin { identity.server(unix_time()) } else { identity.listener() }.unwrap();
+    config.send_tls13_tickets = 0;
+    let stream = Box::new(TlsAcceptor::from(Arc::new(config)).accept(stream).await?);
+    if is_admin { admin_port::serve(peer, stream).await } else { requests::serve(peer, stream, true).await }
+}
+
+impl World {
+    /// The process behind a Service's DNS name or a pod's IP address.
+    fn route(&mut self, host: &str, port: u16) -> Option<(String, i32)> {
+        let endpoints: Vec<&Sandbox> = match host.split('.').collect::<Vec<_>>()[..] {
+            [name, namespace, "svc"] => {
+                let service = self.store.get(&Key::new(SERVICES, namespace, name))?;
+                let spec = &service["spec"];
+                items(&spec["ports"]).iter().find(|it| it["port"] == port)?;
+                let selects = |it: &&Sandbox| {
+                    let mut selector = spec["selector"].as_object().unwrap().iter();
+                    selector.all(|(key, value)| it.pod["metadata"]["labels"][key] == *value)
+                        && (spec["publishNotReadyAddresses"] == true
+                            || (it.pod.is_ready() && !it.pod.is_terminating()))
+                };
+                self.sandboxes
+                    .values()
+                    .filter(|it| it.pod.key.namespace == namespace)
+                    .filter(selects)
+                    .collect()
+            }
+            _ => self.sandboxes.values().filter(|it| it.pod["status"]["podIP"] == host).collect(),
+        };
+        let sandbox = endpoints.get(self.rng.below(endpoints.len()))?;
+        self.node(sandbox).filter(|node| node.listens_on(port)).and(sandbox.node.clone())
+    }
+}

@@ -1,0 +1,142 @@
+//! One broker or controller process. Its behavior follows from the files that the operator gave it.
+
+use crate::{
+    certificates::{Facts, text},
+    clock, names,
+    simulation::{
+        api::{Object, store::timestamp},
+        world::Ms,
+    },
+};
+use jiff::Timestamp;
+use ottla_client::admin::{AccessReport, Address, Addresses, Identity, Purpose, UnixTime, fingerprint};
+use ottla_config::{Config, ListenerName, Nothing};
+use ottla_testkit::Rng;
+use ottla_wire::Uuid;
+use serde_json::Value;
+use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
+
+pub struct Node {
+    pub id: i32,
+    pub directory: Uuid,
+    /// The configuration at start, without the security file.
+    initial: Config,
+    pub config: Config,
+    secret: Option<Arc<Object>>,
+    /// The last valid certificate that the node loaded, and when it expires.
+    pub identity: Option<(Identity, Timestamp)>,
+    pub access: AccessReport,
+    pub addresses: Addresses,
+    /// The broker epoch, once it has registered.
+    pub epoch: Option<i64>,
+    pub started: Ms,
+    pub started_at: Value,
+    /// When its logs are open.
+    pub recovered_at: Ms,
+    /// When its replicas have caught up.
+    pub caught_up_at: Ms,
+    pub stopping_since: Option<Ms>,
+    pub is_ready: bool,
+    /// Closes its connections.
+    pub exited: CancellationToken,
+}
+
+impl Node {
+    pub fn new(config: Config, directory: Uuid, now: Ms, rng: &mut Rng) -> Self {
+        let address = |name: &ListenerName| {
+            let advertised = config.advertised_listeners.iter().find(|it| it.name == *name);
+            (name.to_string(), advertised.map(|it| Address { host: it.host.clone(), port: it.port }))
+        };
+        let bound = config.listeners.iter().map(|it| &it.name);
+        let recovered_at = now + 500 + rng.next_u64() % 4000;
+        Self {
+            id: config.node_id,
+            directory,
+            addresses: Addresses(
+                bound.filter(|it| !config.controller_listener_names.contains(it)).map(address).collect(),
+            ),
+            initial: config.clone(),
+            config,
+            secret: None,
+            identity: None,
+            access: AccessReport::default(),
+            epoch: None,
+            started: now,
+            started_at: timestamp(0),
+            recovered_at,
+            caught_up_at: recovered_at + rng.next_u64() % if rng.one_in(5) { 20_000 } else { 2000 },
+            stopping_since: None,
+            is_ready: false,
+            exited: CancellationToken::new(),
+        }
+    }
+
+    /// Reads the mounted Secret. Files that are not valid leave the previous ones in effect.
+    pub fn load(&mut self, mounted: Arc<Object>) {
+        if self.secret.replace(Arc::clone(&mounted)).is_some_and(|it| Arc::ptr_eq(&it, &mounted)) {
+            return;
+        }
+        let secret = mounted.secret();
+        let file = |name| text(&secret, name).unwrap_or_default();
+        let [certificate, key, trusted] =
+            [names::CERTIFICATE_FILE, names::KEY_FILE, names::AUTHORITIES_FILE].map(file);
+        if let Ok(identity) = Identity::read(certificate.as_bytes(), key.as_bytes(), trusted.as_bytes())
+            && identity.check(Purpose::Both, unix_time()).is_ok()
+        {
+            self.identity = Some((identity, Facts::read(certificate).unwrap().not_after));
+        }
+        let security = file(names::SECURITY_FILE).as_bytes();
+        match self.initial.with_security(security, &Nothing) {
+            Ok(config) => {
+                self.config = config;
+                self.access =
+                    AccessReport { in_force: Some(fingerprint(security)), ..AccessReport::default() };
+            }
+            Err(errors) => self.access.problems = vec![errors.to_string()],
+        }
+    }
+
+    /// Whether the node enforces a security setting, named as in `status.security.protections`.
+    pub fn enforces(&self, protection: &str) -> bool {
+        let config = &self.config;
+        let Some((listener, what)) = protection.split_once('.') else {
+            return match protection {
+                "nodes" => !config.takes_plain_text_from_nodes,
+                _ => config.authoriser.as_ref().is_some_and(|it| !it.is_trial && !it.allows_without_acls),
+            };
+        };
+        let name = ListenerName::new(listener);
+        match what {
+            _ if config.listeners.iter().all(|it| it.name != name) => true,
+            "tls" => config.tls.get(&name).is_some_and(|it| !it.takes_plain_text),
+            _ => match config.sasl.listeners.get(&name) {
+                Some(sasl) => !sasl.takes_anonymous,
+                None => config
+                    .tls
+                    .get(&name)
+                    .is_some_and(|it| it.client_auth == ottla_config::ClientAuth::Required),
+            },
+        }
+    }
+
+    /// A broker accepts connections only once it is unfenced.
+    pub fn listens_on(&self, port: u16) -> bool {
+        let is_bound = self.config.listeners.iter().any(|it| it.port == port);
+        match i32::from(port) {
+            names::ADMIN_PORT => true,
+            names::CONTROLLER_PORT => is_bound,
+            _ => is_bound && self.is_ready,
+        }
+    }
+}
+
+impl Drop for Node {
+    fn drop(&mut self) {
+        self.exited.cancel();
+    }
+}
+
+pub fn unix_time() -> UnixTime {
+    UnixTime::since_unix_epoch(clock::now().as_duration().unsigned_abs())
+}

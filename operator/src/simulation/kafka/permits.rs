@@ -1,0 +1,97 @@
+//! Restart permits, with the rules of the broker's `controller::permits` for one node at a time.
+
+use super::Kafka;
+use crate::simulation::world::Ms;
+use ottla_client::admin::{Blocker, Cost, Permit};
+use std::collections::{BTreeMap, BTreeSet};
+
+const LEASE: Ms = 30_000;
+
+#[derive(Default)]
+pub struct Permits {
+    silent_until: Ms,
+    /// When each permit expires, and when the process that it is for started.
+    granted: BTreeMap<i32, (Ms, Ms)>,
+}
+
+impl Permits {
+    pub fn after_election(now: Ms, is_first: bool) -> Self {
+        Self { silent_until: if is_first { 0 } else { now + LEASE }, granted: BTreeMap::new() }
+    }
+
+    pub fn give_back(&mut self, node: i32) {
+        self.granted.remove(&node);
+    }
+}
+
+impl Kafka {
+    pub(super) fn ask_permit(&mut self, node: i32, now: Ms) -> Permit {
+        if self.image.active_broker(node).is_none() && !self.live_voters().contains(&node) {
+            return Permit::NotNeeded;
+        }
+        let brokers = &self.image.cluster.brokers;
+        let stopped = brokers.values().filter(|it| it.in_controlled_shutdown).map(|it| it.id);
+        let away: BTreeSet<_> =
+            stopped.chain(self.permits.granted.keys().copied()).filter(|id| *id != node).collect();
+        let mut blockers: Vec<_> = away.iter().map(|node| Blocker::Away { node: *node }).collect();
+        if now < self.permits.silent_until && (brokers.len() > 1 || self.voter_count() > 1) {
+            blockers.push(Blocker::NewController { for_ms: self.permits.silent_until - now });
+        }
+        let (harm, cost) = self.without(node, &away);
+        blockers.extend(harm);
+        if !blockers.is_empty() {
+            return Permit::Refused { count: blockers.len(), blockers };
+        }
+        self.permits.granted.insert(node, (now + LEASE, self.nodes.get(&node).map_or(0, |it| it.started)));
+        Permit::Granted { for_ms: LEASE, cost }
+    }
+
+    /// What breaks if `node` stops while the nodes in `away` are missing. Harm that no waiting avoids is a
+    /// cost, not a blocker.
+    pub fn without(&self, node: i32, away: &BTreeSet<i32>) -> (Vec<Blocker>, Cost) {
+        let (mut blockers, mut cost) = (Vec::new(), Cost::default());
+        let stays = |id: &i32| *id != node && !away.contains(id);
+        let serves = self.image.active_broker(node).is_some();
+        for (topic, index, it) in self.partitions().filter(|(_, _, it)| serves && it.isr.contains(&node)) {
+            let (partition, min_isr) = (format!("{}-{index}", topic.name), self.min_isr(&topic.name, it));
+            let in_sync: Vec<_> = it.isr.iter().copied().filter(stays).collect();
+            if in_sync.len() < min_isr && in_sync.len() + 1 == it.replicas.len() {
+                cost.partitions.push(partition);
+            } else if in_sync.len() < min_isr {
+                blockers.push(Blocker::BelowMinIsr { partition, in_sync, min_isr });
+            }
+        }
+        let (live, all) = (self.live_voters(), self.voter_count());
+        let voters: Vec<_> = live.iter().copied().filter(stays).collect();
+        if live.contains(&node) && voters.len() <= all / 2 {
+            cost.majority = voters.len() + 1 == all;
+            blockers.extend((!cost.majority).then_some(Blocker::Majority { voters }));
+        }
+        (blockers, cost)
+    }
+
+    /// Forgets permits that expired unused, and those whose node is back.
+    pub(super) fn observe_permits(&mut self, now: Ms) {
+        let mut granted = std::mem::take(&mut self.permits.granted);
+        granted.retain(|id, (until, started)| match self.nodes.get(id) {
+            Some(node) if node.started == *started => now < *until || node.stopping_since.is_some(),
+            _ => !self.is_back(*id),
+        });
+        self.permits.granted = granted;
+    }
+
+    fn is_back(&self, id: i32) -> bool {
+        let votes = self.voters.as_ref().is_some_and(|it| it.get(id).is_some());
+        (self.image.broker(id).is_none() || self.serving().any(|it| it == id))
+            && (!votes || self.live_voters().contains(&id))
+            && self.lagging(id).is_empty()
+    }
+
+    /// The partitions with a leader in which a broker is not in sync.
+    pub(super) fn lagging(&self, id: i32) -> Vec<String> {
+        let all = self
+            .partitions()
+            .filter(|(_, _, it)| it.leader >= 0 && it.replicas.contains(&id) && !it.isr.contains(&id));
+        all.map(|(topic, index, _)| format!("{}-{index}", topic.name)).collect()
+    }
+}

@@ -1,0 +1,394 @@
+//! The Kafka requests that the operator sends, except those about [`super::users`].
+
+use super::{EPOCH, Kafka, network::Peer};
+use crate::simulation::world::World;
+use bytes::Bytes;
+use ottla_client::{environment::Stream, testing::framed};
+use ottla_config::{BrokerScope, keys, validate_broker_config, validate_topic_config};
+use ottla_quorum::{
+    METADATA_TOPIC_ID, Voter,
+    image::{ConfigResource, resource_type},
+    voters::VoterEndpoint,
+};
+use ottla_testkit::Rng;
+use ottla_wire::{
+    ApiKey, Decoder, ErrorCode, Message, Records, Request, decode_request_header,
+    messages::*,
+    records::metadata::{RemoveTopicRecord, UnregisterBrokerRecord},
+};
+use std::{io, sync::Arc, time::Duration};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// Builds a message from some of its fields.
+macro_rules! message {
+    ($type:path { $($field:ident $(: $value:expr)?),* }) => {{
+        use $type as Type;
+        Type { $($field $(: $value)?,)* ..Default::default() }
+    }};
+}
+pub(super) use message;
+
+pub fn code(result: Result<(), ErrorCode>) -> i16 {
+    result.err().map_or(0, |it| it.code())
+}
+
+struct Frame {
+    version: i16,
+    correlation_id: i32,
+    body: Decoder,
+}
+
+impl Frame {
+    fn decode<R: Message>(&self) -> R {
+        R::decode(&mut self.body.clone(), self.version).unwrap()
+    }
+
+    fn answer<R: Request>(&self, handle: impl FnOnce(R) -> R::Response) -> Bytes {
+        framed(&handle(self.decode()), R::KEY, self.version, self.correlation_id)
+    }
+}
+
+pub async fn serve(peer: &Peer, mut stream: Box<dyn Stream>, is_tls: bool) -> io::Result<()> {
+    loop {
+        let mut bytes = vec![0; usize::try_from(stream.read_u32().await?).unwrap()];
+        stream.read_exact(&mut bytes).await?;
+        let (header, body) = decode_request_header(bytes.into()).unwrap();
+        let key = ApiKey::try_from(header.request_api_key).unwrap();
+        let frame =
+            Frame { version: header.request_api_version, correlation_id: header.correlation_id, body };
+        if !is_tls && peer.with(|kafka| kafka.nodes[&peer.id].enforces("nodes")) {
+            return Ok(());
+        }
+        if key == ApiKey::Fetch {
+            await_records(peer, &frame.decode()).await;
+        }
+        peer.transmit().await;
+        let answer = peer.world.lock().handle(peer, key, &frame);
+        let Some(answer) = answer else {
+            // No controller is active, so the request times out.
+            tokio::time::sleep(Duration::from_secs(3)).await;
+            return Ok(());
+        };
+        peer.world.while_operator_runs().await;
+        stream.write_all(&answer).await?;
+    }
+}
+
+async fn await_records(peer: &Peer, request: &FetchRequest) {
+    let asked = &request.topics[0].partitions[0];
+    let waits = |kafka: &Kafka| kafka.leader == Some(peer.id) && asked.fetch_offset == kafka.end();
+    if let Some(appended) = peer.with(|kafka| waits(kafka).then(|| Arc::clone(&kafka.appended))) {
+        let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
+        tokio::time::timeout(wait, appended.notified()).await.ok();
+    }
+}
+
+impl World {
+    fn handle(&mut self, peer: &Peer, key: ApiKey, frame: &Frame) -> Option<Bytes> {
+        let (kafka, rng) = (self.clusters.get_mut(&peer.cluster).unwrap(), &mut self.rng);
+        let is_led = kafka.leader.is_some();
+        let read = match key {
+            ApiKey::ApiVersions => frame.answer(versions),
+            ApiKey::Fetch => frame.answer(|it| kafka.fetch(peer.id, &it)),
+            ApiKey::Metadata => frame.answer(|_: MetadataRequest| {
+                message!(MetadataResponse { cluster_id: Some(kafka.image.cluster_id.clone()) })
+            }),
+            ApiKey::DescribeCluster => frame.answer(|_: DescribeClusterRequest| {
+                message!(DescribeClusterResponse { cluster_id: kafka.image.cluster_id.clone() })
+            }),
+            ApiKey::DescribeConfigs => frame.answer(|it| kafka.describe_configs(it)),
+            ApiKey::DescribeLogDirs => frame.answer(log_directories),
+            ApiKey::DescribeAcls => frame.answer(|it| kafka.describe_acls(&it)),
+            ApiKey::DescribeUserScramCredentials => frame.answer(|it| kafka.describe_credentials(it)),
+            _ if !is_led => return None,
+            ApiKey::DescribeQuorum => frame.answer(|_: DescribeQuorumRequest| kafka.describe_quorum()),
+            _ => {
+                let (before, voters) = (kafka.image.clone(), kafka.voters.clone());
+                let answer = kafka.change(key, frame, rng);
+                let are_new_voters = voters != kafka.voters;
+                self.check_kafka_change(&peer.cluster, &before, are_new_voters);
+                self.operator_wrote(format!("{key:?}"));
+                answer
+            }
+        };
+        Some(read)
+    }
+}
+
+fn versions(_: ApiVersionsRequest) -> ApiVersionsResponse {
+    let all = (0..100).filter_map(|code: i16| ApiKey::try_from(code).ok());
+    let offer = |key: ApiKey| {
+        message!(api_versions_response::ApiVersion { api_key: key.code(), max_version: key.latest_version() })
+    };
+    message!(ApiVersionsResponse { api_keys: all.map(offer).collect() })
+}
+
+fn log_directories(_: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
+    let log_dir = crate::names::log_directory(0).into();
+    let result = message!(describe_log_dirs_response::DescribeLogDirsResult {
+        log_dir,
+        total_bytes: 5 << 30,
+        usable_bytes: 4 << 30
+    });
+    message!(DescribeLogDirsResponse { results: vec![result] })
+}
+
+impl Kafka {
+    fn change(&mut self, key: ApiKey, frame: &Frame, rng: &mut Rng) -> Bytes {
+        match key {
+            ApiKey::CreateTopics => frame.answer(|it| self.create_topics(it, rng)),
+            ApiKey::CreatePartitions => frame.answer(|it| self.create_partitions(it, rng)),
+            ApiKey::DeleteTopics => frame.answer(|it| self.delete_topics(it)),
+            ApiKey::IncrementalAlterConfigs => frame.answer(|it| self.alter_configs(it)),
+            ApiKey::AlterPartitionReassignments => frame.answer(|it| self.alter_reassignments(it)),
+            ApiKey::ElectLeaders => frame.answer(|it: ElectLeadersRequest| {
+                for topic in it.topic_partitions.unwrap() {
+                    topic.partitions.iter().for_each(|index| self.elect_preferred(&topic.topic, *index));
+                }
+                ElectLeadersResponse::default()
+            }),
+            ApiKey::AddRaftVoter => frame.answer(|it: AddRaftVoterRequest| {
+                message!(AddRaftVoterResponse { error_code: code(self.add_voter(&it)) })
+            }),
+            ApiKey::RemoveRaftVoter => frame.answer(|it: RemoveRaftVoterRequest| {
+                message!(RemoveRaftVoterResponse { error_code: code(self.remove_voter(&it)) })
+            }),
+            ApiKey::UnregisterBroker => frame.answer(|it: UnregisterBrokerRequest| {
+                message!(UnregisterBrokerResponse { error_code: code(self.unregister(it.broker_id)) })
+            }),
+            ApiKey::CreateAcls => frame.answer(|it| self.create_acls(it)),
+            ApiKey::DeleteAcls => frame.answer(|it| self.delete_acls(&it)),
+            ApiKey::AlterUserScramCredentials => frame.answer(|it| self.alter_credentials(it)),
+            _ => panic!("{key:?} is not modeled"),
+        }
+    }
+
+    fn fetch(&self, id: i32, request: &FetchRequest) -> FetchResponse {
+        if request.cluster_id.as_ref() != Some(&self.image.cluster_id) {
+            return message!(FetchResponse { error_code: ErrorCode::InconsistentClusterId.code() });
+        }
+        let leader_id = self.leader.unwrap_or(-1);
+        let current_leader = message!(fetch_response::LeaderIdAndEpoch { leader_id, leader_epoch: EPOCH });
+        let mut partition =
+            message!(fetch_response::PartitionData { current_leader, high_watermark: self.end() });
+        if leader_id == id {
+            let from = usize::try_from(request.topics[0].partitions[0].fetch_offset).unwrap();
+            partition.records = Some(Records::from(Bytes::from(self.log[from..].concat())));
+        } else {
+            partition.error_code = ErrorCode::NotLeaderOrFollower.code();
+        }
+        let endpoint = |it: &VoterEndpoint| {
+            message!(fetch_response::NodeEndpoint {
+                node_id: leader_id,
+                host: it.host.clone(),
+                port: it.port.into()
+            })
+        };
+        let leader = self.voters.as_ref().and_then(|it| it.get(leader_id));
+        let topic = message!(fetch_response::FetchableTopicResponse {
+            topic_id: METADATA_TOPIC_ID,
+            partitions: vec![partition]
+        });
+        message!(FetchResponse {
+            responses: vec![topic],
+            node_endpoints: leader.iter().flat_map(|it| &it.endpoints).map(endpoint).collect()
+        })
+    }
+
+    fn describe_quorum(&self) -> DescribeQuorumResponse {
+        let (voters, now) = (self.voters.as_ref().unwrap(), crate::clock::now().as_millisecond());
+        let state = |replica_id, replica_directory_id| {
+            let runs = self.nodes.get(&replica_id).is_some_and(|it| it.directory == replica_directory_id);
+            let at = if runs { now } else { -1 };
+            message!(describe_quorum_response::ReplicaState {
+                replica_id,
+                replica_directory_id,
+                last_fetch_timestamp: at,
+                last_caught_up_timestamp: at
+            })
+        };
+        let observers = self
+            .nodes
+            .values()
+            .filter(|node| voters.get(node.id).is_none_or(|it| it.directory_id != node.directory));
+        let mut partition = message!(describe_quorum_response::PartitionData {
+            leader_id: self.leader.unwrap(),
+            high_watermark: self.end()
+        });
+        partition.current_voters = voters.iter().map(|it| state(it.id, it.directory_id)).collect();
+        partition.observers = observers.map(|it| state(it.id, it.directory)).collect();
+        message!(DescribeQuorumResponse {
+            topics: vec![message!(describe_quorum_response::TopicData { partitions: vec![partition] })]
+        })
+    }
+
+    fn add_voter(&mut self, request: &AddRaftVoterRequest) -> Result<(), ErrorCode> {
+        let (voters, id, directory) =
+            (self.voters.clone().unwrap(), request.voter_id, request.voter_directory_id);
+        if voters.get(id).is_some() {
+            return Err(ErrorCode::DuplicateVoter);
+        }
+        let node = self.nodes.get(&id).filter(|it| it.directory == directory && it.config.roles.controller);
+        node.ok_or(ErrorCode::RequestTimedOut)?;
+        let listener = &request.listeners[0];
+        let endpoint =
+            VoterEndpoint { name: listener.name.clone(), host: listener.host.clone(), port: listener.port };
+        self.set_voters(voters.with(Voter::standalone(id, directory, vec![endpoint])));
+        Ok(())
+    }
+
+    fn remove_voter(&mut self, request: &RemoveRaftVoterRequest) -> Result<(), ErrorCode> {
+        let voters = self.voters.clone().unwrap();
+        let voter = voters.get(request.voter_id).filter(|it| it.directory_id == request.voter_directory_id);
+        voter.ok_or(ErrorCode::VoterNotFound)?;
+        self.set_voters(voters.without(request.voter_id));
+        Ok(())
+    }
+
+    fn unregister(&mut self, broker_id: i32) -> Result<(), ErrorCode> {
+        let broker_epoch = self.image.broker(broker_id).ok_or(ErrorCode::BrokerIdNotRegistered)?.epoch;
+        self.append(message!(UnregisterBrokerRecord { broker_id, broker_epoch }));
+        Ok(())
+    }
+
+    fn create_topics(&mut self, request: CreateTopicsRequest, rng: &mut Rng) -> CreateTopicsResponse {
+        let create = |topic: create_topics_request::CreatableTopic| {
+            let replicas = usize::try_from(topic.replication_factor).ok();
+            let result = self.create_topic(&topic.name, topic.num_partitions.max(1), replicas, rng);
+            for config in topic.configs.into_iter().filter(|_| result.is_ok()) {
+                self.configure(&ConfigResource::topic(topic.name.clone()), &config.name, config.value);
+            }
+            message!(create_topics_response::CreatableTopicResult {
+                name: topic.name,
+                error_code: code(result)
+            })
+        };
+        message!(CreateTopicsResponse { topics: request.topics.into_iter().map(create).collect() })
+    }
+
+    fn create_partitions(
+        &mut self,
+        request: CreatePartitionsRequest,
+        rng: &mut Rng,
+    ) -> CreatePartitionsResponse {
+        let mut grow = |name: &str, count: i32| {
+            let topic =
+                Arc::clone(self.image.topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?);
+            let (first, present) = (&topic.partitions[&0], i32::try_from(topic.partitions.len()).unwrap());
+            let replicas = first.replicas.len() - first.adding_replicas.len();
+            (present..count).for_each(|index| self.place(topic.id, index, replicas, rng));
+            if count > present { Ok(()) } else { Err(ErrorCode::InvalidPartitions) }
+        };
+        let results = request.topics.into_iter().map(|it| {
+            message!(create_partitions_response::CreatePartitionsTopicResult {
+                error_code: code(grow(&it.name, it.count)),
+                name: it.name
+            })
+        });
+        message!(CreatePartitionsResponse { results: results.collect() })
+    }
+
+    fn delete_topics(&mut self, request: DeleteTopicsRequest) -> DeleteTopicsResponse {
+        let responses = request.topics.into_iter().map(|it| {
+            let found = self.image.topics.by_id(&it.topic_id).map(drop).ok_or(ErrorCode::UnknownTopicId);
+            if found.is_ok() {
+                self.append(message!(RemoveTopicRecord { topic_id: it.topic_id }));
+            }
+            message!(delete_topics_response::DeletableTopicResult {
+                topic_id: it.topic_id,
+                error_code: code(found)
+            })
+        });
+        message!(DeleteTopicsResponse { responses: responses.collect() })
+    }
+
+    fn alter_reassignments(
+        &mut self,
+        request: AlterPartitionReassignmentsRequest,
+    ) -> AlterPartitionReassignmentsResponse {
+        use alter_partition_reassignments_response::{
+            ReassignablePartitionResponse, ReassignableTopicResponse,
+        };
+        let responses = request.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.into_iter().map(|it| {
+                let error_code = code(self.reassign(&topic.name, it.partition_index, it.replicas));
+                ReassignablePartitionResponse {
+                    partition_index: it.partition_index,
+                    error_code,
+                    ..Default::default()
+                }
+            });
+            ReassignableTopicResponse {
+                partitions: partitions.collect(),
+                name: topic.name,
+                ..Default::default()
+            }
+        });
+        message!(AlterPartitionReassignmentsResponse { responses: responses.collect() })
+    }
+
+    /// Describes dynamic values. Static ones and defaults are listed with their type only.
+    fn describe_configs(&self, request: DescribeConfigsRequest) -> DescribeConfigsResponse {
+        let describe = |asked: describe_configs_request::DescribeConfigsResource| {
+            let resource = ConfigResource { resource_type: asked.resource_type, name: asked.resource_name };
+            let (scope, source) = match resource.resource_type {
+                resource_type::TOPIC => (keys::Scope::Topic, 1),
+                _ => (keys::Scope::Broker, if resource.name.is_empty() { 3 } else { 2 }),
+            };
+            let is_asked = |key: &&keys::Key| {
+                asked.configuration_keys.as_ref().is_none_or(|all| all.iter().any(|it| **it == *key.name))
+            };
+            let configs = keys::all(scope).filter(is_asked).map(|key| {
+                let value = self.image.configs.get(&resource).and_then(|it| it.get(key.name)).cloned();
+                let (config_source, config_type) =
+                    (if value.is_some() { source } else { 5 }, key.value_type.code());
+                message!(describe_configs_response::DescribeConfigsResourceResult {
+                    name: key.name.into(),
+                    value,
+                    config_source,
+                    config_type
+                })
+            });
+            message!(describe_configs_response::DescribeConfigsResult {
+                configs: configs.collect(),
+                resource_type: resource.resource_type,
+                resource_name: resource.name
+            })
+        };
+        message!(DescribeConfigsResponse { results: request.resources.into_iter().map(describe).collect() })
+    }
+
+    fn alter_configs(&mut self, request: IncrementalAlterConfigsRequest) -> IncrementalAlterConfigsResponse {
+        let responses = request.resources.into_iter().map(|asked| {
+            let resource = ConfigResource { resource_type: asked.resource_type, name: asked.resource_name };
+            let is_topic = resource.resource_type == resource_type::TOPIC;
+            let scope = if resource.name.is_empty() { BrokerScope::Cluster } else { BrokerScope::PerBroker };
+            let is_invalid = |key: &str, value: &str| {
+                if is_topic {
+                    validate_topic_config(key, value)
+                } else {
+                    validate_broker_config(key, value, scope)
+                }
+                .is_err()
+            };
+            let result = if is_topic && self.image.topics.by_name(&resource.name).is_none() {
+                Err(ErrorCode::UnknownTopicOrPartition)
+            } else if asked
+                .configs
+                .iter()
+                .any(|it| it.value.as_ref().is_some_and(|value| is_invalid(&it.name, value)))
+            {
+                Err(ErrorCode::InvalidConfig)
+            } else {
+                asked.configs.into_iter().for_each(|it| self.configure(&resource, &it.name, it.value));
+                Ok(())
+            };
+            message!(incremental_alter_configs_response::AlterConfigsResourceResponse {
+                error_code: code(result),
+                resource_type: resource.resource_type,
+                resource_name: resource.name
+            })
+        });
+        message!(IncrementalAlterConfigsResponse { responses: responses.collect() })
+    }
+}

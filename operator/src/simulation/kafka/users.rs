@@ -1,0 +1,133 @@
+//! The Kafka requests about ACLs and SCRAM credentials. ACL filters match exactly, as the operator's do.
+
+use super::{
+    Kafka,
+    requests::{code, message},
+};
+use crate::ids;
+use aws_lc_rs::{digest, hmac};
+use bytes::Bytes;
+use ottla_wire::{
+    ErrorCode, Uuid,
+    messages::*,
+    records::metadata::{
+        AccessControlEntryRecord, RemoveAccessControlEntryRecord, RemoveUserScramCredentialRecord,
+        UserScramCredentialRecord,
+    },
+};
+
+/// The ACL that a filter names, without an ID.
+macro_rules! filtered {
+    ($filter:expr) => {
+        AccessControlEntryRecord {
+            resource_type: $filter.resource_type_filter,
+            resource_name: $filter.resource_name_filter.clone().unwrap(),
+            pattern_type: $filter.pattern_type_filter,
+            principal: $filter.principal_filter.clone().unwrap(),
+            host: $filter.host_filter.clone().unwrap(),
+            operation: $filter.operation,
+            permission_type: $filter.permission_type,
+            ..Default::default()
+        }
+    };
+}
+
+impl Kafka {
+    fn find_acl(&self, wanted: &AccessControlEntryRecord) -> Option<Uuid> {
+        let mut acls = self.image.security.acls.values().filter(|it| it.principal == wanted.principal);
+        acls.find(|it| AccessControlEntryRecord { id: wanted.id, ..(*it).clone() } == *wanted).map(|it| it.id)
+    }
+
+    pub(super) fn create_acls(&mut self, request: CreateAclsRequest) -> CreateAclsResponse {
+        let results = vec![Default::default(); request.creations.len()];
+        for it in request.creations {
+            let acl = AccessControlEntryRecord {
+                id: ids::random(),
+                resource_type: it.resource_type,
+                resource_name: it.resource_name,
+                pattern_type: it.resource_pattern_type,
+                principal: it.principal,
+                host: it.host,
+                operation: it.operation,
+                permission_type: it.permission_type,
+                ..Default::default()
+            };
+            if self.find_acl(&acl).is_none() {
+                self.append(acl);
+            }
+        }
+        message!(CreateAclsResponse { results })
+    }
+
+    pub(super) fn delete_acls(&mut self, request: &DeleteAclsRequest) -> DeleteAclsResponse {
+        for filter in &request.filters {
+            if let Some(id) = self.find_acl(&filtered!(filter)) {
+                self.append(message!(RemoveAccessControlEntryRecord { id }));
+            }
+        }
+        message!(DeleteAclsResponse { filter_results: vec![Default::default(); request.filters.len()] })
+    }
+
+    pub(super) fn describe_acls(&self, request: &DescribeAclsRequest) -> DescribeAclsResponse {
+        let found = self.find_acl(&filtered!(request));
+        message!(DescribeAclsResponse { resources: found.iter().map(|_| Default::default()).collect() })
+    }
+
+    pub(super) fn alter_credentials(
+        &mut self,
+        request: AlterUserScramCredentialsRequest,
+    ) -> AlterUserScramCredentialsResponse {
+        let mut results = Vec::new();
+        let mut done = |user, result| {
+            results.push(message!(alter_user_scram_credentials_response::AlterUserScramCredentialsResult {
+                user,
+                error_code: code(result)
+            }));
+        };
+        for it in request.deletions {
+            let found = self.image.security.scram.get(&(it.mechanism, it.name.clone())).map(drop);
+            if found.is_some() {
+                self.append(message!(RemoveUserScramCredentialRecord {
+                    name: it.name.clone(),
+                    mechanism: it.mechanism
+                }));
+            }
+            done(it.name, found.ok_or(ErrorCode::ResourceNotFound));
+        }
+        for it in request.upsertions {
+            let algorithm = if it.mechanism == 1 { hmac::HMAC_SHA256 } else { hmac::HMAC_SHA512 };
+            let sign = |text: &[u8]| hmac::sign(&hmac::Key::new(algorithm, &it.salted_password), text);
+            let stored = digest::digest(algorithm.digest_algorithm(), sign(b"Client Key").as_ref());
+            self.append(UserScramCredentialRecord {
+                name: it.name.clone(),
+                mechanism: it.mechanism,
+                salt: it.salt.clone(),
+                stored_key: Bytes::copy_from_slice(stored.as_ref()),
+                server_key: Bytes::copy_from_slice(sign(b"Server Key").as_ref()),
+                iterations: it.iterations,
+                ..Default::default()
+            });
+            done(it.name, Ok(()));
+        }
+        message!(AlterUserScramCredentialsResponse { results })
+    }
+
+    pub(super) fn describe_credentials(
+        &self,
+        request: DescribeUserScramCredentialsRequest,
+    ) -> DescribeUserScramCredentialsResponse {
+        let results = request.users.unwrap().into_iter().map(|user| {
+            let known = [1, 2]
+                .into_iter()
+                .filter(|it| self.image.security.scram.contains_key(&(*it, user.name.clone())));
+            let infos = known.map(|mechanism| {
+                message!(describe_user_scram_credentials_response::CredentialInfo { mechanism })
+            });
+            message!(describe_user_scram_credentials_response::DescribeUserScramCredentialsResult {
+                credential_infos: infos.collect(),
+                user: user.name
+            })
+        });
+        message!(DescribeUserScramCredentialsResponse { results: results.collect() })
+    }
+}

@@ -1,0 +1,228 @@
+//! The scheduler and the kubelets. A pod formats its volume, starts a [`Node`] from the ConfigMap and Secret
+//! that it mounts, restarts it after a crash, and stops it when it is deleted.
+
+use super::{
+    api::{Actor::Kubernetes, CLAIMS, CONFIG_MAPS, Key, Object, SECRETS, items, store::timestamp, text},
+    controllers::claims_of,
+    kafka::{Kafka, Node},
+    world::{Ms, World},
+};
+use crate::{ids, names};
+use ottla_config::{Config, Sources};
+use ottla_wire::Uuid;
+use serde_json::{Value, json};
+use std::sync::Arc;
+
+/// An image that cannot be pulled.
+pub const MISSING_IMAGE: &str = "ottla-broker:missing";
+pub const MACHINES: usize = 3;
+/// How often a kubelet refreshes the Secrets of a pod that has not changed.
+const SYNC: Ms = 60_000;
+
+/// The content of a PersistentVolume.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Volume {
+    Empty,
+    Formatted { cluster: String, directory: Uuid },
+}
+
+/// A scheduled pod, as its kubelet sees it.
+pub struct Sandbox {
+    pub pod: Arc<Object>,
+    /// Cluster ID and node ID of the running process.
+    pub node: Option<(String, i32)>,
+    starts_at: Ms,
+    stops_at: Option<Ms>,
+    syncs_at: Ms,
+    is_initialized: bool,
+    /// What the pod's status says about the process: whether it is ready.
+    reported: Option<bool>,
+}
+
+impl World {
+    pub fn schedule(&mut self, pod: &Arc<Object>) {
+        let is_usable = |claim: Arc<Object>| !claim.is_terminating() && claim["status"]["phase"] == "Bound";
+        let has_claims =
+            claims_of(pod).all(|it| self.store.get(&pod.key.sibling(CLAIMS, it)).is_some_and(is_usable));
+        if pod["spec"]["nodeName"].is_string() || !has_claims {
+            return;
+        }
+        let machine = text(&pod["metadata"]["labels"][names::NODE]).parse::<usize>().unwrap() % MACHINES;
+        let number = self.store.changes.len();
+        let patch = json!({"spec": {"nodeName": format!("machine-{machine}")}, "status": {
+            "hostIP": format!("192.0.2.{}", machine + 1), "startTime": timestamp(0),
+            "podIP": format!("10.{}.{}.{}", number >> 16, (number >> 8) & 255, number & 255),
+            "conditions": [{"type": "PodScheduled", "status": "True"}],
+        }});
+        let pod = self.store.patch(&pod.key, Kubernetes, &patch).unwrap();
+        let (starts_at, uid) = (self.now + self.random(500, 4000), pod.uid().to_owned());
+        let sandbox = Sandbox {
+            pod,
+            node: None,
+            starts_at,
+            stops_at: None,
+            syncs_at: 0,
+            is_initialized: false,
+            reported: None,
+        };
+        self.sandboxes.insert(uid, sandbox);
+    }
+
+    pub fn run_kubelets(&mut self) {
+        let mut sandboxes = std::mem::take(&mut self.sandboxes);
+        sandboxes.retain(|_, sandbox| self.run_pod(sandbox));
+        self.sandboxes = sandboxes;
+    }
+
+    pub fn node(&self, sandbox: &Sandbox) -> Option<&Node> {
+        let (cluster, id) = sandbox.node.as_ref()?;
+        self.clusters[cluster].nodes.get(id)
+    }
+
+    /// Returns whether the pod still exists.
+    fn run_pod(&mut self, sandbox: &mut Sandbox) -> bool {
+        let pod = self.store.get(&sandbox.pod.key).unwrap();
+        if !Arc::ptr_eq(&pod, &sandbox.pod) {
+            (sandbox.pod, sandbox.syncs_at) = (Arc::clone(&pod), self.now);
+            sandbox.stops_at = sandbox.stops_at.or(pod.is_terminating().then_some(self.now + 2000));
+        }
+        if sandbox.node.is_some() && self.node(sandbox).is_none() {
+            (sandbox.node, sandbox.reported, sandbox.starts_at) =
+                (None, None, self.now + self.random(500, 10_000));
+            self.report(sandbox, json!({"terminated": {"exitCode": 137}}), None);
+        }
+        match sandbox.node.clone() {
+            Some((cluster, id)) => self.run_process(sandbox, &cluster, id),
+            None if sandbox.stops_at.is_some() => {
+                self.store.remove(sandbox.pod.clone(), Kubernetes);
+                return false;
+            }
+            None if self.now >= sandbox.starts_at => {
+                sandbox.starts_at = self.now + 10_000;
+                if let Err((reason, message)) = self.start(sandbox) {
+                    self.log(format!("{}: {reason} {message}", pod.key));
+                    let last = (reason == "CrashLoopBackOff").then_some(message);
+                    self.report(sandbox, json!({"waiting": {"reason": reason}}), last);
+                }
+            }
+            None => {}
+        }
+        true
+    }
+
+    fn run_process(&mut self, sandbox: &mut Sandbox, cluster: &str, id: i32) {
+        let secret = (self.now >= sandbox.syncs_at).then(|| self.mounted(&sandbox.pod, SECRETS));
+        let node = self.clusters.get_mut(cluster).unwrap().nodes.get_mut(&id).unwrap();
+        if let Some(secret) = secret {
+            sandbox.syncs_at = self.now + SYNC;
+            secret.into_iter().for_each(|it| node.load(it));
+        }
+        node.stopping_since = sandbox.stops_at.filter(|at| self.now >= *at);
+        let is_ready = node.is_ready && node.stopping_since.is_none();
+        if sandbox.reported.replace(is_ready) != Some(is_ready) {
+            let state = json!({"running": {"startedAt": node.started_at}});
+            self.log(format!("{}: ready is {is_ready}", sandbox.pod.key));
+            self.report(sandbox, state, None);
+        }
+    }
+
+    fn mounted(&self, pod: &Object, kind: &str) -> Option<Arc<Object>> {
+        let (source, field) = if kind == SECRETS { ("secret", "secretName") } else { ("configMap", "name") };
+        let name = items(&pod["spec"]["volumes"]).iter().find_map(|it| it[source][field].as_str())?;
+        self.store.get(&pod.key.sibling(kind, name))
+    }
+
+    /// Starts the process, or returns the container's waiting reason and a message.
+    fn start(&mut self, sandbox: &mut Sandbox) -> Result<(), (&'static str, String)> {
+        let pod = Arc::clone(&sandbox.pod);
+        let files = self.mounted(&pod, CONFIG_MAPS).zip(self.mounted(&pod, SECRETS));
+        let (map, secret) = files.ok_or(("ContainerCreating", String::new()))?;
+        if pod["spec"]["containers"][0]["image"] == MISSING_IMAGE {
+            return Err(("ImagePullBackOff", String::new()));
+        }
+        let crash = |message| ("CrashLoopBackOff", message);
+        let config = load_config(&pod, &map).map_err(crash)?;
+        let claim = self.store.get(&pod.key.sibling(CLAIMS, claims_of(&pod).next().unwrap())).unwrap();
+        let (volume, wanted) = (text(&claim["spec"]["volumeName"]), config.cluster_id.clone().unwrap());
+        let formats = !sandbox.is_initialized && !items(&pod["spec"]["initContainers"]).is_empty();
+        sandbox.is_initialized = true;
+        if formats && self.volumes[volume] == Volume::Empty {
+            let directory =
+                self.format(&wanted, config.node_id, text(&map["data"][names::FIRST_CONTROLLERS]));
+            self.volumes.insert(volume.to_owned(), Volume::Formatted { cluster: wanted.clone(), directory });
+        }
+        let directory = match &self.volumes[volume] {
+            Volume::Formatted { cluster, directory } if *cluster == wanted => *directory,
+            Volume::Formatted { .. } => return Err(crash("the volume has another cluster ID".to_owned())),
+            Volume::Empty => {
+                return Err(crash(format!("log directory {} is not formatted", names::log_directory(0))));
+            }
+        };
+        let mut node = Node::new(config, directory, self.now, &mut self.rng);
+        node.load(secret);
+        sandbox.node = Some((wanted.clone(), node.id));
+        let nodes = &mut self.clusters.get_mut(&wanted).unwrap().nodes;
+        assert!(nodes.insert(node.id, node).is_none(), "two processes have the same node ID");
+        Ok(())
+    }
+
+    /// Runs `ottla-broker format`, and returns the directory's ID.
+    fn format(&mut self, cluster: &str, id: i32, flag: &str) -> Uuid {
+        let kafka = self.clusters.entry(cluster.to_owned()).or_insert_with(|| Kafka::new(cluster));
+        let Some(list) = flag.strip_prefix("--initial-controllers=") else { return ids::random() };
+        let directory = kafka.bootstrap(list, id);
+        if self.ledger.formatted.contains(&directory) {
+            self.violate(format!(
+                "1: voter {id} is formatted again with the directory ID that it voted with"
+            ));
+        }
+        self.ledger.formatted.insert(directory);
+        directory
+    }
+
+    fn report(&mut self, sandbox: &mut Sandbox, state: Value, last_message: Option<String>) {
+        let is_ready = sandbox.reported == Some(true);
+        let status = if is_ready { "True" } else { "False" };
+        let condition = |type_| json!({"type": type_, "status": status, "lastTransitionTime": timestamp(0)});
+        let container = |name, state| {
+            json!({"name": name, "image": "", "imageID": "", "restartCount": 0,
+                "ready": is_ready, "state": state})
+        };
+        let mut broker = container(names::BROKER_CONTAINER, state);
+        if let Some(message) = last_message {
+            broker["lastState"] = json!({"terminated": {"exitCode": 1, "message": message}});
+        }
+        let has_formatted =
+            sandbox.is_initialized && !items(&sandbox.pod["spec"]["initContainers"]).is_empty();
+        let format = container(names::FORMAT_CONTAINER, json!({"terminated": {"exitCode": 0}}));
+        let patch = json!({"status": {
+            "phase": if sandbox.is_initialized { "Running" } else { "Pending" },
+            "conditions": [{"type": "PodScheduled", "status": "True"},
+                condition("ContainersReady"), condition("Ready")],
+            "initContainerStatuses": has_formatted.then(|| [format]),
+            "containerStatuses": [broker],
+        }});
+        let key: Key = sandbox.pod.key.clone();
+        sandbox.pod = self.store.patch(&key, Kubernetes, &patch).unwrap();
+    }
+}
+
+/// Parses the node's properties and environment with the broker's own parser.
+fn load_config(pod: &Object, map: &Object) -> Result<Config, String> {
+    let variable = |it: &Value| {
+        let from = &it["valueFrom"];
+        let value = match (from["configMapKeyRef"]["key"].as_str(), from["fieldRef"]["fieldPath"].as_str()) {
+            (Some(key), _) => &map["data"][key],
+            (_, Some(path)) => path.split('.').fold(&**pod, |it, name| &it[name]),
+            _ => &it["value"],
+        };
+        (text(&it["name"]).to_owned(), text(value).to_owned())
+    };
+    let sources = Sources {
+        text: Some(text(&map["data"][names::CONFIG_FILE]).to_owned()),
+        environment: items(&pod["spec"]["containers"][0]["env"]).iter().map(variable).collect(),
+        host_name: pod.key.name.clone(),
+        ..Sources::default()
+    };
+    Config::load(&sources).map(|it| it.config).map_err(|errors| errors.to_string())
+}

@@ -1,0 +1,87 @@
+//! The resources that the simulated user applies.
+
+use super::{api::Key, kubelet::MISSING_IMAGE};
+use serde_json::{Value, json};
+
+pub const NAMESPACE: &str = "shop";
+pub const CLUSTER: &str = "demo";
+/// A broker property that needs a restart, and one that does not.
+pub const STATIC: &str = "log.retention.hours";
+pub const DYNAMIC: &str = "message.max.bytes";
+pub const TOPIC_NAMES: [&str; 3] = ["orders", "payments", "audit"];
+/// The last one authenticates with a certificate.
+pub const USER_NAMES: [&str; 3] = ["ada", "bob", "carol"];
+
+pub fn key(kind: &str, name: &str) -> Key {
+    Key::new(kind, NAMESPACE, name)
+}
+
+/// What the user wants of the `KafkaCluster`.
+#[derive(Clone, Debug, Default)]
+pub struct Spec {
+    pub replicas: usize,
+    pub is_secured: bool,
+    pub static_value: usize,
+    pub dynamic_value: usize,
+    pub has_typo: bool,
+    pub has_missing_image: bool,
+    pub needs_approval: bool,
+    pub is_hibernated: bool,
+    pub ca_generation: usize,
+}
+
+impl Spec {
+    pub fn manifest(&self) -> Value {
+        let mut spec = json!({
+            "nodePools": [{"name": "main", "roles": ["broker", "controller"], "replicas": self.replicas,
+                "storage": {"deletionPolicy": "Retain", "volumes": [{"id": 0, "size": "5Gi"}]}}],
+            "listeners": [{"name": "internal", "port": 9092, "type": "internal"}],
+            "config": {STATIC: self.static_setting(), DYNAMIC: self.dynamic_setting()},
+            "rollout": {"approval": if self.needs_approval { "manual" } else { "automatic" }},
+            "mode": if self.is_hibernated { "paused" } else { "running" },
+        });
+        if self.is_secured {
+            spec["listeners"][0]["tls"] = json!(true);
+            spec["listeners"][0]["authentication"] = json!({"type": "scram-sha-512"});
+            let mutual = json!({"name": "mutual", "port": 9093, "type": "internal", "tls": true,
+                "authentication": {"type": "tls"}});
+            spec["listeners"].as_array_mut().unwrap().push(mutual);
+            spec["authorization"] = json!({"type": "simple"});
+        }
+        if self.ca_generation > 0 {
+            spec["security"] = json!({"clusterCa": {"generation": self.ca_generation}});
+        }
+        if self.has_typo {
+            spec["config"]["log.retention.huors"] = json!(1);
+        }
+        if self.has_missing_image {
+            spec["image"] = json!(MISSING_IMAGE);
+        }
+        resource("KafkaCluster", &spec)
+    }
+
+    pub fn static_setting(&self) -> String {
+        (72 + self.static_value).to_string()
+    }
+
+    pub fn dynamic_setting(&self) -> String {
+        (1_000_000 + self.dynamic_value).to_string()
+    }
+}
+
+/// A topic with the cluster's default replication factor.
+pub fn topic(partitions: usize) -> Value {
+    resource("KafkaTopic", &json!({"cluster": CLUSTER, "partitions": partitions, "deletionPolicy": "Delete"}))
+}
+
+pub fn user(name: &str) -> Value {
+    let type_ = if name == USER_NAMES[2] { "tls" } else { "scram-sha-512" };
+    let acls = json!([{"resource": {"type": "topic", "name": "orders"}, "operations": ["Write"]}]);
+    let spec = json!({"cluster": CLUSTER, "authentication": {"type": type_},
+        "authorization": {"type": "simple", "acls": acls}});
+    resource("KafkaUser", &spec)
+}
+
+fn resource(kind: &str, spec: &Value) -> Value {
+    json!({"apiVersion": "ottla.dev/v1alpha1", "kind": kind, "spec": spec})
+}

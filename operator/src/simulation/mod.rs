@@ -1,0 +1,72 @@
+//! Runs the shipped operator against models of Kubernetes and Kafka, in virtual time and from a seed.
+//!
+//! A [`history`] lists edits and faults, [`play`] carries them out, and the [`harness`] advances the operator
+//! and the [`world`] in turn. [`invariants`] and [`convergence`] judge the result.
+//!
+//! The seed fixes the history and the model's random numbers, but not the order of the operator's hash maps
+//! and `select!` branches, its keys, or its retry jitter. A failure that depends on a race may need several
+//! replays.
+
+mod api;
+mod controllers;
+mod convergence;
+mod harness;
+mod history;
+mod idle;
+mod invariants;
+mod kafka;
+mod kubelet;
+mod manifests;
+mod play;
+mod world;
+
+use history::History;
+use ottla_testkit::seeds;
+use play::Player;
+use tracing_subscriber::EnvFilter;
+
+const SEEDS: &str = "OTTLA_OPERATOR";
+/// Lines of the trace that a failure prints.
+const TAIL: usize = 60;
+
+/// Plays a history. A failure has the violated invariant, the history and the end of the trace.
+fn run(seed: u64, history: &History) -> Result<(), String> {
+    let play = || {
+        let _told = seeds::Told("OTTLA_OPERATOR_SEED", seed);
+        let logs = tracing_subscriber::fmt().without_time().with_ansi(false).with_test_writer();
+        let logs = logs.with_env_filter(EnvFilter::new("ottla_operator=info"));
+        let _logs =
+            seeds::asked("OTTLA_OPERATOR_SEED").map(|_| tracing::subscriber::set_default(logs.finish()));
+        let mut player = Player::new(seed, history);
+        player.play(&history.steps).map_err(|violation| {
+            let trace = &player.harness.world.lock().trace;
+            let tail = trace[trace.len().saturating_sub(TAIL)..].join("\n");
+            format!("{SEEDS}_SEED={seed} violates invariant {violation}\n{history:?}\n{tail}")
+        })
+    };
+    on_large_stack(play)
+}
+
+/// The operator's futures are large in a debug build.
+fn on_large_stack<T: Send>(action: impl FnOnce() -> T + Send) -> T {
+    let thread = std::thread::Builder::new().stack_size(64 << 20);
+    std::thread::scope(|scope| thread.spawn_scoped(scope, action).unwrap().join().unwrap())
+}
+
+#[test]
+fn a_new_cluster_becomes_ready_and_the_operator_stops_writing() {
+    run(0, &History { replicas: 3, is_secured: true, steps: Vec::new() }).unwrap_or_else(|it| panic!("{it}"));
+}
+
+#[test]
+#[ignore = "a search that still finds open bugs; see CONTRIBUTING.md"]
+fn random_histories_keep_the_invariants() {
+    let fails = |seed: &u64| {
+        let result = run(*seed, &History::generate(*seed));
+        println!("{}", result.as_ref().map_or_else(String::clone, |()| format!("seed {seed} passes")));
+        result.is_err()
+    };
+    let failed: Vec<_> =
+        seeds::from_environment(SEEDS, seeds::fresh(), 100).into_iter().filter(fails).collect();
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}

@@ -1,0 +1,278 @@
+//! Carries out the steps of a history.
+
+use super::{
+    api::{
+        Actor, CLAIMS, CLUSTERS, CONFIG_MAPS, Key, NAMESPACES, Object, PODS, SECRETS, TOPICS, USERS, text,
+    },
+    harness::{Harness, Verdict},
+    history::{History, Step},
+    kubelet::Volume,
+    manifests::{self, CLUSTER, NAMESPACE, Spec, TOPIC_NAMES, USER_NAMES, key},
+    world::World,
+};
+use crate::names;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Longer than the operator's longest resync period, plus the time in which a kubelet refreshes a Secret.
+pub const RESYNC_SECONDS: u64 = 370;
+/// The longest jump of the wall clock. Certificates are renewed 30 days before they expire.
+const JUMP_DAYS: u64 = 25;
+
+/// The resources that the user wants to exist.
+#[derive(Clone, Default)]
+pub struct Wanted {
+    pub spec: Spec,
+    /// Partitions, by topic.
+    pub topics: BTreeMap<&'static str, usize>,
+    pub users: BTreeSet<&'static str>,
+}
+
+pub struct Player {
+    pub harness: Harness,
+    pub wanted: Wanted,
+}
+
+impl Player {
+    pub fn new(seed: u64, history: &History) -> Self {
+        let wanted = Wanted {
+            spec: Spec { replicas: history.replicas, is_secured: history.is_secured, ..Spec::default() },
+            topics: TOPIC_NAMES.map(|name| (name, 1)).into(),
+            users: USER_NAMES.into_iter().filter(|_| history.is_secured).collect(),
+        };
+        let harness = Harness::new(seed);
+        harness.create_namespace(NAMESPACE);
+        Self { harness, wanted }
+    }
+
+    pub fn play(&mut self, steps: &[Step]) -> Verdict {
+        self.converge()?;
+        for step in steps {
+            self.harness.world.lock().log(format!("STEP {step:?}"));
+            self.take(*step)?;
+            self.apply();
+        }
+        self.harness.world.lock().log("STEP the faults stop, and the user corrects the spec".to_owned());
+        self.end_faults()?;
+        let spec = &mut self.wanted.spec;
+        (spec.has_typo, spec.has_missing_image, spec.needs_approval, spec.is_hibernated) = Default::default();
+        self.converge()?;
+        self.await_silence()
+    }
+
+    /// Applies all wanted resources, as a GitOps tool does.
+    pub fn apply(&self) {
+        let mut world = self.harness.world.lock();
+        let topics =
+            self.wanted.topics.iter().map(|(name, count)| (key(TOPICS, name), manifests::topic(*count)));
+        let users = self.wanted.users.iter().map(|name| (key(USERS, name), manifests::user(name)));
+        for (key, manifest) in
+            [(key(CLUSTERS, CLUSTER), self.wanted.spec.manifest())].into_iter().chain(topics).chain(users)
+        {
+            if world.store.update(&key, Actor::User, |it| it["spec"] = manifest["spec"].clone()).is_err() {
+                world.store.create(&key, manifest, Actor::User).unwrap();
+            }
+        }
+    }
+
+    fn take(&mut self, step: Step) -> Verdict {
+        match step {
+            Step::Wait { seconds } => return self.harness.run_for(seconds),
+            Step::Age { days } => return self.age(days),
+            Step::Reapply => return self.reapply(),
+            Step::ReapplyWithoutUser(index) => return self.reapply_without(USER_NAMES[index]),
+            Step::RestoreWithoutTopic(index) => return self.restore_without(TOPIC_NAMES[index]),
+            Step::Crash { down_seconds, .. } => self.harness.downtime = down_seconds * 1000,
+            _ => {}
+        }
+        let mut world = self.harness.world.lock();
+        self.wanted.edit(step, &mut world);
+        world.inject(step);
+        Ok(())
+    }
+
+    fn end_faults(&mut self) -> Verdict {
+        self.harness.world.lock().faults.crash_after_writes = None;
+        self.harness.run_until(120, |world| {
+            ensure(world.now > world.faults.hindered_until && !world.faults.is_operator_down, "a fault lasts")
+        })
+    }
+
+    fn age(&mut self, days: u64) -> Verdict {
+        self.end_faults()?;
+        self.harness.run_for(60)?;
+        for _ in 0..days / JUMP_DAYS {
+            self.harness.skip_days(JUMP_DAYS);
+            self.harness.world.lock().check_certificates();
+            self.harness.run_for(RESYNC_SECONDS)?;
+        }
+        Ok(())
+    }
+
+    fn reapply(&mut self) -> Verdict {
+        let seconds = {
+            let mut world = self.harness.world.lock();
+            world.store.delete(&key(CLUSTERS, CLUSTER), Actor::User).unwrap();
+            world.faults.node_lost_at = Some(world.now);
+            world.random(0, 20)
+        };
+        self.harness.run_for(seconds)
+    }
+
+    fn reapply_without(&mut self, omitted: &str) -> Verdict {
+        self.reapply()?;
+        for name in self.wanted.users.clone() {
+            self.harness.world.lock().delete_user(name);
+        }
+        self.wanted.users.remove(omitted);
+        self.harness.run_for(10)
+    }
+
+    fn restore_without(&mut self, omitted: &str) -> Verdict {
+        // A backup of a cluster whose volumes are being replaced would not match the volumes.
+        self.end_faults()?;
+        self.harness.run_for(30)?;
+        let (namespace, world) = (Key::new(NAMESPACES, "", NAMESPACE), self.harness.world.clone());
+        let kinds = [CLAIMS, SECRETS, CONFIG_MAPS, CLUSTERS, TOPICS, USERS];
+        let backup = kinds.map(|kind| world.lock().store.list(kind, NAMESPACE)).concat();
+        if backup.iter().any(|it| it.is_terminating() || it["status"]["phase"] == "Lost") {
+            return Ok(());
+        }
+        world.lock().store.delete(&namespace, Actor::User).unwrap();
+        self.harness.run_until(400, |world| {
+            ensure(world.store.get(&namespace).is_none(), "the namespace is terminating")
+        })?;
+        self.harness.create_namespace(NAMESPACE);
+        self.wanted.topics.remove(omitted);
+        for object in backup.iter().filter(|it| it.key != key(TOPICS, omitted)) {
+            // Like Velero, this skips an object that exists already.
+            drop(world.lock().store.create(&object.key, restored(object), Actor::User));
+            let seconds = if object.key.kind.starts_with("kafka") { world.lock().random(0, 10) } else { 0 };
+            self.harness.run_for(seconds)?;
+        }
+        Ok(())
+    }
+}
+
+pub fn ensure(condition: bool, problem: impl Into<String>) -> Verdict {
+    if condition { Ok(()) } else { Err(problem.into()) }
+}
+
+fn restored(object: &Object) -> Value {
+    let mut copy = Value::clone(object);
+    copy.as_object_mut().unwrap().remove("status");
+    copy["metadata"]
+        .as_object_mut()
+        .unwrap()
+        .retain(|key, _| ["labels", "annotations", "finalizers"].contains(&key.as_str()));
+    copy
+}
+
+impl Wanted {
+    fn edit(&mut self, step: Step, world: &mut World) {
+        let spec = &mut self.spec;
+        match step {
+            Step::EditStatic => spec.static_value += 1,
+            Step::EditDynamic => spec.dynamic_value += 1,
+            Step::ToggleTypo => spec.has_typo ^= true,
+            Step::ToggleMissingImage => spec.has_missing_image ^= true,
+            Step::ToggleApproval => spec.needs_approval ^= true,
+            Step::ToggleHibernation => {
+                spec.is_hibernated ^= true;
+                (world.ledger.has_hibernated, world.faults.node_lost_at) = (true, Some(world.now));
+            }
+            Step::Scale(replicas) => spec.replicas = replicas,
+            Step::RotateCa => {
+                (spec.ca_generation, world.ledger.has_rotated_ca) = (spec.ca_generation + 1, true)
+            }
+            Step::Approve => {
+                let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+                let patch =
+                    json!({"metadata": {"annotations": {names::APPROVE: cluster["status"]["plan"]["id"]}}});
+                world.store.patch(&cluster.key, Actor::User, &patch).unwrap();
+            }
+            Step::ApplyTopic(index) => {
+                let present = world.kafka().and_then(|it| it.image.topics.by_name(TOPIC_NAMES[index]));
+                *self
+                    .topics
+                    .entry(TOPIC_NAMES[index])
+                    .or_insert(present.map_or(0, |it| it.partitions.len())) += 1;
+            }
+            Step::DeleteTopic(index) if self.topics.remove(TOPIC_NAMES[index]).is_some() => {
+                world.ledger.deleted_topics.insert(TOPIC_NAMES[index].to_owned());
+                world.store.delete(&key(TOPICS, TOPIC_NAMES[index]), Actor::User).unwrap();
+            }
+            Step::ApplyUser(index) if spec.is_secured => self.users.extend([USER_NAMES[index]]),
+            Step::DeleteUser(index) if self.users.remove(USER_NAMES[index]) => {
+                world.delete_user(USER_NAMES[index])
+            }
+            _ => {}
+        }
+    }
+}
+
+impl World {
+    fn delete_user(&mut self, name: &str) {
+        self.ledger.deleted_users.insert(name.to_owned());
+        drop(self.store.delete(&key(USERS, name), Actor::User));
+    }
+
+    fn inject(&mut self, step: Step) {
+        let now = self.now;
+        match step {
+            Step::Crash { after_writes: 0, .. } => self.faults.is_operator_down = true,
+            Step::Crash { after_writes, .. } => self.faults.crash_after_writes = Some(after_writes),
+            Step::KillProcess(node) => self.kill(node),
+            Step::DeleteOfNode(kind, node) => {
+                let suffix = match kind {
+                    PODS => "-0",
+                    SECRETS => "-admin",
+                    _ => "",
+                };
+                drop(self.store.delete(&key(kind, &format!("{CLUSTER}-main-{node}{suffix}")), Actor::User));
+                self.faults.node_lost_at = Some(now);
+            }
+            Step::LoseVolume { node, is_wiped } => self.lose_volume(node, is_wiped),
+            Step::DropWatches => {
+                self.cache.compact(&self.store);
+                self.cache.drop_watches();
+            }
+            Step::StaleCache { kind, seconds } => self.cache.freeze(kind, &self.store, now + seconds * 1000),
+            Step::RejectWrites { seconds } => self.faults.api_fails_until = now + seconds * 1000,
+            Step::Partition { seconds } => self.faults.partitioned_until = now + seconds * 1000,
+            _ => {}
+        }
+        if let Step::StaleCache { seconds, .. }
+        | Step::RejectWrites { seconds }
+        | Step::Partition { seconds } = step
+        {
+            self.hinder_until(now + seconds * 1000);
+        }
+    }
+
+    fn kill(&mut self, node: usize) {
+        self.clusters.values_mut().for_each(|kafka| drop(kafka.nodes.remove(&i32::try_from(node).unwrap())));
+        self.faults.node_lost_at = Some(self.now);
+    }
+
+    /// Destroys a volume, but only if the other nodes have all of its data and a majority.
+    fn lose_volume(&mut self, node: usize, is_wiped: bool) {
+        let is_redundant = self.kafka().is_some_and(|kafka| {
+            kafka.live_voters().len() == kafka.voter_count().max(3)
+                && kafka.partitions().all(|(_, _, it)| it.isr.len() >= 3)
+        });
+        let is_ready = self
+            .store
+            .get(&key(CLUSTERS, CLUSTER))
+            .is_some_and(|it| it.condition("Ready")["reason"] == "Ready");
+        let claim = self.store.get(&key(CLAIMS, &format!("data-0-{CLUSTER}-main-{node}")));
+        let Some(claim) = claim.filter(|_| is_redundant && is_ready) else { return };
+        let volume = text(&claim["spec"]["volumeName"]).to_owned();
+        self.kill(node);
+        self.volumes.insert(volume.clone(), Volume::Empty);
+        self.ledger.lost_volumes.insert(volume);
+        if !is_wiped {
+            self.store.patch(&claim.key, Actor::Kubernetes, &json!({"status": {"phase": "Lost"}})).unwrap();
+        }
+    }
+}

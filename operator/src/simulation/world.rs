@@ -1,0 +1,149 @@
+//! Everything outside the operator. It advances in ticks, and survives the operator's crashes.
+
+use super::{
+    api::{Store, server::Cache},
+    invariants::Ledger,
+    kafka::Kafka,
+    kubelet::{Sandbox, Volume},
+};
+use ottla_testkit::Rng;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+/// Monotonic virtual time, in milliseconds.
+pub type Ms = u64;
+
+/// Faults that are active.
+#[derive(Default)]
+pub struct Faults {
+    /// The operator crashes after this many more writes, before it gets the response.
+    pub crash_after_writes: Option<usize>,
+    pub is_operator_down: bool,
+    /// Until then, some API requests are slow and some writes fail.
+    pub api_fails_until: Ms,
+    /// Until then, packets between the operator and the Kafka nodes are dropped.
+    pub partitioned_until: Ms,
+    /// The end of the last fault that hindered the operator.
+    pub hindered_until: Ms,
+    /// When a fault or hibernation last took a node down.
+    pub node_lost_at: Option<Ms>,
+}
+
+pub struct World {
+    pub now: Ms,
+    pub rng: Rng,
+    pub store: Store,
+    pub cache: Cache,
+    /// The resource version that the built-in controllers have processed.
+    pub controlled: usize,
+    /// Scheduled pods, by UID.
+    pub sandboxes: BTreeMap<String, Sandbox>,
+    /// By name of the PersistentVolume.
+    pub volumes: BTreeMap<String, Volume>,
+    /// By cluster ID.
+    pub clusters: BTreeMap<String, Kafka>,
+    pub faults: Faults,
+    pub ledger: Ledger,
+    /// The operator's API requests, by method and kind.
+    pub requests: BTreeMap<String, usize>,
+    /// The operator's latest write to Kubernetes or Kafka, other than to its Lease and to events.
+    pub last_write: (Ms, String),
+    pub trace: Vec<String>,
+    /// The first violated invariant.
+    pub violation: Option<String>,
+}
+
+impl World {
+    pub fn new(seed: u64) -> Self {
+        Self {
+            now: 0,
+            rng: Rng::new(seed),
+            store: Store::default(),
+            cache: Cache::default(),
+            controlled: 0,
+            sandboxes: BTreeMap::new(),
+            volumes: BTreeMap::new(),
+            clusters: BTreeMap::new(),
+            faults: Faults::default(),
+            ledger: Ledger::default(),
+            requests: BTreeMap::new(),
+            last_write: (0, String::new()),
+            trace: Vec::new(),
+            violation: None,
+        }
+    }
+
+    pub fn tick(&mut self, elapsed: Ms) {
+        self.now += elapsed;
+        if self.faults.is_operator_down {
+            self.hinder_until(self.now);
+        }
+        self.run_controllers();
+        self.run_kubelets();
+        self.clusters.values_mut().for_each(|kafka| kafka.tick(self.now, &mut self.rng));
+        self.check_changes();
+        self.check_state();
+        self.cache.send_events(&self.store, self.now);
+    }
+
+    /// A number in `from..to`.
+    pub fn random(&mut self, from: Ms, to: Ms) -> Ms {
+        from + self.rng.next_u64() % (to - from)
+    }
+
+    pub fn hinder_until(&mut self, until: Ms) {
+        self.faults.hindered_until = self.faults.hindered_until.max(until);
+    }
+
+    pub fn log(&mut self, line: String) {
+        let line = format!("{:8.1}  {line}", std::time::Duration::from_millis(self.now).as_secs_f64());
+        tracing::info!("{line}");
+        self.trace.push(line);
+    }
+
+    pub fn violate(&mut self, message: String) {
+        if self.violation.is_none() {
+            self.log(format!("VIOLATION: {message}"));
+            self.violation = Some(message);
+        }
+    }
+
+    /// Called after each write of the operator, to Kubernetes or to Kafka. Each is a crash point.
+    pub fn operator_wrote(&mut self, what: String) {
+        self.log(format!("operator: {what}"));
+        self.last_write = (self.now, what);
+        self.check_changes();
+        self.faults.crash_after_writes = match self.faults.crash_after_writes {
+            Some(0 | 1) => {
+                self.log("the operator crashes".to_owned());
+                self.faults.is_operator_down = true;
+                None
+            }
+            left => left.map(|it| it - 1),
+        };
+    }
+}
+
+/// The world, shared between the history and the operator's connections. All run on one thread.
+#[derive(Clone)]
+pub struct Shared(Arc<Mutex<World>>);
+
+impl Shared {
+    pub fn new(world: World) -> Self {
+        Self(Arc::new(Mutex::new(world)))
+    }
+
+    pub fn lock(&self) -> MutexGuard<'_, World> {
+        self.0.lock().expect("the model has not panicked")
+    }
+
+    /// Never returns once the operator has crashed. Its tasks are dropped at the end of the tick.
+    pub async fn while_operator_runs(&self) {
+        let is_down = self.lock().faults.is_operator_down;
+        if is_down {
+            std::future::pending::<()>().await;
+        }
+    }
+}

@@ -20,7 +20,7 @@ mod manifests;
 mod play;
 mod world;
 
-use history::History;
+use history::{History, Step};
 use ottla_testkit::seeds;
 use play::Player;
 use tracing_subscriber::EnvFilter;
@@ -53,9 +53,41 @@ fn on_large_stack<T: Send>(action: impl FnOnce() -> T + Send) -> T {
     std::thread::scope(|scope| thread.spawn_scoped(scope, action).unwrap().join().unwrap())
 }
 
+/// Plays steps on a secured cluster of three nodes.
+fn assert_passes(steps: &[Step]) {
+    let history = History { replicas: 3, is_secured: true, steps: steps.to_vec() };
+    run(0, &history).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
 #[test]
 fn a_new_cluster_becomes_ready_and_the_operator_stops_writing() {
-    run(0, &History { replicas: 3, is_secured: true, steps: Vec::new() }).unwrap_or_else(|it| panic!("{it}"));
+    assert_passes(&[]);
+}
+
+#[test]
+fn a_partial_restore_deletes_no_topic() {
+    assert_passes(&[Step::RestoreWithoutTopic(2)]);
+}
+
+#[test]
+fn a_static_change_made_while_the_operator_is_down_is_rolled_out() {
+    assert_passes(&[Step::Crash { after_writes: 0, down_seconds: 10 }, Step::EditStatic]);
+}
+
+#[test]
+fn a_cluster_that_is_deleted_and_applied_again_keeps_its_cas() {
+    assert_passes(&[Step::Reapply]);
+}
+
+#[test]
+fn a_cluster_that_resumes_with_a_static_change_is_not_ready_before_it_serves() {
+    let wait = Step::Wait { seconds: 60 };
+    assert_passes(&[Step::ToggleHibernation, wait, Step::EditStatic, wait, Step::ToggleHibernation]);
+}
+
+#[test]
+fn certificates_are_renewed_before_they_expire() {
+    assert_passes(&[Step::Age { days: 100 }]);
 }
 
 #[test]

@@ -14,7 +14,7 @@ const SECONDS: u32 = 300;
 
 /// `OTTLA_OPERATOR_CLUSTERS` sets a smaller number of clusters. Their requests are then scaled up to 100.
 #[test]
-#[ignore = "the operator does not meet this target yet"]
+#[ignore = "fails: the operator polls Secrets, lists on every resync and renews its Lease too often"]
 fn a_hundred_idle_clusters_with_5000_users_cause_fewer_than_two_requests_per_second() {
     let clusters = u32::try_from(seeds::asked("OTTLA_OPERATOR_CLUSTERS").unwrap_or(100)).unwrap();
     let requests = super::on_large_stack(|| {

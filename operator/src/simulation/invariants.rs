@@ -64,7 +64,7 @@ impl World {
                 }
                 PODS | SETS if deletes && change.by == Actor::Operator => self.check_stop(change),
                 SETS if after["spec"]["replicas"] == 0 && !self.ledger.has_hibernated => {
-                    self.check_stop(change)
+                    self.check_stop(change);
                 }
                 _ => {}
             }
@@ -103,11 +103,17 @@ impl World {
         }
     }
 
-    /// The operator stops a node. It cannot know of faults that are more recent than its view.
+    /// The operator cannot know of a fault that is more recent than its view.
+    fn has_recent_node_loss(&self) -> bool {
+        self.faults.node_lost_at.is_some_and(|at| self.now < at + VIEW)
+    }
+
+    /// The operator stops a node.
     fn check_stop(&mut self, change: &Change) {
         let id: i32 = text(&change.after["metadata"]["labels"][names::NODE]).parse().unwrap();
-        let is_surprised = self.faults.node_lost_at.is_some_and(|at| self.now < at + VIEW);
-        let Some(kafka) = self.kafka().filter(|it| it.nodes.contains_key(&id) && !is_surprised) else {
+        let Some(kafka) =
+            self.kafka().filter(|it| it.nodes.contains_key(&id) && !self.has_recent_node_loss())
+        else {
             return;
         };
         let stays = |other: &i32| {
@@ -137,9 +143,9 @@ impl World {
         let users = users
             .filter(|it| !ledger.deleted_users.contains(&***it))
             .map(|it| format!("1: the password of {it} is deleted"));
-        let is_surprised = self.faults.node_lost_at.is_some_and(|at| self.now < at + VIEW);
-        let has_no_majority =
-            are_new_voters && !is_surprised && kafka.live_voters().len() <= kafka.voter_count() / 2;
+        let has_no_majority = are_new_voters
+            && !self.has_recent_node_loss()
+            && kafka.live_voters().len() <= kafka.voter_count() / 2;
         let quorum = has_no_majority.then(|| "2: the new voters have no majority".to_owned());
         if let Some(message) = topics.chain(users).chain(quorum).collect::<Vec<_>>().pop() {
             self.violate(message);

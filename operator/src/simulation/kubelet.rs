@@ -199,7 +199,7 @@ impl World {
             "phase": if sandbox.is_initialized { "Running" } else { "Pending" },
             "conditions": [{"type": "PodScheduled", "status": "True"},
                 condition("ContainersReady"), condition("Ready")],
-            "initContainerStatuses": has_formatted.then(|| [format]),
+            "initContainerStatuses": has_formatted.then_some([format]),
             "containerStatuses": [broker],
         }});
         let key: Key = sandbox.pod.key.clone();

@@ -91,7 +91,7 @@ fn certificates_are_renewed_before_they_expire() {
 }
 
 #[test]
-#[ignore = "a search that still finds open bugs; see CONTRIBUTING.md"]
+#[ignore = "fails on open bugs: renewal with an invalid spec, deleted users, defaults after scaling"]
 fn random_histories_keep_the_invariants() {
     let fails = |seed: &u64| {
         let result = run(*seed, &History::generate(*seed));

@@ -183,7 +183,7 @@ impl Wanted {
             }
             Step::Scale(replicas) => spec.replicas = replicas,
             Step::RotateCa => {
-                (spec.ca_generation, world.ledger.has_rotated_ca) = (spec.ca_generation + 1, true)
+                (spec.ca_generation, world.ledger.has_rotated_ca) = (spec.ca_generation + 1, true);
             }
             Step::Approve => {
                 let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
@@ -204,7 +204,7 @@ impl Wanted {
             }
             Step::ApplyUser(index) if spec.is_secured => self.users.extend([USER_NAMES[index]]),
             Step::DeleteUser(index) if self.users.remove(USER_NAMES[index]) => {
-                world.delete_user(USER_NAMES[index])
+                world.delete_user(USER_NAMES[index]);
             }
             _ => {}
         }

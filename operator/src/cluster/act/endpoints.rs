@@ -158,7 +158,7 @@ mod tests {
         let socket = TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let address = socket.local_addr().unwrap();
-        assert!(answers(&address.to_string()).await, "nobody listens");
+        assert!(answers(&address.to_string()).await, "a refused connection counts as an answer");
         let _listener = socket.listen(1).unwrap();
         // Nobody takes them: once its queue is full the kernel drops what comes.
         let mut waiting = Vec::new();

@@ -98,7 +98,7 @@ async fn answered_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, Call
         }
     };
     let ask = async {
-        let stream = TcpStream::connect(&address).await.unwrap();
+        let stream = tokio::net::TcpStream::connect(&address).await.unwrap();
         let (client_id, deadline) = (Str::from_static("test"), Duration::from_secs(10));
         let options = Options { client_id, deadline, longest_answer: 1 << 20, security: Security::default() };
         let mut connection = Connection {

@@ -26,8 +26,6 @@ TOPIC = """
 Set topic configuration properties in `spec.config` of a [`KafkaTopic`](kafkatopic.md), or with `kafka-configs --entity-type topics`.
 All of them are dynamic: a change needs no restart. A topic that does not set a property inherits the
 [broker property](broker-properties.md) in the Broker default column.
-
-Tiered storage is not supported, so `remote.storage.enable=true` is rejected.
 """
 GROUP = """
 Set the properties of a consumer group, share group or streams group with `kafka-configs --entity-type groups`.
@@ -50,7 +48,12 @@ The `ssl.*` and OAuth properties, `sasl.enabled.mechanisms` and `connections.max
 | `listener.name.NAME.ottla.anonymous.enable` | `false` | Whether a listener with authentication also accepts clients that do not authenticate. |
 """
 PREFIX_ONLY = ("sasl.jaas.config", "sasl.server.callback.handler.class")
-IGNORED = "These properties are not supported. Ottla accepts them and validates their values, but they have no effect."
+IGNORED = "These properties are not supported and have no effect. Ottla accepts any valid value, unless the Status column says otherwise."
+# Checks in crates/config that reject some valid values of a property that has no effect.
+RESTRICTED = {
+    "remote.storage.enable": "`true` is rejected, because tiered storage is not supported",
+    "streams.assignor.name": "any value but `sticky` is rejected",
+}
 REJECTED = """
 These security properties select Java plugins or providers, which Ottla does not support. A value that names one of Kafka's built-in
 classes or algorithms is accepted. Any other value is rejected, because ignoring it could weaken security.
@@ -127,9 +130,8 @@ def supported(properties: list[Property], column: str, cells: dict[str, str]) ->
 
 
 def unsupported(title: str, text: str, status: str, properties: list[Property]) -> list[str]:
-    listing = table(
-        ["Property", "Type", "Kafka's default", "Status"], ([name(it), it.type, default(it), status] for it in properties)
-    )
+    listed = ([name(it), it.type, default(it), RESTRICTED.get(it.name, status)] for it in properties)
+    listing = table(["Property", "Type", "Kafka's default", "Status"], listed)
     return [f"## {title}", text, listing] if properties else []
 
 

@@ -48,7 +48,7 @@ The `ssl.*` and OAuth properties, `sasl.enabled.mechanisms` and `connections.max
 | `listener.name.NAME.ottla.anonymous.enable` | `false` | Whether a listener with authentication also accepts clients that do not authenticate. |
 """
 PREFIX_ONLY = ("sasl.jaas.config", "sasl.server.callback.handler.class")
-IGNORED = "These properties are not supported and have no effect. Ottla accepts any valid value, unless the Status column says otherwise."
+IGNORED = "These properties are not supported and have no effect. Valid values are accepted unless Status says otherwise."
 # Checks in crates/config that reject some valid values of a property that has no effect.
 RESTRICTED = {
     "remote.storage.enable": "`true` is rejected, because tiered storage is not supported",

@@ -1,8 +1,8 @@
 //! The Ottla broker: a Kafka node, broker and controller in one process.
 //!
-//! A request passes through `net` (frame, budget, order), `api::dispatch` (decode, authorise, encode) and
-//! `api::<api>` (one file for each API). That file asks `partition`, `coordinator` or `controller`. `node`
-//! starts and stops them all.
+//! A request passes through `net` (framing, memory limits, ordering), `api::dispatch` (decoding and encoding)
+//! and `api::<api>` (one file for each API). The handler authorizes it with [`ottla_security`], and then
+//! calls `partition`, `coordinator` or [`ottla_controller`]. `node` starts and stops them all.
 #![cfg_attr(test, allow(clippy::disallowed_methods, reason = "tests and simulations are drivers"))]
 
 #[expect(clippy::disallowed_methods, reason = "serves HTTP and the admin port")]
@@ -17,28 +17,21 @@ pub mod broker;
 pub mod cleaner;
 pub mod cli;
 pub mod client_metrics;
-#[expect(clippy::disallowed_methods, reason = "the clocks")]
-pub mod clock;
 mod configuration;
-pub mod controller;
 pub mod coordinator;
 pub mod fetch_session;
-pub mod group;
+#[expect(clippy::disallowed_methods, reason = "a task sends the queued requests")]
+mod inter_broker_sender;
 #[expect(clippy::disallowed_methods, reason = "connections and their timeouts")]
 pub mod net;
 #[expect(clippy::disallowed_methods, reason = "starts and stops all tasks")]
 pub mod node;
-#[expect(clippy::disallowed_methods, reason = "a task sends what waits")]
-mod outbox;
 pub mod partition;
 pub mod quota;
 pub mod replication;
 pub mod request;
-#[expect(clippy::disallowed_methods, reason = "reads keys, and asks token providers")]
-pub mod security;
-pub mod share;
 #[expect(clippy::disallowed_methods, reason = "stores states, sends dead letters, and waits")]
-pub mod sharing;
+pub mod share_leader;
 #[expect(clippy::disallowed_methods, reason = "a task waits for signals")]
 pub mod signals;
 #[cfg(test)]
@@ -47,8 +40,7 @@ pub mod storage;
 pub mod telemetry;
 #[expect(clippy::disallowed_methods, reason = "drivers sleep here")]
 mod timer;
-pub mod transaction;
 #[expect(clippy::disallowed_methods, reason = "sends to other brokers, and tries again")]
-pub mod transaction_links;
+pub mod transaction_rpc;
 
 pub use ottla_config as config;

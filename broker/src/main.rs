@@ -14,7 +14,9 @@ use ottla_broker::config::{Config, Sources};
 use ottla_broker::signals::StopSignals;
 use ottla_broker::storage::FormatArgs;
 use ottla_broker::telemetry::loggers::Loggers;
-use ottla_broker::{admin, clock, node, storage};
+use ottla_broker::{admin, node, storage};
+use ottla_common::clock;
+use ottla_common::random_uuid;
 use ottla_log::disk::StdDisk;
 use tokio::runtime::Runtime;
 use tracing::{error, info, warn};
@@ -42,7 +44,7 @@ fn main() -> ExitCode {
     let result = match Cli::parse().action(cli::environment(), cli::host_name()) {
         Action::Serve(sources) => serve(&sources),
         Action::Format(args, sources) => format(&args, &sources),
-        Action::RandomUuid => storage::random_uuid().context("random-uuid").map(|id| println!("{id}")),
+        Action::RandomUuid => random_uuid().context("random-uuid").map(|id| println!("{id}")),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,
@@ -174,7 +176,7 @@ fn start_logging() -> Arc<Loggers> {
     let parsed = if directives.is_empty() { Ok(Targets::new()) } else { directives.parse::<Targets>() };
     let configured = parsed.as_ref().cloned().unwrap_or_default();
     let initial = Loggers::new(&configured, Box::new(|_| ())).targets();
-    let (filter, handle) = reload::Layer::new(initial.clone());
+    let (filter, handle) = reload::Layer::new(initial);
     let json = std::env::var("OTTLA_LOG_FORMAT").is_ok_and(|format| format == "json");
     let plain = fmt::layer().with_ansi(std::io::stdout().is_terminal());
     let lines = if json { fmt::layer().json().boxed() } else { plain.boxed() };
@@ -187,5 +189,5 @@ fn start_logging() -> Arc<Loggers> {
             warn!(%error, "failed to change log levels");
         }
     };
-    Arc::new(Loggers::new(&initial, Box::new(apply)))
+    Arc::new(Loggers::new(&configured, Box::new(apply)))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::clock::{self, Millis};
+use ottla_common::clock::{self, Millis};
 
 /// The time that is left until `deadline`.
 pub(crate) fn left_until(deadline: Millis) -> Duration {

@@ -24,7 +24,7 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use crate::common::pair::Pair;
-use crate::common::{Client, PATIENCE, TestNode, batch};
+use crate::common::{Client, TEST_TIMEOUT, TestNode, batch};
 
 /// A certificate authority.
 pub struct Authority(CertifiedIssuer<'static, KeyPair>);
@@ -142,7 +142,7 @@ pub fn identity(made: &Made, authorities: &str) -> Identity {
 
 /// Asks a node that is `name`.
 fn client(address: SocketAddr, made: &Made, trusted: &str, name: &str) -> AdminClient {
-    AdminClient::new(&identity(made, trusted), address.to_string(), name, PATIENCE).unwrap()
+    AdminClient::new(&identity(made, trusted), address.to_string(), name, TEST_TIMEOUT).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -237,7 +237,7 @@ async fn who_shows_no_certificate_of_the_clusters_for_asking_is_refused() {
     plain.write_all(b"GET /v1/state HTTP/1.1\r\nHost: node\r\n\r\n").await.unwrap();
     let mut answer = Vec::new();
     // A TLS alert, or nothing.
-    drop(tokio::time::timeout(PATIENCE, plain.read_to_end(&mut answer)).await.expect("closed in time"));
+    drop(tokio::time::timeout(TEST_TIMEOUT, plain.read_to_end(&mut answer)).await.expect("closed in time"));
     assert!(!answer.starts_with(b"HTTP"), "{answer:?}");
     node.stop().await;
 }
@@ -283,7 +283,7 @@ async fn ask(stream: &mut TlsStream<TcpStream>, path: &str) -> std::io::Result<S
     let mut answer = Vec::new();
     loop {
         let mut buffer = [0; 4096];
-        let count = tokio::time::timeout(PATIENCE, stream.read(&mut buffer)).await??;
+        let count = tokio::time::timeout(TEST_TIMEOUT, stream.read(&mut buffer)).await??;
         answer.extend_from_slice(&buffer[..count]);
         let text = String::from_utf8_lossy(&answer).into_owned();
         let length = text.lines().find_map(|line| line.strip_prefix("content-length: "));
@@ -300,7 +300,7 @@ async fn ask(stream: &mut TlsStream<TcpStream>, path: &str) -> std::io::Result<S
 /// The certificate that a new connection is answered with, in the end.
 async fn until_served(node: &TestNode, client: &Identity, wanted: &Made) {
     let wanted = rustls::pki_types::CertificateDer::from_pem_slice(wanted.certificate.as_bytes()).unwrap();
-    let until = tokio::time::Instant::now() + PATIENCE;
+    let until = tokio::time::Instant::now() + TEST_TIMEOUT;
     loop {
         let stream = TcpStream::connect(address(node)).await.unwrap();
         let connector = TlsConnector::from(Arc::new(client.client().unwrap()));
@@ -466,13 +466,13 @@ async fn a_broker_that_is_told_of_its_new_address_serves_on_and_clients_are_told
         asked.set_addresses(&found_at(host, port)).await.unwrap();
         let new = Some((host.to_owned(), i32::from(port)));
         while told_of_the_other(&mut clients).await != new {
-            assert!(began.elapsed() < PATIENCE, "not told of {host}");
+            assert!(began.elapsed() < TEST_TIMEOUT, "not told of {host}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         println!("clients are told after {:?}", began.elapsed());
         // The broker itself has the metadata a moment after the controller.
         while asked.addresses().await.unwrap() != found_at(host, port) {
-            assert!(began.elapsed() < PATIENCE, "not registered at {host}");
+            assert!(began.elapsed() < TEST_TIMEOUT, "not registered at {host}");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         assert_eq!(asked.state().await.unwrap().broker, before, "as registered as before");

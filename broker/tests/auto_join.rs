@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::common::PATIENCE;
+use crate::common::TEST_TIMEOUT;
 use crate::common::pair::Pair;
 
 #[tokio::test(flavor = "multi_thread")]
@@ -20,6 +20,6 @@ async fn a_controller_joins_the_quorum_by_itself() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, joined).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, joined).await.unwrap();
     tokio::join!(pair.controller.stop(), pair.broker.stop());
 }

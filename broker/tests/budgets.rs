@@ -8,7 +8,7 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::common::process::{Process, free_port};
-use crate::common::{Client, PATIENCE, TestNode, batch, fetch_request, only_partition, produce_request};
+use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, fetch_request, only_partition, produce_request};
 use crate::keys::network::is_served;
 use crate::metrics::scrape;
 
@@ -33,7 +33,7 @@ pub async fn until(node: &TestNode, name: &str, fits: impl Fn(usize) -> bool) {
         if fits(value) {
             return;
         }
-        assert!(begun.elapsed() < PATIENCE, "{name} is still {value}");
+        assert!(begun.elapsed() < TEST_TIMEOUT, "{name} is still {value}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -204,7 +204,7 @@ async fn answers_that_nobody_reads_are_bounded() {
     }
     until(&node, UNSENT, |unsent| unsent <= ALLOWED).await;
     until(&node, OPEN, |open| open < 61).await;
-    assert!(is_served(&mut client, PATIENCE).await);
+    assert!(is_served(&mut client, TEST_TIMEOUT).await);
     node.stop().await;
 }
 
@@ -231,14 +231,14 @@ async fn connections_cost_little() {
         client.socket.write_all(&104_857_600_i32.to_be_bytes()).await.unwrap();
         client.socket.write_all(&[0]).await.unwrap();
     }
-    assert!(is_served(clients.last_mut().unwrap(), PATIENCE).await);
+    assert!(is_served(clients.last_mut().unwrap(), TEST_TIMEOUT).await);
     let grown = broker.resident().saturating_sub(before);
     assert!(grown < 16 * MIB, "{grown} bytes for 300 frames of 100 MiB that were announced");
 }
 
 async fn used_once(broker: &Process) -> Client {
     let mut client = Client::connect(broker.address).await;
-    assert!(is_served(&mut client, PATIENCE).await);
+    assert!(is_served(&mut client, TEST_TIMEOUT).await);
     client
 }
 
@@ -272,7 +272,7 @@ async fn frames_of_all_sizes_follow_each_other() {
                 read.read_exact(&mut frame).await.unwrap();
             }
         };
-        tokio::time::timeout(PATIENCE, async { tokio::join!(sending, receiving) }).await.unwrap();
+        tokio::time::timeout(TEST_TIMEOUT, async { tokio::join!(sending, receiving) }).await.unwrap();
         let answered = client.call(&ApiVersionsRequest::default(), 0).await;
         assert_eq!(answered.error_code, 0);
     }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{FindCoordinatorRequest, InitProducerIdRequest};
 
-use crate::common::{PATIENCE, TestNode, batch, values};
+use crate::common::{TEST_TIMEOUT, TestNode, batch, values};
 use crate::metrics::scrape;
 use crate::transactions::has_succeeded;
 
@@ -86,7 +86,7 @@ async fn damage_that_stops_a_coordinator_is_counted() {
             while !has_succeeded(client.call(&find, 2).await.error_code)
                 || !has_succeeded(client.call(&init, 4).await.error_code)
             {
-                assert!(began.elapsed() < PATIENCE, "no coordinator");
+                assert!(began.elapsed() < TEST_TIMEOUT, "no coordinator");
                 tokio::time::sleep(Duration::from_millis(20)).await;
             }
         }
@@ -95,7 +95,7 @@ async fn damage_that_stops_a_coordinator_is_counted() {
         std::fs::File::options().write(true).open(segment).unwrap().write_all_at(b"oops", position).unwrap();
         let (node, began) = (TestNode::start_in(dir, &settings).await, Instant::now());
         while failed_reads(&node, TOPIC).await < 1.0 {
-            assert!(began.elapsed() < PATIENCE, "damage at position {position} is not counted");
+            assert!(began.elapsed() < TEST_TIMEOUT, "damage at position {position} is not counted");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         node.stop().await;

@@ -4,7 +4,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::common::{Client, PATIENCE, batch, node_on};
+use crate::common::{Client, TEST_TIMEOUT, batch, node_on};
 use crate::keys::topic::alter_topic;
 use ottla_broker::node::Node;
 use ottla_log::testing::FaultyDisk;
@@ -53,7 +53,7 @@ impl Scene {
 async fn until(node: &Node, what: &str, holds: impl Fn(&MetadataImage) -> bool) {
     let mut changes = node.broker().controller.image_changes();
     let seen = changes.wait_for(|image| holds(image));
-    tokio::time::timeout(PATIENCE, seen).await.expect(what).unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, seen).await.expect(what).unwrap();
 }
 
 async fn error_of(client: &mut Client, partition: i32) -> (i16, i16) {

@@ -12,7 +12,7 @@ use ottla_wire::messages::{
 use ottla_wire::{ApiKey, ErrorCode, Str};
 
 use crate::common::pair::Pair;
-use crate::common::{Client, PATIENCE};
+use crate::common::{Client, TEST_TIMEOUT};
 
 fn topic(name: &str, partitions: i32) -> CreateTopicsRequest {
     let topic = create_topics_request::CreatableTopic {
@@ -144,8 +144,8 @@ async fn without_a_controller_the_client_learns_when_its_time_is_over() {
     let mut client = Client::connect(broker.address("PLAINTEXT").unwrap()).await;
     controller.stop().await;
     let request = CreateTopicsRequest { timeout_ms: 500, ..topic("t", 1) };
-    let answer = tokio::time::timeout(PATIENCE, client.call(&request, 7)).await.expect("an answer");
+    let answer = tokio::time::timeout(TEST_TIMEOUT, client.call(&request, 7)).await.expect("an answer");
     assert_eq!(answer.topics[0].error_code, ErrorCode::RequestTimedOut.code());
     // Nobody lets it go in order.
-    drop(tokio::time::timeout(PATIENCE, broker.stop()).await);
+    drop(tokio::time::timeout(TEST_TIMEOUT, broker.stop()).await);
 }

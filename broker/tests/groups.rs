@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::common::{Client, PATIENCE, TestNode};
+use crate::common::{Client, TEST_TIMEOUT, TestNode};
 use crate::transactions::has_succeeded;
 use ottla_wire::messages::delete_groups_request::DeleteGroupsRequest;
 use ottla_wire::messages::describe_groups_request::DescribeGroupsRequest;
@@ -28,7 +28,7 @@ use ottla_wire::{ApiKey, ErrorCode, Str, Uuid};
 /// Asks for the coordinator until there is one that has loaded its groups.
 pub async fn ready(client: &mut Client, group: &str) {
     let began = Instant::now();
-    while began.elapsed() < PATIENCE {
+    while began.elapsed() < TEST_TIMEOUT {
         let find = FindCoordinatorRequest { key: group.into(), ..Default::default() };
         let found = client.call(&find, 0).await;
         if has_succeeded(found.error_code) && has_succeeded(fetch_all(client, group, 7).await.0) {
@@ -415,7 +415,7 @@ async fn offsets_of_a_deleted_topic_are_forgotten() {
         DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 10_000, ..Default::default() };
     assert_eq!(client.call(&delete, 5).await.responses[0].error_code, 0);
     let began = Instant::now();
-    while began.elapsed() < PATIENCE {
+    while began.elapsed() < TEST_TIMEOUT {
         if fetch_all(&mut client, "g", 7).await == (0, Vec::new()) {
             node.stop().await;
             return;

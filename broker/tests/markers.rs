@@ -7,8 +7,8 @@ use crate::common::{
 };
 use crate::keys::topic::alter;
 use crate::metrics::scrape;
-use ottla_broker::partition::Marker;
-use ottla_broker::transaction_links::{Fenced, MarkerToken};
+use ottla_broker::transaction_rpc::{Fenced, MarkerToken};
+use ottla_common::transaction::Marker;
 use ottla_wire::batch::{BatchBuilder, Record};
 use ottla_wire::messages::describe_producers_request::TopicRequest;
 use ottla_wire::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};

@@ -9,7 +9,7 @@ use ottla_wire::messages::AlterPartitionReassignmentsRequest;
 use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 
 use crate::common::pair::Pair;
-use crate::common::{PATIENCE, TestNode, batch, values};
+use crate::common::{TEST_TIMEOUT, TestNode, batch, values};
 use crate::groups::{commit, ready};
 use crate::keys::topic::until;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -192,7 +192,7 @@ async fn connections_are_counted_while_they_are_open() {
     drop(second);
     let begun = Instant::now();
     while scrape(&node).await[CONNECTIONS] > 1.0 {
-        assert!(begun.elapsed() < PATIENCE, "the broker notices that a client is gone");
+        assert!(begun.elapsed() < TEST_TIMEOUT, "the broker notices that a client is gone");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let created = "kafka_server_socket_server_metrics_connection_creation_total{listener=\"PLAINTEXT\"}";

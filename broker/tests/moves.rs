@@ -17,7 +17,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use crate::common::pair::Pair;
 use crate::common::process::{Process, free_port};
-use crate::common::{Client, PATIENCE, batch, node_on, only_partition, produce_request};
+use crate::common::{Client, TEST_TIMEOUT, batch, node_on, only_partition, produce_request};
 use crate::keys::replication::{BROKER, set};
 use crate::keys::topic::until;
 
@@ -78,7 +78,7 @@ pub async fn until_moved(client: &mut Client, dir: &Path, to: &str, partition: i
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, look).await.expect("it moves");
+    tokio::time::timeout(TEST_TIMEOUT, look).await.expect("it moves");
 }
 
 /// Where a partition does not lie.
@@ -247,7 +247,7 @@ async fn begin_slow_move(dir: &Path, overrides: &[(&str, &str)]) -> (Node, Clien
     set(&mut client, BROKER, "", &[(RATE, "1000")]).await;
     let target = other(dir, 0);
     // In effect here, too.
-    tokio::time::timeout(PATIENCE, node.broker().catch_up()).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, node.broker().catch_up()).await.unwrap();
     assert_eq!(alter(&mut client, path(dir, target), "t", 0).await, ErrorCode::None);
     (node, client, target)
 }

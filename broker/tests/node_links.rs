@@ -11,7 +11,7 @@ use rustls::ClientConfig;
 
 use crate::admin_port::{Authority, Made, Mounted, borrowed, identity};
 use crate::common::pair::Pair;
-use crate::common::{PATIENCE, TestNode, batch, only_partition, produce_request};
+use crate::common::{TEST_TIMEOUT, TestNode, batch, only_partition, produce_request};
 
 const ACLS: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
@@ -34,7 +34,7 @@ async fn ask<R: Request>(
     let encryption = settings.map(|settings| Encryption::new(move || Some(Arc::clone(&settings)), true));
     let (client_id, longest_answer) = (Str::from_static("test"), 1 << 20);
     let security = Security { encryption, login: None };
-    let options = Options { client_id, deadline: PATIENCE, longest_answer, security };
+    let options = Options { client_id, deadline: TEST_TIMEOUT, longest_answer, security };
     Connection::open(&node.address.to_string(), options).await?.send(request).await
 }
 
@@ -101,7 +101,7 @@ async fn nodes_call_each_other_by_tls_and_with_a_password_as_configured() {
     let login = Some(Arc::new(Login { mechanism: Mechanism::Plain, user, password, is_token: false }));
     let (client_id, longest_answer) = (Str::from_static("test"), 1 << 20);
     let security = Security { encryption, login };
-    let options = Options { client_id, deadline: PATIENCE, longest_answer, security };
+    let options = Options { client_id, deadline: TEST_TIMEOUT, longest_answer, security };
     let address = pair.broker.address("PLAINTEXT").unwrap().to_string();
     let refused = Connection::open(&address, options.clone()).await;
     assert!(refused.is_err(), "this client looks at the host: {refused:?}");

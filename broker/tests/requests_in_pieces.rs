@@ -9,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
 
-use crate::common::PATIENCE;
+use crate::common::TEST_TIMEOUT;
 use crate::keys::tls::Keys;
 
 /// Long enough for the node to read what has come, and to fall asleep.
@@ -72,7 +72,7 @@ async fn a_request_is_answered_however_it_arrives() {
                     trickle(&mut plain, &frame, held_back).await;
                     [correlation_id(&mut tls).await, correlation_id(&mut plain).await]
                 };
-                let answers = tokio::time::timeout(PATIENCE, answers).await.ok();
+                let answers = tokio::time::timeout(TEST_TIMEOUT, answers).await.ok();
                 assert_eq!(answers, Some([id; 2]), "{bytes} bytes, {record}, {held_back}, {buffer}");
             }
         }

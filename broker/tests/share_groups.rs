@@ -11,7 +11,7 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ErrorCode, Uuid};
 
-use crate::common::{Client, PATIENCE, TestNode, batch, values};
+use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, values};
 use crate::transactions::has_succeeded;
 
 const ACCEPT: i8 = 1;
@@ -61,7 +61,7 @@ impl Member {
             subscribed_topic_names,
             ..Default::default()
         };
-        while began.elapsed() < PATIENCE {
+        while began.elapsed() < TEST_TIMEOUT {
             let response = client.call(&request, 1).await;
             if has_succeeded(response.error_code)
                 && let Some(topic) = response.assignment.and_then(|mut it| it.topic_partitions.pop())
@@ -144,7 +144,7 @@ async fn a_recreated_group_does_not_inherit_the_position_of_an_abandoned_session
 
     let (mut new, began) = (Member::join(&node, "new").await, Instant::now());
     let acquired = loop {
-        assert!(began.elapsed() < PATIENCE, "the new group has skipped the records");
+        assert!(began.elapsed() < TEST_TIMEOUT, "the new group has skipped the records");
         let response = new.ask(&[], 300).await;
         let mut rows = response.responses.into_iter().flat_map(|it| it.partitions);
         if let Some(range) = rows.find_map(|mut it| it.acquired_records.pop()) {
@@ -196,7 +196,7 @@ async fn a_broker_has_at_most_the_configured_sessions() {
         tokio::time::sleep(Duration::from_millis(200)).await;
         drop(first.client);
     };
-    let waiting = tokio::time::timeout(PATIENCE, second.ask(&[], i32::MAX));
+    let waiting = tokio::time::timeout(TEST_TIMEOUT, second.ask(&[], i32::MAX));
     let (response, ()) = tokio::join!(waiting, disconnect);
     response.expect("the wait ends when a session is free");
     second.epoch = 0;
@@ -219,7 +219,7 @@ async fn dead_letters_go_where_and_as_configured() {
     let (mut member, began) = (Member::join(&node, "m").await, Instant::now());
     member.fetch(&[], true).await;
     member.fetch(&[(0, 0, ACCEPT), (1, 2, REJECT)], false).await;
-    while member.client.fetch("dead-t", 0, 0).await.high_watermark < 2 && began.elapsed() < PATIENCE {
+    while member.client.fetch("dead-t", 0, 0).await.high_watermark < 2 && began.elapsed() < TEST_TIMEOUT {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let letters = member.client.fetch("dead-t", 0, 0).await;

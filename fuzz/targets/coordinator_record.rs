@@ -4,12 +4,12 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla_broker::coordinator::Machine as _;
-use ottla_broker::group::record::GroupRecord;
-use ottla_broker::share::ShareState;
-use ottla_broker::transaction::TransactionRecord;
 use ottla_wire::records::split_prefix;
 use ottla_wire::registry::{Kind, SCHEMAS};
+use ottla_coordinators::runtime::StateMachine as _;
+use ottla_coordinators::group::record::GroupRecord;
+use ottla_coordinators::share_state::ShareState;
+use ottla_coordinators::transaction::TransactionRecord;
 
 fuzz_target!(|data: &[u8]| {
     let mut rest = data;

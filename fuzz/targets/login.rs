@@ -3,14 +3,14 @@
 #![no_main]
 
 use libfuzzer_sys::fuzz_target;
-use ottla_broker::security::oauth::KeySet;
-use ottla_broker::security::sasl::{Credentials, Exchange, ScramCredential, Step};
 use ottla_client::pkix::{ClientVerifier, Truststore, subject};
 use ottla_client::stores::{read_keystore, read_truststore};
 use ottla_config::{MappingRules, Mechanism, jaas};
 use ottla_fuzz::flags;
 use rustls::pki_types::UnixTime;
 use rustls::server::danger::ClientCertVerifier as _;
+use ottla_security::oauth::KeySet;
+use ottla_security::sasl::{Credentials, Exchange, ScramCredential, Step};
 
 /// The public key of RFC 8037, A.2.
 const KEYS: &[u8] =

@@ -1,7 +1,7 @@
 //! Modules of the operator use each other in one direction only: those at the top, and those of a pass over a
 //! cluster among themselves.
 
-use ottla_testkit::floors::cycle;
+use ottla_testkit::layering::cycle;
 use std::{fs, io, path::Path};
 
 #[test]

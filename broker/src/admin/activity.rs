@@ -2,11 +2,11 @@
 //! thread that may block.
 
 use ottla_client::admin::{Activity, CommittedOffsets, Offsets, Progress};
+use ottla_coordinators::group::shard::GroupProgress;
 use serde::Serialize;
 
 use super::metrics::{group_progress, late_transactions};
 use crate::broker::Broker;
-use crate::group::shard::GroupProgress;
 
 /// The most bytes of JSON for the ends of partitions, and as many for groups. The client reads 1 MiB.
 const ROOM: usize = 480 << 10;

@@ -3,9 +3,9 @@
 
 mod activity;
 mod addresses;
+mod handlers;
 mod metrics;
 mod port;
-mod questions;
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr};
@@ -27,7 +27,7 @@ use crate::broker::NodeContext;
 
 use metrics::{AccessState, BrokerState, ClientState, ControllerState, GroupState, ShareGroupLag};
 
-pub use questions::Questions;
+pub use handlers::Questions;
 
 /// The media type of the metrics.
 const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use axum::Router;
 use axum::serve::Listener;
+use ottla_security::tls::{InForce, NodeTls};
 use parking_lot::Mutex;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
@@ -16,8 +17,6 @@ use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
-
-use crate::security::tls::{InForce, NodeTls};
 
 /// The most handshakes at a time. It limits the work that strangers can cause.
 const HANDSHAKES: usize = 64;

@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::placement::{OFFSETS_TOPIC, partition_of};
+use ottla_coordinators::transaction::{Producer, Version};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::{RequestContext, transactions};
 use crate::broker::Broker;
-use crate::coordinator::placement::{OFFSETS_TOPIC, partition_of};
-use crate::security::{Operation, Resource};
-use crate::transaction::{Producer, Version};
 
 /// From this version on, clients know PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;

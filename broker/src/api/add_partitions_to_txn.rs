@@ -4,6 +4,9 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::transaction::{Producer, Version};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
@@ -15,10 +18,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::{RequestContext, transactions};
 use crate::broker::Broker;
-use crate::group::record::owned;
 use crate::partition::is_internal;
-use crate::security::{Operation, Resource};
-use crate::transaction::{Producer, Version};
 
 /// From this version on, clients know PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use ottla_controller::{TopicError, refused_quotas};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::controller::{TopicError, refused_quotas};
 use crate::quota;
-use crate::security::{Operation, Resource};
 
 /// Changes quotas for those who may alter the cluster's configs.
 pub(crate) async fn decide(

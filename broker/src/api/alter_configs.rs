@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_controller::{TopicError, refused_replacement};
 use ottla_wire::messages::alter_configs_request::AlterConfigsResource;
 use ottla_wire::messages::{AlterConfigsRequest, AlterConfigsResponse};
 
@@ -9,7 +10,6 @@ use super::altered_resource::{not_to_be_cordoned, refusal, unusable_by_listeners
 use super::{RequestContext, forward};
 use crate::broker::Broker;
 use crate::broker::NodeContext;
-use crate::controller::{TopicError, refused_replacement};
 
 /// Sends the request to the controller, except for resources that this broker refuses itself: only it knows
 /// its directories and key stores.

@@ -1,12 +1,12 @@
 //! AlterPartitionReassignments (45): the active controller moves replicas to other brokers (KIP-455).
 
+use ottla_controller::{TopicError, refused};
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::controller::{TopicError, refused};
-use crate::security::{Operation, Resource};
 
 /// Begins and cancels moves for those who may alter the cluster.
 pub(crate) async fn decide(

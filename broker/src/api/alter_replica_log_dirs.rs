@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_common::clock;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
@@ -13,9 +15,7 @@ use tracing::warn;
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::clock;
 use crate::partition::TopicPartition;
-use crate::security::{Operation, Resource};
 
 /// The directory for each partition. If the request names a partition twice, the last directory counts.
 type TargetDirectories = BTreeMap<Str, BTreeMap<i32, Str>>;

@@ -3,6 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::share::Share;
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic as Asked;
 use ottla_wire::messages::alter_share_group_offsets_response::{
@@ -17,9 +20,6 @@ use super::modern_groups::admit;
 use super::share_group_heartbeat::initialise;
 use super::share_sessions::message;
 use crate::broker::Broker;
-use crate::group::record::owned;
-use crate::group::share::Share;
-use crate::security::{Operation, Resource};
 
 /// Answers when the share coordinators have the new states. Delivery counts begin anew, too.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {

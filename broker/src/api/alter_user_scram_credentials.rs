@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ottla_controller::{Controller, Decision, TopicError};
 use ottla_quorum::{MetadataImage, MetadataRecord};
+use ottla_security::sasl::{FEWEST_ITERATIONS, MOST_ITERATIONS, ScramCredential, scram_mechanism};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use ottla_wire::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use ottla_wire::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
@@ -13,9 +16,6 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use crate::broker::NodeContext;
 use crate::config::Mechanism;
-use crate::controller::{Controller, Decision, TopicError};
-use crate::security::sasl::{FEWEST_ITERATIONS, MOST_ITERATIONS, ScramCredential, scram_mechanism};
-use crate::security::{Operation, Resource};
 
 /// How often passwords may be hashed.
 const ITERATIONS: std::ops::RangeInclusive<i32> = FEWEST_ITERATIONS..=MOST_ITERATIONS;

@@ -4,7 +4,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_controller::TopicError;
 use ottla_quorum::image::resource_type;
+use ottla_security::{Operation, Resource};
 use ottla_wire::{ErrorCode, Str};
 use tracing::warn;
 
@@ -12,9 +14,7 @@ use super::RequestContext;
 use crate::broker::NodeContext;
 use crate::config::keys::{self, Scope, Status};
 use crate::config::{Config, has_repeats, is_security_by_request};
-use crate::controller::TopicError;
 use crate::net::ConnectionLimits;
-use crate::security::{Operation, Resource};
 
 /// The key whose value names log directories.
 const CORDONED: &str = "cordoned.log.dirs";

@@ -11,8 +11,8 @@ use ottla_wire::messages::api_versions_response::{ApiVersion, FinalizedFeatureKe
 use ottla_wire::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ottla_wire::{ApiKey, ErrorCode, Str};
 
-use super::controlled::CONTROLLED;
-use super::{RequestContext, SERVED};
+use super::RequestContext;
+use super::controller_apis::CONTROLLER_APIS;
 use crate::broker::Broker;
 
 /// Up to this version a feature whose lowest level is 0 breaks the Java client (KAFKA-17011).
@@ -20,19 +20,20 @@ const FEATURES_FROM_ZERO_AFTER: i16 = 3;
 /// What a client sends that expects no certain node.
 const NO_NODE: i32 = -1;
 
-/// Answers from the dispatcher's table and the metadata image. For APIs that the active controller decides,
+/// Answers with the `served` APIs and the cluster's features. For APIs that the active controller decides,
 /// the versions are those that both nodes serve: the controller may run another release, or Apache's Kafka.
 pub async fn handle(
     broker: &Arc<Broker>,
     context: &RequestContext,
     request: ApiVersionsRequest,
+    served: &[ApiKey],
 ) -> ApiVersionsResponse {
     if is_valid(&request) && is_for_another(&request, &broker.node.cluster_id, broker.node.node_id) {
         return refused(ErrorCode::RebootstrapRequired);
     }
     context.lifetime.note_software(&request.client_software_name, &request.client_software_version);
     let controller = broker.channel.served();
-    let offered = SERVED.iter().filter_map(|api| offered(*api, controller.as_deref()));
+    let offered = served.iter().filter_map(|api| offered(*api, controller.as_deref()));
     answer(offered, &broker.image(), context, &request)
 }
 
@@ -40,7 +41,7 @@ pub async fn handle(
 /// serves, if that is another node.
 fn offered(api: ApiKey, controller: Option<&Versions>) -> Option<ApiVersion> {
     let own = range(api);
-    let Some(served) = controller.filter(|_| CONTROLLED.contains(&api)) else { return Some(own) };
+    let Some(served) = controller.filter(|_| CONTROLLER_APIS.contains(&api)) else { return Some(own) };
     let (lowest, highest) = *served.get(&api.code())?;
     let common = ApiVersion {
         min_version: own.min_version.max(lowest),

@@ -4,6 +4,10 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ottla_common::clock;
+use ottla_security::oauth::TokenError;
+use ottla_security::sasl::{Bearer, Credentials, Denied, Identity, ScramCredential, scram_code};
+use ottla_security::{Authentication, Choice, Next, Policy};
 use ottla_wire::messages::{
     ApiVersionsResponse, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
@@ -14,12 +18,8 @@ use tracing::info;
 use super::Refusal;
 use super::call::Call;
 use crate::broker::NodeContext;
-use crate::clock;
 use crate::config::{ListenerName, ListenerSasl, Mechanism};
 use crate::net::{Answer, ConnectionContext, Frame, Handling, Response};
-use crate::security::oauth::TokenError;
-use crate::security::sasl::{Bearer, Credentials, Denied, Identity, ScramCredential, scram_code};
-use crate::security::{Authentication, Choice, Next, Policy};
 use crate::telemetry::Timing;
 
 /// Answers one of the two requests.
@@ -116,7 +116,7 @@ pub(super) fn bare_message(
     let timing = Timing { api, version: 0, arrived: frame.arrived, bytes: frame.bytes.len() };
     let mut login = Login::of(node, peer).ok_or(Refusal::NotAuthenticated(api))?;
     Ok(Box::pin(async move {
-        let Frame { bytes, share: _memory, .. } = frame;
+        let Frame { bytes, permit: _memory, .. } = frame;
         match login.take(&bytes).await? {
             Ok((message, _)) => Ok(login.answer(Response::new(Parts::from(Bytes::from(message)), timing))),
             Err(Denied(reason)) => denied(&login.node, &login.listener, None, reason).await,

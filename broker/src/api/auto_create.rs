@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_quorum::MetadataImage;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::CreateTopicsRequest;
 use ottla_wire::messages::create_topics_request::CreatableTopic;
 use ottla_wire::{ErrorCode, Str};
@@ -13,12 +14,11 @@ use super::{RequestContext, forward};
 use crate::broker::Broker;
 use crate::coordinator::internal_topic;
 use crate::quota::Mute;
-use crate::security::{Operation, Resource};
 
 /// The version of the CreateTopics request. It knows every error.
 const VERSION: i16 = 7;
-/// How long the client waits. Creation goes on after that.
-const PATIENCE: Duration = Duration::from_secs(2);
+/// How long the client waits for the topic. Creation continues after that.
+const CREATE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Creates the topics with the broker's defaults. Returns those that do not exist now, and why.
 pub async fn create(
@@ -37,7 +37,7 @@ pub async fn create(
     // The client asks for the topics, but its connection is not throttled for them.
     let context = RequestContext { api_version: VERSION, mute: Mute::default(), ..context.clone() };
     let creation = tokio::spawn(create_allowed(Arc::clone(broker), context, allowed));
-    match tokio::time::timeout(PATIENCE, creation).await {
+    match tokio::time::timeout(CREATE_TIMEOUT, creation).await {
         Ok(Ok(failed)) => refused.extend(failed),
         _ => refused.extend(waiting.into_iter().map(|name| (name, ErrorCode::LeaderNotAvailable))),
     }
@@ -58,7 +58,7 @@ async fn create_allowed(
     };
     // If another node has decided, its metadata may be newer than this broker's. Wait for it, but no longer
     // than the client.
-    drop(tokio::time::timeout(PATIENCE, broker.until(there)).await);
+    drop(tokio::time::timeout(CREATE_TIMEOUT, broker.until(there)).await);
     let mut refused = Vec::new();
     for topic in response.topics {
         match ErrorCode::try_from(topic.error_code).unwrap_or(ErrorCode::UnknownServerError) {

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::group::consumer::{ConsumerGroup, Member, OwnLimits};
+use ottla_coordinators::group::modern::{Partitions, by_topic};
 use ottla_quorum::MetadataImage;
 use ottla_wire::Str;
 use ottla_wire::messages::consumer_group_describe_response::{
@@ -13,8 +15,6 @@ use ottla_wire::messages::{ConsumerGroupDescribeRequest, ConsumerGroupDescribeRe
 use super::RequestContext;
 use super::modern_groups::{Refused, describe_all};
 use crate::broker::Broker;
-use crate::group::consumer::{ConsumerGroup, Member, OwnLimits};
-use crate::group::modern::{Partitions, by_topic};
 
 /// The types of members.
 const CLASSIC: i8 = 0;

@@ -2,6 +2,13 @@
 
 use std::sync::Arc;
 
+use ottla_common::random_uuid;
+use ottla_coordinators::group::consumer::{Consumer, Heartbeat, MayDescribe, OwnLimits};
+use ottla_coordinators::group::modern::{
+    AWAY_EPOCH, Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, Refusal, TopicPartition, by_topic,
+};
+use ottla_coordinators::group::record::owned;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::consumer_group_heartbeat_response::{Assignment, TopicPartitions};
 use ottla_wire::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 use ottla_wire::{ErrorCode, Str};
@@ -11,13 +18,6 @@ use super::modern_groups::{Refused, admit, check_fields, check_topics, is_blank}
 use crate::blocking;
 use crate::broker::Broker;
 use crate::config::re2::Pattern;
-use crate::group::consumer::{Consumer, Heartbeat, MayDescribe, OwnLimits};
-use crate::group::modern::{
-    AWAY_EPOCH, Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, Refusal, TopicPartition, by_topic,
-};
-use crate::group::record::owned;
-use crate::security::{Operation, Resource};
-use crate::storage::random_uuid;
 
 /// From this version on, the client chooses its member id (KIP-1082).
 const OWN_MEMBER_ID: i16 = 1;

@@ -2,7 +2,10 @@
 
 use std::collections::HashSet;
 
+use ottla_common::random_uuid;
+use ottla_controller::{Controller, Decision, MAX_CHANGES, TopicError};
 use ottla_quorum::{MetadataImage, MetadataRecord};
+use ottla_security::{CLUSTER, Hosts, Operation, Principal, Resource, ResourceType};
 use ottla_wire::messages::create_acls_request::AclCreation;
 use ottla_wire::messages::create_acls_response::AclCreationResult;
 use ottla_wire::messages::{CreateAclsRequest, CreateAclsResponse};
@@ -11,9 +14,6 @@ use ottla_wire::{ErrorCode, Uuid};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::controller::{Controller, Decision, MAX_CHANGES, TopicError};
-use crate::security::{CLUSTER, Hosts, Operation, Principal, Resource, ResourceType};
-use crate::storage::random_uuid;
 
 /// For those who may change the cluster.
 pub(crate) async fn decide(
@@ -25,7 +25,7 @@ pub(crate) async fn decide(
         return refused(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
     if !node.takes_acls(context) {
-        return refused(&request, &TopicError::no_authoriser());
+        return refused(&request, &TopicError::no_authorizer());
     }
     let job = |controller: &mut Controller, request: &CreateAclsRequest| {
         let mut fresh = || {

@@ -2,13 +2,13 @@
 
 use std::time::Instant;
 
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::create_partitions_response::CreatePartitionsTopicResult;
 use ottla_wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::security::{Operation, Resource};
 
 /// The first version that knows the error for an exceeded quota. Clients with older versions are only
 /// throttled.

@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 use std::time::Instant;
 
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::create_topics_response::CreatableTopicResult;
 use ottla_wire::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::security::{Operation, Resource};
 
 /// The first version that knows the error for an exceeded quota. Clients with older versions are only
 /// throttled.

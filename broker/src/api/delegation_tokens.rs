@@ -3,7 +3,11 @@
 
 use std::sync::Arc;
 
+use ottla_common::clock;
+use ottla_common::random_uuid;
+use ottla_controller::{Controller, Decision, MAX_CHANGES, TopicError};
 use ottla_quorum::{MetadataImage, MetadataRecord};
+use ottla_security::{Evidence, Operation, Principal, Resource, Tokens};
 use ottla_wire::messages::{
     CreateDelegationTokenRequest, CreateDelegationTokenResponse, ExpireDelegationTokenRequest,
     ExpireDelegationTokenResponse, RenewDelegationTokenRequest, RenewDelegationTokenResponse,
@@ -12,12 +16,9 @@ use ottla_wire::records::metadata::{DelegationTokenRecord, RemoveDelegationToken
 use ottla_wire::{ErrorCode, Str};
 use tracing::warn;
 
-use super::controlled::ControllerApi;
-use super::{RequestContext, forward};
+use super::RequestContext;
+use super::forward::{self, ControllerApi};
 use crate::broker::{Broker, NodeContext};
-use crate::controller::{Controller, Decision, MAX_CHANGES, TopicError};
-use crate::security::{Evidence, Operation, Principal, Resource, Tokens};
-use crate::{clock, storage};
 
 /// The time in the answer to a client that may not ask.
 const NO_TIME: i64 = -1;
@@ -88,7 +89,7 @@ async fn make(
         issue_timestamp: now,
         max_timestamp: end,
         expiration_timestamp: end.min(now.saturating_add(tokens.settings.expiry_ms)),
-        token_id: storage::random_uuid().map_err(|_| ErrorCode::UnknownServerError)?.to_string().into(),
+        token_id: random_uuid().map_err(|_| ErrorCode::UnknownServerError)?.to_string().into(),
         ..Default::default()
     };
     let response = CreateDelegationTokenResponse {

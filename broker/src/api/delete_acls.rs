@@ -2,7 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use ottla_controller::{Controller, Decision, MAX_CHANGES, TopicError};
 use ottla_quorum::{MetadataImage, MetadataRecord};
+use ottla_security::{AclFilter, Operation, Resource};
 use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
 use ottla_wire::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use ottla_wire::messages::{DeleteAclsRequest, DeleteAclsResponse};
@@ -11,8 +13,6 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::controller::{Controller, Decision, MAX_CHANGES, TopicError};
-use crate::security::{AclFilter, Operation, Resource};
 
 /// For those who may change the cluster.
 pub(crate) async fn decide(
@@ -24,7 +24,7 @@ pub(crate) async fn decide(
         return refused(&request, &TopicError::from(ErrorCode::ClusterAuthorizationFailed));
     }
     if !node.takes_acls(context) {
-        return refused(&request, &TopicError::no_authoriser());
+        return refused(&request, &TopicError::no_authorizer());
     }
     let job = |controller: &mut Controller, request: &DeleteAclsRequest| {
         let decision = delete(controller.image(), request);

@@ -4,14 +4,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use ottla_coordinators::group::record::owned;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::delete_groups_request::DeleteGroupsRequest;
 use ottla_wire::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::group::record::owned;
-use crate::security::{Operation, Resource};
 
 /// Deletes groups without members, and their committed offsets. A share group's states go first.
 pub async fn handle(

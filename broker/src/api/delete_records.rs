@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_log::Offset;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::delete_records_response::{DeleteRecordsPartitionResult, DeleteRecordsTopicResult};
 use ottla_wire::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use ottla_wire::{ErrorCode, Str};
@@ -13,7 +14,6 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use crate::broker::Broker;
 use crate::partition::is_internal;
-use crate::security::{Operation, Resource};
 
 /// The offset that means the high watermark.
 const HIGH_WATERMARK: i64 = -1;

@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::share::Share;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponseTopic as Row;
 use ottla_wire::messages::{
     DeleteShareGroupOffsetsRequest as Request, DeleteShareGroupOffsetsResponse as Response,
@@ -13,9 +16,6 @@ use super::RequestContext;
 use super::modern_groups::admit;
 use super::share_sessions::message;
 use crate::broker::Broker;
-use crate::group::record::owned;
-use crate::group::share::Share;
-use crate::security::{Operation, Resource};
 
 /// Answers when the share coordinators have deleted the states.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {

@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::delete_topics_request::DeleteTopicState;
 use ottla_wire::messages::delete_topics_response::DeletableTopicResult;
 use ottla_wire::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
@@ -9,7 +10,6 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::security::{Operation, Resource};
 
 /// The first version that knows the error for an exceeded quota. Clients with older versions are only
 /// throttled.

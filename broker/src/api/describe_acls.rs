@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_security::{AclFilter, Operation, Resource};
 use ottla_wire::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use ottla_wire::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::{Broker, NodeContext};
-use crate::security::{AclFilter, Operation, Resource};
 
 /// Answers from the metadata that is in effect here.
 pub async fn handle(

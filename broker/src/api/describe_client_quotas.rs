@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_quorum::image::QuotaEntity;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::describe_client_quotas_request::ComponentData;
 use ottla_wire::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use ottla_wire::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
@@ -11,7 +12,6 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::security::{Operation, Resource};
 
 const KINDS: [&str; 3] = ["user", "client-id", "ip"];
 

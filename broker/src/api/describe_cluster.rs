@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use ottla_quorum::image::{BrokerImage, ControllerImage};
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::describe_cluster_response::DescribeClusterBroker;
 use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -10,7 +11,6 @@ use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use super::{RequestContext, operations};
 use crate::broker::Broker;
 use crate::broker::NodeContext;
-use crate::security::{Operation, Resource};
 
 /// The endpoint type of brokers.
 const BROKERS: i8 = 1;

@@ -3,9 +3,11 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_controller::check_topic_name;
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::ConfigResource;
 use ottla_quorum::image::resource_type::{BROKER, CLIENT_METRICS, GROUP, TOPIC};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_wire::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -21,8 +23,6 @@ use crate::config::{
     BrokerLayers, ConfigSource, Lookup, Synonym, group_synonyms, is_dynamic, is_security_by_request,
     passes_through, topic_synonyms, topic_value,
 };
-use crate::controller::check_topic_name;
-use crate::security::{Operation, Resource};
 use crate::telemetry::loggers::Loggers;
 
 const BROKER_LOGGER: i8 = 8;

@@ -3,6 +3,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use ottla_security::{Operation, Principal, Resource, Tokens};
 use ottla_wire::Str;
 use ottla_wire::messages::describe_delegation_token_response::{
     DescribedDelegationToken, DescribedDelegationTokenRenewer,
@@ -12,7 +13,6 @@ use ottla_wire::records::metadata::DelegationTokenRecord;
 
 use super::{RequestContext, delegation_tokens};
 use crate::broker::Broker;
-use crate::security::{Operation, Principal, Resource, Tokens};
 
 /// Leaves out the tokens that the client may not see.
 pub async fn handle(

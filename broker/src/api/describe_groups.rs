@@ -3,6 +3,9 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::shard::{self, DescribedMember};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::describe_groups_request::DescribeGroupsRequest;
 use ottla_wire::messages::describe_groups_response::{
     DescribeGroupsResponse, DescribedGroup, DescribedGroupMember,
@@ -12,9 +15,6 @@ use ottla_wire::{ErrorCode, Str};
 use super::operations::of_group;
 use super::{RequestContext, repeats};
 use crate::broker::Broker;
-use crate::group::record::owned;
-use crate::group::shard::{self, DescribedMember};
-use crate::security::{Operation, Resource};
 
 /// From this version on, an unknown group is an error. Older versions describe it as dead.
 const GROUP_ID_NOT_FOUND: i16 = 6;

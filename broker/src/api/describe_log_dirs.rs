@@ -6,6 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use ottla_quorum::MetadataVersion;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -16,7 +17,6 @@ use tracing::warn;
 use super::RequestContext;
 use crate::broker::Broker;
 use crate::partition::{FutureReplica, LogDirectory, Partition};
-use crate::security::{Operation, Resource};
 
 /// The partitions that the request asks for; `None` for all.
 type RequestedPartitions = Option<BTreeSet<(Str, i32)>>;

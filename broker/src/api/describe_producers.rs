@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use ottla_controller::check_topic_name;
 use ottla_log::ActiveProducer;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::describe_producers_response::{PartitionResponse, ProducerState, TopicResponse};
 use ottla_wire::messages::{DescribeProducersRequest, DescribeProducersResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::controller::check_topic_name;
-use crate::security::{Operation, Resource};
 
 /// An error and its message.
 type Refusal = (ErrorCode, Option<Str>);

@@ -1,12 +1,12 @@
 //! DescribeQuorum (55): the leader of the metadata quorum, and how far voters and observers are.
 
+use ottla_controller::TopicError;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse};
 use ottla_wire::{ErrorCode, Uuid};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::controller::TopicError;
-use crate::security::{Operation, Resource};
 
 /// The first version with directory ids and the voters' addresses (KIP-853).
 const KNOWS_DIRECTORIES: i16 = 2;

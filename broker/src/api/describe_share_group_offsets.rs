@@ -5,6 +5,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use ottla_coordinators::group::modern::{Partitions, by_topic};
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::share::Share;
+use ottla_coordinators::share_state::UNCHOSEN;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::describe_share_group_offsets_request::DescribeShareGroupOffsetsRequestGroup as Asked;
 use ottla_wire::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponseGroup as Group, DescribeShareGroupOffsetsResponsePartition as Row,
@@ -20,11 +25,6 @@ use super::modern_groups::admit;
 use super::share_sessions::message;
 use super::{RequestContext, repeats};
 use crate::broker::Broker;
-use crate::group::modern::{Partitions, by_topic};
-use crate::group::record::owned;
-use crate::group::share::Share;
-use crate::security::{Operation, Resource};
-use crate::share::UNCHOSEN;
 
 /// From this version on, the answer has the lag.
 const LAG_FROM: i16 = 1;

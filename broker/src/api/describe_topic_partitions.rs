@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_quorum::image::{MetadataImage, PartitionImage, TopicImage};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
 };
@@ -13,7 +14,6 @@ use ottla_wire::{ErrorCode, Str};
 use super::{RequestContext, metadata, operations};
 use crate::broker::Broker;
 use crate::partition;
-use crate::security::{Operation, Resource};
 
 /// Answers from the metadata image, with at most `max.request.partition.size.limit` partitions.
 pub async fn handle(

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use ottla_coordinators::group::record::owned;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::describe_transactions_response::{TopicData, TransactionState};
 use ottla_wire::messages::{DescribeTransactionsRequest, DescribeTransactionsResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::{RequestContext, repeats};
 use crate::broker::Broker;
-use crate::group::record::owned;
-use crate::security::{Operation, Resource};
 
 /// Describes transactional ids that this broker coordinates.
 pub async fn handle(

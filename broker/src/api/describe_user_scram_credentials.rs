@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_quorum::image::SecurityImage;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
@@ -12,7 +13,6 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::security::{Operation, Resource};
 
 /// For those who may see the cluster.
 pub async fn handle(

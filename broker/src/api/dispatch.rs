@@ -6,7 +6,8 @@ use std::sync::Arc;
 use ottla_wire::{ApiKey, Decoder, messages};
 
 use super::Refusal;
-use super::call::{Call, Opened};
+use super::call::Call;
+use super::open::Opened;
 use crate::broker::Broker;
 use crate::net::{Answer, ConnectionContext, Frame, Handling, Resources, Service, timed};
 
@@ -27,7 +28,7 @@ macro_rules! throttled {
 }
 
 macro_rules! apis {
-    ($($api:ident: $request:ident => $module:ident $($how:ident)?),+ $(,)?) => {
+    ($($api:ident: $request:ident => $module:ident $(($extra:ident))? $($how:ident)?),+ $(,)?) => {
         /// The APIs that are served, each in all its stable versions.
         pub const SERVED: &[ApiKey] = &[ApiKey::Produce, ApiKey::SaslHandshake, ApiKey::SaslAuthenticate, $(ApiKey::$api),+];
 
@@ -39,7 +40,7 @@ macro_rules! apis {
                     Ok(Box::pin(async move {
                         #[allow(unused_mut, reason = "without the field it is sent as it is")]
                         let (mut response, spent) =
-                            timed(pin!(super::$module::handle(&broker, &call.context, request))).await;
+                            timed(pin!(super::$module::handle(&broker, &call.context, request $(, $extra)?))).await;
                         throttled!(call, broker, response, spent, $($how)?);
                         call.encode(&response).map(Answer::Now)
                     }))
@@ -63,7 +64,7 @@ apis! {
     SyncGroup: SyncGroupRequest => sync_group,
     DescribeGroups: DescribeGroupsRequest => describe_groups,
     ListGroups: ListGroupsRequest => list_groups,
-    ApiVersions: ApiVersionsRequest => api_versions,
+    ApiVersions: ApiVersionsRequest => api_versions(SERVED),
     CreateTopics: CreateTopicsRequest => forward,
     DeleteTopics: DeleteTopicsRequest => forward,
     DeleteRecords: DeleteRecordsRequest => delete_records,

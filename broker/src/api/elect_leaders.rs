@@ -1,13 +1,13 @@
 //! ElectLeaders (43): the active controller elects leaders for partitions (KIP-460).
 
+use ottla_controller::TopicError;
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use ottla_wire::messages::{ElectLeadersRequest, ElectLeadersResponse};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::controller::TopicError;
-use crate::security::{Operation, Resource};
 
 /// The first version with an error for the whole request.
 const KNOWS_ERROR: i16 = 1;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::transaction::{Producer, Version};
 use ottla_wire::messages::{EndTxnRequest, EndTxnResponse};
 
 use super::{RequestContext, transactions};
 use crate::broker::Broker;
-use crate::transaction::{Producer, Version};
 
 /// From this version on, clients know PRODUCER_FENCED.
 const FENCED_FROM: i16 = 2;

@@ -4,11 +4,11 @@
 use std::net::IpAddr;
 
 use bytes::Bytes;
+use ottla_security::{Evidence, Principal};
 use ottla_wire::messages::{DefaultPrincipalData, EnvelopeRequest, ResponseHeader};
 use ottla_wire::{DecodeError, Decoder, EncodeError, Encoder, Message as _, Request, encode_request};
 
 use super::RequestContext;
-use crate::security::{Evidence, Principal};
 
 /// The version of the encoded principal. It stands before the principal's bytes.
 const PRINCIPAL_VERSION: i16 = 0;

@@ -3,16 +3,17 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::runtime::StateMachine;
+use ottla_coordinators::share_state::Key;
 use ottla_quorum::image::MetadataImage;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_wire::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::coordinator::{self, Machine, create_internal_topic};
-use crate::security::{Operation, Resource};
-use crate::share::Key;
+use crate::coordinator::{self, create_internal_topic};
 
 /// From this version on, a request may have many keys.
 const MANY_KEYS: i16 = 4;
@@ -92,7 +93,7 @@ async fn find(
 }
 
 /// The leader of the partition that holds the key. The first request has the topic created.
-async fn leader<M: Machine>(
+async fn leader<M: StateMachine>(
     broker: &Arc<Broker>,
     context: &RequestContext,
     coordinator: &coordinator::Coordinator<M>,

@@ -5,23 +5,48 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_wire::ErrorCode;
+use ottla_controller::{RemoteController, TopicError};
+use ottla_wire::{ErrorCode, Request};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, warn};
 
-use super::controlled::ControllerApi;
 use super::{RequestContext, envelope};
-use crate::broker::Broker;
-use crate::controller::{RemoteController, TopicError};
+use crate::broker::{Broker, NodeContext};
 
 /// How long a request waits for an active controller, as in Kafka. It is less if the client asks for less.
-const PATIENCE: Duration = Duration::from_secs(60);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(60);
 /// Each attempt gets at least this long, even if the client allows no time: the controller answers such
 /// requests, too.
 const ATTEMPT: Duration = Duration::from_secs(1);
 /// Pause between two attempts.
 const PAUSE: Duration = Duration::from_millis(50);
+
+/// An API that the active controller handles. The table in `controller_apis` implements this trait.
+pub(crate) trait ControllerApi: Request<Response: Send> + Clone + Send + Sync + 'static {
+    /// Whether it may change metadata.
+    const CHANGES: bool;
+
+    /// Authorizes the request and decides it. On a node that is not the active controller, the response says
+    /// `NOT_CONTROLLER`.
+    fn decide(
+        node: &NodeContext,
+        context: &RequestContext,
+        request: Self,
+    ) -> impl Future<Output = Self::Response> + Send;
+
+    /// The response if nothing could be decided.
+    fn refused(&self, error: &TopicError) -> Self::Response;
+
+    /// Whether the response says that the node is not the active controller.
+    fn is_elsewhere(response: &Self::Response) -> bool;
+
+    /// The field for the throttle time, if the response has one.
+    fn throttle_time(response: &mut Self::Response) -> Option<&mut i32>;
+
+    /// How long the client wants to wait, in ms, if the request says so.
+    fn timeout_ms(&self) -> Option<i32>;
+}
 
 /// Why an attempt brought no response.
 #[derive(Debug, PartialEq, Eq)]
@@ -48,7 +73,7 @@ pub(super) async fn handle<R: ControllerApi>(
 
 fn deadline<R: ControllerApi>(request: &R, now: Instant) -> Instant {
     let wanted = request.timeout_ms().map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0)));
-    now + wanted.unwrap_or(PATIENCE).min(PATIENCE)
+    now + wanted.unwrap_or(FORWARD_TIMEOUT).min(FORWARD_TIMEOUT)
 }
 
 /// The first response of an active controller, or the last refusal when the time is over.

@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use ottla_common::peer::PeerError;
 use ottla_wire::messages::create_topics_request::CreatableTopic;
 use ottla_wire::messages::create_topics_response::CreatableTopicResult;
 use ottla_wire::messages::{
@@ -14,7 +15,6 @@ use ottla_wire::{ApiKey, decode_request_header, encode_response};
 use parking_lot::Mutex;
 
 use super::*;
-use crate::request::PeerError;
 
 /// A controller that gives these answers in order, and the last one again and again. Keeps the requests.
 #[derive(Debug)]
@@ -106,8 +106,8 @@ async fn when_the_clients_time_is_over_it_learns_so() {
     assert_eq!(codes(&response), [ErrorCode::RequestTimedOut.code()]);
     assert!(began.elapsed() >= Duration::from_millis(500) && sent > 1, "{sent} in {:?}", began.elapsed());
     // A request without a timeout gets Kafka's.
-    assert_eq!(deadline(&UnregisterBrokerRequest::default(), began), began + PATIENCE);
-    assert_eq!(deadline(&create("t", i32::MAX), began), began + PATIENCE);
+    assert_eq!(deadline(&UnregisterBrokerRequest::default(), began), began + FORWARD_TIMEOUT);
+    assert_eq!(deadline(&create("t", i32::MAX), began), began + FORWARD_TIMEOUT);
     // The controller answers even a client that allows no time.
     let controller = ScriptedController::to(vec![created("t", ErrorCode::None, 77)]);
     assert_eq!(codes(&forward(&controller, 7, create("t", 0)).await.0), [0]);
@@ -152,7 +152,7 @@ async fn a_node_that_stops_waits_for_no_controller() {
     stopping.cancel();
     let began = Instant::now();
     let attempt = || async { Err(Failure::Retriable("nobody".to_owned())) };
-    let response = until_decided(&request, began + PATIENCE, &stopping, attempt).await;
+    let response = until_decided(&request, began + FORWARD_TIMEOUT, &stopping, attempt).await;
     assert_eq!(response.error_code, ErrorCode::RequestTimedOut.code());
-    assert!(began.elapsed() < PATIENCE);
+    assert!(began.elapsed() < FORWARD_TIMEOUT);
 }

@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use ottla_common::{clock, random_uuid};
 use ottla_wire::batch::Compression;
 use ottla_wire::messages::{GetTelemetrySubscriptionsRequest, GetTelemetrySubscriptionsResponse};
 use ottla_wire::{ErrorCode, Str, Uuid};
@@ -10,8 +11,6 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 use super::RequestContext;
 use crate::broker::Broker;
 use crate::client_metrics::{Client, Demand};
-use crate::clock;
-use crate::storage::random_uuid;
 
 /// The best first.
 const CODECS: [Compression; 4] =

@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::group::classic::Identity;
+use ottla_coordinators::group::record::owned;
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::heartbeat_request::HeartbeatRequest;
 use ottla_wire::messages::heartbeat_response::HeartbeatResponse;
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::group::classic::Identity;
-use crate::group::record::owned;
-use crate::security::{Operation, Resource};
 
 /// Keeps a member's session alive, or tells the member to rejoin.
 pub async fn handle(

@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use ottla_controller::{TopicError, refused_change, twice};
 use ottla_quorum::image::resource_type;
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::incremental_alter_configs_request::AlterConfigsResource;
@@ -13,7 +14,6 @@ use super::altered_resource::{not_to_be_cordoned, refusal, unusable_by_listeners
 use super::{RequestContext, forward, logger_levels};
 use crate::broker::Broker;
 use crate::broker::NodeContext;
-use crate::controller::{TopicError, refused_change, twice};
 
 /// The operation that sets a key.
 const SET: i8 = 0;

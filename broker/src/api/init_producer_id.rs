@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::transaction::Producer;
+use ottla_security::{Operation, ResourceType};
 use ottla_wire::messages::{InitProducerIdRequest, InitProducerIdResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::{RequestContext, transactions};
 use crate::broker::Broker;
-use crate::security::{Operation, ResourceType};
-use crate::transaction::Producer;
 
 /// From this version on, clients know PRODUCER_FENCED.
 const FENCED_FROM: i16 = 4;

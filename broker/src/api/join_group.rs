@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_common::random_uuid;
+use ottla_coordinators::group::classic::{Join, Joined, JoinedMember, Protocol};
+use ottla_coordinators::group::record::owned;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use ottla_wire::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::group::classic::{Join, Joined, JoinedMember, Protocol};
-use crate::group::record::owned;
-use crate::security::{Operation, Resource};
-use crate::storage::random_uuid;
 
 /// From this version on, a dynamic member first gets a member id, and then joins with it.
 const KNOWN_MEMBER_ID: i16 = 4;

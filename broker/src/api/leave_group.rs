@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::group::classic::Leaving;
+use ottla_coordinators::group::record::owned;
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use ottla_wire::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::group::classic::Leaving;
-use crate::group::record::owned;
-use crate::security::{Operation, Resource};
 
 /// From this version on, several members may leave at once.
 const MANY_MEMBERS: i16 = 3;

@@ -4,13 +4,13 @@
 use std::sync::Arc;
 
 use ottla_quorum::image::resource_type::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::list_config_resources_response::ConfigResource;
 use ottla_wire::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::security::{Operation, Resource};
 
 /// The resource types, in the order in which they are listed.
 const KINDS: [i8; 5] = [GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC];

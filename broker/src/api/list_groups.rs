@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::group::shard::{self, ListFilter};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::list_groups_request::ListGroupsRequest;
 use ottla_wire::messages::list_groups_response::{ListGroupsResponse, ListedGroup};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::group::shard::{self, ListFilter};
-use crate::security::{Operation, Resource};
 
 /// Lists the groups that this broker coordinates.
 pub async fn handle(

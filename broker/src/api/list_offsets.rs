@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 
 use ottla_log::{LeaderEpoch, TimestampMs};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ottla_wire::messages::list_offsets_response::{ListOffsetsPartitionResponse, ListOffsetsTopicResponse};
 use ottla_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
@@ -13,7 +14,6 @@ use super::RequestContext;
 use crate::blocking;
 use crate::broker::Broker;
 use crate::partition::{Isolation, Partition, PartitionError};
-use crate::security::{Operation, Resource};
 
 /// The negative timestamps that have a meaning, and the versions that know them.
 mod special {

@@ -1,12 +1,12 @@
 //! ListPartitionReassignments (46): the partitions whose replicas are being moved (KIP-455).
 
+use ottla_controller::TopicError;
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::controller::TopicError;
-use crate::security::{Operation, Resource};
 
 /// Answers those who may describe the cluster.
 pub(crate) async fn decide(

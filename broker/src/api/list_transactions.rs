@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_coordinators::transaction::{Transaction, TransactionState};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::list_transactions_response::TransactionState as Listed;
 use ottla_wire::messages::{ListTransactionsRequest, ListTransactionsResponse};
 use ottla_wire::{ErrorCode, Str};
@@ -10,8 +12,6 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use crate::broker::Broker;
 use crate::config::re2::Pattern;
-use crate::security::{Operation, Resource};
-use crate::transaction::{Transaction, TransactionState};
 
 /// States that Kafka knows by name, and in which no id is ever listed here.
 const PASSING_STATES: [&str; 2] = ["Dead", "PrepareEpochFence"];

@@ -1,10 +1,10 @@
 //! Describes and changes the levels of this broker's loggers (KIP-412).
 
+use ottla_controller::{TopicError, check_operations};
 use ottla_wire::messages::describe_configs_response::DescribeConfigsResourceResult;
 use ottla_wire::messages::incremental_alter_configs_request::AlterableConfig;
 use ottla_wire::{ErrorCode, Str};
 
-use crate::controller::{TopicError, check_operations};
 use crate::telemetry::loggers::{self, Loggers, ROOT};
 
 /// The config source of loggers' levels in DescribeConfigs.

@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Instant;
 
+use ottla_controller::check_topic_name;
 use ottla_quorum::image::{MetadataImage, PartitionImage, TopicImage};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::metadata_request::MetadataRequestTopic;
 use ottla_wire::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -14,9 +16,7 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::{RequestContext, auto_create, operations};
 use crate::broker::Broker;
-use crate::controller::check_topic_name;
 use crate::partition;
-use crate::security::{Operation, Resource};
 
 /// From this version on, clients may ask for topics by id. The field exists from version 10 on.
 const IDS_FROM: i16 = 12;

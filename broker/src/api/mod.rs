@@ -4,7 +4,7 @@
 mod authentication;
 pub mod auto_create;
 mod call;
-pub(crate) mod controlled;
+pub(crate) mod controller_apis;
 pub mod controllers;
 pub(crate) mod dispatch;
 pub(crate) mod envelope;
@@ -67,6 +67,7 @@ pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
+mod open;
 pub mod operations;
 mod own_requests;
 pub mod produce;
@@ -92,6 +93,7 @@ pub mod update_features;
 pub(crate) mod write_txn_markers;
 
 use crate::request::{Refusal, RequestContext};
-pub(crate) use call::{Call, Opened};
+pub(crate) use call::Call;
 pub use dispatch::SERVED;
+pub(crate) use open::Opened;
 pub use own_requests::serve_own_requests;

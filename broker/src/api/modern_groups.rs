@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 
 use futures::future::join_all;
+use ottla_coordinators::group::consumer::Consumer;
+use ottla_coordinators::group::modern::{Group, Refusal};
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::shard::Hosted;
+use ottla_coordinators::group::share::Share;
+use ottla_coordinators::group::streams::Streams;
 use ottla_quorum::features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION};
+use ottla_security::{Operation, Resource};
 use ottla_wire::{ErrorCode, Str};
 
 use super::operations::{NOT_ASKED, of_group};
 use super::{RequestContext, repeats};
 use crate::broker::Broker;
-use crate::group::consumer::Consumer;
-use crate::group::modern::{Group, Refusal};
-use crate::group::record::owned;
-use crate::group::shard::Hosted;
-use crate::group::share::Share;
-use crate::group::streams::Streams;
-use crate::security::{Operation, Resource};
 
 /// A kind of group that a cluster may not serve.
 pub(super) trait Served: Hosted {

@@ -2,7 +2,10 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::shard::{Commit, CommitPartition};
 use ottla_quorum::image::MetadataImage;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::offset_commit_request::{OffsetCommitRequest, OffsetCommitRequestTopic};
 use ottla_wire::messages::offset_commit_response::{
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
@@ -11,9 +14,6 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::group::record::owned;
-use crate::group::shard::{Commit, CommitPartition};
-use crate::security::{Operation, Resource};
 
 /// From this version on, requests name topics by id.
 const TOPIC_IDS: i16 = 10;

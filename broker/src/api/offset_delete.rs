@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::group::offsets::TopicIndex;
+use ottla_coordinators::group::record::owned;
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::offset_delete_request::{OffsetDeleteRequest, OffsetDeleteRequestTopic};
 use ottla_wire::messages::offset_delete_response::{
@@ -10,9 +13,6 @@ use ottla_wire::messages::offset_delete_response::{
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::group::offsets::TopicIndex;
-use crate::group::record::owned;
-use crate::security::{Operation, Resource};
 
 /// Deletes a group's committed offsets in partitions that it does not consume.
 pub async fn handle(

@@ -3,7 +3,10 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::shard::{Fetch, FetchedOffset, FetchedTopic, WantedTopic};
 use ottla_quorum::image::MetadataImage;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
@@ -15,9 +18,6 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::{RequestContext, repeats};
 use crate::broker::Broker;
-use crate::group::record::owned;
-use crate::group::shard::{Fetch, FetchedOffset, FetchedTopic, WantedTopic};
-use crate::security::{Operation, Resource};
 
 /// From this version on, a request may name many groups.
 const MANY_GROUPS: i16 = 8;
@@ -124,7 +124,7 @@ async fn ask(
         broker.groups.ask(&group, move |shard, turn, reply| shard.fetch(&fetch, reply, turn)).await?;
     if let Some(log) = log {
         // With an old offset, an application would process again what it has committed.
-        broker.witnesses.confirm(log).await?;
+        broker.leadership_check.confirm(log).await?;
     }
     Ok(fetched)
 }

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use ottla_log::LeaderEpoch;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;
 use ottla_wire::messages::offset_for_leader_epoch_response::{EpochEndOffset, OffsetForLeaderTopicResult};
 use ottla_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
@@ -12,7 +13,6 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use crate::broker::Broker;
 use crate::partition::Partition;
-use crate::security::{Operation, Resource};
 
 /// The answer for an unknown epoch.
 const UNDEFINED: (i32, i64) = (-1, -1);

@@ -1,8 +1,9 @@
 //! The "authorized operations" fields: a bit for every operation that the principal may do (KIP-430).
 
+use ottla_security::{Operation, Resource};
+
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::security::{Operation, Resource};
 
 /// The value of the field when the client did not ask for it.
 pub const NOT_ASKED: i32 = i32::MIN;

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_common::clock;
 use ottla_log::compression::{CompressionError, decompress_bounded};
 use ottla_wire::ErrorCode;
 use ottla_wire::batch::Compression;
@@ -10,10 +11,10 @@ use ottla_wire::messages::{PushTelemetryRequest, PushTelemetryResponse};
 
 use super::RequestContext;
 use super::get_telemetry_subscriptions::demand;
+use crate::blocking;
 use crate::broker::Broker;
 use crate::client_metrics::otlp::{self, OtlpError, Sample};
 use crate::client_metrics::{Demand, Report};
-use crate::{blocking, clock};
 
 /// Keeps the metrics that a subscription asks for. Without one, nothing is even decompressed.
 pub async fn handle(

@@ -1,6 +1,8 @@
 //! AddRaftVoter (80) and RemoveRaftVoter (81): change the voters of the metadata quorum (KIP-853).
 
+use ottla_controller::{ControllerError, TopicError};
 use ottla_quorum::{QuorumRequest, QuorumResponse};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{
     AddRaftVoterRequest, AddRaftVoterResponse, RemoveRaftVoterRequest, RemoveRaftVoterResponse,
 };
@@ -8,8 +10,6 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::controller::{ControllerError, TopicError};
-use crate::security::{Operation, Resource};
 
 /// Adds a voter for those who may alter the cluster.
 pub(crate) async fn add(

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::group::modern::TopicPartition;
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeTopicResponse,
@@ -12,8 +13,7 @@ use super::RequestContext;
 use super::leader_hint::{HintedNode, LeaderHints};
 use super::share_sessions::{Topics, acknowledge, hint, identify, message, rows_by_topic, sent};
 use crate::broker::Broker;
-use crate::group::modern::TopicPartition;
-use crate::sharing::{CLOSING_EPOCH, OPENING_EPOCH};
+use crate::share_leader::{CLOSING_EPOCH, OPENING_EPOCH};
 
 /// From this version on, the answer says how long a renewed lock lasts (KIP-1222).
 const RENEWALS_FROM: i16 = 2;

@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::group::modern::by_topic;
+use ottla_coordinators::group::share::{self, ASSIGNOR, ShareGroup};
 use ottla_quorum::MetadataImage;
 use ottla_wire::Str;
 use ottla_wire::messages::share_group_describe_response::{
@@ -13,8 +15,6 @@ use ottla_wire::messages::{ShareGroupDescribeRequest as Request, ShareGroupDescr
 use super::RequestContext;
 use super::modern_groups::{Refused, describe_all};
 use crate::broker::Broker;
-use crate::group::modern::by_topic;
-use crate::group::share::{self, ASSIGNOR, ShareGroup};
 
 /// Describes share groups that this broker coordinates.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {

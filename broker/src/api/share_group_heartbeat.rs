@@ -3,6 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_coordinators::group::modern::{
+    Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, TopicPartition, by_topic,
+};
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::share::{Heartbeat, Initialisation, Share};
+use ottla_security::Operation;
 use ottla_wire::messages::share_group_heartbeat_response::{Assignment, TopicPartitions};
 use ottla_wire::messages::{ShareGroupHeartbeatRequest as Request, ShareGroupHeartbeatResponse as Response};
 use ottla_wire::{ErrorCode, Str};
@@ -11,10 +17,6 @@ use super::RequestContext;
 use super::modern_groups::{Refused, admit, check_fields, check_topics, is_blank};
 use super::share_sessions::check_member_id;
 use crate::broker::Broker;
-use crate::group::modern::{Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, TopicPartition, by_topic};
-use crate::group::record::owned;
-use crate::group::share::{Heartbeat, Initialisation, Share};
-use crate::security::Operation;
 
 /// Answers when all that the heartbeat has changed is replicated. New partitions are initialised afterwards.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {

@@ -4,14 +4,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::share_state::Key;
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::group::record::owned;
-use crate::security::{Operation, Resource};
-use crate::share::Key;
-use crate::sharing::{StateRequest, decide};
+use crate::share_leader::{StateRequest, decide};
 
 /// Answers when the decisions about all partitions are replicated.
 pub async fn handle<R: StateRequest>(

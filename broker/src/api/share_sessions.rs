@@ -4,19 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use futures::future::join_all;
+use ottla_coordinators::group::modern::TopicPartition;
+use ottla_coordinators::group::share::Share;
+use ottla_coordinators::share_state::{Acknowledgement, Key, Limits, Span};
 use ottla_quorum::MetadataImage;
+use ottla_security::{Operation, Resource};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::RequestContext;
 use super::leader_hint::LeaderHints;
 use super::modern_groups::admit;
 use crate::broker::Broker;
-use crate::group::modern::TopicPartition;
-use crate::group::share::Share;
 use crate::partition::Partition;
-use crate::security::{Operation, Resource};
-use crate::share::{Acknowledgement, Key, Limits, Span};
-use crate::sharing::{Hosted, Session};
+use crate::share_leader::{Hosted, Session};
 
 /// A member's id has at most so many characters.
 const LONGEST_MEMBER_ID: usize = 36;
@@ -31,7 +31,7 @@ macro_rules! sent {
         for topic in &mut $request.topics {
             for row in &mut topic.partitions {
                 let ranges = row.acknowledgement_batches.drain(..);
-                let span = |first, last, value| $crate::share::Span { first, last, value };
+                let span = |first, last, value| ottla_coordinators::share_state::Span { first, last, value };
                 let spans = ranges.map(|it| span(it.first_offset, it.last_offset, it.acknowledge_types));
                 sent.entry((topic.topic_id, row.partition_index)).or_default().extend(spans);
             }

@@ -3,6 +3,10 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::group::streams::{
+    ASSIGNOR, Layout, Member, Role, StreamsGroup, Subtopology, TaskOffsets, Tasks, TopicInfo, Topology,
+    by_subtopology,
+};
 use ottla_wire::Str;
 use ottla_wire::messages::streams_group_describe_response::{self as told, DescribedGroup};
 use ottla_wire::messages::{
@@ -13,10 +17,6 @@ use super::RequestContext;
 use super::modern_groups::{Refused, describe_all};
 use super::streams_topics::names_of;
 use crate::broker::Broker;
-use crate::group::streams::{
-    ASSIGNOR, Layout, Member, Role, StreamsGroup, Subtopology, TaskOffsets, Tasks, TopicInfo, Topology,
-    by_subtopology,
-};
 
 /// From this version on, the answer names the assignor.
 const ASSIGNOR_FROM: i16 = 1;

@@ -2,6 +2,13 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::group::modern::{AWAY_EPOCH, JOIN_EPOCH, Refusal};
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::streams::{
+    Answer, Heartbeat, Role, Served, Status, Streams, Subtopology, Task, TaskOffsets, Tasks, TopicInfo,
+    Topology, Trouble, by_subtopology,
+};
+use ottla_security::Operation;
 use ottla_wire::messages::streams_group_heartbeat_request as asked;
 use ottla_wire::messages::streams_group_heartbeat_response as told;
 use ottla_wire::messages::{
@@ -13,13 +20,6 @@ use ottla_wire::{ErrorCode, Str};
 use super::modern_groups::{Refused, admit, check_fields, is_blank};
 use super::{RequestContext, streams_topics};
 use crate::broker::Broker;
-use crate::group::modern::{AWAY_EPOCH, JOIN_EPOCH, Refusal};
-use crate::group::record::owned;
-use crate::group::streams::{
-    Answer, Heartbeat, Role, Served, Status, Streams, Subtopology, Task, TaskOffsets, Tasks, TopicInfo,
-    Topology, Trouble, by_subtopology,
-};
-use crate::security::Operation;
 
 /// From this version on, clients know the status for missing tags, and the lag has 64 bits.
 const TAGS_FROM: i16 = 1;

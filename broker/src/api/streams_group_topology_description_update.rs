@@ -3,6 +3,8 @@
 
 use std::sync::Arc;
 
+use ottla_coordinators::group::streams::Streams;
+use ottla_security::Operation;
 use ottla_wire::messages::{
     StreamsGroupTopologyDescriptionUpdateRequest as Request,
     StreamsGroupTopologyDescriptionUpdateResponse as Response,
@@ -12,8 +14,6 @@ use ottla_wire::{ErrorCode, Str};
 use super::RequestContext;
 use super::modern_groups::admit;
 use crate::broker::Broker;
-use crate::group::streams::Streams;
-use crate::security::Operation;
 
 /// Answers as Kafka does without a plugin.
 pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Request) -> Response {

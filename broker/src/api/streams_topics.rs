@@ -3,6 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_common::clock;
+use ottla_controller::check_topic_name;
+use ottla_coordinators::group::modern::Refusal;
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::group::streams::{Subtopology, TopicInfo};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::CreateTopicsRequest;
 use ottla_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ottla_wire::{ErrorCode, Str};
@@ -10,14 +16,8 @@ use ottla_wire::{ErrorCode, Str};
 use super::modern_groups::{Refused, check_topics};
 use super::{RequestContext, forward};
 use crate::broker::Broker;
-use crate::clock;
-use crate::controller::check_topic_name;
-use crate::group::modern::Refusal;
-use crate::group::record::owned;
-use crate::group::streams::{Subtopology, TopicInfo};
 use crate::partition::is_internal;
 use crate::quota::Mute;
-use crate::security::{Operation, Resource};
 
 /// The version of the CreateTopics request. It knows every error.
 const VERSION: i16 = 7;

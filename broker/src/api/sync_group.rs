@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_coordinators::group::classic::Sync;
+use ottla_coordinators::group::record::owned;
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::sync_group_request::SyncGroupRequest;
 use ottla_wire::messages::sync_group_response::SyncGroupResponse;
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::group::classic::Sync;
-use crate::group::record::owned;
-use crate::security::{Operation, Resource};
 
 /// From this version on, requests must name the protocol.
 const NAMES_PROTOCOL: i16 = 5;

@@ -1,14 +1,14 @@
 //! What the handlers of transactions share: how they reach the coordinator, and errors for older clients.
 
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::runtime::WriteContext;
+use ottla_coordinators::transaction::{Refusal, Transactions};
+use ottla_security::{Operation, Resource};
 use ottla_wire::{ErrorCode, Str};
 use tracing::warn;
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::coordinator::Turn;
-use crate::group::record::owned;
-use crate::security::{Operation, Resource};
-use crate::transaction::{Refusal, Transactions};
 
 /// Whether the client may write under the transactional id.
 pub(super) fn authorise(broker: &Broker, context: &RequestContext, id: &Str) -> Result<(), ErrorCode> {
@@ -20,7 +20,7 @@ pub(super) fn authorise(broker: &Broker, context: &RequestContext, id: &Str) -> 
 pub(super) async fn decide<T: Send + 'static>(
     broker: &Broker,
     id: &Str,
-    decision: impl FnOnce(&mut Transactions, &Str, &mut Turn<Transactions>) -> Result<T, ErrorCode>
+    decision: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> Result<T, ErrorCode>
     + Send
     + 'static,
 ) -> Result<T, ErrorCode> {
@@ -31,7 +31,7 @@ pub(super) async fn decide<T: Send + 'static>(
 pub(super) async fn decide_with_producer_id<T: Send + 'static>(
     broker: &Broker,
     id: &Str,
-    decision: impl Fn(&mut Transactions, &Str, Option<i64>, &mut Turn<Transactions>) -> Result<T, Refusal>
+    decision: impl Fn(&mut Transactions, &Str, Option<i64>, &mut WriteContext<Transactions>) -> Result<T, Refusal>
     + Copy
     + Send
     + 'static,
@@ -66,14 +66,14 @@ async fn refused_only_as_leader<T>(
             answer
         }
         // Boxed, so that other requests do not carry its memory.
-        Err(refusal) => Box::pin(broker.witnesses.confirm(log)).await.and(Err(refusal)),
+        Err(refusal) => Box::pin(broker.leadership_check.confirm(log)).await.and(Err(refusal)),
     }
 }
 
 async fn ask<T: Send + 'static>(
     broker: &Broker,
     id: &Str,
-    decision: impl FnOnce(&mut Transactions, &Str, &mut Turn<Transactions>) -> Result<T, ErrorCode>
+    decision: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> Result<T, ErrorCode>
     + Send
     + 'static,
 ) -> Result<T, ErrorCode> {

@@ -2,6 +2,11 @@
 
 use std::sync::Arc;
 
+use ottla_common::clock;
+use ottla_common::transaction::Guard;
+use ottla_coordinators::group::shard::Commit;
+use ottla_coordinators::placement::OFFSETS_TOPIC;
+use ottla_coordinators::runtime::Writer;
 use ottla_wire::batch::NO_SEQUENCE;
 use ottla_wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use ottla_wire::messages::offset_commit_response::{
@@ -18,11 +23,6 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::{RequestContext, offset_commit, transactions};
 use crate::broker::Broker;
-use crate::clock;
-use crate::coordinator::Writer;
-use crate::coordinator::placement::OFFSETS_TOPIC;
-use crate::group::shard::Commit;
-use crate::partition::Guard;
 
 /// From this version on, clients know COORDINATOR_LOAD_IN_PROGRESS.
 const LOADING_FROM: i16 = 2;

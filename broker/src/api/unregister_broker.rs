@@ -1,12 +1,12 @@
 //! UnregisterBroker (64): removes a broker from the metadata.
 
+use ottla_controller::TopicError;
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::controller::TopicError;
-use crate::security::{Operation, Resource};
 
 /// Decides for those who may alter the cluster.
 pub(crate) async fn decide(

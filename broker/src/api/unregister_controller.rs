@@ -1,14 +1,14 @@
 //! UnregisterController (94): removes a controller's registration from the metadata (KIP-1312).
 
+use ottla_controller::{Controller, ControllerError, Decision, TopicError};
 use ottla_quorum::{MetadataImage, MetadataRecord};
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{UnregisterControllerRequest, UnregisterControllerResponse};
 use ottla_wire::records::metadata::UnregisterControllerRecord;
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::controller::{Controller, ControllerError, Decision, TopicError};
-use crate::security::{Operation, Resource};
 
 /// Decides for those who may alter the cluster.
 pub(crate) async fn decide(

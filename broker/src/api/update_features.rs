@@ -1,12 +1,12 @@
 //! UpdateFeatures (57): the active controller finalises feature levels.
 
+use ottla_controller::refused;
+use ottla_security::{Operation, Resource};
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 
 use super::RequestContext;
 use crate::broker::NodeContext;
-use crate::controller::refused;
-use crate::security::{Operation, Resource};
 
 /// Changes all levels, or none.
 pub(crate) async fn decide(

@@ -6,6 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use ottla_common::clock;
+use ottla_common::fault_injection::{Invariant, is_enforced};
+use ottla_common::transaction::Marker;
+use ottla_coordinators::group::shard::Shard;
+use ottla_coordinators::placement::OFFSETS_TOPIC;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::write_txn_markers_request::WritableTxnMarker;
 use ottla_wire::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
@@ -16,17 +22,12 @@ use tokio::time::{Instant, timeout_at};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::clock;
 use crate::coordinator::Coordinator;
-use crate::coordinator::placement::OFFSETS_TOPIC;
-use crate::group::shard::Shard;
-use crate::partition::rules::{Rule, keeps};
-use crate::partition::{Marker, Partition, Partitions};
-use crate::security::{Operation, Resource};
-use crate::transaction_links::{MalformedTokens, MarkerFence, MarkerToken};
+use crate::partition::{Partition, ReplicaManager};
+use crate::transaction_rpc::{MalformedTokens, MarkerFence, MarkerToken};
 
-/// How long a marker waits for the replicas. Coordinators give up their request after 30 s.
-const PATIENCE: Duration = Duration::from_secs(25);
+/// How long a marker waits for replication. A coordinator's request times out after 30 s.
+const REPLICATION_TIMEOUT: Duration = Duration::from_secs(25);
 
 /// The error of each partition, by producer id, topic and index. The response has each of them once.
 type Outcomes = BTreeMap<i64, BTreeMap<Str, BTreeMap<i32, ErrorCode>>>;
@@ -37,7 +38,7 @@ type DecodedToken = Result<Option<MarkerToken>, MalformedTokens>;
 /// The parts of a broker that take markers.
 #[derive(Clone, Copy)]
 pub(crate) struct MarkerLogs<'a> {
-    pub(crate) partitions: &'a Partitions,
+    pub(crate) partitions: &'a ReplicaManager,
     pub(crate) groups: &'a Coordinator<Shard>,
     pub(crate) fence: &'a Arc<MarkerFence>,
 }
@@ -64,7 +65,7 @@ pub(crate) async fn answer(
     request: &WriteTxnMarkersRequest,
     is_allowed: bool,
 ) -> WriteTxnMarkersResponse {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + REPLICATION_TIMEOUT;
     let (mut outcomes, mut writes) = (Outcomes::new(), Vec::new());
     for (marker, topic, index, token) in request.markers.iter().flat_map(partitions) {
         let refusal = if is_allowed {
@@ -130,7 +131,7 @@ async fn write(
     let (fence, topic_id) = (Arc::clone(logs.fence), partition.topic_id());
     let is_current =
         move |leader_epoch| token.is_none_or(|token| fence.admits(token, topic_id, leader_epoch));
-    if topic == OFFSETS_TOPIC && keeps(Rule::MarkThroughGroups) {
+    if topic == OFFSETS_TOPIC && is_enforced(Invariant::MarkThroughGroups) {
         let is_current = move || is_current(partition.leadership().epoch);
         return to_group_coordinator(logs.groups, index, marker, is_current).await;
     }

@@ -16,8 +16,8 @@ use super::Broker;
 
 /// How long Metadata responses still name a fenced broker.
 const NAMED: Duration = Duration::from_secs(30);
-/// A broker that has neither answered nor refused a connection by then is silent.
-const PATIENCE: Duration = Duration::from_millis(100);
+/// A broker that neither accepts nor refuses a connection within this time is considered unreachable.
+const PROBE_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long after a broker was fenced Metadata requests wait for its probe.
 const LONGEST_WAIT: Duration = Duration::from_millis(300);
 /// The longest ApiVersions response that is accepted, in bytes.
@@ -144,7 +144,7 @@ async fn keeps_silent(broker: &Broker, left: &BrokerImage) -> bool {
     };
     let options = Options {
         client_id: Str::from(format!("broker-{}-looking", broker.node_id)),
-        deadline: PATIENCE,
+        deadline: PROBE_TIMEOUT,
         longest_answer: LONGEST_ANSWER,
         security: broker.access.links.to_brokers(),
     };
@@ -196,7 +196,7 @@ mod tests {
         departed.apply(&image(false), &image(true), began);
         assert!(departed.awaits_probe(began));
         departed.take_unknown();
-        assert!(departed.awaits_probe(began + PATIENCE) && !departed.awaits_probe(began + LONGEST_WAIT));
+        assert!(departed.awaits_probe(began + PROBE_TIMEOUT) && !departed.awaits_probe(began + LONGEST_WAIT));
         departed.note(1, began, Probe::Responsive);
         assert!(!departed.awaits_probe(began) && departed.is_named(1, began));
     }

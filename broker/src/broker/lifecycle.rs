@@ -7,6 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 
+use ottla_common::clock;
+use ottla_common::peer::PeerError;
+use ottla_controller::ControllerChannel;
 use ottla_quorum::MetadataVersion;
 use ottla_quorum::image::Endpoint;
 use ottla_wire::messages::{BrokerHeartbeatRequest, BrokerRegistrationRequest};
@@ -16,11 +19,8 @@ use tokio::sync::{Notify, watch};
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
-use super::member::{Beat, Member, Standing, Wanted};
-use crate::clock;
+use super::member::{Beat, BrokerState, Member, Wanted};
 use crate::config::Config;
-use crate::controller::ControllerChannel;
-use crate::request::PeerError;
 
 /// Interval between heartbeats if none is configured. Apache's brokers send them less often. Our controller
 /// learns from the interval how soon silence is suspicious.
@@ -36,7 +36,7 @@ const SHUTDOWN_AT_LAST: Duration = Duration::from_secs(15);
 #[derive(Debug)]
 struct Shared {
     wanted: watch::Sender<Wanted>,
-    standing: watch::Sender<Standing>,
+    standing: watch::Sender<BrokerState>,
     epoch: Arc<AtomicI64>,
     metadata_offset: AtomicI64,
     soon: Notify,
@@ -57,7 +57,7 @@ impl Lifecycle {
     ) -> Self {
         let shared = Arc::new(Shared {
             wanted: watch::Sender::default(),
-            standing: watch::Sender::new(Standing::Unregistered),
+            standing: watch::Sender::new(BrokerState::Unregistered),
             epoch: Arc::new(AtomicI64::new(-1)),
             metadata_offset: AtomicI64::new(-1),
             soon: Notify::new(),
@@ -72,8 +72,8 @@ impl Lifecycle {
     /// # Errors
     /// The controller refuses the broker for good.
     pub async fn registered(&self) -> Result<i64, ErrorCode> {
-        match self.until(|standing| *standing != Standing::Unregistered).await {
-            Standing::Refused(error) => Err(error),
+        match self.until(|standing| *standing != BrokerState::Unregistered).await {
+            BrokerState::Refused(error) => Err(error),
             _ => Ok(self.0.epoch.load(Ordering::Acquire)),
         }
     }
@@ -96,7 +96,7 @@ impl Lifecycle {
     /// Tells the controller that the broker is ready. Returns when the broker is unfenced.
     pub async fn serve(&self) {
         self.0.wanted.send_modify(|wanted| wanted.serve = true);
-        self.until(|standing| *standing == Standing::Serving).await;
+        self.until(|standing| *standing == BrokerState::Serving).await;
     }
 
     /// Reports log directories that have failed.
@@ -128,7 +128,8 @@ impl Lifecycle {
     /// `failed`, the broker serves on if the controller says that others cannot do without it.
     pub async fn leave(&self, patience: Duration, failed: &CancellationToken) {
         self.0.wanted.send_modify(|wanted| wanted.stop = true);
-        let left = || self.until(|standing| matches!(standing, Standing::MayStop | Standing::Refused(_)));
+        let left =
+            || self.until(|standing| matches!(standing, BrokerState::MayStop | BrokerState::Refused(_)));
         if !patience.is_zero() {
             tokio::select! {
                 _ = left() => return,
@@ -145,10 +146,10 @@ impl Lifecycle {
         }
     }
 
-    async fn until(&self, reached: impl FnMut(&Standing) -> bool) -> Standing {
+    async fn until(&self, reached: impl FnMut(&BrokerState) -> bool) -> BrokerState {
         let mut standing = self.0.standing.subscribe();
         // Cannot fail: `self` holds the sender.
-        standing.wait_for(reached).await.map_or(Standing::MayStop, |standing| *standing)
+        standing.wait_for(reached).await.map_or(BrokerState::MayStop, |standing| *standing)
     }
 }
 
@@ -183,7 +184,7 @@ impl Task {
             };
             let standing = self.member.beaten(answer, beat, clock::monotonic());
             self.shared.standing.send_if_modified(|known| std::mem::replace(known, standing) != standing);
-            if standing == Standing::MayStop {
+            if standing == BrokerState::MayStop {
                 return;
             }
             if let Some(request) = self.member.amendment(&now) {
@@ -219,11 +220,11 @@ impl Task {
             let answer = self.channel.call(move |version| fit(request, version)).await;
             let wanted = self.shared.wanted.borrow().clone();
             match self.member.registered(answer, &wanted, clock::monotonic()) {
-                Standing::Unregistered => self.channel.pause(REGISTER_AGAIN).await,
+                BrokerState::Unregistered => self.channel.pause(REGISTER_AGAIN).await,
                 standing => {
                     self.shared.epoch.store(self.member.epoch(), Ordering::Release);
                     self.shared.standing.send_replace(standing);
-                    return standing == Standing::Fenced;
+                    return standing == BrokerState::Fenced;
                 }
             }
         }

@@ -4,16 +4,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ottla_common::clock::Millis;
+use ottla_common::peer::PeerError;
+use ottla_controller::BrokerRegistration;
 use ottla_quorum::image::{BrokerImage, Endpoint, MetadataImage};
 use ottla_wire::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
 };
 use ottla_wire::{ErrorCode, Uuid};
 use tracing::{info, warn};
-
-use crate::clock::Millis;
-use crate::controller::BrokerRegistration;
-use crate::request::PeerError;
 
 /// Interval between heartbeats while the broker waits for the controller to unfence it or to let it stop.
 pub(super) const WHILE_WAITING: Duration = Duration::from_millis(20);
@@ -40,9 +39,9 @@ pub(crate) struct Wanted {
     pub(crate) endpoints: Option<Vec<Endpoint>>,
 }
 
-/// What the broker is, by the controller's last answer.
+/// The broker's lifecycle state, according to the controller's last response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Standing {
+pub(crate) enum BrokerState {
     Unregistered,
     /// The controller will never accept the registration.
     Refused(ErrorCode),
@@ -70,7 +69,7 @@ pub(crate) struct Beat<'a> {
 pub(crate) struct Member {
     registration: BrokerRegistrationRequest,
     epoch: i64,
-    standing: Standing,
+    standing: BrokerState,
     /// Since when no controller answers, and the last reason.
     failing: Option<(Millis, String)>,
     /// Why the controller does not take the new endpoints. Each reason is logged once.
@@ -82,13 +81,13 @@ pub(crate) struct Member {
 impl Member {
     /// A broker that is not registered yet.
     pub(crate) fn new(registration: BrokerRegistrationRequest) -> Self {
-        let (standing, failing, unamended) = (Standing::Unregistered, None, None);
+        let (standing, failing, unamended) = (BrokerState::Unregistered, None, None);
         Self { registration, epoch: -1, standing, failing, unamended, asked_to_stop: 0 }
     }
 
     /// What the broker is, by the controller's last answer.
     #[cfg(test)]
-    pub(crate) fn standing(&self) -> Standing {
+    pub(crate) fn standing(&self) -> BrokerState {
         self.standing
     }
 
@@ -125,23 +124,23 @@ impl Member {
     }
 
     /// Takes the answer to a registration. The broker has to try again if it stays
-    /// [`Standing::Unregistered`].
+    /// [`BrokerState::Unregistered`].
     pub(crate) fn registered(
         &mut self,
         answer: Result<BrokerRegistrationResponse, PeerError>,
         wanted: &Wanted,
         now: Millis,
-    ) -> Standing {
+    ) -> BrokerState {
         let error = match answer {
             Ok(response) => match ErrorCode::try_from(response.error_code) {
                 Ok(ErrorCode::None) => {
                     self.answered(now);
                     info!(epoch = response.broker_epoch, "registered broker with the controller");
-                    (self.epoch, self.standing) = (response.broker_epoch, Standing::Fenced);
+                    (self.epoch, self.standing) = (response.broker_epoch, BrokerState::Fenced);
                     return self.standing;
                 }
                 Ok(error) if is_final(error) => {
-                    self.standing = Standing::Refused(error);
+                    self.standing = BrokerState::Refused(error);
                     return self.standing;
                 }
                 other => PeerError(other.unwrap_or(ErrorCode::UnknownServerError).to_string()),
@@ -150,7 +149,7 @@ impl Member {
         };
         self.failed(&error, "cannot register with the controller yet", now);
         if wanted.stop {
-            self.standing = Standing::MayStop;
+            self.standing = BrokerState::MayStop;
         }
         self.standing
     }
@@ -177,7 +176,7 @@ impl Member {
         answer: Result<BrokerHeartbeatResponse, PeerError>,
         beat: Beat<'_>,
         now: Millis,
-    ) -> Standing {
+    ) -> BrokerState {
         let wanted = beat.wanted;
         let refused = |response: &BrokerHeartbeatResponse| {
             let error = ErrorCode::try_from(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
@@ -198,7 +197,7 @@ impl Member {
                     "this broker's registration with the controller is no longer valid",
                     beat.sent,
                 );
-                if wanted.stop { Standing::MayStop } else { Standing::Removed }
+                if wanted.stop { BrokerState::MayStop } else { BrokerState::Removed }
             }
             Ok((Some(error), _)) => {
                 let error = PeerError(error.to_string());
@@ -220,11 +219,11 @@ impl Member {
                 && broker.incarnation_id != own.incarnation_id
                 && broker.log_dirs.iter().any(|directory| own.log_dirs.contains(directory))
         };
-        let again = self.standing == Standing::Removed && registered.is_some_and(is_earlier);
+        let again = self.standing == BrokerState::Removed && registered.is_some_and(is_earlier);
         if again {
             // Another run was registered in between, so the broker cannot claim a clean shutdown.
             self.registration.previous_broker_epoch = -1;
-            (self.epoch, self.standing) = (-1, Standing::Unregistered);
+            (self.epoch, self.standing) = (-1, BrokerState::Unregistered);
         }
         again
     }
@@ -235,7 +234,7 @@ impl Member {
     pub(crate) fn amendment(&self, wanted: &Wanted) -> Option<BrokerRegistrationRequest> {
         let listeners = BrokerRegistration::listeners(wanted.endpoints.as_ref()?);
         let is_heard =
-            matches!(self.standing, Standing::Fenced | Standing::Serving) && self.failing.is_none();
+            matches!(self.standing, BrokerState::Fenced | BrokerState::Serving) && self.failing.is_none();
         if !is_heard || listeners == self.registration.listeners {
             return None;
         }
@@ -250,7 +249,7 @@ impl Member {
         &mut self,
         answer: Result<BrokerRegistrationResponse, PeerError>,
         told: BrokerRegistrationRequest,
-    ) -> Standing {
+    ) -> BrokerState {
         let answer = answer.and_then(|response| match ErrorCode::try_from(response.error_code) {
             Ok(ErrorCode::None) => Ok(response.broker_epoch),
             Ok(error) => Err(PeerError(error.to_string())),
@@ -262,7 +261,7 @@ impl Member {
                 (self.registration.listeners, self.unamended) = (told.listeners, None);
                 if epoch != self.epoch {
                     // The controller took it for another run, and has fenced it.
-                    (self.epoch, self.standing) = (epoch, Standing::Fenced);
+                    (self.epoch, self.standing) = (epoch, BrokerState::Fenced);
                 }
             }
             Err(PeerError(reason)) if self.unamended.as_ref() != Some(&reason) => {
@@ -276,7 +275,7 @@ impl Member {
 
     /// The time until the next heartbeat: `interval`, or less while the broker waits for the controller.
     pub(crate) fn pause(&self, wanted: &Wanted, interval: Duration) -> Duration {
-        let waits = wanted.stop || (wanted.serve && self.standing == Standing::Fenced);
+        let waits = wanted.stop || (wanted.serve && self.standing == BrokerState::Fenced);
         match waits {
             true if self.asked_to_stop >= HELD_BACK_AFTER => WHILE_HELD_BACK.min(interval),
             true => WHILE_WAITING.min(interval),
@@ -284,10 +283,10 @@ impl Member {
         }
     }
 
-    fn unheard(&mut self, error: &PeerError, what: &'static str, beat: Beat<'_>, now: Millis) -> Standing {
+    fn unheard(&mut self, error: &PeerError, what: &'static str, beat: Beat<'_>, now: Millis) -> BrokerState {
         let since = self.failed(error, what, beat.sent);
         let alone = beat.wanted.stop && now.since(since) >= beat.alone_after_ms();
-        if alone { Standing::MayStop } else { self.standing }
+        if alone { BrokerState::MayStop } else { self.standing }
     }
 
     fn answered(&mut self, now: Millis) {
@@ -314,11 +313,11 @@ impl Beat<'_> {
     }
 }
 
-fn standing(response: &BrokerHeartbeatResponse) -> Standing {
+fn standing(response: &BrokerHeartbeatResponse) -> BrokerState {
     match (response.should_shut_down, response.is_fenced) {
-        (true, _) => Standing::MayStop,
-        (false, true) => Standing::Fenced,
-        (false, false) => Standing::Serving,
+        (true, _) => BrokerState::MayStop,
+        (false, true) => BrokerState::Fenced,
+        (false, false) => BrokerState::Serving,
     }
 }
 
@@ -334,19 +333,19 @@ fn is_final(error: ErrorCode) -> bool {
 mod tests {
     use super::*;
 
-    fn member(standing: Standing) -> Member {
+    fn member(standing: BrokerState) -> Member {
         Member { standing, ..Member::new(BrokerRegistrationRequest::default()) }
     }
 
     #[test]
     fn what_is_not_granted_yet_is_asked_for_again_soon() {
         let (interval, wanted) = (Duration::from_secs(2), Wanted::default());
-        assert_eq!(member(Standing::Fenced).pause(&wanted, interval), interval);
+        assert_eq!(member(BrokerState::Fenced).pause(&wanted, interval), interval);
         let serve = Wanted { serve: true, ..wanted };
-        assert_eq!(member(Standing::Fenced).pause(&serve, interval), WHILE_WAITING);
-        assert_eq!(member(Standing::Serving).pause(&serve, interval), interval);
+        assert_eq!(member(BrokerState::Fenced).pause(&serve, interval), WHILE_WAITING);
+        assert_eq!(member(BrokerState::Serving).pause(&serve, interval), interval);
         let stop = Wanted { stop: true, ..serve };
-        assert_eq!(member(Standing::Serving).pause(&stop, interval), WHILE_WAITING);
+        assert_eq!(member(BrokerState::Serving).pause(&stop, interval), WHILE_WAITING);
     }
 
     #[test]
@@ -356,9 +355,9 @@ mod tests {
             should_shut_down,
             ..Default::default()
         };
-        assert_eq!(standing(&answer(false, false)), Standing::Serving);
-        assert_eq!(standing(&answer(true, false)), Standing::Fenced);
-        assert_eq!(standing(&answer(true, true)), Standing::MayStop);
+        assert_eq!(standing(&answer(false, false)), BrokerState::Serving);
+        assert_eq!(standing(&answer(true, false)), BrokerState::Fenced);
+        assert_eq!(standing(&answer(true, true)), BrokerState::MayStop);
     }
 
     #[test]
@@ -370,7 +369,7 @@ mod tests {
             previous_broker_epoch: 3,
             ..Default::default()
         };
-        let mut member = Member { epoch: 5, standing: Standing::Serving, ..Member::new(registration) };
+        let mut member = Member { epoch: 5, standing: BrokerState::Serving, ..Member::new(registration) };
         let registered = |run, epoch, directories| BrokerImage {
             id: 0,
             epoch,
@@ -388,12 +387,12 @@ mod tests {
         assert!(!member.registers_again(Some(&earlier)), "it has not heard of that");
         let stale = ErrorCode::StaleBrokerEpoch.code();
         let answer = BrokerHeartbeatResponse { error_code: stale, ..Default::default() };
-        assert_eq!(member.beaten(Ok(answer), beat(&Wanted::default(), 0), Millis(0)), Standing::Removed);
+        assert_eq!(member.beaten(Ok(answer), beat(&Wanted::default(), 0), Millis(0)), BrokerState::Removed);
         assert!(!member.registers_again(None), "it was unregistered");
         assert!(!member.registers_again(Some(&registered(2, 5, directory(7)))), "older metadata");
         assert!(!member.registers_again(Some(&registered(3, 9, directory(8)))), "another broker has its id");
         assert!(member.registers_again(Some(&earlier)));
-        assert_eq!((member.epoch(), member.standing()), (-1, Standing::Unregistered));
+        assert_eq!((member.epoch(), member.standing()), (-1, BrokerState::Unregistered));
         assert_eq!(member.registration().previous_broker_epoch, -1);
     }
 
@@ -411,7 +410,7 @@ mod tests {
         let directories: Vec<_> = [7, 8].map(|number| Uuid::from_bytes([number; 16])).into();
         let log_dirs = directories.clone();
         let registration = BrokerRegistrationRequest { broker_id: 4, log_dirs, ..Default::default() };
-        let mut member = Member { epoch: 5, standing: Standing::Serving, ..Member::new(registration) };
+        let mut member = Member { epoch: 5, standing: BrokerState::Serving, ..Member::new(registration) };
         assert_eq!(member.amendment(&Wanted::default()), None, "nobody says otherwise");
         let wanted = Wanted { offline: BTreeSet::from([directories[0]]), ..found_at("new") };
         let told = member.amendment(&wanted).expect("to be told");
@@ -419,10 +418,10 @@ mod tests {
         assert_eq!(told.log_dirs, directories[1..], "a lost directory does not come back by it");
 
         for refusal in [Err(PeerError("gone".into())), Ok(answer(ErrorCode::InvalidRegistration, -1))] {
-            assert_eq!(member.amended(refusal, told.clone()), Standing::Serving);
+            assert_eq!(member.amended(refusal, told.clone()), BrokerState::Serving);
             assert_eq!(member.amendment(&wanted).as_ref(), Some(&told), "told again");
         }
-        assert_eq!(member.amended(Ok(answer(ErrorCode::None, 5)), told), Standing::Serving);
+        assert_eq!(member.amended(Ok(answer(ErrorCode::None, 5)), told), BrokerState::Serving);
         assert_eq!((member.amendment(&wanted), member.epoch()), (None, 5));
         assert_eq!(member.registration().log_dirs, directories, "by which it knows its earlier runs");
         assert!(member.amendment(&found_at("newer")).is_some());
@@ -431,19 +430,19 @@ mod tests {
     #[test]
     fn a_broker_that_is_not_heard_does_not_say_where_it_is() {
         let wanted = found_at("new");
-        for standing in [Standing::Unregistered, Standing::Removed, Standing::MayStop] {
+        for standing in [BrokerState::Unregistered, BrokerState::Removed, BrokerState::MayStop] {
             assert_eq!(member(standing).amendment(&wanted), None, "{standing:?}");
         }
-        let mut member = member(Standing::Serving);
+        let mut member = member(BrokerState::Serving);
         member.beaten(Err(PeerError("gone".into())), beat(&wanted, 0), Millis(0));
         assert_eq!(member.amendment(&wanted), None, "its heartbeats get no answer");
     }
 
     #[test]
     fn a_controller_that_takes_an_amendment_for_another_run_has_fenced_the_broker() {
-        let mut member = Member { epoch: 5, ..member(Standing::Serving) };
+        let mut member = Member { epoch: 5, ..member(BrokerState::Serving) };
         let told = member.amendment(&found_at("new")).expect("to be told");
-        assert_eq!(member.amended(Ok(answer(ErrorCode::None, 9)), told), Standing::Fenced);
+        assert_eq!(member.amended(Ok(answer(ErrorCode::None, 9)), told), BrokerState::Fenced);
         assert_eq!(member.epoch(), 9);
     }
 
@@ -451,19 +450,23 @@ mod tests {
     fn who_wants_to_stop_and_finds_no_controller_stops_after_a_while() {
         let wanted = Wanted { serve: true, stop: true, ..Wanted::default() };
         for (others, after) in [(true, 5_000), (false, 1_000)] {
-            let mut member = member(Standing::Serving);
+            let mut member = member(BrokerState::Serving);
             let mut ask = |sent, until| {
                 let beat = Beat { others, ..beat(&wanted, sent) };
                 let patience = member.patience(beat).as_millis();
                 (patience, member.beaten(Err(PeerError("gone".into())), beat, Millis(until)))
             };
             let all = u128::try_from(after).expect("positive");
-            assert_eq!(ask(1_000, 1_500), (all, Standing::Serving));
-            assert_eq!(ask(1_700, 999 + after), (all - 700, Standing::Serving), "since it was first asked");
-            assert_eq!(ask(999 + after, 1_000 + after), (1, Standing::MayStop));
+            assert_eq!(ask(1_000, 1_500), (all, BrokerState::Serving));
+            assert_eq!(
+                ask(1_700, 999 + after),
+                (all - 700, BrokerState::Serving),
+                "since it was first asked"
+            );
+            assert_eq!(ask(999 + after, 1_000 + after), (1, BrokerState::MayStop));
         }
         let serves = Wanted { serve: true, ..Wanted::default() };
-        assert_eq!(member(Standing::Serving).patience(beat(&serves, 0)), Duration::MAX);
+        assert_eq!(member(BrokerState::Serving).patience(beat(&serves, 0)), Duration::MAX);
     }
 
     fn beat(wanted: &Wanted, sent: i64) -> Beat<'_> {

@@ -14,6 +14,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use arc_swap::ArcSwap;
+use ottla_common::clock;
+use ottla_controller::{ControllerChannel, RemoteController};
+use ottla_coordinators::group::shard::{Shard, deleted_topics};
+use ottla_coordinators::share_state::ShareState;
+use ottla_coordinators::transaction::Transactions;
 use ottla_quorum::features::SHARE_VERSION;
 use ottla_quorum::image::MetadataImage;
 use ottla_wire::ErrorCode;
@@ -21,20 +26,15 @@ use tokio::sync::watch;
 
 use crate::cleaner::LogCleaner;
 use crate::client_metrics::ClientMetrics;
-use crate::clock;
 use crate::config::Config;
 use crate::configuration::current_config;
-use crate::controller::{ControllerChannel, RemoteController};
 use crate::coordinator::Coordinator;
 use crate::fetch_session::Sessions;
-use crate::group::shard::{Shard, deleted_topics};
 use crate::net::{ConnectionLimits, Resources};
-use crate::partition::{Partition, Partitions};
+use crate::partition::{Partition, ReplicaManager};
 use crate::replication::{Connections, Replication};
-use crate::share::ShareState;
-use crate::sharing::Sharing;
-use crate::transaction::Transactions;
-use crate::transaction_links::{MarkerFence, Markers, Verifier, Witnesses};
+use crate::share_leader::Sharing;
+use crate::transaction_rpc::{LeadershipCheck, MarkerFence, Markers, Verifier};
 
 pub use attempts::Attempts;
 pub use departed::Departed;
@@ -63,11 +63,11 @@ pub struct Broker {
     /// Rejects markers that arrive after their own retry.
     pub marker_fence: Arc<MarkerFence>,
     /// Confirm that a coordinator here still leads.
-    pub witnesses: Witnesses,
+    pub leadership_check: LeadershipCheck,
     /// The active controller, where that is another node.
     pub remote_controller: Arc<dyn RemoteController>,
     /// Partitions hosted here.
-    pub partitions: Arc<Partitions>,
+    pub partitions: Arc<ReplicaManager>,
     /// What the clients' connections share. Its `stopping` is cancelled when the node begins to stop: fetches
     /// that wait for data then answer at once.
     pub resources: Resources,

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
+use ottla_controller::ControllerHandle;
+use ottla_security::{Access, Operation, Purpose, Resource, ResourceType};
 use ottla_wire::Str;
 
 use crate::config::Config;
-use crate::controller::ControllerHandle;
 use crate::quota::Quotas;
 use crate::request::RequestContext;
-use crate::security::{Access, Operation, Purpose, Resource, ResourceType};
 use crate::telemetry::Metrics;
 use crate::telemetry::loggers::Loggers;
 
@@ -56,15 +56,15 @@ impl NodeContext {
 
     /// Whether the client may do this to some resource of a type, whichever that is.
     pub fn allows_some(&self, context: &RequestContext, operation: Operation, kind: ResourceType) -> bool {
-        let Some(authoriser) = &*self.access.authoriser() else { return true };
+        let Some(authorizer) = &*self.access.authorizer() else { return true };
         let image = self.controller.image();
-        authoriser.allows_some(&image.security, context.requester(), operation, kind)
+        authorizer.allows_some(&image.security, context.requester(), operation, kind)
     }
 
     /// Whether the client may see and change access control entries. Where nobody decides by them they are of
     /// no use, but to the operator: they are to be there before somebody does.
     pub fn takes_acls(&self, context: &RequestContext) -> bool {
-        self.access.authoriser().is_some() || context.principal.is_node()
+        self.access.authorizer().is_some() || context.principal.is_node()
     }
 
     fn answer(
@@ -74,17 +74,17 @@ impl NodeContext {
         resource: Resource<'_>,
         purpose: Purpose,
     ) -> bool {
-        let Some(authoriser) = &*self.access.authoriser() else { return true };
+        let Some(authorizer) = &*self.access.authorizer() else { return true };
         let client = context.requester();
         match self.controller.stale_security() {
             None => {
-                authoriser.allows(&self.controller.image().security, client, operation, resource, purpose)
+                authorizer.allows(&self.controller.image().security, client, operation, resource, purpose)
             }
             // The quorum could never form if nodes that are not super users were refused, too.
             Some(stale) if operation == Operation::ClusterAction => {
-                authoriser.allows(&stale, client, operation, resource, purpose)
+                authorizer.allows(&stale, client, operation, resource, purpose)
             }
-            Some(_) => authoriser.allows_before_loading(client, operation, resource, purpose),
+            Some(_) => authorizer.allows_before_loading(client, operation, resource, purpose),
         }
     }
 }

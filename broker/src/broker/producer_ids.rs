@@ -4,13 +4,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use ottla_common::peer::PeerError;
+use ottla_controller::ControllerChannel;
 use ottla_log::ProducerId;
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::AllocateProducerIdsRequest;
 use tokio::sync::Mutex;
-
-use crate::controller::ControllerChannel;
-use crate::request::PeerError;
 
 /// This broker's block of producer ids. Ids that are left when the broker stops are never used.
 #[derive(Debug)]

@@ -4,7 +4,7 @@
 //! A log that turns out to be damaged is left alone and counted as uncleanable; the others go on. The rules
 //! of cleaning itself are [`ottla_log::cleaner`]'s.
 
-mod figures;
+mod metrics;
 mod pace;
 mod run;
 #[cfg(test)]
@@ -17,21 +17,21 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
+use ottla_common::clock;
 use ottla_log::cleaner::{Buffers, TokenBucket};
 use parking_lot::{Condvar, Mutex};
 use tracing::{info, warn};
 
-use crate::clock;
 use crate::config::Cleaner as Settings;
-use crate::partition::{Partitions, TopicPartition};
+use crate::partition::{ReplicaManager, TopicPartition};
 
-use figures::LastRun;
-pub use figures::{Figure, Uncleanable};
+use metrics::LastRun;
+pub use metrics::{Figure, Uncleanable};
 
 /// What all cleaner threads share.
 #[derive(Debug)]
 pub struct LogCleaner {
-    partitions: Arc<Partitions>,
+    partitions: Arc<ReplicaManager>,
     settings: Mutex<Settings>,
     /// Wakes up threads that rest or wait for their share of I/O.
     changed: Condvar,
@@ -40,12 +40,12 @@ pub struct LogCleaner {
     stopping: AtomicBool,
     threads: Mutex<Vec<JoinHandle<()>>>,
     last_runs: Mutex<Vec<LastRun>>,
-    last_look: Mutex<figures::LastLook>,
+    last_look: Mutex<metrics::LastLook>,
 }
 
 impl LogCleaner {
     /// A cleaner that does nothing yet.
-    pub fn new(partitions: Arc<Partitions>, settings: Settings) -> Arc<Self> {
+    pub fn new(partitions: Arc<ReplicaManager>, settings: Settings) -> Arc<Self> {
         let now = clock::now();
         Arc::new(Self {
             partitions,
@@ -56,7 +56,7 @@ impl LogCleaner {
             stopping: AtomicBool::new(false),
             threads: Mutex::default(),
             last_runs: Mutex::default(),
-            last_look: Mutex::new(figures::LastLook::new(now)),
+            last_look: Mutex::new(metrics::LastLook::new(now)),
         })
     }
 

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use ottla_common::clock;
 use ottla_log::cleaner::Pace;
 
 use super::LogCleaner;
-use crate::clock;
 use crate::partition::Partition;
 
 /// Longest wait before the next look, in ms: otherwise a very low rate would mean a rest for ever.

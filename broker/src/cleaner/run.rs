@@ -3,14 +3,14 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use ottla_common::clock;
 use ottla_log::cleaner::{Buffers, CleanError, Cleanable, Cleaned, filthiest};
 use ottla_log::{LogError, TimestampMs};
 use tracing::{debug, info, warn};
 
 use super::LogCleaner;
-use super::figures::{LastLook, LastRun};
+use super::metrics::{LastLook, LastRun};
 use super::pace::SharedPace;
-use crate::clock;
 use crate::partition::Partition;
 
 /// A log that a thread has taken for itself.

@@ -5,11 +5,11 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
 
+use ottla_common::clock::Millis;
 use ottla_wire::{ErrorCode, Uuid};
 
 use super::Demand;
 use super::otlp::Sample;
-use crate::clock::Millis;
 use crate::request::Lifetime;
 
 /// The memory for the samples of all clients.

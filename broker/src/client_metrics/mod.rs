@@ -7,12 +7,13 @@ mod subscription;
 
 use std::sync::{Arc, Weak};
 
+use ottla_config::Subscription;
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::{ConfigsImage, resource_type};
 use parking_lot::Mutex;
 
 pub use instances::{Instances, Report};
-pub use subscription::{Client, Demand, Subscription, SubscriptionError};
+pub use subscription::{Client, Demand};
 
 /// What a broker knows of its clients' metrics.
 #[derive(Debug, Default)]

@@ -1,49 +1,13 @@
-//! Subscriptions: the configs of a `client-metrics` resource, and what they ask of one client.
+//! Matches a client against the subscriptions, to find the metrics that it must push.
 
 use std::collections::BTreeSet;
-use std::ops::RangeInclusive;
 
+use ottla_config::Subscription;
 use ottla_wire::Uuid;
 use twox_hash::XxHash3_64;
 
-use crate::config::Lookup;
-use crate::config::keys::{self, Scope};
-use crate::config::re2::Pattern;
-use crate::config::value::Value;
-
 /// Stands for all metrics.
 const ALL: &str = "*";
-/// Also how often a client without a subscription asks for one.
-const DEFAULT_INTERVAL_MS: i32 = 300_000;
-const INTERVALS_MS: RangeInclusive<i32> = 100..=3_600_000;
-/// What `match` can ask of a client, in the order of [`Client::facts`].
-const SELECTORS: [&str; 6] = [
-    "client_instance_id",
-    "client_id",
-    "client_software_name",
-    "client_software_version",
-    "client_source_address",
-    "client_source_port",
-];
-
-/// Why configs are no subscription.
-#[derive(Debug, thiserror::Error)]
-pub enum SubscriptionError {
-    /// Subscriptions have no such key.
-    #[error("unknown client metrics property {0}: valid properties are metrics, interval.ms and match")]
-    Unknown(String),
-    /// The interval is out of bounds.
-    #[error("invalid value {0} for interval.ms: must be between 100 and 3600000")]
-    Interval(i64),
-    /// A value cannot be read.
-    #[error("invalid value for {key}: {reason}")]
-    Invalid {
-        /// Its key.
-        key: &'static str,
-        /// What is wrong.
-        reason: String,
-    },
-}
 
 /// What is known of a client.
 #[derive(Debug)]
@@ -59,62 +23,12 @@ pub struct Client<'a> {
 }
 
 impl Client<'_> {
+    /// The attributes, in the order of [`Subscription::SELECTORS`].
     fn facts(&self) -> [String; 6] {
         let (name, version) = self.software;
         let (address, port) = (self.source.ip().to_string(), self.source.port().to_string());
         [self.instance.to_string(), self.id.into(), name.into(), version.into(), address, port]
     }
-}
-
-/// One `client-metrics` resource.
-#[derive(Debug)]
-pub struct Subscription {
-    prefixes: Vec<String>,
-    interval_ms: i32,
-    /// Each with its place in [`SELECTORS`]. A client has to match all.
-    patterns: Vec<(usize, Pattern)>,
-}
-
-impl Subscription {
-    /// Reads a resource's configs.
-    ///
-    /// # Errors
-    /// A key is unknown, or its value does not fit.
-    pub fn read(configs: &dyn Lookup) -> Result<Self, SubscriptionError> {
-        let mut read = Self { prefixes: Vec::new(), interval_ms: DEFAULT_INTERVAL_MS, patterns: Vec::new() };
-        for name in configs.keys() {
-            let key = keys::find(Scope::ClientMetrics, name);
-            let key = key.ok_or_else(|| SubscriptionError::Unknown(name.into()))?;
-            let invalid = |reason| SubscriptionError::Invalid { key: key.name, reason };
-            match (name, key.parse(configs.lookup(name).unwrap_or_default()).map_err(invalid)?) {
-                ("metrics", Value::List(prefixes)) => read.prefixes = prefixes,
-                ("match", Value::List(all)) => {
-                    read.patterns =
-                        all.iter().map(|it| pattern(it).map_err(invalid)).collect::<Result<_, _>>()?;
-                }
-                ("interval.ms", Value::Number(ms)) => {
-                    let within = i32::try_from(ms).ok().filter(|ms| INTERVALS_MS.contains(ms));
-                    read.interval_ms = within.ok_or(SubscriptionError::Interval(ms))?;
-                }
-                _ => return Err(SubscriptionError::Unknown(name.into())),
-            }
-        }
-        Ok(read)
-    }
-
-    fn matches(&self, facts: &[String]) -> bool {
-        self.patterns.iter().all(|(at, pattern)| facts.get(*at).is_some_and(|fact| pattern.matches(fact)))
-    }
-}
-
-fn pattern(text: &str) -> Result<(usize, Pattern), String> {
-    let parts = text.split_once('=').filter(|(_, rest)| !rest.is_empty() && !rest.contains('='));
-    let (selector, expression) =
-        parts.ok_or_else(|| format!("{text} is not in the form SELECTOR=EXPRESSION"))?;
-    let at = SELECTORS.iter().position(|it| *it == selector.trim());
-    let at =
-        at.ok_or_else(|| format!("unknown selector {selector}: expected one of {}", SELECTORS.join(", ")))?;
-    Ok((at, Pattern::new(expression.trim()).map_err(|error| error.to_string())?))
 }
 
 /// What all subscriptions together ask of one client.
@@ -136,7 +50,8 @@ impl Demand {
         if prefixes.contains(ALL) {
             prefixes.retain(|it| it == ALL);
         }
-        let interval_ms = matching.iter().map(|it| it.interval_ms).fold(DEFAULT_INTERVAL_MS, i32::min);
+        let interval_ms =
+            matching.iter().map(|it| it.interval_ms).fold(Subscription::DEFAULT_INTERVAL_MS, i32::min);
         Self { instance: client.instance, prefixes, interval_ms }
     }
 
@@ -156,6 +71,8 @@ impl Demand {
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
+
+    use ottla_config::SubscriptionError;
 
     use super::*;
 
@@ -186,7 +103,7 @@ mod tests {
     #[test]
     fn each_selector_asks_for_its_own_fact() {
         let facts = ["CQkJCQkJCQkJCQkJCQkJCQ", "till", "lib", "1.2", "10.1.2.3", "4567"];
-        for (at, selector) in SELECTORS.iter().enumerate() {
+        for (at, selector) in Subscription::SELECTORS.iter().enumerate() {
             for (other, fact) in facts.iter().enumerate() {
                 let subscription =
                     read(&[("metrics", "a"), ("match", &format!("{selector}={fact}"))]).unwrap();

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
+use ottla_coordinators::placement::partition_of;
+use ottla_coordinators::runtime::{Answer, Job, Reply, Settings, Start, StateMachine, WriteContext};
 use ottla_log::LeaderEpoch;
 use ottla_quorum::image::{MetadataImage, PartitionImage};
 use ottla_wire::{ErrorCode, Uuid};
@@ -13,14 +15,11 @@ use tokio::sync::mpsc;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::log::PartitionLog;
-use super::machine::{Answer, Job, Machine, Reply, Settings, Turn};
-use super::placement::partition_of;
-use super::runtime::Start;
 use super::task::{Spawn, Task};
-use crate::partition::{Partition, Partitions};
+use crate::partition::{Partition, ReplicaManager};
 
 /// The machines in those partitions of a topic that this broker leads.
-pub struct Coordinator<M: Machine> {
+pub struct Coordinator<M: StateMachine> {
     node_id: i32,
     config: M::Config,
     settings: Settings,
@@ -30,7 +29,7 @@ pub struct Coordinator<M: Machine> {
 }
 
 /// A partition that this broker leads. Its task ends with this.
-struct Hosted<M: Machine> {
+struct Hosted<M: StateMachine> {
     topic_id: Uuid,
     log: Arc<PartitionLog>,
     serves: Arc<AtomicBool>,
@@ -39,7 +38,7 @@ struct Hosted<M: Machine> {
     _stop: DropGuard,
 }
 
-impl<M: Machine> Coordinator<M> {
+impl<M: StateMachine> Coordinator<M> {
     /// A coordinator without partitions, until [`Coordinator::apply`].
     pub(crate) fn new(node_id: i32, config: M::Config, settings: Settings, spawn: Spawn<M>) -> Self {
         Self { node_id, config, settings, spawn, image: Arc::default(), hosted: Mutex::default() }
@@ -47,7 +46,7 @@ impl<M: Machine> Coordinator<M> {
 
     /// Begins and ends tasks as this broker comes to lead partitions or loses them. The partitions of `image`
     /// must be open.
-    pub fn apply(&self, image: &Arc<MetadataImage>, partitions: &Partitions) {
+    pub fn apply(&self, image: &Arc<MetadataImage>, partitions: &ReplicaManager) {
         let mut hosted = self.hosted.lock();
         self.image.store(Arc::clone(image));
         let Some(topic) = image.topics.by_name(M::TOPIC) else { return hosted.clear() };
@@ -89,7 +88,7 @@ impl<M: Machine> Coordinator<M> {
     pub fn decide<T, F>(&self, key: &str, decision: F) -> Answer<T>
     where
         T: Send + 'static,
-        F: FnOnce(&mut M, &mut Turn<M>) -> Result<T, ErrorCode> + Send + 'static,
+        F: FnOnce(&mut M, &mut WriteContext<M>) -> Result<T, ErrorCode> + Send + 'static,
     {
         self.ask(key, |machine, turn, reply| {
             let answer = decision(machine, turn);
@@ -101,7 +100,7 @@ impl<M: Machine> Coordinator<M> {
     pub fn ask<T, F>(&self, key: &str, request: F) -> Answer<T>
     where
         T: Send + 'static,
-        F: FnOnce(&mut M, &mut Turn<M>, Reply<T>) + Send + 'static,
+        F: FnOnce(&mut M, &mut WriteContext<M>, Reply<T>) + Send + 'static,
     {
         self.ask_partition(self.partition_for(key).unwrap_or(-1), request)
     }
@@ -110,7 +109,7 @@ impl<M: Machine> Coordinator<M> {
     pub fn ask_partition<T, F>(&self, index: i32, request: F) -> Answer<T>
     where
         T: Send + 'static,
-        F: FnOnce(&mut M, &mut Turn<M>, Reply<T>) + Send + 'static,
+        F: FnOnce(&mut M, &mut WriteContext<M>, Reply<T>) + Send + 'static,
     {
         let (reply, answer) = Reply::new();
         match self.hosted.lock().get(&index) {
@@ -125,7 +124,7 @@ impl<M: Machine> Coordinator<M> {
     pub fn read_all<T, F>(&self, read: F) -> Vec<Answer<T>>
     where
         T: Send + 'static,
-        F: FnOnce(&M, &Turn<M>) -> T + Clone + Send + 'static,
+        F: FnOnce(&M, &WriteContext<M>) -> T + Clone + Send + 'static,
     {
         let indexes: Vec<i32> = self.hosted.lock().keys().copied().collect();
         let ask = |(index, read): (i32, F)| {
@@ -142,7 +141,7 @@ impl<M: Machine> Coordinator<M> {
     pub async fn list<T, F>(&self, list: F) -> Result<Vec<T>, ErrorCode>
     where
         T: Send + 'static,
-        F: FnOnce(&M, &Turn<M>) -> Vec<T> + Clone + Send + 'static,
+        F: FnOnce(&M, &WriteContext<M>) -> Vec<T> + Clone + Send + 'static,
     {
         let mut listed = Vec::new();
         for answer in self.read_all(list) {
@@ -155,7 +154,7 @@ impl<M: Machine> Coordinator<M> {
     }
 
     /// Tells every machine here of an event, also those that still load.
-    pub fn tell_all(&self, event: impl FnOnce(&mut M, &mut Turn<M>) + Clone + Send + 'static) {
+    pub fn tell_all(&self, event: impl FnOnce(&mut M, &mut WriteContext<M>) + Clone + Send + 'static) {
         for hosted in self.hosted.lock().values() {
             drop(hosted.jobs.send(Box::new(event.clone())));
         }
@@ -176,7 +175,7 @@ impl<M: Machine> Coordinator<M> {
     }
 }
 
-impl<M: Machine> Hosted<M> {
+impl<M: StateMachine> Hosted<M> {
     fn loads(&self) -> bool {
         !self.serves.load(Ordering::Acquire) && !self.jobs.is_closed()
     }
@@ -189,7 +188,7 @@ impl<M: Machine> Hosted<M> {
     }
 }
 
-impl<M: Machine> std::fmt::Debug for Coordinator<M> {
+impl<M: StateMachine> std::fmt::Debug for Coordinator<M> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Coordinator").field("topic", &M::TOPIC).finish_non_exhaustive()
     }

@@ -3,6 +3,9 @@
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use ottla_common::clock;
+use ottla_coordinators::runtime::StateLog as _;
+use ottla_coordinators::testing::{Counters, SETTINGS};
 use ottla_log::Offset;
 use ottla_log::disk::{Disk, StdDisk};
 use ottla_wire::batch::{BatchBuilder, Record};
@@ -10,11 +13,8 @@ use ottla_wire::records::metadata::{PartitionChangeRecord, PartitionRecord, Topi
 use tokio::sync::Notify;
 
 use super::*;
-use crate::clock;
 use crate::config::Config;
-use crate::coordinator::log::StateLog as _;
 use crate::coordinator::task::on_tokio;
-use crate::coordinator::testing::{Counters, SETTINGS};
 use crate::partition::{LeaderBounds, LogDirectory};
 use crate::storage::FileSystem;
 
@@ -24,7 +24,7 @@ const TOPIC_ID: Uuid = Uuid::from_bytes([7; 16]);
 struct Fixture {
     _dir: tempfile::TempDir,
     image: MetadataImage,
-    partitions: Arc<Partitions>,
+    partitions: Arc<ReplicaManager>,
 }
 
 impl Fixture {
@@ -55,7 +55,7 @@ impl Fixture {
         image.apply(&record.into()).unwrap();
         let config = Arc::new(config);
         let partitions =
-            Partitions::load(Arc::clone(&config), vec![directory], &image, clock::now()).unwrap();
+            ReplicaManager::load(Arc::clone(&config), vec![directory], &image, clock::now()).unwrap();
         partitions.apply(&MetadataImage::empty("cluster".into()), &image, clock::now());
         Self { _dir: dir, image, partitions }
     }
@@ -77,7 +77,7 @@ impl Fixture {
 /// Its commands take their time beside it. Each then notes its number, unless the counter has gone on.
 fn coordinator() -> Coordinator<Counters> {
     let slowly = |sum: i64| {
-        let note = move |counters: &mut Counters, _: &mut Turn<Counters>| {
+        let note = move |counters: &mut Counters, _: &mut WriteContext<Counters>| {
             if counters.numbers.get(&b"a"[..]) == Some(&sum) {
                 *counters.numbers.entry("noted".into()).or_default() += sum;
             }

@@ -8,16 +8,15 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use ottla_common::clock::{self, Millis, Now};
+use ottla_coordinators::runtime::{Job, Runtime, Start, StateMachine};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::log::PartitionLog;
-use super::machine::{Job, Machine};
-use super::runtime::{Runtime, Start};
 use crate::blocking;
-use crate::clock::{self, Millis, Now};
 use crate::timer::left_until;
 
 /// The most requests that are decided before their records are written together.
@@ -26,7 +25,7 @@ const REQUESTS_PER_TURN: usize = 256;
 const LONGEST_SLEEP: Duration = Duration::from_secs(3_600);
 
 /// How requests reach the runtime of a partition.
-pub(crate) struct Task<M: Machine> {
+pub(crate) struct Task<M: StateMachine> {
     pub(crate) index: i32,
     pub(crate) log: Arc<PartitionLog>,
     pub(crate) jobs: UnboundedReceiver<Job<M>>,
@@ -39,7 +38,7 @@ pub(crate) struct Task<M: Machine> {
 pub(crate) type Spawn<M> = Box<dyn Fn(Task<M>, Start<M>) + Send + Sync>;
 
 /// Runs tasks on the current tokio runtime. `carry_out` does the work of a command.
-pub(crate) fn on_tokio<M: Machine>(
+pub(crate) fn on_tokio<M: StateMachine>(
     carry_out: impl Fn(M::Command) -> BoxFuture<'static, Job<M>> + Clone + Send + Sync + 'static,
 ) -> Spawn<M> {
     let tokio = Handle::current();
@@ -49,7 +48,7 @@ pub(crate) fn on_tokio<M: Machine>(
     })
 }
 
-impl<M: Machine> Task<M> {
+impl<M: StateMachine> Task<M> {
     /// Decides `first` and the requests that wait, and lets the runtime advance. Returns the commands that
     /// are due; `None` if the partition is lost.
     pub(crate) fn turn(

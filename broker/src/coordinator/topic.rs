@@ -2,16 +2,16 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use ottla_common::clock;
+use ottla_controller::ControllerChannel;
+use ottla_coordinators::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_quorum::image::ClusterImage;
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 
-use super::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
-use crate::clock;
 use crate::config::Config;
-use crate::controller::ControllerChannel;
 
 /// How long the controller may take, in milliseconds.
 const TIMEOUT_MS: i32 = 30_000;

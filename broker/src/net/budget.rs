@@ -43,9 +43,10 @@ struct Pool {
     total: u32,
 }
 
-/// A share of the budget, given back on drop.
+/// A reservation of request memory, released on drop.
 #[derive(Debug)]
-pub struct Share {
+#[doc(alias = "MemoryPool")]
+pub struct MemoryPermit {
     _permits: [Option<OwnedSemaphorePermit>; 2],
 }
 
@@ -75,17 +76,17 @@ impl MemoryBudget {
 
     /// Waits for `bytes`. A frame larger than the whole budget waits for all of it. Dropping the future gives
     /// up its place in the queue.
-    pub fn take(&self, bytes: usize) -> impl Future<Output = Share> + Send + 'static + use<> {
+    pub fn take(&self, bytes: usize) -> impl Future<Output = MemoryPermit> + Send + 'static + use<> {
         let pools = Arc::clone(&self.0);
         let units = u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX);
         async move {
             if units <= pools.ordinary.total / ORDINARY_FRAME_PART {
-                return Share { _permits: [pools.take(&pools.ordinary, units).await, None] };
+                return MemoryPermit { _permits: [pools.take(&pools.ordinary, units).await, None] };
             }
             let large = pools.take(&pools.large, units.min(pools.large.total)).await;
             let beyond = units.saturating_sub(pools.large.total).min(pools.ordinary.total);
             let rest = if beyond > 0 { pools.take(&pools.ordinary, beyond).await } else { None };
-            Share { _permits: [large, rest] }
+            MemoryPermit { _permits: [large, rest] }
         }
     }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use ottla_security::{Authentication, RevocationWatch};
 use ottla_wire::{Parts, Str};
 use tokio::time::Instant;
 use tracing::{debug, info};
@@ -17,7 +18,6 @@ use super::timed::timed;
 use super::writer::ResponseWriter;
 use super::{ConnectionContext, Handling, Service, SocketOptions};
 use crate::request::Refusal;
-use crate::security::{Authentication, RevocationWatch};
 use crate::telemetry::Timing;
 
 /// The most answers that queue up on one connection; its requests are not read meanwhile. A librdkafka

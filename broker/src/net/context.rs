@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ottla_client::admin::Lack;
+use ottla_common::clock;
+use ottla_security::tls::InForce;
+use ottla_security::{Authentication, Demand, Evidence, Policy, Principal, RevocationWatch, Trial};
 use ottla_wire::{ApiKey, Str};
 
-use crate::clock;
 use crate::config::ListenerName;
 use crate::quota::Mute;
 use crate::request::{Lifetime, Refusal};
-use crate::security::tls::InForce;
-use crate::security::{Authentication, Demand, Evidence, Policy, Principal, RevocationWatch, Trial};
 
 /// A trial notes one connection no more often than this.
 const NOTED_EVERY: Duration = Duration::from_secs(1);

@@ -4,13 +4,13 @@ use std::io;
 use std::time::Duration;
 
 use ottla_client::admin::Lack;
+use ottla_security::{Authentication, Demand, Evidence, Handshake, RevocationWatch};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
 use super::ConnectionContext;
 use super::read_ahead::ReadAhead;
 use super::stream::Stream;
-use crate::security::{Authentication, Demand, Evidence, Handshake, RevocationWatch};
 
 /// How long a handshake may take. A JVM that starts with a tenth of a CPU needs half of it.
 const DEADLINE: Duration = Duration::from_secs(30);

@@ -8,7 +8,7 @@ use futures::future::BoxFuture;
 use memmap2::MmapMut;
 use tokio::time::Instant;
 
-use super::budget::{FREE, MemoryBudget, Share};
+use super::budget::{FREE, MemoryBudget, MemoryPermit};
 use super::stream::Stream;
 
 /// The least that one read asks for, in bytes.
@@ -63,7 +63,7 @@ pub struct Frame {
     /// When the last byte was read.
     pub arrived: std::time::Instant,
     /// Given back when the request has been handled.
-    pub share: Option<Share>,
+    pub permit: Option<MemoryPermit>,
 }
 
 /// Cuts the byte stream into frames.
@@ -73,7 +73,7 @@ pub struct Frame {
 pub(super) struct FrameReader {
     buffer: BytesMut,
     large: Option<LargeFrame>,
-    taking: Option<BoxFuture<'static, Share>>,
+    taking: Option<BoxFuture<'static, MemoryPermit>>,
     max: usize,
     budget: MemoryBudget,
 }
@@ -125,9 +125,9 @@ impl FrameReader {
     /// Gets memory for the whole frame. The frame keeps its place in the queue if this is cancelled.
     async fn grow(&mut self, length: usize) -> io::Result<()> {
         let taking = self.taking.get_or_insert_with(|| Box::pin(self.budget.take(length)));
-        let share = taking.await;
+        let permit = taking.await;
         self.taking = None;
-        self.large = Some(LargeFrame::new(std::mem::take(&mut self.buffer), length, share)?);
+        self.large = Some(LargeFrame::new(std::mem::take(&mut self.buffer), length, permit)?);
         Ok(())
     }
 
@@ -154,7 +154,7 @@ impl FrameReader {
             // The frame takes the buffer's memory with it, so an idle connection holds none.
             self.buffer = BytesMut::new();
         }
-        Frame { bytes, arrived: std::time::Instant::now(), share: None }
+        Frame { bytes, arrived: std::time::Instant::now(), permit: None }
     }
 }
 
@@ -163,7 +163,7 @@ struct LargeFrame {
     memory: Memory,
     /// The length of the frame, without the four bytes before it.
     length: usize,
-    share: Share,
+    permit: MemoryPermit,
     /// By then [`PROGRESS`] bytes must have arrived.
     deadline: Instant,
     progress: usize,
@@ -178,7 +178,7 @@ enum Memory {
 
 impl LargeFrame {
     /// Takes over the bytes that were read before, including the length. They must not be the whole frame.
-    fn new(beginning: BytesMut, length: usize, share: Share) -> io::Result<Self> {
+    fn new(beginning: BytesMut, length: usize, permit: MemoryPermit) -> io::Result<Self> {
         let memory = if length < MAPPED {
             Memory::Heap(beginning)
         } else {
@@ -187,7 +187,7 @@ impl LargeFrame {
             pages.get_mut(..read.len()).unwrap_or_default().copy_from_slice(read);
             Memory::Pages(pages, read.len())
         };
-        Ok(Self { memory, length, share, deadline: Instant::now() + WINDOW, progress: 0 })
+        Ok(Self { memory, length, permit, deadline: Instant::now() + WINDOW, progress: 0 })
     }
 
     fn filled(&self) -> usize {
@@ -255,6 +255,6 @@ impl LargeFrame {
             Memory::Heap(bytes) => bytes.freeze().split_off(LENGTH),
             Memory::Pages(pages, _) => Bytes::from_owner(pages),
         };
-        Frame { bytes, arrived: std::time::Instant::now(), share: Some(self.share) }
+        Frame { bytes, arrived: std::time::Instant::now(), permit: Some(self.permit) }
     }
 }

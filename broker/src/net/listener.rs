@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_security::Policy;
+use ottla_security::tls::InForce;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio_util::sync::CancellationToken;
@@ -16,8 +18,6 @@ use super::connection::Connection;
 use super::slots::Slot;
 use super::{ConnectionContext, Service, SocketOptions, encryption};
 use crate::config::ListenerName;
-use crate::security::Policy;
-use crate::security::tls::InForce;
 
 /// How long to wait after a failed accept: the process is usually out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use crate::config::Config;
 
-pub use budget::{MemoryBudget, Share};
+pub use budget::{MemoryBudget, MemoryPermit};
 pub use connection::{Answer, Payer, Response};
 pub use context::ConnectionContext;
 pub use frame::{Frame, FrameError};

@@ -121,7 +121,7 @@ mod tests {
 
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
     /// The server has read once and found nothing, as it has whenever it expects something.
     async fn pair() -> (TcpStream, ReadAhead) {
@@ -158,10 +158,10 @@ mod tests {
         client.write_all(&[0; 4_999]).await.unwrap();
         assert!(timeout(Duration::from_millis(100), server.socket.readable()).await.is_err());
         client.write_all(&[0]).await.unwrap();
-        timeout(PATIENCE, server.socket.readable()).await.unwrap().unwrap();
+        timeout(TEST_TIMEOUT, server.socket.readable()).await.unwrap().unwrap();
         server.read_exact(&mut [0; 5_000]).await.unwrap();
         client.write_all(&[7]).await.unwrap();
-        assert_eq!(timeout(PATIENCE, server.read_u8()).await.unwrap().unwrap(), 7);
+        assert_eq!(timeout(TEST_TIMEOUT, server.read_u8()).await.unwrap().unwrap(), 7);
         assert!(server.expect(5_000));
     }
 
@@ -171,7 +171,7 @@ mod tests {
         let (mut client, mut server) = pair().await;
         assert!(server.expect(5_000));
         client.write_all(&[7]).await.unwrap();
-        assert_eq!(timeout(PATIENCE, server.read_u8()).await.unwrap().unwrap(), 7);
+        assert_eq!(timeout(TEST_TIMEOUT, server.read_u8()).await.unwrap().unwrap(), 7);
         assert!(!server.expect(4_999));
         assert!((0..1_000).any(|_| server.expect(4_999)));
     }

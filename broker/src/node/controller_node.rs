@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use ottla_controller::{ControllerChannel, announce, look_when_active};
 use ottla_log::disk::StdDisk;
 use ottla_wire::Str;
 use tokio_util::sync::CancellationToken;
@@ -18,7 +19,6 @@ use crate::admin;
 use crate::api::controllers::ControllerServer;
 use crate::broker::NodeContext;
 use crate::config::Config;
-use crate::controller::{ControllerChannel, announce, look_when_active};
 use crate::storage::{Directories, FileSystem};
 use crate::telemetry::loggers::Loggers;
 

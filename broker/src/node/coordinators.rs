@@ -1,18 +1,19 @@
 //! Puts the coordinators on the runtime, each with what carries out its commands.
 
 use futures::FutureExt as _;
+use ottla_coordinators::group::consumer::assignor::Assignor;
+use ottla_coordinators::group::consumer::{Outcome, Work};
+use ottla_coordinators::group::shard::{Shard, ShardConfig};
+use ottla_coordinators::runtime::Job;
+use ottla_coordinators::share_state::ShareState;
+use ottla_coordinators::transaction::{Transactions, TransactionsConfig, WriteMarkers};
+use ottla_wire::Str;
 
 use crate::blocking;
 use crate::config::Config;
+use crate::coordinator::Coordinator;
 use crate::coordinator::task::on_tokio;
-use crate::coordinator::{Coordinator, Job};
-use crate::group::Str;
-use crate::group::consumer::assignor::Assignor;
-use crate::group::consumer::{Outcome, Work};
-use crate::group::shard::{Shard, ShardConfig};
-use crate::share::ShareState;
-use crate::transaction::{Transactions, TransactionsConfig, WriteMarkers};
-use crate::transaction_links::Markers;
+use crate::transaction_rpc::Markers;
 
 /// The coordinator of groups.
 pub(super) fn groups(config: &Config) -> Coordinator<Shard> {

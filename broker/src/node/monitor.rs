@@ -3,12 +3,13 @@
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+use ottla_common::clock;
 use tokio::sync::Notify;
 use tracing::error;
 
 use crate::broker::{Broker, departed};
 use crate::partition::Assigner;
-use crate::{clock, timer};
+use crate::timer;
 
 /// Puts each new metadata image into effect. If several arrive at once, it takes only the newest.
 pub(super) async fn follow_metadata(broker: Arc<Broker>) {

@@ -4,9 +4,13 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use ottla_common::clock;
+use ottla_common::random_uuid;
+use ottla_controller::{ControllerError, ControllerHandle, ControllerIdentity, ControllerSettings};
 use ottla_log::LogError;
 use ottla_log::disk::{BoundedDisk, Disk};
-use ottla_quorum::{LastRoom, QuorumError};
+use ottla_quorum::{DiskReserve, QuorumError};
+use ottla_security::{Access, AccessError};
 use ottla_wire::ErrorCode;
 use tokio::sync::Notify;
 use tracing::{error, warn};
@@ -15,13 +19,10 @@ use super::control::Control;
 use crate::admin;
 use crate::api::controllers::{self, ControllerServer};
 use crate::broker::NodeContext;
-use crate::clock;
 use crate::config::Config;
-use crate::controller::{ControllerError, ControllerHandle, ControllerIdentity, ControllerSettings};
 use crate::net::{BindError, ConnectionLimits, Listener, UnknownHost};
 use crate::partition::LogDirectory;
 use crate::quota::Quotas;
-use crate::security::{Access, AccessError};
 use crate::storage::{self, Directories, FileSystem, StorageError};
 use crate::telemetry::loggers::Loggers;
 
@@ -121,7 +122,7 @@ impl SharedServer {
         let controller = ControllerHandle::start(
             settings.clone(),
             Arc::clone(&disk),
-            storage.last_room(),
+            storage.disk_reserve(),
             control.handle(),
         )?;
         let context = Arc::new(NodeContext {
@@ -170,9 +171,9 @@ pub(super) struct NodeStorage {
 
 impl NodeStorage {
     /// Space that is kept free on that file system. A vote may use it when the disk is full.
-    fn last_room(&self) -> LastRoom {
+    fn disk_reserve(&self) -> DiskReserve {
         let file_system = Arc::clone(&self.metadata);
-        LastRoom::new(move || file_system.look())
+        DiskReserve::new(move || file_system.look())
     }
 }
 
@@ -253,7 +254,7 @@ fn prepare(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartEr
     let identity = ControllerIdentity {
         cluster_id: found.cluster_id.clone(),
         directory_id: found.metadata_id,
-        incarnation_id: storage::random_uuid()?,
+        incarnation_id: random_uuid()?,
     };
     let metadata_index = found.all.iter().position(|entry| entry.id == found.metadata_id);
     let metadata = metadata_index.and_then(|at| file_systems.get(at)).cloned();

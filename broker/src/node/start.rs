@@ -5,6 +5,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use ottla_common::clock;
+use ottla_controller::{
+    BrokerRegistration, ControllerChannel, ControllerConnections, ControllerError, ControllerHandle,
+    ControllerIdentity, ControllerSettings, announce, look_when_active,
+};
 use ottla_log::LogError;
 use ottla_log::checkpoint::CleanShutdown;
 use ottla_log::disk::{Disk, StdDisk};
@@ -29,23 +34,18 @@ use crate::broker::{
 };
 use crate::cleaner::LogCleaner;
 use crate::client_metrics::ClientMetrics;
-use crate::clock;
 use crate::config::Config;
 use crate::configuration::current_config;
-use crate::controller::{
-    BrokerRegistration, ControllerChannel, ControllerConnections, ControllerError, ControllerHandle,
-    ControllerIdentity, ControllerSettings, announce, look_when_active,
-};
 use crate::fetch_session::Sessions;
 use crate::net::{
     BindError, ConnectionLimits, ConnectionSlots, Listener, MemoryBudget, Reserved, Resources, SocketOptions,
 };
-use crate::partition::{Chore, LogDirectory, Partitions};
+use crate::partition::{BackgroundTask, LogDirectory, ReplicaManager};
 use crate::replication::{Connections, Replication, propose};
-use crate::sharing::Sharing;
+use crate::share_leader::Sharing;
 use crate::storage::{Directories, FileSystem};
 use crate::telemetry::loggers::Loggers;
-use crate::transaction_links::{FreshMetadata, Markers, Verifier, Witnesses};
+use crate::transaction_rpc::{FreshMetadata, LeadershipCheck, Markers, Verifier};
 
 /// `queued.max.request.bytes` when it is not set, in bytes. It has room for one of the largest requests of
 /// stock clients and brokers, and for others beside it. It fits a container of 256 MiB.
@@ -272,7 +272,7 @@ fn previous_epoch(directories: &[Arc<LogDirectory>]) -> Result<i64, LogError> {
 /// What was loaded for a metadata image.
 struct Loaded {
     image: Arc<MetadataImage>,
-    partitions: Arc<Partitions>,
+    partitions: Arc<ReplicaManager>,
     current_config: Config,
 }
 
@@ -320,7 +320,7 @@ fn assemble(
     let Loaded { image, partitions, current_config } = loaded;
     let config = &context.config;
     let seed = u64::from_be_bytes(*identity.incarnation_id.as_bytes().first_chunk().unwrap_or(&[0; 8]));
-    let (verifier, markers, witnesses) = transaction_links(&context, &current_config, seed);
+    let (verifier, markers, leadership_check) = transaction_links(&context, &current_config, seed);
     let cleaner = LogCleaner::new(Arc::clone(&partitions), current_config.cleaner.clone());
     let groups = coordinators::groups(config);
     groups.apply(&image, &partitions);
@@ -352,7 +352,7 @@ fn assemble(
         verifier,
         markers,
         marker_fence: Arc::default(),
-        witnesses,
+        leadership_check,
         departed: Departed::at_start(&image, Instant::now()),
         partitions,
         cleaner,
@@ -374,25 +374,30 @@ fn assemble(
 fn replication(
     config: &Config,
     controller: &ControllerHandle,
-    partitions: &Arc<Partitions>,
+    partitions: &Arc<ReplicaManager>,
     tasks: &TaskTracker,
 ) -> Replication<Connections> {
     let connections = to_brokers(config, controller, "fetcher");
     Replication::new(config, Arc::clone(partitions), connections, Handle::current(), tasks.clone())
 }
 
-fn transaction_links(context: &NodeContext, config: &Config, seed: u64) -> (Verifier, Markers, Witnesses) {
+fn transaction_links(
+    context: &NodeContext,
+    config: &Config,
+    seed: u64,
+) -> (Verifier, Markers, LeadershipCheck) {
     let (controller, metrics) = (&context.controller, Arc::clone(&context.metrics));
     let (images, link) = (controller.image_changes(), |purpose| to_brokers(config, controller, purpose));
     let verifier = Verifier::new(link("verifier"), images.clone(), &config.producers, metrics);
-    let witnesses = Witnesses::new(link("witnesses"), FreshMetadata::new(controller.clone(), config));
-    (verifier, Markers::new(link("markers"), images, seed), witnesses)
+    let leadership_check =
+        LeadershipCheck::new(link("witnesses"), FreshMetadata::new(controller.clone(), config));
+    (verifier, Markers::new(link("markers"), images, seed), leadership_check)
 }
 
 fn sharing(
     context: &NodeContext,
     channel: ControllerChannel,
-    partitions: &Arc<Partitions>,
+    partitions: &Arc<ReplicaManager>,
     image: &Arc<MetadataImage>,
 ) -> Arc<Sharing> {
     let (config, controller) = (&context.config, &context.controller);
@@ -418,8 +423,8 @@ fn load(
     config: Arc<Config>,
     directories: Vec<Arc<LogDirectory>>,
     image: &MetadataImage,
-) -> Result<Arc<Partitions>, LogError> {
-    let partitions = Partitions::load(config, directories.clone(), image, clock::now())?;
+) -> Result<Arc<ReplicaManager>, LogError> {
+    let partitions = ReplicaManager::load(config, directories.clone(), image, clock::now())?;
     for directory in directories.iter().filter(|directory| !directory.is_offline()) {
         CleanShutdown::remove(&**directory.disk(), directory.path())?;
     }
@@ -465,8 +470,8 @@ impl Node {
                 () = health => failed.cancel(),
             }
         });
-        for chore in Chore::all(&broker.partitions, file_systems, clock::monotonic()) {
-            chore.spawn(&broker.resources.stopping, &self.tasks);
+        for background_task in BackgroundTask::all(&broker.partitions, file_systems, clock::monotonic()) {
+            background_task.spawn(&broker.resources.stopping, &self.tasks);
         }
     }
 

@@ -4,10 +4,10 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
+use ottla_common::clock;
 use tracing::{info, warn};
 
 use super::Node;
-use crate::clock;
 
 /// How long to wait until the metadata says that this broker has left.
 const TOLD: Duration = Duration::from_secs(1);

@@ -4,10 +4,10 @@ use std::fmt;
 use std::sync::Arc;
 
 use arc_swap::ArcSwap;
+use ottla_common::clock::{self, Millis};
 use ottla_quorum::image::ClusterImage;
 
 use super::proposals::{IsrChanges, IsrProposals};
-use crate::clock::{self, Millis};
 use crate::quota::ReplicationQuotas;
 
 /// Bytes that are copied at a time.

@@ -52,15 +52,19 @@ fn set(resource_type: i8, name: &str, key: &str, value: &str) -> MetadataRecord 
     ConfigRecord { resource_type, resource_name, name, value, ..Default::default() }.into()
 }
 
-fn load(settings: &[(&str, &str)], image: &MetadataImage, disk: Arc<dyn Disk>) -> (TempDir, Arc<Partitions>) {
+fn load(
+    settings: &[(&str, &str)],
+    image: &MetadataImage,
+    disk: Arc<dyn Disk>,
+) -> (TempDir, Arc<ReplicaManager>) {
     let dir = tempfile::tempdir().unwrap();
     let config = Arc::new(Config::from_overrides(settings).unwrap());
     let file_system = crate::storage::FileSystem::new(Arc::clone(&disk), dir.path(), None);
     let directory = LogDirectory::new(dir.path().to_owned(), ID, disk, file_system, Arc::new(Notify::new()));
-    (dir, Partitions::load(config, vec![directory], image, NOW).unwrap())
+    (dir, ReplicaManager::load(config, vec![directory], image, NOW).unwrap())
 }
 
-fn append(partitions: &Partitions, acks: RequiredAcks) -> ErrorCode {
+fn append(partitions: &ReplicaManager, acks: RequiredAcks) -> ErrorCode {
     let mut builder = BatchBuilder::new(0);
     builder.push(Record { value: Some(Bytes::from("x")), ..Default::default() });
     let appended = partitions.find("t", 0).unwrap().append(builder.build(), Origin::Client, acks, NOW);

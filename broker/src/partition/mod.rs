@@ -1,10 +1,10 @@
-//! Partitions hosted here: their logs, replicas, high watermarks and waiters.
+//! The partitions hosted on this broker: their logs, replicas, high watermarks and waiting fetches.
 //!
-//! - `partitions`: all of them. [`Partitions`] follows the metadata image: it opens, creates, reconfigures
-//!   and deletes.
-//! - `replica`: one of them. A [`Partition`] is one log under a lock, with its offsets in atomics.
-//! - `directory`: where their logs lie. The first I/O error other than a full disk fences a [`LogDirectory`]:
-//!   its partitions answer KAFKA_STORAGE_ERROR from then on.
+//! - `replica_manager`: [`ReplicaManager`] opens, creates, reconfigures and deletes partitions to match the
+//!   metadata image.
+//! - `replica`: a [`Partition`] is one log under a lock, with its offsets in atomics.
+//! - `directory`: the log directories. The first I/O error other than a full disk takes a [`LogDirectory`]
+//!   offline, and its partitions then return KAFKA_STORAGE_ERROR.
 
 #[expect(clippy::disallowed_methods, reason = "the clock and the pool that simulations replace")]
 mod context;
@@ -14,30 +14,26 @@ mod error;
 mod in_parallel;
 #[cfg(test)]
 mod key_tests;
-mod partitions;
 mod proposals;
 mod replica;
-pub(crate) mod rules;
+mod replica_manager;
 #[cfg(test)]
 mod tests;
 
 pub use context::{BrokerContext, Work};
 pub use directory::{Checkpoints, LogDirectory, Opening, flush_together};
 pub use error::{PartitionError, ProduceError};
-pub(crate) use partitions::{Assigner, Chore, topic_config};
-pub use partitions::{FutureReplica, MoveError, MoveFigures, Partitions, Placement};
 pub use proposals::{Answer, IsrChangeCounts, IsrChanges, IsrProposals, Proposal};
 pub use replica::{
-    FollowError, FollowerError, FollowerFetch, FollowerPosition, Guard, Isolation, LeaderBounds, LeaderEnd,
-    Leadership, Marker, NO_BROKER_EPOCH, Partition, Read, ReadableReplica, Replicas, RequiredAcks, Throttled,
-    Told, Waiter,
+    FollowError, FollowerError, FollowerFetch, FollowerPosition, Isolation, LeaderBounds, LeaderEnd,
+    Leadership, NO_BROKER_EPOCH, Partition, Read, ReadableReplica, Replicas, RequiredAcks, Throttled, Waiter,
+    WakeupCount,
 };
+pub(crate) use replica_manager::{Assigner, BackgroundTask, topic_config};
+pub use replica_manager::{FutureReplica, MoveError, MoveFigures, Placement, ReplicaManager};
 
 #[cfg(test)]
-pub(crate) use {
-    directory::count_names,
-    rules::{Rule, breaking},
-};
+pub(crate) use directory::count_names;
 
 use std::fmt;
 

@@ -1,14 +1,15 @@
 //! Partitions over disks that fail: several log directories, durability, leader epochs.
 
-mod cuts;
 mod group_commit;
 mod transactions;
+mod truncation;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use ottla_common::clock::{self, Millis};
 use ottla_log::checkpoint::{CleanShutdown, LEADER_EPOCH, PartitionMetadata};
 use ottla_log::disk::{Disk, StdDisk};
 use ottla_log::testing::FaultyDisk;
@@ -21,7 +22,6 @@ use tempfile::TempDir;
 use tokio::sync::Notify;
 
 use super::*;
-use crate::clock::{self, Millis};
 use crate::config::Config;
 use crate::storage::FileSystem;
 
@@ -36,7 +36,7 @@ struct Fixture {
     disks: Vec<FaultyDisk>,
     failures: Arc<Notify>,
     image: MetadataImage,
-    partitions: Arc<Partitions>,
+    partitions: Arc<ReplicaManager>,
 }
 
 impl Fixture {
@@ -62,7 +62,7 @@ impl Fixture {
         image.apply(&topic.into()).unwrap();
         let config = Arc::new(config);
         let partitions =
-            Partitions::load(Arc::clone(&config), directories.clone(), &image, clock::now()).unwrap();
+            ReplicaManager::load(Arc::clone(&config), directories.clone(), &image, clock::now()).unwrap();
         Self { dir, config, directories, disks, failures, image, partitions }
     }
 
@@ -100,7 +100,7 @@ impl Fixture {
     /// As after a restart.
     fn reload(&mut self) {
         let (config, directories) = (Arc::clone(&self.config), self.directories.clone());
-        self.partitions = Partitions::load(config, directories, &self.image, clock::now()).unwrap();
+        self.partitions = ReplicaManager::load(config, directories, &self.image, clock::now()).unwrap();
     }
 
     /// The checkpoint of partition 0.
@@ -262,7 +262,7 @@ fn the_names_of_few_new_partitions_survive_a_power_cut_once_they_are_settled() {
         }
         kept
     };
-    let many = i32::try_from(partitions::FEW).unwrap() + 3;
+    let many = i32::try_from(replica_manager::FEW).unwrap() + 3;
     for seed in 0..10 {
         assert_eq!(survivors(3, true, seed), 3, "seed {seed}");
         survivors(many, true, seed);
@@ -402,7 +402,7 @@ async fn a_partition_without_room_is_created_when_there_is_some() {
     fixture.partitions.apply(&old, &fixture.image, clock::now());
     assert!(fixture.partitions.find("t", 0).is_none() && fixture.partitions.lack_space());
     assert!(!fixture.directories[0].path().join("t-0").exists(), "nothing is left of it");
-    let look = |partitions: &Partitions| {
+    let look = |partitions: &ReplicaManager| {
         partitions.directories().iter().for_each(|directory| directory.file_system().look());
         partitions.on_space(clock::now());
     };
@@ -479,7 +479,7 @@ fn a_log_that_cannot_be_opened_for_want_of_space_stays_as_it_is() {
     std::fs::remove_file(partition.directory().path().join("t-0").join(LEADER_EPOCH)).unwrap();
     fixture.disks[0].set_space_left(Some(0));
     let (config, directories) = (Arc::clone(&fixture.config), fixture.directories.clone());
-    let loaded = Partitions::load(config, directories, &fixture.image, clock::now());
+    let loaded = ReplicaManager::load(config, directories, &fixture.image, clock::now());
     assert!(loaded.is_err_and(|error| error.is_no_space()));
     assert!(!fixture.directories[0].is_offline());
     fixture.disks[0].set_space_left(None);

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use ottla_quorum::image::SecurityImage;
 use tracing::warn;
 
-use super::payers::Payers;
+use super::entities::QuotaEntities;
 use super::rate::{Rate, Window};
 
 /// The limits, in connections per second.
@@ -21,7 +21,7 @@ pub(super) struct Limits {
 #[derive(Debug, Default)]
 pub(super) struct Addresses {
     limits: Limits,
-    rates: Payers<IpAddr, Rate>,
+    rates: QuotaEntities<IpAddr, Rate>,
 }
 
 /// The addresses of a host. Asks the name server, so it must not run on a task of the runtime.

@@ -5,11 +5,11 @@
 //! above its limit does not fetch, or is sent nothing, until the rate is below the limit again.
 
 mod addresses;
+mod entities;
 mod limits;
 mod mutations;
 #[expect(clippy::disallowed_methods, reason = "holds a connection for some time")]
 mod mute;
-mod payers;
 mod rate;
 mod replication;
 mod token_bucket;
@@ -26,11 +26,11 @@ use parking_lot::Mutex;
 use crate::config;
 use addresses::Addresses;
 pub use addresses::addresses_of;
+use entities::QuotaEntities;
 use limits::Limits;
 use mutations::Buckets;
-pub use mutations::{Exceeded, MutationQuota};
+pub use mutations::MutationQuota;
 pub use mute::Mute;
-use payers::Payers;
 use rate::{Rate, Window};
 pub use replication::{ReplicationQuota, ReplicationQuotas};
 
@@ -73,7 +73,7 @@ struct Payer {
 pub struct Quotas {
     window: Window,
     limits: ArcSwap<Limits>,
-    rates: Mutex<Payers<(QuotaKind, Payer), Rate>>,
+    rates: Mutex<QuotaEntities<(QuotaKind, Payer), Rate>>,
     buckets: Arc<Buckets>,
     addresses: Mutex<Addresses>,
 }

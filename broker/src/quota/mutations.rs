@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_controller::{MutationLimit, QuotaExceeded};
 use parking_lot::Mutex;
 
 use super::Payer;
-use super::payers::Payers;
+use super::entities::QuotaEntities;
 use super::rate::Window;
 use super::token_bucket::TokenBucket;
 
@@ -14,13 +15,8 @@ use super::token_bucket::TokenBucket;
 #[derive(Debug)]
 pub(super) struct Buckets {
     window: Window,
-    buckets: Mutex<Payers<Payer, TokenBucket>>,
+    buckets: Mutex<QuotaEntities<Payer, TokenBucket>>,
 }
-
-/// The quota is used up.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("The throttling quota has been exceeded.")]
-pub struct Exceeded;
 
 /// The quota that a request must keep to.
 #[derive(Debug, Clone, Default)]
@@ -53,14 +49,6 @@ impl MutationQuota {
         Self(Some(Arc::new(Charged { buckets, payer, rate, strict, pause: Mutex::default() })))
     }
 
-    /// Charges for changes. If the quota is not strict, all changes pass, and only the client is throttled.
-    ///
-    /// # Errors
-    /// The payer is still in debt. Nothing was charged.
-    pub fn charge(&self, mutations: usize, now: Instant) -> Result<(), Exceeded> {
-        self.0.as_ref().map_or(Ok(()), |charged| charged.charge(mutations, now))
-    }
-
     /// How long to throttle the client.
     pub fn pause(&self, now: Instant) -> Duration {
         let pause = self.0.as_ref().and_then(|charged| *charged.pause.lock());
@@ -68,15 +56,22 @@ impl MutationQuota {
     }
 }
 
+impl MutationLimit for MutationQuota {
+    /// If the quota is not strict, all changes pass and the client is only throttled.
+    fn charge(&self, mutations: usize, now: Instant) -> Result<(), QuotaExceeded> {
+        self.0.as_ref().map_or(Ok(()), |charged| charged.charge(mutations, now))
+    }
+}
+
 impl Charged {
-    fn charge(&self, mutations: usize, now: Instant) -> Result<(), Exceeded> {
+    fn charge(&self, mutations: usize, now: Instant) -> Result<(), QuotaExceeded> {
         let window = self.buckets.window;
         let mut buckets = self.buckets.buckets.lock();
         let bucket = buckets.of(self.payer.clone(), |bucket| bucket.is_full(window, now));
         let before = bucket.debt(self.rate, window, now);
         if self.strict && !before.is_zero() {
             *self.pause.lock() = Some((before, now));
-            return Err(Exceeded);
+            return Err(QuotaExceeded);
         }
         bucket.take(super::float(mutations), self.rate, window, now);
         let after = bucket.debt(self.rate, window, now);
@@ -102,7 +97,7 @@ mod tests {
         let (quota, now) = (quota(true), Instant::now());
         assert_eq!(quota.charge(15, now), Ok(()), "what goes beyond is let through once");
         assert_eq!(quota.pause(now), Duration::ZERO);
-        assert_eq!(quota.charge(1, now), Err(Exceeded));
+        assert_eq!(quota.charge(1, now), Err(QuotaExceeded));
         assert_eq!(quota.pause(now), Duration::from_secs(5));
         assert_eq!(quota.pause(now + Duration::from_secs(2)), Duration::from_secs(3));
         assert_eq!(quota.charge(1, now + Duration::from_secs(5)), Ok(()));

@@ -4,10 +4,10 @@
 
 use std::time::{Duration, Instant};
 
+use ottla_common::clock::Millis;
 use parking_lot::Mutex;
 
 use super::rate::{Rate, Window};
-use crate::clock::Millis;
 use crate::config::Replication;
 
 /// The replication quotas of a broker.

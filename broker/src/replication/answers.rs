@@ -20,7 +20,7 @@ use super::follow::{LogWork, Positions, carry_out};
 use crate::api::fetch::reading::{self, Limits, Reading};
 use crate::api::fetch::{self, replica};
 use crate::fetch_session::{Context, PartitionKey, Sessions, Wanted};
-use crate::partition::{BrokerContext, Isolation, Partition, Partitions};
+use crate::partition::{BrokerContext, Isolation, Partition, ReplicaManager};
 
 /// A follower's fetch at the leader.
 pub(crate) struct FollowerRequest {
@@ -71,7 +71,11 @@ impl FollowerRequest {
 }
 
 /// The answer of a leader of `t`, at once.
-pub(super) fn fetch(partitions: &Partitions, sessions: &Sessions, request: FetchRequest) -> FetchResponse {
+pub(super) fn fetch(
+    partitions: &ReplicaManager,
+    sessions: &Sessions,
+    request: FetchRequest,
+) -> FetchResponse {
     let find = |key: &PartitionKey| partitions.find("t", key.partition).ok_or(ErrorCode::UnknownTopicId);
     match FollowerRequest::begin(find, sessions, request, partitions.context()) {
         Ok(asked) => {
@@ -83,7 +87,7 @@ pub(super) fn fetch(partitions: &Partitions, sessions: &Sessions, request: Fetch
 }
 
 /// Where logs begin or end, for followers.
-pub(crate) fn list_offsets(partitions: &Partitions, request: &ListOffsetsRequest) -> ListOffsetsResponse {
+pub(crate) fn list_offsets(partitions: &ReplicaManager, request: &ListOffsetsRequest) -> ListOffsetsResponse {
     let row = |topic: &Str, asked: &ListOffsetsPartition| {
         let partition = partitions.find(topic, asked.partition_index);
         let checked = match &partition {
@@ -112,7 +116,7 @@ pub(crate) fn list_offsets(partitions: &Partitions, request: &ListOffsetsRequest
 }
 
 /// Does the work as a follower that breaks a rule: it goes on where its log ends, whatever its history.
-pub(crate) fn run_without_cuts(work: LogWork, partitions: &Partitions, now: TimestampMs) -> Positions {
+pub(crate) fn run_without_cuts(work: LogWork, partitions: &ReplicaManager, now: TimestampMs) -> Positions {
     let LogWork::CarryOut(commands) = work else { return work.run(partitions, now) };
     let is_cut = |command: &Command| matches!(command.action, Action::Truncate { .. });
     let (cuts, others): (Vec<_>, Vec<_>) = commands.into_iter().partition(is_cut);

@@ -5,11 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_client::{CallError, Connection, Options, Security, address};
+use ottla_common::peer::{Connect, Peer, PeerError};
 use ottla_quorum::MetadataImage;
+use ottla_security::connect_to_node;
 use ottla_wire::{Request, Str};
-
-use crate::request::{Connect, Peer, PeerError};
-use crate::security::connect_to_node;
 
 /// Longest answer of a broker, in bytes: its first batch may be larger than what was asked for.
 const LONGEST_ANSWER: usize = i32::MAX as usize;

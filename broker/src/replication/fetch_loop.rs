@@ -7,6 +7,8 @@
 use std::mem::{replace, take};
 use std::sync::Arc;
 
+use ottla_common::clock::Millis;
+use ottla_common::peer::PeerError;
 use ottla_wire::messages::{FetchRequest, FetchResponse, ListOffsetsRequest, ListOffsetsResponse};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -16,9 +18,7 @@ use tracing::{info, warn};
 use super::fetcher::{Action, Command, FetchSettings, Fetcher, Followed, Step};
 use super::follow::{LogWork, Positions};
 use super::session::FollowedKey;
-use crate::clock::Millis;
-use crate::partition::{Partitions, TopicPartition};
-use crate::request::PeerError;
+use crate::partition::{ReplicaManager, TopicPartition};
 
 /// How long a fetch may still take once there is another partition to fetch, in ms. A leader without new
 /// records answers late.
@@ -79,7 +79,7 @@ enum Stage {
 pub(crate) struct FetchLoop {
     pub(crate) leader: i32,
     pub(crate) orders: Arc<Orders>,
-    pub(crate) partitions: Arc<Partitions>,
+    pub(crate) partitions: Arc<ReplicaManager>,
     fetcher: Fetcher,
     stage: Stage,
     deadline: Option<Millis>,
@@ -90,7 +90,7 @@ pub(crate) struct FetchLoop {
 }
 
 impl FetchLoop {
-    pub(super) fn new(leader: i32, settings: FetchSettings, partitions: Arc<Partitions>) -> Self {
+    pub(super) fn new(leader: i32, settings: FetchSettings, partitions: Arc<ReplicaManager>) -> Self {
         Self {
             leader,
             orders: Arc::default(),
@@ -226,6 +226,6 @@ impl FetchLoop {
     }
 }
 
-fn is_throttled(partitions: &Partitions, name: &TopicPartition) -> bool {
+fn is_throttled(partitions: &ReplicaManager, name: &TopicPartition) -> bool {
     partitions.get(name).is_some_and(|partition| partition.leadership().throttled.following)
 }

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use ottla_common::clock::Millis;
 use ottla_log::{LeaderEpoch, Offset};
 use ottla_quorum::image::PartitionImage;
 use ottla_wire::messages::fetch_response::PartitionData;
@@ -18,7 +19,6 @@ use tracing::debug;
 use super::followed_partition::{FetchState, FollowedPartition};
 use super::requests;
 use super::session::{Ask, FollowedKey, Session};
-use crate::clock::Millis;
 use crate::partition::{FollowerPosition, LeaderBounds, TopicPartition};
 
 /// The first rest, in ms, after a failure that is likely over in a moment: the leader starts, or has not

@@ -8,7 +8,7 @@ use tracing::{debug, error, warn};
 use super::fetcher::{Action, Command, Followed};
 use super::session::FollowedKey;
 use crate::partition::{
-    FollowError, FollowerPosition, Partition, Partitions, TopicPartition, flush_together,
+    FollowError, FollowerPosition, Partition, ReplicaManager, TopicPartition, flush_together,
 };
 
 /// More bytes than this are not appended on a thread that serves connections.
@@ -32,7 +32,7 @@ pub(crate) enum Positions {
 
 impl LogWork {
     /// Whether the work takes long or waits for a disk.
-    pub(crate) fn may_block(&self, partitions: &Partitions) -> bool {
+    pub(crate) fn may_block(&self, partitions: &ReplicaManager) -> bool {
         let Self::CarryOut(commands) = self else { return true };
         let mut bytes = 0;
         commands.iter().any(|command| {
@@ -44,7 +44,7 @@ impl LogWork {
     }
 
     /// Does the work.
-    pub(crate) fn run(self, partitions: &Partitions, now: TimestampMs) -> Positions {
+    pub(crate) fn run(self, partitions: &ReplicaManager, now: TimestampMs) -> Positions {
         let position = |key, followed: Followed| {
             let position = find(partitions, &key, &followed.name)?.follower_position(now).ok()?;
             Some((followed, position))
@@ -58,14 +58,14 @@ impl LogWork {
 }
 
 /// The partition, if it is the one of that topic.
-fn find(partitions: &Partitions, key: &FollowedKey, name: &TopicPartition) -> Option<Arc<Partition>> {
+fn find(partitions: &ReplicaManager, key: &FollowedKey, name: &TopicPartition) -> Option<Arc<Partition>> {
     partitions.get(name).filter(|partition| partition.topic_id() == key.topic_id)
 }
 
 /// Carries out all commands, and says from where to fetch each log then; `None` for those that failed. Cuts
 /// are noted on disk before anything is appended to these logs.
 pub fn carry_out(
-    partitions: &Partitions,
+    partitions: &ReplicaManager,
     commands: Vec<Command>,
     now: TimestampMs,
 ) -> Vec<(Command, Option<FollowerPosition>)> {
@@ -94,7 +94,7 @@ pub fn carry_out(
 }
 
 fn act(
-    partitions: &Partitions,
+    partitions: &ReplicaManager,
     partition: &Arc<Partition>,
     command: &Command,
     now: TimestampMs,

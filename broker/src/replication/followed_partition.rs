@@ -1,6 +1,7 @@
 //! A partition as its fetcher sees it: how far it is, and what the leader's answers mean for it.
 
 use bytes::Bytes;
+use ottla_common::clock::Millis;
 use ottla_log::{LeaderEpoch, Offset};
 use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::{ErrorCode, Records};
@@ -8,7 +9,6 @@ use tracing::{debug, warn};
 
 use super::fetcher::{Action, FetchSettings, Followed};
 use super::session::Ask;
-use crate::clock::Millis;
 use crate::partition::{FollowerPosition, LeaderBounds};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

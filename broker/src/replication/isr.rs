@@ -4,14 +4,14 @@
 
 use std::sync::Arc;
 
+use ottla_common::clock::Millis;
+use ottla_common::peer::PeerError;
 use ottla_wire::ErrorCode;
 use ottla_wire::messages::alter_partition_request::{BrokerState, PartitionData, TopicData};
 use ottla_wire::messages::{AlterPartitionRequest, AlterPartitionResponse};
 use tracing::{debug, warn};
 
-use crate::clock::Millis;
 use crate::partition::{Answer, BrokerContext, Partition, Proposal};
-use crate::request::PeerError;
 
 /// From this version on the members of an ISR come with their broker epochs (KIP-903).
 const BROKER_EPOCHS_FROM: i16 = 3;

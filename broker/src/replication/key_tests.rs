@@ -3,6 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_common::clock;
+use ottla_common::peer::{Connect, Peer, PeerError};
 use ottla_log::disk::{Disk, StdDisk};
 use ottla_quorum::image::MetadataImage;
 use ottla_wire::messages::FetchRequest;
@@ -14,10 +16,8 @@ use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
 use super::Replication;
-use crate::clock;
 use crate::config::Config;
-use crate::partition::{LogDirectory, Partitions};
-use crate::request::{Connect, Peer, PeerError};
+use crate::partition::{LogDirectory, ReplicaManager};
 use crate::storage::FileSystem;
 
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
@@ -90,7 +90,7 @@ async fn follow_more(partitions: &[i32], leader: &Leader, overrides: &[(&str, &s
     let file_system = FileSystem::new(Arc::clone(&disk), dir.path(), Some(0));
     let failed = Arc::new(Notify::new());
     let directory = LogDirectory::new(dir.path().to_owned(), TOPIC, disk, file_system, failed);
-    let loaded = Partitions::load(Arc::new(config.clone()), vec![directory], &image(4), clock::now());
+    let loaded = ReplicaManager::load(Arc::new(config.clone()), vec![directory], &image(4), clock::now());
     let tracker = TaskTracker::new();
     let replication =
         Replication::new(&config, loaded.unwrap(), leader.clone(), Handle::current(), tracker.clone());

@@ -6,7 +6,8 @@
 //! - `follow` does to the logs what a fetcher says; `fetch_loop` is the loop around both, in steps.
 //! - `supervisor` has a loop for each leader, or several, as the metadata wants it.
 //! - `isr` carries leaders' proposals to the controller, in steps.
-//! - `run` drives all those steps on tokio, over a [`Peer`](crate::request::Peer), which `connections` makes.
+//! - `run` drives all those steps on tokio, over a [`Peer`](ottla_common::peer::Peer), which `connections`
+//!   creates.
 
 #[cfg(test)]
 pub(crate) mod answers;

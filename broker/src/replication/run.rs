@@ -5,6 +5,8 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use ottla_common::clock;
+use ottla_common::peer::{AsksForIsrs, Connect, Peer};
 use ottla_quorum::image::MetadataImage;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -18,9 +20,8 @@ use super::isr::Proposer;
 use super::requests::fit;
 use super::supervisor::Supervisor;
 use crate::config::Config;
-use crate::partition::{BrokerContext, Partitions};
-use crate::request::{AsksForIsrs, Connect, Peer};
-use crate::{clock, timer};
+use crate::partition::{BrokerContext, ReplicaManager};
+use crate::timer;
 
 /// The fetchers of this broker.
 #[derive(Debug)]
@@ -36,7 +37,7 @@ impl<C: Connect> Replication<C> {
     /// Without fetchers; they run on `runtime`, and their tasks are in `tracker`.
     pub fn new(
         config: &Config,
-        partitions: Arc<Partitions>,
+        partitions: Arc<ReplicaManager>,
         connect: C,
         runtime: Handle,
         tracker: TaskTracker,
@@ -57,8 +58,9 @@ impl<C: Connect> Replication<C> {
         self.start(self.supervisor.lock().set_fetchers(fetchers, image));
     }
 
-    /// Follows what `new` says; only what differs from `old` is looked at. Called after [`Partitions::apply`]
-    /// with the same images, and with an empty `old` after missing partitions were created.
+    /// Follows what `new` says; only what differs from `old` is looked at. Called after
+    /// [`ReplicaManager::apply`] with the same images, and with an empty `old` after missing partitions were
+    /// created.
     pub fn apply(&self, old: &MetadataImage, new: &MetadataImage) {
         self.start(self.supervisor.lock().apply(old, new));
     }

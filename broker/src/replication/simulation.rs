@@ -14,6 +14,8 @@ use std::sync::atomic::{AtomicI64, Ordering};
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use ottla_common::clock::Millis;
+use ottla_common::peer::PeerError;
 use ottla_log::disk::Disk;
 use ottla_log::{LeaderEpoch, Offset, Origin, TimestampMs};
 use ottla_quorum::image::{MetadataImage, PartitionImage};
@@ -28,11 +30,9 @@ use tokio::sync::Notify;
 
 use super::answers::{content, outline, values};
 use super::{Action, FetchLoop, LogWork, Output, Proposer, Supervisor, answers};
-use crate::clock::Millis;
 use crate::config::Config;
 use crate::fetch_session::Sessions;
-use crate::partition::{BrokerContext, LogDirectory, Partition, Partitions, RequiredAcks, Work};
-use crate::request::PeerError;
+use crate::partition::{BrokerContext, LogDirectory, Partition, ReplicaManager, RequiredAcks, Work};
 use crate::simulation::Broken;
 use crate::storage::FileSystem;
 
@@ -59,7 +59,7 @@ struct Counters {
 }
 
 struct Up {
-    partitions: Arc<Partitions>,
+    partitions: Arc<ReplicaManager>,
     image: Arc<MetadataImage>,
     broker_epoch: i64,
     supervisor: Supervisor,
@@ -211,7 +211,7 @@ impl World {
         let directory = LogDirectory::new(path, directory_id, disk, file_system, Arc::new(Notify::new()));
         let (config, around) = (Arc::new(config), Arc::new(context));
         let partitions =
-            Partitions::load_in(around, Arc::clone(&config), vec![directory], &image, NOW).unwrap();
+            ReplicaManager::load_in(around, Arc::clone(&config), vec![directory], &image, NOW).unwrap();
         let mut supervisor = Supervisor::new(&config, Arc::clone(&partitions));
         let started = supervisor.apply(&MetadataImage::default(), &image);
         node.up = Some(Up {

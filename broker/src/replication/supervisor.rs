@@ -10,7 +10,7 @@ use super::fetch_loop::{FetchLoop, Orders};
 use super::fetcher::{FetchSettings, Followed};
 use super::session::FollowedKey;
 use crate::config::Config;
-use crate::partition::{Partitions, TopicPartition};
+use crate::partition::{ReplicaManager, TopicPartition};
 
 /// A leader, and which of the connections to it.
 type FetcherId = (i32, usize);
@@ -20,7 +20,7 @@ type FetcherId = (i32, usize);
 pub(crate) struct Supervisor {
     settings: FetchSettings,
     fetchers_per_leader: usize,
-    partitions: Arc<Partitions>,
+    partitions: Arc<ReplicaManager>,
     followed: HashMap<FollowedKey, (FetcherId, Followed)>,
     running: BTreeMap<FetcherId, RunningFetcher>,
 }
@@ -33,7 +33,7 @@ struct RunningFetcher {
 
 impl Supervisor {
     /// Without fetchers.
-    pub(crate) fn new(config: &Config, partitions: Arc<Partitions>) -> Self {
+    pub(crate) fn new(config: &Config, partitions: Arc<ReplicaManager>) -> Self {
         let replication = &config.replication;
         Self {
             settings: FetchSettings {

@@ -6,6 +6,8 @@ use std::sync::atomic::AtomicI64;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_common::clock;
+use ottla_common::peer::{Connect, Peer, PeerError};
 use ottla_log::disk::{Disk, StdDisk};
 use ottla_log::{Offset, Origin};
 use ottla_quorum::MetadataRecord;
@@ -29,11 +31,9 @@ use super::fetcher::{Action, Command};
 use super::follow::carry_out;
 use super::session::FollowedKey;
 use super::{Replication, propose};
-use crate::clock;
 use crate::config::Config;
 use crate::fetch_session::Sessions;
-use crate::partition::{LeaderBounds, LogDirectory, Partition, Partitions, RequiredAcks, TopicPartition};
-use crate::request::{Connect, Peer, PeerError};
+use crate::partition::{LeaderBounds, LogDirectory, Partition, ReplicaManager, RequiredAcks, TopicPartition};
 use crate::storage::FileSystem;
 
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
@@ -66,7 +66,7 @@ fn image() -> MetadataImage {
 struct Node {
     _dir: TempDir,
     config: Config,
-    partitions: Arc<Partitions>,
+    partitions: Arc<ReplicaManager>,
 }
 
 impl Node {
@@ -87,7 +87,7 @@ impl Node {
         let path = dir.path().to_owned();
         let directory = LogDirectory::new(path, directory_id, disk, file_system, Arc::new(Notify::new()));
         let loaded =
-            Partitions::load(Arc::new(config.clone()), vec![directory], &image(), clock::now()).unwrap();
+            ReplicaManager::load(Arc::new(config.clone()), vec![directory], &image(), clock::now()).unwrap();
         Self { _dir: dir, config, partitions: loaded }
     }
 
@@ -98,7 +98,7 @@ impl Node {
 
 /// Brings requests to the leader as bytes of a version.
 struct Wire {
-    partitions: Arc<Partitions>,
+    partitions: Arc<ReplicaManager>,
     sessions: Arc<Sessions>,
     version: i16,
     /// Requests that get no answer.
@@ -138,7 +138,7 @@ impl Peer for Wire {
 }
 
 struct Wires {
-    leader: Arc<Partitions>,
+    leader: Arc<ReplicaManager>,
     version: i16,
     failures: Arc<Mutex<usize>>,
 }

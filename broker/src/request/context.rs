@@ -4,12 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_security::{Client, Evidence, Principal};
 use ottla_wire::{ApiKey, Str};
 
 use crate::config::ListenerName;
 use crate::quota::{MutationQuota, Mute, Quotas};
 use crate::request::Lifetime;
-use crate::security::{Client, Evidence, Principal};
 
 /// The header of a request, and what is known from its connection.
 #[derive(Debug, Clone)]

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_coordinators::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use ottla_log::Offset;
 use ottla_quorum::image::PartitionImage;
 use ottla_quorum::{MetadataImage, Quorum, ReplicaKey};
@@ -16,7 +17,6 @@ use ottla_wire::batch::BatchHeader;
 use super::members::Generations;
 use super::topics::{ATOMIC, KEYED};
 use super::{Counters, Settings};
-use crate::coordinator::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use crate::partition::{Partition, TopicPartition};
 use crate::replication::answers::content;
 

@@ -6,6 +6,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use ottla_common::clock;
+use ottla_coordinators::group::shard::{Shard, ShardConfig};
+use ottla_coordinators::placement::TRANSACTIONS_TOPIC;
+use ottla_coordinators::share_state::ShareState;
+use ottla_coordinators::transaction::{Transactions, TransactionsConfig};
 use ottla_log::checkpoint::CleanShutdown;
 use ottla_log::cleaner::Buffers;
 use ottla_log::{LogError, Offset};
@@ -21,26 +26,21 @@ use super::parcel::{Caller, Reply};
 use super::senders::Senders;
 use super::topics::KEYED;
 use crate::cleaner::LogCleaner;
-use crate::clock;
 use crate::config::Config;
 use crate::config::ShareCoordinator;
-use crate::coordinator::placement::TRANSACTIONS_TOPIC;
 use crate::fetch_session::{PartitionKey, Sessions};
-use crate::group::shard::{Shard, ShardConfig};
 use crate::partition::{
-    BrokerContext, FutureReplica, LogDirectory, MoveError, Partition, Partitions, TopicPartition, Waiter,
+    BrokerContext, FutureReplica, LogDirectory, MoveError, Partition, ReplicaManager, TopicPartition, Waiter,
     Work,
 };
 use crate::replication::answers::FollowerRequest;
-use crate::share::ShareState;
 use crate::simulation::coordinator::SimulatedCoordinator;
-use crate::transaction::{Transactions, TransactionsConfig};
 
 /// Bytes that a move copies at a time.
 const PIECE: usize = 1_500;
 
 pub(super) struct Broker {
-    pub(super) partitions: Arc<Partitions>,
+    pub(super) partitions: Arc<ReplicaManager>,
     pub(super) image: Arc<MetadataImage>,
     pub(super) epoch: i64,
     pub(super) engine: Engine,
@@ -95,7 +95,7 @@ impl Broker {
         let known_offline = directories.iter().filter(|directory| directory.is_offline()).count();
         let now = clock::now();
         let partitions =
-            Partitions::load_in(Arc::new(context), Arc::clone(config), directories, &image, now)?;
+            ReplicaManager::load_in(Arc::new(context), Arc::clone(config), directories, &image, now)?;
         for directory in partitions.directories().iter().filter(|directory| !directory.is_offline()) {
             CleanShutdown::remove(&**directory.disk(), directory.path())?;
         }

@@ -6,6 +6,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
+use ottla_common::clock;
+use ottla_controller::permits::Verdict;
+use ottla_controller::simulated::{ask_permit, create_topic};
+use ottla_coordinators::group::shard::{Commit, CommitPartition};
+use ottla_coordinators::placement::OFFSETS_TOPIC;
+use ottla_coordinators::runtime::Answer;
 use ottla_log::{Offset, Origin};
 use ottla_quorum::testing::next_change_of_voters;
 use ottla_quorum::{MetadataImage, QuorumResponse};
@@ -21,17 +27,11 @@ use super::node::{Node, endpoint};
 use super::topics::{GROWING, PARTITIONS, TOPIC, Wanted, wanted};
 use super::world::{World, below};
 use super::{Broken, Further};
-use crate::clock;
-use crate::controller::permits::Verdict;
-use crate::controller::simulated::{ask_permit, create_topic};
-use crate::coordinator::Answer;
-use crate::coordinator::placement::OFFSETS_TOPIC;
-use crate::group::shard::{Commit, CommitPartition};
 use crate::partition::{ProduceError, RequiredAcks};
 
 const GROUPS: usize = 3;
 /// How long a producer waits, in ms.
-const PATIENCE_MS: i64 = 6_000;
+const PRODUCE_TIMEOUT_MS: i64 = 6_000;
 
 #[derive(Default)]
 pub(super) struct Client {
@@ -239,7 +239,7 @@ impl World {
                 base,
                 next,
                 batch,
-                until: self.now + PATIENCE_MS,
+                until: self.now + PRODUCE_TIMEOUT_MS,
                 healed: !self.faulty,
                 future: Box::pin(future),
             });

@@ -3,19 +3,19 @@
 use std::sync::{Arc, mpsc};
 
 use futures::FutureExt as _;
+use ottla_common::clock::Now;
+use ottla_coordinators::group::shard::Shard;
+use ottla_coordinators::runtime::{Answer, Reply, Runtime, Settings, Start, StateMachine, WriteContext};
 use ottla_quorum::MetadataImage;
 use ottla_wire::{ErrorCode, Str};
 use tokio_util::sync::CancellationToken;
 
-use crate::clock::Now;
-use crate::coordinator::runtime::{Runtime, Start};
+use crate::coordinator::Coordinator;
 use crate::coordinator::task::Task;
-use crate::coordinator::{Answer, Coordinator, Machine, Reply, Settings, Turn};
-use crate::group::shard::Shard;
-use crate::partition::Partitions;
+use crate::partition::ReplicaManager;
 
 /// The machines whose partitions a simulated broker leads.
-pub(super) struct SimulatedCoordinator<M: Machine> {
+pub(super) struct SimulatedCoordinator<M: StateMachine> {
     pub(super) coordinator: Arc<Coordinator<M>>,
     config: (M::Config, Settings),
     spawned: mpsc::Receiver<(Task<M>, Start<M>)>,
@@ -24,7 +24,7 @@ pub(super) struct SimulatedCoordinator<M: Machine> {
     pub(super) commands: Vec<(CancellationToken, M::Command)>,
 }
 
-impl<M: Machine> SimulatedCoordinator<M> {
+impl<M: StateMachine> SimulatedCoordinator<M> {
     pub(super) fn new(node_id: i32, config: M::Config, settings: Settings) -> Self {
         let (spawn, spawned) = mpsc::channel();
         let spawn = Box::new(move |task, start| drop(spawn.send((task, start))));
@@ -32,7 +32,7 @@ impl<M: Machine> SimulatedCoordinator<M> {
         Self { coordinator, config: (config, settings), spawned, tasks: Vec::new(), commands: Vec::new() }
     }
 
-    pub(super) fn apply(&mut self, image: &Arc<MetadataImage>, partitions: &Partitions) {
+    pub(super) fn apply(&mut self, image: &Arc<MetadataImage>, partitions: &ReplicaManager) {
         self.coordinator.apply(image, partitions);
         self.tasks.retain(|(task, _)| !task.stop.is_cancelled());
         let load = |(task, start)| Some((task, Runtime::load(start, Now::read()).ok()?));
@@ -68,7 +68,7 @@ impl<M: Machine> SimulatedCoordinator<M> {
     pub(super) fn ask<T: Send + 'static>(
         &mut self,
         group: &str,
-        request: impl FnOnce(&mut M, &mut Turn<M>, Reply<T>) + Send + 'static,
+        request: impl FnOnce(&mut M, &mut WriteContext<M>, Reply<T>) + Send + 'static,
     ) -> Answer<T> {
         let answer = self.coordinator.ask(group, request);
         self.turn_where(Runtime::serves);
@@ -91,7 +91,7 @@ impl<M: Machine> SimulatedCoordinator<M> {
     }
 }
 
-impl<M: Machine> Drop for SimulatedCoordinator<M> {
+impl<M: StateMachine> Drop for SimulatedCoordinator<M> {
     /// A request in progress may still hold the coordinator.
     fn drop(&mut self) {
         self.coordinator.stop();

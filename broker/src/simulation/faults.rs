@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_coordinators::placement::OFFSETS_TOPIC;
 use ottla_testkit::Weather;
 
 use super::books::{PartitionId, Violation};
@@ -10,7 +11,6 @@ use super::parcel::{Caller, Parcel, Reply};
 use super::topics::{GROWING, KEYED, wanted};
 use super::world::{World, below};
 use super::{Broken, Further};
-use crate::coordinator::placement::OFFSETS_TOPIC;
 
 impl World {
     pub(super) fn fault(&mut self) -> Result<(), Violation> {

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use ottla_common::clock;
+use ottla_controller::simulated::elect_leader;
+use ottla_coordinators::placement::TRANSACTIONS_TOPIC;
+
 use super::books::{Violation, ensure};
 use super::client::Outcome;
 use super::world::{World, below};
-use crate::clock;
-use crate::controller::simulated::elect_leader;
-use crate::coordinator::placement::TRANSACTIONS_TOPIC;
 
 /// Longer than a broker's session, and shorter than the time after which the active controller resigns.
 const STALL_MS: i64 = 2_400;

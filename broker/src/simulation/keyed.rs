@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use ottla_common::clock;
 use ottla_log::{Offset, Origin};
 use ottla_wire::batch::{Batch, BatchBuilder, Record, RecordIter};
 
 use super::books::{Violation, ensure};
 use super::topics::KEYED;
 use super::world::World;
-use crate::clock;
 use crate::partition::{Partition, RequiredAcks};
 use crate::replication::answers::content;
 

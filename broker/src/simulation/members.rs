@@ -9,6 +9,11 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use ottla_coordinators::group::classic::{
+    Identity, Join, JoinRefused, Joined, Leaving, Protocol, Sync, Synced,
+};
+use ottla_coordinators::group::shard::{Commit, CommitPartition, Shard};
+use ottla_coordinators::placement::OFFSETS_TOPIC;
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::books::{Violation, ensure};
@@ -16,15 +21,12 @@ use super::coordinator::{SimulatedCoordinator, heard, only};
 use super::node::Node;
 use super::topics::TOPIC;
 use super::world::{World, below};
-use crate::coordinator::placement::OFFSETS_TOPIC;
-use crate::group::classic::{Identity, Join, JoinRefused, Joined, Leaving, Protocol, Sync, Synced};
-use crate::group::shard::{Commit, CommitPartition, Shard};
 
 const GROUPS: usize = 2;
 /// Of each group, at most.
 const MEMBERS: usize = 3;
 /// How long a member waits for an answer, in ms.
-const PATIENCE_MS: i64 = 10_000;
+const RESPONSE_TIMEOUT_MS: i64 = 10_000;
 
 #[derive(Default)]
 pub(super) struct Members {
@@ -183,12 +185,12 @@ impl World {
         let answer = seat.ask(&mut broker.groups, &what, number);
         seat.asking = number;
         if matches!(what, MemberRequest::Join | MemberRequest::Sync) {
-            seat.next_at = now + PATIENCE_MS;
+            seat.next_at = now + RESPONSE_TIMEOUT_MS;
         }
         if matches!(what, MemberRequest::Leave) {
             seat.is_taken = false;
         }
-        let (id, life, until) = (node.id, node.life, now + PATIENCE_MS);
+        let (id, life, until) = (node.id, node.life, now + RESPONSE_TIMEOUT_MS);
         members.asked.push(PendingRequest {
             seat: at,
             number,

@@ -26,11 +26,11 @@ mod world;
 
 use std::time::Instant;
 
+use ottla_common::fault_injection::{Invariant, breaking};
 use ottla_log::testing::{Rule as LogRule, breaking as breaking_log};
 use ottla_quorum::testing::{Rule as QuorumRule, breaking as breaking_quorum};
 use ottla_testkit::seeds::{Told, asked, fresh, from_environment};
 
-use crate::partition::{Rule, breaking};
 use world::World;
 
 const SEED: &str = "OTTLA_SIMULATION_SEED";
@@ -177,9 +177,9 @@ fn run(seed: u64, broken: Broken) -> Result<Counters, String> {
     let printed = asked(SEED).is_some();
     let run = || World::new(seed, broken, printed)?.run().map(|(counters, _)| counters);
     match broken {
-        Broken::MissAdding => breaking(Rule::CountAdding, run),
+        Broken::MissAdding => breaking(Invariant::CountAdding, run),
         Broken::RememberCleaned => breaking_log(LogRule::ForgetCleaned, run),
-        Broken::ForgetEpoch => breaking(Rule::AskForEpoch, run),
+        Broken::ForgetEpoch => breaking(Invariant::AskForEpoch, run),
         _ => run(),
     }
 }
@@ -232,7 +232,7 @@ fn share_groups_and_streams_groups_keep_their_promises() {
 
 #[test]
 fn broken_rules_of_share_groups_and_streams_groups_are_noticed() {
-    use Rule::{AcknowledgeOwn, AwaitRevocation, AwaitTask, FenceShareLeader, LimitDeliveries};
+    use Invariant::{AcknowledgeOwn, AwaitRevocation, AwaitTask, FenceShareLeader, LimitDeliveries};
     for rule in [AwaitTask, AwaitRevocation, AcknowledgeOwn, LimitDeliveries, FenceShareLeader] {
         found(&format!("{rule:?}"), |seed| {
             let whole = || run(seed, Broken::NoSharingRule);
@@ -279,7 +279,7 @@ fn broken_rules_of_cleaned_logs_and_of_groups_are_noticed() {
 
 #[test]
 fn broken_rules_of_coordinators_are_noticed() {
-    for rule in [Rule::AnswerReplicated, Rule::UndoRefused] {
+    for rule in [Invariant::AnswerReplicated, Invariant::UndoRefused] {
         found(&format!("{rule:?}"), |seed| breaking(rule, || run(seed, Broken::Nothing)));
     }
 }
@@ -301,11 +301,11 @@ fn broken_rules_of_transactions_are_noticed() {
         found_by_actors(broken, |seed, _| run(seed, broken));
     }
     for rule in [
-        Rule::ResumeMarkers,
-        Rule::RepeatMarkers,
-        Rule::MarkThroughGroups,
-        Rule::AbortOverdue,
-        Rule::SkipDeleted,
+        Invariant::ResumeMarkers,
+        Invariant::RepeatMarkers,
+        Invariant::MarkThroughGroups,
+        Invariant::AbortOverdue,
+        Invariant::SkipDeleted,
     ] {
         found_by_actors(rule, |_, whole| breaking(rule, whole));
     }
@@ -313,16 +313,16 @@ fn broken_rules_of_transactions_are_noticed() {
 
 #[test]
 fn a_late_marker_is_found_within_200_seeds() {
-    found_within_200_seeds(Rule::FenceLateMarkers, &["has the offset", "shows"]);
+    found_within_200_seeds(Invariant::FenceLateMarkers, &["has the offset", "shows"]);
 }
 
 #[test]
 fn a_stale_coordinator_epoch_is_found_within_200_seeds() {
-    found_within_200_seeds(Rule::DoubtSkippedEpochs, &["current transaction coordinator is refused"]);
+    found_within_200_seeds(Invariant::DoubtSkippedEpochs, &["current transaction coordinator is refused"]);
 }
 
 /// The violation must have one of the `symptoms`, so that an unrelated bug does not count.
-fn found_within_200_seeds(rule: Rule, symptoms: &[&str]) {
+fn found_within_200_seeds(rule: Invariant, symptoms: &[&str]) {
     let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or(0);
     let violation = |seed| {
         let whole = || run(seed, Broken::NoTransactionRule);
@@ -354,14 +354,14 @@ fn replays_that_forget_transactions_are_noticed() {
 
 #[test]
 fn broken_rules_of_consumer_groups_are_noticed() {
-    for rule in [Rule::AwaitRelease, Rule::AwaitRevocation, Rule::CommitOwn] {
+    for rule in [Invariant::AwaitRelease, Invariant::AwaitRevocation, Invariant::CommitOwn] {
         found_by_actors(rule, |_, whole| breaking(rule, whole));
     }
 }
 
 #[test]
 fn broken_rules_of_moves_between_directories_are_noticed() {
-    for rule in [Rule::Fit, Rule::CatchUp, Rule::TellController] {
+    for rule in [Invariant::Fit, Invariant::CatchUp, Invariant::TellController] {
         found(&format!("{rule:?}"), |seed| breaking(rule, || run(seed, Broken::Nothing)));
     }
 }

@@ -1,5 +1,6 @@
 //! Partitions that move to other nodes (KIP-455), or back before they are there.
 
+use ottla_coordinators::placement::OFFSETS_TOPIC;
 use ottla_quorum::image::resource_type;
 use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -10,7 +11,6 @@ use super::books::Violation;
 use super::client::Outcome;
 use super::topics::{GROWING, PARTITIONS, TOPIC};
 use super::world::World;
-use crate::coordinator::placement::OFFSETS_TOPIC;
 
 impl World {
     /// Asks for other replicas of a partition, or for those from before. Whoever stops nodes in order does

@@ -5,19 +5,19 @@ use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_common::peer::{Connect, Peer, PeerError};
+use ottla_controller::{ControllerChannel, ControllerHandle};
+use ottla_coordinators::share_state::ShareState;
 use ottla_quorum::MetadataImage;
 use ottla_wire::{ApiKey, Request, decode_exact, encode_to_bytes};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
 use crate::config::Config;
-use crate::controller::{ControllerChannel, ControllerHandle};
 use crate::coordinator::Coordinator;
-use crate::request::{Connect, Peer, PeerError};
-use crate::share::ShareState;
-use crate::sharing::Persister;
+use crate::share_leader::Persister;
 use crate::telemetry::Metrics;
-use crate::transaction_links::{MarkerFence, Markers, ReadMetadata, Verifier, Witnesses};
+use crate::transaction_rpc::{LeadershipCheck, MarkerFence, Markers, ReadMetadata, Verifier};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -27,7 +27,7 @@ pub(super) struct Senders {
     pub(super) markers: Markers<Mailbox>,
     pub(super) marker_fence: Arc<MarkerFence>,
     pub(super) verifier: Arc<Verifier<Mailbox>>,
-    pub(super) witnesses: Arc<Witnesses<Mailbox, Mailbox>>,
+    pub(super) leadership_check: Arc<LeadershipCheck<Mailbox, Mailbox>>,
     pub(super) persister: Arc<Persister<Mailbox>>,
 }
 
@@ -49,7 +49,7 @@ impl Senders {
             markers: Markers::new(mailbox.clone(), changes.clone(), id),
             marker_fence: Arc::default(),
             verifier: Arc::new(verifier),
-            witnesses: Arc::new(Witnesses::over(mailbox.clone(), mailbox.clone())),
+            leadership_check: Arc::new(LeadershipCheck::over(mailbox.clone(), mailbox.clone())),
             persister: Arc::new(Persister::new(Arc::clone(config), changes, controller, &mailbox, states)),
             mailbox,
             images,

@@ -1,9 +1,9 @@
 //! The topics of a world.
 
+use ottla_coordinators::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 use ottla_wire::Uuid;
 
 use super::{Broken, Further, Settings};
-use crate::coordinator::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
 
 /// What clients write to and groups commit for.
 pub(super) const TOPIC: &str = "t";

@@ -3,6 +3,8 @@
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
+use ottla_common::clock::{self, Millis};
+use ottla_common::peer::PeerError;
 use ottla_quorum::{Failure, Inbound, MetadataImage, QuorumRequest, QuorumResponse, ReplicaKey};
 use ottla_testkit::{Network, NodeClock, Rng, Trace, Weather};
 
@@ -14,16 +16,14 @@ use super::node::{Node, Served, Up, node_of};
 use super::parcel::{Call, Caller, Kind, Parcel, Question, Reply};
 use super::topics::KEYED;
 use super::{Broken, Counters, EVENTS, Further, Settings};
-use crate::broker::member::{Beat, Standing};
-use crate::clock::{self, Millis};
+use crate::broker::member::{Beat, BrokerState};
 use crate::partition::count_names;
 use crate::replication::answers;
-use crate::request::PeerError;
 
 /// Between heartbeats, in ms.
 const BEAT_MS: i64 = 500;
-/// For how long a patient broker that was told to stop serves on, in ms.
-const PATIENCE_MS: i64 = 20_000;
+/// The longest time that a broker delays its shutdown.
+const SHUTDOWN_TIMEOUT_MS: i64 = 20_000;
 /// For how long everything may take to come together when the faults are over, in ms.
 const HEALED_MS: i64 = 90_000;
 /// For how long whoever runs a node looks on while another run has its place, in ms: one with the disk that
@@ -176,7 +176,7 @@ impl World {
                         .find(KEYED, 0)
                         .map_or(Ok(()), |cleaned| check_cleaned(node.id, &cleaned))?;
                 }
-                let moved = broker.engine.do_chores(2 + below(&mut self.rng, 30));
+                let moved = broker.engine.run_background_tasks(2 + below(&mut self.rng, 30));
                 self.check_moved(at, moved)?;
             }
             return self.touch(at);
@@ -280,11 +280,11 @@ impl World {
             up.beat_at = mono;
             return self.check_places(at);
         }
-        if up.member.standing() == Standing::MayStop {
+        if up.member.standing() == BrokerState::MayStop {
             return self.leave(at);
         }
-        ensure(!matches!(up.member.standing(), Standing::Refused(_)), || format!("node {id} is refused"))?;
-        let is_over = up.member.standing() == Standing::Removed;
+        ensure(!matches!(up.member.standing(), BrokerState::Refused(_)), || format!("node {id} is refused"))?;
+        let is_over = up.member.standing() == BrokerState::Removed;
         if is_over && self.now - *up.removed_since.get_or_insert(self.now) > REMOVED_MS {
             self.kill(at, false, 100);
             return Ok(());
@@ -312,7 +312,7 @@ impl World {
 
     /// A node's broker is told to stop.
     pub(super) fn tell_to_stop(&mut self, at: usize) {
-        let patience = if self.settings.patient { PATIENCE_MS } else { 0 };
+        let patience = if self.settings.patient { SHUTDOWN_TIMEOUT_MS } else { 0 };
         let Some(up) = self.nodes[at].up.as_mut().filter(|up| !up.wanted.stop) else { return };
         (up.wanted.stop, up.beat_at, up.insists_from) = (true, 0, self.now + patience);
     }
@@ -527,7 +527,7 @@ impl World {
                 };
                 let standing = up.member.registered(answer, &up.wanted, mono);
                 up.beating = false;
-                up.beat_at = mono.0 + if standing == Standing::Unregistered { 100 } else { 20 };
+                up.beat_at = mono.0 + if standing == BrokerState::Unregistered { 100 } else { 20 };
             }
             Kind::Beat(wanted) => {
                 let answer = match reply {
@@ -648,6 +648,6 @@ fn grants(response: &QuorumResponse) -> bool {
 
 impl Up {
     pub(super) fn serves(&self) -> bool {
-        self.member.standing() == Standing::Serving && self.broker.is_some()
+        self.member.standing() == BrokerState::Serving && self.broker.is_some()
     }
 }

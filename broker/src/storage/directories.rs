@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use ottla_common::random_uuid;
 use ottla_log::checkpoint::MetaProperties;
 use ottla_log::disk::Disk;
 use ottla_log::{LogError, TimestampMs};
@@ -13,7 +14,6 @@ use thiserror::Error;
 
 use super::format::{self, Controllers, FormatError, Plan};
 use super::new_directories::{self, Joining};
-use super::random_uuid;
 use crate::config::Config;
 
 /// Why the log directories cannot be used.

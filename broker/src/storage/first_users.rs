@@ -8,11 +8,11 @@ use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use ottla_quorum::VersionedRecord;
 use ottla_quorum::metadata_version::MetadataVersion;
+use ottla_security::sasl::{FEWEST_ITERATIONS, MOST_ITERATIONS, ScramCredential, scram_code};
 use ottla_wire::Str;
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 
 use crate::config::Mechanism;
-use crate::security::sasl::{FEWEST_ITERATIONS, MOST_ITERATIONS, ScramCredential, scram_code};
 
 /// Bytes of a salt.
 const SALT: usize = 24;

@@ -5,6 +5,7 @@
 
 use std::path::PathBuf;
 
+use ottla_common::random_uuid;
 use ottla_log::checkpoint::MetaProperties;
 use ottla_log::disk::Disk;
 use ottla_log::{LogError, TimestampMs};
@@ -19,7 +20,7 @@ use thiserror::Error;
 
 use super::directories::{self, StorageError};
 use super::first_users::FirstUser;
-use super::{contents, new_directories, random_uuid};
+use super::{contents, new_directories};
 use crate::config::Config;
 use crate::storage::FormatArgs;
 

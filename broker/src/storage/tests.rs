@@ -1,5 +1,6 @@
 use std::path::Path;
 
+use ottla_common::random_uuid;
 use ottla_log::TimestampMs;
 use ottla_log::checkpoint::MetaProperties;
 use ottla_log::disk::{Disk, StdDisk};
@@ -8,7 +9,6 @@ use tempfile::TempDir;
 
 use super::directories::{Directories, StorageError};
 use super::format::{self, Controllers, FormatError, Plan, run};
-use super::random_uuid;
 use crate::config::{Config, Sources};
 use crate::storage::FormatArgs;
 
@@ -388,14 +388,4 @@ fn records_are_not_made_those_of_a_new_cluster() {
     std::fs::remove_dir_all(root.path().join("a")).unwrap();
     write_log(&root.path().join("b/orders-1"));
     run(&Plan { ignore_formatted: true, ..plan(&config) }, &StdDisk, NOW).expect("a disk that is added");
-}
-
-#[test]
-fn random_ids_are_different_and_of_version_4() {
-    let ids: std::collections::BTreeSet<_> = (0..1000).map(|_| random_uuid().unwrap()).collect();
-    assert_eq!(ids.len(), 1000);
-    for id in ids {
-        assert_eq!((id.as_bytes()[6] >> 4, id.as_bytes()[8] >> 6), (4, 2));
-        assert!(!id.to_string().starts_with('-'));
-    }
 }

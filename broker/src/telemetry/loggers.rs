@@ -1,8 +1,10 @@
-//! The levels of this broker's loggers, which change while it runs (KIP-412).
+//! The log levels of this node, which can change at run time (KIP-412).
 //!
-//! A logger is a module of the broker, or one of its crates. It has the name under which its lines appear,
-//! with dots for Kafka's tools; `root` stands for all others. A logger without a level of its own has that of
-//! the logger above it.
+//! A logger is a crate or module path, with `.` in place of `::` for Kafka's tools. `root` covers all others.
+//! A logger without its own level inherits that of its parent.
+//!
+//! Logger names are public API, so a module that moves must still obey its former name: see `RENAMED` and
+//! `INHERITED`.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,8 +16,8 @@ use tracing_subscriber::filter::Targets;
 /// The logger above all others.
 pub const ROOT: &str = "root";
 
-/// All other loggers.
-const LOGGERS: [&str; 24] = [
+/// All other loggers, including former names.
+const LOGGERS: &[&str] = &[
     "ottla_broker",
     "ottla_broker.admin",
     "ottla_broker.api",
@@ -25,6 +27,7 @@ const LOGGERS: [&str; 24] = [
     "ottla_broker.controller",
     "ottla_broker.coordinator",
     "ottla_broker.group",
+    "ottla_broker.inter_broker_sender",
     "ottla_broker.net",
     "ottla_broker.node",
     "ottla_broker.outbox",
@@ -33,19 +36,64 @@ const LOGGERS: [&str; 24] = [
     "ottla_broker.replication",
     "ottla_broker.security",
     "ottla_broker.share",
+    "ottla_broker.share_leader",
     "ottla_broker.sharing",
     "ottla_broker.storage",
     "ottla_broker.telemetry",
     "ottla_broker.transaction",
     "ottla_broker.transaction_links",
+    "ottla_broker.transaction_rpc",
+    "ottla_controller",
+    "ottla_coordinators",
+    "ottla_coordinators.group",
+    "ottla_coordinators.runtime",
+    "ottla_coordinators.share_state",
+    "ottla_coordinators.transaction",
     "ottla_log",
     "ottla_quorum",
+    "ottla_security",
 ];
 
-/// Modules that have moved, with their former names. A module without a level of its own has the level that
-/// was set for its former name.
-const FORMER_NAMES: [(&str, &str); 2] =
-    [("ottla_broker::coordinator", "ottla_broker::group"), ("ottla_broker::node", "ottla_broker::broker")];
+/// The former and the current path of each module that has moved. A level that is set for the former path, or
+/// for a module below it, applies to the current path.
+const RENAMED: &[(&str, &str)] = &[
+    ("ottla_broker::admin::questions", "ottla_broker::admin::handlers"),
+    ("ottla_broker::controller", "ottla_controller"),
+    ("ottla_broker::controller::witness", "ottla_controller::failure_detector"),
+    ("ottla_broker::coordinator::runtime", "ottla_coordinators::runtime"),
+    ("ottla_broker::group", "ottla_coordinators::group"),
+    ("ottla_broker::outbox", "ottla_broker::inter_broker_sender"),
+    ("ottla_broker::partition::partitions", "ottla_broker::partition::replica_manager"),
+    (
+        "ottla_broker::partition::partitions::moving",
+        "ottla_broker::partition::replica_manager::alter_log_dirs",
+    ),
+    ("ottla_broker::security", "ottla_security"),
+    ("ottla_broker::security::authoriser", "ottla_security::authorizer"),
+    ("ottla_broker::share", "ottla_coordinators::share_state"),
+    ("ottla_broker::sharing", "ottla_broker::share_leader"),
+    ("ottla_broker::transaction", "ottla_coordinators::transaction"),
+    ("ottla_broker::transaction::ending", "ottla_coordinators::transaction::completion"),
+    ("ottla_broker::transaction_links", "ottla_broker::transaction_rpc"),
+    ("ottla_log::log::recall", "ottla_log::log::producer_recovery"),
+];
+
+/// A module, and a logger that used to cover it. The module inherits the level of that logger unless it has
+/// its own. Later rows take precedence.
+const INHERITED: &[(&str, &str)] = &[
+    ("ottla_controller", "ottla_broker"),
+    ("ottla_coordinators", "ottla_broker"),
+    ("ottla_security", "ottla_broker"),
+    ("ottla_broker::node", "ottla_broker::broker"),
+    ("ottla_broker::coordinator", "ottla_broker::group"),
+    ("ottla_coordinators::runtime", "ottla_broker::group"),
+    ("ottla_coordinators::runtime", "ottla_broker::coordinator"),
+    ("ottla_broker::transaction_rpc", "ottla_broker::transaction"),
+];
+
+/// `Targets` matches plain string prefixes, so a level for the first module would also apply to the second.
+const LOOKALIKES: (&str, &str) =
+    ("ottla_broker::partition::replica", "ottla_broker::partition::replica_manager");
 
 /// Kafka's names of levels. Nothing is logged as fatal, so `FATAL` silences a logger.
 const LEVELS: [(&str, LevelFilter); 6] = [
@@ -112,7 +160,7 @@ impl Loggers {
     /// Every logger with its level by Kafka's name, in the order of their names.
     pub fn described(&self) -> Vec<(&'static str, &'static str)> {
         let levels = self.levels.lock();
-        LOGGERS.into_iter().chain([ROOT]).map(|name| (name, levels.name_of(name))).collect()
+        LOGGERS.iter().copied().chain([ROOT]).map(|name| (name, levels.name_of(name))).collect()
     }
 
     /// Sets the levels of loggers that exist. A logger that gets `None` has the level of the logger above it.
@@ -138,30 +186,57 @@ impl Levels {
         Targets::new().with_default(self.root).with_targets(self.all())
     }
 
-    /// Levels by module, including those set under former names.
+    /// The levels by current module path. A level set under the current name wins over a former name.
     fn all(&self) -> BTreeMap<String, LevelFilter> {
-        let moved = |(module, former): &(&str, &str)| Some(((*module).to_owned(), *self.own.get(*former)?));
-        let mut all: BTreeMap<_, _> = FORMER_NAMES.iter().filter_map(moved).collect();
-        all.extend(self.own.clone());
+        let inherited = |(module, from): &(&str, &str)| Some(((*module).to_owned(), *self.own.get(*from)?));
+        let mut all = BTreeMap::new();
+        all.extend(INHERITED.iter().filter_map(inherited));
+        all.extend(self.own.iter().filter_map(|(name, level)| Some((renamed(name)?, *level))));
+        all.extend(self.own.clone().into_iter().filter(|(name, _)| renamed(name).is_none()));
+        if all.contains_key(LOOKALIKES.0) {
+            all.insert(LOOKALIKES.1.to_owned(), self.nearest(&all, LOOKALIKES.1));
+        }
         all
     }
 
+    /// The level in `all` of a module or of its nearest ancestor.
+    fn nearest(&self, all: &BTreeMap<String, LevelFilter>, module: &str) -> LevelFilter {
+        let ancestors = all.iter().filter(|(name, _)| below(module, name).is_some());
+        ancestors.max_by_key(|(name, _)| name.len()).map_or(self.root, |(_, level)| *level)
+    }
+
+    /// A logger reports the level that was set for its name, even if another name overrides it. Otherwise
+    /// the operator would set it again and again.
     fn name_of(&self, logger: &str) -> &'static str {
         let target = target(logger);
-        let above = |own: &&String| {
-            target.strip_prefix(own.as_str()).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
+        let level = match self.own.get(&target) {
+            _ if logger == ROOT => self.root,
+            Some(level) => *level,
+            None => self.nearest(&self.all(), &renamed(&target).unwrap_or(target)),
         };
-        let all = self.all();
-        let nearest = all.keys().filter(above).max_by_key(|own| own.len());
-        let level = nearest.and_then(|own| all.get(own)).filter(|_| logger != ROOT).unwrap_or(&self.root);
-        LEVELS.iter().find(|(_, known)| known == level).map_or("INFO", |(name, _)| name)
+        LEVELS.iter().find(|(_, known)| *known == level).map_or("INFO", |(name, _)| name)
     }
+}
+
+/// The rest of the path of `module`, if it is `ancestor` or a module below it.
+fn below<'a>(module: &'a str, ancestor: &str) -> Option<&'a str> {
+    module.strip_prefix(ancestor).filter(|rest| rest.is_empty() || rest.starts_with("::"))
+}
+
+/// The current path of a module, if it has moved.
+fn renamed(module: &str) -> Option<String> {
+    let moves = RENAMED.iter().filter_map(|(former, current)| Some((current, below(module, former)?)));
+    moves.min_by_key(|(_, rest)| rest.len()).map(|(current, rest)| format!("{current}{rest}"))
 }
 
 /// The module of a logger.
 fn target(logger: &str) -> String {
     logger.replace('.', "::")
 }
+
+#[cfg(test)]
+#[path = "loggers_compatibility_tests.rs"]
+mod compatibility_tests;
 
 #[cfg(test)]
 mod tests {
@@ -174,7 +249,7 @@ mod tests {
     #[test]
     fn every_module_is_a_logger() {
         // Modules that log nothing, and those that run before there are any levels.
-        let silent = ["cli", "clock", "fetch_session", "request", "signals"];
+        let silent = ["cli", "fetch_session", "request", "signals"];
         let modules = include_str!("../lib.rs").lines();
         let modules = modules.filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';'));
         for module in modules.filter(|module| !silent.contains(module)) {
@@ -211,7 +286,7 @@ mod tests {
         };
         loggers.set([("ottla_broker.group".into(), level("DEBUG"))]);
         assert_eq!(of_coordinators(&loggers), "DEBUG");
-        assert!(loggers.targets().would_enable("ottla_broker::coordinator::load", &Level::DEBUG));
+        assert!(loggers.targets().would_enable("ottla_broker::coordinator::task", &Level::DEBUG));
         loggers.set([("ottla_broker.coordinator".into(), level("ERROR"))]);
         assert_eq!(of_coordinators(&loggers), "ERROR");
     }

@@ -31,7 +31,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 /// Longer than anything here takes; a test that hangs fails instead.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A running node with its data in a directory of its own.
 pub struct TestNode {
@@ -152,7 +152,7 @@ impl Client {
             self.socket.read_exact(&mut frame).await?;
             Ok::<_, std::io::Error>(Bytes::from(frame))
         };
-        tokio::time::timeout(PATIENCE, read).await.expect("an answer in time").unwrap()
+        tokio::time::timeout(TEST_TIMEOUT, read).await.expect("an answer in time").unwrap()
     }
 
     /// As [`Client::send`]; `None` when the connection is broken.
@@ -179,7 +179,7 @@ impl Client {
     /// Whether the broker closes the connection without another byte.
     pub async fn is_closed(&mut self) -> bool {
         let mut byte = [0];
-        let read = tokio::time::timeout(PATIENCE, self.socket.read(&mut byte)).await;
+        let read = tokio::time::timeout(TEST_TIMEOUT, self.socket.read(&mut byte)).await;
         !matches!(read.expect("closed in time"), Ok(1..))
     }
 

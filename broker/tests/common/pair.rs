@@ -3,10 +3,10 @@
 use std::net::TcpListener;
 use std::path::Path;
 
-use ottla_broker::clock;
 use ottla_broker::config::Config;
 use ottla_broker::node::{self, Node};
 use ottla_broker::storage::format::{self, Controllers, Plan};
+use ottla_common::clock;
 use ottla_log::disk::StdDisk;
 
 use super::Client;

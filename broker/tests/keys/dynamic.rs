@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_wire::ErrorCode;
 
 use crate::budgets;
-use crate::common::{Client, PATIENCE, TestNode, batch, now_ms};
+use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, now_ms};
 use crate::keys::network::{SHORT, is_served};
 use crate::keys::topic::{Topic, alter, record, until};
 
@@ -23,14 +23,14 @@ async fn limits_of_connections_change_at_once() {
     const OVERRIDES: &str = "max.connections.per.ip.overrides";
     let node = TestNode::start().await;
     let mut first = node.client().await;
-    assert!(is_served(&mut first, PATIENCE).await);
+    assert!(is_served(&mut first, TEST_TIMEOUT).await);
     for (broker, key, value) in [
         ("", "max.connections", "1"),
         ("1", PER_IP, "1"),
         ("", OVERRIDES, "127.0.0.1:1"),
         ("1", OVERRIDES, "localhost:1"),
     ] {
-        assert!(is_served(&mut node.client().await, PATIENCE).await, "without a limit");
+        assert!(is_served(&mut node.client().await, TEST_TIMEOUT).await, "without a limit");
         budgets::until(&node, budgets::OPEN, |open| open == 1).await;
         alter(&mut first, broker, key, Some(value)).await.unwrap();
         assert!(served(&node).await.is_none(), "{key}");
@@ -44,16 +44,16 @@ async fn limits_of_connections_change_at_once() {
 async fn a_lower_limit_closes_connections_and_outlives_a_restart() {
     let node = TestNode::start().await;
     let mut first = node.client().await;
-    assert!(is_served(&mut first, PATIENCE).await);
+    assert!(is_served(&mut first, TEST_TIMEOUT).await);
     let mut second = node.client().await;
-    assert!(is_served(&mut second, PATIENCE).await);
+    assert!(is_served(&mut second, TEST_TIMEOUT).await);
     alter(&mut second, "1", "max.connections", Some("1")).await.unwrap();
     assert!(first.is_closed().await, "the least recently used");
-    assert!(is_served(&mut second, PATIENCE).await);
+    assert!(is_served(&mut second, TEST_TIMEOUT).await);
     drop(second);
     let node = node.restart(&[]).await;
     let mut first = node.client().await;
-    assert!(is_served(&mut first, PATIENCE).await);
+    assert!(is_served(&mut first, TEST_TIMEOUT).await);
     assert!(served(&node).await.is_none());
     node.stop().await;
 }

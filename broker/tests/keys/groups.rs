@@ -11,7 +11,7 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ErrorCode, Str};
 
-use crate::common::{Client, PATIENCE, TestNode};
+use crate::common::{Client, TEST_TIMEOUT, TestNode};
 
 /// Joins in two steps; tries again while the coordinator is not there.
 async fn join(client: &mut Client, group: &str, session_timeout_ms: i32) -> JoinGroupResponse {
@@ -25,7 +25,7 @@ async fn join(client: &mut Client, group: &str, session_timeout_ms: i32) -> Join
         ..Default::default()
     };
     let began = Instant::now();
-    while began.elapsed() < PATIENCE {
+    while began.elapsed() < TEST_TIMEOUT {
         let answer = client.call(&request, 7).await;
         match ErrorCode::try_from(answer.error_code).unwrap() {
             ErrorCode::MemberIdRequired => request.member_id = answer.member_id,
@@ -101,7 +101,7 @@ async fn until_rebalance(client: &mut Client, joined: &JoinGroupResponse) {
     };
     let began = Instant::now();
     while client.call(&request, 4).await.error_code != ErrorCode::RebalanceInProgress.code() {
-        assert!(began.elapsed() < PATIENCE, "no rebalance");
+        assert!(began.elapsed() < TEST_TIMEOUT, "no rebalance");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -10,7 +10,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::budgets;
-use crate::common::{Client, PATIENCE, TestNode, batch, fetch_request, produce_request};
+use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, fetch_request, produce_request};
 
 pub async fn is_served(client: &mut Client, patience: Duration) -> bool {
     let asked = async {
@@ -58,7 +58,7 @@ async fn there_are_at_most_as_many_connections_as_configured() {
     ] {
         let node = TestNode::start_with(settings).await;
         let mut first = node.client().await;
-        assert!(is_served(&mut first, PATIENCE).await);
+        assert!(is_served(&mut first, TEST_TIMEOUT).await);
         let mut second = node.client().await;
         let tried = tokio::spawn(async move { is_served(&mut second, SHORT).await });
         assert_eq!(tried.await.unwrap_or(false), second_is_served, "{settings:?}");
@@ -81,13 +81,15 @@ async fn requests_share_the_configured_memory() {
         budgets::until(&node, budgets::USED, |used| used > 0).await;
         let request = produce_request("t", 0, batch(&["x".repeat(100_000).as_str()], None), -1);
         second.send(&request, 9).await;
-        let answer =
-            tokio::time::timeout(if served { PATIENCE } else { SHORT }, second.receive::<ProduceRequest>(9))
-                .await;
+        let answer = tokio::time::timeout(
+            if served { TEST_TIMEOUT } else { SHORT },
+            second.receive::<ProduceRequest>(9),
+        )
+        .await;
         assert_eq!(answer.is_ok(), served, "{settings:?}");
         drop(first);
         if !served {
-            let answer = tokio::time::timeout(PATIENCE, second.receive::<ProduceRequest>(9)).await;
+            let answer = tokio::time::timeout(TEST_TIMEOUT, second.receive::<ProduceRequest>(9)).await;
             assert!(answer.is_ok(), "it is served when the first has gone");
         }
         node.stop().await;
@@ -113,9 +115,9 @@ async fn connections_among_brokers_are_served_beyond_the_configured_number() {
     ] {
         let node = TestNode::start_with(&[&listeners, settings].concat()).await;
         let mut first = node.client().await;
-        assert!(is_served(&mut first, PATIENCE).await);
+        assert!(is_served(&mut first, TEST_TIMEOUT).await);
         let mut second = Client::connect(node.node.address("SSL").unwrap()).await;
-        let patience = if served { PATIENCE } else { SHORT };
+        let patience = if served { TEST_TIMEOUT } else { SHORT };
         assert_eq!(is_served(&mut second, patience).await, served, "{settings:?}");
         if served {
             assert!(first.is_closed().await, "it was the least recently used of the others");
@@ -129,7 +131,7 @@ async fn limits_of_connections_are_for_hosts_that_exist() {
     const KEY: &str = "max.connections.per.ip.overrides";
     let node = TestNode::start_with(&[(KEY, "localhost:1")]).await;
     let mut first = node.client().await;
-    assert!(is_served(&mut first, PATIENCE).await);
+    assert!(is_served(&mut first, TEST_TIMEOUT).await);
     assert!(node.client().await.is_closed().await);
     node.stop().await;
     let dir = tempfile::tempdir().unwrap();
@@ -145,7 +147,7 @@ async fn as_many_connections_wait_to_be_accepted_as_configured() {
     for (settings, all_are_in) in [(&[][..], true), (&[("socket.listen.backlog.size", "1")], false)] {
         let node = TestNode::start_with(&[settings, &[("max.connections", "1")]].concat()).await;
         let mut first = node.client().await;
-        assert!(is_served(&mut first, PATIENCE).await);
+        assert!(is_served(&mut first, TEST_TIMEOUT).await);
         let mut waiting = Vec::new();
         for _ in 0..8 {
             waiting.extend(tokio::time::timeout(SHORT, TcpStream::connect(node.address)).await);
@@ -173,7 +175,7 @@ async fn the_receive_buffer_is_as_large_as_configured() {
         let node =
             TestNode::start_with(&[("socket.receive.buffer.bytes", size), ("max.connections", "1")]).await;
         let mut first = node.client().await;
-        assert!(is_served(&mut first, PATIENCE).await);
+        assert!(is_served(&mut first, TEST_TIMEOUT).await);
         let mut second = TcpStream::from_std(small_socket(&node)).unwrap();
         let mut taken = 0;
         while let Ok(written) = tokio::time::timeout(SHORT, second.write(&[0; 1024])).await {
@@ -202,7 +204,7 @@ async fn the_send_buffer_is_as_large_as_configured() {
         tokio::time::sleep(Duration::from_millis(1500)).await;
         let mut all = Vec::new();
         // A reset is an end, too.
-        let _ = tokio::time::timeout(PATIENCE, slow.socket.read_to_end(&mut all)).await.unwrap();
+        let _ = tokio::time::timeout(TEST_TIMEOUT, slow.socket.read_to_end(&mut all)).await.unwrap();
         node.stop().await;
         all.len()
     };

@@ -176,7 +176,7 @@ async fn keys_follow_the_provider() {
             tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(crate::common::PATIENCE, refreshed).await.unwrap();
+    tokio::time::timeout(crate::common::TEST_TIMEOUT, refreshed).await.unwrap();
     assert_eq!(login(&node, &of_new).await, Err("denied"), "its key was taken back");
     node.stop().await;
 }

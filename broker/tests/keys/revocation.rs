@@ -8,7 +8,7 @@ use rustls::HandshakeKind;
 use tokio::io::AsyncReadExt as _;
 
 use super::tls::{Authority, Keys, asked, is_served};
-use crate::common::{PATIENCE, TestNode};
+use crate::common::{TEST_TIMEOUT, TestNode};
 
 /// A certificate of `CN=<name>` that is valid from the start of `year`.
 fn issue(authority: &Authority, name: &str, year: i32) -> Option<(String, String)> {
@@ -46,7 +46,7 @@ async fn revoked_certificates_are_rejected_and_their_connections_closed() {
 
     // The node finds the file by itself, and closes the connection although it is idle.
     let text = revoke(&keys);
-    assert!(tokio::time::timeout(PATIENCE, ada.read_u8()).await.unwrap().is_err());
+    assert!(tokio::time::timeout(TEST_TIMEOUT, ada.read_u8()).await.unwrap().is_err());
     asked(&mut bob).await.unwrap();
     node.node.broker().access.reload();
     assert_eq!(node.node.broker().access.report().revocations, Some(fingerprint(text.as_bytes())));

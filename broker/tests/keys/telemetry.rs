@@ -11,7 +11,7 @@ use ottla_wire::messages::{
 };
 use ottla_wire::{ErrorCode, Str};
 
-use crate::common::{Client, PATIENCE, TestNode};
+use crate::common::{Client, TEST_TIMEOUT, TestNode};
 
 async fn subscribe(client: &mut Client, name: &str, configs: &[(&str, &str)]) {
     let config = |(name, value): &(&str, &str)| AlterableConfig {
@@ -36,7 +36,7 @@ async fn subscription(client: &mut Client) -> GetTelemetrySubscriptionsResponse 
             }
         }
     };
-    tokio::time::timeout(PATIENCE, asking).await.unwrap()
+    tokio::time::timeout(TEST_TIMEOUT, asking).await.unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::common::{PATIENCE, TestNode};
+use crate::common::{TEST_TIMEOUT, TestNode};
 
 /// An authority, and what it has signed: each a certificate and its key in PEM.
 pub struct Authority(pub CertifiedIssuer<'static, KeyPair>);
@@ -132,7 +132,7 @@ pub async fn asked(stream: &mut TlsStream<TcpStream>) -> io::Result<MetadataResp
         stream.read_exact(&mut answer).await?;
         Ok(answer)
     };
-    let answer: io::Result<Vec<u8>> = tokio::time::timeout(PATIENCE, answered).await.unwrap();
+    let answer: io::Result<Vec<u8>> = tokio::time::timeout(TEST_TIMEOUT, answered).await.unwrap();
     let mut decoder = Decoder::new(answer?.into());
     ResponseHeader::decode(&mut decoder, MetadataRequest::KEY.response_header_version(9)).unwrap();
     Ok(MetadataResponse::decode(&mut decoder, 9).unwrap())
@@ -202,7 +202,7 @@ async fn keys_are_read_from_where_they_are_configured() {
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, until_changed).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, until_changed).await.unwrap();
     let second = shown(&node).await;
     let (expired, key) = keys.authority.sign_for("node", "localhost", 2020);
     for (wrong, why) in

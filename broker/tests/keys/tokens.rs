@@ -8,7 +8,7 @@ use ottla_wire::messages::{
 };
 
 use super::sasl::{PLAIN, authenticated, node};
-use crate::common::{PATIENCE, now_ms};
+use crate::common::{TEST_TIMEOUT, now_ms};
 
 const KEY: (&str, &str) = ("delegation.token.secret.key", "of all nodes");
 
@@ -65,7 +65,7 @@ async fn tokens_last_as_long_as_configured() {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     };
-    tokio::time::timeout(PATIENCE, removed).await.unwrap();
+    tokio::time::timeout(TEST_TIMEOUT, removed).await.unwrap();
     assert!(now_ms() >= token.expiry_timestamp_ms);
     node.stop().await;
 }

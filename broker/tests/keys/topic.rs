@@ -9,7 +9,7 @@ use ottla_wire::messages::IncrementalAlterConfigsRequest;
 use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ottla_wire::{ErrorCode, Str};
 
-use crate::common::{Client, PATIENCE, TestNode};
+use crate::common::{Client, TEST_TIMEOUT, TestNode};
 
 pub type Pairs<'a> = Vec<(&'a str, &'a str)>;
 
@@ -83,7 +83,7 @@ impl Topic {
     pub async fn until_earliest(&mut self, offset: i64) {
         let began = std::time::Instant::now();
         while self.earliest().await != offset {
-            assert!(began.elapsed() < PATIENCE, "the log does not start at {offset}");
+            assert!(began.elapsed() < TEST_TIMEOUT, "the log does not start at {offset}");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -97,7 +97,7 @@ pub fn files_in(dir: &std::path::Path, end: &str) -> Vec<PathBuf> {
 pub async fn until(what: &str, holds: impl Fn() -> bool) {
     let began = std::time::Instant::now();
     while !holds() {
-        assert!(began.elapsed() < PATIENCE, "{what}");
+        assert!(began.elapsed() < TEST_TIMEOUT, "{what}");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

@@ -6,7 +6,7 @@
 
 mod authoriser;
 mod backslashes;
-mod calls;
+mod client_metrics;
 mod conflicts;
 mod dynamic;
 mod environment;
@@ -14,10 +14,10 @@ mod error;
 #[cfg(test)]
 mod file_tests;
 mod group;
+mod inter_node;
 pub mod jaas;
 mod jaas_file;
 mod java_regex;
-mod judgement;
 pub mod keys;
 mod listener;
 mod mapping_rules;
@@ -38,6 +38,7 @@ mod ssl;
 mod tests;
 mod topic;
 mod typed;
+mod validation;
 pub mod value;
 #[cfg(test)]
 mod verdict_tests;
@@ -47,7 +48,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 pub use authoriser::Authoriser;
-pub use calls::{Calls, NodeLogin};
+pub use client_metrics::{Subscription, SubscriptionError};
 pub use dynamic::{
     BrokerLayers, BrokerScope, ConfigSource, Lookup, Nothing, Synonym, is_dynamic, list_append,
     list_subtract, stored, unreadable, validate_broker_config, validate_broker_configs,
@@ -57,9 +58,9 @@ pub use error::{ConfigError, ConfigErrors, Origin};
 pub use group::{
     Bounds, ConsumerGroups, Group, Membership, StreamsGroups, group_synonyms, validate_group_configs,
 };
+pub use inter_node::{Calls, NodeLogin};
 pub use jaas_file::{JaasFile, JaasFileError};
 pub use java_regex::{JavaRegex, JavaRegexError};
-pub use judgement::has_repeats;
 pub use keys::passes_through;
 pub use listener::{Listener, ListenerName, ProtocolMap, SecurityProtocol};
 pub use mapping_rules::{MappingRuleError, MappingRules};
@@ -71,6 +72,7 @@ pub use settings::{Setting, Settings, Sources};
 pub use share::{OffsetReset, ShareCoordinator, ShareGroups};
 pub use ssl::{ClientAuth, ListenerTls, Secret, Store};
 pub use topic::{TopicConfig, topic_synonyms, topic_value, validate_topic_configs};
+pub use validation::has_repeats;
 
 /// What a node is configured to be and do.
 #[derive(Debug, Clone)]
@@ -474,7 +476,7 @@ impl Config {
     pub fn load(sources: &Sources) -> Result<Loaded, ConfigErrors> {
         let mut warnings = Vec::new();
         let mut settings = Settings::gather(sources, &mut warnings)?;
-        let errors = judgement::judge(&mut settings, sources.is_judged(), &mut warnings);
+        let errors = validation::judge(&mut settings, sources.is_judged(), &mut warnings);
         if !errors.is_empty() {
             return Err(ConfigErrors(errors));
         }

@@ -2,8 +2,8 @@
 //! over them those that requests have set for this broker.
 
 use super::{
-    Config, ConfigError, ConfigErrors, Lookup, Origin, Settings, authoriser, is_dynamic, judgement, keys,
-    oauth, sasl, ssl, typed,
+    Config, ConfigError, ConfigErrors, Lookup, Origin, Settings, authoriser, is_dynamic, keys, oauth, sasl,
+    ssl, typed, validation,
 };
 
 impl Config {
@@ -50,7 +50,7 @@ impl Config {
             }
             settings.set(key, &setting.value, setting.origin.clone());
         }
-        let mut errors = judgement::judge(&mut settings, false, &mut Vec::new());
+        let mut errors = validation::judge(&mut settings, false, &mut Vec::new());
         // Keys of `server.properties` may outlast a listener that the file's map no longer has.
         let unknown = crate::security_keys::of_unknown_listeners(&settings, &file);
         errors.extend(unknown);

@@ -10,7 +10,7 @@ use super::reader::Reader;
 use super::{
     AdminPort, Calls, Cleaner, Config, ConfigError, ConfigErrors, DefaultPorts, Elections, Fetch, Group,
     LogTasks, Network, Offsets, Producers, Quorum, Quotas, Replication, Sasl, Settings, Topics, authoriser,
-    calls, conflicts, node, sasl, ssl,
+    conflicts, inter_node, node, sasl, ssl,
 };
 
 /// Directories that get no new partitions.
@@ -52,11 +52,11 @@ pub(super) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
     let sasl = sasl::sasl(&read, &node.listeners)?;
     let tls = ssl::tls(&read, &node.listeners)?;
     let to_brokers = match node.roles.broker {
-        true => calls::to_brokers(&read, &node.protocols, &node.inter_broker)?,
+        true => inter_node::to_brokers(&read, &node.protocols, &node.inter_broker)?,
         false => Calls::default(),
     };
     let controllers = node.controller_names.first();
-    let to_controllers = controllers.map(|name| calls::to_controllers(&read, &node.protocols, name));
+    let to_controllers = controllers.map(|name| inter_node::to_controllers(&read, &node.protocols, name));
     let to_controllers = to_controllers.transpose()?.unwrap_or_default();
     let default_ports = DefaultPorts { http: !read.is_set("ottla.http.listener"), controller: false };
     Ok(Config {

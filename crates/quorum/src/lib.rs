@@ -8,6 +8,7 @@
 pub mod bootstrap;
 pub mod control;
 pub mod dependencies;
+mod disk_reserve;
 pub mod features;
 mod file;
 pub mod history;
@@ -22,15 +23,15 @@ pub mod raft;
 pub mod record;
 pub mod replay;
 pub mod returned;
-mod room;
 pub mod snapshot;
-pub mod standstill;
+pub mod stall;
 #[cfg(any(test, feature = "testing"))]
 pub mod testing;
 #[cfg(not(any(test, feature = "testing")))]
 mod testing;
 pub mod voters;
 
+pub use disk_reserve::DiskReserve;
 pub use features::{FeatureError, KRaftVersion};
 pub use image::MetadataImage;
 pub use messages::{METADATA_TOPIC_ID, QuorumRequest, QuorumResponse};
@@ -43,7 +44,6 @@ pub use quorum::{
 pub use raft::Timeouts;
 pub use raft::message::{Correlation, Destination, Failure, ReplicaKey, Token};
 pub use record::{MetadataRecord, RecordError, VersionedRecord};
-pub use room::LastRoom;
 pub use voters::{Voter, VoterSet};
 
 /// Directory of the metadata log within the metadata log directory.

@@ -34,6 +34,7 @@ use ottla_log::{AppendError, Log, LogError, TimestampMs};
 use ottla_wire::{Str, Uuid};
 
 use crate::bootstrap::Bootstrap;
+use crate::disk_reserve::DiskReserve;
 use crate::features::FeatureError;
 use crate::history::VoterHistory;
 use crate::image::MetadataImage;
@@ -45,7 +46,6 @@ use crate::raft::{Raft, Timeouts, UpgradeError};
 use crate::record::RecordError;
 use crate::replay::{Replay, ReplayError};
 use crate::returned::ReturnedBrokers;
-use crate::room::LastRoom;
 use crate::snapshot::{SnapshotError, SnapshotId};
 use crate::voters::{VoterEndpoint, VoterSet};
 pub use open::Examined;
@@ -96,7 +96,7 @@ pub struct QuorumConfig {
     /// with it as the one value for all (KIP-966).
     pub min_insync_replicas: i32,
     /// Asked for room when the disk is full and an election must be noted.
-    pub last_room: LastRoom,
+    pub disk_reserve: DiskReserve,
 }
 
 impl QuorumConfig {
@@ -119,7 +119,7 @@ impl QuorumConfig {
             snapshot_bytes: 20 << 20,
             snapshot_interval_ms: 3_600_000,
             min_insync_replicas: 1,
-            last_room: LastRoom::default(),
+            disk_reserve: DiskReserve::default(),
         }
     }
 

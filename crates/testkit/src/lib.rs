@@ -6,7 +6,7 @@
 
 mod clock;
 mod counters;
-pub mod floors;
+pub mod layering;
 mod network;
 pub mod seeds;
 mod trace;

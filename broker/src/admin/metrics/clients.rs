@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt::Error;
 use std::sync::{Arc, Weak};
 
+use ottla_common::clock;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -12,7 +13,6 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::broker::Broker;
 use crate::client_metrics::Report;
-use crate::clock;
 
 /// Reads the last push of each client.
 #[derive(Debug)]

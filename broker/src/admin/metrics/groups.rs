@@ -7,6 +7,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use futures::future::join_all;
+use ottla_coordinators::group::shard::GroupProgress;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric};
 use prometheus_client::metrics::MetricType;
@@ -16,10 +17,9 @@ use tokio::time::timeout;
 
 use super::broker::number;
 use crate::broker::Broker;
-use crate::group::shard::GroupProgress;
 
 /// How long a scrape waits for the groups of one partition of `__consumer_offsets`.
-pub(super) const PATIENCE: Duration = Duration::from_secs(1);
+pub(super) const SCRAPE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The most offsets that a scrape reports. Clients choose the names of groups, so there may be any number. A
 /// group that would exceed the limit is left out as a whole.
 pub(super) const MOST_OFFSETS: usize = 20_000;
@@ -52,7 +52,8 @@ impl Collector for GroupState {
 pub fn group_progress(broker: &Broker) -> (Vec<GroupProgress>, bool) {
     let Ok(runtime) = Handle::try_current() else { return (Vec::new(), false) };
     let answers = broker.groups.read_all(|shard, _| shard.progress()).into_iter();
-    let answers = runtime.block_on(join_all(answers.map(async |answer| timeout(PATIENCE, answer).await)));
+    let answers =
+        runtime.block_on(join_all(answers.map(async |answer| timeout(SCRAPE_TIMEOUT, answer).await)));
     let are_all = answers.iter().all(|answer| matches!(answer, Ok(Ok(_))));
     (answers.into_iter().flatten().flatten().flatten().collect(), are_all)
 }

@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use ottla_client::admin::{AT_MOST, LateTransaction};
+use ottla_common::clock;
 use ottla_log::{ActiveProducer, TimestampMs};
 
 use super::broker::{Number, number};
 use crate::broker::Broker;
-use crate::clock;
 
 /// The time that a coordinator has to end a transaction after its timeout.
 const GRACE: Duration = Duration::from_secs(300);

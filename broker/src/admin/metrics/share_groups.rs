@@ -13,7 +13,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use tokio::runtime::Handle;
 use tokio::time::timeout;
 
-use super::groups::{MOST_OFFSETS, PATIENCE};
+use super::groups::{MOST_OFFSETS, SCRAPE_TIMEOUT};
 use crate::broker::Broker;
 
 /// Reads the share partitions that a broker coordinates. Encoding blocks.
@@ -43,7 +43,7 @@ impl Collector for ShareGroupLag {
 /// Leaves out partitions whose coordinator or leader does not answer in time.
 async fn lags(broker: &Broker) -> Vec<(SharePartitionLabel, i64)> {
     let answers = broker.share_states().read_all(|states, _| states.progress(MOST_OFFSETS));
-    let answers = join_all(answers.into_iter().map(|answer| timeout(PATIENCE, answer))).await;
+    let answers = join_all(answers.into_iter().map(|answer| timeout(SCRAPE_TIMEOUT, answer))).await;
     let (image, progress) = (broker.image(), answers.into_iter().flatten().flatten().flatten());
     let rows: Vec<_> = progress
         .take(MOST_OFFSETS)
@@ -53,7 +53,7 @@ async fn lags(broker: &Broker) -> Vec<(SharePartitionLabel, i64)> {
         .collect();
     let partitions: BTreeSet<_> = rows.iter().map(|(_, partition, _)| *partition).collect();
     let ends = partitions.into_iter().map(async |(topic, index)| {
-        Some(((topic, index), timeout(PATIENCE, broker.sharing.end_of(topic, index)).await.ok()?.ok()?))
+        Some(((topic, index), timeout(SCRAPE_TIMEOUT, broker.sharing.end_of(topic, index)).await.ok()?.ok()?))
     });
     let ends: HashMap<_, _> = join_all(ends).await.into_iter().flatten().collect();
     let lags = rows.into_iter().filter_map(|(group, (topic, partition), done)| {

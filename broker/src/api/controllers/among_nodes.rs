@@ -3,7 +3,10 @@
 
 use std::sync::Arc;
 
+use ottla_common::clock;
+use ottla_controller::connection_ended;
 use ottla_quorum::{QuorumRequest, QuorumResponse};
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{
     self, BrokerHeartbeatRequest, BrokerHeartbeatResponse, FetchRequest, FetchResponse,
 };
@@ -11,10 +14,7 @@ use ottla_wire::{ApiKey, Decoder, ErrorCode};
 
 use crate::api::{Call, Refusal};
 use crate::broker::NodeContext;
-use crate::clock;
-use crate::controller::connection_ended;
 use crate::net::{Answer, Handling};
-use crate::security::{Operation, Resource};
 
 macro_rules! among_nodes {
     ($($api:ident: $request:ident, $response:ident => |$node:ident, $call:ident, $asked:ident| $answer:expr;)+) => {

@@ -1,14 +1,14 @@
 //! Envelope (58): a broker forwards a client's request (KIP-590). The broker must be allowed to act for the
 //! cluster. The client's own rights and quotas decide about its request.
 
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{EnvelopeRequest, EnvelopeResponse};
 use ottla_wire::{ApiKey, Decoder, ErrorCode, decode_request_header};
 use tracing::warn;
 
-use crate::api::controlled::{self, CONTROLLED, Decided};
+use crate::api::controller_apis::{self, CONTROLLER_APIS, Decided};
 use crate::api::{Call, envelope};
 use crate::broker::NodeContext;
-use crate::security::{Operation, Resource};
 
 /// Answers the client's request inside the Envelope, or says why it cannot.
 pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeRequest) -> EnvelopeResponse {
@@ -24,7 +24,7 @@ pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeReq
         Ok(opened) => opened,
         Err(code) => return refused(code),
     };
-    let deciding = match controlled::decide(node, inner, body) {
+    let deciding = match controller_apis::decide(node, inner, body) {
         Ok(deciding) => deciding,
         Err(reason) => {
             warn!(%reason, "failed to decode a forwarded request");
@@ -53,7 +53,7 @@ fn open(call: &Call, request: EnvelopeRequest) -> Result<(Call, Decoder), ErrorC
     let (header, body) =
         decode_request_header(request.request_data).map_err(|_| ErrorCode::UnsupportedVersion)?;
     let api = ApiKey::try_from(header.request_api_key).map_err(|_| ErrorCode::UnsupportedVersion)?;
-    if !CONTROLLED.contains(&api) {
+    if !CONTROLLER_APIS.contains(&api) {
         return Err(ErrorCode::InvalidRequest);
     }
     if !api.versions().contains(&header.request_api_version) {

@@ -22,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{error, warn};
 
-use crate::api::controlled::{self, CONTROLLED};
+use crate::api::controller_apis::{self, CONTROLLER_APIS};
 use crate::api::{
     Call, Opened, Refusal, api_versions, delegation_tokens, describe_acls, describe_cluster, describe_configs,
 };
@@ -39,7 +39,7 @@ const MEMORY: usize = 32 << 20;
 /// How long requests in hand may take when the server stops.
 const DRAIN: Duration = Duration::from_secs(5);
 
-/// APIs that every controller answers, in addition to [`CONTROLLED`] and those for nodes.
+/// APIs that every controller answers, in addition to [`CONTROLLER_APIS`] and those for nodes.
 const OWN: &[ApiKey] = &[
     ApiKey::ApiVersions,
     ApiKey::DescribeConfigs,
@@ -166,7 +166,7 @@ impl Service for ControllerService {
 }
 
 /// All APIs that the listeners serve, each in all its stable versions.
-static SERVED: LazyLock<Vec<ApiKey>> = LazyLock::new(|| [OWN, CONTROLLED, among_nodes::SERVED].concat());
+static SERVED: LazyLock<Vec<ApiKey>> = LazyLock::new(|| [OWN, CONTROLLER_APIS, among_nodes::SERVED].concat());
 
 fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, Refusal> {
     match call.api {
@@ -215,8 +215,8 @@ fn route(node: Arc<NodeContext>, call: Call, body: Decoder) -> Result<Handling, 
                 call.encode(&response).map(Answer::Now)
             }))
         }
-        api if CONTROLLED.contains(&api) => Ok(Box::pin(async move {
-            let decided = controlled::decide(&node, call, body)?.await?;
+        api if CONTROLLER_APIS.contains(&api) => Ok(Box::pin(async move {
+            let decided = controller_apis::decide(&node, call, body)?.await?;
             Ok(Answer::Now(decided.response))
         })),
         _ => among_nodes::route(node, call, body),

@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::fetch_request::FetchTopic;
 use ottla_wire::messages::fetch_response::{FetchableTopicResponse, NodeEndpoint, PartitionData};
 use ottla_wire::messages::{FetchRequest, FetchResponse};
@@ -24,7 +25,6 @@ use crate::fetch_session::{PartitionKey, Wanted};
 use crate::net::timed;
 use crate::partition::Waiter;
 use crate::quota::QuotaKind;
-use crate::security::{Operation, Resource};
 
 /// About how many bytes a partition takes in a response besides its records.
 const ROW_BYTES: usize = 48;

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use ottla_log::{LeaderEpoch, Lookup, Offset};
 use ottla_quorum::image::MetadataImage;
+use ottla_security::{Operation, Resource};
 use ottla_wire::messages::FetchRequest;
 use ottla_wire::messages::fetch_response::{AbortedTransaction, EpochEndOffset, PartitionData};
 use ottla_wire::{ErrorCode, Records, Str};
@@ -15,9 +16,8 @@ use super::replica::{self, Replica};
 use crate::blocking;
 use crate::broker::Broker;
 use crate::fetch_session::{PartitionKey, Wanted};
-use crate::partition::{BrokerContext, Isolation, Partition, PartitionError, Told, Waiter};
+use crate::partition::{BrokerContext, Isolation, Partition, PartitionError, Waiter, WakeupCount};
 use crate::quota::QuotaKind;
-use crate::security::{Operation, Resource};
 
 /// From this version on, consumers may read from followers (KIP-392).
 const FROM_ANY_FROM: i16 = 11;
@@ -81,7 +81,7 @@ pub(crate) struct Reading {
     /// For each answer, the topic's name if this broker hosts the partition.
     pub(super) topics: Vec<Option<Str>>,
     /// The partitions that were read, each with a mark of what had arrived before that.
-    partitions: Vec<(Arc<Partition>, Told)>,
+    partitions: Vec<(Arc<Partition>, WakeupCount)>,
     pub(super) bytes: usize,
     pub(super) urgent: bool,
 }
@@ -95,7 +95,7 @@ impl Reading {
     /// Lets all partitions wake `waiter` when something arrives. Returns false if something has arrived
     /// already.
     pub(crate) fn watch(&self, waiter: &Arc<Waiter>, limits: &Limits) -> bool {
-        let watch = |(partition, told): &(Arc<Partition>, Told)| {
+        let watch = |(partition, told): &(Arc<Partition>, WakeupCount)| {
             partition.watch(Arc::downgrade(waiter), limits.isolation, *told)
         };
         // Every partition must know the waiter, even after one that already has something.

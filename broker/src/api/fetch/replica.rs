@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use ottla_common::clock::Millis;
 use ottla_log::Offset;
 use ottla_wire::messages::fetch_response::{FetchableTopicResponse, PartitionData};
 use ottla_wire::messages::{FetchRequest, FetchResponse};
@@ -9,7 +10,6 @@ use ottla_wire::{ErrorCode, Records};
 
 use super::reading::{self, Reading};
 use crate::broker::Broker;
-use crate::clock::Millis;
 use crate::fetch_session::{PartitionKey, Wanted};
 use crate::partition::{BrokerContext, FollowerFetch, NO_BROKER_EPOCH, Partition};
 

@@ -5,8 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_common::clock;
+use ottla_common::transaction::Guard;
 use ottla_log::{Appended, Origin};
 use ottla_quorum::image::MetadataImage;
+use ottla_security::{Operation, Resource};
 use ottla_wire::batch::{BatchHeader, Compression};
 use ottla_wire::messages::ProduceRequest;
 use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
@@ -16,12 +19,10 @@ use tracing::debug;
 
 use super::IDS_FROM;
 use super::failure::Failure;
-use super::production::{PartitionProduction, Production, TopicProduction};
+use super::pending::{PartitionProduction, PendingProduce, TopicProduction};
 use crate::broker::Broker;
-use crate::clock;
-use crate::partition::{Guard, Partition, RequiredAcks};
+use crate::partition::{Partition, RequiredAcks};
 use crate::request::RequestContext;
-use crate::security::{Operation, Resource};
 
 /// From this version on, zstd is allowed (KIP-110).
 const ZSTD_FROM: i16 = 7;
@@ -102,13 +103,13 @@ impl Batches {
 
     /// Appends those that are due. It is not `async`, because those of the connection's next request must
     /// come after them.
-    pub(super) fn append(self, broker: &Broker) -> Production {
+    pub(super) fn append(self, broker: &Broker) -> PendingProduce {
         let appended = |topic: TopicBatches| TopicProduction {
             partitions: topic.batches.into_iter().map(|batch| batch.append(broker, &topic.name)).collect(),
             name: topic.name,
             id: topic.id,
         };
-        Production {
+        PendingProduce {
             acks: self.acks,
             deadline: Instant::now() + self.timeout,
             throttle_time_ms: 0,

@@ -2,11 +2,11 @@
 //! for the high watermark.
 //!
 //! A request is sorted into `batches`, its `transaction` is verified if it has one, its batches are appended,
-//! and the `production` is answered. The connection reads its next request only after the appends.
+//! and the `pending` is answered. The connection reads its next request only after the appends.
 
 mod batches;
 mod failure;
-mod production;
+mod pending;
 mod transaction;
 
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use ottla_wire::Decoder;
 use ottla_wire::messages::ProduceRequest;
 
 use self::batches::Batches;
-use self::production::Production;
+use self::pending::PendingProduce;
 use super::call::Call;
 use super::{Refusal, RequestContext};
 use crate::blocking;
@@ -36,7 +36,7 @@ pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Resul
     let request = call.decode::<ProduceRequest>(body)?;
     Ok(Box::pin(async move {
         let (context, size) = (&call.context, call.size());
-        let (mut production, spent) = if transaction::is_in(&request) {
+        let (mut pending, spent) = if transaction::is_in(&request) {
             // Boxed, so that requests without a transaction do not carry its state.
             Box::pin(append_in_transaction(&broker, context, size, request)).await?
         } else {
@@ -45,22 +45,22 @@ pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Resul
             };
             work(&broker, context, size, append).await?
         };
-        production.throttle_time_ms = throttle(&broker, &call.context, call.size());
-        if production.acks == Some(RequiredAcks::None) {
-            return production.unacknowledged();
+        pending.throttle_time_ms = throttle(&broker, &call.context, call.size());
+        if pending.acks == Some(RequiredAcks::None) {
+            return pending.unacknowledged();
         }
         let pause = call.context.throttle_time(&broker.quotas, spent);
-        production.throttle_time_ms = production.throttle_time_ms.max(pause);
-        if !production.is_waiting() {
-            let response = production.response(&broker, &call.context);
+        pending.throttle_time_ms = pending.throttle_time_ms.max(pause);
+        if !pending.is_waiting() {
+            let response = pending.response(&broker, &call.context);
             return call.encode(&response).map(Answer::Now);
         }
-        production.release();
+        pending.release();
         call.release();
-        let memory = production.memory();
+        let memory = pending.memory();
         let response = Box::pin(async move {
-            production.wait().await;
-            let response = production.response(&broker, &call.context);
+            pending.wait().await;
+            let response = pending.response(&broker, &call.context);
             call.encode(&response)
         });
         Ok(Answer::Later { response, memory })
@@ -72,7 +72,7 @@ async fn append_in_transaction(
     context: &RequestContext,
     size: usize,
     request: ProduceRequest,
-) -> Result<(Production, Duration), Refusal> {
+) -> Result<(PendingProduce, Duration), Refusal> {
     let id = request.transactional_id.clone();
     let refused = transaction::refusal(broker, context, id.as_deref());
     let sort =
@@ -81,8 +81,8 @@ async fn append_in_transaction(
     if let Some(id) = id {
         transaction::verify(&broker.verifier, &id, context.api_version, &mut batches).await;
     }
-    let (production, appending) = work(broker, context, size, |broker, _| batches.append(broker)).await?;
-    Ok((production, sorting + appending))
+    let (pending, appending) = work(broker, context, size, |broker, _| batches.append(broker)).await?;
+    Ok((pending, sorting + appending))
 }
 
 /// Does a job for a request of `size` bytes: at once, or on the blocking pool if the request is large.

@@ -1,6 +1,8 @@
 //! Batches of a transaction. Before the first one that a partition takes, the coordinator must confirm that
 //! the partition belongs to the transaction, or add it (KIP-890). The version of the request says which.
 
+use ottla_common::clock;
+use ottla_security::{Operation, Resource};
 use ottla_wire::batch::BatchHeader;
 use ottla_wire::messages::ProduceRequest;
 use ottla_wire::{ErrorCode, Records, Str};
@@ -8,10 +10,8 @@ use ottla_wire::{ErrorCode, Records, Str};
 use super::batches::{Batch, Batches, Verification};
 use super::failure::Failure;
 use crate::broker::Broker;
-use crate::clock;
 use crate::request::RequestContext;
-use crate::security::{Operation, Resource};
-use crate::transaction_links::Verifier;
+use crate::transaction_rpc::Verifier;
 
 /// From this version on, clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 11;

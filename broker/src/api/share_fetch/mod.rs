@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ottla_coordinators::group::modern::TopicPartition;
+use ottla_coordinators::group::record::owned;
+use ottla_coordinators::share_state::Span;
 use ottla_wire::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchableTopicResponse,
 };
@@ -16,11 +19,8 @@ use super::RequestContext;
 use super::leader_hint::{HintedNode, LeaderHints};
 use super::share_sessions::{Sent, Topics, acknowledge, hint, identify, message, rows_by_topic, sent};
 use crate::broker::Broker;
-use crate::group::modern::TopicPartition;
-use crate::group::record::owned;
 use crate::quota::QuotaKind;
-use crate::share::Span;
-use crate::sharing::{CLOSING_EPOCH, Fetched, OPENING_EPOCH, Session};
+use crate::share_leader::{CLOSING_EPOCH, Fetched, OPENING_EPOCH, Session};
 use poll::Poll;
 
 /// A session keeps at most so many partitions that do not exist. This broker's metadata may be behind.

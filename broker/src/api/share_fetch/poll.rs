@@ -2,6 +2,9 @@
 
 use std::sync::Arc;
 
+use ottla_common::clock::Millis;
+use ottla_coordinators::group::modern::TopicPartition;
+use ottla_coordinators::share_state::{AcquireRequest, Key, Limits, Span};
 use ottla_wire::ErrorCode;
 use tokio::time::Instant;
 
@@ -9,12 +12,9 @@ use super::{Request, Row, Rows, max_wait};
 use crate::api::RequestContext;
 use crate::api::share_sessions::Topics;
 use crate::broker::Broker;
-use crate::clock::Millis;
-use crate::group::modern::TopicPartition;
 use crate::partition::Waiter;
 use crate::quota::QuotaKind;
-use crate::share::{Key, Limits, Span, Wish};
-use crate::sharing::{Hosted, Session};
+use crate::share_leader::{Hosted, Session};
 use crate::timer::left_until;
 
 /// The acquire modes (KIP-1206).
@@ -28,7 +28,7 @@ pub(super) struct Poll<'a> {
     context: &'a RequestContext,
     session: &'a Arc<Session>,
     limits: &'a Limits,
-    wish: Wish,
+    wish: AcquireRequest,
     min_bytes: usize,
     max_bytes: usize,
     deadline: Instant,
@@ -48,7 +48,7 @@ impl<'a> Poll<'a> {
         let quota = broker.quotas.largest(QuotaKind::Fetch, &context.principal.name, context.client());
         let most = size(request.max_bytes.min(broker.config.fetch.max_bytes));
         let max_bytes = quota.map_or(most, |quota| quota.clamp(most.min(1), most));
-        let wish = Wish {
+        let wish = AcquireRequest {
             member: session.member.clone(),
             records: request.max_records.into(),
             is_exact: request.share_acquire_mode == EXACTLY,

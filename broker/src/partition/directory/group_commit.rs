@@ -15,6 +15,7 @@
 use std::collections::HashSet;
 use std::sync::Arc;
 
+use ottla_common::clock;
 use ottla_log::disk::DiskTree;
 use ottla_log::{Flush, TimestampMs};
 use parking_lot::{Condvar, Mutex, MutexGuard};
@@ -22,7 +23,6 @@ use tracing::warn;
 
 use super::LogDirectory;
 use super::sync_costs::{SyncCosts, Way};
-use crate::clock;
 use crate::partition::Partition;
 use crate::partition::in_parallel::in_parallel;
 use crate::partition::replica::FlushTurn;

@@ -23,6 +23,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use ottla_common::clock::{self, Millis};
 use ottla_log::LogError;
 use ottla_log::disk::{Disk, DiskTree};
 use ottla_wire::Uuid;
@@ -31,7 +32,6 @@ use tokio::sync::Notify;
 use tracing::{error, info, warn};
 
 use super::TopicPartition;
-use crate::clock::{self, Millis};
 use crate::storage::FileSystem;
 use group_commit::GroupCommit;
 use write_back::WriteBack;

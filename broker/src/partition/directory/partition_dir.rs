@@ -16,7 +16,7 @@ use crate::partition::TopicPartition;
 pub(super) const DELETED: &str = "-delete";
 /// Suffix of directories that no topic of the image accounts for.
 pub(super) const STRAY: &str = "-stray";
-/// Suffix of copies that are being filled, to take their original's place (`moving`).
+/// Suffix of copies that are being filled, to take their original's place (`alter_log_dirs`).
 pub(in crate::partition) const FUTURE: &str = "-future";
 
 /// Opens or creates the log of a partition and writes `partition.metadata` where it is missing.

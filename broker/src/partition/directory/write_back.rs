@@ -5,10 +5,10 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
+use ottla_common::clock;
 use parking_lot::Mutex;
 
 use super::LogDirectory;
-use crate::clock;
 use crate::partition::Partition;
 
 /// So many logs of a directory are flushed at once at most, if more become due than one thread can flush.

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_common::transaction::Guard;
 use ottla_log::{AppendError, Appended, LeaderEpoch, Log, Offset, Origin, Standing, TimestampMs};
 use ottla_wire::batch::BatchHeader;
 
-use super::{Guard, Leadership, Partition};
+use super::{Leadership, Partition};
 use crate::partition::{PartitionError, ProduceError};
 use crate::storage::Writer;
 
@@ -57,7 +58,7 @@ impl Partition {
         claim: Claim,
         now: TimestampMs,
     ) -> Result<Appended, ProduceError> {
-        if !self.tenure.leadership().here && !self.log.is_offline() {
+        if !self.leadership_state.leadership().here && !self.log.is_offline() {
             // Without the lock: a follower that cuts the log holds it for long.
             return Err(ProduceError::NotLeader);
         }
@@ -65,7 +66,7 @@ impl Partition {
         let header = BatchHeader::parse(&records).ok();
         let standing = self.standing(claim, header.as_ref())?;
         let batch = header.filter(|_| origin == Origin::Client);
-        let leader_epoch = self.tenure.leadership().epoch;
+        let leader_epoch = self.leadership_state.leadership().epoch;
         if let Some(batch) = &batch {
             self.refusals.lock().check(batch, leader_epoch, now)?;
         }
@@ -89,10 +90,12 @@ impl Partition {
         match (claim, batch) {
             (Claim::Standing(standing), _) => Ok(standing),
             (Claim::Marker { standing, is_current }, _) => {
-                is_current(self.tenure.leadership().epoch).then_some(standing).ok_or(ProduceError::NotLeader)
+                is_current(self.leadership_state.leadership().epoch)
+                    .then_some(standing)
+                    .ok_or(ProduceError::NotLeader)
             }
             // Another broker has led meanwhile. That is not the producer's fault: it is to try again.
-            (Claim::Guard(guard), _) if !self.tenure.epochs_led().contains(guard.leader_epoch) => {
+            (Claim::Guard(guard), _) if !self.leadership_state.epochs_led().contains(guard.leader_epoch) => {
                 Err(ProduceError::NotLeader)
             }
             (Claim::Guard(guard), Some(batch)) => Ok(self.guards.lock().standing(batch.producer_id, guard)),
@@ -109,7 +112,7 @@ impl Partition {
         standing: Standing,
         now: TimestampMs,
     ) -> Result<Appended, ProduceError> {
-        let leadership = self.tenure.leadership();
+        let leadership = self.leadership_state.leadership();
         self.check_may_append(&leadership, acks)?;
         let log = log.ok_or(ProduceError::NotLeader)?;
         self.take_room(records.len(), origin)?;
@@ -155,7 +158,7 @@ impl Partition {
         let writer = if origin == Origin::Client { Writer::Client } else { Writer::Coordinator };
         let directory = self.log.directory();
         let file_system = directory.file_system();
-        if self.cuts.unnoted().is_some() || !file_system.take(bytes, writer) {
+        if self.pending_truncation.unnoted().is_some() || !file_system.take(bytes, writer) {
             return Err(ProduceError::NoSpace { reserve: file_system.reserve() });
         }
         Ok(())

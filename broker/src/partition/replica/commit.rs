@@ -1,12 +1,12 @@
 //! Who waits for acks=all, until the high watermark has passed the batch; and for DeleteRecords, until the
 //! low watermark has.
 
+use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_log::{Appended, LeaderEpoch, Offset};
 use tokio::sync::watch;
 
 use super::Partition;
 use super::leadership::EpochsLed;
-use crate::partition::rules::{Rule, keeps};
 use crate::partition::{PartitionError, ProduceError};
 
 /// How far a partition is committed, for those who wait for that.
@@ -44,7 +44,7 @@ impl Partition {
     /// Whether what was appended is safe already, because there is no other replica. Otherwise the caller has
     /// to wait.
     pub fn is_committed_alone(&self, appended: &Appended) -> bool {
-        let leadership = self.tenure.leadership();
+        let leadership = self.leadership_state.leadership();
         leadership.is_alone()
             && leadership.epoch == appended.leader_epoch.0
             && self.high_watermark() > appended.last_offset
@@ -52,21 +52,21 @@ impl Partition {
 
     /// Whether this broker leads, and has since the epoch with no other leader in between.
     pub fn leads_since(&self, epoch: i32) -> bool {
-        self.tenure.leadership().here && self.commits.0.borrow().led.contains(epoch)
+        self.leadership_state.leadership().here && self.commits.0.borrow().led.contains(epoch)
     }
 
     /// The high watermark for what was appended under `epoch`: `None` once another broker may have led,
     /// when something else may be at these offsets.
     pub fn committed_under(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let committed = *self.commits.0.borrow();
-        let counts = committed.led.contains(epoch.0) || !keeps(Rule::AskForEpoch);
+        let counts = committed.led.contains(epoch.0) || !is_enforced(Invariant::AskForEpoch);
         counts.then_some(committed.high_watermark)
     }
 
     /// Waits until the high watermark is at or above `offset`, under the epoch of now.
     #[cfg(test)]
     pub(crate) async fn wait_committed(&self, offset: Offset) -> Result<(), ProduceError> {
-        let epoch = self.tenure.leadership().epoch;
+        let epoch = self.leadership_state.leadership().epoch;
         self.wait_committed_under(LeaderEpoch(epoch), offset).await
     }
 
@@ -83,7 +83,7 @@ impl Partition {
             _ if self.log.is_offline() => return Err(ProduceError::Offline),
             _ => return Err(ProduceError::NotLeader),
         }
-        if self.tenure.leadership().is_alone() || self.has_enough_in_sync() {
+        if self.leadership_state.leadership().is_alone() || self.has_enough_in_sync() {
             Ok(())
         } else {
             Err(ProduceError::NotEnoughReplicasAfterAppend)
@@ -95,7 +95,7 @@ impl Partition {
     /// # Errors
     /// The partition has another leader or is gone, or its directory failed.
     pub async fn wait_low_watermark(&self, offset: Offset) -> Result<Offset, PartitionError> {
-        let epoch = self.tenure.leadership().epoch;
+        let epoch = self.leadership_state.leadership().epoch;
         let mut committed = self.commits.0.subscribe();
         let reached = || self.low_watermark().filter(|low| *low >= offset);
         let decided = |now: &Committed| reached().is_some() || now.is_over(epoch);
@@ -111,7 +111,7 @@ impl Partition {
         self.commits.0.send_modify(|committed| {
             *committed = Committed {
                 high_watermark: self.high_watermark(),
-                led: self.tenure.epochs_led(),
+                led: self.leadership_state.epochs_led(),
                 is_alive: !self.log.is_offline(),
             };
         });

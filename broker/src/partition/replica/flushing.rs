@@ -59,7 +59,7 @@ impl Partition {
             return;
         }
         let directory = self.directory();
-        match self.tenure.leadership().flushed {
+        match self.leadership_state.leadership().flushed {
             true => directory.flush_soon(Arc::clone(self)),
             false => directory.flush_in_turn(Arc::clone(self)),
         }
@@ -110,7 +110,7 @@ impl Partition {
 
     /// Whether only what is on disk counts, and the log has more.
     pub(in crate::partition) fn has_to_flush(&self) -> bool {
-        self.tenure.leadership().flushed
+        self.leadership_state.leadership().flushed
             && self.look(|log| log.recovery_point() < log.end_offset()).unwrap_or(false)
     }
 }

@@ -1,9 +1,9 @@
 //! How far a follower is, as its leader knows from its fetches.
 
+use ottla_common::clock::Millis;
 use ottla_log::Offset;
 
 use super::replicas::{FollowerFetch, NO_BROKER_EPOCH};
-use crate::clock::Millis;
 
 /// How far a follower is.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -79,7 +79,7 @@ impl Partition {
             self.flush(now)?;
         }
         let log = self.log.read()?;
-        Ok(position(&log, self.tenure.leadership().own_end(&log)))
+        Ok(position(&log, self.leadership_state.leadership().own_end(&log)))
     }
 
     /// Appends what the leader sent for a fetch from `from` on, and takes over its bounds.
@@ -112,7 +112,7 @@ impl Partition {
                 let end = self.give_up_transaction(leader_epoch, first, now)?;
                 return Err(FollowError::Moved { asked: from, end });
             }
-            if self.cuts.unnoted().is_some() {
+            if self.pending_truncation.unnoted().is_some() {
                 return Err(FollowError::NotNoted);
             }
             let writer = if is_internal(&self.name().topic) { Writer::Coordinator } else { Writer::Client };
@@ -222,8 +222,8 @@ impl Partition {
         let mut guard = self.log.write();
         let leadership = self.leadership();
         let log = self.followed(&mut guard, &leadership, leader_epoch)?;
-        self.cuts.make(|| work(log)).inspect_err(|error| self.judge(error))?;
-        self.cuts.reached(log.end_offset());
+        self.pending_truncation.make(|| work(log)).inspect_err(|error| self.judge(error))?;
+        self.pending_truncation.reached(log.end_offset());
         self.cut_high_watermark(log);
         self.advance(log, 0);
         Ok(log.end_offset())
@@ -231,28 +231,28 @@ impl Partition {
 
     /// A recovery ended the log before what is noted beside it on disk: that is as if it had been cut.
     pub(in crate::partition) fn was_cut_by_recovery(&self) {
-        self.cuts.count();
+        self.pending_truncation.count();
     }
 
     /// How often the log was cut, if what is noted beside it on disk is not right for all of these cuts.
     pub(in crate::partition) fn unnoted_cuts(&self) -> Option<u64> {
-        self.cuts.unnoted()
+        self.pending_truncation.unnoted()
     }
 
     /// What is noted on disk beside the log says nothing of what was cut off, the first `cuts` times.
     pub(in crate::partition) fn cuts_are_noted(&self, cuts: u64) {
-        self.cuts.are_noted(cuts);
+        self.pending_truncation.are_noted(cuts);
     }
 
     /// Whether the log was cut since a copy of it, in another directory, was last made to fit.
     pub(in crate::partition) fn outdates_copy(&self) -> bool {
-        self.cuts.outdate_copy()
+        self.pending_truncation.outdate_copy()
     }
 
     /// From where on `copy` does not fit the log: see [`Log::misfit`]. Later cuts count anew.
     pub(in crate::partition) fn misfit(&self, copy: &Log) -> Option<Offset> {
         // Under the log's lock: whatever cuts it after this look is seen by the next.
-        self.look(|log| copy.misfit(log, self.cuts.fit_copy())).flatten()
+        self.look(|log| copy.misfit(log, self.pending_truncation.fit_copy())).flatten()
     }
 
     fn followed<'a>(

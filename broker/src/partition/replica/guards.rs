@@ -5,21 +5,14 @@
 
 use std::collections::HashMap;
 
+use ottla_common::transaction::Guard;
 use ottla_log::{Standing, TimestampMs};
 use ottla_wire::batch::BatchHeader;
 
-/// Nobody waits for a coordinator for so long.
-const PATIENCE_MS: i64 = 300_000;
+/// A guard that is unused for this long is discarded. No verification takes that long.
+const VERIFICATION_TIMEOUT_MS: i64 = 300_000;
 /// Fewer guards than this are not worth a sweep.
 const FEW: usize = 64;
-
-/// Shows that no marker has ended the producer's transaction since the coordinator was asked.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Guard {
-    /// No two guards of a partition have the same.
-    serial: u64,
-    pub(super) leader_epoch: i32,
-}
 
 /// A batch that is to begin a transaction here.
 #[derive(Debug, Clone, Copy)]
@@ -50,11 +43,11 @@ impl Guards {
     /// The producer's guard; a new one if it has none.
     pub(super) fn issue(&mut self, batch: FirstBatch, leader_epoch: i32, now: TimestampMs) -> Guard {
         if self.waiting.len() >= self.sweep_at.max(FEW) {
-            self.waiting.retain(|_, waiting| now.0.saturating_sub(waiting.asked.0) < PATIENCE_MS);
+            self.waiting.retain(|_, waiting| now.0.saturating_sub(waiting.asked.0) < VERIFICATION_TIMEOUT_MS);
             self.sweep_at = self.waiting.len() * 2;
         }
         self.issued += 1;
-        let guard = Guard { serial: self.issued, leader_epoch };
+        let guard = Guard::new(self.issued, leader_epoch);
         let waiting = self.waiting.entry(batch.producer_id);
         let waiting = waiting.or_insert(Waiting { guard, first: batch, asked: now });
         let known = waiting.first;
@@ -115,7 +108,7 @@ mod tests {
     fn guards_that_nobody_presents_are_swept() {
         let mut guards = Guards::default();
         for producer in 0..10_000 {
-            guards.issue(first(producer, 0, 0), 0, TimestampMs(producer * PATIENCE_MS / 10));
+            guards.issue(first(producer, 0, 0), 0, TimestampMs(producer * VERIFICATION_TIMEOUT_MS / 10));
         }
         assert!((10..=FEW).contains(&guards.waiting.len()));
     }

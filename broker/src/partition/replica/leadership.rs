@@ -1,15 +1,15 @@
-//! Who leads a partition, and since when this broker has led it without interruption.
+//! A partition's current leader, and the epoch since which this broker has led it without interruption.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI32, Ordering};
 
 use arc_swap::{ArcSwap, Guard};
+use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_log::{Log, Offset};
 use ottla_quorum::image::effective_min_isr;
 
 use super::Partition;
 use crate::partition::PartitionError;
-use crate::partition::rules::{Rule, keeps};
 
 /// Who leads the partition, as the metadata image says.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,7 +57,8 @@ impl Leadership {
     /// Whether this broker has certainly led from `earlier` until now. A broker can skip metadata images, so
     /// any epoch between the two may have been another leader's.
     pub(super) fn continues(&self, earlier: &Self) -> bool {
-        let has_skipped = self.epoch > earlier.epoch.saturating_add(1) && keeps(Rule::DoubtSkippedEpochs);
+        let has_skipped =
+            self.epoch > earlier.epoch.saturating_add(1) && is_enforced(Invariant::DoubtSkippedEpochs);
         earlier.here && self.here && !has_skipped
     }
 
@@ -67,9 +68,9 @@ impl Leadership {
     }
 }
 
-/// The leadership of now, and the epoch under which this broker began to lead, or follows.
+/// The current leadership, and the epoch since which this broker has been the leader or a follower.
 #[derive(Debug)]
-pub(super) struct Tenure {
+pub(super) struct LeadershipState {
     leadership: ArcSwap<Leadership>,
     since: AtomicI32,
 }
@@ -88,7 +89,7 @@ impl EpochsLed {
     }
 }
 
-impl Tenure {
+impl LeadershipState {
     pub(super) fn new(leadership: Leadership) -> Self {
         Self { since: AtomicI32::new(leadership.epoch), leadership: ArcSwap::from_pointee(leadership) }
     }
@@ -128,7 +129,7 @@ impl Partition {
     /// This broker does not lead, or knows another epoch.
     pub fn check_leader(&self, client_epoch: i32) -> Result<(), PartitionError> {
         self.check_replica(client_epoch)?;
-        if self.tenure.leadership().here { Ok(()) } else { Err(PartitionError::NotLeader) }
+        if self.leadership_state.leadership().here { Ok(()) } else { Err(PartitionError::NotLeader) }
     }
 
     /// The same for whoever reads from any replica (KIP-392).
@@ -137,12 +138,12 @@ impl Partition {
     /// This broker knows another epoch, or is giving up what the new leader has not.
     pub fn check_replica(&self, client_epoch: i32) -> Result<(), PartitionError> {
         self.log.check_online()?;
-        let leadership = self.tenure.leadership();
+        let leadership = self.leadership_state.leadership();
         match client_epoch {
             e if e != -1 && e < leadership.epoch => Err(PartitionError::FencedLeaderEpoch(e)),
             e if e > leadership.epoch => Err(PartitionError::UnknownLeaderEpoch(e)),
             // A reader would wait for the log, and with it all others on the same thread.
-            _ if self.cuts.is_under_way() => Err(PartitionError::NotLeader),
+            _ if self.pending_truncation.is_under_way() => Err(PartitionError::NotLeader),
             _ => Ok(()),
         }
     }
@@ -166,34 +167,34 @@ mod tests {
         }
     }
 
-    fn led(tenure: &Tenure) -> Vec<i32> {
-        (0..10).filter(|epoch| tenure.epochs_led().contains(*epoch)).collect()
+    fn led(leadership_state: &LeadershipState) -> Vec<i32> {
+        (0..10).filter(|epoch| leadership_state.epochs_led().contains(*epoch)).collect()
     }
 
     #[test]
     fn epochs_count_since_this_broker_last_followed() {
-        let tenure = Tenure::new(under(2, true));
-        assert_eq!(led(&tenure), [2]);
-        assert!(tenure.set(under(2, true)).is_none(), "nothing changed");
-        assert!(tenure.set(under(3, true)).is_some());
-        assert!(tenure.set(under(4, true)).is_some());
-        assert_eq!(led(&tenure), [2, 3, 4], "it has followed nobody in between");
-        tenure.set(under(5, false));
-        tenure.set(under(7, true));
-        assert_eq!(led(&tenure), [7]);
+        let leadership_state = LeadershipState::new(under(2, true));
+        assert_eq!(led(&leadership_state), [2]);
+        assert!(leadership_state.set(under(2, true)).is_none(), "nothing changed");
+        assert!(leadership_state.set(under(3, true)).is_some());
+        assert!(leadership_state.set(under(4, true)).is_some());
+        assert_eq!(led(&leadership_state), [2, 3, 4], "it has followed nobody in between");
+        leadership_state.set(under(5, false));
+        leadership_state.set(under(7, true));
+        assert_eq!(led(&leadership_state), [7]);
     }
 
     #[test]
     fn a_skipped_epoch_may_have_been_another_leaders() {
-        let tenure = Tenure::new(under(2, true));
-        tenure.set(under(4, true));
-        assert_eq!(led(&tenure), [4]);
+        let leadership_state = LeadershipState::new(under(2, true));
+        leadership_state.set(under(4, true));
+        assert_eq!(led(&leadership_state), [4]);
     }
 
     #[test]
     fn a_closed_partition_has_led_under_no_epoch() {
-        let tenure = Tenure::new(under(2, true));
-        tenure.end();
-        assert!(!tenure.leadership().here && led(&tenure).is_empty());
+        let leadership_state = LeadershipState::new(under(2, true));
+        leadership_state.end();
+        assert!(!leadership_state.leadership().here && led(&leadership_state).is_empty());
     }
 }

@@ -66,7 +66,7 @@ impl Partition {
     /// The ISR, newer than the metadata where the controller has answered.
     pub fn isr(&self) -> Vec<i32> {
         let known = self.role.lock().replicas().map(|replicas| replicas.isr().to_vec());
-        known.unwrap_or_else(|| self.tenure.leadership().isr.clone())
+        known.unwrap_or_else(|| self.leadership_state.leadership().isr.clone())
     }
 
     /// The replicas that the controller may elect in this leader's place; none unless this broker leads.
@@ -98,7 +98,7 @@ impl Partition {
         checked.map_err(|error| match error {
             // It may know of an assignment that this broker has not heard of.
             FollowerError::Unknown if knows_epoch => {
-                PartitionError::UnknownLeaderEpoch(self.tenure.leadership().epoch)
+                PartitionError::UnknownLeaderEpoch(self.leadership_state.leadership().epoch)
             }
             _ => PartitionError::NotLeader,
         })
@@ -113,7 +113,7 @@ impl Partition {
         if fetch.offset < self.log_start_offset() || fetch.offset > end {
             return false;
         }
-        let leadership = self.tenure.leadership();
+        let leadership = self.leadership_state.leadership();
         if !leadership.here || (leader_epoch >= 0 && leadership.epoch != leader_epoch) {
             return false;
         }

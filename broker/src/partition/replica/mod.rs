@@ -3,8 +3,8 @@
 //! [`Partition`] is made of parts, each with its own rules. `stored_log` holds the log under a lock, `bounds`
 //! its offsets in atomics, so that questions about them take no lock. `leadership` says who leads, `leading`
 //! and `following` what this broker does then; what a leader knows of its followers is [`Replicas`], a state
-//! machine. `cuts` and `flushing` keep what is on disk honest. `commit` and `waiters` wake those who wait.
-//! `transactions` and `guards` decide who may begin and end a transaction.
+//! machine. `pending_truncation` and `flushing` keep the files on disk consistent. `commit` and `waiters`
+//! wake waiting requests. `transactions` and `guards` decide who may begin and end a transaction.
 //!
 //! Locks are taken in this order: the turn to flush, the log, the role.
 
@@ -13,7 +13,6 @@ mod arrivals;
 mod bounds;
 mod cleaning;
 mod commit;
-mod cuts;
 mod flushing;
 mod follower;
 mod following;
@@ -21,6 +20,7 @@ mod gaps;
 mod guards;
 mod leadership;
 mod leading;
+mod pending_truncation;
 mod reading;
 mod refusals;
 mod replicas;
@@ -31,13 +31,11 @@ mod waiters;
 
 pub use appending::RequiredAcks;
 pub use following::{FollowError, FollowerPosition, LeaderBounds};
-pub use guards::Guard;
 pub use leadership::{Leadership, Throttled};
 pub use leading::ReadableReplica;
 pub use reading::{Isolation, Read};
 pub use replicas::{FollowerError, FollowerFetch, LeaderEnd, NO_BROKER_EPOCH, Replicas};
-pub use transactions::Marker;
-pub use waiters::{Told, Waiter};
+pub use waiters::{Waiter, WakeupCount};
 
 pub(super) use flushing::FlushTurn;
 
@@ -52,11 +50,11 @@ use super::{BrokerContext, LogDirectory, TopicPartition};
 use bounds::{Bounds, Stability};
 use cleaning::CleaningGate;
 use commit::Commits;
-use cuts::Cuts;
 use flushing::Flushing;
 use gaps::Followed;
 use guards::Guards;
-use leadership::Tenure;
+use leadership::LeadershipState;
+use pending_truncation::PendingTruncation;
 use refusals::Refusals;
 use role::Role;
 use stored_log::StoredLog;
@@ -70,9 +68,9 @@ pub struct Partition {
     context: Arc<BrokerContext>,
     log: StoredLog,
     bounds: Bounds,
-    tenure: Tenure,
+    leadership_state: LeadershipState,
     role: Mutex<Role>,
-    cuts: Cuts,
+    pending_truncation: PendingTruncation,
     flushing: Flushing,
     cleaning: CleaningGate,
     commits: Commits,
@@ -96,18 +94,18 @@ impl Partition {
         checkpointed: Offset,
     ) -> Arc<Self> {
         let bounds = Bounds::new(log.start_offset(), log.end_offset(), checkpointed);
-        let tenure = Tenure::new(leadership);
+        let leadership_state = LeadershipState::new(leadership);
         let lost_segments = log.take_lost_segments();
         let partition = Arc::new(Self {
             name,
             topic_id,
             context,
             log: StoredLog::new(log, directory),
-            commits: Commits::new(bounds.high_watermark(), tenure.epochs_led()),
+            commits: Commits::new(bounds.high_watermark(), leadership_state.epochs_led()),
             bounds,
-            tenure,
+            leadership_state,
             role: Mutex::default(),
-            cuts: Cuts::default(),
+            pending_truncation: PendingTruncation::default(),
             flushing: Flushing::default(),
             cleaning: CleaningGate::default(),
             waiters: Waiters::default(),
@@ -150,7 +148,7 @@ impl Partition {
 
     /// Who leads it.
     pub fn leadership(&self) -> Arc<Leadership> {
-        arc_swap::Guard::into_inner(self.tenure.leadership())
+        arc_swap::Guard::into_inner(self.leadership_state.leadership())
     }
 
     /// Consumers see nothing at or above it.
@@ -175,7 +173,7 @@ impl Partition {
 
     /// The least log start of all replicas that live, `None` while it is not known.
     pub fn low_watermark(&self) -> Option<Offset> {
-        if self.tenure.leadership().is_alone() {
+        if self.leadership_state.leadership().is_alone() {
             return Some(self.log_start_offset());
         }
         self.bounds.low_watermark()
@@ -198,17 +196,17 @@ impl Partition {
 
     /// Takes over what the metadata image says now; waiters look again if something changed.
     pub fn set_leadership(self: &Arc<Self>, leadership: Leadership) {
-        if **self.tenure.leadership() == leadership {
+        if **self.leadership_state.leadership() == leadership {
             // Without the lock: a follower that cuts the log holds it for long, and the news of all other
             // partitions would wait.
             return;
         }
         let mut guard = self.log.write();
-        if !leadership.continues(&self.tenure.leadership()) {
+        if !leadership.continues(&self.leadership_state.leadership()) {
             // Another leader may take the markers that would void them.
             self.guards.lock().clear();
         }
-        let Some(new) = self.tenure.set(leadership) else { return };
+        let Some(new) = self.leadership_state.set(leadership) else { return };
         let mut unflushed = false;
         if let Some(log) = guard.as_mut() {
             self.enter(log);
@@ -225,7 +223,7 @@ impl Partition {
     /// Takes up what the leadership says. A leader's epoch begins where the log ends when it is elected,
     /// whether it appends or not (KIP-101).
     fn enter(&self, log: &mut Log) {
-        let leadership = self.tenure.leadership();
+        let leadership = self.leadership_state.leadership();
         if leadership.here {
             log.begin_epoch(LeaderEpoch(leadership.epoch));
         }
@@ -283,7 +281,7 @@ impl Partition {
     /// Takes the log out: everything that is asked from now on gets NOT_LEADER_OR_FOLLOWER.
     pub(super) fn close(&self) -> Option<Log> {
         let log = self.log.write().take();
-        self.tenure.end();
+        self.leadership_state.end();
         *self.role.lock() = Role::Alone;
         self.tell_changed();
         log
@@ -298,7 +296,7 @@ impl Partition {
     /// Takes over the log's bounds; `appended` bytes were added. For a partition with one replica the high
     /// watermark is where the log ends; it does not move while the ISR is too small.
     fn advance(&self, log: &Log, appended: usize) {
-        let leadership = self.tenure.leadership();
+        let leadership = self.leadership_state.leadership();
         self.bounds.set_transactions(log.first_open_offset(), log.last_marker());
         self.bounds.set_log(log.start_offset(), log.end_offset());
         let end = leadership.own_end(log);

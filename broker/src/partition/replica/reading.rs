@@ -13,7 +13,7 @@ use ottla_log::{
 use ottla_wire::Records;
 
 use super::Partition;
-use super::waiters::{Told, Waiter};
+use super::waiters::{Waiter, WakeupCount};
 use crate::partition::PartitionError;
 
 /// Up to where a reader sees.
@@ -147,13 +147,13 @@ impl Partition {
 
     /// How much those who read that far were told by now. To be remembered before the partition is read, for
     /// [`Self::watch`].
-    pub fn told(&self, isolation: Isolation) -> Told {
+    pub fn told(&self, isolation: Isolation) -> WakeupCount {
         self.waiters.of(isolation).told()
     }
 
     /// Registers a long poll of somebody who has read after `since`; what can be read from now on counts for
     /// it. `false` if there may be more to read already.
-    pub fn watch(&self, waiter: Weak<Waiter>, isolation: Isolation, since: Told) -> bool {
+    pub fn watch(&self, waiter: Weak<Waiter>, isolation: Isolation, since: WakeupCount) -> bool {
         self.waiters.of(isolation).add(waiter, since)
     }
 

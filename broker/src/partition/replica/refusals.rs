@@ -15,8 +15,8 @@ use ottla_wire::batch::BatchHeader;
 
 use crate::partition::ProduceError;
 
-/// A producer that has not sent the batch again for so long has given it up.
-const PATIENCE_MS: i64 = 30_000;
+/// A producer that has not resent a rejected batch within this time has abandoned it.
+const RESEND_TIMEOUT_MS: i64 = 30_000;
 /// Producers remembered at most; any further have Kafka's answer.
 const MOST: usize = 1000;
 
@@ -132,7 +132,7 @@ impl Refused {
     }
 
     fn is_over(&self, now: TimestampMs) -> bool {
-        now.0.saturating_sub(self.at.0) >= PATIENCE_MS
+        now.0.saturating_sub(self.at.0) >= RESEND_TIMEOUT_MS
     }
 }
 
@@ -177,7 +177,7 @@ mod tests {
     #[test]
     fn a_new_epoch_of_either_or_patience_ends_it() {
         let mut refusals = refused(10);
-        assert!(refusals.check(&batch(0, 15), LED, TimestampMs(NOW.0 + PATIENCE_MS)).is_ok());
+        assert!(refusals.check(&batch(0, 15), LED, TimestampMs(NOW.0 + RESEND_TIMEOUT_MS)).is_ok());
         assert!(refusals.check(&batch(0, 15), LED + 2, NOW).is_ok(), "another leader may have written it");
         assert!(refusals.check(&batch(1, 0), LED, NOW).is_ok());
         refusals.note(&batch(1, 0), &Ok(()), LED, NOW);

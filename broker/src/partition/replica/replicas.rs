@@ -15,12 +15,12 @@
 
 use std::collections::BTreeMap;
 
+use ottla_common::clock::Millis;
 use ottla_log::Offset;
 use ottla_quorum::image::ClusterImage;
 
 use super::Leadership;
 use super::follower::Follower;
-use crate::clock::Millis;
 use crate::partition::{Answer, Proposal};
 
 /// The broker epoch of a replica that has not said its own.

@@ -3,47 +3,14 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_common::transaction::{Guard, Marker};
 use ottla_log::{Appended, Log, Origin, Standing, TimestampMs};
-use ottla_wire::batch::{BatchBuilder, BatchHeader, NO_SEQUENCE};
+use ottla_wire::batch::BatchHeader;
 
 use super::appending::Claim;
-use super::guards::{FirstBatch, Guard};
+use super::guards::FirstBatch;
 use super::{Partition, RequiredAcks};
 use crate::partition::ProduceError;
-
-/// From this version of transactions on, a marker has a higher epoch than its data (KIP-890).
-const BUMPS_FROM: i8 = 2;
-
-/// What ends a transaction in a partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Marker {
-    /// Whose transaction it is.
-    pub producer_id: i64,
-    /// The epoch of the transaction's data, or a higher one.
-    pub producer_epoch: i16,
-    /// The leader epoch of the coordinator's partition.
-    pub coordinator_epoch: i32,
-    /// Whether the transaction is committed; otherwise it is aborted.
-    pub commit: bool,
-    /// The version of transactions whose rules it follows (KIP-1228). The log does not store it.
-    pub transaction_version: i8,
-}
-
-impl Marker {
-    /// Whether its epoch is higher than that of the transaction's data.
-    pub fn has_own_epoch(&self) -> bool {
-        self.transaction_version >= BUMPS_FROM
-    }
-
-    /// The control batch: version and kind as key, version and coordinator epoch as value.
-    pub fn batch(&self, now: TimestampMs) -> Bytes {
-        let [a, b, c, d] = self.coordinator_epoch.to_be_bytes();
-        let batch = BatchBuilder::new(0).producer(self.producer_id, self.producer_epoch, NO_SEQUENCE);
-        let mut batch = batch.transactional(true).control(true);
-        batch.push_at(0, now.0, Some(&[0, 0, 0, u8::from(self.commit)]), Some(&[0, 0, a, b, c, d]), &[]);
-        batch.build()
-    }
-}
 
 impl Partition {
     /// Appends a marker as with acks=all; the caller waits with [`Partition::wait_committed_under`]. It may
@@ -89,9 +56,9 @@ impl Partition {
         now: TimestampMs,
     ) -> Result<Option<Guard>, ProduceError> {
         // Before the lock, too: a follower that cuts the log holds it for long.
-        self.check_may_append(&self.tenure.leadership(), RequiredAcks::Leader)?;
+        self.check_may_append(&self.leadership_state.leadership(), RequiredAcks::Leader)?;
         let begun = self.look(|log| {
-            let leadership = self.tenure.leadership();
+            let leadership = self.leadership_state.leadership();
             self.check_may_append(&leadership, RequiredAcks::Leader)?;
             if log.is_in_transaction(producer_id, producer_epoch).map_err(ProduceError::Append)? {
                 return Ok(None);
@@ -122,7 +89,7 @@ impl Partition {
     /// later batches are told to try again, too, instead of being out of order.
     pub fn note_unverified(&self, batch: &BatchHeader, now: TimestampMs) {
         let outcome = Err::<(), _>(ProduceError::Unverified);
-        self.refusals.lock().note(batch, &outcome, self.tenure.leadership().epoch, now);
+        self.refusals.lock().note(batch, &outcome, self.leadership_state.leadership().epoch, now);
     }
 
     /// When the producer of the oldest open transaction last wrote.

@@ -1,4 +1,4 @@
-//! Those who wait for data: fetches that have not got `min_bytes` yet.
+//! Fetches that wait until `min_bytes` are available.
 
 use std::sync::Weak;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -58,9 +58,9 @@ impl Waiter {
     }
 }
 
-/// How often waiters were told something. Whoever tells them of records has made those readable before.
+/// The number of notifications to waiters so far. Records are readable before they are announced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Told(u64);
+pub struct WakeupCount(u64);
 
 /// Those who wait for a partition, by how far they may read.
 #[derive(Debug, Default)]
@@ -105,13 +105,13 @@ struct Waiting {
 
 impl WaitList {
     /// Whoever looks at the partition remembers this before, for [`Self::add`].
-    pub(super) fn told(&self) -> Told {
-        Told(self.told.load(Ordering::Acquire))
+    pub(super) fn told(&self) -> WakeupCount {
+        WakeupCount(self.told.load(Ordering::Acquire))
     }
 
     /// Adds somebody who looked at the partition after `since`; `false` if the others were told something in
     /// between.
-    pub(super) fn add(&self, waiter: Weak<Waiter>, since: Told) -> bool {
+    pub(super) fn add(&self, waiter: Weak<Waiter>, since: WakeupCount) -> bool {
         let mut list = self.list.lock();
         if list.waiters.len() >= list.sweep_at {
             list.waiters.retain(|waiter| waiter.strong_count() > 0);

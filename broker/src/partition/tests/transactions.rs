@@ -1,6 +1,7 @@
 //! Transactions in one partition: guards, markers, the last stable offset, and what survives a change.
 
 use futures::FutureExt as _;
+use ottla_common::transaction::{Guard, Marker};
 use ottla_log::TimestampMs;
 use ottla_log::cleaner::{Buffers, Unhurried};
 

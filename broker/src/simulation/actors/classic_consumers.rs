@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use ottla_coordinators::group::classic::{Identity, Join, Joined, JoinedMember, Leaving, Protocol, Sync};
+use ottla_coordinators::group::modern::Partitions;
 use ottla_wire::messages::consumer_protocol_assignment::TopicPartition;
 use ottla_wire::messages::{ConsumerProtocolAssignment, ConsumerProtocolSubscription};
 use ottla_wire::records::{decode_value, encode_value};
@@ -11,8 +13,6 @@ use ottla_wire::{ErrorCode, Str};
 use super::Wire;
 use super::consumers::{REBALANCE_TIMEOUT_MS, ask, some_topics};
 use super::holdings::GROUP;
-use crate::group::classic::{Identity, Join, Joined, JoinedMember, Leaving, Protocol, Sync};
-use crate::group::modern::Partitions;
 use crate::simulation::topics::{ATOMIC, TOPIC, partitions_of};
 
 /// One life of a member.

@@ -4,16 +4,18 @@
 use std::collections::BTreeSet;
 
 use futures::FutureExt as _;
+use ottla_coordinators::group::consumer::{Heartbeat, Work};
+use ottla_coordinators::group::modern::{
+    AWAY_EPOCH, Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, TopicPartition,
+};
+use ottla_coordinators::group::shard::{Commit, CommitPartition, Shard};
+use ottla_coordinators::placement::OFFSETS_TOPIC;
+use ottla_coordinators::runtime::{Reply, WriteContext};
 use ottla_wire::{ErrorCode, Str};
 use tokio_util::sync::CancellationToken;
 
 use super::holdings::{GROUP, Seat, Sight};
 use super::{To, Wire, classic_consumers};
-use crate::coordinator::placement::OFFSETS_TOPIC;
-use crate::coordinator::{Reply, Turn};
-use crate::group::consumer::{Heartbeat, Work};
-use crate::group::modern::{AWAY_EPOCH, Beat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, TopicPartition};
-use crate::group::shard::{Commit, CommitPartition, Shard};
 use crate::simulation::broker::Broker;
 use crate::simulation::coordinator::only;
 use crate::simulation::topics::{ATOMIC, TOPIC, partitions_of};
@@ -57,7 +59,7 @@ pub(super) async fn work(wire: Wire, coordinator: To, stop: CancellationToken, (
 /// Asks the coordinator once. The answer comes with the group as the decision left it.
 pub(super) async fn ask<T: Send + 'static>(
     wire: &Wire,
-    request: impl FnOnce(&mut Shard, &mut Turn<Shard>, Reply<T>) + Send + 'static,
+    request: impl FnOnce(&mut Shard, &mut WriteContext<Shard>, Reply<T>) + Send + 'static,
 ) -> Result<(T, Sight), ErrorCode> {
     let shared = wire.clone();
     let handle = move |broker: &mut Broker, _| {

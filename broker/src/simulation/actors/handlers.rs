@@ -7,6 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{LocalBoxFuture, join_all};
+use ottla_coordinators::share_state::Key;
+use ottla_coordinators::transaction::{Producer, Version};
 use ottla_wire::messages::add_partitions_to_txn_request::AddPartitionsToTxnTransaction;
 use ottla_wire::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnResult, AddPartitionsToTxnTopicResult,
@@ -19,12 +21,10 @@ use ottla_wire::{ApiKey, ErrorCode, Message, decode_exact, encode_to_bytes};
 
 use crate::api::offset_for_leader_epoch;
 use crate::api::write_txn_markers::{self, MarkerLogs};
-use crate::share::Key;
-use crate::sharing::{StateRequest, decide};
+use crate::share_leader::{StateRequest, decide};
 use crate::simulation::broker::Broker;
 use crate::simulation::coordinator::heard;
 use crate::simulation::senders::EncodedRequest;
-use crate::transaction::{Producer, Version};
 
 type Response = LocalBoxFuture<'static, Result<Bytes, ErrorCode>>;
 

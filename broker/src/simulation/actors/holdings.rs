@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_coordinators::group::consumer::{Consumer, ConsumerGroup};
+use ottla_coordinators::group::modern::{Partitions, TopicPartition};
+use ottla_coordinators::group::shard::Shard;
 use ottla_wire::Str;
 
-use crate::group::consumer::{Consumer, ConsumerGroup};
-use crate::group::modern::{Partitions, TopicPartition};
-use crate::group::shard::Shard;
 use crate::simulation::books::{Books, Violation, ensure};
 
 pub(super) const GROUP: &str = "mixed";

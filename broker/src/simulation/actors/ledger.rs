@@ -2,16 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_coordinators::placement::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ottla_coordinators::transaction::Producer;
 use ottla_wire::Str;
 use ottla_wire::batch::{BatchHeader, batches};
 
-use crate::coordinator::placement::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
 use crate::partition::{Isolation, Partition};
 use crate::replication::answers::content;
 use crate::simulation::books::{Books, Violation, ensure};
 use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS};
 use crate::simulation::world::World;
-use crate::transaction::Producer;
 
 /// What a producer knows of its transaction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

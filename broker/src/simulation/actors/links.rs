@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::{Either, join_all, select};
+use ottla_coordinators::placement::TRANSACTIONS_TOPIC;
+use ottla_coordinators::transaction::WriteMarkers;
 use ottla_wire::messages::WriteTxnMarkersRequest;
 use ottla_wire::{ApiKey, decode_exact};
 use tokio::runtime::{Builder, Runtime};
@@ -15,13 +17,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{To, Wire, handlers};
-use crate::coordinator::placement::TRANSACTIONS_TOPIC;
 use crate::simulation::books::{Violation, ensure};
 use crate::simulation::broker::Broker;
 use crate::simulation::senders::{EncodedRequest, Mailbox, Outgoing};
 use crate::simulation::world::World;
-use crate::transaction::WriteMarkers;
-use crate::transaction_links::Markers;
+use crate::transaction_rpc::Markers;
 
 /// After so many ms the followers know that a transaction's outcome is committed, so that a new coordinator
 /// can send its markers at once.

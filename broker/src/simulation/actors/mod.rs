@@ -26,6 +26,13 @@ use std::task::Poll;
 
 use futures::FutureExt as _;
 use futures::future::{Either, LocalBoxFuture, poll_fn, select};
+use ottla_coordinators::group::consumer::Consumer;
+use ottla_coordinators::group::modern::Group;
+use ottla_coordinators::group::shard::{Hosted, Shard};
+use ottla_coordinators::group::share::Share;
+use ottla_coordinators::group::streams::Streams;
+use ottla_coordinators::placement::OFFSETS_TOPIC;
+use ottla_coordinators::runtime::{Reply, WriteContext};
 use ottla_testkit::Rng;
 use ottla_wire::{ErrorCode, Str};
 
@@ -34,19 +41,12 @@ use super::broker::Broker;
 use super::senders::EncodedRequest;
 use super::world::{World, below};
 use super::{Broken, coordinator::heard};
-use crate::coordinator::placement::OFFSETS_TOPIC;
-use crate::coordinator::{Reply, Turn};
-use crate::group::consumer::Consumer;
-use crate::group::modern::Group;
-use crate::group::shard::{Hosted, Shard};
-use crate::group::share::Share;
-use crate::group::streams::Streams;
 use holdings::{GROUP, Holdings};
 use ledger::Ledger;
 use links::SenderRuntime;
 
 /// How long a sender waits for an answer, in ms.
-const PATIENCE_MS: i64 = 2_000;
+const RESPONSE_TIMEOUT_MS: i64 = 2_000;
 
 /// The actors of a world.
 #[derive(Default)]
@@ -117,7 +117,7 @@ impl Wire {
     /// Has the coordinator of the groups decide, once.
     async fn decide<T: Send + 'static>(
         &self,
-        decision: impl FnOnce(&mut Shard, &mut Turn<Shard>) -> T + Send + 'static,
+        decision: impl FnOnce(&mut Shard, &mut WriteContext<Shard>) -> T + Send + 'static,
     ) -> Result<T, ErrorCode> {
         let handle = |broker: &mut Broker, _| {
             broker.groups.ask(GROUP, |shard, turn, reply| {
@@ -138,7 +138,7 @@ impl Wire {
         let (reply, answer) = Reply::new();
         // Only a request that is late meets that broken rule.
         let is_late = may_be_late && self.fails(if self.0.broken == Broken::NoVerification { 4 } else { 30 });
-        let delay = if is_late { PATIENCE_MS + self.below(1_500) } else { 0 };
+        let delay = if is_late { RESPONSE_TIMEOUT_MS + self.below(1_500) } else { 0 };
         let is_unanswered = self.fails(40);
         let handler: Handler = Box::new(move |broker, here| {
             let answered = handle(broker, here);
@@ -147,7 +147,7 @@ impl Wire {
                 .boxed_local()
         });
         self.0.requests.borrow_mut().push((self.0.now.get() + delay, to, handler));
-        match select(answer, Box::pin(self.sleep(PATIENCE_MS))).await {
+        match select(answer, Box::pin(self.sleep(RESPONSE_TIMEOUT_MS))).await {
             Either::Left((answer, _)) => answer,
             Either::Right(_) => Err(ErrorCode::NetworkException),
         }
@@ -308,7 +308,8 @@ impl World {
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
         let (handled, wire) = (handler(broker, To::Node(at, node.life)), wire.clone());
         // A handler holds its partition, which must not outlive its node for long.
-        wire.clone().spawn(async move { drop(select(handled, Box::pin(wire.sleep(PATIENCE_MS))).await) });
+        wire.clone()
+            .spawn(async move { drop(select(handled, Box::pin(wire.sleep(RESPONSE_TIMEOUT_MS))).await) });
         self.touch(at)
     }
 }

@@ -5,22 +5,23 @@ use std::future::ready;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::LocalBoxFuture;
+use ottla_common::clock;
+use ottla_common::transaction::Guard;
+use ottla_coordinators::group::shard::{Commit, CommitPartition};
+use ottla_coordinators::placement::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
+use ottla_coordinators::runtime::{Reply, WriteContext, Writer};
+use ottla_coordinators::transaction::{Producer, Refusal, Transactions, Version};
 use ottla_log::{Appended, Origin};
 use ottla_wire::batch::{BatchBuilder, NO_SEQUENCE, Record};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::ledger::Fate;
 use super::{To, Wire, links};
-use crate::clock;
-use crate::coordinator::placement::{OFFSETS_TOPIC, TRANSACTIONS_TOPIC};
-use crate::coordinator::{Reply, Turn, Writer};
-use crate::group::shard::{Commit, CommitPartition};
-use crate::partition::{Guard, Partition, ProduceError, RequiredAcks};
+use crate::partition::{Partition, ProduceError, RequiredAcks};
 use crate::simulation::Broken;
 use crate::simulation::broker::Broker;
 use crate::simulation::coordinator::only;
 use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, DELETED};
-use crate::transaction::{Producer, Refusal, Transactions, Version};
 
 const TIMEOUT_MS: i32 = 6_000;
 
@@ -161,7 +162,7 @@ impl Instance {
 
     async fn add(&self, partition: (Str, i32)) -> Result<(), ErrorCode> {
         let (producer, version) = (self.producer, self.version);
-        let add = move |it: &mut Transactions, id: &Str, turn: &mut Turn<Transactions>| {
+        let add = move |it: &mut Transactions, id: &Str, turn: &mut WriteContext<Transactions>| {
             Ok(it.add(id, producer, std::slice::from_ref(&partition), version, turn)?)
         };
         coordinate(&self.wire, &self.id, true, add).await
@@ -217,14 +218,14 @@ async fn coordinate<T: Send + 'static>(
     wire: &Wire,
     id: &Str,
     may_be_late: bool,
-    decision: impl FnOnce(&mut Transactions, &Str, &mut Turn<Transactions>) -> Result<T, Refusal>
+    decision: impl FnOnce(&mut Transactions, &Str, &mut WriteContext<Transactions>) -> Result<T, Refusal>
     + Clone
     + Send
     + 'static,
 ) -> Result<T, ErrorCode> {
     for _ in 0..8 {
         let (id, decision) = (id.clone(), decision.clone());
-        let decide = move |it: &mut Transactions, turn: &mut Turn<Transactions>, reply: Reply<T>| {
+        let decide = move |it: &mut Transactions, turn: &mut WriteContext<Transactions>, reply: Reply<T>| {
             it.when_complete(&id.clone(), turn, move |it, turn| {
                 let told = |refusal| {
                     if let Refusal::Error(error) = refusal { error } else { ErrorCode::UnknownServerError }

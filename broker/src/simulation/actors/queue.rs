@@ -12,15 +12,17 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use futures::future::{Either, select};
+use ottla_coordinators::group::modern::{JOIN_EPOCH, Partitions, TopicPartition};
+use ottla_coordinators::group::share::{Heartbeat, Initialisation};
+use ottla_coordinators::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
+use ottla_coordinators::share_state::{
+    Acknowledgement, AcquireRequest, Key, Limits, SharePartition, Span, state_batches,
+};
 use ottla_wire::{ErrorCode, Str};
 
-use super::{PATIENCE_MS, To, Wire};
+use super::{RESPONSE_TIMEOUT_MS, To, Wire};
 use crate::config::OffsetReset;
-use crate::coordinator::placement::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
-use crate::group::modern::{JOIN_EPOCH, Partitions, TopicPartition};
-use crate::group::share::{Heartbeat, Initialisation};
-use crate::share::{Acknowledgement, Key, Limits, SharePartition, Span, Wish, state_batches};
-use crate::sharing::Persister;
+use crate::share_leader::Persister;
 use crate::simulation::books::{Books, Violation, ensure};
 use crate::simulation::broker::Broker;
 use crate::simulation::senders::Mailbox;
@@ -184,8 +186,12 @@ fn acquire(wire: &Wire, id: &Str, at: TopicPartition, leader: &mut Leader) -> Ve
         .take(6)
         .map(|it| Span { first: it * 5, last: it * 5 + 4, value: true })
         .collect();
-    let wish =
-        Wish { member: id.clone(), records: 1 + wire.below(8), is_exact: wire.below(2) == 0, range_size: 5 };
+    let wish = AcquireRequest {
+        member: id.clone(),
+        records: 1 + wire.below(8),
+        is_exact: wire.below(2) == 0,
+        range_size: 5,
+    };
     let acquired = leader.records.acquire(&wish, from, &batches, &LIMITS, now);
     for (offset, count) in
         acquired.iter().flat_map(|it| (it.first..=it.last).map(|offset| (offset, it.value)))
@@ -235,7 +241,7 @@ async fn ask<T>(
     let find = |broker: &mut Broker, _| ready(Ok(Arc::clone(&broker.senders.persister)));
     let persister = wire.call(to, false, find).await?;
     // The broker may die meanwhile.
-    match select(pin!(request(&persister)), pin!(wire.sleep(3 * PATIENCE_MS))).await {
+    match select(pin!(request(&persister)), pin!(wire.sleep(3 * RESPONSE_TIMEOUT_MS))).await {
         Either::Left((answer, _)) => answer,
         Either::Right(_) => Err(ErrorCode::NetworkException),
     }

@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use futures::future::join_all;
+use ottla_coordinators::group::shard::{Commit, CommitPartition};
 use ottla_wire::{ErrorCode, Str};
 
 use super::{To, Wire};
-use crate::group::shard::{Commit, CommitPartition};
 use crate::simulation::Broken;
 use crate::simulation::broker::Broker;
 use crate::simulation::coordinator::only;
@@ -50,15 +50,15 @@ fn commit(offset: i64) -> Commit {
 async fn fetch(wire: &Wire, broker: i32) -> Result<Option<i64>, ErrorCode> {
     let confirms = wire.0.broken != Broken::NoLeadershipCheck;
     let handle = move |broker: &mut Broker, _| {
-        let (log, witnesses) =
-            (broker.groups.coordinator.log_of(GROUP), Arc::clone(&broker.senders.witnesses));
+        let (log, leadership_check) =
+            (broker.groups.coordinator.log_of(GROUP), Arc::clone(&broker.senders.leadership_check));
         let read = broker.groups.ask(GROUP, |shard, turn, reply| {
             turn.answer(reply, Ok(shard.committed(&GROUP.into(), &TOPIC.into(), 0).map(|it| it.offset)));
         });
         async move {
             let offset = read.await?;
             if confirms {
-                witnesses.confirm(log).await?;
+                leadership_check.confirm(log).await?;
             }
             Ok(offset)
         }

@@ -6,11 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_coordinators::group::modern::{AWAY_EPOCH, JOIN_EPOCH, LEAVE_EPOCH};
+use ottla_coordinators::group::streams::{
+    Heartbeat, Role, Streams, Subtopology, Task, Tasks, TopicInfo, Topology,
+};
 use ottla_wire::Str;
 
 use super::Wire;
-use crate::group::modern::{AWAY_EPOCH, JOIN_EPOCH, LEAVE_EPOCH};
-use crate::group::streams::{Heartbeat, Role, Streams, Subtopology, Task, Tasks, TopicInfo, Topology};
 use crate::simulation::books::{Books, Violation, ensure};
 use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, PARTITIONS, TOPIC};
 

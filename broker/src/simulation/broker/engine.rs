@@ -1,17 +1,17 @@
-//! Drives the shipped loops of a broker in the place of tokio: fetchers, ISR proposals, places, chores. It
-//! decides nothing. A loop gets its turn only when tokio would wake it.
+//! Drives the shipped loops of a broker in the place of tokio: fetchers, ISR proposals, places, background
+//! tasks. It decides nothing. A loop gets its turn only when tokio would wake it.
 
 use std::sync::Arc;
 
 use futures::FutureExt as _;
+use ottla_common::clock::{self, Millis};
+use ottla_common::peer::PeerError;
 use ottla_log::Offset;
 use ottla_quorum::image::MetadataImage;
 
-use crate::clock::{self, Millis};
 use crate::config::Config;
-use crate::partition::{Assigner, Chore, Partitions, TopicPartition};
+use crate::partition::{Assigner, BackgroundTask, ReplicaManager, TopicPartition};
 use crate::replication::{Action, FetchLoop, LogWork, Output, Proposer, Supervisor, answers};
-use crate::request::PeerError;
 use crate::simulation::Broken;
 use crate::simulation::parcel::{Asker, Question, Reply};
 
@@ -26,13 +26,13 @@ pub(in crate::simulation) struct Moved {
 }
 
 pub(in crate::simulation) struct Engine {
-    partitions: Arc<Partitions>,
+    partitions: Arc<ReplicaManager>,
     supervisor: Supervisor,
     fetchers: Vec<(FetchLoop, Waits)>,
     proposer: (Proposer, Waits),
     assigner: (Assigner, Waits),
     is_image_new: bool,
-    chores: Vec<RunningChore>,
+    background_tasks: Vec<RunningTask>,
     requests: u64,
     broken: Broken,
     pub(in crate::simulation) truncations: u64,
@@ -53,8 +53,8 @@ enum Waits {
     Disk(LogWork, Millis),
 }
 
-struct RunningChore {
-    steps: Chore,
+struct RunningTask {
+    steps: BackgroundTask,
     is_called: bool,
     /// Its last job takes until then.
     busy_until: Millis,
@@ -63,13 +63,13 @@ struct RunningChore {
 impl Engine {
     pub(super) fn start(
         config: &Config,
-        partitions: &Arc<Partitions>,
+        partitions: &Arc<ReplicaManager>,
         image: &MetadataImage,
         broken: Broken,
     ) -> Self {
         let now = clock::monotonic();
         let file_systems = partitions.directories().iter().map(|it| Arc::clone(it.file_system())).collect();
-        let running = |steps| RunningChore { steps, is_called: false, busy_until: now };
+        let running = |steps| RunningTask { steps, is_called: false, busy_until: now };
         let mut engine = Self {
             partitions: Arc::clone(partitions),
             supervisor: Supervisor::new(config, Arc::clone(partitions)),
@@ -77,7 +77,10 @@ impl Engine {
             proposer: (Proposer::new(Arc::clone(partitions.context())), Waits::Nothing),
             assigner: (Assigner::default(), Waits::Nothing),
             is_image_new: false,
-            chores: Chore::all(partitions, file_systems, now).into_iter().map(running).collect(),
+            background_tasks: BackgroundTask::all(partitions, file_systems, now)
+                .into_iter()
+                .map(running)
+                .collect(),
             requests: 0,
             broken,
             truncations: 0,
@@ -210,27 +213,31 @@ impl Engine {
         }
     }
 
-    /// Notes which chores were called.
+    /// Notes which background tasks were called.
     pub(super) fn hear_calls(&mut self) {
-        for chore in &mut self.chores {
-            chore.is_called |= chore.steps.called().now_or_never().is_some();
+        for task in &mut self.background_tasks {
+            task.is_called |= task.steps.called().now_or_never().is_some();
         }
     }
 
-    /// Does the chores that are due; each job takes so many ms. This is an event of its own: the books must
-    /// have seen a record committed before retention deletes it.
-    pub(in crate::simulation) fn do_chores(&mut self, takes: i64) -> Vec<Moved> {
+    /// Does the background tasks that are due; each job takes so many ms. This is an event of its own: the
+    /// books must have seen a record committed before retention deletes it.
+    pub(in crate::simulation) fn run_background_tasks(&mut self, takes: i64) -> Vec<Moved> {
         let now = clock::monotonic();
         let moving = self.partitions.future_replicas().into_iter();
         let moving: Vec<_> = moving.map(|it| (it.partition.log_end_offset(), it)).collect();
-        for chore in self.chores.iter_mut().filter(|chore| chore.due().is_some_and(|due| due <= now)) {
-            chore.is_called = false;
-            if let Some(job) = chore.steps.turn(now) {
+        for task in self.background_tasks.iter_mut().filter(|task| task.due().is_some_and(|due| due <= now)) {
+            task.is_called = false;
+            if let Some(job) = task.steps.turn(now) {
                 job(clock::now());
-                chore.steps.done(now);
-                chore.busy_until = now.plus(takes);
+                task.steps.done(now);
+                task.busy_until = now.plus(takes);
             }
-            assert!(chore.due().is_none_or(|due| due > now), "the chore `{}` spins", chore.steps.name);
+            assert!(
+                task.due().is_none_or(|due| due > now),
+                "the background task `{}` spins",
+                task.steps.name
+            );
         }
         let moved =
             moving.into_iter().filter(|(_, it)| Arc::ptr_eq(&it.partition.directory(), &it.directory));
@@ -254,12 +261,12 @@ impl Engine {
         let fetchers = self.fetchers.iter().map(|(steps, waits)| of(waits, steps.next_deadline()));
         let others =
             [of(&proposer.1, proposer.0.next_deadline()), of(&assigner.1, assigner.0.next_deadline())];
-        let all = fetchers.chain(others).chain(self.chores.iter().map(RunningChore::due));
+        let all = fetchers.chain(others).chain(self.background_tasks.iter().map(RunningTask::due));
         all.flatten().min().map_or(i64::MAX, |due| due.0)
     }
 }
 
-impl RunningChore {
+impl RunningTask {
     fn due(&self) -> Option<Millis> {
         let due = if self.is_called { Some(self.busy_until) } else { self.steps.next_deadline() };
         due.map(|due| due.max(self.busy_until))

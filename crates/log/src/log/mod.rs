@@ -4,20 +4,20 @@
 //! passed in.
 
 mod append;
-mod cut;
 mod flush;
 mod lookup;
 mod missing;
 mod open;
 mod places;
+mod producer_recovery;
 mod read;
-mod recall;
 mod relocate;
 mod retain;
 mod roll;
 mod swap;
 mod tail;
 mod transactions;
+mod truncate;
 
 #[cfg(test)]
 mod crash_tests;

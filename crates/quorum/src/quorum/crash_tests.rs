@@ -158,7 +158,7 @@ fn follower_on_full_disk(dir: &Path, lets_go: bool) -> (FaultyDisk, Quorum) {
     config.static_voters = Some(VoterSet::parse_static(voters, "CONTROLLER").expect("valid"));
     if lets_go {
         let disk = disk.clone();
-        config.last_room = LastRoom::new(move || disk.set_space_left(Some(4096)));
+        config.disk_reserve = DiskReserve::new(move || disk.set_space_left(Some(4096)));
     }
     let quorum = Quorum::open(config, Arc::new(disk.clone()), Now::at(NOW)).expect("opened");
     disk.set_space_left(Some(0));
@@ -208,7 +208,7 @@ fn who_is_elected_on_a_full_disk_gets_the_room_that_is_kept_back() {
     drop(open_on(&disk, dir.path(), KRaftVersion::Dynamic).expect("opened"));
     let room = disk.clone();
     let mut config = config(dir.path(), KRaftVersion::Dynamic);
-    config.last_room = LastRoom::new(move || room.set_space_left(Some(4096)));
+    config.disk_reserve = DiskReserve::new(move || room.set_space_left(Some(4096)));
     for left in [0, 200] {
         disk.set_space_left(Some(left));
         let quorum = Quorum::open_alone(config.clone(), Arc::new(disk.clone()), Now::at(NOW));

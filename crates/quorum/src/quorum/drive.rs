@@ -154,7 +154,7 @@ impl Quorum {
         let version = self.history.version();
         let full = |cause: &io::Error| cause.kind() == io::ErrorKind::StorageFull;
         let write = || quorum_state::write(&*self.disk, &self.dir, election, version, &voters);
-        self.config.last_room.try_twice(full, write).map_err(|cause| {
+        self.config.disk_reserve.try_twice(full, write).map_err(|cause| {
             self.failed = Some(cause.to_string());
             QuorumError::Io { path: self.dir.clone(), cause }
         })

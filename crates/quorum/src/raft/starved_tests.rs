@@ -6,7 +6,7 @@ use std::collections::VecDeque;
 use super::message::{Fetched, Response, ResponseBody};
 use super::tests::{FakeLog, raft_of, sends};
 use super::*;
-use crate::standstill::uncounted;
+use crate::stall::uncounted;
 
 /// A thread runs for up to so many ms at once.
 const AWAKE_MS: i64 = 60;

@@ -10,7 +10,7 @@ use super::model::{Model, Violation, ensure};
 /// Its address; nodes have lower ones.
 pub const FOLLOWER: i32 = 100;
 /// An answer that takes longer is not waited for.
-const PATIENCE_MS: i64 = 1_500;
+const FETCH_TIMEOUT_MS: i64 = 1_500;
 const MAX_WAIT_MS: i32 = 500;
 /// Pause after a refusal.
 const PAUSE_MS: i64 = 50;
@@ -48,7 +48,7 @@ impl Follower {
     /// The next request, with its number and the node to ask.
     pub fn ask(&mut self, now: i64) -> (i32, Correlation, QuorumRequest) {
         self.correlation += 1;
-        self.due = now + PATIENCE_MS;
+        self.due = now + FETCH_TIMEOUT_MS;
         (self.asked, Correlation(self.correlation), self.observer.request())
     }
 

@@ -1,0 +1,273 @@
+//! The request handlers of the admin port. They respond from memory, except for restart permits, which the
+//! controller thread grants.
+
+use std::sync::{Arc, OnceLock};
+
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::{DefaultBodyLimit, Path, State};
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::{delete, get, post};
+use ottla_client::admin::{
+    ACCESS, ACTIVITY, ADDRESSES, AT_MOST, Addresses, Blocker, BrokerState, CAUGHT_UP, CaughtUp, Cost, Logs,
+    NodeState, NotActive, PERMIT, PROGRESS, Permit, PermitRequest, QuorumState, STATE,
+};
+use ottla_common::clock;
+use ottla_controller::ControllerError;
+use ottla_controller::permits::{self, Verdict};
+use ottla_quorum::image::PartitionImage;
+use ottla_quorum::{MetadataImage, QuorumError};
+use serde::Serialize;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tracing::info;
+
+use super::{activity, addresses, port};
+use crate::broker::Broker;
+use crate::broker::NodeContext;
+use crate::partition::LogDirectory;
+
+/// The longest request body, in bytes.
+const LONGEST_QUESTION: usize = 4096;
+
+/// Answers requests on the admin port. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Questions(Arc<AdminContext>);
+
+#[derive(Debug)]
+struct AdminContext {
+    node: Arc<NodeContext>,
+    /// The log directories of the node's broker. They may still be opening their logs.
+    directories: Vec<Arc<LogDirectory>>,
+    broker: OnceLock<Arc<Broker>>,
+}
+
+impl Questions {
+    /// Answers for `node`. `directories` hold the logs of its broker, and are empty if it has none.
+    pub fn new(node: Arc<NodeContext>, directories: Vec<Arc<LogDirectory>>) -> Self {
+        Self(Arc::new(AdminContext { node, directories, broker: OnceLock::new() }))
+    }
+
+    /// Sets the node's broker, once its logs are open.
+    pub fn tell_of(&self, broker: &Arc<Broker>) {
+        // The start calls this only once.
+        drop(self.0.broker.set(Arc::clone(broker)));
+    }
+
+    /// Serves until `stopping`, to clients with a valid certificate.
+    pub async fn serve(self, listener: TcpListener, stopping: CancellationToken) {
+        let certificate = self.0.node.access.links.certificate().cloned().unwrap_or_default();
+        let app = Router::new()
+            .route(PERMIT, post(ask_permit))
+            .route(&format!("{PERMIT}/{{node}}"), delete(return_permit))
+            .route(CAUGHT_UP, get(async |State(it): State<Self>| json(StatusCode::OK, &it.caught_up())))
+            .route(ADDRESSES, get(registered_addresses).put(set_addresses))
+            .route(STATE, get(async |State(it): State<Self>| json(StatusCode::OK, &it.state())))
+            .route(
+                ACCESS,
+                get(async |State(it): State<Self>| json(StatusCode::OK, &it.0.node.access.report())),
+            )
+            .route(ACTIVITY, get(async |State(it): State<Self>| it.read_broker(activity::activity).await))
+            .route(PROGRESS, get(async |State(it): State<Self>| it.read_broker(activity::progress).await))
+            .layer(DefaultBodyLimit::max(LONGEST_QUESTION))
+            .with_state(self);
+        port::serve(listener, certificate, app, stopping).await;
+    }
+
+    /// Answers with what `read` finds, on a thread that may block.
+    async fn read_broker<T: Serialize + 'static>(&self, read: fn(&Broker) -> T) -> Response {
+        if !self.0.node.config.roles.broker {
+            return no_broker();
+        }
+        let Some(broker) = self.0.broker.get().cloned() else { return not_started() };
+        let answer = tokio::task::spawn_blocking(move || json(StatusCode::OK, &read(&broker))).await;
+        answer.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
+    }
+
+    fn state(&self) -> NodeState {
+        let node = &self.0.node;
+        let (image, leader) = (node.controller.image(), node.controller.leader().borrow().clone());
+        let roles = node.config.roles;
+        let roles = [("broker", roles.broker), ("controller", roles.controller)];
+        let broker = image.broker(node.node_id).map(|broker| BrokerState {
+            epoch: broker.epoch,
+            fenced: broker.fenced,
+            in_controlled_shutdown: broker.in_controlled_shutdown,
+        });
+        NodeState {
+            node: node.node_id,
+            cluster_id: node.cluster_id.to_string(),
+            roles: roles.iter().filter(|(_, has)| *has).map(|(role, _)| (*role).to_owned()).collect(),
+            ready: self.is_ready(),
+            broker,
+            quorum: QuorumState {
+                leader: leader.id,
+                epoch: leader.epoch,
+                is_active_here: leader.is_active_here,
+                metadata_offset: image.offset(),
+            },
+        }
+    }
+
+    fn is_ready(&self) -> bool {
+        match self.0.node.config.roles.broker {
+            true => self.0.broker.get().is_some_and(|broker| broker.is_ready()),
+            false => self.0.node.controller.leader().borrow().id.is_some(),
+        }
+    }
+
+    fn caught_up(&self) -> CaughtUp {
+        let mut answer = CaughtUp { caught_up: self.is_ready(), ..CaughtUp::default() };
+        if !self.0.node.config.roles.broker {
+            answer.coordinators_loaded = true;
+            return answer;
+        }
+        let opening: Vec<_> = self.0.directories.iter().map(|directory| directory.opening()).collect();
+        let logs = Logs {
+            found: opening.iter().map(|it| it.found).sum(),
+            opened: opening.iter().map(|it| it.opened).sum(),
+        };
+        answer.logs = Some(logs);
+        // While no log is found, there may be none, or the search has not begun. Only a broker that has its
+        // logs can tell.
+        let is_open = logs.found == logs.opened && (logs.found > 0 || self.0.broker.get().is_some());
+        let last = opening.iter().map(|it| it.last).max().filter(|_| is_open);
+        answer.open_for_ms = last.and_then(|last| u64::try_from(clock::monotonic().since(last)).ok());
+        if let Some(broker) = self.0.broker.get() {
+            let (image, id) = (broker.image(), broker.node_id);
+            (answer.lagging, answer.lagging_count) = lagging(&image, id);
+            answer.coordinators_loaded = broker.groups.is_loaded() && broker.transactions.is_loaded();
+            let serves = image.active_broker(id).is_some();
+            answer.caught_up &= serves && answer.lagging_count == 0;
+        }
+        answer
+    }
+}
+
+/// The partitions that have a leader, and of which the broker's replica is not in sync: some of their names,
+/// and their number.
+fn lagging(image: &MetadataImage, id: i32) -> (Vec<String>, usize) {
+    let lags = |it: &PartitionImage| it.leader >= 0 && it.replicas.contains(&id) && !it.isr.contains(&id);
+    let (mut names, mut count) = (Vec::new(), 0);
+    for topic in image.topics.iter() {
+        for (index, _) in topic.partitions.iter().filter(|(_, partition)| lags(partition)) {
+            count += 1;
+            if names.len() < AT_MOST {
+                names.push(format!("{}-{index}", topic.name));
+            }
+        }
+    }
+    (names, count)
+}
+
+async fn ask_permit(State(it): State<Questions>, body: Bytes) -> Response {
+    let PermitRequest { node, at_a_time } = match serde_json::from_slice(&body) {
+        Ok(request) => request,
+        Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
+    };
+    match it.0.node.controller.ask_restart_permit(node, at_a_time).await {
+        Ok(verdict) => {
+            info!(node, ?verdict, "handled a request for a restart permit");
+            json(StatusCode::OK, &permit(verdict, clock::monotonic_ms()))
+        }
+        Err(error) => it.refuse(&error),
+    }
+}
+
+async fn return_permit(State(it): State<Questions>, Path(node): Path<i32>) -> Response {
+    match it.0.node.controller.return_restart_permit(node).await {
+        Ok(()) => {
+            info!(node, "released a restart permit");
+            StatusCode::NO_CONTENT.into_response()
+        }
+        Err(error) => it.refuse(&error),
+    }
+}
+
+async fn registered_addresses(State(it): State<Questions>) -> Response {
+    if !it.0.node.config.roles.broker {
+        return no_broker();
+    }
+    match it.0.node.controller.image().broker(it.0.node.node_id) {
+        Some(broker) => json(StatusCode::OK, &addresses::registered(&it.0.node.config, &broker.endpoints)),
+        None => (StatusCode::SERVICE_UNAVAILABLE, "the broker is not registered yet").into_response(),
+    }
+}
+
+async fn set_addresses(State(it): State<Questions>, body: Bytes) -> Response {
+    if !it.0.node.config.roles.broker {
+        return no_broker();
+    }
+    let asked = match serde_json::from_slice::<Addresses>(&body) {
+        Ok(asked) => asked,
+        Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
+    };
+    let endpoints = match addresses::endpoints(&it.0.node.access.config(), &asked) {
+        Ok(endpoints) => endpoints,
+        Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
+    };
+    let Some(broker) = it.0.broker.get() else { return not_started() };
+    info!(addresses = ?asked.0, "updating advertised listeners");
+    broker.lifecycle.advertise(endpoints);
+    StatusCode::ACCEPTED.into_response()
+}
+
+fn not_started() -> Response {
+    (StatusCode::SERVICE_UNAVAILABLE, "the broker has not started yet").into_response()
+}
+
+fn no_broker() -> Response {
+    (StatusCode::NOT_FOUND, "this node is not a broker").into_response()
+}
+
+impl Questions {
+    fn refuse(&self, error: &ControllerError) -> Response {
+        match error {
+            ControllerError::Quorum(QuorumError::NotLeader) => {
+                let active_controller = self.0.node.controller.leader().borrow().id;
+                json(StatusCode::MISDIRECTED_REQUEST, &NotActive { active_controller })
+            }
+            _ => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()).into_response(),
+        }
+    }
+}
+
+/// The verdict as the client gets it. `now` is on the controller's clock, in milliseconds.
+fn permit(verdict: Verdict, now: i64) -> Permit {
+    let left = |until_ms: i64| u64::try_from(until_ms.saturating_sub(now)).unwrap_or(0);
+    match verdict {
+        Verdict::Granted { until_ms, cost } => {
+            Permit::Granted { for_ms: left(until_ms), cost: self::cost(&cost) }
+        }
+        Verdict::NotNeeded => Permit::NotNeeded,
+        Verdict::Refused(blockers) => Permit::Refused {
+            count: blockers.len(),
+            blockers: blockers.into_iter().take(AT_MOST).map(|it| blocker(it, left)).collect(),
+        },
+    }
+}
+
+fn cost(cost: &permits::Cost) -> Cost {
+    let partitions = cost.partitions.iter().take(AT_MOST);
+    let partitions = partitions.map(|(topic, index)| format!("{topic}-{index}")).collect();
+    Cost { partitions, majority: cost.majority }
+}
+
+fn blocker(blocker: permits::Blocker, left: impl Fn(i64) -> u64) -> Blocker {
+    match blocker {
+        permits::Blocker::BelowMinIsr { topic, partition, in_sync, min_isr } => {
+            Blocker::BelowMinIsr { partition: format!("{topic}-{partition}"), in_sync, min_isr }
+        }
+        permits::Blocker::Majority { voters } => Blocker::Majority { voters },
+        permits::Blocker::Away { node } => Blocker::Away { node },
+        permits::Blocker::NewController { until_ms } => Blocker::NewController { for_ms: left(until_ms) },
+    }
+}
+
+fn json(code: StatusCode, answer: &impl Serialize) -> Response {
+    match serde_json::to_vec(answer) {
+        Ok(text) => (code, [(header::CONTENT_TYPE, "application/json")], text).into_response(),
+        Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
+    }
+}

@@ -1,0 +1,249 @@
+//! The table of the APIs that the active controller handles. Brokers [`forward`](super::forward) these
+//! requests, and controller listeners serve them directly. A broker serves only the APIs that also have a row
+//! in [`dispatch`](super::dispatch).
+
+use std::pin::pin;
+
+use futures::future::BoxFuture;
+use ottla_controller::{TopicError, refused};
+use ottla_wire::messages::{
+    AddRaftVoterRequest, AlterClientQuotasRequest, AlterConfigsRequest, AlterPartitionReassignmentsRequest,
+    AlterUserScramCredentialsRequest, CreateAclsRequest, CreateDelegationTokenRequest,
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteAclsRequest, DeleteTopicsRequest,
+    DescribeQuorumRequest, ElectLeadersRequest, ExpireDelegationTokenRequest, IncrementalAlterConfigsRequest,
+    ListPartitionReassignmentsRequest, RemoveRaftVoterRequest, RenewDelegationTokenRequest,
+    UnregisterBrokerRequest, UnregisterControllerRequest, UpdateFeaturesRequest,
+};
+use ottla_wire::{ApiKey, Decoder, ErrorCode};
+
+use super::call::Call;
+use super::forward::ControllerApi;
+use super::{
+    Refusal, RequestContext, alter_client_quotas, alter_configs, alter_partition_reassignments,
+    alter_user_scram_credentials, create_acls, create_partitions, create_topics, delegation_tokens,
+    delete_acls, delete_topics, describe_quorum, elect_leaders, incremental_alter_configs,
+    list_partition_reassignments, raft_voters, unregister_broker, unregister_controller, update_features,
+};
+use crate::broker::NodeContext;
+use crate::net::{Response, timed};
+
+/// Whether one of the codes says that another node is the active controller.
+fn any_elsewhere(codes: impl IntoIterator<Item = i16>) -> bool {
+    let elsewhere = [ErrorCode::NotController.code(), ErrorCode::NotLeaderOrFollower.code()];
+    codes.into_iter().any(|code| elsewhere.contains(&code))
+}
+
+macro_rules! controller_apis {
+    ($($api:ident: $request:ident $kind:ident {
+        decide: $decide:path,
+        refused: $refused:expr,
+        codes: |$response:ident| $codes:expr,
+        $(timeout: $timeout:ident,)?
+        $(throttle: $throttle:ident,)?
+    })+) => {
+        /// The APIs that brokers forward to the controller for their clients (KIP-590).
+        pub(crate) const CONTROLLER_APIS: &[ApiKey] = &[$(ApiKey::$api),+];
+
+        $(impl ControllerApi for $request {
+            const CHANGES: bool = controller_apis!(@changes $kind);
+
+            async fn decide(node: &NodeContext, context: &RequestContext, request: Self) -> Self::Response {
+                $decide(node, context, request).await
+            }
+
+            fn refused(&self, error: &TopicError) -> Self::Response {
+                $refused(self, error)
+            }
+
+            fn is_elsewhere($response: &Self::Response) -> bool {
+                any_elsewhere($codes)
+            }
+
+            fn throttle_time(_response: &mut Self::Response) -> Option<&mut i32> {
+                controller_apis!(@throttle _response $($throttle)?)
+            }
+
+            fn timeout_ms(&self) -> Option<i32> {
+                controller_apis!(@timeout self $($timeout)?)
+            }
+        })+
+
+        /// Begins to decide a request of one of [`CONTROLLER_APIS`].
+        pub(crate) fn decide<'a>(node: &'a NodeContext, call: Call, body: Decoder) -> Result<Deciding<'a>, Refusal> {
+            match call.api {
+                $(ApiKey::$api => decide_one::<$request>(node, call, body),)+
+                other => Err(Refusal::UnknownApi(other.code())),
+            }
+        }
+    };
+    (@changes changes) => { true };
+    (@changes reads) => { false };
+    (@throttle $response:ident $field:ident) => { Some(&mut $response.$field) };
+    (@throttle $response:ident) => { None };
+    (@timeout $request:ident $field:ident) => { Some($request.$field) };
+    (@timeout $request:ident) => { None };
+}
+
+controller_apis! {
+    CreateTopics: CreateTopicsRequest changes {
+        decide: create_topics::decide,
+        refused: refused::create_topics,
+        codes: |response| response.topics.iter().map(|topic| topic.error_code),
+        timeout: timeout_ms,
+        throttle: throttle_time_ms,
+    }
+    DeleteTopics: DeleteTopicsRequest changes {
+        decide: delete_topics::decide,
+        refused: refused::delete_topics,
+        codes: |response| response.responses.iter().map(|topic| topic.error_code),
+        timeout: timeout_ms,
+        throttle: throttle_time_ms,
+    }
+    AlterConfigs: AlterConfigsRequest changes {
+        decide: alter_configs::decide,
+        refused: refused::alter_configs,
+        codes: |response| response.responses.iter().map(|resource| resource.error_code),
+        throttle: throttle_time_ms,
+    }
+    CreatePartitions: CreatePartitionsRequest changes {
+        decide: create_partitions::decide,
+        refused: refused::create_partitions,
+        codes: |response| response.results.iter().map(|topic| topic.error_code),
+        timeout: timeout_ms,
+        throttle: throttle_time_ms,
+    }
+    ElectLeaders: ElectLeadersRequest changes {
+        decide: elect_leaders::decide,
+        refused: elect_leaders::refused,
+        codes: |response| [response.error_code],
+        timeout: timeout_ms,
+        throttle: throttle_time_ms,
+    }
+    IncrementalAlterConfigs: IncrementalAlterConfigsRequest changes {
+        decide: incremental_alter_configs::decide,
+        refused: refused::incremental_alter_configs,
+        codes: |response| response.responses.iter().map(|resource| resource.error_code),
+        throttle: throttle_time_ms,
+    }
+    AlterPartitionReassignments: AlterPartitionReassignmentsRequest changes {
+        decide: alter_partition_reassignments::decide,
+        refused: refused::alter_partition_reassignments,
+        codes: |response| [response.error_code],
+        timeout: timeout_ms,
+        throttle: throttle_time_ms,
+    }
+    ListPartitionReassignments: ListPartitionReassignmentsRequest reads {
+        decide: list_partition_reassignments::decide,
+        refused: list_partition_reassignments::refused,
+        codes: |response| [response.error_code],
+        timeout: timeout_ms,
+        throttle: throttle_time_ms,
+    }
+    AlterClientQuotas: AlterClientQuotasRequest changes {
+        decide: alter_client_quotas::decide,
+        refused: refused::alter_client_quotas,
+        codes: |response| response.entries.iter().map(|entry| entry.error_code),
+        throttle: throttle_time_ms,
+    }
+    CreateAcls: CreateAclsRequest changes {
+        decide: create_acls::decide,
+        refused: create_acls::refused,
+        codes: |response| response.results.iter().map(|result| result.error_code),
+        throttle: throttle_time_ms,
+    }
+    DeleteAcls: DeleteAclsRequest changes {
+        decide: delete_acls::decide,
+        refused: delete_acls::refused,
+        codes: |response| response.filter_results.iter().map(|result| result.error_code),
+        throttle: throttle_time_ms,
+    }
+    AlterUserScramCredentials: AlterUserScramCredentialsRequest changes {
+        decide: alter_user_scram_credentials::decide,
+        refused: alter_user_scram_credentials::refused,
+        codes: |response| response.results.iter().map(|result| result.error_code),
+        throttle: throttle_time_ms,
+    }
+    CreateDelegationToken: CreateDelegationTokenRequest changes {
+        decide: delegation_tokens::create,
+        refused: delegation_tokens::not_created,
+        codes: |response| [response.error_code],
+        throttle: throttle_time_ms,
+    }
+    RenewDelegationToken: RenewDelegationTokenRequest changes {
+        decide: delegation_tokens::renew,
+        refused: delegation_tokens::not_renewed,
+        codes: |response| [response.error_code],
+        throttle: throttle_time_ms,
+    }
+    ExpireDelegationToken: ExpireDelegationTokenRequest changes {
+        decide: delegation_tokens::expire,
+        refused: delegation_tokens::not_expired,
+        codes: |response| [response.error_code],
+        throttle: throttle_time_ms,
+    }
+    DescribeQuorum: DescribeQuorumRequest reads {
+        decide: describe_quorum::decide,
+        refused: describe_quorum::refused,
+        codes: |response| describe_quorum::codes(response),
+    }
+    UpdateFeatures: UpdateFeaturesRequest changes {
+        decide: update_features::decide,
+        refused: |_: &_, error: &TopicError| refused::update_features(error),
+        codes: |response| [response.error_code],
+        timeout: timeout_ms,
+        throttle: throttle_time_ms,
+    }
+    UnregisterBroker: UnregisterBrokerRequest changes {
+        decide: unregister_broker::decide,
+        refused: unregister_broker::refused,
+        codes: |response| [response.error_code],
+        throttle: throttle_time_ms,
+    }
+    UnregisterController: UnregisterControllerRequest changes {
+        decide: unregister_controller::decide,
+        refused: unregister_controller::refused,
+        codes: |response| [response.error_code],
+        throttle: throttle_time_ms,
+    }
+    AddRaftVoter: AddRaftVoterRequest changes {
+        decide: raft_voters::add,
+        refused: raft_voters::not_added,
+        codes: |response| [response.error_code],
+        timeout: timeout_ms,
+        throttle: throttle_time_ms,
+    }
+    RemoveRaftVoter: RemoveRaftVoterRequest changes {
+        decide: raft_voters::remove,
+        refused: raft_voters::not_removed,
+        codes: |response| [response.error_code],
+        throttle: throttle_time_ms,
+    }
+}
+
+/// A request that is being decided.
+pub(crate) type Deciding<'a> = BoxFuture<'a, Result<Decided, Refusal>>;
+
+/// The outcome of such a request.
+pub(crate) struct Decided {
+    /// Whether the client or broker must ask another node.
+    pub(crate) is_elsewhere: bool,
+    /// The response, in either case.
+    pub(crate) response: Response,
+}
+
+fn decide_one<R: ControllerApi>(
+    node: &NodeContext,
+    call: Call,
+    body: Decoder,
+) -> Result<Deciding<'_>, Refusal> {
+    let request = call.decode::<R>(body)?;
+    Ok(Box::pin(async move {
+        let (mut response, spent) = timed(pin!(R::decide(node, &call.context, request))).await;
+        let pause = call.context.throttle_time(&node.quotas, spent);
+        if let Some(time) = R::throttle_time(&mut response) {
+            *time = pause.max(*time);
+        }
+        let is_elsewhere = R::is_elsewhere(&response);
+        Ok(Decided { is_elsewhere, response: call.encode(&response)? })
+    }))
+}

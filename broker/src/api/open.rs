@@ -1,0 +1,94 @@
+//! Reads a request's header, and handles the requests that never reach the dispatcher: SASL exchanges and
+//! unsupported versions.
+
+use std::sync::Arc;
+
+use ottla_security::Authentication;
+use ottla_wire::messages::ApiVersionsResponse;
+use ottla_wire::{ApiKey, Decoder, ErrorCode};
+
+use super::call::{Call, encode};
+use super::{Refusal, RequestContext, api_versions, authentication};
+use crate::broker::NodeContext;
+use crate::net::{Answer, ConnectionContext, Frame, Handling};
+use crate::telemetry::Timing;
+
+/// A frame whose header was read.
+#[expect(clippy::large_enum_variant, reason = "taken apart at once; a box would be made for every request")]
+pub(crate) enum Opened {
+    /// A served request, and its body.
+    Call(Call, Decoder),
+    /// The header alone decides the response.
+    Answered(Handling),
+}
+
+impl Call {
+    /// Reads the header of a frame. `served` are the APIs of its listener.
+    ///
+    /// # Errors
+    /// The request ends its connection instead of being answered.
+    pub(crate) fn open(
+        served: &[ApiKey],
+        node: &Arc<NodeContext>,
+        peer: &mut ConnectionContext,
+        frame: Frame,
+    ) -> Result<Opened, Refusal> {
+        if peer.authentication.as_ref().is_some_and(Authentication::takes_bare_messages) {
+            return Ok(Opened::Answered(authentication::bare_message(node, peer, frame)?));
+        }
+        let length = frame.bytes.len();
+        let (header, body) = ottla_wire::decode_request_header(frame.bytes).map_err(Refusal::Header)?;
+        let (key, version) = (header.request_api_key, header.request_api_version);
+        let api = ApiKey::try_from(key).map_err(|_| Refusal::UnknownApi(key))?;
+        let timing = Timing { api, version, arrived: frame.arrived, bytes: length };
+        if !served.contains(&api) {
+            return Err(Refusal::UnknownApi(key));
+        }
+        if !api.versions().contains(&version) {
+            if api == ApiKey::ApiVersions {
+                return Ok(Opened::Answered(unsupported_api_versions(header.correlation_id, timing)));
+            }
+            return Err(Refusal::UnsupportedVersion { api, version });
+        }
+        // Not before: a client that has asked for a newer ApiVersions than ours asks again.
+        let client_id = header.client_id.as_deref().unwrap_or_default();
+        let interrupts_sasl = api == ApiKey::ApiVersions
+            && peer.authentication.as_ref().is_some_and(Authentication::is_proving);
+        if !interrupts_sasl {
+            peer.admit(api, client_id, &node.access.trial, frame.arrived)?;
+        }
+        let context = RequestContext {
+            api,
+            api_version: version,
+            correlation_id: header.correlation_id,
+            client_id: header.client_id,
+            principal: peer.principal.clone(),
+            evidence: peer.evidence,
+            listener: peer.listener.clone(),
+            client_address: peer.address,
+            client_host: peer.host.clone(),
+            mute: peer.mute.clone(),
+            lifetime: Arc::clone(&peer.lifetime),
+        };
+        let counted = node.quotas.limits_time();
+        let call = Self { api, context, timing, permit: frame.permit, counted };
+        if interrupts_sasl {
+            return Ok(Opened::Answered(authentication::refuse_api_versions(node, peer, call)?));
+        }
+        if [ApiKey::SaslHandshake, ApiKey::SaslAuthenticate].contains(&api) {
+            return Ok(Opened::Answered(authentication::start(node, peer, call, body)?));
+        }
+        Ok(Opened::Call(call, body))
+    }
+}
+
+/// The answer to an unknown version of ApiVersions. It is in version 0, which every client reads (KIP-511).
+fn unsupported_api_versions(correlation_id: i32, timing: Timing) -> Handling {
+    let response = ApiVersionsResponse {
+        error_code: ErrorCode::UnsupportedVersion.code(),
+        api_keys: api_versions::own_range(),
+        ..Default::default()
+    };
+    let answer = encode(ApiKey::ApiVersions, correlation_id, &response, 0, timing).map(Answer::Now);
+    Box::pin(std::future::ready(answer))
+}

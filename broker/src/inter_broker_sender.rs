@@ -1,0 +1,186 @@
+//! Batches requests to other brokers. Each broker has a queue. Items accumulate in it while requests are in
+//! flight, and are then sent as one request.
+//!
+//! A task runs while a queue has items. Its connection is reused by the next task.
+
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::hash::Hash;
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use ottla_common::peer::{Connect, Peer, PeerError};
+use ottla_quorum::MetadataImage;
+use ottla_wire::{ErrorCode, Request};
+use parking_lot::Mutex;
+use tokio::sync::{oneshot, watch};
+use tokio::time::Instant;
+use tracing::debug;
+
+/// The most items in one request.
+const MOST: usize = 256;
+/// A request that fails sooner has probably met a connection that the other side closed while it was idle.
+const AT_ONCE: Duration = Duration::from_millis(100);
+
+/// The newest metadata, and its changes.
+pub(crate) type Images = watch::Receiver<Arc<MetadataImage>>;
+
+/// The leader of a partition that exists and has one.
+pub(crate) fn leader(image: &MetadataImage, topic: &str, index: i32) -> Option<i32> {
+    image.partition(topic, index).map(|partition| partition.leader).filter(|leader| *leader >= 0)
+}
+
+/// Returns once the metadata is as `wanted`.
+pub(crate) async fn until(images: &Images, wanted: impl Fn(&MetadataImage) -> bool) {
+    if images.clone().wait_for(|image| wanted(image)).await.is_err() {
+        // The node stops: the metadata changes no more.
+        std::future::pending::<()>().await;
+    }
+}
+
+/// The error that another broker has sent. A partition that it has left out counts as not answered.
+pub(crate) fn told(code: Option<&i16>) -> ErrorCode {
+    let known = |code: &i16| ErrorCode::try_from(*code).unwrap_or(ErrorCode::UnknownServerError);
+    code.map_or(ErrorCode::NetworkException, known)
+}
+
+/// An item to send to another broker. Several items are combined into one request.
+pub(crate) trait BatchedRequest: Sized + Send + Sync + 'static {
+    /// The request that carries the items.
+    type Request: Request + Send;
+    /// Identifies an item in the response. A request contains each key once, unless `SHARE_ROWS` is set.
+    type Key: Eq + Hash;
+    /// The result for one item.
+    type Answer: Send;
+    /// The maximum number of requests in flight to one broker.
+    const IN_FLIGHT: usize;
+    /// Whether items with the same key share one row of a request.
+    const SHARE_ROWS: bool = false;
+
+    fn key(&self) -> Self::Key;
+
+    fn request(items: &[Self]) -> Self::Request;
+
+    /// Whether one request can carry both.
+    fn goes_with(&self, _other: &Self) -> bool {
+        true
+    }
+
+    /// Whether the same request may be sent again when the first may still arrive.
+    fn is_idempotent(&self) -> bool {
+        true
+    }
+
+    /// One for each item.
+    fn answers(items: &[Self], response: &<Self::Request as Request>::Response) -> Vec<Self::Answer>;
+}
+
+/// A broker's own handler of a request. It gives no answer once the broker is gone.
+pub type Handler<R> = Box<dyn Fn(R) -> BoxFuture<'static, Option<<R as Request>::Response>> + Send + Sync>;
+
+type Reply<E> = oneshot::Sender<<E as BatchedRequest>::Answer>;
+
+/// Sends batched requests of one type, with one queue per destination broker.
+#[doc(alias = "InterBrokerSendThread")]
+pub(crate) struct InterBrokerSender<E: BatchedRequest, C: Connect> {
+    connections: C,
+    /// This broker's id, and where its items go without a connection.
+    here: OnceLock<(i32, Handler<E::Request>)>,
+    queues: Mutex<HashMap<i32, Queue<E, C::Peer>>>,
+}
+
+struct Queue<E: BatchedRequest, P> {
+    waiting: VecDeque<(E, Reply<E>)>,
+    idle: Vec<P>,
+    busy: usize,
+}
+
+impl<E: BatchedRequest, C: Connect> InterBrokerSender<E, C> {
+    pub(crate) fn new(connections: C) -> Arc<Self> {
+        Arc::new(Self { connections, here: OnceLock::new(), queues: Mutex::default() })
+    }
+
+    /// Hands items for `node` to its `handler` from now on.
+    pub(crate) fn serve_here(&self, node: i32, handler: Handler<E::Request>) {
+        self.here.get_or_init(|| (node, handler));
+    }
+
+    /// Sends an item and returns its result, or `None` if the broker did not respond. The item is not sent if
+    /// the future is dropped while it is queued.
+    pub(crate) async fn ask(self: &Arc<Self>, node: i32, item: E) -> Option<E::Answer> {
+        if let Some((_, handler)) = self.here.get().filter(|(own, _)| *own == node) {
+            let items = [item];
+            return E::answers(&items, &handler(E::request(&items)).await?).pop();
+        }
+        let (reply, answer) = oneshot::channel();
+        if let Some(peer) = self.enqueue(node, item, reply) {
+            tokio::spawn(Arc::clone(self).serve(node, peer));
+        }
+        answer.await.ok()
+    }
+
+    /// Returns a connection if one more task is to serve the queue.
+    fn enqueue(&self, node: i32, item: E, reply: Reply<E>) -> Option<C::Peer> {
+        let mut queues = self.queues.lock();
+        let empty = || Queue { waiting: VecDeque::new(), idle: Vec::new(), busy: 0 };
+        let queue = queues.entry(node).or_insert_with(empty);
+        queue.waiting.push_back((item, reply));
+        (queue.busy < E::IN_FLIGHT).then(|| {
+            queue.busy += 1;
+            queue.idle.pop().unwrap_or_else(|| self.connections.peer(node))
+        })
+    }
+
+    async fn serve(self: Arc<Self>, node: i32, mut peer: C::Peer) {
+        loop {
+            let (items, replies) = {
+                let mut queues = self.queues.lock();
+                let Some(queue) = queues.get_mut(&node) else { return };
+                let (items, replies) = next_request(&mut queue.waiting);
+                if items.is_empty() {
+                    queue.busy -= 1;
+                    queue.idle.push(peer);
+                    return;
+                }
+                (items, replies)
+            };
+            match send(&mut peer, &items).await {
+                Ok(answers) => replies.into_iter().zip(answers).for_each(|(to, codes)| drop(to.send(codes))),
+                Err(error) => {
+                    debug!(node, api = E::Request::KEY.name(), %error, "inter-broker request failed");
+                }
+            }
+        }
+    }
+}
+
+async fn send<E: BatchedRequest>(peer: &mut impl Peer, items: &[E]) -> Result<Vec<E::Answer>, PeerError> {
+    let began = Instant::now();
+    match peer.call(|_| E::request(items)).await {
+        Ok(response) => return Ok(E::answers(items, &response)),
+        Err(error) if began.elapsed() > AT_ONCE || !items.iter().all(E::is_idempotent) => {
+            return Err(error);
+        }
+        Err(_) => {}
+    }
+    peer.call(|_| E::request(items)).await.map(|response| E::answers(items, &response))
+}
+
+/// Takes the items of the next request. One that does not fit into it keeps its place in the queue.
+fn next_request<E: BatchedRequest>(waiting: &mut VecDeque<(E, Reply<E>)>) -> (Vec<E>, Vec<Reply<E>>) {
+    let (mut keys, mut taken, mut later) = (HashSet::new(), Vec::<(E, Reply<E>)>::new(), Vec::new());
+    while taken.len() < MOST
+        && later.len() < MOST
+        && let Some((item, reply)) = waiting.pop_front()
+    {
+        if reply.is_closed() {
+            continue;
+        }
+        let fits = taken.first().is_none_or(|(first, _)| item.goes_with(first))
+            && (E::SHARE_ROWS || keys.insert(item.key()));
+        let into = if fits { &mut taken } else { &mut later };
+        into.push((item, reply));
+    }
+    later.into_iter().rev().for_each(|item| waiting.push_front(item));
+    taken.into_iter().unzip()
+}

@@ -1,0 +1,40 @@
+//! Reasons to reject a move, with Kafka's error codes.
+
+use ottla_wire::ErrorCode;
+
+/// Why a partition is not moved.
+#[derive(Debug, thiserror::Error)]
+pub enum MoveError {
+    /// The copy's directory would have too long a name.
+    #[error("the topic's name is too long")]
+    NameTooLong,
+    /// No directory of this node has that path.
+    #[error("no such log directory")]
+    NoSuchDirectory,
+    /// The target gets no new partitions (KIP-1066).
+    #[error("the log directory is cordoned")]
+    Cordoned,
+    /// The target or the partition's own directory is offline, or the copy cannot be made.
+    #[error("storage error: {0}")]
+    Storage(String),
+    /// It exists, and is not here. If it is ever made here, then in that directory.
+    #[error("this broker has no replica of the partition")]
+    NotHere,
+    /// It does not exist. If it is ever made here, then in that directory.
+    #[error("no such partition")]
+    UnknownPartition,
+}
+
+impl MoveError {
+    /// The code on the wire.
+    pub fn code(&self) -> ErrorCode {
+        match self {
+            Self::NameTooLong => ErrorCode::InvalidTopicException,
+            Self::NoSuchDirectory => ErrorCode::LogDirNotFound,
+            Self::Cordoned => ErrorCode::InvalidReplicaAssignment,
+            Self::Storage(_) => ErrorCode::KafkaStorageError,
+            Self::NotHere => ErrorCode::ReplicaNotAvailable,
+            Self::UnknownPartition => ErrorCode::UnknownTopicOrPartition,
+        }
+    }
+}

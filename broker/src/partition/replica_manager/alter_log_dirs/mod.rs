@@ -1,0 +1,300 @@
+//! Moves replicas between this node's log directories (KIP-113, KIP-858).
+//!
+//! A move fills a *copy* (Kafka's future replica, `<topic>-<partition>.<32 hex digits>-future`) in the target
+//! directory while the *original* keeps serving. `progress` chooses the next step, `copy` fills the copy,
+//! `swap` replaces the original, and `restart` resumes moves at startup. A `BackgroundTask` runs the steps:
+//!
+//! 1. *Fit*: truncate the copy to its common prefix with the original, by leader epoch. This is repeated
+//!    whenever the original is truncated. The copy's checkpoints are lowered on disk before the next append.
+//! 2. *Copy*: append up to 1 MiB of unchanged batches, within
+//!    `replica.alter.log.dirs.io.max.bytes.per.second`, and follow the log start offset. A full disk pauses
+//!    the move.
+//! 3. *Ask*: once the copy has caught up, report the new directory to the controller
+//!    ([`ReplicaManager::misplaced`], AssignReplicasToDirs). Copying continues until the metadata confirms
+//!    it.
+//! 4. *Swap*: flush the copy. Then block flushes and appends, copy the last batches, and flush again if less
+//!    of the copy than of the original is on disk. Durably rename the original for deletion, give the copy
+//!    the partition's name, and continue with the copy. The copy's new name becomes durable soon afterward.
+//!
+//! Reads are never blocked, and appends wait only for the swap. The partition keeps its high watermark,
+//! waiters and role, so waiting requests are unaffected. Producer state and epochs that no batch records are
+//! handed over in memory.
+//!
+//! **After a crash** there is always one usable log: the original, or, between the two renames, the copy that
+//! the metadata names. At startup the broker:
+//!
+//! - resumes the move if it finds both logs;
+//! - promotes the copy if there is no original and all directories are readable, including the one that the
+//!   metadata names. An unreadable directory may hold the original with newer records, so the partition then
+//!   stays offline;
+//! - uses the log in the directory that the metadata names if two logs have the partition's name. Apache
+//!   Kafka can leave two.
+//!
+//! **Cancellation.** A move ends and its copy is deleted if another target or the original's directory is
+//! requested, or if the partition is deleted. If the target directory fails, the move is dropped until the
+//! next startup. If the original's directory fails, the move stalls, and the broker reports the partition's
+//! actual directory to the controller. The original is not compacted during a move: the swap waits for a
+//! running compaction to finish.
+
+mod begin_and_end;
+mod copy;
+mod error;
+mod figures;
+mod progress;
+mod restart;
+mod swap;
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+
+use ottla_common::clock::Millis;
+use ottla_log::{Log, Offset};
+use ottla_quorum::image::MetadataImage;
+use ottla_wire::Uuid;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tracing::info;
+
+use crate::partition::{LogDirectory, Partition, TopicPartition};
+use progress::MoveProgress;
+
+pub use error::MoveError;
+pub use figures::MoveFigures;
+pub(super) use restart::{Resumed, current, resumed};
+
+/// A copy as it is described.
+#[derive(Debug)]
+pub struct FutureReplica {
+    /// The partition that moves.
+    pub partition: Arc<Partition>,
+    /// Where to.
+    pub directory: Arc<LogDirectory>,
+    /// Bytes that it has.
+    pub size: u64,
+    /// Where it ends.
+    pub end: Offset,
+}
+
+/// All moves, and where partitions are to be made that are not here.
+#[derive(Debug, Default)]
+pub(super) struct Moves {
+    all: Mutex<BTreeMap<TopicPartition, Arc<Move>>>,
+    preferred: Mutex<HashMap<TopicPartition, Arc<LogDirectory>>>,
+    /// Partitions of which a start has left a copy where it is.
+    left: HashSet<TopicPartition>,
+    /// One alteration at a time.
+    altering: Mutex<()>,
+    /// Something may go on.
+    pub(super) changed: watch::Sender<()>,
+    /// The controller is to be told of places.
+    pub(super) placements: Notify,
+    counts: figures::Counts,
+}
+
+/// One partition on its way.
+#[derive(Debug)]
+pub(super) struct Move {
+    partition: Arc<Partition>,
+    target: Arc<LogDirectory>,
+    /// Up to where the original was clean before the first batch was copied. No cleaning begins while it
+    /// moves.
+    clean_before: Option<Offset>,
+    /// Whether the metadata has the partition in the target.
+    noted: AtomicBool,
+    /// Whether the controller is to be told so.
+    asked: AtomicBool,
+    /// The original cannot be copied.
+    failed: AtomicBool,
+    /// The target is full.
+    waits_for_room: AtomicBool,
+    /// Somebody works at it.
+    taken: AtomicBool,
+    /// In ms of the monotonic clock.
+    rests_until: AtomicI64,
+    figures: CopyFigures,
+    work: Mutex<Work>,
+}
+
+/// Of the copy, as of the last step.
+#[derive(Debug, Default)]
+struct CopyFigures {
+    end: AtomicI64,
+    size: AtomicU64,
+    recovery_point: AtomicI64,
+}
+
+#[derive(Debug)]
+struct Work {
+    /// Taken out when the move is over.
+    copy: Option<Log>,
+    progress: MoveProgress,
+    /// A cut of the copy is not noted on disk.
+    unnoted_cut: bool,
+}
+
+impl Move {
+    fn new(
+        partition: Arc<Partition>,
+        target: Arc<LogDirectory>,
+        copy: Log,
+        clean_before: Option<Offset>,
+        noted: bool,
+    ) -> Arc<Self> {
+        let figures = CopyFigures::default();
+        figures.note(&copy);
+        Arc::new(Self {
+            partition,
+            target,
+            clean_before,
+            noted: noted.into(),
+            asked: AtomicBool::new(false),
+            failed: AtomicBool::new(false),
+            waits_for_room: AtomicBool::new(false),
+            taken: AtomicBool::new(false),
+            rests_until: AtomicI64::new(i64::MIN),
+            figures,
+            work: Mutex::new(Work {
+                copy: Some(copy),
+                progress: MoveProgress::default(),
+                unnoted_cut: false,
+            }),
+        })
+    }
+
+    /// The offset up to which the copy is on disk, or where it begins, as its checkpoints have it.
+    pub(super) fn recovery_point(&self) -> Offset {
+        Offset(self.figures.recovery_point.load(Ordering::Acquire))
+    }
+
+    /// What of the copy is below the high watermark.
+    pub(super) fn high_watermark(&self) -> Offset {
+        self.partition.high_watermark().min(Offset(self.figures.end.load(Ordering::Acquire)))
+    }
+
+    /// The partition that moves.
+    pub(super) fn partition(&self) -> &Arc<Partition> {
+        &self.partition
+    }
+
+    /// Where to.
+    pub(super) fn target(&self) -> &Arc<LogDirectory> {
+        &self.target
+    }
+
+    /// Ends all work at the copy and gives it away.
+    pub(super) fn take_copy(&self) -> Option<Log> {
+        self.work.lock().copy.take()
+    }
+
+    /// Whether neither directory has failed.
+    fn is_possible(&self) -> bool {
+        !self.target.is_offline() && !self.partition.directory().is_offline()
+    }
+}
+
+impl CopyFigures {
+    fn note(&self, copy: &Log) {
+        self.end.store(copy.end_offset().0, Ordering::Release);
+        self.size.store(copy.size(), Ordering::Release);
+        self.recovery_point.store(copy.recovery_checkpoint().0, Ordering::Release);
+    }
+}
+
+impl Moves {
+    /// None, where a start has left copies of these.
+    pub(super) fn leaving(left: HashSet<TopicPartition>) -> Self {
+        Self { left, ..Self::default() }
+    }
+
+    /// Whether a start has left a copy of the partition, whose original may lie where nothing can be read.
+    pub(super) fn is_left(&self, name: &TopicPartition) -> bool {
+        self.left.contains(name)
+    }
+
+    /// Every move, by the partition's name.
+    pub(super) fn all(&self) -> Vec<Arc<Move>> {
+        self.all.lock().values().cloned().collect()
+    }
+
+    /// Takes the first move, by name, that nobody works at and that does not rest. If there is none, returns
+    /// when the first rest ends.
+    pub(super) fn take_one(&self, now: Millis) -> Result<Arc<Move>, Option<Millis>> {
+        let mut soonest: Option<Millis> = None;
+        for moving in self.all.lock().values() {
+            let until = Millis(moving.rests_until.load(Ordering::Acquire));
+            if until > now {
+                soonest = Some(soonest.map_or(until, |soonest| soonest.min(until)));
+            } else if !moving.taken.swap(true, Ordering::AcqRel) {
+                return Ok(Arc::clone(moving));
+            }
+        }
+        Err(soonest)
+    }
+
+    fn get(&self, name: &TopicPartition) -> Option<Arc<Move>> {
+        self.all.lock().get(name).cloned()
+    }
+
+    /// The directory that the controller is to note for a partition; it has `noted` now.
+    pub(super) fn place_of(&self, partition: &Partition, noted: Uuid) -> Uuid {
+        let target = self.get(partition.name()).filter(|moving| {
+            let accepted = moving.target.id() == noted;
+            moving.is_possible() && (accepted || moving.asked.load(Ordering::Acquire))
+        });
+        target.map_or_else(|| partition.directory().id(), |moving| moving.target.id())
+    }
+
+    /// Where a partition is to be made, if somebody said so; it counts once.
+    pub(super) fn take_preferred(&self, name: &TopicPartition) -> Option<Arc<LogDirectory>> {
+        let mut preferred = self.preferred.lock();
+        if preferred.is_empty() {
+            return None;
+        }
+        preferred.remove(name).filter(|directory| !directory.is_offline())
+    }
+
+    /// Takes over what newer metadata says of the places.
+    pub(super) fn note_places(&self, image: &MetadataImage, node_id: i32) {
+        let all = self.all();
+        for moving in &all {
+            let noted = is_noted(image, node_id, &moving.partition, &moving.target);
+            if moving.noted.swap(noted, Ordering::AcqRel) != noted {
+                moving.rests_until.store(i64::MIN, Ordering::Release);
+            }
+        }
+        if !all.is_empty() {
+            self.wake();
+        }
+    }
+
+    /// Goes on with a move that a start has found.
+    pub(super) fn resume(
+        &self,
+        image: &MetadataImage,
+        node_id: i32,
+        partition: &Arc<Partition>,
+        (target, copy): (Arc<LogDirectory>, Box<Log>),
+    ) {
+        info!(partition = %partition.name(), to = %target.path().display(), "resumed log directory move");
+        let noted = is_noted(image, node_id, partition, &target);
+        target.took();
+        partition.pause_cleaning(true);
+        // How clean the original was when its copy was begun is not known any more.
+        let moving = Move::new(Arc::clone(partition), target, *copy, None, noted);
+        self.all.lock().insert(partition.name().clone(), moving);
+    }
+
+    fn wake(&self) {
+        self.changed.send_replace(());
+    }
+}
+
+/// Whether the metadata has a partition in `target`, or knows nothing of directories.
+fn is_noted(image: &MetadataImage, node_id: i32, partition: &Partition, target: &LogDirectory) -> bool {
+    let name = partition.name();
+    let state = image.partition(&name.topic, name.partition);
+    state.is_some_and(|state| state.directory_of(node_id).is_none_or(|noted| noted == target.id()))
+}

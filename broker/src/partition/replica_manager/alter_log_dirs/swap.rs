@@ -1,0 +1,121 @@
+//! The last step of a move: the copy replaces the original.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ottla_common::fault_injection::{Invariant, is_enforced};
+use ottla_log::{Log, LogError, Offset, TimestampMs};
+use tracing::{error, info};
+
+use super::copy::{Fault, Step, append, source};
+use super::{Move, Work};
+use crate::partition::directory::partition_dir;
+use crate::partition::replica_manager::checkpoints::Kind;
+use crate::partition::{LogDirectory, ReplicaManager};
+
+impl ReplicaManager {
+    /// Puts the copy in the original's place, unless more is missing than one piece, or the original was cut
+    /// or begins after it.
+    pub(super) fn swap(&self, moving: &Arc<Move>, work: &mut Work, now: TimestampMs) -> Result<Step, Fault> {
+        let Some(copy) = work.copy.as_mut() else { return Ok(Step::Done) };
+        // Before the partition is locked, so that little is left to flush while it is.
+        copy.flush(now).map_err(Fault::Target)?;
+        moving.figures.note(copy);
+        // Clients may have been told the log start: it must not be lost with the original's directory.
+        if moving.partition.log_start_offset() > Offset::ZERO {
+            self.checkpoint(Kind::LogStart).map_err(|_| Fault::Unnoted)?;
+        }
+        let source = moving.partition.directory();
+        let piece = self.context().piece;
+        let Some(original) = exchange(moving, work, piece, now)? else { return Ok(Step::Goes) };
+        let partition = &moving.partition;
+        moving.target.sync_entries();
+        source.gave();
+        self.moves.all.lock().remove(partition.name());
+        partition.pause_cleaning(false);
+        self.remove_later(original, now);
+        self.moves.counts.completed();
+        info!(partition = %partition.name(), to = %moving.target.path().display(), "moved");
+        // Nothing depends on these: they only forget the original a little earlier.
+        drop(self.checkpoint(Kind::RecoveryPoint));
+        drop(self.checkpoint(Kind::HighWatermark));
+        drop(self.checkpoint(Kind::Cleaner));
+        Ok(Step::Done)
+    }
+}
+
+/// Exchanges the two logs while nothing is appended. Returns the original then.
+fn exchange(moving: &Move, work: &mut Work, piece: usize, now: TimestampMs) -> Result<Option<Log>, Fault> {
+    let Some(copy) = work.copy.take() else { return Ok(None) };
+    let partition = &moving.partition;
+    let (unused, exchanged) = partition.exchange_log(copy, &moving.target, |copy, original| {
+        if partition.outdates_copy() && is_enforced(Invariant::Fit) {
+            return Ok(false);
+        }
+        let is_ready = prepare(moving, copy, original, piece, now)?;
+        if is_ready {
+            rename(moving, copy, original)?;
+        }
+        Ok(is_ready)
+    });
+    if exchanged.as_ref().is_ok_and(|exchanged| *exchanged) {
+        return Ok(Some(unused));
+    }
+    work.copy = Some(unused);
+    work.progress.copied(false);
+    exchanged.map(|_| None)
+}
+
+/// Copies the last batches, and flushes the copy if less of it is on disk than of the original. False if more
+/// than one piece is missing, or if the original begins after the copy's end.
+fn prepare(
+    moving: &Move,
+    copy: &mut Log,
+    original: &Log,
+    piece: usize,
+    now: TimestampMs,
+) -> Result<bool, Fault> {
+    // Records were deleted beyond the copy's end since the last piece: the copy is made to fit first.
+    if copy.end_offset() < original.start_offset() {
+        return Ok(false);
+    }
+    if copy.end_offset() < original.end_offset() && is_enforced(Invariant::CatchUp) {
+        let slice = original.read(copy.end_offset(), piece, original.end_offset(), true).map_err(source)?;
+        append(copy, &moving.target, slice, now)?;
+    }
+    if copy.end_offset() != original.end_offset() && is_enforced(Invariant::CatchUp) {
+        return Ok(false);
+    }
+    if copy.recovery_point() < original.recovery_point() {
+        copy.flush(now).map_err(Fault::Target)?;
+    }
+    copy.succeed(original).map_err(Fault::Target)?;
+    // A cleaning that ended since has not cleaned what had been copied before.
+    copy.set_cleaned_up_to(moving.clean_before.min(original.cleaned_up_to()));
+    Ok(true)
+}
+
+/// Renames the original for deletion, durably, and gives its name to the copy. If that fails, the original
+/// gets its name back, or its directory is fenced.
+fn rename(moving: &Move, copy: &mut Log, original: &mut Log) -> Result<(), Fault> {
+    let name = moving.partition.name().to_string();
+    let source = moving.partition.directory();
+    let old = original.dir().to_owned();
+    let aside = partition_dir::deleted_path(&old, &partition_dir::unique());
+    original.rename(&aside).map_err(Fault::Source)?;
+    let moved = sync(&source)
+        .map_err(Fault::Source)
+        .and_then(|()| copy.rename(&moving.target.path().join(&name)).map_err(Fault::Target));
+    if moved.is_err()
+        && let Err(error) = original.rename(&old).and_then(|()| sync(&source))
+    {
+        error!(partition = name, %error, "failed to restore the replica's directory name after a failed log directory move");
+        source.fence(&error.to_string());
+    }
+    moved
+}
+
+fn sync(directory: &LogDirectory) -> Result<(), LogError> {
+    let path: PathBuf = directory.path().to_owned();
+    directory.disk().sync_dir(&path).map_err(|source| LogError::Io { action: "sync", path, source })
+}

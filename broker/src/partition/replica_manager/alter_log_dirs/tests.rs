@@ -1,0 +1,768 @@
+//! Moves over disks that fail and lose power.
+
+use std::fs;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use ottla_log::cleaner::{Buffers, Unhurried};
+use ottla_log::disk::Disk;
+use ottla_log::testing::FaultyDisk;
+use ottla_log::{LeaderEpoch, Offset, Origin, TimestampMs};
+use ottla_quorum::MetadataImage;
+use ottla_wire::batch::{BatchBuilder, Record, batches};
+use ottla_wire::records::metadata::{PartitionChangeRecord, PartitionRecord, RemoveTopicRecord, TopicRecord};
+use ottla_wire::{ErrorCode, Records, Uuid};
+use tempfile::TempDir;
+use tokio::sync::Notify;
+
+use super::copy::Step;
+use super::*;
+use crate::config::Config;
+use crate::partition::{BrokerContext, LeaderBounds, ReplicaManager, RequiredAcks};
+use crate::storage::FileSystem;
+
+const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
+const NODE: i32 = 1;
+const NOW: TimestampMs = TimestampMs(1_000);
+const PRODUCER: i64 = 9;
+
+/// A broker's partitions over three directories of one disk.
+struct Fixture {
+    dir: TempDir,
+    disk: FaultyDisk,
+    config: Arc<Config>,
+    image: MetadataImage,
+    partitions: Arc<ReplicaManager>,
+    expected: Vec<String>,
+}
+
+fn name() -> TopicPartition {
+    TopicPartition::new("t", 0)
+}
+
+fn id(directory: usize) -> Uuid {
+    Uuid::from_bytes([u8::try_from(directory + 1).unwrap(); 16])
+}
+
+impl Fixture {
+    /// `t-0` lies in `d0`.
+    fn new(overrides: &[(&str, &str)]) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let paths: Vec<String> =
+            (0..3).map(|at| dir.path().join(format!("d{at}")).display().to_string()).collect();
+        paths.iter().for_each(|path| fs::create_dir(path).unwrap());
+        let text = paths.join(",");
+        let all = [&[("log.dirs", &*text), ("log.segment.bytes", "1048576")], overrides].concat();
+        let config = Arc::new(Config::from_overrides(&all).unwrap());
+        let mut image = MetadataImage::empty("cluster".into());
+        image.apply(&TopicRecord { name: "t".into(), topic_id: TOPIC, ..Default::default() }.into()).unwrap();
+        let record = PartitionRecord {
+            topic_id: TOPIC,
+            partition_id: 0,
+            replicas: vec![NODE],
+            isr: vec![NODE],
+            leader: NODE,
+            leader_epoch: 0,
+            directories: vec![id(0)],
+            ..Default::default()
+        };
+        image.apply(&record.into()).unwrap();
+        let disk = FaultyDisk::new(dir.path()).unwrap();
+        let partitions = load(&dir, &disk, &config, &image);
+        Self { dir, disk, config, image, partitions, expected: Vec::new() }
+    }
+
+    fn path(&self, directory: usize) -> String {
+        self.dir.path().join(format!("d{directory}")).display().to_string()
+    }
+
+    fn partition(&self) -> Arc<Partition> {
+        self.partitions.get(&name()).unwrap()
+    }
+
+    /// One record more; on disk with `flush.messages=1`. Whether it counts then.
+    fn append(&mut self) -> bool {
+        let partition = self.partition();
+        let value = format!("{}-{}", self.expected.len(), "x".repeat(400));
+        let sequence = i32::try_from(self.expected.len()).unwrap();
+        let mut batch = BatchBuilder::new(0).producer(PRODUCER, 0, sequence);
+        batch.push(Record { timestamp: NOW.0, value: Some(Bytes::from(value.clone())), ..Record::default() });
+        if partition.append(batch.build(), Origin::Client, RequiredAcks::All, NOW).is_err() {
+            return false;
+        }
+        self.expected.push(value);
+        partition.leadership().flushed.then(|| partition.flush(NOW)).is_none_or(|flushed| flushed.is_ok())
+    }
+
+    fn move_to(&self, directory: usize) -> Result<(), MoveError> {
+        self.partitions.move_to(&self.image, &name(), &self.path(directory), NOW)
+    }
+
+    fn step(&self) -> Option<Step> {
+        let moving = self.partitions.moves.get(&name())?;
+        Some(self.partitions.step(&moving, NOW, ottla_common::clock::monotonic()))
+    }
+
+    /// As the controller does it.
+    fn note_places(&mut self) {
+        for (topic_id, partition_id, directory) in self.partitions.misplaced(&self.image) {
+            let old = self.image.clone();
+            let replicas = old.partition("t", partition_id).unwrap().replicas.len();
+            let directories = Some([vec![directory], vec![id(2); replicas - 1]].concat());
+            let record = PartitionChangeRecord { topic_id, partition_id, directories, ..Default::default() };
+            self.image.apply(&record.into()).unwrap();
+            self.partitions.apply(&old, &self.image, NOW);
+        }
+    }
+
+    fn apply(&mut self, record: PartitionChangeRecord) {
+        let old = self.image.clone();
+        let partition_id = record.partition_id.max(0);
+        self.image.apply(&PartitionChangeRecord { topic_id: TOPIC, partition_id, ..record }.into()).unwrap();
+        self.partitions.apply(&old, &self.image, NOW);
+    }
+
+    /// Steps until there is no move, with the controller's help; an append every so often. Whether it came to
+    /// an end.
+    fn finish(&mut self, append_every: usize) -> bool {
+        for at in 0..300 {
+            if self.step().is_none() {
+                return true;
+            }
+            self.note_places();
+            if append_every > 0 && at % append_every == 0 {
+                self.append();
+            }
+        }
+        false
+    }
+
+    /// What the partition has.
+    fn values(&self) -> Vec<String> {
+        values(&self.partition())
+    }
+
+    /// Names in a directory, without checkpoints.
+    fn names(&self, directory: usize) -> Vec<String> {
+        let entries = fs::read_dir(self.path(directory)).unwrap().map(|entry| entry.unwrap());
+        let mut names: Vec<String> = entries
+            .filter(|entry| entry.path().is_dir())
+            .map(|entry| entry.file_name().to_string_lossy().into_owned())
+            .collect();
+        names.sort();
+        names
+    }
+
+    /// Every file of a directory, with its size.
+    fn files(&self, directory: usize) -> Vec<String> {
+        let below = self.names(directory).into_iter().flat_map(|name| {
+            let entries = fs::read_dir(format!("{}/{name}", self.path(directory))).unwrap();
+            entries.map(move |entry| {
+                let entry = entry.unwrap();
+                let (file, len) =
+                    (entry.file_name().to_string_lossy().into_owned(), entry.metadata().unwrap().len());
+                format!("d{directory}/{name}/{file} {len}")
+            })
+        });
+        below.collect()
+    }
+
+    fn reload(&mut self) {
+        self.partitions = load(&self.dir, &self.disk, &self.config, &self.image);
+    }
+
+    fn stop_and_start(&mut self) {
+        self.partitions.close(1, 1, NOW);
+        self.reload();
+        assert!(self.partitions.directories().iter().all(|directory| !directory.is_offline()));
+    }
+
+    fn lies_in(&self, directory: usize) -> bool {
+        self.partition().directory().id() == id(directory)
+    }
+}
+
+fn load(
+    dir: &TempDir,
+    disk: &FaultyDisk,
+    config: &Arc<Config>,
+    image: &MetadataImage,
+) -> Arc<ReplicaManager> {
+    let failures = Arc::new(Notify::new());
+    let directories = (0..3).map(|at| {
+        let (path, disk): (PathBuf, Arc<dyn Disk>) =
+            (dir.path().join(format!("d{at}")), Arc::new(disk.clone()));
+        let file_system = FileSystem::new(Arc::clone(&disk), &path, Some(0));
+        LogDirectory::new(path, id(at), disk, file_system, Arc::clone(&failures))
+    });
+    // What is to be flushed the tests flush themselves.
+    let quotas = crate::quota::ReplicationQuotas::new(&config.replication);
+    let context = BrokerContext::new(NODE, 30_000, Arc::clone(&image.cluster))
+        .with_background(drop)
+        .with_replication_quotas(quotas);
+    ReplicaManager::load_in(Arc::new(context), Arc::clone(config), directories.collect(), image, NOW).unwrap()
+}
+
+fn values(partition: &Partition) -> Vec<String> {
+    let (mut at, mut all) = (partition.log_start_offset(), Vec::new());
+    while at < partition.log_end_offset() {
+        let slice = partition.look(|log| log.read(at, 1 << 20, log.end_offset(), true)).unwrap().unwrap();
+        let bytes = match slice.records {
+            Records::Bytes(bytes) => bytes,
+            Records::Region(region) => {
+                let mut bytes = vec![0; region.len];
+                std::os::unix::fs::FileExt::read_exact_at(&*region.file, &mut bytes, region.position)
+                    .unwrap();
+                bytes.into()
+            }
+        };
+        for batch in batches(&bytes) {
+            let batch = batch.unwrap();
+            batch.verify_crc().unwrap();
+            let records = batch.records().unwrap().map(|record| record.unwrap().value.unwrap());
+            all.extend(records.map(|value| String::from_utf8(value.to_vec()).unwrap()));
+        }
+        at = slice.next_offset;
+    }
+    all
+}
+
+const DURABLE: &[(&str, &str)] = &[("log.flush.interval.messages", "1"), ("log.segment.bytes", "1048576")];
+
+#[test]
+fn a_partition_moves_while_it_is_written_to() {
+    let mut fixture = Fixture::new(&[]);
+    for _ in 0..50 {
+        assert!(fixture.append());
+    }
+    fixture.move_to(1).unwrap();
+    assert!(fixture.names(1)[0].starts_with("t-0.") && fixture.names(1)[0].ends_with("-future"));
+    assert!(fixture.partition().is_cleaning_paused());
+    let described = &fixture.partitions.future_replicas()[0];
+    assert_eq!((described.end, described.directory.id()), (Offset::ZERO, id(1)));
+    assert!(fixture.finish(3));
+    assert!(fixture.lies_in(1) && !fixture.partition().is_cleaning_paused());
+    assert!(fixture.append());
+    assert_eq!(fixture.values(), fixture.expected);
+    assert_eq!(fixture.partition().high_watermark(), fixture.partition().log_end_offset());
+    assert_eq!(fixture.names(1), ["t-0"]);
+    assert!(fixture.names(0)[0].ends_with("-delete"));
+    assert!(fixture.partitions.future_replicas().is_empty());
+    let producers = fixture.partition().active_producers().unwrap();
+    assert_eq!(usize::try_from(producers[0].last_sequence).unwrap(), fixture.expected.len() - 1);
+    let hosted: Vec<_> =
+        fixture.partitions.directories().iter().map(|directory| directory.hosted()).collect();
+    assert_eq!(hosted, [0, 1, 0]);
+    fixture.partitions.remove_deleted(TimestampMs(i64::MAX));
+    assert_eq!(fixture.names(0), Vec::<String>::new());
+    fixture.stop_and_start();
+    assert!(fixture.lies_in(1));
+    assert_eq!(fixture.values(), fixture.expected);
+}
+
+#[test]
+fn the_controller_is_told_before_anything_is_swapped() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.append();
+    fixture.move_to(1).unwrap();
+    assert!(fixture.partitions.misplaced(&fixture.image).is_empty());
+    for _ in 0..20 {
+        fixture.step();
+        fixture.append();
+    }
+    assert!(fixture.lies_in(0));
+    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(1))]);
+    fixture.note_places();
+    assert!(fixture.partitions.misplaced(&fixture.image).is_empty(), "it does not go back while it moves");
+    assert!(fixture.finish(0) && fixture.lies_in(1));
+    assert_eq!(fixture.values(), fixture.expected);
+}
+
+#[test]
+fn a_move_back_ends_it_and_another_target_replaces_it() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.append();
+    fixture.move_to(1).unwrap();
+    (0..5).for_each(|_| _ = fixture.step());
+    fixture.note_places();
+    fixture.move_to(0).unwrap();
+    assert!(fixture.step().is_none() && fixture.lies_in(0) && !fixture.partition().is_cleaning_paused());
+    assert!(fixture.names(1)[0].ends_with("-delete"));
+    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))], "the controller was told");
+    fixture.note_places();
+
+    fixture.move_to(1).unwrap();
+    fixture.step();
+    fixture.move_to(2).unwrap();
+    fixture.move_to(2).unwrap();
+    assert_eq!(fixture.partitions.moves.all().len(), 1);
+    assert!(fixture.finish(2) && fixture.lies_in(2));
+    assert_eq!(fixture.values(), fixture.expected);
+    assert!(fixture.names(1).iter().all(|name| name.ends_with("-delete")));
+}
+
+#[test]
+fn what_is_deleted_in_the_middle_leaves_nothing() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.append();
+    fixture.move_to(1).unwrap();
+    fixture.step();
+    let old = fixture.image.clone();
+    fixture.image.apply(&RemoveTopicRecord { topic_id: TOPIC, ..Default::default() }.into()).unwrap();
+    fixture.partitions.apply(&old, &fixture.image, NOW);
+    assert!(fixture.partitions.moves.all().is_empty());
+    fixture.partitions.remove_deleted(TimestampMs(i64::MAX));
+    assert_eq!((fixture.names(0), fixture.names(1)), (vec![], vec![]));
+}
+
+#[test]
+fn a_move_goes_on_after_a_start() {
+    for clean in [true, false] {
+        let mut fixture = Fixture::new(&[]);
+        (0..3_000).for_each(|_| _ = fixture.append());
+        fixture.move_to(1).unwrap();
+        (0..2).for_each(|_| _ = fixture.step());
+        let copied = fixture.partitions.future_replicas()[0].end;
+        assert!(copied > Offset::ZERO && copied < fixture.partition().log_end_offset());
+        if clean {
+            fixture.stop_and_start();
+        } else {
+            fixture.reload();
+        }
+        assert!(fixture.lies_in(0) && fixture.partition().is_cleaning_paused());
+        assert_eq!(fixture.partitions.future_replicas()[0].end, copied);
+        assert!(fixture.finish(5) && fixture.lies_in(1));
+        assert_eq!(fixture.values(), fixture.expected);
+        fixture.stop_and_start();
+        assert_eq!(fixture.values(), fixture.expected);
+    }
+}
+
+#[test]
+fn what_is_refused_is_refused_as_by_kafka() {
+    let mut fixture = Fixture::new(&[]);
+    let refused = |name: &TopicPartition, path: &str| {
+        let moved = fixture.partitions.move_to(&fixture.image, name, path, NOW);
+        moved.expect_err("it is refused").code()
+    };
+    let long = TopicPartition::new("x".repeat(215), 0);
+    assert_eq!(refused(&long, &fixture.path(1)), ErrorCode::InvalidTopicException);
+    assert_eq!(refused(&name(), "/nowhere"), ErrorCode::LogDirNotFound);
+    assert_eq!(refused(&TopicPartition::new("u", 0), &fixture.path(1)), ErrorCode::UnknownTopicOrPartition);
+    assert_eq!(refused(&TopicPartition::new("u", 0), "/nowhere"), ErrorCode::LogDirNotFound);
+    let elsewhere = PartitionRecord {
+        topic_id: TOPIC,
+        partition_id: 1,
+        replicas: vec![2],
+        isr: vec![2],
+        leader: 2,
+        directories: vec![id(0)],
+        ..Default::default()
+    };
+    let old = fixture.image.clone();
+    fixture.image.apply(&elsewhere.into()).unwrap();
+    fixture.partitions.apply(&old, &fixture.image, NOW);
+    let second = TopicPartition::new("t", 1);
+    let moved = fixture.partitions.move_to(&fixture.image, &second, &fixture.path(2), NOW);
+    assert_eq!(moved.unwrap_err().code(), ErrorCode::ReplicaNotAvailable);
+    let (replicas, directories) = (Some(vec![2, NODE]), Some(vec![id(0), Uuid::ZERO]));
+    fixture.apply(PartitionChangeRecord { partition_id: 1, replicas, directories, ..Default::default() });
+    assert_eq!(fixture.partitions.get(&second).unwrap().directory().id(), id(2), "as was asked for");
+
+    fixture.partitions.directories()[1].fence("test");
+    assert_eq!(fixture.move_to(1).unwrap_err().code(), ErrorCode::KafkaStorageError);
+    fixture.partitions.directories()[0].fence("test");
+    assert_eq!(fixture.move_to(2).unwrap_err().code(), ErrorCode::KafkaStorageError);
+}
+
+#[test]
+fn a_target_that_fails_ends_the_move_until_the_next_start() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.append();
+    fixture.move_to(1).unwrap();
+    (0..5).for_each(|_| _ = fixture.step());
+    fixture.note_places();
+    fixture.disk.set_broken(Some(&PathBuf::from(fixture.path(1))));
+    (0..3).for_each(|_| _ = fixture.step());
+    assert!(fixture.partitions.directories()[1].is_offline());
+    fixture.partitions.directories_failed();
+    assert!(fixture.step().is_none());
+    let figures = fixture.partitions.move_figures();
+    assert_eq!((figures.partitions, figures.failed, figures.completed), (0, 1, 0), "{figures:?}");
+    assert!(fixture.append() && fixture.lies_in(0));
+    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))]);
+    fixture.note_places();
+    fixture.disk.set_broken(None);
+    fixture.stop_and_start();
+    assert!(fixture.finish(2) && fixture.lies_in(1));
+    assert_eq!(fixture.values(), fixture.expected);
+}
+
+#[test]
+fn where_the_original_fails_the_controller_learns_where_it_lies() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.append();
+    fixture.move_to(1).unwrap();
+    (0..5).for_each(|_| _ = fixture.step());
+    fixture.note_places();
+    fixture.partitions.directories()[0].fence("test");
+    fixture.partitions.directories_failed();
+    assert_eq!(fixture.step(), Some(Step::Rest(1_000)));
+    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))]);
+    // A start that cannot read it either does not take the copy for the partition, nor begins anew.
+    let image = fixture.image.clone();
+    fixture.disk.set_broken(Some(&PathBuf::from(fixture.path(0))));
+    fixture.reload();
+    let leader_change = PartitionChangeRecord { isr: Some(vec![NODE]), ..Default::default() };
+    fixture.apply(leader_change);
+    assert!(fixture.partitions.get(&name()).is_none());
+    assert_eq!(fixture.names(1).len(), 1);
+    fixture.disk.set_broken(None);
+    fixture.image = image;
+    fixture.reload();
+    assert!(fixture.finish(2) && fixture.lies_in(1));
+    assert_eq!(fixture.values(), fixture.expected);
+}
+
+#[test]
+fn a_full_target_makes_the_move_wait() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.append();
+    fixture.move_to(1).unwrap();
+    fixture.step();
+    fixture.disk.set_space_left(Some(100));
+    assert!(matches!(fixture.step(), Some(Step::Rest(_))));
+    assert!(!fixture.partitions.directories()[1].is_offline());
+    let figures = fixture.partitions.move_figures();
+    assert_eq!((figures.partitions, figures.waiting, figures.completed), (1, 1, 0), "{figures:?}");
+    assert!(figures.left_bytes > 0 && figures.max_lag > 0, "{figures:?}");
+    fixture.disk.set_space_left(None);
+    assert!(fixture.finish(2) && fixture.lies_in(1));
+    assert_eq!(fixture.values(), fixture.expected);
+    let figures = fixture.partitions.move_figures();
+    assert_eq!((figures.partitions, figures.waiting, figures.completed), (0, 0, 1), "{figures:?}");
+    assert_eq!((figures.left_bytes, figures.failed), (0, 0), "{figures:?}");
+}
+
+#[test]
+fn a_cleaning_comes_to_its_end_before_the_swap() {
+    let mut fixture = Fixture::new(&[("log.cleanup.policy", "compact")]);
+    fixture.append();
+    let partition = fixture.partition();
+    let cleanable = partition.cleanable(NOW).unwrap().unwrap();
+    let cleaning = partition.begin_cleaning(&cleanable).unwrap().unwrap();
+    fixture.move_to(1).unwrap();
+    assert!(!fixture.finish(0) && fixture.lies_in(0));
+    assert!(partition.begin_cleaning(&cleanable).unwrap().is_none(), "none begins");
+    drop(cleaning);
+    partition.end_cleaning();
+    assert!(fixture.finish(0) && fixture.lies_in(1));
+    assert!(partition.begin_cleaning(&cleanable).unwrap().is_some());
+}
+
+/// What was copied before had what the cleaning took away.
+#[test]
+fn a_copy_is_as_clean_as_its_original_was_when_the_move_began() {
+    let mut fixture = Fixture::new(&[("log.cleanup.policy", "compact")]);
+    let write = |fixture: &Fixture, keys: std::ops::Range<i32>| {
+        let partition = fixture.partition();
+        for key in keys {
+            let mut batch = BatchBuilder::new(0);
+            let key = Some(Bytes::from(key.to_string()));
+            batch.push(Record { timestamp: NOW.0, key, ..Record::default() });
+            partition.append(batch.build(), Origin::Client, RequiredAcks::Leader, NOW).unwrap();
+        }
+        partition.with_log(|log| log.roll(NOW).and_then(|()| log.flush(NOW))).unwrap().unwrap();
+    };
+    let begin = |fixture: &Fixture| {
+        let partition = fixture.partition();
+        let cleanable = partition.cleanable(NOW).unwrap().unwrap();
+        partition.begin_cleaning(&cleanable).unwrap().unwrap()
+    };
+    let end = |fixture: &Fixture, cleaning: ottla_log::cleaner::Cleaning| {
+        let partition = fixture.partition();
+        cleaning.run(&Buffers::default(), &mut Unhurried, &&*partition, NOW).unwrap();
+        partition.end_cleaning();
+    };
+    write(&fixture, 0..5);
+    end(&fixture, begin(&fixture));
+    write(&fixture, 5..9);
+    let cleaning = begin(&fixture);
+    fixture.move_to(1).unwrap();
+    assert!(!fixture.finish(0), "it waits for the cleaning");
+    end(&fixture, cleaning);
+    assert_eq!(fixture.partition().cleaned_up_to(), Some(Offset(9)));
+    assert!(fixture.finish(0) && fixture.lies_in(1));
+    assert_eq!(fixture.partition().cleaned_up_to(), Some(Offset(5)));
+    fixture.reload();
+    assert_eq!(fixture.partition().cleaned_up_to(), Some(Offset(5)), "noted where it lies now");
+}
+
+#[test]
+fn the_log_start_goes_along() {
+    let mut fixture = Fixture::new(&[]);
+    (0..20).for_each(|_| _ = fixture.append());
+    fixture.move_to(1).unwrap();
+    (0..2).for_each(|_| _ = fixture.step());
+    fixture.partition().delete_records(Some(Offset(7))).unwrap();
+    assert!(fixture.finish(0) && fixture.lies_in(1));
+    assert_eq!(fixture.partition().log_start_offset(), Offset(7));
+    fixture.reload();
+    assert_eq!(fixture.partition().log_start_offset(), Offset(7), "after a crash, too");
+    assert_eq!(fixture.values(), fixture.expected[7..]);
+    fixture.partition().delete_records(Some(Offset(20))).unwrap();
+    fixture.move_to(2).unwrap();
+    assert!(fixture.finish(0) && fixture.lies_in(2));
+    assert_eq!(
+        (fixture.partition().log_start_offset(), fixture.partition().log_end_offset()),
+        (Offset(20), Offset(20))
+    );
+}
+
+/// As of seed 1795321531675892 of the simulation: between the last piece and the swap, of which Kafka's mover
+/// is told that its offset is out of range.
+#[test]
+fn records_that_are_deleted_before_the_copy_has_them_do_not_end_a_move() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.append();
+    fixture.move_to(1).unwrap();
+    (0..3).for_each(|_| _ = fixture.step());
+    assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(1))], "the copy has everything");
+    (0..5).for_each(|_| _ = fixture.append());
+    fixture.partition().delete_records(Some(Offset(6))).unwrap();
+    fixture.note_places();
+    assert!(fixture.finish(0) && fixture.lies_in(1));
+    assert!(fixture.append());
+    assert_eq!(fixture.values(), fixture.expected[6..]);
+    assert_eq!(fixture.partition().log_start_offset(), Offset(6));
+}
+
+/// A batch as a leader sends it.
+fn replicated(base: i64, epoch: i32, value: &str) -> Bytes {
+    let mut batch = BatchBuilder::new(base).leader_epoch(epoch);
+    batch.push(Record { timestamp: NOW.0, value: Some(Bytes::from(value.to_owned())), ..Record::default() });
+    batch.build()
+}
+
+#[test]
+fn a_followers_copy_is_cut_with_its_original() {
+    let mut fixture = Fixture::new(&[]);
+    let replicas = Some(vec![NODE, 2]);
+    fixture.apply(PartitionChangeRecord {
+        replicas,
+        directories: Some(vec![id(0), id(2)]),
+        ..Default::default()
+    });
+    fixture.apply(PartitionChangeRecord { leader: 2, ..Default::default() });
+    let partition = fixture.partition();
+    let follow = |epoch: i32, from: i64, to: i64| {
+        for at in from..to {
+            let bounds = LeaderBounds { high_watermark: Offset(from), log_start: Offset::ZERO };
+            let records = replicated(at, epoch, &format!("{epoch}-{at}"));
+            partition.append_as_follower(epoch, Offset(at), records, bounds, NOW).unwrap();
+        }
+    };
+    follow(1, 0, 10);
+    fixture.move_to(1).unwrap();
+    (0..4).for_each(|_| _ = fixture.step());
+    assert_eq!(fixture.partitions.future_replicas()[0].end, Offset(10));
+    partition.truncate_to_leader(1, (LeaderEpoch(1), Offset(6)), NOW).unwrap();
+    fixture.partitions.note_cuts();
+    fixture.apply(PartitionChangeRecord { leader: 2, ..Default::default() });
+    follow(2, 6, 20);
+    fixture.note_places();
+    // Cut between a piece and the swap, and filled again to the same end.
+    for _ in 0..2 {
+        fixture.step();
+    }
+    partition.truncate_to_leader(2, (LeaderEpoch(2), Offset(15)), NOW).unwrap();
+    fixture.partitions.note_cuts();
+    follow(2, 15, 20);
+    assert!(fixture.finish(0) && fixture.lies_in(1));
+    let expected: Vec<_> = (0..20).map(|at| format!("{}-{at}", if at < 6 { 1 } else { 2 })).collect();
+    assert_eq!(fixture.values(), expected);
+    assert_eq!(partition.end_offset_for_epoch(LeaderEpoch(1)), Some((LeaderEpoch(1), Offset(6))));
+    follow(2, 20, 22);
+    fixture.reload();
+    assert_eq!(fixture.values().len(), 22);
+}
+
+#[test]
+fn after_a_move_back_that_the_controller_has_not_heard_of_nothing_is_made_anew() {
+    let mut fixture = Fixture::new(&[]);
+    (0..5).for_each(|_| assert!(fixture.append()));
+    fixture.move_to(1).unwrap();
+    while fixture.image.partition("t", 0).unwrap().directories != [id(1)] {
+        fixture.step();
+        fixture.note_places();
+    }
+    fixture.move_to(0).unwrap();
+    fs::rename(fixture.path(0), fixture.path(9)).unwrap();
+    fixture.reload();
+    assert!(fixture.partitions.get(&name()).is_none(), "it may lie where nothing can be read");
+    fixture.apply(PartitionChangeRecord { leader: NODE, ..Default::default() });
+    assert!(fixture.partitions.get(&name()).is_none());
+    fs::rename(fixture.path(9), fixture.path(0)).unwrap();
+    fixture.reload();
+    assert_eq!(fixture.values(), fixture.expected);
+    assert!(fixture.lies_in(0));
+}
+
+#[test]
+fn where_two_logs_have_the_name_the_metadata_decides() {
+    let mut fixture = Fixture::new(&[]);
+    fixture.append();
+    fixture.move_to(1).unwrap();
+    assert!(fixture.finish(0));
+    fixture.append();
+    fixture.partitions.close(1, 1, NOW);
+    // Apache Kafka gives the copy its name first: a crash leaves both.
+    let aside = PathBuf::from(fixture.path(0)).join(&fixture.names(0)[0]);
+    fs::rename(aside, PathBuf::from(fixture.path(0)).join("t-0")).unwrap();
+    fixture.disk = FaultyDisk::new(fixture.dir.path()).unwrap();
+    fixture.reload();
+    assert!(fixture.lies_in(1));
+    assert_eq!(fixture.values(), fixture.expected);
+    assert!(fixture.names(0)[0].ends_with("-stray"), "nothing is thrown away unseen");
+}
+
+/// Power is lost after so many changes to the disk, with these appends in between: what was committed is
+/// there after the start, once, and the move comes to its end.
+fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every: usize) -> bool {
+    let mut fixture = Fixture::new(overrides);
+    (0..10).for_each(|_| assert!(fixture.append()));
+    fixture.partition().flush(NOW).unwrap();
+    fixture.partitions.sync_new();
+    fixture.partitions.checkpoint_all().unwrap();
+    let durable = fixture.partition().leadership().flushed;
+    let mut committed = 10;
+    fixture.disk.set_changes_left(Some(changes));
+    let began = fixture.move_to(1).is_ok();
+    let mut over = false;
+    for at in 0..60 {
+        if !began || fixture.partitions.directories().iter().any(|directory| directory.is_offline()) {
+            break;
+        }
+        over = fixture.step().is_none();
+        fixture.note_places();
+        if at % append_every == 0 {
+            fixture.append();
+        }
+        if durable {
+            committed = committed.max(usize::try_from(fixture.partition().high_watermark().0).unwrap());
+        }
+    }
+    let image = fixture.image.clone();
+    fixture.partitions = Fixture::new(&[]).partitions;
+    fixture.disk.set_changes_left(None);
+    fixture.disk.cut_power(seed).unwrap();
+    fixture.disk = FaultyDisk::new(fixture.dir.path()).unwrap();
+    fixture.image = image;
+    let files: Vec<_> = (0..3).flat_map(|directory| fixture.files(directory)).collect();
+    fixture.reload();
+    let found = fixture.values();
+    assert!(found.len() >= committed, "{} of {committed} are left of {files:#?}", found.len());
+    assert_eq!(found, fixture.expected[..found.len()]);
+    let named = |directory| fixture.names(directory).iter().filter(|name| *name == "t-0").count();
+    assert_eq!((0..3).map(named).sum::<usize>(), 1, "there is one log");
+    fixture.expected.truncate(found.len());
+    fixture.note_places();
+    if fixture.lies_in(0) && fixture.step().is_none() {
+        fixture.move_to(1).unwrap();
+    }
+    assert!(fixture.finish(4) && fixture.lies_in(1));
+    assert_eq!(fixture.values(), fixture.expected);
+    over
+}
+
+#[test]
+fn a_power_cut_at_any_step_leaves_one_log_with_all_that_was_committed() {
+    let asked = std::env::var("OTTLA_SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
+    for (overrides, append_every) in [(DURABLE, 1), (DURABLE, 7), (&[], 3)] {
+        let mut over = false;
+        for changes in 0..400 {
+            let seeds = asked.map_or(vec![0, 1, 2], |seed| vec![seed]);
+            over = seeds.into_iter().all(|seed| {
+                std::panic::catch_unwind(|| power_cut(overrides, changes, seed, append_every)).unwrap_or_else(
+                    |panic| {
+                        eprintln!(
+                            "failed with OTTLA_SEED={seed}, {changes} changes, an append every {append_every}"
+                        );
+                        std::panic::resume_unwind(panic)
+                    },
+                )
+            });
+            if over {
+                break;
+            }
+        }
+        assert!(over, "the last of them came to its end");
+    }
+}
+
+#[test]
+fn as_many_move_at_a_time_as_configured() {
+    for threads in ["1", "2"] {
+        let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().unwrap();
+        let mut fixture = Fixture::new(&[("num.replica.alter.log.dirs.threads", threads)]);
+        for partition_id in 1..4 {
+            let record = PartitionRecord {
+                partition_id,
+                topic_id: TOPIC,
+                replicas: vec![NODE],
+                isr: vec![NODE],
+                leader: NODE,
+                directories: vec![id(0)],
+                ..Default::default()
+            };
+            let old = fixture.image.clone();
+            fixture.image.apply(&record.into()).unwrap();
+            fixture.partitions.apply(&old, &fixture.image, NOW);
+        }
+        for index in 0..4 {
+            let name = TopicPartition::new("t", index);
+            fixture.partitions.move_to(&fixture.image, &name, &fixture.path(1), NOW).unwrap();
+        }
+        // With the metadata's consent: every move comes to wait for a sync.
+        for moving in fixture.partitions.moves.all() {
+            moving.noted.store(true, Ordering::Release);
+            let partition = Arc::clone(moving.partition());
+            let mut batch = BatchBuilder::new(0);
+            batch.push(Record { value: Some(Bytes::from("x")), ..Record::default() });
+            partition.append(batch.build(), Origin::Client, RequiredAcks::All, NOW).unwrap();
+        }
+        let taken = || {
+            let all = fixture.partitions.moves.all();
+            all.iter().filter(|moving| moving.taken.load(Ordering::Acquire)).count()
+        };
+        let (stopping, tracker) = Default::default();
+        fixture.disk.while_syncs_wait(|| {
+            let _inside = runtime.enter();
+            let movers = crate::partition::BackgroundTask::movers(
+                &fixture.partitions,
+                ottla_common::clock::monotonic(),
+            );
+            movers.for_each(|mover| mover.spawn(&stopping, &tracker));
+            let wanted = threads.parse::<usize>().unwrap();
+            let began = Instant::now();
+            while taken() < wanted && began.elapsed() < Duration::from_secs(20) {
+                std::thread::sleep(Duration::from_millis(5));
+            }
+            std::thread::sleep(Duration::from_millis(100));
+            assert_eq!(taken(), wanted);
+        });
+        tracker.close();
+        runtime.block_on(async {
+            let over = async {
+                while !fixture.partitions.moves.all().is_empty() {
+                    tokio::time::sleep(Duration::from_millis(5)).await;
+                }
+            };
+            tokio::time::timeout(Duration::from_secs(20), over).await.unwrap();
+            stopping.cancel();
+            tracker.wait().await;
+        });
+    }
+}

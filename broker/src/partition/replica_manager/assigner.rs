@@ -1,0 +1,73 @@
+//! Reports each partition's log directory to the controller (AssignReplicasToDirs). It does not block or read
+//! a clock, so both tokio (`node::monitor`) and the simulation can drive it.
+//!
+//! The driver calls [`Assigner::turn`] at startup and at the deadline. Without a deadline, it calls it after
+//! each new image and when [`ReplicaManager::places_changed`] returns.
+
+use std::collections::BTreeMap;
+
+use ottla_common::clock::Millis;
+use ottla_common::peer::PeerError;
+use ottla_quorum::image::MetadataImage;
+use ottla_wire::messages::assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData};
+use ottla_wire::messages::{AssignReplicasToDirsRequest, AssignReplicasToDirsResponse};
+use ottla_wire::{ErrorCode, Uuid};
+use tracing::warn;
+
+use super::{Placement, ReplicaManager};
+
+/// Pause between two attempts, in ms.
+const AGAIN_MS: i64 = 1_000;
+
+/// Repeats the request until the controller has taken it.
+#[derive(Debug, Default)]
+pub(crate) struct Assigner {
+    again_at: Option<Millis>,
+}
+
+impl Assigner {
+    /// The request to send, if `image` does not say where partitions lie. Its answer goes to
+    /// [`Assigner::answered`] before the next turn.
+    pub(crate) fn turn(
+        &mut self,
+        partitions: &ReplicaManager,
+        image: &MetadataImage,
+        broker_epoch: i64,
+    ) -> Option<AssignReplicasToDirsRequest> {
+        self.again_at = None;
+        let misplaced = partitions.misplaced(image);
+        (!misplaced.is_empty()).then(|| request(partitions.config.node_id, broker_epoch, &misplaced))
+    }
+
+    /// Takes the controller's answer.
+    pub(crate) fn answered(&mut self, answer: Result<AssignReplicasToDirsResponse, PeerError>, now: Millis) {
+        let error = match answer {
+            Ok(response) if response.error_code == 0 => return,
+            Ok(response) => ErrorCode::try_from(response.error_code).unwrap_or_default().to_string(),
+            Err(error) => error.to_string(),
+        };
+        warn!(error, "failed to report log directory assignments to the controller; retrying");
+        self.again_at = Some(now.plus(AGAIN_MS));
+    }
+
+    /// When a request that failed is repeated.
+    pub(crate) fn next_deadline(&self) -> Option<Millis> {
+        self.again_at
+    }
+}
+
+fn request(broker_id: i32, broker_epoch: i64, places: &[Placement]) -> AssignReplicasToDirsRequest {
+    let mut by_directory: BTreeMap<Uuid, BTreeMap<Uuid, Vec<PartitionData>>> = BTreeMap::new();
+    for (topic_id, partition_index, directory) in places {
+        let partition = PartitionData { partition_index: *partition_index, ..Default::default() };
+        by_directory.entry(*directory).or_default().entry(*topic_id).or_default().push(partition);
+    }
+    let topic = |(topic_id, partitions)| TopicData { topic_id, partitions, ..Default::default() };
+    let directory = |(id, topics): (Uuid, BTreeMap<_, _>)| DirectoryData {
+        id,
+        topics: topics.into_iter().map(topic).collect(),
+        ..Default::default()
+    };
+    let directories = by_directory.into_iter().map(directory).collect();
+    AssignReplicasToDirsRequest { broker_id, broker_epoch, directories, ..Default::default() }
+}

@@ -1,0 +1,66 @@
+//! Derives a local replica's settings from the metadata and the configuration.
+
+use ottla_common::fault_injection::{Invariant, is_enforced};
+use ottla_quorum::image::{MetadataImage, PartitionImage, directory_id};
+use ottla_wire::Uuid;
+
+use crate::config::{BrokerLayers, Config, TopicConfig};
+use crate::partition::{Leadership, Throttled};
+
+/// A topic's config, with what this broker and the cluster set for all topics.
+pub(crate) fn topic_config(config: &Config, image: &MetadataImage, topic: &str) -> TopicConfig {
+    let (broker, cluster) = (image.configs.broker(config.node_id), image.configs.default_broker());
+    let layers = BrokerLayers { broker: &*broker, cluster: &*cluster, fixed: &config.settings };
+    TopicConfig::resolve(&layers, &*image.configs.topic(topic))
+}
+
+pub(super) fn leadership(
+    config: &Config,
+    (index, state): (i32, &PartitionImage),
+    topic: &TopicConfig,
+) -> Leadership {
+    let named = |replicas: &[String]| replicas.iter().any(|replica| names(replica, index, config.node_id));
+    let configured = usize::try_from(topic.min_insync_replicas).unwrap_or(1);
+    let at_most = if is_enforced(Invariant::CountAdding) {
+        usize::MAX
+    } else {
+        state.replicas.len() - state.adding_replicas.len()
+    };
+    Leadership {
+        leader: state.leader,
+        here: state.leader == config.node_id,
+        epoch: state.leader_epoch,
+        partition_epoch: state.partition_epoch,
+        isr: state.isr.clone(),
+        replicas: state.replicas.clone(),
+        min_isr: configured.min(at_most),
+        flushed: topic.log.flush_messages == 1,
+        throttled: Throttled {
+            leading: named(&topic.leader_throttled_replicas),
+            following: named(&topic.follower_throttled_replicas),
+        },
+    }
+}
+
+/// Whether an entry of `*.replication.throttled.replicas` (`*` or `partition:broker`) is about this replica.
+fn names(entry: &str, partition: i32, broker: i32) -> bool {
+    let is = |text: &str, number: i32| text.parse() == Ok(number);
+    entry == "*" || entry.split_once(':').is_some_and(|(of, on)| is(of, partition) && is(on, broker))
+}
+
+/// Whether a replica is assigned to one particular directory.
+pub(super) fn is_named(assigned: Option<Uuid>) -> bool {
+    assigned.is_some_and(|id| ![directory_id::UNASSIGNED, directory_id::MIGRATING].contains(&id))
+}
+
+/// Whether this replica leads with what it has, or may be elected with it.
+pub(super) fn counts(state: &PartitionImage, id: i32) -> bool {
+    [&state.isr, &state.elr, &state.last_known_elr].iter().any(|replicas| replicas.contains(&id))
+}
+
+/// Whether this replica is in sync with what it has in a directory that this broker does not have. Made anew
+/// and empty it would still count as in sync. Only a replica that is not in sync is made anew after its disk
+/// was replaced.
+pub(super) fn counts_elsewhere(state: &PartitionImage, id: i32) -> bool {
+    is_named(state.directory_of(id)) && state.isr.contains(&id)
+}

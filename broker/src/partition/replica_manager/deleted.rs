@@ -1,0 +1,63 @@
+//! Logs of deleted partitions: renamed at once, removed after `file.delete.delay.ms`.
+
+use ottla_log::{Log, TimestampMs};
+use parking_lot::Mutex;
+use tracing::{debug, error};
+
+use super::ReplicaManager;
+use crate::partition::directory::partition_dir;
+use crate::partition::{LogDirectory, TopicPartition};
+
+/// Renamed logs that are still on disk.
+#[derive(Debug, Default)]
+pub(super) struct DeletedLogs(Mutex<Vec<DeletedLog>>);
+
+#[derive(Debug)]
+struct DeletedLog {
+    log: Log,
+    /// When its files are removed.
+    due: TimestampMs,
+}
+
+impl ReplicaManager {
+    /// Gives a log the name under which it is removed later; whether it has it now.
+    pub(super) fn retire(
+        &self,
+        mut log: Log,
+        directory: &LogDirectory,
+        name: &TopicPartition,
+        now: TimestampMs,
+    ) -> bool {
+        match log.rename_for_delete(&partition_dir::unique()) {
+            Ok(path) => {
+                debug!(partition = %name, path = %path.display(), "log deleted");
+                self.remove_later(log, now);
+                true
+            }
+            Err(error) => {
+                directory.judge(name, &error);
+                false
+            }
+        }
+    }
+
+    /// Removes a log that has its name for it, after `file.delete.delay.ms`.
+    pub(super) fn remove_later(&self, log: Log, now: TimestampMs) {
+        let due = TimestampMs(now.0.saturating_add(log.config().file_delete_delay_ms));
+        self.deleted.0.lock().push(DeletedLog { log, due });
+    }
+
+    /// Removes the files of deleted partitions whose delay is over.
+    pub(super) fn remove_deleted(&self, now: TimestampMs) {
+        let due: Vec<_> = self.deleted.0.lock().extract_if(.., |deleted| deleted.due <= now).collect();
+        for DeletedLog { log, .. } in due {
+            let path = log.dir().to_owned();
+            match log.delete() {
+                Ok(()) => debug!(path = %path.display(), "deleted partition removed"),
+                Err(error) => {
+                    error!(path = %path.display(), %error, "failed to remove the directory of a deleted partition");
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,269 @@
+//! Opening the logs when the node starts.
+
+use std::sync::Arc;
+
+use ottla_log::{Log, LogError, TimestampMs};
+use ottla_quorum::image::{MetadataImage, PartitionImage};
+use ottla_wire::Uuid;
+use parking_lot::RwLock;
+use tracing::error;
+
+use super::ReplicaManager;
+use super::alter_log_dirs::{self, Moves, Resumed};
+use super::assignment::{counts, counts_elsewhere, leadership, topic_config};
+use super::checkpoints::CheckpointFiles;
+use super::placement::cordon;
+use crate::config::{Config, TopicConfig};
+use crate::configuration::current_config;
+use crate::partition::directory::found::{Found, Noted};
+use crate::partition::directory::partition_dir;
+use crate::partition::in_parallel::in_parallel;
+use crate::partition::{BrokerContext, Leadership, LogDirectory, Partition, TopicPartition};
+use crate::quota::ReplicationQuotas;
+
+/// A copy of a partition that is still to be filled, and the directory in which it lies.
+type Copy = (Arc<LogDirectory>, Box<Log>);
+
+/// One log to open.
+struct Job {
+    name: TopicPartition,
+    topic_id: Uuid,
+    directory: Arc<LogDirectory>,
+    topic: TopicConfig,
+    /// Absent if the partition is not there yet.
+    noted: Option<Noted>,
+    /// A copy of it, in the directory that it was being moved to.
+    copy: Option<Resumed>,
+    leadership: Leadership,
+}
+
+/// What became of a job.
+enum Opened {
+    Partition(Arc<Partition>, Option<Copy>),
+    /// The partition was to be created, and may be later.
+    NoSpaceForNew,
+    NoSpace(LogError),
+}
+
+impl ReplicaManager {
+    /// Opens the logs of all partitions that `image` places here, in parallel, and creates those that are
+    /// missing. A directory that fails is fenced, the others go on.
+    ///
+    /// # Errors
+    /// A disk is so full that a log which is there cannot be opened. Everything stays as it is then: what is
+    /// noted of that log must not be forgotten.
+    pub fn load(
+        config: Arc<Config>,
+        directories: Vec<Arc<LogDirectory>>,
+        image: &MetadataImage,
+        now: TimestampMs,
+    ) -> Result<Arc<Self>, LogError> {
+        let max_lag_ms = i64::try_from(config.replication.max_lag.as_millis()).unwrap_or(i64::MAX);
+        let quotas = ReplicationQuotas::new(&config.replication);
+        let context = BrokerContext::new(config.node_id, max_lag_ms, Arc::clone(&image.cluster))
+            .with_replication_quotas(quotas);
+        Self::load_in(Arc::new(context), config, directories, image, now)
+    }
+
+    /// The same with a context of one's own.
+    ///
+    /// # Errors
+    /// As [`ReplicaManager::load`].
+    pub fn load_in(
+        context: Arc<BrokerContext>,
+        config: Arc<Config>,
+        directories: Vec<Arc<LogDirectory>>,
+        image: &MetadataImage,
+        now: TimestampMs,
+    ) -> Result<Arc<Self>, LogError> {
+        let now_configured = current_config(&config, image);
+        context.quotas.limit(&now_configured.replication);
+        cordon(&directories, &now_configured);
+        let mut found = look_into(&directories);
+        let jobs = jobs(&config, &directories, &mut found, image);
+        let is_new = |job: &&Job| job.noted.is_none();
+        let created: Vec<_> =
+            jobs.iter().filter(is_new).map(|job| (Arc::clone(&job.directory), job.name.clone())).collect();
+        // First: a partition of a new topic is made where that of an older one of the same name may be.
+        found.iter_mut().for_each(Found::set_strays_aside);
+        let per_directory = usize::try_from(now_configured.log.recovery_threads).unwrap_or(1).max(1);
+        let threads = if context.is_one_thread { 1 } else { per_directory * directories.len() };
+        let (opened, lacks_space) = open_all(jobs, threads, &context, now)?;
+        let partitions = Self::with(context, config, directories, found);
+        if lacks_space {
+            partitions.shortage.note();
+        }
+        for (partition, copy) in opened {
+            partitions.take_in(partition, copy, image);
+        }
+        for (directory, name) in &created {
+            partitions.forget_older(directory, name);
+        }
+        partitions.note_recoveries();
+        Ok(Arc::new(partitions))
+    }
+
+    /// None yet, in directories after a look into them.
+    fn with(
+        context: Arc<BrokerContext>,
+        config: Arc<Config>,
+        directories: Vec<Arc<LogDirectory>>,
+        mut found: Vec<Found>,
+    ) -> Self {
+        let left = found.iter_mut().flat_map(Found::take_left).collect();
+        let checkpoints = found.into_iter().map(|found| (found.directory, found.checkpoints)).collect();
+        Self {
+            config,
+            context,
+            directories,
+            hosted: RwLock::default(),
+            checkpoints: CheckpointFiles::new(checkpoints),
+            deleted: Default::default(),
+            shortage: Default::default(),
+            new: Default::default(),
+            moves: Moves::leaving(left),
+            misplaced: Default::default(),
+        }
+    }
+
+    fn take_in(&self, partition: Arc<Partition>, copy: Option<Copy>, image: &MetadataImage) {
+        let name = partition.name();
+        let state = image.partition(&name.topic, name.partition);
+        self.insert(Arc::clone(&partition), state.map(|state| &**state));
+        if let Some(copy) = copy {
+            self.moves.resume(image, self.config.node_id, &partition, copy);
+        }
+    }
+}
+
+/// What lies in the directories that are online. One that cannot be read is fenced.
+fn look_into(directories: &[Arc<LogDirectory>]) -> Vec<Found> {
+    let look = |directory: &Arc<LogDirectory>| {
+        Found::look(directory).inspect_err(|error| directory.fence(&error.to_string())).ok()
+    };
+    directories.iter().filter(|directory| !directory.is_offline()).filter_map(look).collect()
+}
+
+/// What is to be opened, and where.
+fn jobs(
+    config: &Arc<Config>,
+    directories: &[Arc<LogDirectory>],
+    found: &mut [Found],
+    image: &MetadataImage,
+) -> Vec<Job> {
+    let mut jobs = Vec::new();
+    for topic in image.topics.iter() {
+        let resolved = topic_config(config, image, &topic.name);
+        for (index, state) in &topic.partitions {
+            if !state.replicas.contains(&config.node_id) {
+                continue;
+            }
+            let name = TopicPartition::new(topic.name.clone(), *index);
+            let all_online = !directories.iter().any(|directory| directory.is_offline());
+            let place = find_place(found, &name, topic.id, state, config.node_id, all_online);
+            let Some((place, noted, copy)) = place else {
+                error!(partition = %name, "partition is offline because its log directory is offline");
+                found.iter_mut().for_each(|found| found.leave(&name));
+                continue;
+            };
+            place.will_open();
+            let leadership = leadership(config, (*index, state), &resolved);
+            let (directory, topic_id, topic) = (place, topic.id, resolved.clone());
+            jobs.push(Job { name, topic_id, directory, topic, noted, copy, leadership });
+        }
+    }
+    jobs
+}
+
+/// Where a partition is, and what is there of it. One that is nowhere is to be made in the directory that the
+/// image names, else in the emptiest. `None` if it may lie in a directory that cannot be read.
+fn find_place(
+    found: &mut [Found],
+    name: &TopicPartition,
+    topic_id: Uuid,
+    state: &PartitionImage,
+    node_id: i32,
+    all_online: bool,
+) -> Option<(Arc<LogDirectory>, Option<Noted>, Option<Resumed>)> {
+    let assigned = state.directory_of(node_id);
+    if let Some(at) = alter_log_dirs::current(found, name, topic_id, assigned, all_online) {
+        let copy = alter_log_dirs::resumed(found, name, topic_id, at, assigned);
+        let found = found.get(at)?;
+        return Some((
+            Arc::clone(&found.directory),
+            Some(found.noted(name, state.replicas.len() == 1)),
+            copy,
+        ));
+    }
+    // The metadata may name another directory than the one in which the log lies: a move has begun, or one
+    // was taken back and the controller has not heard of that.
+    let has_copy = || found.iter().any(|found| found.has_copy(name, topic_id));
+    if !all_online && (counts(state, node_id) || has_copy()) {
+        return None;
+    }
+    let named = found.iter().find(|found| Some(found.directory.id()) == assigned);
+    let may_be_lost = !all_online || counts_elsewhere(state, node_id);
+    let emptiest = || found.iter().min_by_key(|found| (found.directory.is_cordoned(), found.len()));
+    let place = named.or_else(|| if may_be_lost { None } else { emptiest() })?;
+    Some((Arc::clone(&place.directory), None, None))
+}
+
+type OpenedPartition = (Arc<Partition>, Option<Copy>);
+
+/// Does all jobs. Says also whether partitions could not be created for want of space.
+fn open_all(
+    jobs: Vec<Job>,
+    threads: usize,
+    context: &Arc<BrokerContext>,
+    now: TimestampMs,
+) -> Result<(Vec<OpenedPartition>, bool), LogError> {
+    let (mut opened, mut lacks_space) = (Vec::new(), false);
+    for outcome in in_parallel(jobs, threads, |job| job.run(context, now)).into_iter().flatten() {
+        match outcome {
+            Opened::Partition(partition, copy) => opened.push((partition, copy)),
+            Opened::NoSpaceForNew => lacks_space = true,
+            Opened::NoSpace(error) => return Err(error),
+        }
+    }
+    Ok((opened, lacks_space))
+}
+
+impl Job {
+    /// Opens the log; `None` where its directory has failed.
+    fn run(self, context: &Arc<BrokerContext>, now: TimestampMs) -> Option<Opened> {
+        let directory = Arc::clone(&self.directory);
+        let opened = if directory.is_offline() { None } else { self.open(context, now) };
+        directory.has_opened();
+        opened
+    }
+
+    fn open(self, context: &Arc<BrokerContext>, now: TimestampMs) -> Option<Opened> {
+        let Self { name, topic_id, directory, topic, noted, copy, leadership } = self;
+        let is_new = noted.is_none();
+        let Noted { opening, high_watermark } = noted.unwrap_or_default();
+        let config = topic.log.clone();
+        let opened = match is_new {
+            true => partition_dir::create(&directory, &name, topic_id, topic.log, now),
+            false => partition_dir::open(&directory, &name, topic_id, topic.log, opening, now),
+        };
+        match opened {
+            Ok(log) => {
+                let copy = copy.and_then(|copy| copy.open(&name, topic_id, config, now));
+                let (at, context) = (high_watermark, Arc::clone(context));
+                let partition = Partition::new(name, topic_id, directory, context, log, leadership, at);
+                Some(Opened::Partition(partition, copy))
+            }
+            Err(error) if error.is_no_space() => {
+                error!(partition = %name, %error, "failed to open partition: the disk is full");
+                Some(if is_new { Opened::NoSpaceForNew } else { Opened::NoSpace(error) })
+            }
+            Err(error) => {
+                if matches!(error, LogError::Corrupt { .. }) {
+                    error!(partition = %name, %error, "failed to open partition: its log is corrupt");
+                }
+                directory.fence(&error.to_string());
+                None
+            }
+        }
+    }
+}

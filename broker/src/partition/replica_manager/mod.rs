@@ -1,0 +1,102 @@
+//! All partitions on this broker, kept in line with the metadata image.
+//!
+//! [`loading`](self::loading) opens them at startup. After that, only [`ReplicaManager::apply`] creates,
+//! reconfigures and deletes them. `placement` chooses a log directory, `alter_log_dirs` moves a replica to
+//! another one, and `assigner` reports the directories to the controller. `checkpoints` writes the checkpoint
+//! files, and `close` writes them a last time at shutdown. `background_task` schedules `upkeep`, `space`,
+//! `new_partitions` and `alter_log_dirs`.
+
+mod alter_log_dirs;
+mod applying;
+mod assigner;
+mod assignment;
+mod background_task;
+mod checkpoints;
+mod close;
+mod deleted;
+mod loading;
+mod new_partitions;
+mod placement;
+#[expect(clippy::disallowed_methods, reason = "drives the background tasks on tokio")]
+mod run;
+mod space;
+mod upkeep;
+
+pub use alter_log_dirs::{FutureReplica, MoveError, MoveFigures};
+pub(crate) use assigner::Assigner;
+pub(crate) use assignment::topic_config;
+pub(crate) use background_task::BackgroundTask;
+pub use placement::Placement;
+
+#[cfg(test)]
+pub(super) use new_partitions::FEW;
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_wire::Str;
+use parking_lot::RwLock;
+
+use super::{BrokerContext, LogDirectory, Partition, TopicPartition};
+use crate::config::Config;
+use alter_log_dirs::Moves;
+use checkpoints::CheckpointFiles;
+use deleted::DeletedLogs;
+use new_partitions::NewPartitions;
+use placement::Misplaced;
+use space::Shortage;
+
+/// The partitions hosted on this broker. Only [`ReplicaManager::apply`] adds and removes them.
+#[derive(Debug)]
+pub struct ReplicaManager {
+    config: Arc<Config>,
+    context: Arc<BrokerContext>,
+    directories: Vec<Arc<LogDirectory>>,
+    hosted: RwLock<BTreeMap<Str, BTreeMap<i32, Arc<Partition>>>>,
+    checkpoints: CheckpointFiles,
+    deleted: DeletedLogs,
+    shortage: Shortage,
+    new: NewPartitions,
+    moves: Moves,
+    misplaced: Misplaced,
+}
+
+impl ReplicaManager {
+    /// The partition, if it is hosted here.
+    pub fn get(&self, name: &TopicPartition) -> Option<Arc<Partition>> {
+        self.find(&name.topic, name.partition)
+    }
+
+    /// The partition, if it is hosted here.
+    pub fn find(&self, topic: &str, partition: i32) -> Option<Arc<Partition>> {
+        self.hosted.read().get(topic)?.get(&partition).cloned()
+    }
+
+    /// All partitions hosted here.
+    pub fn all(&self) -> Vec<Arc<Partition>> {
+        self.hosted.read().values().flat_map(|topic| topic.values().cloned()).collect()
+    }
+
+    /// What the partitions share.
+    pub fn context(&self) -> &Arc<BrokerContext> {
+        &self.context
+    }
+
+    /// The log directories.
+    pub fn directories(&self) -> &[Arc<LogDirectory>] {
+        &self.directories
+    }
+
+    /// Lets leaders propose ISRs without replicas that lag too long.
+    pub fn shrink_isrs(&self) {
+        self.all().iter().for_each(Partition::shrink_isr);
+    }
+
+    /// Wakes up everybody who waits for partitions of fenced directories.
+    pub fn directories_failed(&self) {
+        self.forget_impossible_moves();
+        for partition in self.all().iter().filter(|partition| partition.directory().is_offline()) {
+            partition.tell_changed();
+        }
+    }
+}

@@ -1,0 +1,60 @@
+//! Makes new partitions durable.
+//!
+//! After a power loss, the broker finds a partition by its directory entries and by `partition.metadata`,
+//! which holds the topic ID. Creating a partition does not wait for the disk: a background task syncs these
+//! entries right afterward. Kafka syncs them before the first append to each partition.
+//!
+//! When many partitions are created at once, the kernel writes them back within about 30 s. Syncing each of
+//! them, or the whole file system, would delay other writes for longer. A log's first flush always syncs its
+//! entries.
+
+use std::sync::Arc;
+
+use ottla_log::{Log, LogError};
+use parking_lot::Mutex;
+use tokio::sync::watch;
+
+use super::ReplicaManager;
+use crate::partition::{LogDirectory, Partition};
+
+/// More new partitions than this at once are left to the kernel.
+pub(in crate::partition) const FEW: usize = 32;
+
+/// New partitions whose entries nobody has synced.
+#[derive(Debug, Default)]
+pub(super) struct NewPartitions {
+    unsynced: Mutex<Vec<Arc<Partition>>>,
+    /// Calls the background task that syncs them.
+    pub(super) noted: watch::Sender<()>,
+}
+
+impl NewPartitions {
+    /// One more.
+    pub(super) fn note(&self, partition: Arc<Partition>) {
+        self.unsynced.lock().push(partition);
+        self.noted.send_replace(());
+    }
+}
+
+impl ReplicaManager {
+    /// Makes the partitions durable that were made since the last time, where these are few. Waits for the
+    /// disk; what fails fences the directory.
+    pub(crate) fn sync_new(&self) {
+        let new = std::mem::take(&mut *self.new.unsynced.lock());
+        if new.len() <= FEW {
+            new.iter().for_each(|partition| sync(&partition.directory(), partition));
+        }
+    }
+}
+
+fn sync(directory: &LogDirectory, partition: &Partition) {
+    let Some(Some(names)) = partition.look(Log::unsynced_names) else { return };
+    match names.sync() {
+        Ok(()) => {
+            partition.with_log(Log::names_are_synced);
+        }
+        // Deleted meanwhile, under another name now.
+        Err(LogError::Io { source, .. }) if source.kind() == std::io::ErrorKind::NotFound => {}
+        Err(error) => directory.fence(&format!("{}: {error}", partition.name())),
+    }
+}

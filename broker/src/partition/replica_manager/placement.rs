@@ -1,0 +1,94 @@
+//! Chooses the log directory for a new partition, and finds partitions that are not in their assigned
+//! directory.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_quorum::image::{MetadataImage, PartitionImage};
+use ottla_wire::Uuid;
+use parking_lot::Mutex;
+
+use super::ReplicaManager;
+use super::assignment::{counts, counts_elsewhere, is_named};
+use crate::config::Config;
+use crate::partition::{LogDirectory, Partition, TopicPartition};
+
+/// A replica's place: topic, partition, and `directory.id`.
+pub type Placement = (Uuid, i32, Uuid);
+
+/// With a single directory: partitions that the metadata had in another one when they were opened or made
+/// here.
+#[derive(Debug, Default)]
+pub(super) struct Misplaced(Mutex<BTreeSet<TopicPartition>>);
+
+impl ReplicaManager {
+    /// Whether a partition that is not hosted may lie in a directory that cannot be read. To make it anew
+    /// elsewhere would lose what is in it.
+    pub(super) fn may_lie_offline(&self, name: &TopicPartition, state: &PartitionImage) -> bool {
+        let any_offline = || self.directories.iter().any(|directory| directory.is_offline());
+        if self.moves.is_left(name) || (any_offline() && counts(state, self.config.node_id)) {
+            return true;
+        }
+        let assigned = state.directory_of(self.config.node_id);
+        let online =
+            |directory: &Arc<LogDirectory>| !directory.is_offline() && Some(directory.id()) == assigned;
+        !self.directories.iter().any(online)
+            && (any_offline() || counts_elsewhere(state, self.config.node_id))
+    }
+
+    /// The directory that the image names if it is online. Otherwise the emptiest one: those that are not
+    /// cordoned come first, then those with room.
+    pub(super) fn choose_directory(&self, state: &PartitionImage) -> Option<Arc<LogDirectory>> {
+        let assigned = state.directory_of(self.config.node_id);
+        let online = || self.directories.iter().filter(|directory| !directory.is_offline());
+        let named = online().find(|directory| Some(directory.id()) == assigned);
+        let order = |directory: &Arc<LogDirectory>| {
+            (directory.is_cordoned(), directory.file_system().is_low(), directory.hosted())
+        };
+        named.or_else(|| online().min_by_key(|directory| order(directory))).cloned()
+    }
+
+    /// Notes a partition that the metadata has in a directory that this broker does not have.
+    pub(super) fn note_place(&self, partition: &Partition, state: Option<&PartitionImage>) {
+        let assigned = state.and_then(|state| state.directory_of(self.config.node_id));
+        if self.directories.len() < 2 && is_named(assigned) && assigned != Some(partition.directory().id()) {
+            self.misplaced.0.lock().insert(partition.name().clone());
+        }
+    }
+
+    /// The partitions that lie in another directory than `image` says, or are about to, with where that is.
+    /// With a single directory there are none, unless it took the place of another.
+    pub fn misplaced(&self, image: &MetadataImage) -> Vec<Placement> {
+        let noted = |partition: &Partition| {
+            let name = partition.name();
+            image.partition(&name.topic, name.partition)?.directory_of(self.config.node_id)
+        };
+        let placement = |partition: &Arc<Partition>| {
+            let (name, noted) = (partition.name(), noted(partition)?);
+            let lies = self.moves.place_of(partition, noted);
+            (noted != lies).then(|| (partition.topic_id(), name.partition, lies))
+        };
+        if self.directories.len() > 1 {
+            return self.all().iter().filter_map(placement).collect();
+        }
+        let mut elsewhere = self.misplaced.0.lock();
+        let untold = |partition: Arc<Partition>| noted(&partition) != Some(partition.directory().id());
+        elsewhere.retain(|name| self.get(name).is_some_and(untold));
+        elsewhere.iter().filter_map(|name| placement(&self.get(name)?)).collect()
+    }
+
+    /// Ids of the directories that get no new partitions.
+    pub fn cordoned(&self) -> BTreeSet<Uuid> {
+        let cordoned = self.directories.iter().filter(|directory| directory.is_cordoned());
+        // A directory that failed before it was identified has no id.
+        cordoned.map(|directory| directory.id()).filter(|id| !id.is_zero()).collect()
+    }
+}
+
+/// Tells the directories which of them get no new partitions (KIP-1066).
+pub(super) fn cordon(directories: &[Arc<LogDirectory>], config: &Config) {
+    for directory in directories {
+        let cordoned = config.cordoned_log_dirs.iter().any(|path| path == directory.path());
+        directory.set_cordoned(cordoned);
+    }
+}

@@ -1,0 +1,32 @@
+//! Drives each background task on tokio, and runs its jobs on the blocking pool.
+
+use ottla_common::clock;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::warn;
+
+use super::BackgroundTask;
+use crate::timer;
+
+impl BackgroundTask {
+    /// Starts the background task's task. It ends with `stopping`, once the work in hand is done.
+    pub(crate) fn spawn(self, stopping: &CancellationToken, tracker: &TaskTracker) {
+        tracker.spawn(self.run(stopping.clone()));
+    }
+
+    async fn run(mut self, stopping: CancellationToken) {
+        loop {
+            let deadline = self.next_deadline();
+            tokio::select! {
+                biased;
+                () = stopping.cancelled() => return,
+                () = timer::wait(self.called(), deadline) => {}
+            }
+            let Some(job) = self.turn(clock::monotonic()) else { continue };
+            if tokio::task::spawn_blocking(move || job(clock::now())).await.is_err() {
+                warn!(background_task = self.name, "a background partition task panicked");
+            }
+            self.done(clock::monotonic());
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! Periodic maintenance of all partitions: retention, flushes, file deletion and producer expiration.
+
+use std::sync::Arc;
+
+use ottla_log::{LogError, TimestampMs};
+use tracing::{info, warn};
+
+use super::ReplicaManager;
+use crate::partition::Partition;
+
+impl ReplicaManager {
+    /// Deletes segments that are too old, too much, or below the log start.
+    pub fn retain(&self, now: TimestampMs) {
+        self.each("retention", |partition| {
+            let high_watermark = partition.high_watermark();
+            let deleted = partition.with_log(|log| log.retain(now, high_watermark)).unwrap_or(Ok(0))?;
+            if deleted > 0 {
+                info!(partition = %partition.name(), segments = deleted, "retention deleted old log segments");
+            }
+            Ok(())
+        });
+    }
+
+    /// Flushes the logs whose `flush.ms` or `flush.messages` asks for it.
+    pub fn flush_due(&self, now: TimestampMs) {
+        self.each("flush", |partition| match partition.look(|log| log.should_flush(now)) {
+            Some(true) => partition.flush(now),
+            _ => Ok(()),
+        });
+    }
+
+    pub(super) fn purge_files(&self, now: TimestampMs) {
+        self.each("purge", |partition| partition.purge_files(now));
+        self.remove_deleted(now);
+    }
+
+    /// Removes what is deleted, in directories without room before its time.
+    pub(super) fn purge_now(&self) {
+        let end_of_time = TimestampMs(i64::MAX);
+        self.each("purge", |partition| {
+            let is_low = partition.directory().file_system().is_low();
+            if is_low { partition.purge_files(end_of_time) } else { Ok(()) }
+        });
+        self.remove_deleted(end_of_time);
+    }
+
+    pub(super) fn expire_producers(&self, now: TimestampMs) {
+        self.each("producer expiry", |partition| {
+            partition.with_log(|log| log.expire_producers(now));
+            Ok(())
+        });
+    }
+
+    /// Runs `work` on every partition of a directory in good health; what fails fences the directory.
+    fn each(&self, task: &str, work: impl Fn(&Arc<Partition>) -> Result<(), LogError>) {
+        for partition in self.all() {
+            if partition.directory().is_offline() {
+                continue;
+            }
+            if let Err(error) = work(&partition) {
+                warn!(partition = %partition.name(), task, %error, "background task failed");
+                partition.judge(&error);
+            }
+        }
+    }
+}

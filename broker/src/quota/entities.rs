@@ -1,0 +1,52 @@
+//! Per-entity quota state, with eviction of idle entities. An entity is a user, a client ID or an IP address.
+
+use std::collections::HashMap;
+use std::hash::Hash;
+
+/// Idle entities are looked for when there are so many.
+const MANY: usize = 1024;
+
+/// The state of each quota entity.
+#[derive(Debug)]
+pub(super) struct QuotaEntities<K, V> {
+    states: HashMap<K, V>,
+    /// Idle entities are forgotten when there are so many.
+    sweep_at: usize,
+}
+
+impl<K, V> Default for QuotaEntities<K, V> {
+    fn default() -> Self {
+        Self { states: HashMap::new(), sweep_at: MANY }
+    }
+}
+
+impl<K: Eq + Hash, V: Default> QuotaEntities<K, V> {
+    /// The entity's state, or a new one. Forgets idle entities if there are many.
+    pub(super) fn of(&mut self, entity: K, is_idle: impl Fn(&mut V) -> bool) -> &mut V {
+        if self.states.len() >= self.sweep_at {
+            self.states.retain(|_, state| !is_idle(state));
+            self.sweep_at = MANY.max(self.states.len() * 2);
+        }
+        self.states.entry(entity).or_default()
+    }
+
+    /// The entity's state, if there is one.
+    pub(super) fn get_mut(&mut self, entity: &K) -> Option<&mut V> {
+        self.states.get_mut(entity)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn idle_ones_do_not_pile_up() {
+        let mut entities: QuotaEntities<usize, usize> = QuotaEntities::default();
+        for entity in 0..100_000 {
+            *entities.of(entity, |state| *state % 100 > 0) = entity;
+        }
+        assert!((1000..4 * MANY).contains(&entities.states.len()), "{}", entities.states.len());
+        assert_eq!(entities.get_mut(&500).copied(), Some(500));
+    }
+}

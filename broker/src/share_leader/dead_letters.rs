@@ -1,0 +1,261 @@
+//! Writes a dead-letter queue (DLQ) record for each record that a share group gives up on (KIP-1191).
+//!
+//! DLQ records are written at least once. The source records wait while the DLQ topic is unavailable. If the
+//! DLQ is misconfigured, they are archived without a DLQ record, as in Kafka, and the reason is logged.
+
+use std::collections::BTreeMap;
+use std::io;
+
+use bytes::Bytes;
+use ottla_common::clock;
+use ottla_coordinators::share_state::{Limits, Span};
+use ottla_log::compression::decompress_bounded;
+use ottla_log::{LeaderEpoch, Origin};
+use ottla_quorum::MetadataImage;
+use ottla_wire::batch::{BatchBuilder, Record, RecordIter, batches};
+use ottla_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_wire::messages::produce_request::{PartitionProduceData, TopicProduceData};
+use ottla_wire::messages::{CreateTopicsRequest, ProduceRequest, ProduceResponse};
+use ottla_wire::{ErrorCode, Str, Uuid};
+use tracing::warn;
+
+use super::{Hosted, Sharing, patiently};
+use crate::inter_broker_sender::{BatchedRequest, leader, told};
+use crate::partition::{Read, RequiredAcks, topic_config};
+
+/// A topic takes dead letters only with this config.
+const ENABLED: &str = "errors.deadletterqueue.group.enable";
+/// So many bytes of the originals are read at a time.
+const READ_BYTES: usize = 256 << 10;
+/// The most bytes that a batch of originals may have when decompressed.
+const MAX_BODY_BYTES: usize = 256 << 20;
+/// How long the controller or a leader may take, in milliseconds.
+const TIMEOUT_MS: i32 = 10_000;
+
+/// The keys and values of records, by offset.
+type Originals = BTreeMap<i64, (Option<Bytes>, Option<Bytes>)>;
+
+impl Hosted {
+    /// Returns once the records, which were delivered so often, may be archived.
+    pub(super) async fn send_dead_letters(&self, span: Span<i16>, limits: &Limits) -> Result<(), ErrorCode> {
+        let Some(topic) = &limits.dead_letters else { return Ok(()) };
+        let sent = match self.home.fault_of(topic) {
+            None => self
+                .send_all(topic, span, limits)
+                .await
+                .map_err(|error| (error.is_retriable(), error.to_string())),
+            Some(fault) => Err((false, fault)),
+        };
+        let Err((passes, reason)) = sent else { return Ok(()) };
+        let (group, partition, Span { first, last, .. }) = (&self.key.group, self.partition.name(), span);
+        if passes {
+            warn!(%group, %partition, first, last, %topic, reason, "failed to write to the dead-letter queue topic; retrying");
+            return Err(ErrorCode::LeaderNotAvailable);
+        }
+        warn!(%group, %partition, first, last, %topic, reason, "archived records without writing them to the dead-letter queue topic");
+        Ok(())
+    }
+
+    async fn send_all(&self, topic: &Str, span: Span<i16>, limits: &Limits) -> Result<(), ErrorCode> {
+        let mut first = span.first;
+        while first <= span.last {
+            let mut copies = Originals::new();
+            if limits.copies_dead_letters {
+                copies = self
+                    .read(first, limits, (READ_BYTES, true), move |read| originals(read, first, span.last))
+                    .await?;
+            }
+            let last = copies.keys().next_back().copied().unwrap_or(span.last);
+            let letter = |offset| {
+                let (key, value) = copies.remove(&offset).unwrap_or_default();
+                Record {
+                    timestamp: clock::now().0,
+                    key,
+                    value,
+                    headers: self.headers(offset, span.value, limits),
+                }
+            };
+            self.home.post(topic, self.key.partition, (first..=last).map(letter).collect()).await?;
+            first = last + 1;
+        }
+        Ok(())
+    }
+
+    fn headers(&self, offset: i64, deliveries: i16, limits: &Limits) -> Vec<(Str, Option<Bytes>)> {
+        let why = match deliveries >= limits.deliveries {
+            true => "Offset delivery count exceeded the threshold.",
+            false => "Offset rejected by client.",
+        };
+        let all = [
+            ("__dlq.errors.topic", self.topic().to_string()),
+            ("__dlq.errors.partition", self.key.partition.to_string()),
+            ("__dlq.errors.offset", offset.to_string()),
+            ("__dlq.errors.group", self.key.group.to_string()),
+            ("__dlq.errors.delivery.count", deliveries.to_string()),
+            ("__dlq.errors.message", why.to_owned()),
+        ];
+        all.into_iter().map(|(name, value)| (Str::from_static(name), Some(value.into()))).collect()
+    }
+}
+
+impl Sharing {
+    /// Why a topic may not take dead letters. Otherwise whoever may configure a group could write anywhere.
+    fn fault_of(&self, topic: &Str) -> Option<String> {
+        let (image, own) = (self.image(), &self.config.group.share);
+        let set = |key| self.dynamic(&image, key);
+        let prefix =
+            set("errors.deadletterqueue.topic.name.prefix").unwrap_or_else(|| own.dead_letter_prefix.clone());
+        let creates = set("errors.deadletterqueue.auto.create.topics.enable");
+        let creates = creates.map_or(own.creates_dead_letter_topics, |it| it.eq_ignore_ascii_case("true"));
+        match image.topics.by_name(topic) {
+            _ if topic.starts_with("__") || !topic.starts_with(&prefix) => Some(format!(
+                "the topic name must start with errors.deadletterqueue.topic.name.prefix, which is {prefix:?}"
+            )),
+            Some(_) if !topic_config(&self.config, &image, topic).takes_dead_letters => {
+                Some(format!("the topic requires the config {ENABLED}=true"))
+            }
+            None if !creates => Some(format!("the topic does not exist: create it with {ENABLED}=true")),
+            _ => None,
+        }
+    }
+
+    fn dynamic(&self, image: &MetadataImage, key: &str) -> Option<String> {
+        let layers = [image.configs.broker(self.config.node_id), image.configs.default_broker()];
+        layers.iter().find_map(|values| Some(values.get(key)?.trim().to_owned()))
+    }
+
+    /// Writes letters in their order. One that is too large for the topic goes without its copy.
+    async fn post(&self, topic: &Str, from: i32, letters: Vec<Record>) -> Result<(), ErrorCode> {
+        let mut waiting = vec![letters];
+        while let Some(mut letters) = waiting.pop() {
+            let mut batch = BatchBuilder::new(0);
+            letters.iter().cloned().for_each(|letter| batch.push(letter));
+            let batch = batch.build();
+            match patiently(|| self.post_once(topic, from, batch.clone()), ErrorCode::is_retriable).await {
+                Err(ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge) if letters.len() > 1 => {
+                    waiting.extend([letters.split_off(letters.len() / 2), letters]);
+                }
+                Err(ErrorCode::MessageTooLarge)
+                    if letters.iter().any(|it| it.key.is_some() || it.value.is_some()) =>
+                {
+                    waiting.push(
+                        letters.into_iter().map(|it| Record { key: None, value: None, ..it }).collect(),
+                    );
+                }
+                outcome => outcome?,
+            }
+        }
+        Ok(())
+    }
+
+    async fn post_once(&self, topic: &Str, from: i32, batch: Bytes) -> Result<(), ErrorCode> {
+        let image = self.image();
+        let Some(found) = image.topics.by_name(topic) else {
+            return self.create(topic).await.and(Err(ErrorCode::UnknownTopicOrPartition));
+        };
+        let partition = from.checked_rem(i32::try_from(found.partitions.len()).unwrap_or(1)).unwrap_or(0);
+        let node = leader(&image, topic, partition).ok_or(ErrorCode::LeaderNotAvailable)?;
+        if node != self.config.node_id {
+            let parcel = Parcel { topic: topic.clone(), topic_id: found.id, partition, batch };
+            return self.letters.ask(node, parcel).await.unwrap_or(Err(ErrorCode::NetworkException));
+        }
+        let here = self.partitions.find(topic, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
+        let epoch = LeaderEpoch(here.leadership().epoch);
+        let appended =
+            here.append(batch, Origin::Client, RequiredAcks::All, clock::now()).map_err(|it| it.code())?;
+        here.wait_committed_under(epoch, appended.last_offset.plus(1)).await.map_err(|it| it.code())
+    }
+
+    async fn create(&self, name: &Str) -> Result<(), ErrorCode> {
+        let config = |(name, value): (&str, &str)| CreatableTopicConfig {
+            name: name.into(),
+            value: Some(value.into()),
+            ..Default::default()
+        };
+        let configs = [(ENABLED, "true"), ("message.timestamp.type", "CreateTime")].map(config).into();
+        let topic = CreatableTopic {
+            name: name.clone(),
+            num_partitions: -1,
+            replication_factor: -1,
+            configs,
+            ..Default::default()
+        };
+        let request =
+            CreateTopicsRequest { topics: vec![topic], timeout_ms: TIMEOUT_MS, ..Default::default() };
+        let response =
+            self.channel.clone().call(move |_| request).await.map_err(|_| ErrorCode::NotController)?;
+        match told(response.topics.first().map(|it| &it.error_code)) {
+            ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
+            error => Err(error),
+        }
+    }
+}
+
+/// Waits for the disk.
+fn originals(read: Read, first: i64, last: i64) -> io::Result<Originals> {
+    let (mut found, mut bytes) = (Originals::new(), 0);
+    for batch in batches(&read.records.read()?) {
+        let batch = batch.map_err(io::Error::other)?;
+        // Each batch may grow a thousandfold, so one that has enough ends the round.
+        if batch.header.base_offset > last || bytes > READ_BYTES {
+            break;
+        }
+        let codec = batch.header.compression().map_err(io::Error::other)?;
+        let body = decompress_bounded(codec, &batch.body(), MAX_BODY_BYTES).map_err(io::Error::other)?;
+        for record in RecordIter::new(&batch.header, body) {
+            let record = record.map_err(io::Error::other)?;
+            if (first..=last).contains(&record.offset) {
+                bytes += record.key.iter().chain(&record.value).map(Bytes::len).sum::<usize>();
+                found.insert(record.offset, (record.key, record.value));
+            }
+        }
+    }
+    Ok(found)
+}
+
+/// A batch of letters on its way to another broker.
+pub(super) struct Parcel {
+    topic: Str,
+    topic_id: Uuid,
+    partition: i32,
+    batch: Bytes,
+}
+
+impl BatchedRequest for Parcel {
+    type Request = ProduceRequest;
+    /// Each travels alone.
+    type Key = ();
+    type Answer = Result<(), ErrorCode>;
+    const IN_FLIGHT: usize = 4;
+
+    fn key(&self) {}
+
+    fn request(parcels: &[Self]) -> ProduceRequest {
+        let topic = |it: &Self| {
+            let row = PartitionProduceData {
+                index: it.partition,
+                records: Some(it.batch.clone().into()),
+                ..Default::default()
+            };
+            TopicProduceData {
+                name: it.topic.clone(),
+                topic_id: it.topic_id,
+                partition_data: vec![row],
+                ..Default::default()
+            }
+        };
+        ProduceRequest {
+            acks: -1,
+            timeout_ms: TIMEOUT_MS,
+            topic_data: parcels.iter().map(topic).collect(),
+            ..Default::default()
+        }
+    }
+
+    fn answers(_: &[Self], response: &ProduceResponse) -> Vec<Self::Answer> {
+        let error = told(
+            response.responses.iter().flat_map(|it| &it.partition_responses).map(|it| &it.error_code).next(),
+        );
+        vec![if error.is_error() { Err(error) } else { Ok(()) }]
+    }
+}

@@ -1,0 +1,72 @@
+//! Gets the end offsets of partitions from their leaders, to compute a share group's lag.
+
+use std::collections::{BTreeMap, HashMap};
+
+use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+use ottla_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ottla_wire::{ErrorCode, Str};
+
+use super::{RETRY_TIMEOUT, Sharing};
+use crate::inter_broker_sender::{BatchedRequest, leader, told};
+
+/// The timestamp that asks for the end, and the replica id of a consumer.
+const LATEST: i64 = -1;
+const CONSUMER: i32 = -1;
+
+impl Sharing {
+    /// The high watermark of a partition.
+    ///
+    /// # Errors
+    /// It has no leader that answers.
+    pub async fn end_of(&self, topic: &Str, partition: i32) -> Result<i64, ErrorCode> {
+        let node = leader(&self.image(), topic, partition).ok_or(ErrorCode::LeaderNotAvailable)?;
+        if node == self.config.node_id {
+            let here = self.partitions.find(topic, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
+            return Ok(here.high_watermark().0);
+        }
+        let asked =
+            tokio::time::timeout(RETRY_TIMEOUT, self.ends.ask(node, Question(topic.clone(), partition)));
+        asked.await.ok().flatten().unwrap_or(Err(ErrorCode::NetworkException))
+    }
+}
+
+/// A topic and a partition.
+pub(super) struct Question(Str, i32);
+
+impl BatchedRequest for Question {
+    type Request = ListOffsetsRequest;
+    type Key = (Str, i32);
+    type Answer = Result<i64, ErrorCode>;
+    const IN_FLIGHT: usize = 1;
+
+    fn key(&self) -> Self::Key {
+        (self.0.clone(), self.1)
+    }
+
+    fn request(questions: &[Self]) -> ListOffsetsRequest {
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
+        for (name, partition_index) in questions.iter().map(BatchedRequest::key) {
+            let row = ListOffsetsPartition { partition_index, timestamp: LATEST, ..Default::default() };
+            topics.entry(name).or_default().push(row);
+        }
+        let topic = |(name, partitions)| ListOffsetsTopic { name, partitions, ..Default::default() };
+        ListOffsetsRequest {
+            replica_id: CONSUMER,
+            topics: topics.into_iter().map(topic).collect(),
+            ..Default::default()
+        }
+    }
+
+    fn answers(questions: &[Self], response: &ListOffsetsResponse) -> Vec<Self::Answer> {
+        let rows = response
+            .topics
+            .iter()
+            .flat_map(|it| it.partitions.iter().map(|row| ((&it.name, row.partition_index), row)));
+        let rows: HashMap<_, _> = rows.collect();
+        let answer = |Self(topic, partition): &Self| match rows.get(&(topic, *partition)) {
+            Some(row) if row.error_code == 0 => Ok(row.offset),
+            other => Err(told(other.map(|row| &row.error_code))),
+        };
+        questions.iter().map(answer).collect()
+    }
+}

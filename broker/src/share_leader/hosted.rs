@@ -1,0 +1,331 @@
+//! A share partition on its leader: loads its state from the share coordinator and persists each update.
+//!
+//! If an update cannot be persisted, the in-memory state is dropped. The next fetch loads the persisted
+//! state, as a new leader would.
+
+use std::sync::{Arc, Weak};
+
+use ottla_common::clock;
+use ottla_coordinators::share_state::{
+    Acknowledgement, Key, Limits, SharePartition, Span, UNCHOSEN, Update, state_batches,
+};
+use ottla_log::TimestampMs;
+use ottla_wire::{ErrorCode, Str};
+use parking_lot::Mutex;
+use tracing::warn;
+
+use super::{LONGEST_PAUSE, Sharing};
+use crate::blocking;
+use crate::config::OffsetReset;
+use crate::partition::{Isolation, Partition, Waiter};
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct Hosted {
+    pub(super) home: Arc<Sharing>,
+    pub(super) key: Key,
+    pub(super) partition: Arc<Partition>,
+    /// The epoch with which the state was read. It holds while this broker leads.
+    leader_epoch: i32,
+    inner: Mutex<Inner>,
+    /// One fetch reads at a time, since all would read the same records.
+    pub(super) reading: tokio::sync::Mutex<()>,
+    /// One update is under way at a time. The next has all that has gathered meanwhile.
+    storing: tokio::sync::Mutex<()>,
+}
+
+#[derive(Debug, Default)]
+struct Inner {
+    phase: Phase,
+    /// Fetches that wait for a record to become free.
+    waiters: Vec<Weak<Waiter>>,
+    /// A task stores what nobody waits for, and sends dead letters.
+    is_settling: bool,
+    /// The start offset that the share coordinator has.
+    stored_start: i64,
+    /// The state must be read again before the next write.
+    is_in_doubt: bool,
+}
+
+#[derive(Debug, Default)]
+enum Phase {
+    #[default]
+    Loading,
+    /// With the state epoch.
+    Ready(SharePartition, i32),
+    /// It cannot be loaded, and members are told why.
+    Refused(ErrorCode),
+    /// It could not be stored.
+    Lost(ErrorCode),
+}
+
+impl Hosted {
+    /// Begins to load the state.
+    pub(super) fn load(home: Arc<Sharing>, key: Key, partition: Arc<Partition>) -> Arc<Self> {
+        let (leader_epoch, (inner, reading, storing)) = (partition.leadership().epoch, Default::default());
+        let hosted = Arc::new(Self { home, key, partition, leader_epoch, inner, reading, storing });
+        let wanted = Arc::downgrade(&hosted);
+        tokio::spawn(async move {
+            while let Some(hosted) = wanted.upgrade().filter(|it| it.is_valid()) {
+                let _turn = hosted.home.loads.acquire().await;
+                match Box::pin(hosted.read_state()).await {
+                    // Clients do not expect this error of a fetch.
+                    Err(ErrorCode::CoordinatorNotAvailable) => tokio::time::sleep(LONGEST_PAUSE).await,
+                    loaded => {
+                        return hosted
+                            .enter(loaded.unwrap_or_else(|error| Phase::Refused(hosted.told(error))));
+                    }
+                }
+            }
+        });
+        hosted
+    }
+
+    /// Whether it is loaded or loading, and this broker has led the partition ever since.
+    pub fn is_valid(&self) -> bool {
+        matches!(self.inner.lock().phase, Phase::Loading | Phase::Ready(..))
+            && self.partition.leads_since(self.leader_epoch)
+    }
+
+    /// Why the state cannot be loaded.
+    pub fn refusal(&self) -> Option<ErrorCode> {
+        if let Phase::Refused(error) = self.inner.lock().phase { Some(error) } else { None }
+    }
+
+    /// The name of the partition's topic.
+    pub fn topic(&self) -> &Str {
+        &self.partition.name().topic
+    }
+
+    /// Takes a member's acknowledgements. They may be answered after [`Hosted::store`].
+    ///
+    /// # Errors
+    /// The member does not hold the records.
+    pub fn acknowledge(
+        &self,
+        member: &Str,
+        spans: &[Span<Acknowledgement>],
+        limits: &Limits,
+    ) -> Result<(), ErrorCode> {
+        let taken = self.with(limits, |records, now| records.acknowledge(member, spans, limits, now));
+        taken.unwrap_or(Err(ErrorCode::InvalidRecordState))
+    }
+
+    /// Returns when all changes so far are stored.
+    ///
+    /// # Errors
+    /// They may not be, and never count here.
+    pub async fn store(self: &Arc<Self>) -> Result<(), ErrorCode> {
+        let stored = self.store_changes().await;
+        self.settle();
+        stored
+    }
+
+    /// Has the waiter woken when there may be something to acquire. Returns when the next lock ends, on the
+    /// monotonic clock.
+    pub fn watch(&self, waiter: &Arc<Waiter>, limits: &Limits) -> Option<i64> {
+        let mut inner = self.inner.lock();
+        inner.waiters.retain(|waiter| waiter.strong_count() > 0);
+        inner.waiters.push(Arc::downgrade(waiter));
+        let (is_full, deadline) = match &inner.phase {
+            Phase::Ready(records, _) => (records.next_offset(limits).is_none(), records.next_deadline()),
+            _ => (false, None),
+        };
+        drop(inner);
+        if !is_full {
+            let isolation = isolation(limits);
+            self.partition.watch(Arc::downgrade(waiter), isolation, self.partition.told(isolation));
+        }
+        deadline
+    }
+
+    pub(super) fn is_held_by(&self, member: &Str) -> bool {
+        self.look(|records, _| records.is_held_by(member)).unwrap_or(false)
+    }
+
+    /// Releases the records whose lock has ended. Returns when the next one does.
+    pub(super) fn expire(self: &Arc<Self>, limits: &Limits) -> Option<i64> {
+        let next = self.with(limits, |records, _| records.next_deadline());
+        self.settle();
+        next?
+    }
+
+    pub(super) fn release(self: &Arc<Self>, member: &Str, limits: &Limits) {
+        self.with(limits, |records, _| records.release(member, limits));
+        self.settle();
+    }
+
+    /// Finds out whether the share coordinator still has the state that was loaded.
+    pub(super) fn verify(self: &Arc<Self>) {
+        self.inner.lock().is_in_doubt = true;
+        if self.look(|records, _| records.touch()).is_ok() {
+            self.settle();
+        }
+    }
+
+    /// Changes the records as they are now; `None` unless they are loaded.
+    pub(super) fn with<T>(
+        &self,
+        limits: &Limits,
+        change: impl FnOnce(&mut SharePartition, i64) -> T,
+    ) -> Option<T> {
+        let (now, log_start) = (clock::monotonic_ms(), self.partition.log_start_offset().0);
+        let mut inner = self.inner.lock();
+        let Phase::Ready(records, _) = &mut inner.phase else { return None };
+        let before = records.next_offset(limits).unwrap_or(i64::MAX);
+        records.expire(limits, now);
+        records.follow_log_start(log_start);
+        let result = change(records, now);
+        if records.next_offset(limits).is_some_and(|next| next < before) {
+            inner.wake();
+        }
+        Some(result)
+    }
+
+    /// Has a task store what nobody waits for, and send the dead letters.
+    pub(super) fn settle(self: &Arc<Self>) {
+        let mut inner = self.inner.lock();
+        // Whoever stores now comes here afterwards.
+        if !inner.is_settling && inner.is_unsettled() && self.storing.try_lock().is_ok() {
+            inner.is_settling = true;
+            let hosted = Arc::clone(self);
+            tokio::spawn(async move {
+                let has_worked = Box::pin(hosted.settle_once()).await.is_ok();
+                hosted.inner.lock().is_settling = false;
+                if has_worked {
+                    hosted.settle();
+                }
+            });
+        }
+    }
+
+    async fn settle_once(&self) -> Result<(), ErrorCode> {
+        self.store_changes().await?;
+        for span in self.look(|records, _| records.dead_letters())? {
+            let limits = self.home.limits(&self.key.group);
+            self.send_dead_letters(span, &limits).await?;
+            self.with(&limits, |records, _| records.bury(span));
+        }
+        Ok(())
+    }
+
+    async fn store_changes(&self) -> Result<(), ErrorCode> {
+        let (wanted, _) = self.look(|records, _| records.versions())?;
+        let _turn = self.storing.lock().await;
+        let due =
+            self.look(|records, epoch| (records.versions().1 < wanted).then(|| (records.update(), epoch)))?;
+        let Some((update, state_epoch)) = due else { return Ok(()) };
+        match self.write(state_epoch, &update).await {
+            Ok(()) => self.look(|records, _| records.on_stored(update.version)),
+            Err(error) => {
+                let error = self.told(error);
+                self.enter(Phase::Lost(error));
+                Err(error)
+            }
+        }
+    }
+
+    /// A re-created group reuses state epochs, so the share coordinator cannot fence a write that is based on
+    /// the deleted group's state. Such a write would make the new group skip records.
+    async fn write(&self, state_epoch: i32, update: &Update) -> Result<(), ErrorCode> {
+        let is_in_doubt = std::mem::take(&mut self.inner.lock().is_in_doubt);
+        if is_in_doubt {
+            let stored = Box::pin(self.home.persister.read(&self.key, self.leader_epoch)).await?;
+            if (stored.state_epoch, stored.start_offset) != (state_epoch, self.inner.lock().stored_start) {
+                return Err(ErrorCode::FencedStateEpoch);
+            }
+        }
+        self.home.persister.write(&self.key, (self.leader_epoch, state_epoch), update).await?;
+        self.inner.lock().stored_start = update.start;
+        Ok(())
+    }
+
+    async fn read_state(&self) -> Result<Phase, ErrorCode> {
+        let stored = self.home.persister.read(&self.key, self.leader_epoch).await?;
+        let start =
+            if stored.start_offset == UNCHOSEN { self.first_offset().await? } else { stored.start_offset };
+        let records = SharePartition::new(start, &state_batches!(stored.state_batches));
+        if stored.start_offset == UNCHOSEN {
+            // Otherwise the next leader would choose again, and skip what has come meanwhile.
+            self.home
+                .persister
+                .write(&self.key, (self.leader_epoch, stored.state_epoch), &records.update())
+                .await?;
+        }
+        self.inner.lock().stored_start = start;
+        Ok(Phase::Ready(records, stored.state_epoch))
+    }
+
+    /// Where a group begins that has never read this partition.
+    async fn first_offset(&self) -> Result<i64, ErrorCode> {
+        let (partition, end) = (Arc::clone(&self.partition), self.partition.high_watermark().0);
+        match self.home.limits(&self.key.group).reset {
+            OffsetReset::Earliest => Ok(partition.log_start_offset().0),
+            // A new leader's high watermark may be behind for a moment.
+            _ if !partition.is_settled() => Err(ErrorCode::CoordinatorNotAvailable),
+            OffsetReset::Latest => Ok(end),
+            OffsetReset::ByDuration(ms) => {
+                let since = TimestampMs(clock::now().0.saturating_sub(ms).max(0));
+                let found = blocking::disk_read(move || {
+                    partition.offset_for_timestamp(since).map_err(std::io::Error::other)
+                });
+                Ok(found
+                    .await
+                    .map_err(|_| ErrorCode::KafkaStorageError)?
+                    .map_or(end, |it| it.offset.0.min(end)))
+            }
+        }
+    }
+
+    fn look<T>(&self, read: impl FnOnce(&mut SharePartition, i32) -> T) -> Result<T, ErrorCode> {
+        match &mut self.inner.lock().phase {
+            Phase::Ready(records, state_epoch) => Ok(read(records, *state_epoch)),
+            Phase::Refused(error) | Phase::Lost(error) => Err(*error),
+            Phase::Loading => Err(ErrorCode::InvalidRecordState),
+        }
+    }
+
+    fn enter(&self, phase: Phase) {
+        let mut inner = self.inner.lock();
+        inner.phase = phase;
+        inner.wake();
+    }
+
+    /// What members are told of a coordinator's error.
+    fn told(&self, error: ErrorCode) -> ErrorCode {
+        match error {
+            ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch => ErrorCode::NotLeaderOrFollower,
+            ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::KafkaStorageError => error,
+            // The group has never been given this partition.
+            ErrorCode::InvalidRequest => ErrorCode::UnknownServerError,
+            _ => {
+                warn!(group = %self.key.group, partition = %self.partition.name(), %error, "the share coordinator rejected a request");
+                ErrorCode::UnknownServerError
+            }
+        }
+    }
+}
+
+impl Inner {
+    fn wake(&mut self) {
+        self.waiters.drain(..).filter_map(|waiter| waiter.upgrade()).for_each(|waiter| waiter.wake());
+    }
+
+    fn is_unsettled(&self) -> bool {
+        let Phase::Ready(records, _) = &self.phase else { return false };
+        let (version, stored) = records.versions();
+        stored < version || !records.dead_letters().is_empty()
+    }
+}
+
+impl Drop for Hosted {
+    fn drop(&mut self) {
+        self.home.forget(&self.key);
+    }
+}
+
+pub(super) fn isolation(limits: &Limits) -> Isolation {
+    if limits.reads_committed { Isolation::ReadCommitted } else { Isolation::ReadUncommitted }
+}

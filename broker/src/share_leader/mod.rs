@@ -1,0 +1,161 @@
+//! The partition leader's side of share groups (KIP-932), like Kafka's `SharePartitionManager`. It drives the
+//! state machines in [`ottla_coordinators::share_state`].
+//!
+//! ```text
+//! api ─▶ sessions ─▶ hosted ─▶ reading: finds batches in the log, and acquires their records
+//!                      ├─▶ persister: the share coordinator, here or on another broker
+//!                      └─▶ dead_letters
+//! ```
+//!
+//! A share partition stays loaded while a session uses it or while it has updates that are not persisted.
+
+mod dead_letters;
+mod ends;
+mod hosted;
+mod key_locks;
+mod persister;
+mod reading;
+mod requests;
+mod sessions;
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use ottla_controller::ControllerChannel;
+use ottla_coordinators::share_state::{Key, Limits, ShareState};
+use ottla_quorum::MetadataImage;
+use ottla_wire::{ErrorCode, Str};
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+pub use hosted::Hosted;
+pub use persister::Persister;
+pub use reading::Fetched;
+pub use requests::{StateRequest, decide};
+pub use sessions::{CLOSING_EPOCH, OPENING_EPOCH, Session, Sessions};
+
+use crate::config::Config;
+use crate::coordinator::Coordinator;
+use crate::inter_broker_sender::{Images, InterBrokerSender};
+use crate::partition::{Partition, ReplicaManager};
+use crate::replication::Connections;
+
+/// How long a request to another broker is retried. Clients wait 30 s for a response.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(20);
+/// The pauses between two attempts.
+const FIRST_PAUSE: Duration = Duration::from_millis(10);
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+/// So many partitions are loaded at a time.
+const LOADS: usize = 512;
+
+/// All that this broker does for share groups beside coordinating their members.
+pub struct Sharing {
+    /// The sessions of members.
+    pub sessions: Sessions,
+    /// The way to the states.
+    pub persister: Persister,
+    config: Arc<Config>,
+    images: Images,
+    channel: ControllerChannel,
+    partitions: Arc<ReplicaManager>,
+    hosted: Mutex<HashMap<Key, Weak<Hosted>>>,
+    loads: Semaphore,
+    letters: Arc<InterBrokerSender<dead_letters::Parcel, Connections>>,
+    ends: Arc<InterBrokerSender<ends::Question, Connections>>,
+}
+
+impl Sharing {
+    /// Without sessions. `states` is this broker's share coordinator.
+    pub fn new(
+        config: Arc<Config>,
+        (images, channel, connections): (Images, ControllerChannel, Connections),
+        partitions: Arc<ReplicaManager>,
+        states: Coordinator<ShareState>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            sessions: Sessions::new(usize::try_from(config.group.share.max_sessions).unwrap_or(1)),
+            persister: Persister::new(
+                Arc::clone(&config),
+                images.clone(),
+                channel.clone(),
+                &connections,
+                Arc::new(states),
+            ),
+            config,
+            images,
+            channel,
+            partitions,
+            hosted: Mutex::default(),
+            loads: Semaphore::new(LOADS),
+            letters: InterBrokerSender::new(connections.clone()),
+            ends: InterBrokerSender::new(connections),
+        })
+    }
+
+    /// The settings of a group.
+    pub fn limits(&self, group: &Str) -> Limits {
+        Limits::of(group, &self.config, &self.image())
+    }
+
+    /// The partition as a group consumes it, if a session has asked for it.
+    pub fn find(&self, key: &Key) -> Option<Arc<Hosted>> {
+        let found = self.hosted.lock().get(key)?.upgrade();
+        found.filter(|hosted| hosted.is_valid())
+    }
+
+    /// The same for a session that begins to fetch from a partition that is led here.
+    pub fn host(self: &Arc<Self>, key: Key, partition: Arc<Partition>) -> Arc<Hosted> {
+        let mut all = self.hosted.lock();
+        let found = all.get(&key).and_then(Weak::upgrade);
+        if let Some(hosted) = found.as_ref().filter(|hosted| hosted.is_valid()) {
+            drop(all);
+            // An administrator may have reset the group while a forgotten session has kept this alive.
+            hosted.verify();
+            return Arc::clone(hosted);
+        }
+        let hosted = Hosted::load(Arc::clone(self), key.clone(), partition);
+        all.insert(key, Arc::downgrade(&hosted));
+        // Before `found`, which takes the lock when it goes.
+        drop(all);
+        hosted
+    }
+
+    fn forget(&self, key: &Key) {
+        let mut all = self.hosted.lock();
+        if all.get(key).is_some_and(|hosted| hosted.strong_count() == 0) {
+            all.remove(key);
+        }
+    }
+
+    fn image(&self) -> Arc<MetadataImage> {
+        Arc::clone(&self.images.borrow())
+    }
+}
+
+impl std::fmt::Debug for Sharing {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sharing").finish_non_exhaustive()
+    }
+}
+
+/// Repeats an attempt while its error `passes`, for as long as the patience lasts.
+async fn patiently<T, A>(
+    mut attempt: impl FnMut() -> A,
+    passes: impl Fn(ErrorCode) -> bool,
+) -> Result<T, ErrorCode>
+where
+    A: Future<Output = Result<T, ErrorCode>>,
+{
+    let (deadline, mut pause) = (Instant::now() + RETRY_TIMEOUT, FIRST_PAUSE);
+    loop {
+        match tokio::time::timeout_at(deadline, attempt()).await.unwrap_or(Err(ErrorCode::RequestTimedOut)) {
+            Err(error) if passes(error) && Instant::now() + pause < deadline => {
+                tokio::time::sleep(pause).await;
+            }
+            outcome => return outcome,
+        }
+        pause = (pause * 2).min(LONGEST_PAUSE);
+    }
+}

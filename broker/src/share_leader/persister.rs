@@ -1,0 +1,264 @@
+//! Asks the share coordinator of a key, wherever that is, and again while it moves.
+//!
+//! A retry does not wait for the attempt that it replaces, so that attempt may be handled later. Epochs make
+//! late reads and writes harmless while the group exists. But a deletion has no epoch, it erases the stored
+//! ones, and consecutive offset resets can share one. So initializations and deletions of a key run one at a
+//! time: the next starts when every attempt of the previous one has a response or has lost its connection.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use futures::future::join_all;
+use ottla_common::peer::Connect;
+use ottla_controller::ControllerChannel;
+use ottla_coordinators::group::modern::{Partitions, TopicPartition};
+use ottla_coordinators::group::share::Initialisation;
+use ottla_coordinators::placement::{SHARE_STATE_TOPIC, partition_of};
+use ottla_coordinators::share_state::{Key, ShareState, Update, state_batches};
+use ottla_quorum::MetadataImage;
+use ottla_wire::messages::{
+    DeleteShareGroupStateRequest as Delete, InitializeShareGroupStateRequest as Initialize,
+    ReadShareGroupStateRequest as Read, ReadShareGroupStateSummaryRequest as Summary,
+    WriteShareGroupStateRequest as Write, write_share_group_state_request,
+};
+use ottla_wire::{ApiKey, ErrorCode, Request, Str, Uuid};
+use tokio::sync::OnceCell;
+
+use super::key_locks::{KeyGuard, KeyLocks};
+use super::patiently;
+use super::requests::{Asked, StateRequest, Told, decide};
+use crate::config::Config;
+use crate::coordinator::{Coordinator, create_internal_topic};
+use crate::inter_broker_sender::{BatchedRequest, Images, InterBrokerSender, leader, told, until};
+use crate::replication::Connections;
+
+/// See the module's documentation.
+pub struct Persister<C: Connect = Connections> {
+    /// This broker's own coordinator.
+    pub coordinator: Arc<Coordinator<ShareState>>,
+    config: Arc<Config>,
+    images: Images,
+    /// Whoever holds this has the topic created.
+    channel: tokio::sync::Mutex<ControllerChannel>,
+    senders: Senders<C>,
+    locks: KeyLocks,
+}
+
+/// Where requests of one kind wait for other brokers.
+pub struct StateSender<R: StateRequest, C: Connect>(Arc<InterBrokerSender<Row<R>, C>>);
+
+/// One for each kind of request.
+pub struct Senders<C: Connect> {
+    pub(super) initialisations: StateSender<Initialize, C>,
+    pub(super) reads: StateSender<Read, C>,
+    pub(super) writes: StateSender<Write, C>,
+    pub(super) deletions: StateSender<Delete, C>,
+    pub(super) summaries: StateSender<Summary, C>,
+}
+
+impl<C: Connect + Clone> Persister<C> {
+    pub(crate) fn new(
+        config: Arc<Config>,
+        images: Images,
+        channel: ControllerChannel,
+        connections: &C,
+        coordinator: Arc<Coordinator<ShareState>>,
+    ) -> Self {
+        fn sender<R: StateRequest, C: Connect + Clone>(connections: &C) -> StateSender<R, C> {
+            StateSender(InterBrokerSender::new(connections.clone()))
+        }
+        let senders = Senders {
+            initialisations: sender(connections),
+            reads: sender(connections),
+            writes: sender(connections),
+            deletions: sender(connections),
+            summaries: sender(connections),
+        };
+        Self { coordinator, config, images, channel: channel.into(), senders, locks: KeyLocks::default() }
+    }
+
+    /// Has a group's states begin anew.
+    pub async fn initialise(
+        &self,
+        group: &Str,
+        asked: &Initialisation,
+    ) -> BTreeMap<TopicPartition, Result<(), ErrorCode>> {
+        let state_epoch = asked.state_epoch;
+        let row = |((topic_id, partition), start_offset)| {
+            (topic_id, Asked::<Initialize> { partition, state_epoch, start_offset, ..Default::default() })
+        };
+        self.ask_all::<Initialize, _>(group, asked.starts.clone().into_iter().map(row), drop).await
+    }
+
+    /// Deletes a group's states.
+    pub async fn delete(
+        &self,
+        group: &Str,
+        partitions: &Partitions,
+    ) -> BTreeMap<TopicPartition, Result<(), ErrorCode>> {
+        let row =
+            |&(topic_id, partition): &_| (topic_id, Asked::<Delete> { partition, ..Default::default() });
+        self.ask_all::<Delete, _>(group, partitions.iter().map(row).collect::<Vec<_>>(), drop).await
+    }
+
+    /// How far a group is in these partitions.
+    pub async fn summaries(
+        &self,
+        group: &Str,
+        partitions: &Partitions,
+    ) -> BTreeMap<TopicPartition, Result<Told<Summary>, ErrorCode>> {
+        let row =
+            |&(topic_id, partition): &_| (topic_id, Asked::<Summary> { partition, ..Default::default() });
+        self.ask_all::<Summary, _>(group, partitions.iter().map(row).collect::<Vec<_>>(), |told| told).await
+    }
+
+    pub(crate) async fn read(&self, key: &Key, leader_epoch: i32) -> Result<Told<Read>, ErrorCode> {
+        self.ask::<Read>(key, Asked::<Read> { partition: key.partition, leader_epoch, ..Default::default() })
+            .await
+    }
+
+    pub(crate) async fn write(
+        &self,
+        key: &Key,
+        (leader_epoch, state_epoch): (i32, i32),
+        update: &Update,
+    ) -> Result<(), ErrorCode> {
+        let row = Asked::<Write> {
+            partition: key.partition,
+            state_epoch,
+            leader_epoch,
+            start_offset: update.start,
+            delivery_complete_count: update.done,
+            state_batches: state_batches!(update.delivery_states => write_share_group_state_request::StateBatch),
+            ..Default::default()
+        };
+        self.ask::<Write>(key, row).await.map(drop)
+    }
+
+    async fn ask_all<R: StateRequest, T>(
+        &self,
+        group: &Str,
+        rows: impl IntoIterator<Item = (Uuid, R::Asked)>,
+        take: fn(R::Told) -> T,
+    ) -> BTreeMap<TopicPartition, Result<T, ErrorCode>> {
+        let ask = |(topic_id, asked): (Uuid, R::Asked)| async move {
+            let key = Key { group: group.clone(), topic_id, partition: R::partition(&asked) };
+            ((topic_id, key.partition), self.ask::<R>(&key, asked).await.map(take))
+        };
+        let asked: Vec<_> = rows.into_iter().map(ask).collect();
+        join_all(asked).await.into_iter().collect()
+    }
+
+    /// COORDINATOR_NOT_AVAILABLE if none has answered in time.
+    async fn ask<R: StateRequest>(&self, key: &Key, asked: R::Asked) -> Result<R::Told, ErrorCode> {
+        let passes = |error| match error {
+            // The coordinator's metadata may be behind.
+            ErrorCode::UnknownTopicOrPartition => self
+                .images
+                .borrow()
+                .topics
+                .by_id(&key.topic_id)
+                .is_some_and(|it| it.partitions.contains_key(&key.partition)),
+            ErrorCode::FencedLeaderEpoch => false,
+            other => other.is_retriable(),
+        };
+        let (guard, asked) = (&OnceCell::new(), &asked);
+        let attempt = move || async move {
+            let guard = guard.get_or_init(|| self.lock::<R>(key)).await.clone();
+            self.ask_once(Row::<R> { key: key.clone(), asked: asked.clone(), _guard: guard }).await
+        };
+        let outcome = patiently(attempt, passes).await;
+        outcome.map_err(|error| if passes(error) { ErrorCode::CoordinatorNotAvailable } else { error })
+    }
+
+    /// Locks the key if the request replaces or deletes its state.
+    async fn lock<R: StateRequest>(&self, key: &Key) -> Option<Arc<KeyGuard>> {
+        if !matches!(R::KEY, ApiKey::InitializeShareGroupState | ApiKey::DeleteShareGroupState) {
+            return None;
+        }
+        Some(Arc::new(Box::pin(self.locks.lock(key)).await))
+    }
+
+    async fn ask_once<R: StateRequest>(&self, row: Row<R>) -> Result<R::Told, ErrorCode> {
+        let text = row.key.to_string();
+        let found = coordinator(&self.images.borrow(), &text);
+        match found {
+            Some(node) if node == self.config.node_id => {
+                decide::<R>(&self.coordinator, row.key, row.asked).await
+            }
+            Some(node) => Box::pin(self.ask_broker::<R>(node, &text, row)).await,
+            None => Box::pin(self.create_topic()).await.and(Err(ErrorCode::CoordinatorNotAvailable)),
+        }
+    }
+
+    async fn ask_broker<R: StateRequest>(
+        &self,
+        node: i32,
+        text: &str,
+        row: Row<R>,
+    ) -> Result<R::Told, ErrorCode> {
+        tokio::select! {
+            biased;
+            answer = R::sender(&self.senders).0.ask(node, row) => answer.unwrap_or(Err(ErrorCode::NetworkException)),
+            () = until(&self.images, |image| coordinator(image, text) != Some(node)) => Err(ErrorCode::NotCoordinator),
+        }
+    }
+
+    async fn create_topic(&self) -> Result<(), ErrorCode> {
+        let is_missing = self.images.borrow().topics.by_name(SHARE_STATE_TOPIC).is_none();
+        let Some(channel) = self.channel.try_lock().ok().filter(|_| is_missing) else { return Ok(()) };
+        let created = create_internal_topic(SHARE_STATE_TOPIC, &self.config, channel.clone()).await;
+        created.map_err(|_| ErrorCode::CoordinatorNotAvailable)
+    }
+}
+
+fn coordinator(image: &MetadataImage, key: &str) -> Option<i32> {
+    let count = i32::try_from(image.topics.by_name(SHARE_STATE_TOPIC)?.partitions.len()).ok()?;
+    leader(image, SHARE_STATE_TOPIC, partition_of(key, count)?)
+}
+
+/// A row of a request on its way.
+struct Row<R: StateRequest> {
+    key: Key,
+    asked: R::Asked,
+    /// The sender keeps a row until its request has ended, even if the caller has stopped waiting.
+    _guard: Option<Arc<KeyGuard>>,
+}
+
+impl<R: StateRequest> BatchedRequest for Row<R> {
+    type Request = R;
+    type Key = TopicPartition;
+    type Answer = Result<R::Told, ErrorCode>;
+    const IN_FLIGHT: usize = 4;
+
+    fn key(&self) -> TopicPartition {
+        (self.key.topic_id, self.key.partition)
+    }
+
+    fn goes_with(&self, other: &Self) -> bool {
+        self.key.group == other.key.group
+    }
+
+    fn request(rows: &[Self]) -> R {
+        let mut topics = BTreeMap::<Uuid, Vec<_>>::new();
+        rows.iter().for_each(|row| topics.entry(row.key.topic_id).or_default().push(row.asked.clone()));
+        R::new(
+            rows.first().map(|row| row.key.group.clone()).unwrap_or_default(),
+            topics.into_iter().collect(),
+        )
+    }
+
+    fn answers(rows: &[Self], response: &<R as Request>::Response) -> Vec<Self::Answer> {
+        let found: HashMap<_, _> =
+            R::rows_of(response).into_iter().map(|(at, code, row)| (at, (code, row))).collect();
+        let answer = |row: &Self| match found.get(&row.key()) {
+            Some((0, row)) => Ok((*row).clone()),
+            other => Err(told(other.map(|(code, _)| code))),
+        };
+        rows.iter().map(answer).collect()
+    }
+}
+
+#[cfg(test)]
+#[path = "persister_tests.rs"]
+mod tests;

@@ -1,0 +1,160 @@
+//! Finds the batches for a ShareFetch and acquires their records. Only batch headers are read: the response
+//! is a region of the segment file, as in Fetch.
+
+use std::io;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_coordinators::share_state::{AcquireRequest, Batch, Limits, Span};
+use ottla_log::Offset;
+use ottla_wire::batch::{BatchHeader, HEADER_LEN};
+use ottla_wire::{ErrorCode, FileRegion, Records};
+
+use super::hosted::{Hosted, isolation};
+use crate::blocking;
+use crate::partition::{PartitionError, Read};
+
+/// Behind a batch of at most so many bytes, a whole window is read instead of the next header alone.
+const SMALL_BATCH: usize = 2 << 10;
+const WINDOW: usize = 32 << 10;
+
+/// What a member gets of one partition.
+#[derive(Debug, Default)]
+pub struct Fetched {
+    /// Whole batches. They may have records that the member has not acquired.
+    pub records: Records,
+    /// The offsets that it has acquired, with their delivery counts.
+    pub acquired: Vec<Span<i16>>,
+}
+
+/// Batches of the log, and where each lies in `records`.
+#[derive(Default)]
+struct Found {
+    records: Records,
+    batches: Vec<Batch>,
+    places: Vec<Range<usize>>,
+}
+
+impl Hosted {
+    /// Acquires records in batches of `max_bytes` together. With `min_one`, the first batch may be larger.
+    ///
+    /// # Errors
+    /// The log cannot be read.
+    pub async fn fetch(
+        self: &Arc<Self>,
+        wish: &AcquireRequest,
+        limits: &Limits,
+        (max_bytes, min_one): (usize, bool),
+    ) -> Result<Fetched, ErrorCode> {
+        let (mut fetched, mut last) = (Fetched::default(), None);
+        if self.next_readable(limits).is_some() {
+            let _turn = self.reading.lock().await;
+            // A round may find nothing but markers and aborted batches.
+            while fetched.acquired.is_empty()
+                && let Some(from) =
+                    self.next_readable(limits).filter(|from| last.replace(*from) != Some(*from))
+            {
+                let wanted = self.with(limits, |it, _| it.reach(from, wish.records)).unwrap_or(0);
+                let found = self
+                    .read(from, limits, (max_bytes, min_one), move |read| scan(read, from, wanted))
+                    .await?;
+                let acquired =
+                    self.with(limits, |it, now| it.acquire(wish, from, &found.batches, limits, now));
+                fetched = found.around(acquired.unwrap_or_default());
+            }
+        }
+        self.settle();
+        Ok(fetched)
+    }
+
+    /// How many bytes a fetch would find, up to about `most`.
+    pub async fn readable_bytes(&self, limits: &Limits, most: usize) -> usize {
+        let Some(from) = self.next_readable(limits) else { return 0 };
+        self.read(from, limits, (most, true), |read| Ok(read.records.len())).await.unwrap_or(most)
+    }
+
+    /// The first offset that is free, if the log has it.
+    fn next_readable(&self, limits: &Limits) -> Option<i64> {
+        let next = self.with(limits, |records, _| records.next_offset(limits))??;
+        let end = if limits.reads_committed {
+            self.partition.last_stable_offset()
+        } else {
+            self.partition.high_watermark()
+        };
+        (next < end.0).then_some(next)
+    }
+
+    /// Reads the log on the blocking pool. What the log has deleted meanwhile gives the default.
+    pub(super) async fn read<T: Default + Send + 'static>(
+        &self,
+        from: i64,
+        limits: &Limits,
+        (max_bytes, min_one): (usize, bool),
+        take: impl FnOnce(Read) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, ErrorCode> {
+        let (partition, isolation) = (Arc::clone(&self.partition), isolation(limits));
+        let read = move || {
+            // Finds damage, which the read reports.
+            drop(partition.lookup(Offset(from)).map(|lookup| lookup.run(max_bytes)));
+            match partition.read(Offset(from), max_bytes, isolation, min_one) {
+                Ok(read) => take(read).map(Ok),
+                Err(PartitionError::OffsetOutOfRange(_)) => Ok(Ok(T::default())),
+                Err(error) => Ok(Err(error.code())),
+            }
+        };
+        blocking::disk_read(read).await.unwrap_or(Err(ErrorCode::KafkaStorageError))
+    }
+}
+
+/// The batches that have the first `wanted` records from `from` on. Waits for the disk.
+fn scan(read: Read, from: i64, mut wanted: i64) -> io::Result<Found> {
+    let mut found = Found { records: read.records, ..Found::default() };
+    let (mut position, mut window, mut ahead) = (0, (0, Bytes::new()), HEADER_LEN);
+    while wanted > 0 && position < found.records.len() {
+        if position + HEADER_LEN > window.0 + window.1.len() {
+            window =
+                (position, part(&found.records, position..found.records.len().min(position + ahead)).read()?);
+        }
+        let header = match BatchHeader::parse(window.1.get(position - window.0..).unwrap_or_default()) {
+            // The next read begins at the damage.
+            Err(_) if position > 0 => break,
+            header => header.map_err(io::Error::other)?,
+        };
+        let (first, last, size) = (header.base_offset, header.last_offset(), header.size_in_bytes());
+        let is_aborted = header.is_transactional()
+            && read.aborted.iter().any(|it| {
+                it.producer_id == header.producer_id
+                    && (it.first_offset.0..=it.last_offset.0).contains(&first)
+            });
+        let has_records = header.record_count > 0 && !header.is_control() && !is_aborted;
+        found.batches.push(Span { first, last, value: has_records });
+        found.places.push(position..position + size);
+        wanted -= if has_records { last + 1 - first.max(from) } else { 0 };
+        (position, ahead) = (position + size, if size <= SMALL_BATCH { WINDOW } else { HEADER_LEN });
+    }
+    Ok(found)
+}
+
+impl Found {
+    /// The batches from the first acquired offset to the last.
+    fn around(self, acquired: Vec<Span<i16>>) -> Fetched {
+        let place = |offset| self.places.get(self.batches.partition_point(|batch| batch.last < offset));
+        let (first, last) =
+            (acquired.first().and_then(|it| place(it.first)), acquired.last().and_then(|it| place(it.last)));
+        let records = first.zip(last).map(|(first, last)| part(&self.records, first.start..last.end));
+        Fetched { records: records.unwrap_or_default(), acquired }
+    }
+}
+
+fn part(records: &Records, range: Range<usize>) -> Records {
+    let range = range.start.min(records.len())..range.end.min(records.len());
+    match records {
+        Records::Bytes(bytes) => Records::Bytes(bytes.slice(range)),
+        Records::Region(FileRegion { file, position, .. }) => Records::Region(FileRegion {
+            file: Arc::clone(file),
+            position: position + range.start as u64,
+            len: range.len(),
+        }),
+    }
+}

@@ -1,0 +1,221 @@
+//! The five share state requests. Each has a group ID and one row per partition.
+
+use ottla_common::peer::Connect;
+use ottla_coordinators::runtime::WriteContext;
+use ottla_coordinators::share_state::{Key, ShareState, UNCHOSEN, Update, state_batches};
+use ottla_wire::messages::{
+    DeleteShareGroupStateRequest as Delete, InitializeShareGroupStateRequest as Initialize,
+    ReadShareGroupStateRequest as Read, ReadShareGroupStateSummaryRequest as Summary,
+    WriteShareGroupStateRequest as Write,
+};
+use ottla_wire::{ErrorCode, Request, Str, Uuid, messages};
+
+use super::persister::{Senders, StateSender};
+use crate::coordinator::Coordinator;
+
+/// Rows by topic.
+type Rows<T> = Vec<(Uuid, Vec<T>)>;
+
+/// A request to share coordinators.
+pub trait StateRequest: Request + Send + Sync + Sized + 'static {
+    /// A row of the request.
+    type Asked: Clone + Send + Sync;
+    /// A row of the response.
+    type Told: Clone + Send;
+
+    /// The request with these rows.
+    fn new(group: Str, rows: Rows<Self::Asked>) -> Self;
+    /// The group and the rows.
+    fn into_rows(self) -> (Str, Rows<Self::Asked>);
+    /// The response with these rows.
+    fn response(rows: Rows<Self::Told>) -> Self::Response;
+    /// Each row of a response, with its topic, its partition and its error code.
+    fn rows_of(response: &Self::Response) -> Vec<((Uuid, i32), i16, &Self::Told)>;
+    /// The partition that a row is about.
+    fn partition(asked: &Self::Asked) -> i32;
+    /// The row of the response for what a coordinator has decided.
+    fn row(partition: i32, decided: Result<Self::Told, ErrorCode>) -> Self::Told;
+    /// Decides one row.
+    fn decide(
+        states: &mut ShareState,
+        key: &Key,
+        asked: Self::Asked,
+        turn: &mut WriteContext<ShareState>,
+    ) -> Result<Self::Told, ErrorCode>;
+    /// Where such requests wait for other brokers.
+    fn sender<C: Connect>(all: &Senders<C>) -> &StateSender<Self, C>;
+}
+
+/// Has this broker's coordinator decide a row.
+pub fn decide<R: StateRequest>(
+    coordinator: &Coordinator<ShareState>,
+    key: Key,
+    asked: R::Asked,
+) -> impl Future<Output = Result<R::Told, ErrorCode>> + use<R> {
+    coordinator.decide(&key.to_string(), move |states, turn| R::decide(states, &key, asked, turn))
+}
+
+macro_rules! state_request {
+    ($request:ty, $asks:ident::$topic:ident, $tells:ident::$result:ident, $decide:ident, $sender:ident) => {
+        impl StateRequest for $request {
+            type Asked = messages::$asks::PartitionData;
+            type Told = messages::$tells::PartitionResult;
+
+            fn new(group_id: Str, rows: Rows<Self::Asked>) -> Self {
+                let topic = |(topic_id, partitions)| messages::$asks::$topic {
+                    topic_id,
+                    partitions,
+                    ..Default::default()
+                };
+                Self { group_id, topics: rows.into_iter().map(topic).collect(), ..Default::default() }
+            }
+
+            fn into_rows(self) -> (Str, Rows<Self::Asked>) {
+                (self.group_id, self.topics.into_iter().map(|it| (it.topic_id, it.partitions)).collect())
+            }
+
+            fn response(rows: Rows<Self::Told>) -> Self::Response {
+                let topic = |(topic_id, partitions)| messages::$tells::$result {
+                    topic_id,
+                    partitions,
+                    ..Default::default()
+                };
+                Self::Response { results: rows.into_iter().map(topic).collect(), ..Default::default() }
+            }
+
+            fn rows_of(response: &Self::Response) -> Vec<((Uuid, i32), i16, &Self::Told)> {
+                let rows =
+                    response.results.iter().flat_map(|it| it.partitions.iter().map(|row| (it.topic_id, row)));
+                rows.map(|(topic_id, row)| ((topic_id, row.partition), row.error_code, row)).collect()
+            }
+
+            fn partition(asked: &Self::Asked) -> i32 {
+                asked.partition
+            }
+
+            fn row(partition: i32, decided: Result<Self::Told, ErrorCode>) -> Self::Told {
+                let refusal = |error: ErrorCode| Self::Told {
+                    error_code: error.code(),
+                    error_message: Some(error.to_string().into()),
+                    ..Default::default()
+                };
+                Self::Told { partition, ..decided.unwrap_or_else(refusal) }
+            }
+
+            fn decide(
+                states: &mut ShareState,
+                key: &Key,
+                asked: Self::Asked,
+                turn: &mut WriteContext<ShareState>,
+            ) -> Result<Self::Told, ErrorCode> {
+                $decide(states, key, &asked, turn)
+            }
+
+            fn sender<C: Connect>(all: &Senders<C>) -> &StateSender<Self, C> {
+                &all.$sender
+            }
+        }
+    };
+}
+
+state_request!(
+    Initialize,
+    initialize_share_group_state_request::InitializeStateData,
+    initialize_share_group_state_response::InitializeStateResult,
+    initialise,
+    initialisations
+);
+state_request!(
+    Read,
+    read_share_group_state_request::ReadStateData,
+    read_share_group_state_response::ReadStateResult,
+    read,
+    reads
+);
+state_request!(
+    Write,
+    write_share_group_state_request::WriteStateData,
+    write_share_group_state_response::WriteStateResult,
+    write,
+    writes
+);
+state_request!(
+    Delete,
+    delete_share_group_state_request::DeleteStateData,
+    delete_share_group_state_response::DeleteStateResult,
+    delete,
+    deletions
+);
+state_request!(
+    Summary,
+    read_share_group_state_summary_request::ReadStateSummaryData,
+    read_share_group_state_summary_response::ReadStateSummaryResult,
+    summary,
+    summaries
+);
+
+pub(super) type Asked<R> = <R as StateRequest>::Asked;
+pub(super) type Told<R> = <R as StateRequest>::Told;
+type Decided<R> = Result<Told<R>, ErrorCode>;
+
+fn initialise(
+    states: &mut ShareState,
+    key: &Key,
+    asked: &Asked<Initialize>,
+    turn: &mut WriteContext<ShareState>,
+) -> Decided<Initialize> {
+    states.initialise(key, asked.state_epoch, asked.start_offset, turn).map(|()| Default::default())
+}
+
+fn read(
+    states: &mut ShareState,
+    key: &Key,
+    asked: &Asked<Read>,
+    turn: &mut WriteContext<ShareState>,
+) -> Decided<Read> {
+    let state = states.read(key, asked.leader_epoch, turn)?;
+    let state_batches =
+        state_batches!(state.delivery_states() => messages::read_share_group_state_response::StateBatch);
+    Ok(Told::<Read> {
+        state_epoch: state.state_epoch,
+        start_offset: state.start,
+        state_batches,
+        ..Default::default()
+    })
+}
+
+fn write(
+    states: &mut ShareState,
+    key: &Key,
+    asked: &Asked<Write>,
+    turn: &mut WriteContext<ShareState>,
+) -> Decided<Write> {
+    let (start, done) = (asked.start_offset, asked.delivery_complete_count);
+    let update = Update { version: 0, start, done, delivery_states: state_batches!(asked.state_batches) };
+    states.write(key, (asked.leader_epoch, asked.state_epoch), &update, turn).map(|()| Default::default())
+}
+
+fn delete(
+    states: &mut ShareState,
+    key: &Key,
+    _: &Asked<Delete>,
+    turn: &mut WriteContext<ShareState>,
+) -> Decided<Delete> {
+    states.delete(key, turn).map(|()| Default::default())
+}
+
+fn summary(
+    states: &ShareState,
+    key: &Key,
+    _: &Asked<Summary>,
+    turn: &WriteContext<ShareState>,
+) -> Decided<Summary> {
+    let none = Told::<Summary> { start_offset: UNCHOSEN, ..Default::default() };
+    Ok(states.summary(key, turn)?.map_or(none, |state| Told::<Summary> {
+        state_epoch: state.state_epoch,
+        leader_epoch: state.leader_epoch,
+        start_offset: state.start,
+        delivery_complete_count: state.done,
+        ..Default::default()
+    }))
+}

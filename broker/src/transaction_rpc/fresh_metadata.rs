@@ -1,0 +1,120 @@
+//! A linearizable read of the metadata, as Raft's read index: the active controller names the end of its log,
+//! and a majority of the voters confirms that no later epoch has begun. Apache's controllers answer both.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
+use ottla_client::{Options, address};
+use ottla_controller::{ControllerChannel, ControllerHandle};
+use ottla_quorum::{METADATA_TOPIC, METADATA_TOPIC_ID, MetadataImage};
+use ottla_security::connect_to_node;
+use ottla_wire::messages::describe_quorum_request::{PartitionData, TopicData};
+use ottla_wire::messages::describe_quorum_response::Node;
+use ottla_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+use ottla_wire::messages::{DescribeQuorumRequest, DescribeQuorumResponse, FetchRequest};
+use ottla_wire::{ErrorCode, Str};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+
+use crate::config::{Config, ListenerName};
+
+/// For one read.
+const DEADLINE: Duration = Duration::from_secs(1);
+
+/// A linearizable read of the metadata.
+pub trait ReadMetadata: Send + Sync {
+    /// An image with everything that was committed before this call; `None` if that cannot be proven now.
+    fn read(&self) -> impl Future<Output = Option<Arc<MetadataImage>>> + Send;
+}
+
+/// Reads one at a time. Callers that wait together share a read.
+pub struct FreshMetadata {
+    controller: ControllerHandle,
+    listener: Option<ListenerName>,
+    options: Options,
+    last: Mutex<LastRead>,
+}
+
+struct LastRead {
+    channel: ControllerChannel,
+    began: Instant,
+    succeeded: bool,
+}
+
+impl ReadMetadata for FreshMetadata {
+    async fn read(&self) -> Option<Arc<MetadataImage>> {
+        let called = Instant::now();
+        let mut last = self.last.lock().await;
+        if last.began <= called {
+            let began = Instant::now();
+            last.succeeded = timeout(DEADLINE, self.catch_up(&mut last.channel)).await == Ok(Some(()));
+            last.began = began;
+        }
+        last.succeeded.then(|| self.controller.image())
+    }
+}
+
+impl FreshMetadata {
+    /// Uses connections of its own.
+    pub fn new(controller: ControllerHandle, config: &Config) -> Self {
+        let client_id = Str::from(format!("broker-{}-read-index", config.node_id));
+        let channel = ControllerChannel::new(controller.clone(), client_id.clone(), DEADLINE);
+        let security = controller.links().to_controllers();
+        Self {
+            controller,
+            listener: config.controller_listener_names.first().cloned(),
+            options: Options { client_id, deadline: DEADLINE, longest_answer: 1 << 20, security },
+            last: Mutex::new(LastRead { channel, began: Instant::now(), succeeded: false }),
+        }
+    }
+
+    async fn catch_up(&self, channel: &mut ControllerChannel) -> Option<()> {
+        let described = self.describe(channel).await?;
+        let quorum = described.topics.first()?.partitions.first().filter(|it| it.error_code == 0)?;
+        let voter = |id| quorum.current_voters.iter().find(|voter| voter.replica_id == id);
+        // Not the high watermark: that of a new leader may be behind its predecessor's.
+        let end = Some(voter(quorum.leader_id)?.log_end_offset).filter(|end| *end > 0)?;
+        let others =
+            described.nodes.iter().filter(|it| it.node_id != quorum.leader_id && voter(it.node_id).is_some());
+        let mut answers = FuturesUnordered::new();
+        for node in others {
+            answers.push(self.is_in_epoch(node, quorum.leader_epoch));
+        }
+        let mut confirmed = 1;
+        while confirmed * 2 <= quorum.current_voters.len() {
+            confirmed += usize::from(answers.next().await? == Some(true));
+        }
+        self.controller.image_changes().wait_for(|image| image.offset() + 1 >= end).await.ok().map(drop)
+    }
+
+    async fn describe(&self, channel: &mut ControllerChannel) -> Option<DescribeQuorumResponse> {
+        let (topic_name, partitions) = (METADATA_TOPIC.into(), vec![PartitionData::default()]);
+        let topics = vec![TopicData { topic_name, partitions, ..Default::default() }];
+        let request = DescribeQuorumRequest { topics, ..Default::default() };
+        match self.controller.is_active() {
+            true => Some(self.controller.describe_quorum(request).await),
+            false => channel.remote(|_| request).await.ok(),
+        }
+    }
+
+    /// A voter refuses a fetch of an epoch that it does not know, names its own, and changes nothing.
+    async fn is_in_epoch(&self, voter: &Node, epoch: i32) -> Option<bool> {
+        let endpoint =
+            voter.listeners.iter().find(|it| Some(ListenerName::new(&it.name)) == self.listener)?;
+        let current_leader_epoch = epoch.checked_add(1)?;
+        let partitions =
+            vec![FetchPartition { current_leader_epoch, last_fetched_epoch: 0, ..Default::default() }];
+        let topic = FetchTopic { topic_id: METADATA_TOPIC_ID, partitions, ..Default::default() };
+        let cluster_id = Some(self.controller.image().cluster_id.clone());
+        let request = FetchRequest { cluster_id, topics: vec![topic], ..Default::default() };
+        let connection = connect_to_node(&address(&endpoint.host, endpoint.port), self.options.clone()).await;
+        let response = connection.ok()?.send(&request).await.ok()?;
+        let row = response.responses.first()?.partitions.first()?;
+        Some(
+            row.error_code == ErrorCode::UnknownLeaderEpoch.code()
+                && row.current_leader.leader_epoch == epoch,
+        )
+    }
+}

@@ -1,0 +1,193 @@
+//! Confirms that a coordinator still leads its partition before it responds without writing a record.
+//!
+//! A broker that is partitioned from the controller does not learn that it was replaced. Its writes are never
+//! replicated, but its reads would be stale. A new leader comes from the ISR, so there is none yet if every
+//! ISR member reports no later leader epoch. If a member does not respond, a linearizable read from the
+//! metadata quorum proves the same. See `docs/decisions/0026`.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use ottla_common::peer::Connect;
+use ottla_wire::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use ottla_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use ottla_wire::{ErrorCode, Str};
+use tokio::time::{sleep, timeout};
+
+use super::{FreshMetadata, ReadMetadata};
+use crate::coordinator::log::PartitionLog;
+use crate::inter_broker_sender::{BatchedRequest, InterBrokerSender};
+use crate::replication::Connections;
+
+/// How long a response waits for the replicas. It equals the default timeout of a write.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause before a replica is asked again, and between two looks at who is in sync.
+const PAUSE: Duration = Duration::from_millis(20);
+
+/// Confirms this broker's leadership of a coordinator partition with the partition's other replicas.
+pub struct LeadershipCheck<C: Connect = Connections, M = FreshMetadata> {
+    replicas: Arc<InterBrokerSender<Question, C>>,
+    metadata: M,
+}
+
+impl LeadershipCheck {
+    /// Asks over connections of its own.
+    pub fn new(connections: Connections, metadata: FreshMetadata) -> Self {
+        // A request that a dead broker never answers must not hold up those to its next start.
+        Self::over(connections.within(CHECK_TIMEOUT), metadata)
+    }
+}
+
+impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
+    pub(crate) fn over(connections: C, metadata: M) -> Self {
+        Self { replicas: InterBrokerSender::new(connections), metadata }
+    }
+
+    /// Returns once it is certain that nobody else has written to `log` before this call.
+    ///
+    /// # Errors
+    /// This broker no longer leads, or neither the in-sync replicas nor the quorum confirm that in time.
+    pub(crate) async fn confirm(&self, log: Option<Arc<PartitionLog>>) -> Result<(), ErrorCode> {
+        let log = log.ok_or(ErrorCode::NotCoordinator)?;
+        let all = join_all(log.partition.possible_successors().into_iter().map(|id| self.hear(&log, id)));
+        let are_heard = tokio::select! {
+            biased;
+            heard = timeout(CHECK_TIMEOUT, all) => heard.is_ok(),
+            () = self.hear_quorum(&log) => true,
+        };
+        match log.partition.leads_since(log.since.0) {
+            true if are_heard => Ok(()),
+            true => Err(ErrorCode::CoordinatorNotAvailable),
+            false => Err(ErrorCode::NotCoordinator),
+        }
+    }
+
+    /// Returns once current metadata has this broker's leader epoch. The replicas get a head start.
+    async fn hear_quorum(&self, log: &PartitionLog) {
+        let (name, mut pause) = (log.partition.name(), PAUSE);
+        loop {
+            sleep(pause).await;
+            let image = Box::pin(self.metadata.read()).await;
+            let epoch = image.and_then(|it| Some(it.partition(&name.topic, name.partition)?.leader_epoch));
+            if epoch == Some(log.partition.leadership().epoch) {
+                return;
+            }
+            pause = (pause * 2).min(CHECK_TIMEOUT / 10);
+        }
+    }
+
+    /// Returns once the replica has confirmed, or cannot succeed this broker any more.
+    async fn hear(&self, log: &PartitionLog, replica: i32) {
+        let (partition, name) = (&log.partition, log.partition.name());
+        let question = || Question {
+            topic: name.topic.clone(),
+            index: name.partition,
+            epoch: partition.leadership().epoch,
+        };
+        let confirms = async {
+            while self.replicas.ask(replica, question()).await != Some(true) {
+                sleep(PAUSE).await;
+            }
+        };
+        let leaves = async {
+            while partition.possible_successors().contains(&replica) {
+                sleep(PAUSE).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = confirms => {}
+            () = leaves => {}
+        }
+    }
+}
+
+impl<C: Connect, M> std::fmt::Debug for LeadershipCheck<C, M> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LeadershipCheck").finish_non_exhaustive()
+    }
+}
+
+/// Whether a replica knows no leader epoch after this one.
+struct Question {
+    topic: Str,
+    index: i32,
+    epoch: i32,
+}
+
+impl BatchedRequest for Question {
+    type Request = OffsetForLeaderEpochRequest;
+    type Key = ();
+    type Answer = bool;
+    const IN_FLIGHT: usize = 2;
+    const SHARE_ROWS: bool = true;
+
+    fn key(&self) {}
+
+    /// Names the next epoch. Only a replica that has the partition and is before that epoch calls it unknown.
+    fn request(questions: &[Self]) -> OffsetForLeaderEpochRequest {
+        let mut topics = BTreeMap::<_, BTreeMap<_, _>>::new();
+        for it in questions {
+            let lowest = topics.entry(it.topic.clone()).or_default().entry(it.index).or_insert(it.epoch);
+            *lowest = it.epoch.min(*lowest);
+        }
+        let row = |(partition, epoch): (i32, i32)| OffsetForLeaderPartition {
+            partition,
+            current_leader_epoch: epoch.saturating_add(1),
+            leader_epoch: epoch,
+            ..Default::default()
+        };
+        let topic = |(topic, epochs): (Str, BTreeMap<_, _>)| OffsetForLeaderTopic {
+            topic,
+            partitions: epochs.into_iter().map(row).collect(),
+            ..Default::default()
+        };
+        OffsetForLeaderEpochRequest { topics: topics.into_iter().map(topic).collect(), ..Default::default() }
+    }
+
+    fn answers(questions: &[Self], response: &OffsetForLeaderEpochResponse) -> Vec<bool> {
+        let rows = response.topics.iter().flat_map(|it| it.partitions.iter().map(|row| (&it.topic, row)));
+        let behind = rows.filter(|(_, row)| row.error_code == ErrorCode::UnknownLeaderEpoch.code());
+        let behind: HashSet<_> = behind.map(|(topic, row)| (topic, row.partition)).collect();
+        questions.iter().map(|it| behind.contains(&(&it.topic, it.index))).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::messages::offset_for_leader_epoch_response::{
+        EpochEndOffset, OffsetForLeaderTopicResult,
+    };
+
+    use super::*;
+
+    fn about(index: i32, epoch: i32) -> Question {
+        Question { topic: "t".into(), index, epoch }
+    }
+
+    #[test]
+    fn questions_about_one_partition_share_the_row_that_is_hardest_to_confirm() {
+        let request = Question::request(&[about(0, 5), about(1, 9), about(0, 4), about(0, 6)]);
+        let rows = request.topics.iter().flat_map(|it| &it.partitions);
+        let rows: Vec<_> = rows.map(|row| (row.partition, row.current_leader_epoch)).collect();
+        assert_eq!(rows, [(0, 5), (1, 10)]);
+    }
+
+    #[test]
+    fn only_a_replica_that_does_not_know_the_next_epoch_confirms() {
+        use ErrorCode::{FencedLeaderEpoch, NotLeaderOrFollower, UnknownLeaderEpoch};
+        let row = |(partition, error): (i32, ErrorCode)| EpochEndOffset {
+            partition,
+            error_code: error.code(),
+            ..Default::default()
+        };
+        let told = [UnknownLeaderEpoch, ErrorCode::None, NotLeaderOrFollower, FencedLeaderEpoch];
+        let partitions = (0..).zip(told).map(row).collect();
+        let topics = vec![OffsetForLeaderTopicResult { topic: "t".into(), partitions, ..Default::default() }];
+        let response = OffsetForLeaderEpochResponse { topics, ..Default::default() };
+        let questions = [0, 1, 2, 3, 4, 0].map(|index| about(index, 1));
+        assert_eq!(Question::answers(&questions, &response), [true, false, false, false, false, true]);
+    }
+}

@@ -1,0 +1,268 @@
+//! Sends a transaction's marker to the leader of each of its partitions.
+//!
+//! A partition counts as deleted only if the metadata says so. A broker's response is not enough, because
+//! that broker's metadata may be stale.
+
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use ottla_common::fault_injection::{Invariant, is_enforced};
+use ottla_common::peer::Connect;
+use ottla_common::transaction::Marker;
+use ottla_quorum::MetadataImage;
+use ottla_wire::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
+use ottla_wire::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use ottla_wire::{ErrorCode, Str};
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::by_topic;
+use super::marker_fence::{MarkerGenerations, MarkerToken};
+use crate::inter_broker_sender::{BatchedRequest, Handler, Images, InterBrokerSender, leader, told, until};
+use crate::replication::Connections;
+
+/// The pause before a marker is sent again begins with this, and doubles.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(250);
+/// A marker that is not written for so long is logged, and again each time as long.
+const LATE: Duration = Duration::from_secs(60);
+
+/// A partition knows a later coordinator, or a later epoch of the producer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("the transaction marker was fenced by a newer coordinator epoch or producer epoch")]
+pub struct Fenced;
+
+/// Sends markers for the coordinators of this broker. Clones share their queues.
+pub struct Markers<C: Connect = Connections> {
+    requests: Arc<InterBrokerSender<Delivery, C>>,
+    images: Images,
+    sender: u64,
+    generations: Arc<MarkerGenerations>,
+}
+
+impl<C: Connect> Clone for Markers<C> {
+    fn clone(&self) -> Self {
+        let (requests, generations) = (Arc::clone(&self.requests), Arc::clone(&self.generations));
+        Self { requests, images: self.images.clone(), sender: self.sender, generations }
+    }
+}
+
+impl<C: Connect> fmt::Debug for Markers<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Markers").finish_non_exhaustive()
+    }
+}
+
+/// A marker for the partitions that one broker leads.
+#[derive(Debug)]
+struct Delivery {
+    marker: Marker,
+    partitions: Vec<(Str, i32)>,
+    /// By partition. Empty if the marker has its own epoch, which already fences a late copy.
+    tokens: HashMap<(Str, i32), MarkerToken>,
+}
+
+/// Partitions by the broker that leads them.
+type ByLeader = BTreeMap<i32, Vec<(Str, i32)>>;
+
+/// A partition that still lacks its marker, and why.
+type Lacking = ((Str, i32), ErrorCode);
+
+impl<C: Connect> Markers<C> {
+    /// Finds leaders in the newest of the `images`. `sender` is a random ID of this process.
+    pub fn new(connections: C, images: Images, sender: u64) -> Self {
+        Self { requests: InterBrokerSender::new(connections), images, sender, generations: Arc::default() }
+    }
+
+    /// Asks `handler` wherever the broker `node` is to be asked: that is this one.
+    pub fn serve_here(&self, node: i32, handler: Handler<WriteTxnMarkersRequest>) {
+        self.requests.serve_here(node, handler);
+    }
+
+    /// Returns when each partition has replicated the marker or is deleted. Until then the marker is sent
+    /// again and again; dropping the future ends that.
+    ///
+    /// # Errors
+    /// A partition has refused the marker for good. Others may have it.
+    pub async fn write(&self, marker: Marker, mut partitions: Vec<(Str, i32)>) -> Result<(), Fenced> {
+        let (mut pause, mut quiet_since) = (FIRST_PAUSE, Instant::now());
+        loop {
+            let image = Arc::clone(&self.images.borrow());
+            let (led, mut lacking) = route(&image, partitions);
+            let deliveries = led.into_iter().map(|(node, led)| self.deliver(&image, node, marker, led));
+            lacking.extend(try_join_all(deliveries).await?.into_iter().flatten());
+            let Some(((topic, partition), error)) =
+                lacking.first().filter(|_| is_enforced(Invariant::RepeatMarkers))
+            else {
+                return Ok(());
+            };
+            if quiet_since.elapsed() >= LATE {
+                warn!(producer = marker.producer_id, %topic, partition, %error, "failed to write a transaction marker; still retrying");
+                quiet_since = Instant::now();
+            }
+            partitions = lacking.into_iter().map(|(partition, _)| partition).collect();
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
+        }
+    }
+
+    /// Sends the marker to one broker, once. That broker leads the partitions in `image`.
+    async fn deliver(
+        &self,
+        image: &MetadataImage,
+        node: i32,
+        marker: Marker,
+        partitions: Vec<(Str, i32)>,
+    ) -> Result<Vec<Lacking>, Fenced> {
+        let mut attempt = self.generations.begin(node);
+        let (sender, generation) = (self.sender, attempt.generation);
+        let token = |(topic, index): &(Str, i32)| {
+            let leader_epoch = image.partition(topic, *index)?.leader_epoch;
+            let topic_id = image.topics.by_name(topic)?.id;
+            Some(((topic.clone(), *index), MarkerToken { sender, generation, topic_id, leader_epoch }))
+        };
+        let tokens = partitions.iter().filter(|_| !is_harmless_late(marker)).filter_map(token).collect();
+        let can_abandon = |image: &MetadataImage| can_abandon(image, node, marker, &partitions);
+        let codes = tokio::select! {
+            biased;
+            codes = self.requests.ask(node, Delivery { marker, partitions: partitions.clone(), tokens }) => codes,
+            () = until(&self.images, can_abandon) => None,
+        };
+        attempt.has_response = codes.is_some();
+        let codes = codes.unwrap_or_else(|| vec![ErrorCode::NetworkException; partitions.len()]);
+        still_lacking(partitions, codes)
+    }
+}
+
+/// Whether the marker's producer epoch already makes a leader reject a late copy.
+fn is_harmless_late(marker: Marker) -> bool {
+    marker.has_own_epoch() || !is_enforced(Invariant::FenceLateMarkers)
+}
+
+/// Whether to stop waiting for the response of the broker `node`, although the request may still arrive.
+///
+/// From transaction version 2 on, each transaction has its own epoch, so a leader rejects a late marker.
+/// Before that, only a [`MarkerToken`] keeps it from ending the next transaction, and Apache Kafka and
+/// earlier releases ignore the token. The coordinator therefore waits until the broker is fenced or shutting
+/// down, and other brokers lead all the partitions.
+fn can_abandon(image: &MetadataImage, node: i32, marker: Marker, partitions: &[(Str, i32)]) -> bool {
+    if is_harmless_late(marker) {
+        return partitions.iter().any(|(topic, index)| leader(image, topic, *index) != Some(node));
+    }
+    let has_moved = |(topic, index): &(Str, i32)| {
+        image.partition(topic, *index).is_none_or(|it| it.leader >= 0 && it.leader != node)
+    };
+    partitions.iter().all(has_moved) && image.cluster.brokers.get(&node).is_none_or(|it| !it.is_active())
+}
+
+/// The partitions by their leader, and those without one. Deleted partitions are in neither.
+fn route(image: &MetadataImage, partitions: Vec<(Str, i32)>) -> (ByLeader, Vec<Lacking>) {
+    let (mut led, mut leaderless) = (ByLeader::new(), Vec::new());
+    for (topic, index) in partitions {
+        match image.partition(&topic, index).map(|partition| partition.leader) {
+            None if is_enforced(Invariant::SkipDeleted) => {}
+            None | Some(..0) => leaderless.push(((topic, index), ErrorCode::LeaderNotAvailable)),
+            Some(node) => led.entry(node).or_default().push((topic, index)),
+        }
+    }
+    (led, leaderless)
+}
+
+/// Who has to get the marker again. Errors that nobody expects count as passing: giving up would leave the
+/// transaction open for ever.
+fn still_lacking(partitions: Vec<(Str, i32)>, codes: Vec<ErrorCode>) -> Result<Vec<Lacking>, Fenced> {
+    let mut lacking = Vec::new();
+    for (partition, code) in partitions.into_iter().zip(codes) {
+        match code {
+            // A log that takes no markers has taken no transaction either.
+            ErrorCode::None | ErrorCode::UnsupportedForMessageFormat | ErrorCode::UnsupportedVersion => {}
+            ErrorCode::InvalidProducerEpoch | ErrorCode::TransactionCoordinatorFenced => return Err(Fenced),
+            other => lacking.push((partition, other)),
+        }
+    }
+    Ok(lacking)
+}
+
+impl Delivery {
+    fn topic(&self, name: Str, partition_indexes: Vec<i32>) -> WritableTxnMarkerTopic {
+        let token = |index: &i32| self.tokens.get(&(name.clone(), *index)).copied();
+        let tokens: Option<Vec<_>> = partition_indexes.iter().map(token).collect();
+        let unknown_tagged_fields = tokens.map(MarkerToken::encode).into_iter().collect();
+        WritableTxnMarkerTopic { name, partition_indexes, unknown_tagged_fields }
+    }
+}
+
+impl BatchedRequest for Delivery {
+    type Request = WriteTxnMarkersRequest;
+    type Key = i64;
+    /// A request is answered when its slowest partition has replicated; others need not wait for that.
+    type Answer = Vec<ErrorCode>;
+    const IN_FLIGHT: usize = 4;
+
+    fn key(&self) -> i64 {
+        self.marker.producer_id
+    }
+
+    fn request(deliveries: &[Self]) -> WriteTxnMarkersRequest {
+        let entry = |delivery @ Self { marker, partitions, .. }: &Self| WritableTxnMarker {
+            producer_id: marker.producer_id,
+            producer_epoch: marker.producer_epoch,
+            transaction_result: marker.commit,
+            topics: by_topic(partitions)
+                .into_iter()
+                .map(|(name, indexes)| delivery.topic(name, indexes))
+                .collect(),
+            coordinator_epoch: marker.coordinator_epoch,
+            transaction_version: marker.transaction_version,
+            ..Default::default()
+        };
+        WriteTxnMarkersRequest { markers: deliveries.iter().map(entry).collect(), ..Default::default() }
+    }
+
+    fn is_idempotent(&self) -> bool {
+        is_harmless_late(self.marker)
+    }
+
+    fn answers(deliveries: &[Self], response: &WriteTxnMarkersResponse) -> Vec<Vec<ErrorCode>> {
+        let mut codes = HashMap::new();
+        for marker in &response.markers {
+            for topic in &marker.topics {
+                for row in &topic.partitions {
+                    codes.insert((marker.producer_id, &topic.name, row.partition_index), row.error_code);
+                }
+            }
+        }
+        let answer = |Self { marker, partitions, .. }: &Self| {
+            let code = |(topic, index): &(Str, i32)| told(codes.get(&(marker.producer_id, topic, *index)));
+            partitions.iter().map(code).collect()
+        };
+        deliveries.iter().map(answer).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_outdated_epochs_end_the_repeating() {
+        let lacking = |code| still_lacking(vec![("t".into(), 0)], vec![code]).map(|lacking| lacking.len());
+        for done in [ErrorCode::None, ErrorCode::UnsupportedForMessageFormat, ErrorCode::UnsupportedVersion] {
+            assert_eq!(lacking(done), Ok(0), "{done}");
+        }
+        for again in [
+            ErrorCode::UnknownTopicOrPartition,
+            ErrorCode::NotEnoughReplicasAfterAppend,
+            ErrorCode::KafkaStorageError,
+            ErrorCode::ClusterAuthorizationFailed,
+        ] {
+            assert_eq!(lacking(again), Ok(1), "{again}");
+        }
+        for outdated in [ErrorCode::InvalidProducerEpoch, ErrorCode::TransactionCoordinatorFenced] {
+            assert_eq!(lacking(outdated), Err(Fenced), "{outdated}");
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Asks a transaction's coordinator whether partitions belong to it, or has them added (KIP-890).
+
+use std::collections::HashMap;
+use std::fmt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use ottla_common::peer::Connect;
+use ottla_coordinators::placement::{TRANSACTIONS_TOPIC, partition_of};
+use ottla_quorum::MetadataImage;
+use ottla_wire::messages::add_partitions_to_txn_request::{
+    AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
+};
+use ottla_wire::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use ottla_wire::{ErrorCode, Str};
+use tokio::time::Instant;
+
+use super::by_topic;
+use crate::config::Producers;
+use crate::inter_broker_sender::{BatchedRequest, Handler, Images, InterBrokerSender, leader, told, until};
+use crate::replication::Connections;
+use crate::telemetry::Metrics;
+
+/// The first pause while the previous transaction ends. That takes no longer than a few replicated writes.
+const FIRST_PAUSE: Duration = Duration::from_millis(1);
+
+/// Asks coordinators on behalf of the partitions that this broker leads.
+pub struct Verifier<C: Connect = Connections> {
+    requests: Arc<InterBrokerSender<Question, C>>,
+    images: Images,
+    is_enabled: AtomicBool,
+    longest_pause: Duration,
+    patience: Duration,
+    metrics: Arc<Metrics>,
+}
+
+impl<C: Connect> fmt::Debug for Verifier<C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Verifier").field("is_enabled", &self.is_enabled).finish_non_exhaustive()
+    }
+}
+
+/// What is asked about one transaction.
+#[derive(Debug, Clone)]
+struct Question {
+    transactional_id: Str,
+    producer_id: i64,
+    producer_epoch: i16,
+    verify_only: bool,
+    partitions: Vec<(Str, i32)>,
+}
+
+impl<C: Connect> Verifier<C> {
+    /// Finds coordinators in the newest of the `images`.
+    pub fn new(connections: C, images: Images, config: &Producers, metrics: Arc<Metrics>) -> Self {
+        Self {
+            requests: InterBrokerSender::new(connections),
+            images,
+            is_enabled: AtomicBool::new(config.verifies_transactions),
+            longest_pause: config.add_partitions_backoff,
+            patience: config.add_partitions_patience,
+            metrics,
+        }
+    }
+
+    /// Asks `handler` wherever the broker `node` is to be asked: that is this one.
+    pub fn serve_here(&self, node: i32, handler: Handler<AddPartitionsToTxnRequest>) {
+        self.requests.serve_here(node, handler);
+    }
+
+    /// Takes over what has changed while the broker runs.
+    pub fn configure(&self, config: &Producers) {
+        self.is_enabled.store(config.verifies_transactions, Ordering::Relaxed);
+    }
+
+    /// Whether the coordinator is asked at all. Verifying can be switched off, adding cannot.
+    pub fn asks(&self, verify_only: bool) -> bool {
+        !verify_only || self.is_enabled.load(Ordering::Relaxed)
+    }
+
+    /// One code for each partition, in their order: the coordinator's own, COORDINATOR_NOT_AVAILABLE if there
+    /// is none, or NETWORK_EXCEPTION if it did not answer. Without `verify_only` the partitions are added,
+    /// which is tried again for a while if the previous transaction has not ended yet.
+    pub async fn verify(
+        &self,
+        transactional_id: &Str,
+        producer_id: i64,
+        producer_epoch: i16,
+        verify_only: bool,
+        partitions: Vec<(Str, i32)>,
+    ) -> Vec<ErrorCode> {
+        if partitions.is_empty() || !self.asks(verify_only) {
+            return vec![ErrorCode::None; partitions.len()];
+        }
+        let transactional_id = transactional_id.clone();
+        let question = Question { transactional_id, producer_id, producer_epoch, verify_only, partitions };
+        let (began, mut pause) = (Instant::now(), FIRST_PAUSE);
+        loop {
+            let codes = self.ask(&question).await;
+            let left = self.patience.saturating_sub(began.elapsed());
+            if verify_only || left.is_zero() || !codes.contains(&ErrorCode::ConcurrentTransactions) {
+                let failed = codes.iter().filter(|code| **code != ErrorCode::None).count();
+                self.metrics.verifications.done(began.elapsed(), failed);
+                return codes;
+            }
+            tokio::time::sleep(pause.min(left)).await;
+            pause = (pause * 2).min(self.longest_pause);
+        }
+    }
+
+    async fn ask(&self, question: &Question) -> Vec<ErrorCode> {
+        let for_all = |code| vec![code; question.partitions.len()];
+        let id = &question.transactional_id;
+        let Some(node) = coordinator(&self.images.borrow(), id) else {
+            return for_all(ErrorCode::CoordinatorNotAvailable);
+        };
+        tokio::select! {
+            biased;
+            codes = self.requests.ask(node, question.clone()) => {
+                codes.unwrap_or_else(|| for_all(ErrorCode::NetworkException))
+            }
+            () = until(&self.images, |image| coordinator(image, id) != Some(node)) => {
+                for_all(ErrorCode::CoordinatorNotAvailable)
+            }
+        }
+    }
+}
+
+fn coordinator(image: &MetadataImage, transactional_id: &str) -> Option<i32> {
+    let count = i32::try_from(image.topics.by_name(TRANSACTIONS_TOPIC)?.partitions.len()).ok()?;
+    leader(image, TRANSACTIONS_TOPIC, partition_of(transactional_id, count)?)
+}
+
+impl BatchedRequest for Question {
+    type Request = AddPartitionsToTxnRequest;
+    type Key = Str;
+    type Answer = Vec<ErrorCode>;
+    const IN_FLIGHT: usize = 1;
+
+    fn key(&self) -> Str {
+        self.transactional_id.clone()
+    }
+
+    fn request(questions: &[Self]) -> AddPartitionsToTxnRequest {
+        let topic = |(name, partitions)| AddPartitionsToTxnTopic { name, partitions, ..Default::default() };
+        let transaction = |question: &Self| AddPartitionsToTxnTransaction {
+            transactional_id: question.transactional_id.clone(),
+            producer_id: question.producer_id,
+            producer_epoch: question.producer_epoch,
+            verify_only: question.verify_only,
+            topics: by_topic(&question.partitions).into_iter().map(topic).collect(),
+            ..Default::default()
+        };
+        let transactions = questions.iter().map(transaction).collect();
+        AddPartitionsToTxnRequest { transactions, ..Default::default() }
+    }
+
+    fn answers(questions: &[Self], response: &AddPartitionsToTxnResponse) -> Vec<Vec<ErrorCode>> {
+        let mut codes = HashMap::new();
+        for transaction in &response.results_by_transaction {
+            for topic in &transaction.topic_results {
+                for row in &topic.results_by_partition {
+                    let key = (&transaction.transactional_id, &topic.name, row.partition_index);
+                    codes.insert(key, row.partition_error_code);
+                }
+            }
+        }
+        let of_all = Some(&response.error_code).filter(|code| **code != 0);
+        let answer = |question: &Self| {
+            let id = &question.transactional_id;
+            let code = |(topic, index): &(Str, i32)| told(of_all.or_else(|| codes.get(&(id, topic, *index))));
+            question.partitions.iter().map(code).collect()
+        };
+        questions.iter().map(answer).collect()
+    }
+}

@@ -1,0 +1,14 @@
+//! Types that the broker shares with the security, controller and coordinator crates.
+#![cfg_attr(
+    test,
+    allow(clippy::disallowed_methods, reason = "tests drive the code with real clocks and tasks")
+)]
+
+#[expect(clippy::disallowed_methods, reason = "the clocks")]
+pub mod clock;
+pub mod fault_injection;
+pub mod peer;
+mod random;
+pub mod transaction;
+
+pub use random::random_uuid;

@@ -1,0 +1,97 @@
+//! Client metrics subscriptions (KIP-714): the properties of a `client-metrics` resource.
+
+use std::ops::RangeInclusive;
+
+use crate::Lookup;
+use crate::keys::{self, Scope};
+use crate::re2::Pattern;
+use crate::value::Value;
+
+const INTERVALS_MS: RangeInclusive<i32> = 100..=3_600_000;
+
+/// Why configs are no subscription.
+#[derive(Debug, thiserror::Error)]
+pub enum SubscriptionError {
+    /// Subscriptions have no such key.
+    #[error("unknown client metrics property {0}: valid properties are metrics, interval.ms and match")]
+    Unknown(String),
+    /// The interval is out of bounds.
+    #[error("invalid value {0} for interval.ms: must be between 100 and 3600000")]
+    Interval(i64),
+    /// A value cannot be read.
+    #[error("invalid value for {key}: {reason}")]
+    Invalid {
+        /// Its key.
+        key: &'static str,
+        /// What is wrong.
+        reason: String,
+    },
+}
+
+/// One `client-metrics` resource.
+#[derive(Debug)]
+pub struct Subscription {
+    /// The name prefixes of the requested metrics, or `*`.
+    pub prefixes: Vec<String>,
+    /// The push interval in milliseconds.
+    pub interval_ms: i32,
+    /// Each with its place in [`Self::SELECTORS`]. A client has to match all.
+    patterns: Vec<(usize, Pattern)>,
+}
+
+impl Subscription {
+    /// The default push interval. A client without a subscription also polls for one at this interval.
+    pub const DEFAULT_INTERVAL_MS: i32 = 300_000;
+    /// The client attributes that `match` can select.
+    pub const SELECTORS: [&str; 6] = [
+        "client_instance_id",
+        "client_id",
+        "client_software_name",
+        "client_software_version",
+        "client_source_address",
+        "client_source_port",
+    ];
+
+    /// Reads a resource's configs.
+    ///
+    /// # Errors
+    /// A key is unknown, or its value does not fit.
+    pub fn read(configs: &dyn Lookup) -> Result<Self, SubscriptionError> {
+        let mut read =
+            Self { prefixes: Vec::new(), interval_ms: Self::DEFAULT_INTERVAL_MS, patterns: Vec::new() };
+        for name in configs.keys() {
+            let key = keys::find(Scope::ClientMetrics, name);
+            let key = key.ok_or_else(|| SubscriptionError::Unknown(name.into()))?;
+            let invalid = |reason| SubscriptionError::Invalid { key: key.name, reason };
+            match (name, key.parse(configs.lookup(name).unwrap_or_default()).map_err(invalid)?) {
+                ("metrics", Value::List(prefixes)) => read.prefixes = prefixes,
+                ("match", Value::List(all)) => {
+                    read.patterns =
+                        all.iter().map(|it| pattern(it).map_err(invalid)).collect::<Result<_, _>>()?;
+                }
+                ("interval.ms", Value::Number(ms)) => {
+                    let within = i32::try_from(ms).ok().filter(|ms| INTERVALS_MS.contains(ms));
+                    read.interval_ms = within.ok_or(SubscriptionError::Interval(ms))?;
+                }
+                _ => return Err(SubscriptionError::Unknown(name.into())),
+            }
+        }
+        Ok(read)
+    }
+
+    /// Whether a client matches. `facts` are its attributes in the order of [`Self::SELECTORS`].
+    pub fn matches(&self, facts: &[String]) -> bool {
+        self.patterns.iter().all(|(at, pattern)| facts.get(*at).is_some_and(|fact| pattern.matches(fact)))
+    }
+}
+
+fn pattern(text: &str) -> Result<(usize, Pattern), String> {
+    let parts = text.split_once('=').filter(|(_, rest)| !rest.is_empty() && !rest.contains('='));
+    let (selector, expression) =
+        parts.ok_or_else(|| format!("{text} is not in the form SELECTOR=EXPRESSION"))?;
+    let at = Subscription::SELECTORS.iter().position(|it| *it == selector.trim());
+    let at = at.ok_or_else(|| {
+        format!("unknown selector {selector}: expected one of {}", Subscription::SELECTORS.join(", "))
+    })?;
+    Ok((at, Pattern::new(expression.trim()).map_err(|error| error.to_string())?))
+}

@@ -1,0 +1,57 @@
+//! Registers this node's controller with the active controller on another node (ControllerRegistration,
+//! KIP-919).
+
+use std::time::Duration;
+
+use ottla_wire::ErrorCode;
+use tokio_util::sync::CancellationToken;
+use tracing::{debug, info};
+
+use super::{ControllerChannel, ControllerHandle, ControllerSettings, auto_join, controller_registration};
+
+/// Pause between two attempts.
+const AGAIN: Duration = Duration::from_millis(500);
+
+/// Registers this run of the controller whenever the metadata does not have it, and joins the quorum if
+/// configured, until `stopping`.
+pub async fn announce(
+    controller: ControllerHandle,
+    channel: ControllerChannel,
+    settings: ControllerSettings,
+    stopping: CancellationToken,
+) {
+    let voting = auto_join::keep_voting(&controller, channel.clone(), &settings);
+    let registered = keep_registered(controller.clone(), channel, settings.clone());
+    // This also ends while a controller does not answer.
+    stopping.run_until_cancelled(futures::future::join(voting, registered)).await;
+}
+
+async fn keep_registered(
+    controller: ControllerHandle,
+    mut channel: ControllerChannel,
+    settings: ControllerSettings,
+) {
+    let mut changes = controller.image_changes();
+    loop {
+        let is_due = {
+            let image = changes.borrow_and_update();
+            let knows = image.metadata_version().is_some_and(|level| level.has_controller_registration());
+            knows && !controller_registration::is_registered(&image, &settings)
+        };
+        if is_due && !controller.is_active() {
+            let request = controller_registration::request(&settings);
+            match channel.call(move |_| request).await {
+                Ok(response) if response.error_code == ErrorCode::None.code() => {
+                    info!("registered this controller with the active controller");
+                }
+                Ok(response) => {
+                    debug!(code = response.error_code, "failed to register this controller; retrying");
+                }
+                Err(error) => debug!(%error, "failed to register this controller; retrying"),
+            }
+            channel.pause(AGAIN).await;
+        } else if changes.changed().await.is_err() {
+            return;
+        }
+    }
+}

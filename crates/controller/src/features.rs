@@ -1,0 +1,231 @@
+//! UpdateFeatures: validates the levels to finalize (KIP-584, KIP-778, KIP-1022). `kraft.version` (KIP-853)
+//! is not a metadata record: the quorum writes it together with its voters.
+
+use ottla_config::Config;
+use ottla_quorum::image::{FeatureRange, MetadataImage};
+use ottla_quorum::{KRaftVersion, MetadataRecord, MetadataVersion, dependencies, features};
+use ottla_wire::messages::update_features_request::FeatureUpdateKey;
+use ottla_wire::messages::update_features_response::UpdatableFeatureResult;
+use ottla_wire::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use ottla_wire::records::metadata::FeatureLevelRecord;
+use ottla_wire::{ErrorCode, Str};
+
+use super::state::Controller;
+use super::{ControllerError, Decision, TopicError, elr};
+
+/// What an update of features must know about the quorum.
+#[derive(Debug)]
+pub(crate) struct Voting {
+    /// Ids of the voters.
+    pub(crate) voters: Vec<i32>,
+    /// Whether the voters can be written to the log, which raising `kraft.version` requires; else why not.
+    pub(crate) upgrade: Result<(), String>,
+}
+
+/// Which changes of a level the client allows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum UpgradeType {
+    Upgrade,
+    SafeDowngrade,
+    UnsafeDowngrade,
+    Unknown,
+}
+
+/// Finalises all levels in the request, or none.
+pub(crate) fn update_features(
+    image: &MetadataImage,
+    request: &UpdateFeaturesRequest,
+    version: i16,
+    config: &Config,
+    voting: &Voting,
+) -> Decision<UpdateFeaturesResponse> {
+    let mut records = Vec::new();
+    let elr = |update: &&FeatureUpdateKey| &*update.feature == features::ELIGIBLE_LEADER_REPLICAS;
+    if request.feature_updates.iter().find(elr).is_some_and(|update| update.max_version_level > 0) {
+        records.extend(elr::prepared(image, config));
+    }
+    let checked = request.feature_updates.iter().try_for_each(|update| {
+        records.extend(check(image, update, upgrade_type(update, version), voting)?);
+        Ok(())
+    });
+    if let Err(error) = checked.and_then(|()| check_dependencies(image, &request.feature_updates)) {
+        let message = format!(
+            "The update failed for all features since the following feature had an error: {}",
+            error.message
+        );
+        return Decision::answer(refuse(&TopicError::new(error.code, message)));
+    }
+    if request.validate_only {
+        records.clear();
+    }
+    let result = |update: &FeatureUpdateKey| UpdatableFeatureResult {
+        feature: update.feature.clone(),
+        // Kafka's text for success.
+        error_message: Some(Str::from_static("NONE")),
+        ..Default::default()
+    };
+    let results = if version < 2 { request.feature_updates.iter().map(result).collect() } else { Vec::new() };
+    Decision {
+        records,
+        response: UpdateFeaturesResponse { results, error_message: None, ..Default::default() },
+    }
+}
+
+/// The answer if nothing is changed.
+pub fn refuse(error: &TopicError) -> UpdateFeaturesResponse {
+    UpdateFeaturesResponse {
+        error_code: error.code.code(),
+        error_message: Some(error.message.clone()),
+        ..Default::default()
+    }
+}
+
+fn upgrade_type(update: &FeatureUpdateKey, version: i16) -> UpgradeType {
+    match (version, update.upgrade_type) {
+        (0, _) if update.allow_downgrade => UpgradeType::SafeDowngrade,
+        (0, _) | (_, 1) => UpgradeType::Upgrade,
+        (_, 2) => UpgradeType::SafeDowngrade,
+        (_, 3) => UpgradeType::UnsafeDowngrade,
+        _ => UpgradeType::Unknown,
+    }
+}
+
+impl Controller {
+    /// Finalises all levels in the request, or none.
+    pub(super) fn update_features(
+        &mut self,
+        request: &UpdateFeaturesRequest,
+        version: i16,
+    ) -> Result<UpdateFeaturesResponse, ControllerError> {
+        let (name, level) = (KRaftVersion::FEATURE, KRaftVersion::Dynamic.level());
+        let asks = |update: &FeatureUpdateKey| &*update.feature == name && update.max_version_level == level;
+        let raises = self.image().features.level(name) < level && request.feature_updates.iter().any(asks);
+        let voting = Voting {
+            voters: self.quorum.status().voters.iter().map(|voter| voter.id).collect(),
+            upgrade: self.quorum.check_upgrade().map_err(|error| error.to_string()),
+        };
+        let decision = update_features(self.image(), request, version, &self.settings.config, &voting);
+        let is_refused = decision.response.error_code != ErrorCode::None.code();
+        let response = self.write(decision)?;
+        if raises && !is_refused && !request.validate_only {
+            self.upgrade_voters()?;
+            tracing::info!("upgraded to a dynamic controller quorum: kraft.version is now {level}");
+        }
+        Ok(response)
+    }
+}
+
+fn invalid(name: &str, level: i16, reason: &str) -> TopicError {
+    let message = format!("Invalid update version {level} for feature {name}. {reason}");
+    TopicError::new(ErrorCode::InvalidUpdateVersion, message)
+}
+
+/// Checks that the features on which a level depends stay or become high enough.
+fn check_dependencies(image: &MetadataImage, updates: &[FeatureUpdateKey]) -> Result<(), TopicError> {
+    let asked = |name: &str| updates.iter().rev().find(|update| &*update.feature == name);
+    let before = |name: &str| image.features.level(name);
+    let after = |name: &str| asked(name).map_or_else(|| before(name), |update| update.max_version_level);
+    dependencies::check_change(before, after, |name| asked(name).is_some()).map_err(|unmet| {
+        let feature = unmet.dependency.feature;
+        let changed = if asked(feature).is_some() { feature } else { unmet.dependency.needs };
+        invalid(changed, after(changed), &format!("{unmet}."))
+    })
+}
+
+fn check(
+    image: &MetadataImage,
+    update: &FeatureUpdateKey,
+    upgrade: UpgradeType,
+    voting: &Voting,
+) -> Result<Option<MetadataRecord>, TopicError> {
+    let (name, level) = (&*update.feature, update.max_version_level);
+    let current = image.features.level(name);
+    let invalid = |reason: &str| Err(invalid(name, level, reason));
+    if upgrade == UpgradeType::Unknown {
+        let message = "The controller does not support the given upgrade type.";
+        return Err(TopicError::new(ErrorCode::InvalidUpdateVersion, message));
+    }
+    if level < 0 {
+        return invalid("A feature version cannot be less than 0.");
+    }
+    if let Some(reason) = not_served(name, level) {
+        return invalid(&reason);
+    }
+    if let Some(reason) = not_served_by_all(image, name, level, &voting.voters) {
+        return invalid(&reason);
+    }
+    if level < current && upgrade == UpgradeType::Upgrade {
+        return invalid("This is a downgrade. Set the upgrade type to safe or unsafe downgrade.");
+    }
+    if level > current && upgrade != UpgradeType::Upgrade {
+        return invalid("Can't downgrade to a newer version.");
+    }
+    match name {
+        MetadataVersion::FEATURE => check_metadata_downgrade(current, level, upgrade)?,
+        KRaftVersion::FEATURE if level < current => {
+            return invalid("Can't downgrade the version of this feature.");
+        }
+        KRaftVersion::FEATURE => {
+            return match &voting.upgrade {
+                Err(reason) if level > current => invalid(&format!("{reason}.")),
+                _ => Ok(None),
+            };
+        }
+        _ => {}
+    }
+    Ok(Some(MetadataRecord::FeatureLevel(FeatureLevelRecord {
+        name: Str::from(name),
+        feature_level: level,
+        ..Default::default()
+    })))
+}
+
+fn not_served(name: &str, level: i16) -> Option<String> {
+    match features::SUPPORTED.iter().find(|feature| feature.name == name) {
+        Some(feature) if (feature.min..=feature.max).contains(&level) => None,
+        Some(feature) => Some(format!("This broker supports levels {} to {}.", feature.min, feature.max)),
+        None => Some("This broker does not know the feature.".to_owned()),
+    }
+}
+
+/// Why some node of the cluster does not support the level, if so. A node that does not name a feature
+/// supports only level 0. Where controllers register, a voter that has not done so counts as not supporting
+/// anything.
+fn not_served_by_all(image: &MetadataImage, name: &str, level: i16, voters: &[i32]) -> Option<String> {
+    let reason =
+        |kind: &str, id: i32, ranges: &[FeatureRange]| match ranges.iter().find(|range| &*range.name == name)
+        {
+            Some(range) if (range.min..=range.max).contains(&level) => None,
+            Some(range) => Some(format!("{kind} {id} only supports levels {} to {}.", range.min, range.max)),
+            None if level == 0 => None,
+            None => Some(format!("{kind} {id} does not support this feature.")),
+        };
+    let mut controllers = image.cluster.controllers.values();
+    let mut brokers = image.cluster.brokers.values();
+    controllers
+        .find_map(|node| reason("Controller", node.id, &node.features))
+        .or_else(|| brokers.find_map(|node| reason("Broker", node.id, &node.features)))
+        .or_else(|| {
+            image.metadata_version().filter(|level| level.has_controller_registration())?;
+            let unknown = voters.iter().find(|id| !image.cluster.controllers.contains_key(id))?;
+            Some(format!("Controller {unknown} has not registered, and may not support this feature."))
+        })
+}
+
+/// Refuses to lower `metadata.version` if the metadata may need the current level.
+fn check_metadata_downgrade(current: i16, level: i16, upgrade: UpgradeType) -> Result<(), TopicError> {
+    let changed = (level.saturating_add(1)..=current).any(MetadataVersion::changes_metadata);
+    if !changed {
+        return Ok(());
+    }
+    let reason = match upgrade {
+        UpgradeType::UnsafeDowngrade => "Unsafe metadata downgrade is not supported in this version.",
+        _ => "Refusing to perform the requested downgrade because it might delete metadata information.",
+    };
+    let name = |level: i16| {
+        MetadataVersion::from_level(level).map_or_else(|| level.to_string(), |version| version.to_string())
+    };
+    let message =
+        format!("Unsupported metadata.version downgrade from {} to {}. {reason}", name(current), name(level));
+    Err(TopicError::new(ErrorCode::InvalidUpdateVersion, message))
+}

@@ -1,0 +1,121 @@
+//! Sends the quorum's requests to other nodes: over one connection to each, one request at a time.
+
+use std::collections::HashMap;
+use std::io;
+use std::sync::mpsc::Sender;
+
+use ottla_client::{CallError, Connection, Options, address};
+use ottla_quorum::{Correlation, Destination, Failure, Inbound, QuorumRequest, QuorumResponse};
+use ottla_security::connect_to_node;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
+use tracing::debug;
+
+use super::task::{Message, NetworkChannel};
+
+/// A request that waits for its turn.
+struct PendingRequest {
+    to: Destination,
+    correlation: Correlation,
+    request: QuorumRequest,
+}
+
+/// The connections to other nodes in the quorum. The result of a request arrives as a message.
+pub(super) struct Network {
+    runtime: Handle,
+    options: Options,
+    messages: Sender<Message>,
+    nodes: HashMap<i32, UnboundedSender<PendingRequest>>,
+    in_flight: usize,
+}
+
+impl Network {
+    /// `runtime` runs the connections.
+    pub(super) fn new(runtime: Handle, options: Options, messages: Sender<Message>) -> Self {
+        Self { runtime, options, messages, nodes: HashMap::new(), in_flight: 0 }
+    }
+}
+
+impl NetworkChannel for Network {
+    fn send(&mut self, to: Destination, correlation: Correlation, request: QuorumRequest) {
+        let (runtime, options, messages) = (&self.runtime, &self.options, &self.messages);
+        let node = self.nodes.entry(to.id).or_insert_with(|| {
+            let (requests, waiting) = unbounded_channel();
+            let node = OtherNode { options: options.clone(), connection: None };
+            runtime.spawn(node.run(waiting, messages.clone()));
+            requests
+        });
+        if node.send(PendingRequest { to, correlation, request }).is_ok() {
+            self.in_flight += 1;
+        }
+    }
+
+    fn answered(&mut self) {
+        self.in_flight = self.in_flight.saturating_sub(1);
+    }
+
+    fn in_flight(&self) -> usize {
+        self.in_flight
+    }
+}
+
+/// The connection to another node.
+struct OtherNode {
+    options: Options,
+    connection: Option<(String, Connection)>,
+}
+
+impl OtherNode {
+    async fn run(mut self, mut requests: UnboundedReceiver<PendingRequest>, messages: Sender<Message>) {
+        while let Some(PendingRequest { to, correlation, request }) = requests.recv().await {
+            let from = to.id;
+            let inbound = match self.ask(&to, &request).await {
+                Ok(response) => Inbound::Response { from, correlation, response },
+                Err(error) => {
+                    debug!(node = from, %error, "request to a quorum node failed");
+                    Inbound::Failed { from, correlation, failure: failure(&error) }
+                }
+            };
+            if messages.send(Message::Answered(inbound)).is_err() {
+                return;
+            }
+        }
+    }
+
+    async fn ask(&mut self, to: &Destination, request: &QuorumRequest) -> Result<QuorumResponse, CallError> {
+        let address = address(&to.host, to.port);
+        let connection = match self.connection.take().filter(|(known, _)| *known == address) {
+            Some((_, connection)) => connection,
+            None => connect_to_node(&address, self.options.clone()).await?,
+        };
+        let (_, connection) = self.connection.insert((address, connection));
+        let answer = exchange(connection, request).await;
+        if answer.as_ref().err().is_some_and(|error| !error.is_harmless()) {
+            self.connection = None;
+        }
+        answer
+    }
+}
+
+async fn exchange(connection: &mut Connection, request: &QuorumRequest) -> Result<QuorumResponse, CallError> {
+    use QuorumRequest as Request;
+    use QuorumResponse as Response;
+    Ok(match request {
+        Request::Vote(it) => Response::Vote(connection.send(it).await?),
+        Request::BeginQuorumEpoch(it) => Response::BeginQuorumEpoch(connection.send(it).await?),
+        Request::EndQuorumEpoch(it) => Response::EndQuorumEpoch(connection.send(it).await?),
+        Request::Fetch(it) => Response::Fetch(Box::new(connection.send(&**it).await?)),
+        Request::FetchSnapshot(it) => Response::FetchSnapshot(connection.send(it).await?),
+        Request::AddRaftVoter(it) => Response::AddRaftVoter(connection.send(it).await?),
+        Request::RemoveRaftVoter(it) => Response::RemoveRaftVoter(connection.send(it).await?),
+        Request::UpdateRaftVoter(it) => Response::UpdateRaftVoter(connection.send(it).await?),
+    })
+}
+
+fn failure(error: &CallError) -> Failure {
+    match error {
+        CallError::Unsupported(_) => Failure::UnsupportedVersion,
+        CallError::Io { source, .. } if source.kind() != io::ErrorKind::TimedOut => Failure::Disconnected,
+        _ => Failure::TimedOut,
+    }
+}

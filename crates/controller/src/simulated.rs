@@ -1,0 +1,164 @@
+//! A controller for simulations, without a thread or connections. The simulation brings messages, sets the
+//! time (`ottla_common::clock::set`), and delivers the requests to other nodes.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::sync::mpsc::Receiver;
+
+use ottla_log::disk::Disk;
+use ottla_quorum::{
+    Correlation, Destination, Inbound, MetadataImage, Quorum, QuorumConfig, QuorumError, QuorumRequest,
+};
+use ottla_wire::messages::CreateTopicsRequest;
+use ottla_wire::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ottla_wire::records::metadata::PartitionChangeRecord;
+use ottla_wire::{Str, Uuid};
+
+use super::permits::Verdict;
+use super::state::Controller;
+use super::task::{Message, NetworkChannel, Task, now};
+use super::topics::{self, Context};
+use super::{ControllerHandle, ControllerSettings, Decision};
+
+/// A request of the quorum to another node.
+pub type Sent = (Destination, Correlation, QuorumRequest);
+
+#[derive(Default)]
+struct SentRequests(Vec<Sent>);
+
+impl NetworkChannel for SentRequests {
+    fn send(&mut self, to: Destination, correlation: Correlation, request: QuorumRequest) {
+        self.0.push((to, correlation, request));
+    }
+
+    fn answered(&mut self) {}
+
+    fn in_flight(&self) -> usize {
+        0
+    }
+}
+
+/// A controller in a simulation.
+pub struct SimulatedController {
+    task: Task<SentRequests>,
+    messages: Receiver<Message>,
+    handle: ControllerHandle,
+}
+
+impl SimulatedController {
+    /// Opens a metadata log with small segments and frequent snapshots.
+    pub fn open(settings: ControllerSettings, disk: Arc<dyn Disk>) -> Result<Self, QuorumError> {
+        let config = QuorumConfig {
+            segment_bytes: 3_000,
+            snapshot_bytes: 3_000,
+            retention_bytes: 6_000,
+            ..settings.quorum()
+        };
+        let quorum = Quorum::open(config, disk, now())?;
+        let (handle, publisher, messages) = ControllerHandle::wired(settings.identity.cluster_id.clone());
+        let controller = Controller::new(quorum, settings, now())?;
+        Ok(Self { task: Task::begin(controller, publisher, SentRequests::default()), messages, handle })
+    }
+
+    /// The handle to this controller.
+    pub fn handle(&self) -> &ControllerHandle {
+        &self.handle
+    }
+
+    /// Brings the result of a request.
+    pub fn answered(&self, inbound: Inbound) {
+        self.handle.tell(Message::Answered(inbound));
+    }
+
+    /// Does what the controller's thread does when messages arrive or something is due.
+    pub fn step(&mut self) -> Result<(), QuorumError> {
+        let first = self.messages.try_recv().ok();
+        self.task.step(first, &self.messages).map(drop)
+    }
+
+    /// Takes the requests that are to be sent.
+    pub fn take_sent(&mut self) -> Vec<Sent> {
+        std::mem::take(&mut self.task.network.0)
+    }
+
+    /// When [`SimulatedController::step`] has something to do without a message, in monotonic ms.
+    pub fn next_deadline(&self) -> i64 {
+        self.task.controller.next_deadline()
+    }
+
+    /// The quorum.
+    pub fn quorum(&self) -> &Quorum {
+        &self.task.controller.quorum
+    }
+
+    /// Whether it is the active controller.
+    pub fn is_active(&self) -> bool {
+        self.task.controller.is_active()
+    }
+
+    /// Gives up the leadership. The requests that tell the others are to be sent then.
+    pub fn resign(&mut self) -> Result<(), QuorumError> {
+        self.task.controller.resign(now())?;
+        self.task.publish();
+        Ok(())
+    }
+
+    /// Closes the metadata log.
+    pub fn close(self) -> Result<(), QuorumError> {
+        self.task.controller.quorum.close(now().wall)
+    }
+}
+
+/// Asks whether the node may stop. Returns the answer, and the metadata on which it is based. Both arrive
+/// when that metadata is committed; it may have changed much by then.
+pub async fn ask_permit(handle: ControllerHandle, node: i32) -> Option<(Verdict, MetadataImage)> {
+    handle.ask(move |task| Ok((task.ask_permit(node, 1), task.image().clone()))).await.ok()
+}
+
+/// Elects `leader` for a topic's first partition if it is active and in sync, as a preferred election would.
+pub async fn elect_leader(handle: ControllerHandle, name: &'static str, leader: i32) {
+    let change = move |image: &MetadataImage| {
+        let (topic_id, state) = (image.topics.by_name(name)?.id, image.partition(name, 0)?);
+        let is_eligible = state.isr.contains(&leader) && image.active_broker(leader).is_some();
+        let record = PartitionChangeRecord { partition_id: 0, topic_id, leader, ..Default::default() };
+        (is_eligible && state.leader != leader).then(|| record.into())
+    };
+    let elected = handle.ask(move |task| {
+        task.carry_out(|view, _, _| {
+            Ok(Decision { records: Vec::from_iter(change(view.image)), response: () })
+        })
+    });
+    drop(elected.await);
+}
+
+/// Creates a topic with this id. Returns whether it worked.
+pub fn create_topic(
+    handle: ControllerHandle,
+    name: &str,
+    (num_partitions, replication_factor): (i32, i16),
+    configs: &[(&str, &str)],
+    id: Uuid,
+) -> impl Future<Output = bool> + Send + use<> {
+    let config = |(name, value): &(&str, &str)| CreatableTopicConfig {
+        name: Str::from(*name),
+        value: Some(Str::from(*value)),
+        ..Default::default()
+    };
+    let topic = CreatableTopic {
+        name: Str::from(name),
+        num_partitions,
+        replication_factor,
+        configs: configs.iter().map(config).collect(),
+        ..Default::default()
+    };
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 1_000, ..Default::default() };
+    async move {
+        let created = handle.ask(move |task| {
+            let mut context =
+                Context { config: &task.settings.config, fresh_id: &mut || Ok(id), charge: &mut |_| Ok(()) };
+            let decision = topics::create_topics(task.quorum.image(), &request, &mut context);
+            Ok(task.write(decision)?)
+        });
+        created.await.is_ok_and(|response| response.topics.iter().all(|topic| topic.error_code == 0))
+    }
+}

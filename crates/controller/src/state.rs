@@ -1,0 +1,333 @@
+//! The controller's state machine: the node's metadata, and its decisions while it is active. It has no
+//! thread and no clock. [`super::task`] passes in jobs, messages from other nodes and the time.
+//!
+//! A request that changes metadata is answered once the quorum has committed the change in the epoch in which
+//! it was decided. If the controller loses leadership first, it responds with NOT_CONTROLLER, whether or not
+//! the change is eventually committed.
+
+use std::collections::VecDeque;
+
+use ottla_quorum::{
+    Inbound, MetadataImage, MetadataVersion, Now, Outbound, Quorum, QuorumError, VersionedRecord, stall,
+};
+
+use super::brokers::Brokers;
+use super::leader_preference::ServingTimes;
+use super::permits::{self, Permits, Verdict, VoterState};
+use super::settings::ControllerSettings;
+use super::upkeep::Upkeep;
+use super::view::View;
+use super::{ControllerError, Decision, controller_registration};
+
+/// The epoch of a quorum's first leader, if its first candidate won.
+const FIRST_EPOCH: i32 = 1;
+/// The longest time for which a broker that wants to stop is held back, in ms. Brokers of earlier releases
+/// stop without permission after a minute.
+const HELD_BACK_MS: i64 = 45_000;
+
+/// Something to do. A job answers by itself, or returns whom to tell when its decision is committed.
+pub(super) type Job = Box<dyn FnOnce(&mut Controller) -> Option<Answer> + Send>;
+
+/// Called when everything decided so far is committed, or when this controller cannot know any more.
+pub(super) type Answer = Box<dyn FnOnce(Result<(), ControllerError>) + Send>;
+
+/// An answer that waits for a commit.
+struct Waiting {
+    epoch: i32,
+    end: i64,
+    answer: Answer,
+}
+
+/// A node's metadata, and its decisions while it is the active controller.
+pub struct Controller {
+    pub(super) quorum: Quorum,
+    pub(super) settings: ControllerSettings,
+    /// What is known of brokers, but is not in the log.
+    pub(super) brokers: Brokers,
+    pub(super) permits: Permits,
+    upkeep: Upkeep,
+    /// The last epoch in which this node became the active controller.
+    active_epoch: i32,
+    waiting: VecDeque<Waiting>,
+    pub(super) now: Now,
+    /// Milliseconds that do not count for the quorum, see [`Controller::stood_still`].
+    still: i64,
+    /// Why the upkeep could not be written last. Each reason is logged once.
+    refusal: Option<String>,
+}
+
+impl Controller {
+    /// Begins with an open quorum. If this node is the only voter, it is the active controller at once.
+    pub(super) fn new(quorum: Quorum, settings: ControllerSettings, now: Now) -> Result<Self, QuorumError> {
+        let session = &settings.config.quorum.session_timeout;
+        let brokers = Brokers::new(i64::try_from(session.as_millis()).unwrap_or(i64::MAX));
+        let permits = Permits::new(permits::LEASE_MS, now.monotonic);
+        let upkeep = Upkeep::new(&settings.config.elections, now.monotonic);
+        let waiting = VecDeque::new();
+        let mut controller = Self {
+            quorum,
+            settings,
+            brokers,
+            permits,
+            upkeep,
+            active_epoch: -1,
+            waiting,
+            now,
+            still: 0,
+            refusal: None,
+        };
+        controller.activate_if_elected()?;
+        Ok(controller)
+    }
+
+    /// The image with everything that was decided so far.
+    pub fn image(&self) -> &MetadataImage {
+        self.quorum.image()
+    }
+
+    /// Whether this node is the active controller.
+    pub(super) fn is_active(&self) -> bool {
+        self.quorum.is_active() && self.active_epoch == self.quorum.epoch()
+    }
+
+    /// # Errors
+    /// Another node is the active controller, or nobody is.
+    pub(super) fn check_active(&self) -> Result<(), ControllerError> {
+        if self.is_active() { Ok(()) } else { Err(ControllerError::Quorum(QuorumError::NotLeader)) }
+    }
+
+    /// Appends a decision's records, in the versions that `metadata.version` allows.
+    pub fn write<R>(&mut self, decision: Decision<R>) -> Result<R, QuorumError> {
+        self.quorum.append(&self.at_level(decision.records), self.now.wall)?;
+        Ok(decision.response)
+    }
+
+    /// As [`Controller::write`], for any number of records. A crash may leave only the first of them.
+    pub(super) fn write_all<R>(&mut self, decision: Decision<R>) -> Result<R, QuorumError> {
+        self.quorum.append_all(&self.at_level(decision.records), self.now.wall)?;
+        Ok(decision.response)
+    }
+
+    /// Writes the configured voters to the log, see [`Quorum::upgrade_voters`].
+    pub(super) fn upgrade_voters(&mut self) -> Result<(), QuorumError> {
+        self.quorum.upgrade_voters(self.quorum_time(self.now))
+    }
+
+    fn at_level(&self, records: Vec<ottla_quorum::MetadataRecord>) -> Vec<VersionedRecord> {
+        let level = self.image().metadata_version().unwrap_or(MetadataVersion::LATEST);
+        records.into_iter().map(|record| record.at(level)).collect()
+    }
+
+    /// Decides about brokers and partitions, and writes the decision in as many batches as it takes. If it
+    /// cannot be written, nothing is decided.
+    pub(super) fn carry_out<R>(
+        &mut self,
+        decide: impl FnOnce(&View<'_>, &mut Brokers, i64) -> Result<Decision<R>, ControllerError>,
+    ) -> Result<R, ControllerError> {
+        let before = self.brokers.clone();
+        let done = self.decide(decide).and_then(|decision| Ok(self.write_all(decision)?));
+        if done.is_err() {
+            self.brokers.take_back(before);
+        }
+        done
+    }
+
+    /// Decides about brokers and partitions.
+    pub(super) fn decide<R>(
+        &mut self,
+        decide: impl FnOnce(&View<'_>, &mut Brokers, i64) -> Result<Decision<R>, ControllerError>,
+    ) -> Result<Decision<R>, ControllerError> {
+        let next_offset = self.quorum.next_offset();
+        let view = View::new(self.quorum.image(), &self.settings.config).served(self.service());
+        decide(&view, &mut self.brokers, next_offset)
+    }
+
+    /// Looks something up that changes nothing.
+    pub(super) fn look<R>(&self, look: impl FnOnce(&View<'_>) -> R) -> Result<R, ControllerError> {
+        let view = View::new(self.quorum.image(), &self.settings.config).served(self.service());
+        Ok(look(&view))
+    }
+
+    /// How long the brokers have served by now.
+    fn service(&self) -> ServingTimes {
+        ServingTimes::new(self.quorum.returned(), self.now.wall)
+    }
+
+    /// Whether the node may stop now, if up to `at_a_time` nodes may be away at once.
+    pub(super) fn ask_permit(&mut self, node: i32, at_a_time: usize) -> Verdict {
+        let voters = self.voters();
+        let view = View::new(self.quorum.image(), &self.settings.config);
+        self.permits.ask(&view, &voters, node, at_a_time, self.now.monotonic)
+    }
+
+    /// Whether a broker that wants to stop must serve on for now: others stay, and cannot do without it.
+    pub(super) fn is_held_back(&mut self, id: i32, epoch: i64) -> bool {
+        let (voters, now) = (self.voters(), self.now.monotonic);
+        let image = self.quorum.image();
+        if image.active_broker(id).is_none_or(|broker| broker.epoch != epoch) {
+            return false;
+        }
+        let since = self.brokers.told_to_stop(id, epoch, now);
+        if now.saturating_sub(since) >= HELD_BACK_MS || self.brokers.all_stop(image) {
+            return false;
+        }
+        self.permits.would_miss(&View::new(image, &self.settings.config), &voters, id, now)
+    }
+
+    /// Whether the node has fetched metadata from this one since it leads.
+    pub(super) fn is_followed_by(&self, node: i32) -> bool {
+        self.quorum.fetching().any(|id| id == node)
+    }
+
+    fn voters(&self) -> Vec<VoterState> {
+        let status = self.quorum.status();
+        let caught_up = |id: i32| {
+            let voter = status.replicas.iter().find(|it| it.is_voter && it.key.id == id);
+            voter.is_some_and(|it| it.log_end_offset >= status.high_watermark)
+        };
+        let known = |voter: &ottla_quorum::Voter| VoterState { id: voter.id, caught_up: caught_up(voter.id) };
+        status.voters.iter().map(known).collect()
+    }
+
+    /// Runs a job at this time.
+    pub(super) fn run(&mut self, job: Job, now: Now) {
+        self.now = now;
+        if let Some(answer) = job(self) {
+            let (epoch, end) = (self.quorum.epoch(), self.quorum.next_offset());
+            self.waiting.push_back(Waiting { epoch, end, answer });
+        }
+    }
+
+    /// Takes a message from another node.
+    pub(super) fn receive(&mut self, inbound: Inbound, now: Now) -> Result<(), QuorumError> {
+        self.now = now;
+        self.quorum.receive(inbound, self.quorum_time(now))?;
+        self.activate_if_elected()
+    }
+
+    /// Notes that the owner did not work for so many ms: it waited for the disk, or the system did not let it
+    /// run. No messages could arrive in that time, so it hardly brings the quorum's deadlines nearer: see
+    /// [`stall`].
+    pub(super) fn stood_still(&mut self, ms: i64) {
+        self.still = self.still.saturating_add(stall::uncounted(ms));
+    }
+
+    fn quorum_time(&self, now: Now) -> Now {
+        Now { monotonic: now.monotonic - self.still, ..now }
+    }
+
+    /// When [`Controller::turn`] has something to do without a message, in monotonic ms.
+    pub(super) fn next_deadline(&self) -> i64 {
+        let quorum = self.quorum.next_deadline().saturating_add(self.still);
+        if self.is_active() { quorum.min(self.upkeep.next_due(&self.brokers)) } else { quorum }
+    }
+
+    /// Does what is due for the quorum, and makes decisions durable. Run the jobs and messages that have
+    /// arrived before this: they count before any node is found to be silent.
+    pub(super) fn turn(&mut self, now: Now) -> Result<(), QuorumError> {
+        self.now = now;
+        let quorum_time = self.quorum_time(now);
+        if quorum_time.monotonic >= self.quorum.next_deadline() {
+            self.quorum.tick(quorum_time)?;
+        }
+        self.activate_if_elected()?;
+        self.run_upkeep()?;
+        self.quorum.commit(now.wall)?;
+        self.activate_if_elected()
+    }
+
+    /// Gives up the leadership. [`Controller::take_outbound`] then has the messages that tell the others.
+    pub(super) fn resign(&mut self, now: Now) -> Result<(), QuorumError> {
+        self.now = now;
+        self.quorum.resign(self.quorum_time(now))
+    }
+
+    /// The messages that are to be sent to other nodes.
+    pub(super) fn take_outbound(&mut self) -> Vec<Outbound> {
+        self.quorum.take_outbound()
+    }
+
+    /// Answers the requests whose changes are committed, or cannot be any more. Call it when the image is
+    /// published.
+    pub(super) fn settle(&mut self) {
+        let (epoch, committed) = (self.quorum.epoch(), self.quorum.high_watermark());
+        let leads = self.quorum.is_leader();
+        while let Some(first) = self.waiting.front() {
+            let overtaken = !leads || first.epoch != epoch;
+            if !overtaken && first.end > committed {
+                return;
+            }
+            if let Some(Waiting { answer, .. }) = self.waiting.pop_front() {
+                answer(if overtaken { Err(QuorumError::NotLeader.into()) } else { Ok(()) });
+            }
+        }
+    }
+
+    /// Begins to act as the active controller, if the node has just become that.
+    fn activate_if_elected(&mut self) -> Result<(), QuorumError> {
+        if !self.quorum.is_active() || self.active_epoch == self.quorum.epoch() {
+            return Ok(());
+        }
+        self.active_epoch = self.quorum.epoch();
+        let now = self.now.monotonic;
+        self.brokers.activate(self.quorum.image(), now);
+        let is_first = self.active_epoch == FIRST_EPOCH;
+        self.permits =
+            if is_first { Permits::first(permits::LEASE_MS) } else { Permits::new(permits::LEASE_MS, now) };
+        self.upkeep = Upkeep::new(&self.settings.config.elections, now);
+        tracing::info!(epoch = self.active_epoch, "this node is the active controller");
+        // This is committed with the next records, because nobody waits for it. Older levels have no such
+        // registration.
+        if !controller_registration::is_registered(self.image(), &self.settings) {
+            let request = controller_registration::request(&self.settings);
+            if let Ok(registered) = controller_registration::register(self.image(), &request) {
+                let written = self.write(registered);
+                self.tolerate(written)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Does what is due without a request. If one duty cannot be written, the others are still done.
+    fn run_upkeep(&mut self) -> Result<(), QuorumError> {
+        let now = self.now.monotonic;
+        if !self.is_active() || now < self.upkeep.next_due(&self.brokers) {
+            return Ok(());
+        }
+        self.quorum.fetching().for_each(|id| self.brokers.fetches(id));
+        self.brokers.committed(self.quorum.high_watermark(), now);
+        self.upkeep.limit_skew(self.quorum.image(), &self.service(), now);
+        for duty in self.upkeep.due(&mut self.brokers, now) {
+            let service = self.service();
+            let view = View::new(self.quorum.image(), &self.settings.config).served(service.clone());
+            let records = duty.records(&view);
+            let count = records.len();
+            let written = self.write_all(Decision { records, response: () });
+            if self.tolerate(written)? {
+                let view = View::new(self.quorum.image(), &self.settings.config).served(service);
+                self.upkeep.done(duty, count, &view, &mut self.brokers, now);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the records were written. A full disk, or a record that cannot be written, does not
+    /// stop the controller: what is due is tried again.
+    fn tolerate(&mut self, written: Result<(), QuorumError>) -> Result<bool, QuorumError> {
+        match written {
+            Ok(()) => {
+                self.refusal = None;
+                Ok(true)
+            }
+            Err(error) if error.is_refusal() => {
+                let reason = error.to_string();
+                if self.refusal.as_ref() != Some(&reason) {
+                    tracing::error!(%error, "the controller failed to write pending metadata changes; retrying");
+                    self.refusal = Some(reason);
+                }
+                Ok(false)
+            }
+            Err(error) => Err(error),
+        }
+    }
+}

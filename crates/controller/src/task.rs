@@ -1,0 +1,287 @@
+//! The thread that owns the quorum. It takes jobs and messages from other nodes, syncs once for all that
+//! wait, then publishes the image and sends answers and messages.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError};
+use std::time::{Duration, Instant};
+
+use arc_swap::{ArcSwap, ArcSwapOption};
+use ottla_common::clock;
+use ottla_quorum::image::SecurityImage;
+use ottla_quorum::{
+    Correlation, Destination, Inbound, MetadataImage, Now, Outbound, QuorumError, QuorumRequest,
+    QuorumResponse, Token,
+};
+use ottla_wire::Str;
+use tokio::sync::{oneshot, watch};
+
+use super::ControllerError;
+use super::state::{Controller, Job};
+
+/// The most messages that share a sync.
+const MAX_BATCH: usize = 128;
+/// Pause between two checks of retention, in ms. The thread never waits longer for messages.
+const HOUSEKEEPING_MS: i64 = 10_000;
+/// If the thread stands still for so many ms, that is logged.
+const SLOW_MS: i64 = 1000;
+/// How long a leader that stops waits until the others have heard of it.
+const FAREWELL: Duration = Duration::from_millis(500);
+
+/// A message to the thread.
+pub(super) enum Message {
+    /// A job.
+    Run(Job),
+    /// A request of another node to the quorum.
+    Asked(QuorumRequest, oneshot::Sender<QuorumResponse>),
+    /// The result of a request to another node.
+    Answered(Inbound),
+    /// Closes the log and ends the thread.
+    Stop(Stop),
+}
+
+/// Called with the result when the thread ends.
+pub(super) type Stop = Box<dyn FnOnce(Result<(), ControllerError>) + Send>;
+
+/// The quorum's leader, as far as this node knows.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Leadership {
+    /// Node id.
+    pub id: Option<i32>,
+    /// The leader's epoch.
+    pub epoch: i32,
+    /// The leader's host and port on the first of `controller.listener.names`.
+    pub address: Option<(Str, u16)>,
+    /// Whether this node is the active controller.
+    pub is_active_here: bool,
+}
+
+/// Publishes the image and the leader.
+pub(super) struct Publisher {
+    pub(super) current: Arc<ArcSwap<MetadataImage>>,
+    pub(super) stale_security: Arc<ArcSwapOption<SecurityImage>>,
+    pub(super) changes: watch::Sender<Arc<MetadataImage>>,
+    pub(super) leadership: watch::Sender<Leadership>,
+}
+
+impl Publisher {
+    fn publish(&self, controller: &Controller) {
+        let image = controller.quorum.committed_image();
+        if self.current.load().provenance != image.provenance {
+            let image = Arc::new(image.clone());
+            self.current.store(Arc::clone(&image));
+            self.changes.send_replace(image);
+        }
+        if self.stale_security.load().is_some() && controller.quorum.has_caught_up() {
+            self.stale_security.store(None);
+        }
+        let leadership = Leadership {
+            id: controller.quorum.leader_id(),
+            epoch: controller.quorum.epoch(),
+            address: controller.quorum.leader_address(),
+            is_active_here: controller.is_active(),
+        };
+        self.leadership.send_if_modified(|known| {
+            let changed = *known != leadership;
+            *known = leadership;
+            changed
+        });
+    }
+}
+
+/// The connections to other nodes in the quorum. The result of a request arrives as [`Message::Answered`].
+pub(super) trait NetworkChannel {
+    /// Sends a request. The quorum has at most one in progress to each node.
+    fn send(&mut self, to: Destination, correlation: Correlation, request: QuorumRequest);
+
+    /// Notes that a request has ended.
+    fn answered(&mut self);
+
+    /// The number of requests in progress.
+    fn in_flight(&self) -> usize;
+}
+
+/// The thread's state.
+pub(super) struct Task<N> {
+    pub(super) controller: Controller,
+    publisher: Publisher,
+    pub(super) network: N,
+    callers: HashMap<Token, oneshot::Sender<QuorumResponse>>,
+    next_token: u64,
+    /// When to check retention again, in monotonic ms.
+    clean_due: i64,
+}
+
+impl<N: NetworkChannel> Task<N> {
+    /// Publishes the first image and sends the first messages.
+    pub(super) fn begin(controller: Controller, publisher: Publisher, network: N) -> Self {
+        let (callers, clean_due) = (HashMap::new(), clock::monotonic_ms() + HOUSEKEEPING_MS);
+        let mut task = Self { controller, publisher, network, callers, next_token: 0, clean_due };
+        task.publish();
+        task
+    }
+
+    /// Runs until it is told to stop, until all handles are dropped, or until the log fails.
+    pub(super) fn run(mut self, messages: &Receiver<Message>) {
+        loop {
+            let (patience, waits_from) = (self.patience(), clock::monotonic());
+            let received = messages.recv_timeout(patience);
+            let patience = i64::try_from(patience.as_millis()).unwrap_or(i64::MAX);
+            let late = clock::monotonic().since(waits_from).saturating_sub(patience);
+            self.stood_still(late, "was paused, possibly by CPU starvation");
+            let asked = match received {
+                Ok(first) => self.step(Some(first), messages),
+                Err(RecvTimeoutError::Timeout) => self.step(None, messages),
+                Err(RecvTimeoutError::Disconnected) => {
+                    let nobody: Stop = Box::new(|_| ());
+                    self.step(None, messages).map(|_| Some(nobody))
+                }
+            };
+            let asked = match asked {
+                Ok(asked) => asked,
+                Err(error) => {
+                    tracing::error!(%error, "metadata log failed; stopping the controller");
+                    return;
+                }
+            };
+            if let Some(stopped) = asked {
+                stopped(self.stop(messages));
+                return;
+            }
+        }
+    }
+
+    /// Handles messages, does what is due, and publishes the results. Returns who wants the thread to stop,
+    /// if anybody does.
+    pub(super) fn step(
+        &mut self,
+        first: Option<Message>,
+        messages: &Receiver<Message>,
+    ) -> Result<Option<Stop>, QuorumError> {
+        let asked = first.map_or(Ok(None), |first| self.take(first, messages))?;
+        self.timed(|task| task.controller.turn(now()))?;
+        self.publish();
+        self.timed(Self::keep_house);
+        Ok(asked)
+    }
+
+    /// How long to wait for messages.
+    fn patience(&self) -> Duration {
+        let due = self.controller.next_deadline().saturating_sub(clock::monotonic_ms());
+        Duration::from_millis(due.clamp(0, HOUSEKEEPING_MS).unsigned_abs())
+    }
+
+    /// Handles all messages that wait. Returns who wants the thread to stop, if anybody does.
+    fn take(&mut self, first: Message, messages: &Receiver<Message>) -> Result<Option<Stop>, QuorumError> {
+        let mut next = Some(first);
+        let mut taken = 0;
+        while let Some(message) = next.take() {
+            match message {
+                Message::Run(job) => self.controller.run(job, now()),
+                Message::Asked(request, caller) => self.ask(request, caller)?,
+                Message::Answered(inbound) => {
+                    self.network.answered();
+                    self.timed(|task| task.controller.receive(inbound, now()))?;
+                }
+                Message::Stop(done) => return Ok(Some(done)),
+            }
+            taken += 1;
+            if taken < MAX_BATCH {
+                next = messages.try_recv().ok();
+            }
+        }
+        Ok(None)
+    }
+
+    fn ask(
+        &mut self,
+        request: QuorumRequest,
+        caller: oneshot::Sender<QuorumResponse>,
+    ) -> Result<(), QuorumError> {
+        // Callers that have gone need no answer.
+        self.callers.retain(|_, caller| !caller.is_closed());
+        let token = Token(self.next_token);
+        self.next_token += 1;
+        self.callers.insert(token, caller);
+        self.timed(|task| task.controller.receive(Inbound::Request { token, request }, now()))
+    }
+
+    /// Does something that may wait for the disk. That time does not count for the quorum.
+    fn timed<R>(&mut self, work: impl FnOnce(&mut Self) -> R) -> R {
+        let began = clock::monotonic();
+        let result = work(self);
+        self.stood_still(clock::monotonic().since(began), "was blocked by slow disk I/O");
+        result
+    }
+
+    fn stood_still(&mut self, ms: i64, why: &str) {
+        self.controller.stood_still(ms);
+        if ms >= SLOW_MS {
+            tracing::warn!(ms, "the controller's thread {why}");
+        }
+    }
+
+    /// Publishes the image and sends all answers and messages. The image comes first, so that clients find
+    /// their changes in it.
+    pub(super) fn publish(&mut self) {
+        self.publisher.publish(&self.controller);
+        self.controller.settle();
+        for outbound in self.controller.take_outbound() {
+            match outbound {
+                Outbound::Request { to, correlation, request } => self.network.send(to, correlation, request),
+                Outbound::Response { token, response } => {
+                    if let Some(caller) = self.callers.remove(&token) {
+                        // The connection may be gone.
+                        let _ = caller.send(response);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Ends the thread. A leader gives up its leadership, and waits until the others know. They can then
+    /// elect a new leader at once.
+    fn stop(mut self, messages: &Receiver<Message>) -> Result<(), ControllerError> {
+        let led = self.controller.quorum.is_leader();
+        self.controller.resign(now())?;
+        self.publish();
+        let until = Instant::now() + FAREWELL;
+        while led && self.network.in_flight() > 0 {
+            let Ok(message) = messages.recv_timeout(until.saturating_duration_since(Instant::now())) else {
+                break;
+            };
+            // Requests that arrive now learn that this node is not the active controller.
+            drop(self.take(message, messages)?);
+            self.publish();
+        }
+        self.controller.quorum.close(now().wall)?;
+        Ok(())
+    }
+
+    /// Writes snapshots, and applies retention from time to time. After a failure it tries again later.
+    fn keep_house(&mut self) {
+        let Now { wall, monotonic } = now();
+        let quorum = &mut self.controller.quorum;
+        match quorum.maybe_snapshot(wall) {
+            Ok(Some(id)) => {
+                tracing::info!(end_offset = id.end_offset, epoch = id.epoch, "metadata snapshot written");
+            }
+            Ok(None) => {}
+            Err(error) => tracing::warn!(%error, "metadata snapshot failed"),
+        }
+        if monotonic < self.clean_due {
+            return;
+        }
+        self.clean_due = monotonic + HOUSEKEEPING_MS;
+        match quorum.clean(wall) {
+            Ok(0) => {}
+            Ok(removed) => tracing::info!(removed, "old metadata snapshots removed"),
+            Err(error) => tracing::warn!(%error, "metadata retention failed"),
+        }
+    }
+}
+
+/// The time on both clocks.
+pub(super) fn now() -> Now {
+    Now { wall: clock::now().0, monotonic: clock::monotonic_ms() }
+}

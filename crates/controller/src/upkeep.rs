@@ -1,0 +1,141 @@
+//! The active controller's periodic work: fences brokers whose sessions expired, restores preferred leaders
+//! and, if configured, elects unclean leaders for offline partitions.
+//!
+//! Each of these is a `Duty`. If one fails to write its records, the others still run, and it is retried.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_config::Elections;
+use ottla_quorum::image::ClusterImage;
+use ottla_quorum::{MetadataImage, MetadataRecord};
+
+use super::brokers::Brokers;
+use super::leader_preference::ServingTimes;
+use super::view::View;
+use super::{elections, registration};
+
+/// Something that is due.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Duty {
+    /// Fence a broker whose session is over.
+    Fence {
+        /// The broker.
+        id: i32,
+        /// Its epoch.
+        epoch: i64,
+    },
+    /// Give leadership back to preferred replicas.
+    Rebalance,
+    /// Elect any live replica for partitions without a leader.
+    ElectUncleanly,
+}
+
+/// When each duty is due.
+#[derive(Debug)]
+pub(crate) struct Upkeep {
+    rebalance_every_ms: Option<i64>,
+    unclean_every_ms: i64,
+    rebalance_at: i64,
+    unclean_at: i64,
+    /// The brokers at the last [`Upkeep::limit_skew`].
+    cluster: Option<Arc<ClusterImage>>,
+}
+
+impl Upkeep {
+    /// All duties are due for the first time after their interval.
+    pub(crate) fn new(elections: &Elections, now: i64) -> Self {
+        let millis = |interval: Duration| i64::try_from(interval.as_millis()).unwrap_or(i64::MAX);
+        let rebalance_every_ms = elections.auto_rebalance.then(|| millis(elections.rebalance_interval));
+        let unclean_every_ms = millis(elections.unclean_interval);
+        Self {
+            rebalance_every_ms,
+            unclean_every_ms,
+            cluster: None,
+            rebalance_at: now.saturating_add(rebalance_every_ms.unwrap_or_default()),
+            unclean_at: now.saturating_add(unclean_every_ms),
+        }
+    }
+
+    /// When the next duty is due.
+    pub(crate) fn next_due(&self, brokers: &Brokers) -> i64 {
+        let rebalance = self.rebalance_every_ms.map(|_| self.rebalance_at);
+        let due = [brokers.next_look(), rebalance, Some(self.unclean_at)];
+        due.into_iter().flatten().min().unwrap_or(i64::MAX)
+    }
+
+    /// If a broker leaves while another has just returned, elections pass over the latter, and one broker may
+    /// come to lead everything. So leadership is rebalanced as soon as clients have found the returned one.
+    pub(crate) fn limit_skew(&mut self, image: &MetadataImage, service: &ServingTimes, now: i64) {
+        if self.cluster.as_ref().is_some_and(|seen| Arc::ptr_eq(seen, &image.cluster)) {
+            return;
+        }
+        let is_inactive = |id: i32| image.active_broker(id).is_none();
+        let has_lost_broker = match self.cluster.replace(Arc::clone(&image.cluster)) {
+            Some(before) => before.brokers.values().any(|it| it.is_active() && is_inactive(it.id)),
+            None => image.cluster.brokers.values().any(|it| !it.is_active()),
+        };
+        let active = image.cluster.brokers.values().filter(|it| it.is_active());
+        let waits = active.map(|it| service.until_found(it.id)).filter(|wait| *wait > 0);
+        if let Some(wait) = waits.min().filter(|_| has_lost_broker) {
+            self.rebalance_at = self.rebalance_at.min(now.saturating_add(wait));
+        }
+    }
+
+    /// The duties that are due. Handle the heartbeats that have arrived before calling this.
+    pub(crate) fn due(&mut self, brokers: &mut Brokers, now: i64) -> Vec<Duty> {
+        let mut duties: Vec<Duty> =
+            brokers.expired(now).into_iter().map(|(id, epoch)| Duty::Fence { id, epoch }).collect();
+        if let Some(every) = self.rebalance_every_ms.filter(|_| now >= self.rebalance_at) {
+            self.rebalance_at = now.saturating_add(every);
+            duties.push(Duty::Rebalance);
+        }
+        if now >= self.unclean_at {
+            self.unclean_at = now.saturating_add(self.unclean_every_ms);
+            duties.push(Duty::ElectUncleanly);
+        }
+        duties
+    }
+
+    /// Notes that the records of a duty were written. If more remains, the duty is due again at once, or
+    /// earlier than its interval says.
+    pub(crate) fn done(
+        &mut self,
+        duty: Duty,
+        records: usize,
+        view: &View<'_>,
+        brokers: &mut Brokers,
+        now: i64,
+    ) {
+        let is_full = records >= elections::MAX_AT_ONCE;
+        match duty {
+            Duty::Fence { id, epoch } => {
+                if records > 0 {
+                    tracing::warn!(broker = id, epoch, "fenced broker: its heartbeat session expired");
+                }
+                brokers.end(id);
+            }
+            Duty::Rebalance if is_full => self.rebalance_at = now,
+            Duty::Rebalance => {
+                if let Some(wait) = elections::until_balanced(view) {
+                    self.rebalance_at = self.rebalance_at.min(now.saturating_add(wait));
+                }
+            }
+            Duty::ElectUncleanly if is_full => self.unclean_at = now,
+            Duty::ElectUncleanly => {}
+        }
+    }
+}
+
+impl Duty {
+    /// The records to write.
+    pub(crate) fn records(self, view: &View<'_>) -> Vec<MetadataRecord> {
+        match self {
+            // A broker that has registered anew or was removed is not fenced.
+            Self::Fence { id, epoch } => registration::fence_broker(view, id, epoch)
+                .map_or_else(|_| Vec::new(), |fenced| fenced.records),
+            Self::Rebalance => elections::rebalance(view),
+            Self::ElectUncleanly => elections::elect_uncleanly(view),
+        }
+    }
+}

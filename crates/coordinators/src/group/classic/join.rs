@@ -1,0 +1,237 @@
+//! JoinGroup: admits members, and starts rebalances.
+
+use bytes::Bytes;
+use ottla_wire::ErrorCode;
+
+use super::{
+    Answer, ClassicGroup, ClassicGroupState, Effects, GroupWrite, Identity, Join, Joined, JoinedMember,
+    Limits, Member, NEW_MEMBER_JOIN_TIMEOUT_MS, Now, Timer, Token,
+};
+use crate::group::Str;
+
+impl ClassicGroup {
+    /// Handles JoinGroup. The answer may come with a later event.
+    pub fn join(&mut self, token: Token, request: Join, limits: &Limits, now: Now, out: &mut Effects) {
+        let refused = if !limits.allows_session(request.session_timeout_ms) {
+            Some((request.member_id.clone(), ErrorCode::InvalidSessionTimeout))
+        } else if !self.has_room_for(&request.member_id, limits) {
+            self.turn_away(&request.member_id, now, out);
+            Some((Str::default(), ErrorCode::GroupMaxSizeReached))
+        } else if !self.supports(&request) {
+            Some((request.member_id.clone(), ErrorCode::InconsistentGroupProtocol))
+        } else {
+            None
+        };
+        match refused {
+            Some((member_id, error)) => out.refuse_join(token, member_id, error),
+            None if request.member_id.is_empty() => self.join_new(token, request, limits, now, out),
+            None => self.join_known(token, request, limits, now, out),
+        }
+    }
+
+    fn join_new(&mut self, token: Token, request: Join, limits: &Limits, now: Now, out: &mut Effects) {
+        let id = request.fresh_member_id.clone();
+        if let Some(instance_id) = &request.instance_id {
+            match self.roster.static_member(instance_id).cloned() {
+                Some(old_id) => self.replace_static(&old_id, token, request, limits, now, out),
+                None => self.add_member(id, token, request, limits, now, out),
+            }
+        } else if request.requires_known_member_id {
+            let deadline = now.monotonic_ms + i64::from(request.session_timeout_ms);
+            self.timers.schedule(Timer::Session(id.clone()), deadline);
+            self.pending_joins.insert(id.clone());
+            out.refuse_join(token, id, ErrorCode::MemberIdRequired);
+        } else {
+            self.add_member(id, token, request, limits, now, out);
+        }
+    }
+
+    fn join_known(&mut self, token: Token, request: Join, limits: &Limits, now: Now, out: &mut Effects) {
+        let id = request.member_id.clone();
+        if self.pending_joins.contains(&id) && request.instance_id.is_none() {
+            return self.add_member(id, token, request, limits, now, out);
+        }
+        let from = Identity { member_id: &id, instance_id: request.instance_id.as_ref() };
+        if let Err(error) = self.check_member(from) {
+            return out.refuse_join(token, id, error);
+        }
+        let unchanged = self.roster.get(&id).is_some_and(|member| member.protocols == request.protocols);
+        let keeps_generation = match self.state {
+            ClassicGroupState::CompletingRebalance => unchanged,
+            // The leader rejoins to ask for a new assignment, for changes that only it sees.
+            ClassicGroupState::Stable => unchanged && !self.roster.is_leader(&id),
+            ClassicGroupState::Empty | ClassicGroupState::PreparingRebalance => false,
+        };
+        if keeps_generation {
+            // The member may have missed the first answer.
+            let joined = self.joined(&id);
+            out.answers.push((token, Answer::Join(Ok(joined))));
+        } else {
+            self.update_member(&id, token, request, out);
+            self.rebalance_or_complete("a member rejoined", limits, now, out);
+        }
+    }
+
+    fn add_member(
+        &mut self,
+        id: Str,
+        token: Token,
+        request: Join,
+        limits: &Limits,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        if self.state == ClassicGroupState::PreparingRebalance
+            && self.previous_state == ClassicGroupState::Empty
+        {
+            self.new_member_added = true;
+        }
+        if self.roster.is_empty() {
+            self.protocol_type = Some(request.protocol_type);
+        }
+        self.pending_joins.remove(&id);
+        self.timers.schedule(Timer::Session(id.clone()), now.monotonic_ms + NEW_MEMBER_JOIN_TIMEOUT_MS);
+        tracing::info!(group = %self.id, member = %id, instance = ?request.instance_id, client = %request.client_id,
+            reason = request.reason.as_deref().unwrap_or("not given"), "member joined the group");
+        self.roster.add(Member {
+            id,
+            instance_id: request.instance_id,
+            client_id: request.client_id,
+            client_host: request.client_host,
+            rebalance_timeout_ms: request.rebalance_timeout_ms,
+            session_timeout_ms: request.session_timeout_ms,
+            protocols: request.protocols,
+            assignment: Bytes::new(),
+            is_new: true,
+            awaiting_join: Some(token),
+            awaiting_sync: None,
+        });
+        self.rebalance_or_complete("a new member joined", limits, now, out);
+    }
+
+    /// Stores what the member offers now, and lets its request wait. An earlier join request that still waits
+    /// is refused.
+    fn update_member(&mut self, id: &Str, token: Token, request: Join, out: &mut Effects) {
+        let earlier = self.roster.update(id, |member| {
+            member.protocols = request.protocols;
+            member.rebalance_timeout_ms = request.rebalance_timeout_ms;
+            member.session_timeout_ms = request.session_timeout_ms;
+            member.awaiting_join.replace(token)
+        });
+        if let Some(token) = earlier.flatten() {
+            out.refuse_join(token, id.clone(), ErrorCode::RebalanceInProgress);
+        }
+    }
+
+    fn replace_static(
+        &mut self,
+        old_id: &Str,
+        token: Token,
+        request: Join,
+        limits: &Limits,
+        now: Now,
+        out: &mut Effects,
+    ) {
+        let new_id = request.fresh_member_id.clone();
+        let before = (self.state == ClassicGroupState::Stable).then(|| self.snapshot());
+        tracing::info!(group = %self.id, old = %old_id, new = %new_id, instance = ?request.instance_id, "static member rejoined the group");
+        self.fence(old_id, &new_id, out);
+        let supports_skip_assignment = request.supports_skip_assignment;
+        self.update_member(&new_id, token, request, out);
+        self.restart_session(&new_id, now);
+
+        match self.state {
+            ClassicGroupState::Stable if self.roster.select_protocol() == self.protocol_name => {
+                self.roster.take_join(&new_id);
+                let joined = self.returned(old_id, &new_id, supports_skip_assignment);
+                out.answers.push((token, Answer::Join(Ok(joined))));
+                out.write = Some(GroupWrite { before });
+            }
+            ClassicGroupState::Stable | ClassicGroupState::CompletingRebalance => {
+                // The leader may be assigning partitions to the old id.
+                self.prepare_rebalance("a static member rejoined", limits, now, out);
+            }
+            ClassicGroupState::PreparingRebalance | ClassicGroupState::Empty => {
+                self.maybe_complete_join(now, out);
+            }
+        }
+    }
+
+    fn fence(&mut self, old_id: &Str, new_id: &Str, out: &mut Effects) {
+        let (join, sync) = self.roster.replace_static(old_id, new_id);
+        if let Some(token) = join {
+            out.refuse_join(token, old_id.clone(), ErrorCode::FencedInstanceId);
+        }
+        if let Some(token) = sync {
+            out.answer_sync(token, Err(ErrorCode::FencedInstanceId));
+        }
+        self.timers.cancel(&Timer::Session(old_id.clone()));
+        if self.pending_syncs.remove(old_id) {
+            self.pending_syncs.insert(new_id.clone());
+        }
+    }
+
+    /// The answer to a static member that has returned to a stable group. Nobody assigns anew.
+    fn returned(&self, old_id: &Str, new_id: &Str, supports_skip_assignment: bool) -> Joined {
+        let joined = self.joined(new_id);
+        match (self.roster.is_leader(new_id), supports_skip_assignment) {
+            // An old client that knows itself to be the leader would assign. So its former id leads.
+            (true, false) => Joined { members: Vec::new(), leader: old_id.clone(), ..joined },
+            (leads, _) => Joined { skip_assignment: leads, ..joined },
+        }
+    }
+
+    /// The answer that tells a member about the current generation.
+    pub(super) fn joined(&self, id: &Str) -> Joined {
+        let members = if self.roster.is_leader(id) { self.members_for_leader() } else { Vec::new() };
+        Joined {
+            member_id: id.clone(),
+            generation: self.generation,
+            protocol_type: self.protocol_type.clone(),
+            protocol_name: self.protocol_name.clone(),
+            leader: self.roster.leader().cloned().unwrap_or_default(),
+            skip_assignment: false,
+            members,
+        }
+    }
+
+    fn members_for_leader(&self) -> Vec<JoinedMember> {
+        let joined = |member: &Member| JoinedMember {
+            member_id: member.id.clone(),
+            instance_id: member.instance_id.clone(),
+            metadata: member.metadata(self.protocol_name.as_ref()),
+        };
+        self.roster.iter().map(joined).collect()
+    }
+
+    /// Whether the group has room for a member. During a join phase only members that have joined again
+    /// count. So if the limit was lowered, the last ones to return are turned away.
+    fn has_room_for(&self, id: &Str, limits: &Limits) -> bool {
+        match self.state {
+            ClassicGroupState::Empty => true,
+            ClassicGroupState::PreparingRebalance => {
+                self.roster.get(id).is_some_and(Member::is_awaiting_join)
+                    || self.roster.awaiting_join() < limits.max_size
+            }
+            ClassicGroupState::CompletingRebalance | ClassicGroupState::Stable => {
+                self.roster.contains(id) || self.roster.len() < limits.max_size
+            }
+        }
+    }
+
+    fn turn_away(&mut self, id: &Str, now: Now, out: &mut Effects) {
+        self.remove_member(id, out);
+        self.maybe_complete_join(now, out);
+    }
+
+    fn supports(&self, request: &Join) -> bool {
+        if request.protocol_type.is_empty() || request.protocols.is_empty() {
+            return false;
+        }
+        if self.state == ClassicGroupState::Empty || self.roster.is_empty() {
+            return true;
+        }
+        self.protocol_type.as_ref() == Some(&request.protocol_type)
+            && self.roster.supports_any(request.protocols.iter().map(|protocol| &protocol.name))
+    }
+}

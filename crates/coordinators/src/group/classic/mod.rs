@@ -1,0 +1,306 @@
+//! The classic group: members join in rounds, and a leader assigns partitions to them (KIP-62, 134, 345, 394,
+//! 814).
+//!
+//! A pure state machine. Events and the time go in, answers and records come out ([`Effects`]). It has no
+//! timers, but tells when it must be called again ([`ClassicGroup::next_deadline`]). It says when its record
+//! is due ([`Effects::write`]); the answers that rest on that record wait for its replication.
+//!
+//! ```text
+//!   Empty ─join─▶ PreparingRebalance ─all joined / timeout─▶ CompletingRebalance ─leader's sync────────▶ Stable
+//!     ▲                 │   ▲                                      │                                        │
+//!     └── nobody left ──┘   └──────── join, leave, expiry ─────────┴────────────────────────────────────────┘
+//! ```
+
+mod effects;
+mod join;
+mod member;
+#[cfg(test)]
+mod properties;
+mod rebalance;
+mod roster;
+mod session;
+mod subscription;
+mod sync;
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeSet;
+
+use ottla_common::clock::Now;
+use ottla_wire::ErrorCode;
+
+pub use effects::{
+    Answer, Effects, GroupSnapshot, GroupWrite, Identity, Join, JoinRefused, Joined, JoinedMember, Leaving,
+    Limits, MemberSnapshot, NEW_MEMBER_JOIN_TIMEOUT_MS, Protocol, Sync, Synced, Token,
+};
+pub use member::Member;
+pub use roster::Roster;
+
+use super::{Str, timers::Timers};
+
+/// The protocol type of consumers; the broker can read its subscriptions.
+pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
+
+/// The state of a group, by Kafka's names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ClassicGroupState {
+    /// The group has no members, but may have offsets.
+    Empty,
+    /// All members must join, or join again.
+    PreparingRebalance,
+    /// All members have joined. The leader's assignment is awaited.
+    CompletingRebalance,
+    /// All members have their assignments.
+    Stable,
+}
+
+impl ClassicGroupState {
+    /// The name in Kafka's protocol.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Empty => "Empty",
+            Self::PreparingRebalance => "PreparingRebalance",
+            Self::CompletingRebalance => "CompletingRebalance",
+            Self::Stable => "Stable",
+        }
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum Timer {
+    /// The member's session ends.
+    Session(Str),
+    /// The join phase ends.
+    JoinPhase,
+    /// Members that have not sent SyncGroup are removed.
+    SyncPhase,
+}
+
+/// The first rebalance of a group waits for more members. Each new member prolongs the wait, up to the
+/// rebalance timeout.
+#[derive(Debug, Clone, Copy)]
+struct InitialDelay {
+    delay_ms: i64,
+    remaining_ms: i64,
+}
+
+/// One classic group. See the module's documentation.
+#[derive(Debug, Clone)]
+pub struct ClassicGroup {
+    id: Str,
+    state: ClassicGroupState,
+    previous_state: ClassicGroupState,
+    state_timestamp_ms: i64,
+    generation: i32,
+    protocol_type: Option<Str>,
+    protocol_name: Option<Str>,
+    roster: Roster,
+    /// Member ids that were given out, but have not joined yet.
+    pending_joins: BTreeSet<Str>,
+    /// Members of this generation that have not sent SyncGroup yet.
+    pending_syncs: BTreeSet<Str>,
+    initial_delay: Option<InitialDelay>,
+    new_member_added: bool,
+    /// Its record has members and no leader: a consumer group has left it with partitions to share out. This
+    /// ends with the next generation.
+    is_unsettled: bool,
+    timers: Timers<Timer>,
+    /// The topics to which the consumers subscribe; `None` if unknown.
+    subscribed_topics: Option<BTreeSet<Str>>,
+}
+
+impl ClassicGroup {
+    /// A group without members.
+    pub fn new(id: Str, now: Now) -> Self {
+        Self {
+            id,
+            state: ClassicGroupState::Empty,
+            previous_state: ClassicGroupState::Empty,
+            state_timestamp_ms: now.wall_ms,
+            generation: 0,
+            protocol_type: None,
+            protocol_name: None,
+            roster: Roster::default(),
+            pending_joins: BTreeSet::new(),
+            pending_syncs: BTreeSet::new(),
+            initial_delay: None,
+            new_member_added: false,
+            is_unsettled: false,
+            timers: Timers::default(),
+            subscribed_topics: None,
+        }
+    }
+
+    /// The group that a record describes. [`ClassicGroup::on_loaded`] starts its sessions.
+    pub fn from_snapshot(id: Str, snapshot: GroupSnapshot) -> Self {
+        let mut group = Self::new(id, Now { monotonic_ms: 0, wall_ms: snapshot.state_timestamp_ms });
+        group.state =
+            if snapshot.members.is_empty() { ClassicGroupState::Empty } else { ClassicGroupState::Stable };
+        group.generation = snapshot.generation;
+        group.protocol_type = snapshot.protocol_type.filter(|name| !name.is_empty());
+        group.protocol_name = snapshot.protocol_name;
+        for member in snapshot.members {
+            group.roster.add(restored(member, group.protocol_name.as_ref()));
+        }
+        group.is_unsettled = snapshot.leader.is_none() && !group.roster.is_empty();
+        group.roster.restore_leader(snapshot.leader);
+        group.subscribed_topics = group.compute_subscribed_topics();
+        group
+    }
+
+    /// Its id.
+    pub fn id(&self) -> &Str {
+        &self.id
+    }
+
+    /// Its state.
+    pub fn state(&self) -> ClassicGroupState {
+        self.state
+    }
+
+    /// Its generation. It never decreases.
+    pub fn generation(&self) -> i32 {
+        self.generation
+    }
+
+    /// Its protocol type; `None` if it only stores offsets.
+    pub fn protocol_type(&self) -> Option<&Str> {
+        self.protocol_type.as_ref()
+    }
+
+    /// The protocol of its generation.
+    pub fn protocol_name(&self) -> Option<&Str> {
+        self.protocol_name.as_ref()
+    }
+
+    /// Its members.
+    pub fn roster(&self) -> &Roster {
+        &self.roster
+    }
+
+    /// Whether it has no members, and nobody is about to join.
+    pub fn is_vacant(&self) -> bool {
+        self.state == ClassicGroupState::Empty && self.pending_joins.is_empty()
+    }
+
+    /// The earliest monotonic deadline at which [`ClassicGroup::on_deadline`] must be called.
+    pub fn next_deadline(&self) -> Option<i64> {
+        self.timers.next()
+    }
+
+    /// Starts the sessions of loaded members. If there are more than allowed, or none leads, a rebalance
+    /// begins.
+    pub fn on_loaded(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
+        for id in self.roster.ids() {
+            self.restart_session(&id, now);
+        }
+        if self.roster.len() > limits.max_size {
+            self.prepare_rebalance("the loaded group is over its maximum size", limits, now, out);
+        } else if self.is_unsettled {
+            self.prepare_rebalance("the group was converted from a consumer group", limits, now, out);
+        }
+    }
+
+    /// Rebalances if the group is stable on an assignment that the log has refused.
+    pub fn on_unwritten(&mut self, limits: &Limits, now: Now, out: &mut Effects) {
+        if self.state == ClassicGroupState::Stable {
+            self.prepare_rebalance("failed to store the assignment", limits, now, out);
+        }
+    }
+
+    /// Whether a member with this generation is up to date. The members of a consumer group each had an
+    /// epoch of their own, which counts until they have joined again.
+    fn is_current(&self, generation: i32) -> bool {
+        generation == self.generation || (self.is_unsettled && (0..self.generation).contains(&generation))
+    }
+
+    /// The requests that wait in the group.
+    pub fn waiting(&self) -> impl Iterator<Item = Token> {
+        self.roster.iter().flat_map(|member| [member.awaiting_join, member.awaiting_sync]).flatten()
+    }
+
+    /// The group's state for its record.
+    pub fn snapshot(&self) -> GroupSnapshot {
+        let members = self.roster.iter().map(|member| MemberSnapshot {
+            member_id: member.id.clone(),
+            instance_id: member.instance_id.clone(),
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.clone(),
+            rebalance_timeout_ms: member.rebalance_timeout_ms,
+            session_timeout_ms: member.session_timeout_ms,
+            subscription: member.metadata(self.protocol_name.as_ref()),
+            assignment: member.assignment.clone(),
+        });
+        GroupSnapshot {
+            protocol_type: self.protocol_type.clone(),
+            generation: self.generation,
+            protocol_name: self.protocol_name.clone(),
+            leader: self.roster.leader().cloned(),
+            state_timestamp_ms: self.state_timestamp_ms,
+            members: members.collect(),
+        }
+    }
+
+    /// Whether a request comes from a member that is not fenced.
+    fn check_member(&self, from: Identity<'_>) -> Result<(), ErrorCode> {
+        if let Some(instance_id) = from.instance_id {
+            match self.roster.static_member(instance_id) {
+                None => return Err(ErrorCode::UnknownMemberId),
+                Some(id) if id != from.member_id => return Err(ErrorCode::FencedInstanceId),
+                Some(_) => {}
+            }
+        }
+        if self.roster.contains(from.member_id) { Ok(()) } else { Err(ErrorCode::UnknownMemberId) }
+    }
+
+    fn transition(&mut self, state: ClassicGroupState, now: Now) {
+        tracing::debug!(group = %self.id, from = ?self.state, to = ?state, generation = self.generation, "group state changed");
+        self.previous_state = self.state;
+        self.state = state;
+        self.state_timestamp_ms = now.wall_ms;
+    }
+
+    fn restart_session(&mut self, id: &Str, now: Now) {
+        if let Some(member) = self.roster.get(id) {
+            let deadline = now.monotonic_ms + i64::from(member.session_timeout_ms);
+            self.timers.schedule(Timer::Session(id.clone()), deadline);
+        }
+    }
+
+    /// Removes a member and its session. Refuses its requests that wait.
+    fn remove_member(&mut self, id: &Str, out: &mut Effects) {
+        self.timers.cancel(&Timer::Session(id.clone()));
+        self.pending_joins.remove(id);
+        self.pending_syncs.remove(id);
+        if let Some(member) = self.roster.remove(id) {
+            if let Some(token) = member.awaiting_join {
+                out.refuse_join(token, Str::default(), ErrorCode::UnknownMemberId);
+            }
+            if let Some(token) = member.awaiting_sync {
+                out.answer_sync(token, Err(ErrorCode::UnknownMemberId));
+            }
+        }
+    }
+}
+
+fn restored(member: MemberSnapshot, protocol: Option<&Str>) -> Member {
+    let rebalance_timeout_ms = if member.rebalance_timeout_ms == -1 {
+        member.session_timeout_ms
+    } else {
+        member.rebalance_timeout_ms
+    };
+    let protocols = protocol.map(|name| Protocol { name: name.clone(), metadata: member.subscription });
+    Member {
+        id: member.member_id,
+        instance_id: member.instance_id,
+        client_id: member.client_id,
+        client_host: member.client_host,
+        rebalance_timeout_ms,
+        session_timeout_ms: member.session_timeout_ms,
+        protocols: protocols.into_iter().collect(),
+        assignment: member.assignment,
+        is_new: false,
+        awaiting_join: None,
+        awaiting_sync: None,
+    }
+}

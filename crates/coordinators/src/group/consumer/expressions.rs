@@ -1,0 +1,99 @@
+//! Subscriptions by regular expression. The broker finds their topics, and members with the same expression
+//! share the result.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_common::clock::Now;
+use ottla_config::re2::Pattern;
+use ottla_quorum::MetadataImage;
+
+use super::{ConsumerGroup, Entry, MayDescribe, Own, Step, Work};
+use crate::group::Str;
+use crate::group::modern::Seen;
+
+/// Topics change with every ISR. Known expressions are matched again at most once in so many milliseconds.
+const REST_MS: i64 = 10_000;
+
+/// The topics that a regular expression has matched.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Resolved {
+    /// Their names.
+    pub topics: BTreeSet<Str>,
+    /// The offset of the metadata that had them.
+    pub metadata_offset: i64,
+    /// Milliseconds since the Unix epoch.
+    pub timestamp_ms: i64,
+}
+
+impl ConsumerGroup {
+    /// Has the expressions matched if one is new, if the topics have changed, or if rights may have.
+    pub(super) fn resolve_if_due(&mut self, may_describe: Option<MayDescribe>, step: &mut Step<'_>) {
+        if self.own.wanted_expressions.keys().next().is_none() || self.own.pace.resolving.is_running(step.now)
+        {
+            return;
+        }
+        let is_outdated = |(topics, at): &(Seen, i64)| {
+            let rest_ms =
+                if topics.is(step.image) { step.limits.own.expression_refresh_ms.into() } else { REST_MS };
+            step.now.monotonic_ms - at >= rest_ms
+        };
+        let has_new = self.own.wanted_expressions.keys().any(|text| !self.own.expressions.contains_key(text));
+        if has_new
+            || self.own.pace.resolving.is_lost(step.now)
+            || self.own.pace.matched.as_ref().is_none_or(is_outdated)
+        {
+            self.own.pace.matched = Some((step.image.into(), self.own.pace.resolving.begin(step.now)));
+            let (expressions, image) =
+                (self.own.wanted_expressions.keys().cloned().collect(), step.image.clone().into());
+            step.effects.work.push(Work::Resolve { began: step.now, expressions, image, may_describe });
+        }
+    }
+
+    /// Writes the expressions that match other topics than before.
+    pub(super) fn on_resolved(&mut self, resolved: BTreeMap<Str, Resolved>, step: &mut Step<'_>) {
+        let (mut has_changed, matched) = (false, self.own.pace.matched.take());
+        for (text, new) in resolved {
+            let old = self.own.expressions.get(&text).map(|old| &old.topics);
+            if self.own.wanted_expressions.contains(&text) && old != Some(&new.topics) {
+                // A new expression without topics matters only if its members still have others.
+                has_changed |= old.is_some() || !new.topics.is_empty() || self.may_have_targets(&text);
+                self.write(Entry::Own(Own::Expression(text, Some(Arc::new(new)))), step);
+            }
+        }
+        self.own.pace.matched = matched;
+        if has_changed {
+            self.raise_epoch(step);
+        }
+    }
+
+    /// Whether a member with this expression has partitions in its target, or may get some from an assignor
+    /// that started with its previous subscription.
+    fn may_have_targets(&self, expression: &Str) -> bool {
+        let mut members = self.members.iter().filter(|(_, member)| member.expression == *expression);
+        self.target_epoch() < self.epoch() || members.any(|(id, _)| !self.target(id).is_empty())
+    }
+
+    pub(super) fn drop_unused_expressions(&mut self, step: &mut Step<'_>) {
+        let unused = self.own.expressions.keys().filter(|text| !self.own.wanted_expressions.contains(text));
+        for text in unused.cloned().collect::<Vec<_>>() {
+            self.write(Entry::Own(Own::Expression(text, None)), step);
+        }
+    }
+}
+
+/// The topics that each expression matches. One that does not compile here matches none.
+pub(super) fn resolve(
+    expressions: BTreeSet<Str>,
+    image: &MetadataImage,
+    may_describe: impl Fn(&str) -> bool,
+    now: Now,
+) -> BTreeMap<Str, Resolved> {
+    let resolved = |text: Str| {
+        let pattern = Pattern::new(&text).ok();
+        let matches = |name: &&Str| pattern.as_ref().is_some_and(|it| it.matches(name)) && may_describe(name);
+        let topics = image.topics.iter().map(|topic| &topic.name).filter(matches).cloned().collect();
+        (text, Resolved { topics, metadata_offset: image.offset(), timestamp_ms: now.wall_ms })
+    };
+    expressions.into_iter().map(resolved).collect()
+}

@@ -1,0 +1,85 @@
+//! Reconciles one member with its target assignment. The member first revokes partitions. Then its epoch
+//! advances, and it gets the partitions that no other member owns.
+
+use ottla_common::fault_injection::{Invariant, is_enforced};
+use ottla_wire::Uuid;
+
+use super::{ConsumerGroup, Current, Held, Step};
+use crate::group::Str;
+use crate::group::modern::{MemberState, Partitions, TopicPartition};
+
+impl ConsumerGroup {
+    /// Takes the next step for a member that reads `owned`. Without `owned` it may read all that it had.
+    pub(super) fn reconcile(
+        &mut self,
+        id: &Str,
+        owned: Option<&Partitions>,
+        has_resubscribed: bool,
+        step: &mut Step<'_>,
+    ) {
+        let current = self.current(id);
+        let stays = current.stays(self.target_epoch(), owned);
+        let next = match (stays, has_resubscribed) {
+            (true, false) => return,
+            (true, true) => without_others(&current, |topic| self.subscribes(id, topic, step), owned),
+            (false, _) => self.advanced(id, &current, owned, step),
+        };
+        self.hold(id, next, step);
+    }
+
+    /// Whether others still hold a part of the member's target.
+    pub(super) fn waits_for_others(&self, id: &Str) -> bool {
+        let current = self.current(id);
+        self.target(id).iter().any(|partition| !self.is_free_for(&current, partition))
+    }
+
+    fn advanced(&self, id: &Str, current: &Current, owned: Option<&Partitions>, step: &Step<'_>) -> Current {
+        let target = self.target(id);
+        let wanted: Partitions =
+            target.iter().filter(|it| self.subscribes(id, it.0, step)).copied().collect();
+        let (assigned, revoking): (Held, Held) =
+            current.assigned.iter().partition(|(partition, _)| wanted.contains(partition));
+        let giving_up = current.giving_up(assigned, revoking);
+        if giving_up.must_revoke(owned) {
+            return giving_up;
+        }
+        let mut assigned = giving_up.assigned;
+        let epoch = self.target_epoch();
+        for partition in wanted.iter().filter(|partition| self.is_free_for(current, partition)) {
+            assigned.entry(*partition).or_insert(epoch);
+        }
+        let state =
+            if assigned.len() == wanted.len() { MemberState::Stable } else { MemberState::Unreleased };
+        current.at(epoch, state, assigned)
+    }
+
+    fn is_free_for(&self, current: &Current, partition: &TopicPartition) -> bool {
+        let is_own = current.assigned.contains_key(partition) || current.revoking.contains_key(partition);
+        is_own || !self.own.holders.contains(partition) || !is_enforced(Invariant::AwaitRelease)
+    }
+
+    fn subscribes(&self, id: &Str, topic: Uuid, step: &Step<'_>) -> bool {
+        let Some((member, topic)) = self.members.get(id).zip(step.image.topics.by_id(&topic)) else {
+            return false;
+        };
+        member.topics.contains(&topic.name)
+            || self.own.expressions.get(&member.expression).is_some_and(|it| it.topics.contains(&topic.name))
+    }
+}
+
+/// Takes the topics from a member that it does not want any more. The assignor may not have run yet.
+fn without_others(
+    current: &Current,
+    subscribes: impl Fn(Uuid) -> bool,
+    owned: Option<&Partitions>,
+) -> Current {
+    let (assigned, mut revoking): (Held, Held) =
+        current.assigned.iter().partition(|(it, _)| subscribes(it.0));
+    revoking.extend(&current.revoking);
+    let giving_up = current.giving_up(assigned, revoking);
+    if giving_up.must_revoke(owned) {
+        giving_up
+    } else {
+        current.at(current.epoch, current.state, giving_up.assigned)
+    }
+}

@@ -1,0 +1,229 @@
+//! The entries of a consumer group as records of `__consumer_offsets`, in Kafka 4.4's format.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_wire::records::group::consumer_group_current_member_assignment_value::TopicPartitions as HeldTopic;
+use ottla_wire::records::group::consumer_group_member_metadata_value::{
+    ClassicMemberMetadata, ClassicProtocol,
+};
+use ottla_wire::records::group::consumer_group_target_assignment_member_value::TopicPartition as TargetTopic;
+use ottla_wire::records::group::{
+    ConsumerGroupCurrentMemberAssignmentKey as CurrentKey,
+    ConsumerGroupCurrentMemberAssignmentValue as CurrentValue, ConsumerGroupMemberMetadataKey as MemberKey,
+    ConsumerGroupMemberMetadataValue as MemberValue, ConsumerGroupMetadataKey as EpochKey,
+    ConsumerGroupMetadataValue as EpochValue, ConsumerGroupPartitionMetadataKey as SizesKey,
+    ConsumerGroupPartitionMetadataValue as SizesValue, ConsumerGroupRegularExpressionKey as ExpressionKey,
+    ConsumerGroupRegularExpressionValue as ExpressionValue,
+    ConsumerGroupTargetAssignmentMemberKey as TargetKey,
+    ConsumerGroupTargetAssignmentMemberValue as TargetValue,
+    ConsumerGroupTargetAssignmentMetadataKey as TargetEpochKey,
+    ConsumerGroupTargetAssignmentMetadataValue as TargetEpochValue,
+};
+use ottla_wire::{EncodeError, Record};
+
+use super::{Classic, Current, Entry, Held, Member, Own, Resolved};
+use crate::group::Str;
+use crate::group::classic::Protocol;
+use crate::group::modern::record::{pair, read};
+use crate::group::modern::{GroupEpoch, MemberState, Partitions, TargetEpoch, by_topic};
+use crate::group::record::owned;
+use crate::record::{KeyValue, RecordError, decode_key};
+
+/// The key and the value of a group's entry.
+///
+/// # Errors
+/// A string or an array is too long for the format.
+pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
+    let group_id = group.clone();
+    match entry {
+        Entry::Epoch(it) => pair(&EpochKey { group_id }, it.as_ref().map(epoch_value)),
+        Entry::Own(Own::TopicSizes(is_there)) => {
+            pair(&SizesKey { group_id }, is_there.then(SizesValue::default))
+        }
+        Entry::Member(id, it) => {
+            pair(&MemberKey { group_id, member_id: id.clone() }, it.as_deref().map(member_value))
+        }
+        Entry::TargetEpoch(it) => pair(&TargetEpochKey { group_id }, it.map(target_epoch_value)),
+        Entry::Target(id, it) => {
+            pair(&TargetKey { group_id, member_id: id.clone() }, it.as_deref().map(target_value))
+        }
+        Entry::Current(id, it) => {
+            pair(&CurrentKey { group_id, member_id: id.clone() }, it.as_deref().map(current_value))
+        }
+        Entry::Own(Own::Expression(text, it)) => {
+            let key = ExpressionKey { group_id, regular_expression: text.clone() };
+            pair(&key, it.as_deref().map(expression_value))
+        }
+    }
+}
+
+/// Reads the group's id and its entry; `None` if the key is of another `kind`.
+///
+/// # Errors
+/// Key or value cannot be read.
+pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str, Entry)>, RecordError> {
+    let (group, entry) = match kind {
+        EpochKey::API_KEY => (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(read(value, epoch)?)),
+        SizesKey::API_KEY => {
+            (decode_key::<SizesKey>(key)?.group_id, Entry::Own(Own::TopicSizes(value.is_some())))
+        }
+        TargetEpochKey::API_KEY => {
+            (decode_key::<TargetEpochKey>(key)?.group_id, Entry::TargetEpoch(read(value, target_epoch)?))
+        }
+        MemberKey::API_KEY => {
+            let MemberKey { group_id, member_id } = decode_key(key)?;
+            (group_id, Entry::Member(owned(&member_id), read(value, member)?.map(Arc::new)))
+        }
+        TargetKey::API_KEY => {
+            let TargetKey { group_id, member_id } = decode_key(key)?;
+            (group_id, Entry::Target(owned(&member_id), read(value, target)?.map(Arc::new)))
+        }
+        CurrentKey::API_KEY => {
+            let CurrentKey { group_id, member_id } = decode_key(key)?;
+            (group_id, Entry::Current(owned(&member_id), read(value, current)?.map(Arc::new)))
+        }
+        ExpressionKey::API_KEY => {
+            let ExpressionKey { group_id, regular_expression } = decode_key(key)?;
+            let resolved = read(value, resolved)?.map(Arc::new);
+            (group_id, Entry::Own(Own::Expression(owned(&regular_expression), resolved)))
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some((owned(&group), entry)))
+}
+
+fn epoch_value(it: &GroupEpoch<()>) -> EpochValue {
+    EpochValue { epoch: it.epoch, metadata_hash: it.metadata_hash, ..Default::default() }
+}
+
+fn epoch(value: &EpochValue) -> GroupEpoch<()> {
+    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis: () }
+}
+
+fn target_epoch_value(it: TargetEpoch) -> TargetEpochValue {
+    TargetEpochValue {
+        assignment_epoch: it.epoch,
+        assignment_timestamp: it.timestamp_ms,
+        ..Default::default()
+    }
+}
+
+fn target_epoch(value: &TargetEpochValue) -> TargetEpoch {
+    TargetEpoch { epoch: value.assignment_epoch, timestamp_ms: value.assignment_timestamp }
+}
+
+fn member_value(member: &Member) -> MemberValue {
+    let protocol = |it: &Protocol| ClassicProtocol {
+        name: it.name.clone(),
+        metadata: it.metadata.clone(),
+        ..Default::default()
+    };
+    let classic = |it: &Classic| ClassicMemberMetadata {
+        session_timeout_ms: it.session_timeout_ms,
+        supported_protocols: it.protocols.iter().map(protocol).collect(),
+        ..Default::default()
+    };
+    MemberValue {
+        instance_id: member.instance_id.clone(),
+        rack_id: member.rack_id.clone(),
+        client_id: member.client_id.clone(),
+        client_host: member.client_host.clone(),
+        subscribed_topic_names: member.topics.iter().cloned().collect(),
+        subscribed_topic_regex: Some(member.expression.clone()),
+        rebalance_timeout_ms: member.rebalance_timeout_ms,
+        server_assignor: member.assignor.clone(),
+        classic_member_metadata: member.classic.as_ref().map(classic),
+        ..Default::default()
+    }
+}
+
+fn member(value: &MemberValue) -> Member {
+    let protocol = |it: &ClassicProtocol| Protocol {
+        name: owned(&it.name),
+        metadata: Bytes::copy_from_slice(&it.metadata),
+    };
+    let classic = |it: &ClassicMemberMetadata| Classic {
+        session_timeout_ms: it.session_timeout_ms,
+        protocols: it.supported_protocols.iter().map(protocol).collect(),
+    };
+    Member {
+        instance_id: value.instance_id.as_ref().map(owned),
+        rack_id: value.rack_id.as_ref().map(owned),
+        client_id: owned(&value.client_id),
+        client_host: owned(&value.client_host),
+        topics: value.subscribed_topic_names.iter().map(owned).collect(),
+        expression: value.subscribed_topic_regex.as_ref().map(owned).unwrap_or_default(),
+        rebalance_timeout_ms: value.rebalance_timeout_ms,
+        assignor: value.server_assignor.as_ref().map(owned),
+        classic: value.classic_member_metadata.as_ref().map(classic),
+    }
+}
+
+fn target_value(target: &Partitions) -> TargetValue {
+    let topic = |(topic_id, partitions)| TargetTopic { topic_id, partitions, ..Default::default() };
+    TargetValue { topic_partitions: by_topic(target).into_iter().map(topic).collect(), ..Default::default() }
+}
+
+fn target(value: &TargetValue) -> Partitions {
+    let topics = value.topic_partitions.iter();
+    topics.flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, *partition))).collect()
+}
+
+fn current_value(current: &Current) -> CurrentValue {
+    let topics = |held: &Held| {
+        let mut epochs = held.values().copied();
+        let topic = |(topic_id, partitions): (_, Vec<i32>)| {
+            let assignment_epochs = Some(epochs.by_ref().take(partitions.len()).collect());
+            HeldTopic { topic_id, partitions, assignment_epochs, ..Default::default() }
+        };
+        by_topic(held.keys()).into_iter().map(topic).collect()
+    };
+    CurrentValue {
+        member_epoch: current.epoch,
+        previous_member_epoch: current.previous_epoch,
+        state: match current.state {
+            MemberState::Stable => 0,
+            MemberState::Unrevoked => 1,
+            MemberState::Unreleased => 2,
+        },
+        assigned_partitions: topics(&current.assigned),
+        partitions_pending_revocation: topics(&current.revoking),
+        ..Default::default()
+    }
+}
+
+fn current(value: &CurrentValue) -> Current {
+    // Kafka before 4.3 has no epoch for each partition.
+    let held = |topics: &[HeldTopic]| {
+        let mut held = Held::new();
+        for topic in topics {
+            let mut epochs = topic.assignment_epochs.iter().flatten().copied();
+            let mut epoch = || epochs.next().unwrap_or(value.member_epoch.max(0));
+            held.extend(topic.partitions.iter().map(|partition| ((topic.topic_id, *partition), epoch())));
+        }
+        held
+    };
+    Current {
+        epoch: value.member_epoch,
+        previous_epoch: value.previous_member_epoch,
+        state: match value.state {
+            0 => MemberState::Stable,
+            2 => MemberState::Unreleased,
+            // In a state of a later release the member must say what it reads before it goes on.
+            _ => MemberState::Unrevoked,
+        },
+        assigned: held(&value.assigned_partitions),
+        revoking: held(&value.partitions_pending_revocation),
+    }
+}
+
+fn expression_value(it: &Resolved) -> ExpressionValue {
+    let topics = it.topics.iter().cloned().collect();
+    ExpressionValue { topics, version: it.metadata_offset, timestamp: it.timestamp_ms, ..Default::default() }
+}
+
+fn resolved(value: &ExpressionValue) -> Resolved {
+    let topics = value.topics.iter().map(owned).collect();
+    Resolved { topics, metadata_offset: value.version, timestamp_ms: value.timestamp }
+}

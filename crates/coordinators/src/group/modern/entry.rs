@@ -1,0 +1,145 @@
+//! The entries of which a group consists. Each is one key of `__consumer_offsets`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::replace;
+use std::sync::Arc;
+
+use ottla_common::clock::Now;
+
+use super::{Current, Group, Kind, Seen, Step};
+use crate::group::Str;
+
+/// One key with its value. Without a value, this is the key's tombstone.
+#[derive(Debug, Clone, PartialEq)]
+pub enum Entry<K: Kind> {
+    /// The group's epoch.
+    Epoch(Option<GroupEpoch<K::Basis>>),
+    /// A member.
+    Member(Str, Option<Arc<K::Member>>),
+    /// The epoch of the target assignment.
+    TargetEpoch(Option<TargetEpoch>),
+    /// What a member is to hold.
+    Target(Str, Option<Arc<BTreeSet<K::Unit>>>),
+    /// What a member holds.
+    Current(Str, Option<Arc<Current<K::Unit>>>),
+    /// One that only this kind of group has.
+    Own(K::Entry),
+}
+
+/// The epoch of a group, and the world as it was when the epoch began.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct GroupEpoch<B> {
+    /// The epoch.
+    pub epoch: i32,
+    /// The hash of the group's topics.
+    pub metadata_hash: i64,
+    /// What else it rests on.
+    pub basis: B,
+}
+
+/// For which epoch the assignor has run, and when.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TargetEpoch {
+    /// The epoch.
+    pub epoch: i32,
+    /// Milliseconds since the Unix epoch; 0 if the next run need not wait.
+    pub timestamp_ms: i64,
+}
+
+impl<K: Kind> Group<K> {
+    /// Puts an entry in place, in life and in a replay. Returns the entry that takes it back.
+    pub fn apply(&mut self, entry: Entry<K>, now: Now) -> Entry<K> {
+        match entry {
+            Entry::Epoch(new) => {
+                self.hashed = Seen::default();
+                Entry::Epoch(replace(&mut self.epoch, new))
+            }
+            Entry::Member(id, new) => {
+                let old = put(&mut self.members, &id, new.clone());
+                K::note_member(&mut self.own, &id, old.as_deref(), new.as_deref());
+                self.note_instance(&id, old.as_deref(), new.as_deref());
+                self.watch_member(&id, old.is_none(), now);
+                Entry::Member(id, old)
+            }
+            Entry::TargetEpoch(new) => Entry::TargetEpoch(replace(&mut self.target_epoch, new)),
+            Entry::Target(id, new) => Entry::Target(id.clone(), put(&mut self.targets, &id, new)),
+            Entry::Current(id, new) => {
+                let (old, none) = (put(&mut self.currents, &id, new.clone()), Current::default());
+                let (before, after) = (old.as_deref().unwrap_or(&none), new.as_deref().unwrap_or(&none));
+                K::note_current(&mut self.own, &id, before, after);
+                self.watch_revocation(&id, now);
+                Entry::Current(id, old)
+            }
+            Entry::Own(new) => Entry::Own(K::apply(&mut self.own, new)),
+        }
+    }
+
+    /// Whether the log has any entry of this group.
+    pub fn exists(&self) -> bool {
+        let has_members = !(self.members.is_empty() && self.targets.is_empty() && self.currents.is_empty());
+        has_members || self.epoch.is_some() || self.target_epoch.is_some() || K::has_entries(&self.own)
+    }
+
+    /// All its entries.
+    #[cfg(any(test, feature = "testing"))]
+    pub fn entries(&self) -> Vec<Entry<K>> {
+        let (mut copy, now) = (self.clone(), Now { monotonic_ms: 0, wall_ms: 0 });
+        let entries = self.tombstones().into_iter().map(|tombstone| copy.apply(tombstone, now)).collect();
+        assert!(!copy.exists(), "entries without a member: {copy:?}");
+        entries
+    }
+
+    /// Writes the tombstones of all entries.
+    pub fn dissolve(&mut self, step: &mut Step<'_, K>) {
+        self.tombstones().into_iter().for_each(|entry| self.write(entry, step));
+    }
+
+    /// Writes the tombstones of a member, in the order that Apache Kafka loads.
+    pub(super) fn remove_member(&mut self, id: &Str, step: &mut Step<'_, K>) {
+        self.write(Entry::Current(id.clone(), None), step);
+        self.write(Entry::Target(id.clone(), None), step);
+        self.write(Entry::Member(id.clone(), None), step);
+    }
+
+    pub(in crate::group) fn write(&mut self, entry: Entry<K>, step: &mut Step<'_, K>) {
+        let replaced = self.apply(entry.clone(), step.now);
+        self.changed_at = Some(step.now.monotonic_ms);
+        step.written.push((entry, replaced));
+    }
+
+    /// Writes what a member holds, if that has changed.
+    pub(in crate::group) fn hold(&mut self, id: &Str, next: Current<K::Unit>, step: &mut Step<'_, K>) {
+        if next != *self.current(id) {
+            self.write(Entry::Current(id.clone(), Some(Arc::new(next))), step);
+        }
+    }
+
+    /// Apache Kafka loads them in this order alone.
+    fn tombstones(&self) -> Vec<Entry<K>> {
+        let currents = self.members.keys().map(|id| Entry::Current(id.clone(), None));
+        let targets = self.members.keys().map(|id| Entry::Target(id.clone(), None));
+        let members = self.members.keys().map(|id| Entry::Member(id.clone(), None));
+        let own = K::tombstones(&self.own).into_iter().map(Entry::Own);
+        let all = currents.chain(targets).chain([Entry::TargetEpoch(None)]).chain(members).chain(own);
+        all.chain([Entry::Epoch(None)]).collect()
+    }
+
+    fn note_instance(&mut self, id: &Str, old: Option<&K::Member>, new: Option<&K::Member>) {
+        if let Some(instance_id) = old.and_then(|it| K::terms(it).instance_id)
+            && self.instances.get(instance_id) == Some(id)
+        {
+            self.instances.remove(instance_id);
+        }
+        if let Some(instance_id) = new.and_then(|it| K::terms(it).instance_id) {
+            self.instances.insert(instance_id.clone(), id.clone());
+        }
+    }
+}
+
+/// Sets or removes a value. Returns the one that was there.
+pub(in crate::group) fn put<V>(map: &mut BTreeMap<Str, V>, key: &Str, value: Option<V>) -> Option<V> {
+    match value {
+        Some(value) => map.insert(key.clone(), value),
+        None => map.remove(key),
+    }
+}

@@ -1,0 +1,181 @@
+//! Admits, validates, removes and readmits members.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_wire::ErrorCode;
+
+use super::{
+    AWAY_EPOCH, Current, Entry, Group, Held, JOIN_EPOCH, Kind, LEAVE_EPOCH, Limits, MemberState, Refusal,
+    Step,
+};
+use crate::group::Str;
+use crate::group::classic::Identity;
+
+/// No member is asked to come back sooner, in milliseconds.
+/// Not 100: so long after an assignment librdkafka asks for its offsets, and news then makes it reset twice.
+const SHORTEST_INTERVAL_MS: i32 = 150;
+/// While a group changes, members that wait for nothing come back so many times as often.
+const HASTE: i32 = 10;
+/// A group counts as changing for so many heartbeat intervals after its last entry.
+const RESTLESS_INTERVALS: i64 = 2;
+
+/// The answer to a heartbeat.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Beat<U> {
+    /// The member's id.
+    pub member_id: Str,
+    /// Its epoch from now on.
+    pub epoch: i32,
+    /// When its next heartbeat is due, in milliseconds.
+    pub interval_ms: i32,
+    /// What it may read; `None` if it knows that.
+    pub assignment: Option<BTreeSet<U>>,
+}
+
+impl<K: Kind> Group<K> {
+    /// Whether a member may join, stay or leave with this epoch, while it reads `owned`.
+    pub(in crate::group) fn check_member(
+        &self,
+        from: Identity<'_>,
+        epoch: i32,
+        owned: Option<&BTreeSet<K::Unit>>,
+        limits: &Limits<K>,
+    ) -> Result<(), Refusal> {
+        if epoch < JOIN_EPOCH {
+            return self.identify(from).map(drop);
+        }
+        self.check_room(from, limits)?;
+        if epoch == JOIN_EPOCH {
+            return self.check_released(from);
+        }
+        self.identify(from)?;
+        self.check_epoch(from.member_id, epoch, owned)
+    }
+
+    /// Finds the member that a request comes from.
+    pub(in crate::group) fn identify(&self, from: Identity<'_>) -> Result<&Arc<K::Member>, Refusal> {
+        let Identity { member_id, instance_id } = from;
+        let unknown = |why: String| Refusal(ErrorCode::UnknownMemberId, why);
+        if let Some(instance_id) = instance_id {
+            let holder = self.instances.get(instance_id);
+            let holder = holder.ok_or_else(|| unknown(format!("Instance id {instance_id} is unknown.")))?;
+            if holder != member_id {
+                let why = format!("Instance id {instance_id} belongs to member {holder}, not {member_id}.");
+                return Err(Refusal(ErrorCode::FencedInstanceId, why));
+            }
+        }
+        let member = self.members.get(member_id);
+        member.ok_or_else(|| unknown(format!("Member {member_id} is not a member of group {}.", self.id)))
+    }
+
+    /// Refuses a member that would be one too many.
+    pub(in crate::group) fn check_room(&self, from: Identity<'_>, limits: &Limits<K>) -> Result<(), Refusal> {
+        let is_known = self.members.contains_key(from.member_id)
+            || from.instance_id.is_some_and(|instance_id| self.instances.contains_key(instance_id));
+        if is_known || self.members.len() < limits.max_size {
+            return Ok(());
+        }
+        let why = format!(
+            "The group is full: it has {} members, the limit set by group.{}.max.size.",
+            limits.max_size,
+            K::NAME
+        );
+        Err(Refusal(ErrorCode::GroupMaxSizeReached, why))
+    }
+
+    /// A static member that returns under a new id gets all that its former id had.
+    pub(in crate::group) fn take_over_instance(&mut self, from: Identity<'_>, step: &mut Step<'_, K>) {
+        let Some(old) = from.instance_id.and_then(|it| self.instances.get(it)).cloned() else { return };
+        let (member, target) = (self.members.get(&old).cloned(), self.target(&old));
+        let current =
+            Current { epoch: JOIN_EPOCH, previous_epoch: JOIN_EPOCH, ..(*self.current(&old)).clone() };
+        self.remove_member(&old, step);
+        self.write(Entry::Member(from.member_id.clone(), member), step);
+        self.write(Entry::Target(from.member_id.clone(), Some(target)), step);
+        self.write(Entry::Current(from.member_id.clone(), Some(Arc::new(current))), step);
+    }
+
+    /// Handles a heartbeat with a negative epoch.
+    pub(in crate::group) fn leave(&mut self, id: &Str, epoch: i32, step: &mut Step<'_, K>) -> Beat<K::Unit> {
+        tracing::info!(group = %self.id, member = %id, for_good = epoch == LEAVE_EPOCH, "member left the group");
+        if epoch == LEAVE_EPOCH {
+            self.remove_members(std::slice::from_ref(id), step);
+        } else {
+            // Its successor begins at epoch 0, and may commit for these from then on.
+            let current = self.current(id);
+            let assigned = current.assigned.keys().map(|unit| (unit.clone(), JOIN_EPOCH)).collect();
+            self.hold(id, Current { epoch: AWAY_EPOCH, assigned, revoking: Held::new(), ..*current }, step);
+        }
+        Beat { member_id: id.clone(), epoch, interval_ms: 0, assignment: None }
+    }
+
+    /// Ends a heartbeat, before which the member held `before`. It learns what it holds if that is news, or
+    /// if it `asks`.
+    pub(in crate::group) fn answer(
+        &mut self,
+        id: &Str,
+        before: &Arc<Current<K::Unit>>,
+        asks: bool,
+        step: &Step<'_, K>,
+    ) -> Beat<K::Unit> {
+        self.restart_session(id, step);
+        let current = self.current(id);
+        let is_news = !Arc::ptr_eq(before, &current) && before.assigned != current.assigned;
+        let waits = current.state == MemberState::Unreleased || self.epoch() > self.target_epoch();
+        Beat {
+            member_id: id.clone(),
+            epoch: current.epoch,
+            interval_ms: self.interval_ms(waits, step),
+            assignment: (is_news || asks).then(|| current.assigned.keys().cloned().collect()),
+        }
+    }
+
+    /// Members learn news only with heartbeats, so these come sooner while a group changes (decision 24). A
+    /// group never sends more than one a millisecond for that.
+    pub(in crate::group) fn interval_ms(&self, waits: bool, step: &Step<'_, K>) -> i32 {
+        let usual = step.limits.heartbeat_interval_ms;
+        let calm_at = self.changed_at.map(|at| at + RESTLESS_INTERVALS * i64::from(usual));
+        let wanted = if waits {
+            0
+        } else if calm_at.is_some_and(|at| step.now.monotonic_ms < at) {
+            usual / HASTE
+        } else {
+            usual
+        };
+        let members = i32::try_from(self.members.len()).unwrap_or(i32::MAX);
+        wanted.max(SHORTEST_INTERVAL_MS).max(members).min(usual)
+    }
+
+    /// An instance id passes on only after its holder has left. Classic members never say so.
+    fn check_released(&self, from: Identity<'_>) -> Result<(), Refusal> {
+        let Some((instance_id, holder)) = from.instance_id.and_then(|it| self.instances.get_key_value(it))
+        else {
+            return Ok(());
+        };
+        let is_classic = self.members.get(holder).is_some_and(|member| K::terms(member).is_classic());
+        if is_classic || self.current(holder).epoch == AWAY_EPOCH {
+            return Ok(());
+        }
+        let why = format!(
+            "Instance id {instance_id} is in use by member {holder} until it leaves or its session expires."
+        );
+        Err(Refusal(ErrorCode::UnreleasedInstanceId, why))
+    }
+
+    /// A member may be one epoch behind if it has missed an answer, and reads nothing that it must not.
+    fn check_epoch(&self, id: &Str, sent: i32, owned: Option<&BTreeSet<K::Unit>>) -> Result<(), Refusal> {
+        let current = self.current(id);
+        let is_within = |owned: &BTreeSet<_>| owned.iter().all(|it| current.assigned.contains_key(it));
+        let has_missed =
+            sent < current.epoch && sent == current.previous_epoch && owned.is_some_and(is_within);
+        if sent == current.epoch || has_missed {
+            return Ok(());
+        }
+        let why = format!(
+            "The member's epoch is {}, not {sent}. The member must release all partitions and rejoin.",
+            current.epoch
+        );
+        Err(Refusal(ErrorCode::FencedMemberEpoch, why))
+    }
+}

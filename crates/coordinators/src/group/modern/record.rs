@@ -1,0 +1,23 @@
+//! Record helpers shared by consumer, share and streams groups.
+
+use bytes::Bytes;
+use ottla_wire::records::{encode_key, encode_value};
+use ottla_wire::{EncodeError, Message, Record};
+
+use crate::record::{KeyValue, RecordError, decode_value};
+
+/// A key, with its value unless this is its tombstone.
+pub(in crate::group) fn pair(
+    key: &impl Record,
+    value: Option<impl Message>,
+) -> Result<KeyValue, EncodeError> {
+    Ok((encode_key(key)?, value.map(|value| encode_value(&value, 0)).transpose()?))
+}
+
+/// What `take` makes of a value; `None` for a tombstone.
+pub(in crate::group) fn read<M: Message, T>(
+    value: Option<Bytes>,
+    take: fn(&M) -> T,
+) -> Result<Option<T>, RecordError> {
+    Ok(value.map(decode_value::<M>).transpose()?.as_ref().map(take))
+}

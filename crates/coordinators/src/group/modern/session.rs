@@ -1,0 +1,95 @@
+//! Member deadlines, and the removal of members that time out or leave.
+
+use ottla_common::clock::Now;
+
+use super::{Entry, Group, Kind, Step, TargetEpoch};
+use crate::group::Str;
+
+/// What a member must do in time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(in crate::group) enum Duty {
+    Heartbeat,
+    /// Give up partitions or tasks.
+    Revoke,
+    /// A classic member: join again, after it was told so.
+    Join,
+    /// A classic member: fetch its assignment, after it has joined.
+    Sync,
+}
+
+impl<K: Kind> Group<K> {
+    /// The earliest monotonic deadline at which [`Group::on_deadline`] must be called.
+    pub fn next_deadline(&self) -> Option<i64> {
+        self.timers.next()
+    }
+
+    /// Starts the time of all members anew. Nothing is written: a new coordinator begins no rebalance.
+    pub fn on_loaded(&mut self, step: &Step<'_, K>) {
+        for id in self.members.keys().cloned().collect::<Vec<_>>() {
+            self.restart_session(&id, step);
+            self.watch_revocation(&id, step.now);
+        }
+    }
+
+    /// Removes one member whose time is over.
+    pub fn on_deadline(&mut self, step: &mut Step<'_, K>) {
+        let Some((id, duty)) = self.timers.pop_due(step.now.monotonic_ms) else { return };
+        tracing::info!(group = %self.id, member = %id, missed = ?duty, "fenced a group member");
+        self.remove_members(&[id], step);
+    }
+
+    /// Removes members. What they held is free at once.
+    pub(in crate::group) fn remove_members(&mut self, ids: &[Str], step: &mut Step<'_, K>) {
+        if K::makes_way(self, ids, step) {
+            return;
+        }
+        for id in ids {
+            self.remove_member(id, step);
+        }
+
+        self.raise_epoch(step);
+        if self.members.is_empty() {
+            // No heartbeat will run the assignor for this epoch.
+            self.write(Entry::TargetEpoch(Some(TargetEpoch { epoch: self.epoch(), timestamp_ms: 0 })), step);
+        }
+    }
+
+    pub(in crate::group) fn restart_session(&mut self, id: &Str, step: &Step<'_, K>) {
+        self.session_timeout_ms = step.limits.session_timeout_ms;
+        self.watch_member(id, true, step.now);
+    }
+
+    /// Gives a member that `begins` a whole session, and forgets the deadlines of one that is gone.
+    pub(super) fn watch_member(&mut self, id: &Str, begins: bool, now: Now) {
+        let Some(member) = self.members.get(id) else {
+            return self.release(id, &[Duty::Heartbeat, Duty::Revoke, Duty::Join, Duty::Sync]);
+        };
+        if begins {
+            let ms = K::terms(member).session_timeout_ms.unwrap_or(self.session_timeout_ms);
+            self.timers.schedule((id.clone(), Duty::Heartbeat), now.monotonic_ms + i64::from(ms));
+        }
+    }
+
+    /// Starts the time in which a member must give up partitions. A classic member does so when it joins.
+    pub(super) fn watch_revocation(&mut self, id: &Str, now: Now) {
+        self.release(id, &[Duty::Revoke]);
+        let is_classic = self.members.get(id).is_some_and(|member| K::terms(member).is_classic());
+        if !is_classic && self.currents.get(id).is_some_and(|current| !current.revoking.is_empty()) {
+            self.expect(id, Duty::Revoke, now);
+        }
+    }
+
+    /// Gives a member its rebalance timeout for a duty, unless that time runs already.
+    pub(in crate::group) fn expect(&mut self, id: &Str, duty: Duty, now: Now) {
+        let timer = (id.clone(), duty);
+        if let Some(member) = self.members.get(id).filter(|_| !self.timers.has(&timer)) {
+            self.timers.schedule(timer, now.monotonic_ms + i64::from(K::terms(member).rebalance_timeout_ms));
+        }
+    }
+
+    pub(in crate::group) fn release(&mut self, id: &Str, duties: &[Duty]) {
+        for duty in duties {
+            self.timers.cancel(&(id.clone(), *duty));
+        }
+    }
+}

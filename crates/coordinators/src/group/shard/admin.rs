@@ -1,0 +1,176 @@
+//! The requests of administrators: ListGroups, DescribeGroups, DeleteGroups, OffsetDelete.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use ottla_wire::ErrorCode;
+
+use super::{Change, Hosted, Shard};
+use crate::group::Str;
+use crate::group::classic::{ClassicGroup, ClassicGroupState, Member};
+use crate::group::consumer::Consumer;
+use crate::group::modern::Group;
+use crate::group::offsets::TopicIndex;
+use crate::group::share::Share;
+use crate::group::streams::Streams;
+use crate::runtime::WriteContext;
+
+/// Which groups to list.
+#[derive(Debug, Clone, Default)]
+pub struct ListFilter {
+    /// The states to list, in lower case; empty for all states.
+    pub states: BTreeSet<String>,
+    /// The types to list, in lower case; empty for all types.
+    pub types: BTreeSet<String>,
+}
+
+/// A group in a list.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ListedGroup {
+    /// Its id.
+    pub id: Str,
+    /// The protocol type of its members; `None` if the group only stores offsets.
+    pub protocol_type: Option<Str>,
+    /// The name of its type.
+    pub kind: &'static str,
+    /// The name of its state.
+    pub state: &'static str,
+}
+
+/// A classic group with its members.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DescribedGroup {
+    /// Its state.
+    pub state: ClassicGroupState,
+    /// The protocol type of its members; `None` if the group only stores offsets.
+    pub protocol_type: Option<Str>,
+    /// The protocol of its generation; `None` unless the group is stable.
+    pub protocol_name: Option<Str>,
+    /// Its members.
+    pub members: Vec<DescribedMember>,
+}
+
+/// A member of a described group.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct DescribedMember {
+    /// Its id.
+    pub member_id: Str,
+    /// Its instance id.
+    pub instance_id: Option<Str>,
+    /// Its client's id.
+    pub client_id: Str,
+    /// Its client's address.
+    pub client_host: Str,
+    /// The metadata that it offered for the group's protocol; empty unless the group is stable.
+    pub metadata: Bytes,
+    /// Its assignment.
+    pub assignment: Bytes,
+}
+
+impl Shard {
+    /// Handles ListGroups.
+    pub fn list(&self, filter: &ListFilter, turn: &WriteContext<Self>) -> Vec<ListedGroup> {
+        let earlier = replicated_groups(turn);
+        let unchanged = self.groups.values().filter(|group| !earlier.contains_key(group.id()));
+        let classic = unchanged.chain(earlier.values().flatten().copied()).map(|group| ListedGroup {
+            id: group.id().clone(),
+            protocol_type: group.protocol_type().cloned(),
+            kind: "classic",
+            state: group.state().name(),
+        });
+        let modern =
+            [self.listed::<Consumer>(turn), self.listed::<Share>(turn), self.listed::<Streams>(turn)];
+        let passes = |names: &BTreeSet<String>, name: &str| {
+            names.is_empty() || names.contains(&name.to_ascii_lowercase())
+        };
+        let is_wanted = |it: &ListedGroup| passes(&filter.states, it.state) && passes(&filter.types, it.kind);
+        classic.chain(modern.into_iter().flatten()).filter(is_wanted).collect()
+    }
+
+    fn listed<K: Hosted>(&self, turn: &WriteContext<Self>) -> Vec<ListedGroup> {
+        let listed = |group: &Group<K>| ListedGroup {
+            id: group.id().clone(),
+            protocol_type: Some(Str::from_static(K::NAME)),
+            kind: K::NAME,
+            state: group.state().name(),
+        };
+        self.all_replicated(turn).iter().map(|group| listed(group)).collect()
+    }
+
+    /// Handles DescribeGroups for one group; `None` if there is no such classic group.
+    pub fn describe(&self, id: &Str, turn: &WriteContext<Self>) -> Option<DescribedGroup> {
+        let group = replicated_groups(turn).remove(id).unwrap_or_else(|| self.groups.get(id))?;
+        // During a rebalance, the next protocol is not known yet.
+        let protocol_name = group.protocol_name().filter(|_| group.state() == ClassicGroupState::Stable);
+        let described = |member: &Member| DescribedMember {
+            member_id: member.id.clone(),
+            instance_id: member.instance_id.clone(),
+            client_id: member.client_id.clone(),
+            client_host: member.client_host.clone(),
+            metadata: member.metadata(protocol_name),
+            assignment: member.assignment.clone(),
+        };
+        Some(DescribedGroup {
+            state: group.state(),
+            protocol_type: group.protocol_type().cloned(),
+            protocol_name: protocol_name.cloned(),
+            members: group.roster().iter().map(described).collect(),
+        })
+    }
+
+    /// Handles DeleteGroups for one group. Its offsets go with it. The states of a share group must be gone.
+    ///
+    /// # Errors
+    /// There is no such group, or it has members.
+    pub fn delete(&mut self, id: &Str, turn: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
+        let is_empty = self.groups.get(id).map(|group| group.state() == ClassicGroupState::Empty);
+        let is_empty = is_empty.or_else(|| Some(self.committing(id)?.size() == 0));
+        let is_empty =
+            is_empty.or_else(|| self.shares.get(id).map(|it| it.members().is_empty() && !it.has_states()));
+        if !is_empty.ok_or(ErrorCode::GroupIdNotFound)? {
+            return Err(ErrorCode::NonEmptyGroup);
+        }
+        self.remove_offsets(id, self.offsets.indexes_of(id), turn);
+        self.remove_group(id.clone(), turn);
+        Ok(())
+    }
+
+    /// Handles OffsetDelete. Offsets of topics to which the members subscribe are kept. Returns the outcome
+    /// for each partition.
+    ///
+    /// # Errors
+    /// There is no such group, or it is unknown which topics its members need.
+    pub fn delete_offsets(
+        &mut self,
+        id: &Str,
+        partitions: &[TopicIndex],
+        turn: &mut WriteContext<Self>,
+    ) -> Result<Vec<ErrorCode>, ErrorCode> {
+        let (classic, modern) = (self.groups.get(id), self.committing(id));
+        if classic.is_none() && modern.is_none() {
+            return Err(ErrorCode::GroupIdNotFound);
+        }
+        if classic.is_some_and(|group| group.state() != ClassicGroupState::Empty && !group.is_consumer()) {
+            return Err(ErrorCode::NonEmptyGroup);
+        }
+        let is_kept = |(topic, _): &TopicIndex| {
+            classic.is_some_and(|it| it.may_consume(topic)) || modern.is_some_and(|it| it.may_consume(topic))
+        };
+        let fate = |index| if is_kept(index) { ErrorCode::GroupSubscribedToTopic } else { ErrorCode::None };
+        let fates = partitions.iter().map(fate).collect();
+        let asked: BTreeSet<_> = partitions.iter().filter(|index| !is_kept(index)).cloned().collect();
+        self.remove_offsets(id, &asked & &self.offsets.indexes_of(id), turn);
+        Ok(fates)
+    }
+}
+
+/// The groups that were made or removed by records that are not replicated, as they were before.
+fn replicated_groups(turn: &WriteContext<Shard>) -> BTreeMap<&Str, Option<&ClassicGroup>> {
+    let mut earlier = BTreeMap::new();
+    for change in turn.unreplicated().flatten() {
+        if let Change::Group(id, previous) = change {
+            earlier.entry(id).or_insert(previous.as_deref());
+        }
+    }
+    earlier
+}

@@ -1,0 +1,65 @@
+//! Settings of groups.
+
+use std::time::Duration;
+
+use ottla_config::Config;
+
+use crate::group::classic::Limits;
+use crate::group::consumer::{self, Consumer};
+use crate::group::modern::NodeLimits;
+use crate::group::share::Share;
+use crate::group::streams::{self, Streams};
+use crate::runtime::Settings;
+
+/// The settings that a shard needs.
+#[derive(Debug, Clone)]
+pub struct ShardConfig {
+    /// Limits for classic groups.
+    pub limits: Limits,
+    /// Those for consumer groups.
+    pub consumer: NodeLimits<Consumer>,
+    /// Those for share groups.
+    pub share: NodeLimits<Share>,
+    /// Those for streams groups.
+    pub streams: NodeLimits<Streams>,
+    /// `offset.metadata.max.bytes`.
+    pub offset_metadata_max_bytes: usize,
+    /// `offsets.retention.minutes`, in milliseconds.
+    pub offsets_retention_ms: i64,
+    /// `offsets.retention.check.interval.ms`.
+    pub retention_check_interval_ms: i64,
+    /// `offsets.commit.timeout.ms` and `offsets.load.buffer.size`.
+    pub runtime: Settings,
+}
+
+impl ShardConfig {
+    /// The settings in the node's configuration.
+    pub fn of(config: &Config) -> Self {
+        let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
+        let short = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
+        let (node_id, group) = (config.node_id, &config.group);
+        Self {
+            limits: Limits {
+                min_session_timeout_ms: short(group.min_session_timeout),
+                max_session_timeout_ms: short(group.max_session_timeout),
+                initial_rebalance_delay_ms: short(group.initial_rebalance_delay),
+                max_size: usize::try_from(group.max_size).unwrap_or(1),
+            },
+            consumer: NodeLimits::new(node_id, &group.consumer.membership, consumer::OwnLimits::of(config)),
+            share: NodeLimits::new(node_id, &group.share.membership, ()),
+            streams: NodeLimits::new(
+                node_id,
+                &group.streams.membership,
+                streams::OwnLimits::of(&group.streams),
+            ),
+            offset_metadata_max_bytes: usize::try_from(config.offsets.metadata_max_bytes).unwrap_or(0),
+            offsets_retention_ms: millis(config.offsets.retention),
+            retention_check_interval_ms: millis(config.offsets.retention_check_interval).max(1),
+            runtime: Settings {
+                commit_timeout_ms: millis(config.offsets.commit_timeout),
+                compression: config.offsets.compression,
+                load_buffer_bytes: usize::try_from(config.offsets.load_buffer_bytes).unwrap_or(0).max(1),
+            },
+        }
+    }
+}

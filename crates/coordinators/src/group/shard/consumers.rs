@@ -1,0 +1,110 @@
+//! Consumer groups in the shard: their heartbeats, their work, and their change of kind.
+
+use ottla_wire::ErrorCode;
+
+use super::Shard;
+use super::modern::{Groups, Hosted};
+use crate::group::Str;
+use crate::group::classic::ClassicGroupState;
+use crate::group::consumer::{
+    Consumer, ConsumerGroup, Effects, Heartbeat, Outcome, unknown_assigned_topic, upgraded,
+};
+use crate::group::modern::{Beat, Entry, JOIN_EPOCH, LEAVE_EPOCH, Refusal, TopicPartition};
+use crate::group::record::{AnyEntry, GroupRecord};
+use crate::runtime::WriteContext;
+
+impl Hosted for Consumer {
+    fn groups(shard: &Shard) -> &Groups<Self> {
+        &shard.consumers
+    }
+
+    fn groups_mut(shard: &mut Shard) -> &mut Groups<Self> {
+        &mut shard.consumers
+    }
+
+    fn wrap(entry: Entry<Self>) -> AnyEntry {
+        AnyEntry::Consumer(entry)
+    }
+
+    fn unwrap(entry: &AnyEntry) -> Option<&Entry<Self>> {
+        if let AnyEntry::Consumer(entry) = entry { Some(entry) } else { None }
+    }
+
+    fn carry_out(shard: &mut Shard, id: &Str, effects: Effects, turn: &mut WriteContext<Shard>) {
+        effects.work.into_iter().for_each(|work| turn.command((id.clone(), work)));
+        if let Some(snapshot) = effects.successor {
+            let (limits, now) = (shard.config.limits, turn.now);
+            turn.write(shard, GroupRecord::Group { group: id.clone(), snapshot: Some(snapshot) });
+            shard.with_group(id, turn, |group, effects| group.on_loaded(&limits, now, effects));
+        }
+    }
+}
+
+impl Shard {
+    /// Handles ConsumerGroupHeartbeat. A member that joins makes the group, also out of a classic one.
+    ///
+    /// # Errors
+    /// The group does not take the heartbeat. Nothing is written then.
+    pub fn consumer_heartbeat(
+        &mut self,
+        id: &Str,
+        request: Heartbeat,
+        turn: &mut WriteContext<Self>,
+    ) -> Result<Beat<TopicPartition>, Refusal> {
+        if self.consumers.get(id).is_none() {
+            if request.epoch == JOIN_EPOCH && (self.groups.contains_key(id) || !self.has_group(id)) {
+                self.begin_consumer_group(id, &request, turn)?;
+            } else if request.epoch > LEAVE_EPOCH && !self.has_group(id) {
+                return Err(Refusal(ErrorCode::GroupIdNotFound, format!("Consumer group {id} not found.")));
+            }
+        }
+        let beat = self.with(id, turn, |group: &mut ConsumerGroup, step| {
+            group.admit(&request, &step.limits).map(|()| group.heartbeat(request, step))
+        });
+        beat.ok_or_else(|| self.no_group::<Consumer>(id))?
+    }
+
+    /// Takes what came of a group's work beside the coordinator.
+    pub fn on_outcome(&mut self, id: &Str, outcome: Outcome, turn: &mut WriteContext<Self>) {
+        self.with(id, turn, |group: &mut ConsumerGroup, step| group.on_outcome(outcome, step));
+    }
+
+    /// Makes the group for its first member, if that is admitted. The members of a classic group come along.
+    fn begin_consumer_group(
+        &mut self,
+        id: &Str,
+        request: &Heartbeat,
+        turn: &mut WriteContext<Self>,
+    ) -> Result<(), Refusal> {
+        let limits = self.consumers.limits.of_group(id, &turn.image());
+        let classic = self.groups.get(id).filter(|group| group.state() != ClassicGroupState::Empty);
+        let entries = classic.map(|group| upgraded(group, &limits, &turn.image())).transpose()?;
+        let mut trial = self.consumers.empty(id);
+        entries.iter().flatten().for_each(|entry| drop(trial.apply(entry.clone(), turn.now)));
+        trial.admit(request, &limits)?;
+        if let Some(topic) = classic.and_then(|group| unknown_assigned_topic(group, &turn.image())) {
+            // If the topic was deleted, the next assignment does not have it.
+            let (limits, now) = (self.config.limits, turn.now);
+            self.with_group(id, turn, |group, effects| group.rebalance_if_stable(&limits, now, effects));
+            let message = format!(
+                "Classic group {id} cannot become a consumer group yet: its assignment has the topic {topic}, \
+                 which the coordinator does not know. Retry."
+            );
+            return Err(Refusal(ErrorCode::CoordinatorLoadInProgress, message));
+        }
+        self.dismiss_classic(id, turn);
+        self.consumers.ensure(id);
+        if let Some(entries) = entries {
+            self.with(id, turn, |group: &mut ConsumerGroup, step| group.adopt(entries, step));
+        }
+        Ok(())
+    }
+
+    /// Removes a classic group, if there is one, since a group of another kind takes its place.
+    pub(super) fn dismiss_classic(&mut self, id: &Str, turn: &mut WriteContext<Self>) {
+        let now = turn.now;
+        if self.with_group(id, turn, |group, effects| group.dismiss_waiting(now, effects)).is_some() {
+            turn.write(self, GroupRecord::Group { group: id.clone(), snapshot: None });
+        }
+    }
+}

@@ -1,0 +1,243 @@
+//! Consumer, share and streams groups in the shard: their entries, their deadlines, and what is replicated of
+//! them.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_common::clock::Now;
+use ottla_wire::ErrorCode;
+
+use super::{Change, Shard};
+use crate::group::Str;
+use crate::group::modern::{Entry, Group, Kind, NodeLimits, Refusal, Step};
+use crate::group::record::{AnyEntry, GroupRecord};
+use crate::group::timers::Timers;
+use crate::runtime::WriteContext;
+
+/// More entries than this may not fit into one batch.
+const MANY_ENTRIES: usize = 500;
+
+/// A kind of group, and its place in the shard.
+pub trait Hosted: Kind {
+    /// The shard's groups of this kind.
+    fn groups(shard: &Shard) -> &Groups<Self>;
+
+    /// The same, to be changed.
+    fn groups_mut(shard: &mut Shard) -> &mut Groups<Self>;
+
+    /// The entry as a record holds it.
+    fn wrap(entry: Entry<Self>) -> AnyEntry;
+
+    /// The entry, if it is of this kind.
+    fn unwrap(entry: &AnyEntry) -> Option<&Entry<Self>>;
+
+    /// Does what else follows from an event of the group `id`.
+    fn carry_out(_: &mut Shard, _id: &Str, _: Self::Effects, _: &mut WriteContext<Shard>) {}
+}
+
+/// The groups of one kind.
+#[derive(Debug)]
+pub struct Groups<K: Kind> {
+    pub(super) by_id: BTreeMap<Str, Group<K>>,
+    pub(super) deadlines: Timers<Str>,
+    pub(super) limits: NodeLimits<K>,
+}
+
+impl<K: Kind> Groups<K> {
+    pub(super) fn new(limits: NodeLimits<K>) -> Self {
+        Self { by_id: BTreeMap::new(), deadlines: Timers::default(), limits }
+    }
+
+    pub(super) fn get(&self, id: &Str) -> Option<&Group<K>> {
+        self.by_id.get(id)
+    }
+
+    pub(super) fn empty(&self, id: &Str) -> Group<K> {
+        Group::new(id.clone(), self.limits.usual.session_timeout_ms)
+    }
+
+    /// The group, which is made if it is missing. It goes again unless it gets an entry.
+    pub(super) fn ensure(&mut self, id: &Str) -> &mut Group<K> {
+        let empty = self.empty(id);
+        self.by_id.entry(id.clone()).or_insert(empty)
+    }
+
+    fn all(&self) -> impl Iterator<Item = &dyn AnyGroup> {
+        self.by_id.values().map(|group| group as _)
+    }
+
+    fn any(&self, id: &Str) -> Option<&dyn AnyGroup> {
+        self.get(id).map(|group| group as _)
+    }
+
+    /// Forgets a group whose last entry is gone, and notes the next deadline of any other.
+    fn tidy(&mut self, id: &Str) {
+        let group = self.by_id.get(id).filter(|group| group.exists());
+        self.deadlines.set(id, group.and_then(Group::next_deadline));
+        if group.is_none() {
+            self.by_id.remove(id);
+        }
+    }
+}
+
+/// What requests that know no kinds ask of a group.
+pub(super) trait AnyGroup {
+    fn id(&self) -> &Str;
+    fn size(&self) -> usize;
+    fn may_consume(&self, topic: &Str) -> bool;
+    fn check_fetch(&self, member_id: Option<&Str>, epoch: i32) -> Result<(), ErrorCode>;
+}
+
+impl<K: Kind> AnyGroup for Group<K> {
+    fn id(&self) -> &Str {
+        self.id()
+    }
+
+    fn size(&self) -> usize {
+        self.members().len()
+    }
+
+    fn may_consume(&self, topic: &Str) -> bool {
+        K::may_consume(self, topic)
+    }
+
+    fn check_fetch(&self, member_id: Option<&Str>, epoch: i32) -> Result<(), ErrorCode> {
+        self.check_fetch(member_id, epoch)
+    }
+}
+
+impl Shard {
+    /// The groups of one kind, by id.
+    pub fn groups_of<K: Hosted>(&self) -> impl Iterator<Item = &Group<K>> {
+        K::groups(self).by_id.values()
+    }
+
+    /// A copy of what is replicated of a group, for the requests that describe it.
+    ///
+    /// # Errors
+    /// There is no such group of this kind.
+    pub fn describe_modern<K: Hosted>(
+        &self,
+        id: &Str,
+        turn: &WriteContext<Self>,
+    ) -> Result<Group<K>, Refusal> {
+        self.replicated(id, turn).map(Cow::into_owned).ok_or_else(|| self.no_group::<K>(id))
+    }
+
+    /// A group without its entries that are not replicated.
+    pub fn replicated<K: Hosted>(&self, id: &Str, turn: &WriteContext<Self>) -> Option<Cow<'_, Group<K>>> {
+        let groups = K::groups(self);
+        let mut group = groups.get(id).map_or_else(|| Cow::Owned(groups.empty(id)), Cow::Borrowed);
+        for (_, earlier) in unreplicated::<K>(turn).rev().filter(|(changed, _)| *changed == id) {
+            group.to_mut().apply(earlier.clone(), turn.now);
+        }
+        group.exists().then_some(group)
+    }
+
+    /// All groups of a kind, as they are replicated.
+    pub(super) fn all_replicated<K: Hosted>(&self, turn: &WriteContext<Self>) -> Vec<Cow<'_, Group<K>>> {
+        let changed: BTreeSet<&Str> = unreplicated::<K>(turn).map(|(id, _)| id).collect();
+        let unchanged = self.groups_of().filter(|group| !changed.contains(group.id())).map(Cow::Borrowed);
+        unchanged.chain(changed.iter().filter_map(|id| self.replicated(id, turn))).collect()
+    }
+
+    /// Whether a group of any kind has this id.
+    pub fn has_group(&self, id: &Str) -> bool {
+        self.groups.contains_key(id) || self.committing(id).is_some() || self.shares.get(id).is_some()
+    }
+
+    /// The consumer or streams group with this id.
+    pub(super) fn committing(&self, id: &Str) -> Option<&dyn AnyGroup> {
+        self.consumers.any(id).or_else(|| self.streams.any(id))
+    }
+
+    /// All consumer and streams groups.
+    pub(super) fn all_committing(&self) -> impl Iterator<Item = &dyn AnyGroup> {
+        self.consumers.all().chain(self.streams.all())
+    }
+
+    /// Passes an event to a group. Takes over its entries, its effects and its next deadline.
+    pub(super) fn with<K: Hosted, R>(
+        &mut self,
+        id: &Str,
+        turn: &mut WriteContext<Self>,
+        event: impl FnOnce(&mut Group<K>, &mut Step<'_, K>) -> R,
+    ) -> Option<R> {
+        let (groups, image) = (K::groups_mut(self), turn.image());
+        let (group, limits) = (groups.by_id.get_mut(id)?, groups.limits.of_group(id, &image));
+        let mut step =
+            Step { image: &image, limits, now: turn.now, written: Vec::new(), effects: Default::default() };
+        let result = event(group, &mut step);
+        groups.tidy(id);
+        write(id, step.written, turn);
+        K::carry_out(self, id, step.effects, turn);
+        Some(result)
+    }
+
+    /// Passes an event to each group of a kind.
+    pub(super) fn with_each<K: Hosted>(
+        &mut self,
+        turn: &mut WriteContext<Self>,
+        event: fn(&mut Group<K>, &mut Step<'_, K>),
+    ) {
+        for id in K::groups(self).by_id.keys().cloned().collect::<Vec<_>>() {
+            self.with(&id, turn, event);
+            turn.split();
+        }
+    }
+
+    /// Fences the members of this kind of groups whose time is over.
+    pub(super) fn fence_overdue<K: Hosted>(&mut self, turn: &mut WriteContext<Self>) {
+        while let Some(id) = K::groups_mut(self).deadlines.pop_due(turn.now.monotonic_ms) {
+            self.with::<K, _>(&id, turn, Group::on_deadline);
+            turn.split();
+        }
+    }
+
+    /// Applies an entry from the log, or takes one back.
+    pub(super) fn apply_entry(&mut self, id: Str, entry: AnyEntry, now: Now) -> Vec<Change> {
+        match entry {
+            AnyEntry::Consumer(entry) => self.apply_to(id, entry, now),
+            AnyEntry::Share(entry) => self.apply_to(id, entry, now),
+            AnyEntry::Streams(entry) => self.apply_to(id, entry, now),
+        }
+    }
+
+    pub(super) fn no_group<K: Kind>(&self, id: &Str) -> Refusal {
+        let why =
+            if self.has_group(id) { format!("is not a {} group", K::NAME) } else { "not found".to_owned() };
+        Refusal(ErrorCode::GroupIdNotFound, format!("Group {id} {why}."))
+    }
+
+    /// The group displaces a classic one that only its offsets have made.
+    fn apply_to<K: Hosted>(&mut self, id: Str, entry: Entry<K>, now: Now) -> Vec<Change> {
+        let groups = K::groups_mut(self);
+        let earlier = groups.ensure(&id).apply(entry, now);
+        groups.tidy(&id);
+        let displaces = groups.get(&id).is_some() && self.groups.contains_key(&id);
+        let displaced = displaces.then(|| self.replace_group(id.clone(), None));
+        displaced.into_iter().chain([Change::Entry(id, K::wrap(earlier))]).collect()
+    }
+}
+
+/// What the entries of this kind that are not replicated have replaced, oldest first.
+fn unreplicated<K: Hosted>(turn: &WriteContext<Shard>) -> impl DoubleEndedIterator<Item = (&Str, &Entry<K>)> {
+    turn.unreplicated().flatten().filter_map(|change| match change {
+        Change::Entry(id, earlier) => Some((id, K::unwrap(earlier)?)),
+        _ => None,
+    })
+}
+
+fn write<K: Hosted>(id: &Str, written: Vec<(Entry<K>, Entry<K>)>, turn: &mut WriteContext<Shard>) {
+    // Targets alone may end a batch: a part of them gives nothing two holders.
+    let is_target =
+        |(entry, _): &(_, _)| matches!(entry, &Entry::Target(_, Some(_)) | &Entry::TargetEpoch(Some(_)));
+    let is_large = written.len() > MANY_ENTRIES && written.iter().all(is_target);
+    for (entry, earlier) in written {
+        let record = GroupRecord::Modern { group: id.clone(), entry: K::wrap(entry) };
+        turn.write_applied(&record, vec![Change::Entry(id.clone(), K::wrap(earlier))]);
+        if is_large {
+            turn.split();
+        }
+    }
+}

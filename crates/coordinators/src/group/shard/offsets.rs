@@ -1,0 +1,178 @@
+//! OffsetCommit and OffsetFetch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_wire::{ErrorCode, Uuid};
+
+use super::{
+    Change, Commit, CommitPartition, Fetch, FetchedOffset, FetchedTopic, GroupProgress, Shard, WantedTopic,
+};
+use crate::group::Str;
+use crate::group::classic::Identity;
+use crate::group::modern::{Group, Kind};
+use crate::group::offsets::{CommittedOffset, TopicIndex};
+use crate::group::record::GroupRecord;
+use crate::runtime::{Reply, WriteContext};
+
+/// The replicated offsets of a group, where records that are not replicated have changed them.
+type Earlier<'a> = BTreeMap<&'a TopicIndex, Option<&'a CommittedOffset>>;
+
+impl Shard {
+    /// Handles OffsetCommit and TxnOffsetCommit. Returns the outcome for each partition.
+    ///
+    /// # Errors
+    /// The client may not commit for the group.
+    pub fn commit(
+        &mut self,
+        commit: Commit,
+        turn: &mut WriteContext<Self>,
+    ) -> Result<Vec<ErrorCode>, ErrorCode> {
+        self.check_commit(&commit, turn)?;
+        let (now, mut fates) = (turn.now.wall_ms, Vec::with_capacity(commit.partitions.len()));
+        for partition in commit.partitions {
+            // Kafka counts UTF-16 characters.
+            if partition.metadata.encode_utf16().count() > self.config.offset_metadata_max_bytes {
+                fates.push(ErrorCode::OffsetMetadataTooLarge);
+                continue;
+            }
+            let offset = Some(CommittedOffset {
+                offset: partition.offset,
+                leader_epoch: partition.leader_epoch,
+                metadata: partition.metadata,
+                commit_timestamp_ms: now,
+                expire_timestamp_ms: commit.retention_ms.map(|retention| now.saturating_add(retention)),
+                topic_id: partition.topic_id,
+                sequence: 0,
+            });
+            let index = (partition.topic, partition.partition);
+            turn.write(self, GroupRecord::Offset { group: commit.group.clone(), index, offset });
+            fates.push(ErrorCode::None);
+        }
+        Ok(fates)
+    }
+
+    /// Handles OffsetFetch, from the replicated state. A stable read waits for the commits before it.
+    pub fn fetch(&self, fetch: &Fetch, reply: Reply<Vec<FetchedTopic>>, turn: &mut WriteContext<Self>) {
+        let member = (fetch.member_id.as_ref(), fetch.member_epoch);
+        if let Some(Err(error)) = self.committing(&fetch.group).map(|it| it.check_fetch(member.0, member.1)) {
+            return reply.send(Err(error));
+        }
+        let mut earlier = Earlier::new();
+        for change in turn.unreplicated().flatten() {
+            if let Change::Offset(replaced) = change
+                && replaced.group == fetch.group
+                && replaced.transaction.is_none()
+            {
+                earlier.entry(&replaced.index).or_insert(replaced.offset.as_ref());
+            }
+        }
+        if fetch.require_stable && !earlier.is_empty() {
+            turn.answer(reply, Ok(self.read(fetch, &Earlier::new())));
+        } else {
+            reply.send(Ok(self.read(fetch, &earlier)));
+        }
+    }
+
+    /// The members and offsets of all groups, for metrics.
+    pub fn progress(&self) -> Vec<GroupProgress> {
+        let progress = |(id, members): (&Str, usize)| GroupProgress {
+            id: id.clone(),
+            members,
+            offsets: self.offsets.of_group(id).map(|(index, at)| (index.clone(), at.offset)).collect(),
+        };
+        let classic = self.groups.iter().map(|(id, group)| (id, group.roster().len()));
+        let committing = self.all_committing().map(|group| (group.id(), group.size()));
+        let shares = self.shares.by_id.iter().map(|(id, group)| (id, group.members().len()));
+        classic.chain(committing).chain(shares).map(progress).collect()
+    }
+
+    fn read(&self, fetch: &Fetch, earlier: &Earlier<'_>) -> Vec<FetchedTopic> {
+        let read = |topic: &WantedTopic| {
+            let fetched = |at: &i32| (*at, self.read_partition(fetch, earlier, topic, *at));
+            FetchedTopic {
+                name: topic.name.clone(),
+                partitions: topic.partitions.iter().map(fetched).collect(),
+            }
+        };
+        match &fetch.topics {
+            Some(topics) => topics.iter().map(read).collect(),
+            None => self.committed_topics(&fetch.group, earlier).iter().map(read).collect(),
+        }
+    }
+
+    fn read_partition(
+        &self,
+        fetch: &Fetch,
+        earlier: &Earlier<'_>,
+        topic: &WantedTopic,
+        at: i32,
+    ) -> FetchedOffset {
+        let index = (topic.name.clone(), at);
+        if fetch.require_stable && self.offsets.is_unstable(&fetch.group, &index) {
+            return FetchedOffset::Unstable;
+        }
+        let offset =
+            earlier.get(&index).copied().unwrap_or_else(|| self.committed(&fetch.group, &index.0, at));
+        let offset = offset.filter(|offset| !offset.is_of_another_topic(topic.topic_id));
+        offset.cloned().map_or(FetchedOffset::Absent, FetchedOffset::Committed)
+    }
+
+    fn committed_topics(&self, group: &Str, earlier: &Earlier<'_>) -> Vec<WantedTopic> {
+        let all = self.offsets.of_group(group).map(|(index, _)| index).chain(earlier.keys().copied());
+        let all: BTreeSet<_> = all.filter(|index| earlier.get(index).is_none_or(Option::is_some)).collect();
+        let mut topics = BTreeMap::<&Str, Vec<i32>>::new();
+        all.into_iter().for_each(|(name, partition)| topics.entry(name).or_default().push(*partition));
+        let topic = |(name, partitions): (&Str, _)| WantedTopic {
+            name: name.clone(),
+            topic_id: Uuid::ZERO,
+            partitions,
+        };
+        topics.into_iter().map(topic).collect()
+    }
+
+    fn check_commit(&mut self, commit: &Commit, turn: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
+        let from = Identity { member_id: &commit.member_id, instance_id: commit.instance_id.as_ref() };
+        let (now, is_transactional) = (turn.now, turn.transaction().is_some());
+        if let Some(group) = self.consumers.get(&commit.group) {
+            return check_member(group, commit, is_transactional, |it| Some((it.topic_id, it.partition)));
+        } else if let Some(group) = self.streams.get(&commit.group) {
+            return check_member(group, commit, is_transactional, |it| {
+                group.task_of(&it.topic, it.partition)
+            });
+        } else if self.shares.get(&commit.group).is_some() {
+            return Err(ErrorCode::GroupIdNotFound);
+        }
+        let checked = self.with_group(&commit.group, turn, |group, _| match is_transactional {
+            true => group.check_transactional_commit(from, commit.generation),
+            false => group.check_commit(from, commit.generation, now),
+        });
+        match checked {
+            Some(checked) => checked,
+            // The group is made with its first offset.
+            None if commit.generation < 0 => Ok(()),
+            None if commit.knows_consumer_groups => Err(ErrorCode::GroupIdNotFound),
+            None => Err(ErrorCode::IllegalGeneration),
+        }
+    }
+}
+
+/// `unit_of` gives what a member must hold to commit for a partition.
+fn check_member<K: Kind>(
+    group: &Group<K>,
+    commit: &Commit,
+    is_transactional: bool,
+    unit_of: impl Fn(&CommitPartition) -> Option<K::Unit>,
+) -> Result<(), ErrorCode> {
+    let Commit { member_id, generation: epoch, knows_consumer_groups, .. } = commit;
+    if is_transactional && *epoch == -1 && member_id.is_empty() && commit.instance_id.is_none() {
+        return Ok(());
+    }
+    let is_modern = group.members().get(member_id).is_some_and(|member| !K::terms(member).is_classic());
+    if is_modern && !is_transactional && !knows_consumer_groups {
+        return Err(ErrorCode::UnsupportedVersion);
+    }
+    match group.check_commit(member_id, *epoch, commit.partitions.iter().map(unit_of)) {
+        Err(ErrorCode::StaleMemberEpoch) if !knows_consumer_groups => Err(ErrorCode::IllegalGeneration),
+        checked => checked,
+    }
+}

@@ -1,0 +1,56 @@
+//! Streams groups in the shard.
+
+use super::Shard;
+use super::modern::{Groups, Hosted};
+use crate::group::Str;
+use crate::group::classic::ClassicGroupState;
+use crate::group::modern::{Entry, JOIN_EPOCH, Refusal};
+use crate::group::record::AnyEntry;
+use crate::group::streams::{Answer, Heartbeat, Streams, StreamsGroup};
+use crate::runtime::WriteContext;
+
+impl Hosted for Streams {
+    fn groups(shard: &Shard) -> &Groups<Self> {
+        &shard.streams
+    }
+
+    fn groups_mut(shard: &mut Shard) -> &mut Groups<Self> {
+        &mut shard.streams
+    }
+
+    fn wrap(entry: Entry<Self>) -> AnyEntry {
+        AnyEntry::Streams(entry)
+    }
+
+    fn unwrap(entry: &AnyEntry) -> Option<&Entry<Self>> {
+        if let AnyEntry::Streams(entry) = entry { Some(entry) } else { None }
+    }
+}
+
+impl Shard {
+    /// Handles StreamsGroupHeartbeat. A member that joins makes the group. An empty classic group makes way,
+    /// and leaves its offsets.
+    ///
+    /// # Errors
+    /// The group does not take the heartbeat. Nothing is written then.
+    pub fn streams_heartbeat(
+        &mut self,
+        id: &Str,
+        request: Heartbeat,
+        turn: &mut WriteContext<Self>,
+    ) -> Result<Answer, Refusal> {
+        let is_vacant = || self.groups.get(id).is_some_and(|group| group.state() == ClassicGroupState::Empty);
+        if request.epoch == JOIN_EPOCH && (!self.has_group(id) || is_vacant()) {
+            let image = turn.image();
+            self.streams.empty(id).admit(&request, &self.streams.limits.of_group(id, &image), &image)?;
+            self.dismiss_classic(id, turn);
+            self.streams.ensure(id);
+        }
+        let answer = self.with(id, turn, |group: &mut StreamsGroup, step| {
+            group
+                .admit(&request, &step.limits, step.image)
+                .map(|layout| group.heartbeat(request, &layout, step))
+        });
+        answer.ok_or_else(|| self.no_group::<Streams>(id))?
+    }
+}

@@ -1,0 +1,177 @@
+//! The entries of a share group as records of `__consumer_offsets`, in Kafka 4.4's format.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_wire::records::group::share_group_current_member_assignment_value::TopicPartitions as HeldTopic;
+use ottla_wire::records::group::share_group_state_partition_metadata_value::{
+    TopicInfo, TopicPartitionsInfo,
+};
+use ottla_wire::records::group::share_group_target_assignment_member_value::TopicPartition as TargetTopic;
+use ottla_wire::records::group::{
+    ShareGroupCurrentMemberAssignmentKey as CurrentKey,
+    ShareGroupCurrentMemberAssignmentValue as CurrentValue, ShareGroupMemberMetadataKey as MemberKey,
+    ShareGroupMemberMetadataValue as MemberValue, ShareGroupMetadataKey as EpochKey,
+    ShareGroupMetadataValue as EpochValue, ShareGroupStatePartitionMetadataKey as StatesKey,
+    ShareGroupStatePartitionMetadataValue as StatesValue, ShareGroupTargetAssignmentMemberKey as TargetKey,
+    ShareGroupTargetAssignmentMemberValue as TargetValue,
+    ShareGroupTargetAssignmentMetadataKey as TargetEpochKey,
+    ShareGroupTargetAssignmentMetadataValue as TargetEpochValue,
+};
+use ottla_wire::{EncodeError, Record as _};
+
+use super::states::Topics;
+use super::{Entry, Member, States};
+use crate::group::Str;
+use crate::group::modern::record::{pair, read};
+use crate::group::modern::{Current, GroupEpoch, Partitions, TargetEpoch, TopicPartition, by_topic};
+use crate::group::record::owned;
+use crate::record::{KeyValue, RecordError, decode_key};
+
+/// The key and the value of a group's entry.
+///
+/// # Errors
+/// A string or an array is too long for the format.
+pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
+    let group_id = group.clone();
+    match entry {
+        Entry::Epoch(it) => pair(&EpochKey { group_id }, it.as_ref().map(epoch_value)),
+        Entry::Member(id, it) => {
+            pair(&MemberKey { group_id, member_id: id.clone() }, it.as_deref().map(member_value))
+        }
+        Entry::TargetEpoch(it) => pair(&TargetEpochKey { group_id }, it.map(target_epoch_value)),
+        Entry::Target(id, it) => {
+            pair(&TargetKey { group_id, member_id: id.clone() }, it.as_deref().map(target_value))
+        }
+        Entry::Current(id, it) => {
+            pair(&CurrentKey { group_id, member_id: id.clone() }, it.as_deref().map(current_value))
+        }
+        Entry::Own(it) => pair(&StatesKey { group_id }, it.as_deref().map(states_value)),
+    }
+}
+
+/// Reads the group's id and its entry; `None` if the key is of another `kind`. The entry keeps `value` alive.
+///
+/// # Errors
+/// Key or value cannot be read.
+pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str, Entry)>, RecordError> {
+    let (group, entry) = match kind {
+        EpochKey::API_KEY => (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(read(value, epoch)?)),
+        StatesKey::API_KEY => {
+            (decode_key::<StatesKey>(key)?.group_id, Entry::Own(read(value, states)?.map(Arc::new)))
+        }
+        TargetEpochKey::API_KEY => {
+            (decode_key::<TargetEpochKey>(key)?.group_id, Entry::TargetEpoch(read(value, target_epoch)?))
+        }
+        MemberKey::API_KEY => {
+            let MemberKey { group_id, member_id } = decode_key(key)?;
+            (group_id, Entry::Member(owned(&member_id), read(value, member)?.map(Arc::new)))
+        }
+        TargetKey::API_KEY => {
+            let TargetKey { group_id, member_id } = decode_key(key)?;
+            (group_id, Entry::Target(owned(&member_id), read(value, target)?.map(Arc::new)))
+        }
+        CurrentKey::API_KEY => {
+            let CurrentKey { group_id, member_id } = decode_key(key)?;
+            (group_id, Entry::Current(owned(&member_id), read(value, current)?.map(Arc::new)))
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some((owned(&group), entry)))
+}
+
+fn epoch_value(it: &GroupEpoch<()>) -> EpochValue {
+    EpochValue { epoch: it.epoch, metadata_hash: it.metadata_hash, ..Default::default() }
+}
+
+fn epoch(value: &EpochValue) -> GroupEpoch<()> {
+    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis: () }
+}
+
+fn target_epoch_value(it: TargetEpoch) -> TargetEpochValue {
+    TargetEpochValue {
+        assignment_epoch: it.epoch,
+        assignment_timestamp: it.timestamp_ms,
+        ..Default::default()
+    }
+}
+
+fn target_epoch(value: &TargetEpochValue) -> TargetEpoch {
+    TargetEpoch { epoch: value.assignment_epoch, timestamp_ms: value.assignment_timestamp }
+}
+
+fn member_value(member: &Member) -> MemberValue {
+    let Member { rack_id, client_id, client_host, topics } = member.clone();
+    let subscribed_topic_names = topics.into_iter().collect();
+    MemberValue { rack_id, client_id, client_host, subscribed_topic_names, ..Default::default() }
+}
+
+fn member(value: &MemberValue) -> Member {
+    let MemberValue { rack_id, client_id, client_host, subscribed_topic_names, .. } = value.clone();
+    Member { rack_id, client_id, client_host, topics: subscribed_topic_names.into_iter().collect() }
+}
+
+fn target_value(target: &Partitions) -> TargetValue {
+    let topic = |(topic_id, partitions)| TargetTopic { topic_id, partitions, ..Default::default() };
+    TargetValue { topic_partitions: by_topic(target).into_iter().map(topic).collect(), ..Default::default() }
+}
+
+fn target(value: &TargetValue) -> Partitions {
+    value
+        .topic_partitions
+        .iter()
+        .flat_map(|topic| topic.partitions.iter().map(|it| (topic.topic_id, *it)))
+        .collect()
+}
+
+fn current_value(current: &Current<TopicPartition>) -> CurrentValue {
+    let topic = |(topic_id, partitions)| HeldTopic { topic_id, partitions, ..Default::default() };
+    CurrentValue {
+        member_epoch: current.epoch,
+        previous_member_epoch: current.previous_epoch,
+        assigned_partitions: by_topic(current.assigned.keys()).into_iter().map(topic).collect(),
+        ..Default::default()
+    }
+}
+
+fn current(value: &CurrentValue) -> Current<TopicPartition> {
+    let topics = value.assigned_partitions.iter();
+    Current {
+        epoch: value.member_epoch,
+        previous_epoch: value.previous_member_epoch,
+        assigned: topics
+            .flat_map(|topic| topic.partitions.iter().map(|it| ((topic.topic_id, *it), 0)))
+            .collect(),
+        ..Current::default()
+    }
+}
+
+fn states_value(states: &States) -> StatesValue {
+    let topics = |topics: &Topics| {
+        let topic = |(topic_id, (topic_name, partitions))| TopicPartitionsInfo {
+            topic_id,
+            topic_name,
+            partitions: Vec::from_iter(partitions),
+            ..Default::default()
+        };
+        topics.clone().into_iter().map(topic).collect()
+    };
+    let deleting = |(topic_id, topic_name)| TopicInfo { topic_id, topic_name, ..Default::default() };
+    StatesValue {
+        initializing_topics: topics(&states.initialising),
+        initialized_topics: topics(&states.initialised),
+        deleting_topics: states.deleting.clone().into_iter().map(deleting).collect(),
+        ..Default::default()
+    }
+}
+
+fn states(value: &StatesValue) -> States {
+    let topic = |it: &TopicPartitionsInfo| {
+        (it.topic_id, (it.topic_name.clone(), it.partitions.iter().copied().collect()))
+    };
+    States {
+        initialising: value.initializing_topics.iter().map(topic).collect(),
+        initialised: value.initialized_topics.iter().map(topic).collect(),
+        deleting: value.deleting_topics.iter().map(|it| (it.topic_id, it.topic_name.clone())).collect(),
+    }
+}

@@ -1,0 +1,221 @@
+//! Tracks the partitions for which the share coordinator has state of this group. The group records an
+//! initialization or deletion before it sends the request, so no state is leaked.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_quorum::MetadataImage;
+use ottla_wire::{ErrorCode, Uuid};
+
+use super::{Entry, ShareGroup, Step};
+use crate::group::Str;
+use crate::group::modern::{Partitions, TopicPartition};
+
+/// The start offset that leaves the choice to `share.auto.offset.reset`.
+const UNCHOSEN: i64 = -1;
+/// An initialization request is considered lost after this time.
+const INITIALIZE_TIMEOUT_MS: i64 = 30_000;
+/// The pause after one that has failed, in milliseconds.
+const PAUSE_MS: i64 = 1_000;
+
+/// Topics by id, with their names and some of their partitions.
+pub(super) type Topics = BTreeMap<Uuid, (Str, BTreeSet<i32>)>;
+
+/// The partitions that have a state, or may have one.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct States {
+    pub(super) initialising: Topics,
+    pub(super) initialised: Topics,
+    pub(super) deleting: BTreeMap<Uuid, Str>,
+}
+
+/// States that the share coordinator is to begin anew.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Initialisation {
+    /// The group's epoch. It fences whoever has read an earlier state.
+    pub state_epoch: i32,
+    /// The start offset of each partition.
+    pub starts: BTreeMap<TopicPartition, i64>,
+}
+
+impl ShareGroup {
+    /// The partitions that have a state.
+    pub fn initialised(&self) -> Partitions {
+        let topics = self.own.states.iter().flat_map(|it| &it.initialised);
+        topics.flat_map(|(id, (_, partitions))| partitions.iter().map(|it| (*id, *it))).collect()
+    }
+
+    /// Records the result of an initialization. Returns false if a later one may be in flight for one of its
+    /// partitions. That partition stays unassigned, because the later request would erase its progress.
+    pub fn on_initialised(&mut self, done: &Initialisation, has_worked: bool, step: &mut Step<'_>) -> bool {
+        let is_answered =
+            |at: &TopicPartition, epoch: &mut i32| *epoch == done.state_epoch && done.starts.contains_key(at);
+        let latest: Vec<_> = self.own.awaited_epochs.extract_if(.., is_answered).map(|(at, _)| at).collect();
+        if !latest.is_empty() {
+            self.own.quiet_until = (!has_worked).then_some(step.now.monotonic_ms + PAUSE_MS);
+        }
+        let mut states = self.states();
+        for (id, partition) in latest.iter().filter(|_| has_worked) {
+            // What is no longer awaited was deleted meanwhile.
+            if let Some((name, awaited)) = states.initialising.get_mut(id)
+                && awaited.remove(partition)
+            {
+                add(&mut states.initialised, (*id, *partition), name);
+            }
+        }
+        states.initialising.retain(|_, (_, partitions)| !partitions.is_empty());
+        self.store(states, step);
+        latest.len() == done.starts.len()
+    }
+
+    /// Begins AlterShareGroupOffsets, for partitions that exist.
+    ///
+    /// # Errors
+    /// The group has members.
+    pub fn reset(
+        &mut self,
+        starts: BTreeMap<TopicPartition, i64>,
+        step: &mut Step<'_>,
+    ) -> Result<Initialisation, ErrorCode> {
+        self.check_empty()?;
+        if self.needs_new_epoch(&starts) {
+            self.raise_epoch(step);
+        }
+        Ok(self.announce(starts, step))
+    }
+
+    /// Begins to delete the states of these topics, or of all. Returns the partitions of those that have any.
+    ///
+    /// # Errors
+    /// The group has members.
+    pub fn begin_deletion(
+        &mut self,
+        only: Option<&BTreeSet<Uuid>>,
+        step: &mut Step<'_>,
+    ) -> Result<Partitions, ErrorCode> {
+        self.check_empty()?;
+        let (mut states, is_meant) = (self.states(), |id: &Uuid| only.is_none_or(|it| it.contains(id)));
+        for topics in [&mut states.initialising, &mut states.initialised] {
+            states
+                .deleting
+                .extend(topics.extract_if(.., |id, _| is_meant(id)).map(|(id, (name, _))| (id, name)));
+        }
+        let topics =
+            states.deleting.keys().filter(|id| is_meant(id)).filter_map(|id| step.image.topics.by_id(id));
+        let partitions = topics.flat_map(|topic| topic.partitions.keys().map(|it| (topic.id, *it))).collect();
+        self.store(states, step);
+        Ok(partitions)
+    }
+
+    /// Notes that the states of these topics are deleted.
+    pub fn on_deleted(&mut self, topics: &BTreeSet<Uuid>, step: &mut Step<'_>) {
+        let mut states = self.states();
+        states.deleting.retain(|id, _| !topics.contains(id));
+        if let Some(announced) = &mut self.own.announced {
+            announced.starts.retain(|(id, _), _| !topics.contains(id));
+        }
+        self.store(states, step);
+    }
+
+    /// Forgets topics that no longer exist. Share coordinators delete their states by themselves.
+    pub fn forget_deleted_topics(&mut self, step: &mut Step<'_>) {
+        let (mut states, exists) = (self.states(), |id: &Uuid| step.image.topics.by_id(id).is_some());
+        states.initialising.retain(|id, _| exists(id));
+        states.initialised.retain(|id, _| exists(id));
+        states.deleting.retain(|id, _| exists(id));
+        self.store(states, step);
+    }
+
+    /// Whether a partition has a state that the group may still use.
+    pub fn has_states(&self) -> bool {
+        self.own.states.as_ref().is_some_and(|it| !(it.initialising.is_empty() && it.initialised.is_empty()))
+    }
+
+    /// The initialised partitions of these topics.
+    pub(super) fn assignable<'a>(
+        &self,
+        names: impl Iterator<Item = &'a Str>,
+        image: &MetadataImage,
+    ) -> Partitions {
+        let topics = names.filter_map(|name| image.topics.by_name(name));
+        let known = topics.filter_map(|topic| self.own.states.as_ref()?.initialised.get_key_value(&topic.id));
+        known.flat_map(|(id, (_, partitions))| partitions.iter().map(|it| (*id, *it))).collect()
+    }
+
+    /// Announces the partitions of subscribed topics that have no state yet.
+    pub(super) fn initialise_new(&mut self, step: &mut Step<'_>) -> Option<Initialisation> {
+        let (states, mut starts) = (self.own.states.clone().unwrap_or_default(), BTreeMap::new());
+        for topic in self.own.named_topics.keys().filter_map(|name| step.image.topics.by_name(name)) {
+            let known = states.initialised.get(&topic.id).map(|(_, partitions)| partitions);
+            // A partition that is added to a topic in use has nothing that the group may skip.
+            let start = if known.is_some() { 0 } else { UNCHOSEN };
+            let new = topic.partitions.keys().filter(|it| known.is_none_or(|known| !known.contains(it)));
+            starts.extend(new.map(|partition| ((topic.id, *partition), start)));
+        }
+        if starts.is_empty() {
+            self.own.complete_for = step.image.into();
+            return None;
+        }
+        if self.own.quiet_until.is_some_and(|until| step.now.monotonic_ms < until) {
+            return None;
+        }
+        // An earlier request may still arrive, when the partition is in use. A later epoch fences it.
+        if starts.keys().any(|(id, _)| states.initialising.contains_key(id)) {
+            self.raise_epoch(step);
+        }
+        self.own.quiet_until = Some(step.now.monotonic_ms + INITIALIZE_TIMEOUT_MS);
+        Some(self.announce(starts, step))
+    }
+
+    /// Whether the share coordinator could confuse a reset at the current epoch with an earlier request: one
+    /// with the same start offset, or one that may still arrive. Otherwise the epoch stays, as in Kafka.
+    fn needs_new_epoch(&self, starts: &BTreeMap<TopicPartition, i64>) -> bool {
+        let Some(states) = &self.own.states else { return false };
+        let Some(announced) = &self.own.announced else { return **states != States::default() };
+        let is_pending = |(id, partition): &TopicPartition| {
+            states.initialising.get(id).is_some_and(|(_, partitions)| partitions.contains(partition))
+        };
+        let conflicts = |(at, start): (&TopicPartition, &i64)| {
+            announced.starts.get(at).is_some_and(|earlier| earlier == start || is_pending(at))
+        };
+        // The announced epoch is ahead if the write that raised it was undone.
+        announced.state_epoch > self.epoch()
+            || (announced.state_epoch == self.epoch() && starts.iter().any(conflicts))
+    }
+
+    fn announce(&mut self, starts: BTreeMap<TopicPartition, i64>, step: &mut Step<'_>) -> Initialisation {
+        let mut states = self.states();
+        for partition in starts.keys() {
+            if let Some(topic) = step.image.topics.by_id(&partition.0) {
+                add(&mut states.initialising, *partition, &topic.name);
+                states.deleting.remove(&topic.id);
+            }
+        }
+        self.store(states, step);
+        let state_epoch = self.epoch();
+        self.own.awaited_epochs.extend(starts.keys().map(|at| (*at, state_epoch)));
+        let earlier = self.own.announced.take().filter(|it| it.state_epoch == state_epoch);
+        let mut all = earlier.map(|it| it.starts).unwrap_or_default();
+        all.extend(&starts);
+        self.own.announced = Some(Initialisation { state_epoch, starts: all });
+        Initialisation { state_epoch, starts }
+    }
+
+    fn check_empty(&self) -> Result<(), ErrorCode> {
+        if self.members.is_empty() { Ok(()) } else { Err(ErrorCode::NonEmptyGroup) }
+    }
+
+    fn states(&self) -> States {
+        self.own.states.as_deref().cloned().unwrap_or_default()
+    }
+
+    fn store(&mut self, states: States, step: &mut Step<'_>) {
+        if states != *self.own.states.clone().unwrap_or_default() {
+            self.write(Entry::Own(Some(Arc::new(states))), step);
+        }
+    }
+}
+
+fn add(topics: &mut Topics, (id, partition): TopicPartition, name: &Str) {
+    topics.entry(id).or_insert_with(|| (name.clone(), BTreeSet::new())).1.insert(partition);
+}

@@ -1,0 +1,299 @@
+//! StreamsGroupHeartbeat: a member joins with its topology, reports its tasks, receives its assignment, or
+//! leaves.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_quorum::MetadataImage;
+use ottla_wire::ErrorCode;
+
+use super::assignor::{Candidate, assign};
+use super::{
+    Basis, Endpoint, Entry, Layout, Member, OwnLimits, Served, Step, Streams, StreamsGroup, Task,
+    TaskOffsets, Tasks, TopicInfo, Topology, Trouble,
+};
+use crate::group::Str;
+use crate::group::classic::Identity;
+use crate::group::modern::{Beat, JOIN_EPOCH, Limits, Refusal};
+
+/// A heartbeat, without the group's id. `None` stands for what has not changed since the last one.
+#[derive(Debug, Clone, Default)]
+pub struct Heartbeat {
+    /// The member's id.
+    pub member_id: Str,
+    /// Its epoch, or that with which it joins or leaves.
+    pub epoch: i32,
+    /// Set by static members.
+    pub instance_id: Option<Str>,
+    /// Its client's rack.
+    pub rack_id: Option<Str>,
+    /// Its client's id.
+    pub client_id: Str,
+    /// Its client's address.
+    pub client_host: Str,
+    /// Milliseconds.
+    pub rebalance_timeout_ms: Option<i32>,
+    /// Sent when it joins.
+    pub topology: Option<Arc<Topology>>,
+    /// The tasks that it runs.
+    pub owned: Option<Tasks>,
+    /// Its process.
+    pub process_id: Option<Str>,
+    /// Where that answers interactive queries.
+    pub endpoint: Option<Endpoint>,
+    /// Its `client.tag.*`.
+    pub tags: Option<BTreeMap<Str, Str>>,
+    /// What it has of each task's changelogs.
+    pub offsets: Option<TaskOffsets>,
+    /// Where these end.
+    pub end_offsets: Option<TaskOffsets>,
+    /// The epoch of the endpoints that it knows.
+    pub endpoints_epoch: i32,
+    /// It asks all members to stop.
+    pub shuts_down: bool,
+}
+
+/// Something that a member should know, and that is no error.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Status {
+    /// The group has a topology of this later epoch.
+    StaleTopology(i32),
+    /// The assignor waits: for more members, or for the end of its rest.
+    Delayed,
+    /// The topics are not as the topology needs them.
+    Topics(Trouble),
+    /// This member has asked all to stop.
+    Shutdown(Str),
+    /// The member lacks these tags of `streams.rack.aware.assignment.tags`.
+    MissingTags(Vec<String>),
+}
+
+/// The answer to a heartbeat.
+#[derive(Debug, Clone)]
+pub struct Answer {
+    /// What all kinds of groups answer.
+    pub beat: Beat<Task>,
+    /// The group's settings; `None` for a member that leaves.
+    pub limits: Option<Limits<Streams>>,
+    /// What the member should know.
+    pub statuses: Vec<Status>,
+    /// The epoch of the endpoints.
+    pub endpoints_epoch: i32,
+    /// The endpoints; `None` if the member knows them.
+    pub endpoints: Option<Vec<Served>>,
+    /// The internal topics that are to be made in the member's name.
+    pub missing: Vec<TopicInfo>,
+}
+
+impl Heartbeat {
+    fn identity(&self) -> Identity<'_> {
+        Identity { member_id: &self.member_id, instance_id: self.instance_id.as_ref() }
+    }
+
+    /// The member as this heartbeat leaves it.
+    fn member(&self, old: &Member) -> Member {
+        let endpoint = old.endpoint.as_ref().filter(|_| self.epoch != JOIN_EPOCH);
+        Member {
+            instance_id: self.instance_id.as_ref().or(old.instance_id.as_ref()).cloned(),
+            rack_id: self.rack_id.as_ref().or(old.rack_id.as_ref()).cloned(),
+            client_id: self.client_id.clone(),
+            client_host: self.client_host.clone(),
+            rebalance_timeout_ms: self.rebalance_timeout_ms.unwrap_or(old.rebalance_timeout_ms),
+            topology_epoch: self.topology.as_ref().map_or(old.topology_epoch, |it| it.epoch()),
+            process_id: self.process_id.as_ref().unwrap_or(&old.process_id).clone(),
+            endpoint: self.endpoint.as_ref().or(endpoint).cloned(),
+            tags: self.tags.as_ref().unwrap_or(&old.tags).clone(),
+        }
+    }
+}
+
+impl StreamsGroup {
+    /// Whether the group takes a heartbeat. Nothing changes. Returns the topology over the topics.
+    ///
+    /// # Errors
+    /// The member is unknown or fenced, the group is full, or topology or tasks are wrong.
+    pub fn admit(
+        &self,
+        request: &Heartbeat,
+        limits: &Limits<Streams>,
+        image: &MetadataImage,
+    ) -> Result<Arc<Layout>, Refusal> {
+        self.check_member(request.identity(), request.epoch, request.owned.as_ref(), limits)?;
+        if request.epoch < JOIN_EPOCH {
+            return Ok(Arc::default());
+        }
+        let invalid = |why: &str| Refusal(ErrorCode::InvalidRequest, why.to_owned());
+        let topology = self.topology().or(request.topology.as_ref());
+        let topology = topology.ok_or_else(|| invalid("The group has no topology. Rejoin the group."))?;
+        if request.topology.as_ref().is_some_and(|sent| sent.epoch() >= topology.epoch() && sent != topology)
+        {
+            return Err(invalid(
+                "The topology differs from the group's topology. Use a new application.id for a changed topology.",
+            ));
+        }
+        let layout = match &self.own.layout {
+            Some((seen, layout)) if seen.is(image) => Arc::clone(layout),
+            _ => Arc::new(Layout::of(topology, image)?),
+        };
+        let exists =
+            |task: &&Task| layout.tasks.get(&task.id.0).is_some_and(|size| (0..*size).contains(&task.id.1));
+        match request.owned.iter().flatten().find(|task| layout.trouble.is_none() && !exists(task)) {
+            Some(Task { id: (id, at), .. }) => Err(invalid(&format!("The topology has no task {id}_{at}."))),
+            None => Ok(layout),
+        }
+    }
+
+    /// Handles a heartbeat that the group has admitted.
+    pub fn heartbeat(&mut self, mut request: Heartbeat, layout: &Arc<Layout>, step: &mut Step<'_>) -> Answer {
+        let id = request.member_id.clone();
+        if self.members.is_empty() {
+            self.own.shut_down_by = None;
+            self.own.delayed_until =
+                Some(step.now.monotonic_ms + i64::from(step.limits.own.initial_delay_ms));
+        }
+        if request.shuts_down {
+            self.own.shut_down_by.get_or_insert_with(|| id.clone());
+        }
+        if request.epoch < JOIN_EPOCH {
+            let (beat, (statuses, missing)) = (self.leave(&id, request.epoch, step), Default::default());
+            return Answer { beat, limits: None, statuses, endpoints_epoch: 0, endpoints: None, missing };
+        }
+        if request.epoch == JOIN_EPOCH {
+            tracing::info!(group = %self.id, member = %id, client = %request.client_id, "member joined the group");
+            self.take_over_instance(request.identity(), step);
+        }
+        let (before, needs_tasks) = (self.current(&id), self.needs_tasks(&request));
+        self.take_in(&mut request, layout, step);
+        self.assign_if_due(layout, step);
+        self.reconcile(&id, request.owned.as_ref(), step);
+        let mut beat = self.answer(&id, &before, needs_tasks, step);
+        if beat.epoch != before.epoch && beat.assignment.is_some() {
+            self.own.tasks_sent_with.insert(id.clone(), beat.epoch);
+        }
+        if matches!(layout.trouble, Some(Trouble::MissingSources(_))) {
+            // The client gives up after two intervals.
+            beat.interval_ms = step.limits.heartbeat_interval_ms;
+        }
+        if before.assigned != self.current(&id).assigned
+            && self.members.get(&id).is_some_and(|it| it.endpoint.is_some())
+        {
+            self.own.endpoints_epoch = self.own.endpoints_epoch.wrapping_add(1);
+        }
+        let endpoints_epoch = self.own.endpoints_epoch;
+        Answer {
+            beat,
+            limits: Some(step.limits.clone()),
+            statuses: self.statuses(&id, layout, &step.limits.own),
+            endpoints_epoch,
+            endpoints: (request.endpoints_epoch != endpoints_epoch).then(|| self.served(step.image)),
+            missing: layout.missing.clone(),
+        }
+    }
+
+    /// Whether the response must have the member's tasks even if they do not change. Unlike Kafka, we send
+    /// them again to a member that may have missed a response. One that has only not started them yet gets
+    /// nothing, since it could take the old tasks for the result of a rebalance.
+    fn needs_tasks(&self, request: &Heartbeat) -> bool {
+        let current = self.current(&request.member_id);
+        let has_received =
+            self.own.tasks_sent_with.get(&request.member_id).is_some_and(|it| *it <= request.epoch);
+        let differs = |owned: &Tasks| {
+            owned.iter().any(|task| !current.assigned.contains_key(task))
+                || (owned.len() < current.assigned.len() && !has_received)
+        };
+        request.epoch == JOIN_EPOCH
+            || request.epoch != current.epoch
+            || request.owned.as_ref().is_some_and(differs)
+    }
+
+    /// Stores what the heartbeat tells, and raises the epoch if the assignor must run.
+    fn take_in(&mut self, request: &mut Heartbeat, layout: &Arc<Layout>, step: &mut Step<'_>) {
+        let id = request.member_id.clone();
+        let old = self.members.get(&id).cloned();
+        let new = request.member(&old.clone().unwrap_or_default());
+        // A static member that restarts elsewhere keeps its tasks.
+        let matters = |old: &Member| {
+            request.instance_id.is_none()
+                || (old.topology_epoch, &old.rack_id, &old.tags, &old.process_id)
+                    != (new.topology_epoch, &new.rack_id, &new.tags, &new.process_id)
+        };
+        let has_changed = old.as_deref() != Some(&new);
+        let is_due = has_changed && old.as_deref().is_none_or(matters);
+        if has_changed {
+            self.write(Entry::Member(id.clone(), Some(Arc::new(new))), step);
+        }
+        if self.topology().is_none() {
+            self.write(Entry::Own(request.topology.take()), step);
+        }
+        self.own.layout = Some((step.image.into(), Arc::clone(layout)));
+        if request.offsets.is_some() || request.end_offsets.is_some() {
+            let progress = Arc::make_mut(self.own.progress.entry(id).or_default());
+            progress.offsets =
+                request.offsets.take().unwrap_or_else(|| std::mem::take(&mut progress.offsets));
+            progress.end_offsets =
+                request.end_offsets.take().unwrap_or_else(|| std::mem::take(&mut progress.end_offsets));
+        }
+        let basis = self.basis(layout, &step.limits.own);
+        if is_due
+            || self.epoch.as_ref().is_none_or(|it| it.basis != basis)
+            || self.has_other_topics(step.image)
+        {
+            self.raise_epoch_on(basis, step);
+        }
+    }
+
+    fn basis(&self, layout: &Layout, limits: &OwnLimits) -> Basis {
+        let tags = limits.rack_tags().collect::<Vec<_>>().join(",");
+        let configs = [
+            ("num.standby.replicas", limits.standby_replicas.to_string()),
+            ("rack.aware.assignment.tags", tags),
+        ];
+        let configs = configs.into_iter().filter(|(_, value)| !value.is_empty());
+        Basis {
+            validated_topology: self
+                .topology()
+                .filter(|_| layout.trouble.is_none())
+                .map_or(-1, |it| it.epoch()),
+            configs: configs.map(|(key, value)| (Str::from_static(key), value.into())).collect(),
+            described: self.epoch.as_ref().map_or(Basis::default().described, |it| it.basis.described),
+        }
+    }
+
+    fn assign_if_due(&mut self, layout: &Layout, step: &mut Step<'_>) {
+        self.own.delayed_until.take_if(|until| *until <= step.now.monotonic_ms);
+        if self.own.delayed_until.is_some() || !self.is_assignor_due(step) {
+            return;
+        }
+        let (limits, topology) = (&step.limits.own, self.topology());
+        let tasks = layout.tasks.iter().flat_map(|(id, size)| {
+            let has_state = topology
+                .and_then(|it| it.subtopology(id))
+                .is_some_and(|it| !it.state_changelog_topics.is_empty());
+            let standbys = if has_state { usize::try_from(limits.standby_replicas).unwrap_or(0) } else { 0 };
+            (0..*size).map(move |partition| ((id.clone(), partition), standbys))
+        });
+        let candidate = |(id, member): (&Str, &Arc<Member>)| Candidate {
+            process: member.process_id.clone(),
+            rack: limits.rack_tags().map(|tag| member.tags.get(tag).cloned()).collect(),
+            previous: self.target(id),
+            progress: self.progress(id),
+        };
+        let targets = assign(&Vec::from_iter(self.members.iter().map(candidate)), &Vec::from_iter(tasks));
+        self.set_target(self.epoch(), self.members.keys().cloned().zip(targets).collect(), step);
+    }
+
+    fn statuses(&self, id: &Str, layout: &Layout, limits: &OwnLimits) -> Vec<Status> {
+        let (member, newest) =
+            (self.members.get(id).cloned().unwrap_or_default(), self.topology().map(|it| it.epoch()));
+        let lacks: Vec<_> =
+            limits.rack_tags().filter(|tag| !member.tags.contains_key(*tag)).map(str::to_owned).collect();
+        let all = [
+            newest.filter(|epoch| member.topology_epoch < *epoch).map(Status::StaleTopology),
+            (self.target_epoch() < self.epoch()).then_some(Status::Delayed),
+            layout.trouble.clone().map(Status::Topics),
+            self.own.shut_down_by.clone().map(Status::Shutdown),
+            (!lacks.is_empty()).then_some(Status::MissingTags(lacks)),
+        ];
+        all.into_iter().flatten().collect()
+    }
+}

@@ -1,0 +1,209 @@
+//! The streams group (KIP-1071), a kind of [`super::modern`] group that assigns the tasks of Kafka Streams.
+//!
+//! A task is active on one member at most. A process never holds a task twice, in whatever roles: it locks
+//! the task's directory. Nothing is assigned until the topics are as the topology needs them.
+
+mod assignor;
+mod endpoints;
+mod heartbeat;
+mod member;
+mod reconcile;
+pub mod record;
+mod sizes;
+mod topology;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use ottla_config::{Bounds, StreamsGroups};
+
+pub use endpoints::Served;
+pub use heartbeat::{Answer, Heartbeat, Status};
+pub use member::{Endpoint, Member, Progress, Role, Task, TaskId, TaskOffsets, Tasks, by_subtopology};
+pub use sizes::{Layout, Trouble};
+pub use topology::{Subtopology, TopicInfo, Topology};
+
+use super::Str;
+use super::modern::{self, Configs, Group, GroupState, Kind, Seen, Terms};
+
+/// The name of the only assignor.
+pub const ASSIGNOR: &str = "sticky";
+
+/// The kind.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Streams;
+
+/// One streams group.
+pub type StreamsGroup = Group<Streams>;
+type Current = modern::Current<Task>;
+type Entry = modern::Entry<Streams>;
+type Step<'a> = modern::Step<'a, Streams>;
+
+/// What the epoch of a streams group rests on, beside its topics.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Basis {
+    /// The epoch of the topology if all its topics were there, or else -1.
+    pub validated_topology: i32,
+    /// The configs that bear on the assignor.
+    pub configs: BTreeMap<Str, Str>,
+    /// What a plugin of Apache Kafka has stored of the topology's description, and failed to store.
+    pub described: (i32, i32),
+}
+
+impl Default for Basis {
+    fn default() -> Self {
+        Self { validated_topology: -1, configs: BTreeMap::new(), described: (-1, -1) }
+    }
+}
+
+/// What only streams groups keep.
+#[derive(Debug, Clone, Default)]
+pub struct State {
+    topology: Option<Arc<Topology>>,
+    // The rest is not written.
+    /// The topology over the topics that were seen last.
+    layout: Option<(Seen, Arc<Layout>)>,
+    /// Who holds each task, and in which role.
+    holders: BTreeSet<(Task, Str)>,
+    progress: BTreeMap<Str, Arc<Progress>>,
+    /// For each member, the epoch that was sent in the same response as its current tasks, if there is one.
+    /// A member that uses this epoch or a later one has received them.
+    tasks_sent_with: BTreeMap<Str, i32>,
+    /// Rises when the endpoints of interactive queries serve other partitions.
+    endpoints_epoch: i32,
+    /// Until when the first assignment waits for more members, on the monotonic clock.
+    delayed_until: Option<i64>,
+    /// The member that has asked for the end of the application.
+    shut_down_by: Option<Str>,
+}
+
+/// The settings that only streams groups have.
+#[derive(Debug, Clone)]
+pub struct OwnLimits {
+    /// `streams.initial.rebalance.delay.ms`.
+    pub initial_delay_ms: i32,
+    /// `streams.num.standby.replicas`.
+    pub standby_replicas: i32,
+    max_standby_replicas: i32,
+    /// `streams.rack.aware.assignment.tags`.
+    pub rack_tags: Str,
+    /// `streams.task.offset.interval.ms`.
+    pub task_offset_interval_ms: i32,
+    /// `streams.acceptable.recovery.lag`.
+    pub acceptable_recovery_lag: i64,
+}
+
+impl OwnLimits {
+    /// Those in the node's configuration.
+    pub fn of(config: &StreamsGroups) -> Self {
+        Self {
+            initial_delay_ms: config.initial_rebalance_delay_ms,
+            standby_replicas: config.standby_replicas,
+            max_standby_replicas: config.max_standby_replicas,
+            rack_tags: config.rack_tags.as_str().into(),
+            task_offset_interval_ms: config.task_offset_interval_ms,
+            acceptable_recovery_lag: config.acceptable_recovery_lag,
+        }
+    }
+
+    fn rack_tags(&self) -> impl Iterator<Item = &str> {
+        self.rack_tags.split(',').map(str::trim).filter(|tag| !tag.is_empty())
+    }
+}
+
+impl Kind for Streams {
+    const NAME: &str = "streams";
+    type Unit = Task;
+    type Member = Member;
+    type Basis = Basis;
+    type Entry = Option<Arc<Topology>>;
+    type State = State;
+    type Limits = OwnLimits;
+    type Effects = ();
+
+    fn terms(member: &Member) -> Terms<'_> {
+        let (instance_id, rebalance_timeout_ms) = (member.instance_id.as_ref(), member.rebalance_timeout_ms);
+        Terms { instance_id, rebalance_timeout_ms, session_timeout_ms: None }
+    }
+
+    fn topics(state: &State) -> BTreeSet<&Str> {
+        state.topology.iter().flat_map(|it| it.required_topics()).collect()
+    }
+
+    fn may_consume(group: &StreamsGroup, topic: &Str) -> bool {
+        !group.members.is_empty() && group.task_of(topic, 0).is_some()
+    }
+
+    fn apply(state: &mut State, topology: Self::Entry) -> Self::Entry {
+        state.layout = None;
+        std::mem::replace(&mut state.topology, topology)
+    }
+
+    fn has_entries(state: &State) -> bool {
+        state.topology.is_some()
+    }
+
+    fn tombstones(_: &State) -> Vec<Self::Entry> {
+        vec![None]
+    }
+
+    fn note_member(state: &mut State, id: &Str, old: Option<&Member>, new: Option<&Member>) {
+        if new.is_none() {
+            state.progress.remove(id);
+            state.tasks_sent_with.remove(id);
+        }
+        if old.and_then(|it| it.endpoint.as_ref()) != new.and_then(|it| it.endpoint.as_ref()) {
+            state.endpoints_epoch = state.endpoints_epoch.wrapping_add(1);
+        }
+    }
+
+    fn note_current(state: &mut State, id: &Str, old: &Current, new: &Current) {
+        if new.epoch < old.epoch || !old.assigned.keys().eq(new.assigned.keys()) {
+            state.tasks_sent_with.remove(id);
+        }
+        for task in old.held() {
+            state.holders.remove(&(task.clone(), id.clone()));
+        }
+        state.holders.extend(new.held().map(|task| (task.clone(), id.clone())));
+    }
+
+    fn configure(limits: &mut OwnLimits, configs: &Configs<'_>) {
+        let standbys = Bounds(0, limits.max_standby_replicas);
+        configs.within("num.standby.replicas", standbys, &mut limits.standby_replicas);
+        configs.of_group("initial.rebalance.delay.ms", &mut limits.initial_delay_ms);
+        configs.of_group("task.offset.interval.ms", &mut limits.task_offset_interval_ms);
+        configs.of_group("acceptable.recovery.lag", &mut limits.acceptable_recovery_lag);
+        if let Some(tags) = configs.text("rack.aware.assignment.tags") {
+            limits.rack_tags = tags.clone();
+        }
+    }
+
+    fn state(group: &StreamsGroup) -> Option<GroupState> {
+        let validated = group.epoch.as_ref().map(|it| it.basis.validated_topology);
+        let is_ready = group.topology().is_some_and(|topology| Some(topology.epoch()) == validated);
+        (!is_ready).then_some(GroupState::NotReady)
+    }
+}
+
+impl StreamsGroup {
+    /// What its members run.
+    pub fn topology(&self) -> Option<&Arc<Topology>> {
+        self.own.topology.as_ref()
+    }
+
+    /// The topology over the topics, as the last heartbeat has found them.
+    pub fn layout(&self) -> Option<&Layout> {
+        self.own.layout.as_ref().map(|(_, layout)| &**layout)
+    }
+
+    /// How far a member has restored its tasks, by its last report to this coordinator.
+    pub fn progress(&self, member_id: &Str) -> Arc<Progress> {
+        self.own.progress.get(member_id).cloned().unwrap_or_default()
+    }
+
+    /// The active task that reads a partition.
+    pub fn task_of(&self, topic: &Str, partition: i32) -> Option<Task> {
+        let subtopology = self.topology()?.reader_of(topic)?.clone();
+        Some(Task { id: (subtopology, partition), role: Role::Active })
+    }
+}

@@ -1,0 +1,246 @@
+//! The entries of a streams group as records of `__consumer_offsets`, in Kafka 4.4's format.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_wire::records::group::streams_group_current_member_assignment_value::TaskIds as HeldIds;
+use ottla_wire::records::group::streams_group_member_metadata_value::{Endpoint, KeyValue as Tag};
+use ottla_wire::records::group::streams_group_metadata_value::LastAssignmentConfig;
+use ottla_wire::records::group::streams_group_target_assignment_member_value::TaskIds as TargetIds;
+use ottla_wire::records::group::{
+    StreamsGroupCurrentMemberAssignmentKey as CurrentKey,
+    StreamsGroupCurrentMemberAssignmentValue as CurrentValue, StreamsGroupMemberMetadataKey as MemberKey,
+    StreamsGroupMemberMetadataValue as MemberValue, StreamsGroupMetadataKey as EpochKey,
+    StreamsGroupMetadataValue as EpochValue, StreamsGroupTargetAssignmentMemberKey as TargetKey,
+    StreamsGroupTargetAssignmentMemberValue as TargetValue,
+    StreamsGroupTargetAssignmentMetadataKey as TargetEpochKey,
+    StreamsGroupTargetAssignmentMetadataValue as TargetEpochValue, StreamsGroupTopologyKey as TopologyKey,
+    StreamsGroupTopologyValue as TopologyValue,
+};
+use ottla_wire::{EncodeError, Record as _};
+
+use super::{Basis, Current, Entry, Member, Role, Task, Tasks, Topology, by_subtopology};
+use crate::group::Str;
+use crate::group::modern::record::{pair, read};
+use crate::group::modern::{GroupEpoch, Held, MemberState, TargetEpoch};
+use crate::group::record::owned;
+use crate::record::{KeyValue, RecordError, decode_key};
+
+/// The key and the value of a group's entry.
+///
+/// # Errors
+/// A string or an array is too long for the format.
+pub fn encode(group: &Str, entry: &Entry) -> Result<KeyValue, EncodeError> {
+    let group_id = group.clone();
+    match entry {
+        Entry::Epoch(it) => pair(&EpochKey { group_id }, it.as_ref().map(epoch_value)),
+        Entry::Member(id, it) => {
+            pair(&MemberKey { group_id, member_id: id.clone() }, it.as_deref().map(member_value))
+        }
+        Entry::TargetEpoch(it) => pair(&TargetEpochKey { group_id }, it.map(target_epoch_value)),
+        Entry::Target(id, it) => {
+            pair(&TargetKey { group_id, member_id: id.clone() }, it.as_deref().map(target_value))
+        }
+        Entry::Current(id, it) => {
+            pair(&CurrentKey { group_id, member_id: id.clone() }, it.as_deref().map(current_value))
+        }
+        Entry::Own(it) => pair(&TopologyKey { group_id }, it.as_ref().map(|it| it.value().clone())),
+    }
+}
+
+/// Reads the group's id and its entry; `None` if the key is of another `kind`. The entry keeps `value` alive.
+///
+/// # Errors
+/// Key or value cannot be read.
+pub fn decode(kind: i16, key: Bytes, value: Option<Bytes>) -> Result<Option<(Str, Entry)>, RecordError> {
+    let (group, entry) = match kind {
+        EpochKey::API_KEY => (decode_key::<EpochKey>(key)?.group_id, Entry::Epoch(read(value, epoch)?)),
+        TopologyKey::API_KEY => {
+            (decode_key::<TopologyKey>(key)?.group_id, Entry::Own(read(value, topology)?))
+        }
+        TargetEpochKey::API_KEY => {
+            (decode_key::<TargetEpochKey>(key)?.group_id, Entry::TargetEpoch(read(value, target_epoch)?))
+        }
+        MemberKey::API_KEY => {
+            let MemberKey { group_id, member_id } = decode_key(key)?;
+            (group_id, Entry::Member(owned(&member_id), read(value, member)?.map(Arc::new)))
+        }
+        TargetKey::API_KEY => {
+            let TargetKey { group_id, member_id } = decode_key(key)?;
+            (group_id, Entry::Target(owned(&member_id), read(value, target)?.map(Arc::new)))
+        }
+        CurrentKey::API_KEY => {
+            let CurrentKey { group_id, member_id } = decode_key(key)?;
+            (group_id, Entry::Current(owned(&member_id), read(value, current)?.map(Arc::new)))
+        }
+        _ => return Ok(None),
+    };
+    Ok(Some((owned(&group), entry)))
+}
+
+fn topology(value: &TopologyValue) -> Arc<Topology> {
+    Arc::new(Topology::new(value.epoch, value.subtopologies.clone()))
+}
+
+fn epoch_value(GroupEpoch { epoch, metadata_hash, basis }: &GroupEpoch<Basis>) -> EpochValue {
+    let config = |(key, value): (&Str, &Str)| LastAssignmentConfig {
+        key: key.clone(),
+        value: value.clone(),
+        ..Default::default()
+    };
+    EpochValue {
+        epoch: *epoch,
+        metadata_hash: *metadata_hash,
+        validated_topology_epoch: basis.validated_topology,
+        last_assignment_configs: Some(basis.configs.iter().map(config).collect()),
+        stored_description_topology_epoch: basis.described.0,
+        failed_description_topology_epoch: basis.described.1,
+        ..Default::default()
+    }
+}
+
+fn epoch(value: &EpochValue) -> GroupEpoch<Basis> {
+    let configs = value.last_assignment_configs.iter().flatten();
+    let basis = Basis {
+        validated_topology: value.validated_topology_epoch,
+        configs: configs.map(|it| (it.key.clone(), it.value.clone())).collect(),
+        described: (value.stored_description_topology_epoch, value.failed_description_topology_epoch),
+    };
+    GroupEpoch { epoch: value.epoch, metadata_hash: value.metadata_hash, basis }
+}
+
+fn target_epoch_value(it: TargetEpoch) -> TargetEpochValue {
+    TargetEpochValue {
+        assignment_epoch: it.epoch,
+        assignment_timestamp: it.timestamp_ms,
+        ..Default::default()
+    }
+}
+
+fn target_epoch(value: &TargetEpochValue) -> TargetEpoch {
+    TargetEpoch { epoch: value.assignment_epoch, timestamp_ms: value.assignment_timestamp }
+}
+
+fn member_value(member: &Member) -> MemberValue {
+    let member = member.clone();
+    MemberValue {
+        instance_id: member.instance_id,
+        rack_id: member.rack_id,
+        client_id: member.client_id,
+        client_host: member.client_host,
+        rebalance_timeout_ms: member.rebalance_timeout_ms,
+        topology_epoch: member.topology_epoch,
+        process_id: member.process_id,
+        user_endpoint: member.endpoint.map(|(host, port)| Endpoint { host, port, ..Default::default() }),
+        client_tags: member
+            .tags
+            .into_iter()
+            .map(|(key, value)| Tag { key, value, ..Default::default() })
+            .collect(),
+        ..Default::default()
+    }
+}
+
+fn member(value: &MemberValue) -> Member {
+    let value = value.clone();
+    Member {
+        instance_id: value.instance_id,
+        rack_id: value.rack_id,
+        client_id: value.client_id,
+        client_host: value.client_host,
+        rebalance_timeout_ms: value.rebalance_timeout_ms,
+        topology_epoch: value.topology_epoch,
+        process_id: value.process_id,
+        endpoint: value.user_endpoint.map(|it| (it.host, it.port)),
+        tags: value.client_tags.into_iter().map(|it| (it.key, it.value)).collect(),
+    }
+}
+
+fn target_value(target: &Tasks) -> TargetValue {
+    let ids = |(subtopology_id, partitions)| TargetIds { subtopology_id, partitions, ..Default::default() };
+    let [active_tasks, standby_tasks, warmup_tasks] =
+        Role::ALL.map(|role| by_subtopology(target, role).into_iter().map(ids).collect());
+    TargetValue { active_tasks, standby_tasks, warmup_tasks, ..Default::default() }
+}
+
+fn target(value: &TargetValue) -> Tasks {
+    let mut tasks = Tasks::new();
+    for (role, all) in
+        Role::ALL.into_iter().zip([&value.active_tasks, &value.standby_tasks, &value.warmup_tasks])
+    {
+        for ids in all {
+            tasks
+                .extend(ids.partitions.iter().map(|at| Task { id: (ids.subtopology_id.clone(), *at), role }));
+        }
+    }
+    tasks
+}
+
+fn current_value(current: &Current) -> CurrentValue {
+    let of = |held: &Held<Task>, role| {
+        let mut epochs = held.iter().filter(|(task, _)| task.role == role).map(|(_, epoch)| *epoch);
+        let ids = |(subtopology_id, partitions): (Str, Vec<i32>)| {
+            let assignment_epochs =
+                (role == Role::Active).then(|| epochs.by_ref().take(partitions.len()).collect());
+            HeldIds { subtopology_id, partitions, assignment_epochs, ..Default::default() }
+        };
+        by_subtopology(held.keys(), role).into_iter().map(ids).collect()
+    };
+    CurrentValue {
+        member_epoch: current.epoch,
+        previous_member_epoch: current.previous_epoch,
+        state: match current.state {
+            MemberState::Stable => 1,
+            MemberState::Unrevoked => 2,
+            MemberState::Unreleased => 3,
+        },
+        active_tasks: of(&current.assigned, Role::Active),
+        standby_tasks: of(&current.assigned, Role::Standby),
+        warmup_tasks: of(&current.assigned, Role::Warmup),
+        active_tasks_pending_revocation: of(&current.revoking, Role::Active),
+        standby_tasks_pending_revocation: of(&current.revoking, Role::Standby),
+        warmup_tasks_pending_revocation: of(&current.revoking, Role::Warmup),
+        ..Default::default()
+    }
+}
+
+fn current(value: &CurrentValue) -> Current {
+    let held = |by_role: [&Vec<HeldIds>; 3]| {
+        let mut held = Held::new();
+        for (role, ids) in
+            Role::ALL.into_iter().zip(by_role).flat_map(|(role, all)| all.iter().map(move |it| (role, it)))
+        {
+            // Kafka 4.1 has no epoch for each task.
+            let otherwise = if role == Role::Active { value.member_epoch.max(0) } else { 0 };
+            let epochs = ids
+                .assignment_epochs
+                .iter()
+                .flatten()
+                .copied()
+                .filter(|_| role == Role::Active)
+                .chain(std::iter::repeat(otherwise));
+            held.extend(
+                ids.partitions
+                    .iter()
+                    .map(|at| Task { id: (ids.subtopology_id.clone(), *at), role })
+                    .zip(epochs),
+            );
+        }
+        held
+    };
+    Current {
+        epoch: value.member_epoch,
+        previous_epoch: value.previous_member_epoch,
+        state: match value.state {
+            1 => MemberState::Stable,
+            3 => MemberState::Unreleased,
+            _ => MemberState::Unrevoked,
+        },
+        assigned: held([&value.active_tasks, &value.standby_tasks, &value.warmup_tasks]),
+        revoking: held([
+            &value.active_tasks_pending_revocation,
+            &value.standby_tasks_pending_revocation,
+            &value.warmup_tasks_pending_revocation,
+        ]),
+    }
+}

@@ -1,0 +1,224 @@
+//! Resolves a topology against the existing topics: the partition counts of its internal topics, its number
+//! of tasks, and the missing topics.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_quorum::MetadataImage;
+use ottla_wire::ErrorCode;
+
+use super::topology::inputs;
+use super::{Subtopology, TopicInfo, Topology};
+use crate::group::Str;
+use crate::group::modern::Refusal;
+
+/// Finding the sizes may take the square of this in steps.
+const MOST_SUBTOPOLOGIES: usize = 2_000;
+/// The assignor holds them all in memory, and one record has those of a member.
+const MOST_TASKS: i64 = 100_000;
+/// The size of an internal topic that the broker is to choose.
+const UNDECIDED: i32 = 0;
+
+/// Why a group cannot work yet. Members stay and wait.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Trouble {
+    /// Source topics do not exist.
+    MissingSources(String),
+    /// Topics have other sizes than the topology needs.
+    WrongSizes(String),
+    /// Internal topics do not exist yet.
+    MissingInternal(String),
+}
+
+/// A topology over the topics of one moment.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub struct Layout {
+    /// The number of tasks of each subtopology; empty while there is trouble.
+    pub tasks: BTreeMap<Str, i32>,
+    /// The partitions that each internal topic needs.
+    pub sizes: BTreeMap<Str, i32>,
+    /// The internal topics that are to be made, with their sizes.
+    pub missing: Vec<TopicInfo>,
+    /// Why the group cannot work yet.
+    pub trouble: Option<Trouble>,
+}
+
+enum Fault {
+    Passing(Trouble),
+    Lasting(String),
+}
+
+/// The sizes that are decided so far. A topic that exists has the size that it has.
+struct Sizes<'a> {
+    image: &'a MetadataImage,
+    decided: BTreeMap<Str, i32>,
+}
+
+impl Layout {
+    /// Lays the topology over the topics.
+    ///
+    /// # Errors
+    /// No topics could make this topology work.
+    pub fn of(topology: &Topology, image: &MetadataImage) -> Result<Self, Refusal> {
+        match check_shape(topology).and_then(|()| lay_out(topology, image)) {
+            Ok(layout) => Ok(layout),
+            Err(Fault::Passing(trouble)) => Ok(Self { trouble: Some(trouble), ..Self::default() }),
+            Err(Fault::Lasting(why)) => Err(Refusal(ErrorCode::StreamsInvalidTopology, why)),
+        }
+    }
+}
+
+fn check_shape(topology: &Topology) -> Result<(), Fault> {
+    let all = topology.subtopologies();
+    let why = if topology.epoch() < 0 {
+        "The topology's epoch is negative.".to_owned()
+    } else if all.len() > MOST_SUBTOPOLOGIES {
+        format!("The topology has more than {MOST_SUBTOPOLOGIES} subtopologies. Split the application.")
+    } else if all.windows(2).any(|pair| matches!(pair, [a, b] if a.subtopology_id == b.subtopology_id)) {
+        "Two subtopologies have the same id.".to_owned()
+    } else if all.iter().flat_map(|it| &it.repartition_source_topics).any(|it| it.partitions < UNDECIDED) {
+        "A repartition topic has a negative number of partitions.".to_owned()
+    } else {
+        return Ok(());
+    };
+    Err(Fault::Lasting(why))
+}
+
+fn lay_out(topology: &Topology, image: &MetadataImage) -> Result<Layout, Fault> {
+    let (all, mut sizes) = (topology.in_kafkas_order(), Sizes { image, decided: BTreeMap::new() });
+    let sources = all.iter().flat_map(|it| &it.source_topics);
+    let absent: BTreeSet<_> = sources.filter(|name| sizes.existing(name).is_none()).collect();
+    if !absent.is_empty() {
+        let why = format!("Source topics {} are missing.", summary(absent.into_iter()));
+        return Err(Fault::Passing(Trouble::MissingSources(why)));
+    }
+    sizes.decide_repartitions(&all)?;
+    sizes.align_copartitions(&all)?;
+    let tasks = sizes.count_tasks(&all)?;
+    let missing = sizes.missing(&all)?;
+    if missing.is_empty() {
+        return Ok(Layout { tasks, sizes: sizes.decided, missing, trouble: None });
+    }
+    let why = format!("Internal topics are missing: {}", summary(missing.iter().map(|it| &it.name)));
+    Ok(Layout { missing, trouble: Some(Trouble::MissingInternal(why)), ..Layout::default() })
+}
+
+impl Sizes<'_> {
+    fn existing(&self, topic: &str) -> Option<i32> {
+        i32::try_from(self.image.topics.by_name(topic)?.partitions.len()).ok()
+    }
+
+    fn of(&self, topic: &Str) -> Option<i32> {
+        self.existing(topic).or_else(|| self.decided.get(topic).copied())
+    }
+
+    /// A repartition topic is as large as the largest input of its writer, unless the application says.
+    fn decide_repartitions(&mut self, all: &[&Subtopology]) -> Result<(), Fault> {
+        let read = || all.iter().flat_map(|it| &it.repartition_source_topics);
+        let fixed = read().filter(|it| it.partitions != UNDECIDED);
+        self.decided.extend(fixed.map(|it| (it.name.clone(), it.partitions)));
+        let mut waiting = all.to_vec();
+        while !waiting.is_empty() {
+            let before = waiting.len();
+            waiting.retain(|subtopology| !self.decide_sinks(subtopology));
+            if waiting.len() == before {
+                return Err(Fault::Lasting("The repartition topics form a cycle.".to_owned()));
+            }
+        }
+        let unwritten = read().find(|it| !self.decided.contains_key(&it.name));
+        unwritten.map_or(Ok(()), |it| Err(Fault::Lasting(format!("No subtopology writes to {}.", it.name))))
+    }
+
+    /// Returns whether all that the subtopology writes has a size now.
+    fn decide_sinks(&mut self, subtopology: &Subtopology) -> bool {
+        let sources = subtopology.source_topics.iter().filter_map(|name| self.existing(name));
+        let known = subtopology.repartition_source_topics.iter().filter_map(|it| self.decided.get(&it.name));
+        let mut sinks = subtopology.repartition_sink_topics.iter();
+        let Some(size) = sources.chain(known.copied()).max() else {
+            return sinks.all(|name| self.decided.contains_key(name));
+        };
+        for name in sinks {
+            self.decided.entry(name.clone()).or_insert(size);
+        }
+        true
+    }
+
+    /// Topics that are joined need the same size. Repartition topics follow the others.
+    fn align_copartitions(&mut self, all: &[&Subtopology]) -> Result<(), Fault> {
+        let read = all.iter().flat_map(|it| &it.repartition_source_topics);
+        let is_fixed: BTreeMap<&Str, bool> = read.map(|it| (&it.name, it.partitions != UNDECIDED)).collect();
+        for joined in all.iter().flat_map(|it| copartitions(it)) {
+            let joined: Vec<_> = joined?.into_iter().map(|name| (name, self.of(name).unwrap_or(0))).collect();
+            let firm = joined.iter().filter(|(name, _)| is_fixed.get(name) != Some(&false));
+            let firm: BTreeSet<i32> = firm.map(|(_, size)| *size).collect();
+            if firm.len() > 1 {
+                let sizes: Vec<_> = joined.iter().map(|(name, size)| format!("{name}={size}")).collect();
+                let why = format!(
+                    "Copartitioned topics must have the same number of partitions: {}",
+                    sizes.join(", ")
+                );
+                return Err(Fault::Passing(Trouble::WrongSizes(why)));
+            }
+            let size = firm.first().or(joined.iter().map(|(_, size)| size).max()).copied().unwrap_or(0);
+            let flexible = joined.iter().filter(|(name, _)| is_fixed.get(name) == Some(&false));
+            self.decided.extend(flexible.map(|(name, _)| ((*name).clone(), size)));
+        }
+        Ok(())
+    }
+
+    /// A subtopology has a task for each partition of its largest input, and so have its changelogs.
+    fn count_tasks(&mut self, all: &[&Subtopology]) -> Result<BTreeMap<Str, i32>, Fault> {
+        let mut tasks = BTreeMap::new();
+        for subtopology in all {
+            let (id, size) =
+                (&subtopology.subtopology_id, inputs(subtopology).filter_map(|it| self.of(it)).max());
+            let size =
+                size.ok_or_else(|| Fault::Lasting(format!("Subtopology {id} has no source topic.")))?;
+            self.decided.extend(subtopology.state_changelog_topics.iter().map(|it| (it.name.clone(), size)));
+            tasks.insert(id.clone(), size);
+        }
+        if tasks.values().map(|size| i64::from(*size)).sum::<i64>() > MOST_TASKS {
+            return Err(Fault::Lasting(format!("The topology has more than {MOST_TASKS} tasks.")));
+        }
+        Ok(tasks)
+    }
+
+    fn missing(&self, all: &[&Subtopology]) -> Result<Vec<TopicInfo>, Fault> {
+        let internal =
+            all.iter().flat_map(|it| it.repartition_source_topics.iter().chain(&it.state_changelog_topics));
+        let mut missing = BTreeMap::new();
+        for topic in internal {
+            let (name, partitions) = (&topic.name, self.decided.get(&topic.name).copied().unwrap_or(0));
+            match self.existing(name) {
+                None => drop(missing.insert(name, TopicInfo { partitions, ..topic.clone() })),
+                Some(found) if found == partitions => {}
+                Some(found) => {
+                    let why =
+                        format!("Topic {name} has {found} partitions, and the topology needs {partitions}.");
+                    return Err(Fault::Passing(Trouble::WrongSizes(why)));
+                }
+            }
+        }
+        Ok(missing.into_values().collect())
+    }
+}
+
+/// The sets of topics that a subtopology joins.
+fn copartitions(subtopology: &Subtopology) -> impl Iterator<Item = Result<BTreeSet<&Str>, Fault>> {
+    let place = |index: &i16| usize::try_from(*index).unwrap_or(usize::MAX);
+    subtopology.copartition_groups.iter().map(move |group| {
+        let sources = group.source_topics.iter().map(|at| subtopology.source_topics.get(place(at)));
+        let repartitions = group.repartition_source_topics.iter();
+        let repartitions =
+            repartitions.map(|at| Some(&subtopology.repartition_source_topics.get(place(at))?.name));
+        let why =
+            || format!("Subtopology {} joins a topic that it does not read.", subtopology.subtopology_id);
+        sources.chain(repartitions).collect::<Option<_>>().ok_or_else(|| Fault::Lasting(why()))
+    })
+}
+
+/// The first three names, and how many follow.
+fn summary<'a>(names: impl ExactSizeIterator<Item = &'a Str>) -> String {
+    let more = names.len().saturating_sub(3);
+    let first = names.take(3).map(|name| &**name).collect::<Vec<_>>().join(", ");
+    if more == 0 { first } else { format!("{first} and {more} additional topics") }
+}

@@ -1,0 +1,75 @@
+//! The topology of an application: its subtopologies, and the topics that they read and write.
+
+use std::collections::BTreeMap;
+
+use ottla_wire::records::group::StreamsGroupTopologyValue;
+pub use ottla_wire::records::group::streams_group_topology_value::{Subtopology, TopicInfo};
+
+use crate::group::Str;
+use crate::placement::java_hash;
+
+/// A topology. It never changes while its group exists.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Topology {
+    /// With its subtopologies sorted by id.
+    value: StreamsGroupTopologyValue,
+    /// The subtopology that reads each topic.
+    readers: BTreeMap<Str, Str>,
+}
+
+impl Topology {
+    /// The topology that a member has sent, or that a record has.
+    pub fn new(epoch: i32, mut subtopologies: Vec<Subtopology>) -> Self {
+        subtopologies.sort_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
+        let read =
+            subtopologies.iter().flat_map(|it| inputs(it).map(move |topic| (topic, &it.subtopology_id)));
+        let readers = read.map(|(topic, id)| (topic.clone(), id.clone())).collect();
+        Self { value: StreamsGroupTopologyValue { epoch, subtopologies, ..Default::default() }, readers }
+    }
+
+    /// The application's own count of its versions.
+    pub fn epoch(&self) -> i32 {
+        self.value.epoch
+    }
+
+    /// Sorted by id.
+    pub fn subtopologies(&self) -> &[Subtopology] {
+        &self.value.subtopologies
+    }
+
+    /// The topics that must exist: inputs and changelogs.
+    pub fn required_topics(&self) -> impl Iterator<Item = &Str> {
+        let changelogs = self.subtopologies().iter().flat_map(|it| &it.state_changelog_topics);
+        self.readers.keys().chain(changelogs.map(|topic| &topic.name))
+    }
+
+    pub(super) fn value(&self) -> &StreamsGroupTopologyValue {
+        &self.value
+    }
+
+    pub(super) fn reader_of(&self, topic: &Str) -> Option<&Str> {
+        self.readers.get(topic)
+    }
+
+    pub(super) fn subtopology(&self, id: &Str) -> Option<&Subtopology> {
+        let all = self.subtopologies();
+        all.get(all.binary_search_by(|it| it.subtopology_id.cmp(id)).ok()?)
+    }
+
+    /// In the order of a Java hash map. The sizes of repartition topics depend on the order, and must be
+    /// those that Apache Kafka has given them.
+    pub(super) fn in_kafkas_order(&self) -> Vec<&Subtopology> {
+        let mut all: Vec<_> = self.subtopologies().iter().collect();
+        let buckets = (all.len() * 4).div_ceil(3).next_power_of_two().max(16);
+        all.sort_by_key(|it| {
+            let hash = java_hash(&it.subtopology_id).cast_unsigned();
+            (hash ^ (hash >> 16)) as usize % buckets
+        });
+        all
+    }
+}
+
+/// The topics that a subtopology reads.
+pub(super) fn inputs(subtopology: &Subtopology) -> impl Iterator<Item = &Str> {
+    subtopology.source_topics.iter().chain(subtopology.repartition_source_topics.iter().map(|it| &it.name))
+}

@@ -1,0 +1,34 @@
+//! The record format that all coordinators share: a key that starts with its type, and a value that starts
+//! with its version.
+
+use bytes::Bytes;
+use ottla_wire::records::split_prefix;
+use ottla_wire::{DecodeError, DecodeFault, Decoder, Message};
+
+/// A record's key, and its value unless it is a tombstone.
+pub type KeyValue = (Bytes, Option<Bytes>);
+
+/// Why a record cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum RecordError {
+    /// The record has no key. No coordinator writes such a record.
+    #[error("the record has no key")]
+    NoKey,
+    /// Key or value do not match their schema.
+    #[error(transparent)]
+    Decode(#[from] DecodeError),
+    /// Too short to have a type or a version.
+    #[error("the record has no type or version: {0}")]
+    Prefix(#[from] DecodeFault),
+}
+
+/// Reads a key after its type.
+pub(crate) fn decode_key<M: Message>(body: Bytes) -> Result<M, RecordError> {
+    Ok(M::decode(&mut Decoder::new(body), *M::VERSIONS.start())?)
+}
+
+/// Reads a value with its version.
+pub(crate) fn decode_value<M: Message>(value: Bytes) -> Result<M, RecordError> {
+    let (version, body) = split_prefix(value)?;
+    Ok(M::decode(&mut Decoder::new(body), version)?)
+}

@@ -1,0 +1,107 @@
+//! Loads a state machine by replaying its log.
+
+use bytes::Bytes;
+use ottla_common::clock::Now;
+use ottla_log::compression::{CompressionError, decompress_bounded};
+use ottla_wire::batch::{Batch, BatchError, RecordIter, batches};
+
+use crate::record::RecordError;
+use crate::runtime::{StateLog, StateMachine};
+
+/// The types of control records that end a transaction.
+const COMMIT_MARKER: i16 = 1;
+const ABORT_MARKER: i16 = 0;
+
+/// The most bytes that a batch may have when decompressed. Those of a coordinator are far smaller.
+const MAX_BODY_BYTES: usize = 256 << 20;
+
+/// Why a partition cannot be loaded.
+#[derive(Debug, thiserror::Error)]
+pub enum LoadError {
+    /// The log cannot be read.
+    #[error("failed to read at offset {offset}: {source}")]
+    Read {
+        /// The offset of the read.
+        offset: i64,
+        /// The I/O error.
+        source: std::io::Error,
+    },
+    /// A read returned no records before the end of the log.
+    #[error("no records are readable at offset {offset}, although the log ends at {end}")]
+    Stuck {
+        /// The offset of the read.
+        offset: i64,
+        /// The log end offset.
+        end: i64,
+    },
+    /// A batch is corrupt.
+    #[error(transparent)]
+    Batch(#[from] BatchError),
+    /// A batch cannot be decompressed.
+    #[error(transparent)]
+    Compression(#[from] CompressionError),
+    /// A record cannot be decoded.
+    #[error("invalid record at offset {offset}: {source}")]
+    Record {
+        /// The record's offset.
+        offset: i64,
+        /// The decoding error.
+        source: RecordError,
+    },
+}
+
+/// Replays the whole log, `buffer` bytes at a time. Returns the log's end offset. Waits for the disk.
+pub(super) fn replay(
+    machine: &mut impl StateMachine,
+    log: &dyn StateLog,
+    buffer: usize,
+    now: Now,
+) -> Result<i64, LoadError> {
+    let (mut offset, end) = log.bounds();
+    while offset < end {
+        let bytes = log.read(offset, buffer).map_err(|source| LoadError::Read { offset, source })?;
+        let (before, mut skipped) = (offset, 0);
+        let replayed = batches(&bytes).try_for_each(|batch| {
+            let batch = batch?;
+            if batch.header.last_offset() >= offset {
+                replay_batch(machine, &batch, now)?;
+                offset = batch.header.next_offset();
+            }
+            skipped += batch.bytes.len();
+            Ok(())
+        });
+        replayed
+            .and(if offset == before { Err(LoadError::Stuck { offset, end }) } else { Ok(()) })
+            .inspect_err(|error| log.report_damage(before, skipped, error))?;
+    }
+    Ok(end)
+}
+
+fn replay_batch<M: StateMachine>(machine: &mut M, batch: &Batch, now: Now) -> Result<(), LoadError> {
+    batch.verify_crc()?;
+    let header = &batch.header;
+    let body = decompress_bounded(header.compression()?, &batch.body(), MAX_BODY_BYTES)?;
+    for record in RecordIter::new(header, body) {
+        let record = record?;
+        let read = if header.is_control() {
+            marker(record.key.as_ref()).and_then(|commit| M::marker(header.producer_id, commit))
+        } else {
+            let read = record.key.ok_or(RecordError::NoKey).and_then(|key| M::decode(key, record.value));
+            read.map_err(|source| LoadError::Record { offset: record.offset, source })?
+        };
+        if let Some(read) = read {
+            machine.apply(read, header.is_transactional().then_some(header.producer_id), now);
+        }
+    }
+    Ok(())
+}
+
+/// Whether a control record commits a transaction or aborts it; `None` for other control records.
+fn marker(key: Option<&Bytes>) -> Option<bool> {
+    let kind = key?.get(2..4)?;
+    match i16::from_be_bytes(kind.try_into().ok()?) {
+        COMMIT_MARKER => Some(true),
+        ABORT_MARKER => Some(false),
+        _ => None,
+    }
+}

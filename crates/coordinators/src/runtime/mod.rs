@@ -1,0 +1,264 @@
+//! Runs one [`StateMachine`] on its log. Decisions see all written records, but their responses wait until
+//! those records are replicated.
+//!
+//! A *position* counts the records that the state machine has applied since it was loaded. Records up to
+//! `replicated` are committed, records up to `appended` are in the log, and the rest are in the open batch.
+//! Only the open batch is ever undone. An appended record can be lost only in a leader change, which discards
+//! the whole state machine.
+
+mod load;
+mod log;
+mod state_machine;
+#[cfg(test)]
+mod tests;
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use ottla_common::clock::Now;
+use ottla_common::fault_injection::{Invariant, is_enforced};
+use ottla_common::transaction::Guard;
+use ottla_log::CompressionLevels;
+use ottla_log::compression::{CompressionError, compress};
+use ottla_quorum::MetadataImage;
+use ottla_wire::ErrorCode;
+use ottla_wire::batch::{BatchBuilder, BatchError, Compression, NO_SEQUENCE, Record};
+
+use crate::record::KeyValue;
+pub use load::LoadError;
+use load::replay;
+pub use log::StateLog;
+pub use state_machine::{Answer, Job, Reply, Settings, StateMachine, WriteContext, Writer};
+use state_machine::{Author, Held};
+
+/// A batch grows beyond so many bytes only if one decision is larger.
+const BATCH_BYTES: usize = 128 * 1024;
+
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+enum BatchBuildError {
+    Batch(#[from] BatchError),
+    Compression(#[from] CompressionError),
+}
+
+/// Everything that a runtime begins with.
+pub struct Start<M: StateMachine> {
+    /// The partition's log.
+    pub log: Arc<dyn StateLog>,
+    /// The state machine's configuration.
+    pub config: M::Config,
+    /// The runtime's configuration.
+    pub settings: Settings,
+    /// The broker's current metadata.
+    pub image: Arc<ArcSwap<MetadataImage>>,
+    /// The leader epoch in which this coordinator starts.
+    pub epoch: i32,
+}
+
+/// A loaded machine, its records on their way, and what waits for them.
+pub struct Runtime<M: StateMachine> {
+    /// The state, including records that are not replicated yet.
+    pub machine: M,
+    turn: WriteContext<M>,
+    log: Arc<dyn StateLog>,
+    commit_timeout_ms: i64,
+    compression: Compression,
+    /// The end of what was loaded, until that is replicated.
+    loaded_end: Option<i64>,
+    replicated: usize,
+    appended: usize,
+    open: Option<BatchBuilder>,
+    /// Batches that are not replicated: the log offset and the position after each.
+    batches: VecDeque<(i64, usize)>,
+    /// With the position that each waits for, and its deadline.
+    answers: VecDeque<(usize, i64, Held)>,
+    commands: VecDeque<(usize, M::Command)>,
+    /// A position at which the log needs nothing below an offset, and that offset.
+    superseded: Option<(usize, i64)>,
+}
+
+impl<M: StateMachine> Runtime<M> {
+    /// Replays the log. Waits for the disk.
+    pub fn load(start: Start<M>, now: Now) -> Result<Self, LoadError> {
+        let Start { log, config, settings, image, epoch } = start;
+        let mut machine = M::new(config, now);
+        let end = replay(&mut machine, &*log, settings.load_buffer_bytes, now)?;
+        let (author, runs, undos, answers, commands) = Default::default();
+        Ok(Self {
+            machine,
+            turn: WriteContext {
+                now,
+                epoch,
+                image,
+                author,
+                runs,
+                undos,
+                answers,
+                commands,
+                supersedes: false,
+            },
+            log,
+            commit_timeout_ms: settings.commit_timeout_ms,
+            compression: settings.compression,
+            loaded_end: Some(end),
+            replicated: 0,
+            appended: 0,
+            open: None,
+            batches: VecDeque::new(),
+            answers: VecDeque::new(),
+            commands: VecDeque::new(),
+            superseded: None,
+        })
+    }
+
+    /// Whether clients may ask: all that former leaders wrote is replicated.
+    pub fn serves(&self) -> bool {
+        self.loaded_end.is_none()
+    }
+
+    /// The high watermark at which [`Runtime::advance`] has something to do.
+    pub fn awaited(&self) -> Option<i64> {
+        self.loaded_end.or(self.batches.front().map(|(end, _)| *end))
+    }
+
+    /// When [`Runtime::advance`] is due, on the monotonic clock.
+    pub fn next_deadline(&self) -> i64 {
+        let answer = self.answers.front().map_or(i64::MAX, |(_, deadline, _)| *deadline);
+        if self.serves() { answer.min(self.machine.next_deadline()) } else { answer }
+    }
+
+    /// Lets the machine decide. The records wait in the open batch for [`Runtime::advance`].
+    pub fn decide(&mut self, now: Now, decision: impl FnOnce(&mut M, &mut WriteContext<M>)) {
+        self.turn.now = now;
+        decision(&mut self.machine, &mut self.turn);
+        let position = self.replicated + self.turn.undos.len();
+        let deadline = now.monotonic_ms.saturating_add(self.commit_timeout_ms);
+        self.answers.extend(self.turn.answers.drain(..).map(|answer| (position, deadline, answer)));
+        self.commands.extend(self.turn.commands.drain(..).map(|command| (position, command)));
+        if std::mem::take(&mut self.turn.supersedes) {
+            self.superseded = Some((position, self.log.bounds().1));
+        }
+        if let Err(error) = self.gather() {
+            self.undo(error);
+        }
+    }
+
+    /// Decides what is due, appends the open batch, and answers what is replicated. Returns the commands that
+    /// may be carried out now; `None` once another coordinator may have written to the log.
+    pub fn advance(&mut self, now: Now) -> Option<Vec<M::Command>> {
+        let committed = self.log.committed()?;
+        if self.loaded_end.take_if(|end| *end <= committed).is_some() {
+            self.decide(now, M::on_loaded);
+        }
+        if self.serves() && self.machine.next_deadline() <= now.monotonic_ms {
+            self.decide(now, M::on_deadline);
+        }
+        if let Err(error) = self.append() {
+            self.undo(error);
+        }
+        let committed =
+            if is_enforced(Invariant::AnswerReplicated) { self.log.committed()? } else { i64::MAX };
+        Some(self.release(committed, now))
+    }
+
+    /// Puts the records of the newest decision into the open batch. Those of a producer get a batch of their
+    /// own, which the partition may refuse for that producer alone.
+    fn gather(&mut self) -> Result<(), ErrorCode> {
+        let (author, runs) = (std::mem::take(&mut self.turn.author), std::mem::take(&mut self.turn.runs));
+        if let Author::Marker(marker) = author {
+            self.append()?;
+            return self.log.append_marker(marker).map(|end| self.note_appended(end, 1));
+        }
+        for run in runs {
+            let records: Result<Vec<KeyValue>, _> = run.into_iter().collect();
+            let size = |(key, value): &KeyValue| key.len() + value.as_ref().map_or(0, bytes::Bytes::len);
+            let more = records.as_ref().map_or(BATCH_BYTES, |records| records.iter().map(size).sum());
+            // What is too large for the log fails alone.
+            let is_full = self.open.as_ref().is_some_and(|open| open.size_in_bytes() + more > BATCH_BYTES);
+            if is_full || matches!(author, Author::Producer(_)) {
+                self.append()?;
+            }
+            let records = records.map_err(|error| {
+                tracing::error!(topic = M::TOPIC, %error, "failed to encode a coordinator record");
+                ErrorCode::UnknownServerError
+            })?;
+            let timestamp = self.turn.now.wall_ms;
+            let records = records.into_iter().map(|(key, value)| Record {
+                timestamp,
+                key: Some(key),
+                value,
+                headers: Vec::new(),
+            });
+            if let Author::Producer(writer) = author {
+                let batch =
+                    BatchBuilder::new(0).producer(writer.producer_id, writer.producer_epoch, NO_SEQUENCE);
+                let mut batch = batch.transactional(true);
+                records.for_each(|record| batch.push(record));
+                self.append_batch(batch, writer.guard)?;
+            } else {
+                records.for_each(|record| self.open.get_or_insert_with(|| BatchBuilder::new(0)).push(record));
+            }
+            if more >= BATCH_BYTES {
+                self.append()?;
+            }
+        }
+        Ok(())
+    }
+
+    fn append(&mut self) -> Result<(), ErrorCode> {
+        self.open.take().map_or(Ok(()), |open| self.append_batch(open, None))
+    }
+
+    fn append_batch(&mut self, batch: BatchBuilder, guard: Option<Guard>) -> Result<(), ErrorCode> {
+        let records = usize::try_from(batch.record_count()).unwrap_or(0);
+        let codec = self.compression;
+        let batch = batch.build_with(codec, |body| Ok(compress(codec, CompressionLevels::default(), body)?));
+        let batch = batch.map_err(|error: BatchBuildError| {
+            tracing::error!(topic = M::TOPIC, %error, "failed to build a batch of coordinator records");
+            ErrorCode::UnknownServerError
+        })?;
+        self.log.append(batch, guard).map(|end| self.note_appended(end, records))
+    }
+
+    fn note_appended(&mut self, end: i64, records: usize) {
+        self.appended += records;
+        self.batches.push_back((end, self.appended));
+    }
+
+    /// Takes back all that the log does not have, newest first. Whoever decided on it gets the error.
+    fn undo(&mut self, error: ErrorCode) {
+        for undo in self.turn.undos.split_off(self.appended - self.replicated).into_iter().rev() {
+            if is_enforced(Invariant::UndoRefused) {
+                self.machine.undo(undo, self.turn.now);
+            }
+        }
+        while let Some((_, _, answer)) = self.answers.pop_back_if(|(position, ..)| *position > self.appended)
+        {
+            answer(Err(error));
+        }
+        self.commands.retain(|(position, _)| *position <= self.appended);
+        self.superseded.take_if(|(position, _)| *position > self.appended);
+    }
+
+    /// Lets go of what has waited for the high watermark, or has waited too long. The records of an answer
+    /// that comes too late stay: they may still be replicated.
+    fn release(&mut self, committed: i64, now: Now) -> Vec<M::Command> {
+        while let Some((_, position)) = self.batches.pop_front_if(|(end, _)| *end <= committed) {
+            self.turn.undos.drain(..position - self.replicated);
+            self.replicated = position;
+        }
+        let replicated = self.replicated;
+        if let Some((_, offset)) = self.superseded.take_if(|(position, _)| *position <= replicated) {
+            self.log.delete_before(offset);
+        }
+        let is_over = |(position, deadline, _): &mut (usize, i64, Held)| {
+            *position <= replicated || *deadline <= now.monotonic_ms
+        };
+        while let Some((position, _, answer)) = self.answers.pop_front_if(is_over) {
+            answer(if position <= replicated { Ok(()) } else { Err(ErrorCode::CoordinatorNotAvailable) });
+        }
+        let due = self.commands.partition_point(|(position, _)| *position <= replicated);
+        self.commands.drain(..due).map(|(_, command)| command).collect()
+    }
+}

@@ -1,0 +1,85 @@
+//! Applies a member's acknowledgments to the records that it has acquired.
+
+use ottla_common::fault_injection::{Invariant, is_enforced};
+use ottla_wire::ErrorCode;
+
+use super::partition::{Delivery, rejected, released};
+use super::{DeliveryState, Limits, RecordState, SharePartition, Span};
+use crate::group::Str;
+
+/// What a member says of a record.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Acknowledgement {
+    /// There is no record at this offset.
+    Gap,
+    /// It is processed.
+    Accept,
+    /// Another delivery may succeed.
+    Release,
+    /// No delivery will.
+    Reject,
+    /// It is still being processed (KIP-1222).
+    Renew,
+}
+
+impl Acknowledgement {
+    /// From its number in Kafka's protocol.
+    pub fn from_code(code: i8) -> Option<Self> {
+        [Self::Gap, Self::Accept, Self::Release, Self::Reject, Self::Renew]
+            .get(usize::try_from(code).ok()?)
+            .copied()
+    }
+}
+
+impl SharePartition {
+    /// Takes all acknowledgements, which are sorted and do not overlap, or none. Those for offsets below the
+    /// start offset count for nothing.
+    ///
+    /// # Errors
+    /// The member does not hold a record, or nobody has ever held it.
+    pub fn acknowledge(
+        &mut self,
+        member: &Str,
+        acknowledgements: &[Span<Acknowledgement>],
+        limits: &Limits,
+        now: i64,
+    ) -> Result<(), ErrorCode> {
+        let mut held = Vec::new();
+        for span in acknowledgements.iter().filter(|span| span.last >= self.start) {
+            if span.last >= self.end() && self.end() > self.start {
+                return Err(ErrorCode::InvalidRequest);
+            }
+            for piece in self.records.pieces(span.first.max(self.start), span.last) {
+                let is_own = |it: &&Delivery| {
+                    it.lock.as_ref().is_some_and(|(holder, _)| {
+                        holder == member || !is_enforced(Invariant::AcknowledgeOwn)
+                    })
+                };
+                let record = piece
+                    .value
+                    .filter(is_own)
+                    .filter(|_| limits.renews || span.value != Acknowledgement::Renew);
+                held.push(
+                    piece.with((record.ok_or(ErrorCode::InvalidRecordState)?.delivery_state, span.value)),
+                );
+            }
+        }
+        for span in held {
+            let (delivery_state @ DeliveryState { deliveries, .. }, acknowledgement) = span.value;
+            let next = match acknowledgement {
+                Acknowledgement::Gap => DeliveryState { deliveries, state: RecordState::Archived },
+                Acknowledgement::Accept => DeliveryState { deliveries, state: RecordState::Acknowledged },
+                Acknowledgement::Release => released(deliveries, limits),
+                Acknowledgement::Reject => rejected(deliveries, limits),
+                Acknowledgement::Renew => {
+                    let lock = Some((member.clone(), now + i64::from(limits.lock_ms)));
+                    self.records.set(&span.with(Delivery { delivery_state, lock }));
+                    continue;
+                }
+            };
+            self.decide(span.with(next));
+        }
+        self.pass_done();
+        Ok(())
+    }
+}

@@ -1,0 +1,149 @@
+//! Acquires available records for a member.
+
+use super::partition::Delivery;
+use super::{DeliveryState, Limits, RecordState, SharePartition, Span};
+use crate::group::Str;
+
+/// A batch of the log. Its value is whether it has records for the group: markers and aborted batches have
+/// none.
+pub type Batch = Span<bool>;
+
+/// A member's request to acquire records.
+#[derive(Debug, Clone)]
+pub struct AcquireRequest {
+    /// The member.
+    pub member: Str,
+    /// About how many records.
+    pub records: i64,
+    /// Not one more, even if that cuts a batch (KIP-1206).
+    pub is_exact: bool,
+    /// Ranges of the answer end with the first batch that makes them so long.
+    pub range_size: i64,
+}
+
+impl SharePartition {
+    /// The first offset that can be acquired; `None` while too many records are in flight.
+    pub fn next_offset(&self, limits: &Limits) -> Option<i64> {
+        let free = self.records.pieces(self.start, i64::MAX).find(|it| deliveries_of(it.value).is_some())?;
+        (free.first < self.end() || self.room(limits) > 0).then_some(free.first)
+    }
+
+    /// How many offsets from `from` on have so many free ones among them.
+    pub fn reach(&self, from: i64, records: i64) -> i64 {
+        let taken = self.records.pieces(from, self.end()).filter(|it| deliveries_of(it.value).is_none());
+        taken.fold(
+            records,
+            |reach, span| if span.first - from < reach { reach.saturating_add(span.size()) } else { reach },
+        )
+    }
+
+    /// Gives a member what is free of the `batches` that the log has from `from` on. Returns the ranges, each
+    /// with its delivery count.
+    pub fn acquire(
+        &mut self,
+        request: &AcquireRequest,
+        from: i64,
+        batches: &[Batch],
+        limits: &Limits,
+        now: i64,
+    ) -> Vec<Span<i16>> {
+        self.skip_what_has_no_records(from, batches);
+        let chosen = self.choose(request, batches, limits);
+        for span in &chosen {
+            let delivery_state = DeliveryState { deliveries: span.value, state: RecordState::Acquired };
+            let lock = Some((request.member.clone(), now + i64::from(limits.lock_ms)));
+            self.records.set(&span.with(Delivery { delivery_state, lock }));
+        }
+        self.skip_what_has_no_records(from, batches);
+        chosen
+    }
+
+    /// The offset after the last one that has a delivery state.
+    pub(super) fn end(&self) -> i64 {
+        self.records.all().last().map_or(self.start, |span| span.last.saturating_add(1))
+    }
+
+    /// How many more offsets may be in flight.
+    fn room(&self, limits: &Limits) -> i64 {
+        i64::from(limits.max_locks) - self.end().saturating_sub(self.start)
+    }
+
+    /// Archives markers, aborted batches and what the cleaner has removed, so that no member has to. Stops at
+    /// the first record that was never delivered: what lies beyond is not in flight yet.
+    fn skip_what_has_no_records(&mut self, from: i64, batches: &[Batch]) {
+        let mut next = from;
+        for batch in batches {
+            self.skip(next, if batch.value { batch.first - 1 } else { batch.last });
+            if batch.value && batch.last >= self.end() {
+                break;
+            }
+            next = next.max(batch.last.saturating_add(1));
+        }
+        self.pass_done();
+    }
+
+    fn skip(&mut self, first: i64, last: i64) {
+        let free = self
+            .records
+            .pieces(first.max(self.start), last)
+            .filter_map(|it| Some(it.with(deliveries_of(it.value)?)));
+        for span in free.collect::<Vec<_>>() {
+            self.decide(span.with(DeliveryState { deliveries: span.value, state: RecordState::Archived }));
+        }
+    }
+
+    fn choose(&self, request: &AcquireRequest, batches: &[Batch], limits: &Limits) -> Vec<Span<i16>> {
+        let (end, window_end) = (self.end(), self.start.saturating_add(limits.max_locks.into()));
+        let (mut chosen, mut left) = (Vec::<Span<i16>>::new(), request.records);
+        for batch in batches.iter().filter(|batch| batch.value) {
+            if left <= 0 || batch.first >= end.max(window_end) {
+                break;
+            }
+            for piece in self.records.pieces(batch.first.max(self.start), batch.last) {
+                let Some(before) = deliveries_of(piece.value) else { continue };
+                let few = rationed(before, batch.size(), limits);
+                let exact = request.is_exact.then(|| left.min(end.max(window_end) - piece.first));
+                let size = few.into_iter().chain(exact).fold(piece.size(), i64::min);
+                if size <= 0 || (few.is_some() && !chosen.is_empty()) {
+                    return chosen;
+                }
+                let span = Span {
+                    first: piece.first,
+                    last: piece.first + size - 1,
+                    value: before.saturating_add(1),
+                };
+                append(&mut chosen, span, if request.is_exact { i64::MAX } else { request.range_size });
+                left -= size;
+                if few.is_some() {
+                    return chosen;
+                }
+            }
+        }
+        chosen
+    }
+}
+
+/// How often a record that is free was delivered.
+fn deliveries_of(record: Option<&Delivery>) -> Option<i16> {
+    record.map_or(Some(0), |it| {
+        (it.delivery_state.state == RecordState::Available).then_some(it.delivery_state.deliveries)
+    })
+}
+
+/// Records that have failed often come alone, and ever fewer at a time: one bad record must not take its
+/// whole batch to the limit.
+fn rationed(deliveries: i16, batch_size: i64, limits: &Limits) -> Option<i64> {
+    let halvings =
+        u32::try_from(deliveries.saturating_sub((limits.deliveries.saturating_add(1) / 2).max(2))).ok()? + 1;
+    let is_last = deliveries >= limits.deliveries - 1;
+    Some(if is_last { 1 } else { batch_size.checked_shr(halvings).unwrap_or(0).max(1) })
+}
+
+fn append(ranges: &mut Vec<Span<i16>>, span: Span<i16>, range_size: i64) {
+    let goes_on =
+        |it: &&mut Span<i16>| it.last + 1 == span.first && it.value == span.value && it.size() < range_size;
+    match ranges.last_mut().filter(goes_on) {
+        Some(range) => range.last = span.last,
+        None => ranges.push(span),
+    }
+}

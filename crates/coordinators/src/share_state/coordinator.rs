@@ -1,0 +1,304 @@
+//! The share coordinator: one partition of `__share_group_state` as a [`StateMachine`].
+//!
+//! A key's state is its newest snapshot and the updates after it. The topic is not compacted: now and then
+//! all states are written anew, and the log drops what lies before.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use ottla_common::clock::Now;
+use ottla_common::fault_injection::{Invariant, is_enforced};
+use ottla_config::ShareCoordinator;
+use ottla_wire::{EncodeError, ErrorCode};
+
+use super::record::{self, StateRecord};
+use super::spans::Spans;
+use super::{DeliveryState, Key, Span, UNCHOSEN, Update};
+use crate::placement::SHARE_STATE_TOPIC;
+use crate::record::{KeyValue, RecordError};
+use crate::runtime::{Settings, StateMachine, WriteContext};
+
+/// The state of one group in one partition.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Stored {
+    /// The group's epoch when the state began. Writers that have read an earlier state are fenced.
+    pub state_epoch: i32,
+    /// The epoch of the last leader that has read it.
+    pub leader_epoch: i32,
+    /// All records below are done; [`UNCHOSEN`] until a leader has chosen.
+    pub start: i64,
+    /// How many records above it are done; -1 if that is unknown.
+    pub done: i32,
+    /// The start offset of the initialization, by which a duplicate of that request is recognized.
+    /// Unknown if Apache Kafka or an earlier release wrote the snapshot.
+    pub(super) initial_start: Option<i64>,
+    pub(super) delivery_states: Spans<DeliveryState>,
+    pub(super) snapshot_epoch: i32,
+    /// Earlier leaders are fenced. This outlasts a state that begins anew.
+    pub(super) latest_leader: i32,
+    /// Updates since the last snapshot.
+    pub(super) updates: i32,
+}
+
+impl Stored {
+    /// The delivery states of the records from the start offset on.
+    pub fn delivery_states(&self) -> &[Span<DeliveryState>] {
+        self.delivery_states.all()
+    }
+
+    /// The initial start offset that a snapshot without our tagged field stands for.
+    pub(super) fn implied_initial_start(&self) -> Option<i64> {
+        (self.delivery_states().is_empty() && self.done <= 0).then_some(self.start)
+    }
+
+    pub(super) fn merge(&mut self, delivery_states: &[Span<DeliveryState>]) {
+        for span in delivery_states {
+            self.delivery_states.change(span.first, span.last, |old| old.copied().max(Some(span.value)));
+        }
+        self.delivery_states.drop_below(self.start);
+    }
+}
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub struct ShareState {
+    config: ShareCoordinator,
+    states: BTreeMap<Key, Stored>,
+    /// The records in the log.
+    records: usize,
+    next_prune: i64,
+}
+
+impl ShareState {
+    /// The settings of its runtime.
+    pub fn settings(config: &ShareCoordinator) -> Settings {
+        let load_buffer_bytes = usize::try_from(config.load_buffer_bytes).unwrap_or(0).max(1);
+        Settings {
+            commit_timeout_ms: config.write_timeout_ms.into(),
+            load_buffer_bytes,
+            compression: config.compression,
+        }
+    }
+
+    /// Handles InitializeShareGroupState: the state begins anew. A request with the same epoch and start
+    /// offset as the previous one is a duplicate, and changes nothing.
+    ///
+    /// # Errors
+    /// The partition does not exist, or has a later state.
+    pub fn initialise(
+        &mut self,
+        key: &Key,
+        state_epoch: i32,
+        start: i64,
+        turn: &mut WriteContext<Self>,
+    ) -> Result<(), ErrorCode> {
+        check(key.partition >= 0 && state_epoch >= 0, ErrorCode::InvalidRequest)?;
+        let old = self.states.get(key);
+        check(old.is_none_or(|old| old.state_epoch <= state_epoch), ErrorCode::FencedStateEpoch)?;
+        check_partition(key, turn)?;
+        if old.is_some_and(|old| (old.state_epoch, old.initial_start) == (state_epoch, Some(start))) {
+            return Ok(());
+        }
+        let (snapshot_epoch, done) =
+            (old.map_or(-1, |old| old.snapshot_epoch), if start == UNCHOSEN { -1 } else { 0 });
+        let state = Stored {
+            state_epoch,
+            start,
+            initial_start: Some(start),
+            done,
+            snapshot_epoch,
+            ..Stored::default()
+        };
+        self.snapshot(key, state, turn);
+        Ok(())
+    }
+
+    /// Handles ReadShareGroupState. From now on, earlier leaders cannot write.
+    ///
+    /// # Errors
+    /// There is no state, or a later leader has read it.
+    pub fn read(
+        &mut self,
+        key: &Key,
+        leader_epoch: i32,
+        turn: &mut WriteContext<Self>,
+    ) -> Result<Stored, ErrorCode> {
+        let state = self.for_leader(key, leader_epoch)?.clone();
+        check_partition(key, turn)?;
+        if state.leader_epoch != leader_epoch {
+            self.change(key, Stored { leader_epoch, delivery_states: Spans::default(), ..state }, turn);
+        }
+        Ok(state)
+    }
+
+    /// Handles WriteShareGroupState. An update that comes late takes nothing back.
+    ///
+    /// # Errors
+    /// There is no state, or the writer is fenced.
+    pub fn write(
+        &mut self,
+        key: &Key,
+        (leader_epoch, state_epoch): (i32, i32),
+        update: &Update,
+        turn: &mut WriteContext<Self>,
+    ) -> Result<(), ErrorCode> {
+        check(state_epoch >= 0, ErrorCode::InvalidRequest)?;
+        let state = self.for_leader(key, leader_epoch)?;
+        check(state.state_epoch <= state_epoch, ErrorCode::FencedStateEpoch)?;
+        check_partition(key, turn)?;
+        let (start, done) = (update.start, update.done).max((state.start, state.done));
+        let mut change = Stored { start, done, delivery_states: Spans::default(), ..*state };
+        change.merge(&update.delivery_states);
+        self.change(key, change, turn);
+        Ok(())
+    }
+
+    /// Handles ReadShareGroupStateSummary; `None` if there is no state.
+    ///
+    /// # Errors
+    /// The partition does not exist.
+    pub fn summary(&self, key: &Key, turn: &WriteContext<Self>) -> Result<Option<&Stored>, ErrorCode> {
+        check_partition(key, turn).map(|()| self.states.get(key))
+    }
+
+    /// For up to `limit` share partitions: the start offset plus the records above it that are done.
+    pub fn progress(&self, limit: usize) -> Vec<(Key, i64)> {
+        let known = self.states.iter().filter(|(_, it)| it.start != UNCHOSEN && it.done >= 0).take(limit);
+        known.map(|(key, it)| (key.clone(), it.start.saturating_add(it.done.into()))).collect()
+    }
+
+    /// Handles DeleteShareGroupState.
+    ///
+    /// # Errors
+    /// The partition does not exist.
+    pub fn delete(&mut self, key: &Key, turn: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
+        if self.summary(key, turn)?.is_some() {
+            turn.write(self, StateRecord::Deleted(key.clone()));
+        }
+        Ok(())
+    }
+
+    /// Deletes the states of topics that no longer exist.
+    pub fn forget_deleted_topics(&mut self, turn: &mut WriteContext<Self>) {
+        let image = turn.image();
+        let gone = self.states.keys().filter(|key| image.topics.by_id(&key.topic_id).is_none());
+        for key in gone.cloned().collect::<Vec<_>>() {
+            turn.write(self, StateRecord::Deleted(key));
+            turn.split();
+        }
+    }
+
+    fn for_leader(&self, key: &Key, leader_epoch: i32) -> Result<&Stored, ErrorCode> {
+        let state = self.states.get(key).filter(|_| leader_epoch >= 0).ok_or(ErrorCode::InvalidRequest)?;
+        check(
+            state.latest_leader <= leader_epoch || !is_enforced(Invariant::FenceShareLeader),
+            ErrorCode::FencedLeaderEpoch,
+        )?;
+        Ok(state)
+    }
+
+    /// Writes the changed delivery states as an update, or writes a snapshot after many updates.
+    fn change(&mut self, key: &Key, mut change: Stored, turn: &mut WriteContext<Self>) {
+        match self.states.get(key).filter(|state| state.updates >= self.config.updates_per_snapshot) {
+            Some(state) => {
+                change.merge(state.delivery_states());
+                self.snapshot(key, change, turn);
+            }
+            None => turn.write(self, StateRecord::Update(key.clone(), change)),
+        }
+    }
+
+    fn snapshot(&mut self, key: &Key, state: Stored, turn: &mut WriteContext<Self>) {
+        let state = Stored { snapshot_epoch: state.snapshot_epoch.wrapping_add(1), updates: 0, ..state };
+        turn.write(self, StateRecord::Snapshot(key.clone(), state, turn.now.wall_ms));
+    }
+
+    fn put(&mut self, key: Key, state: Option<Stored>) -> <Self as StateMachine>::Undo {
+        let old = match state {
+            Some(state) => self.states.insert(key.clone(), state),
+            None => self.states.remove(&key),
+        };
+        (key, old)
+    }
+}
+
+fn check(holds: bool, otherwise: ErrorCode) -> Result<(), ErrorCode> {
+    if holds { Ok(()) } else { Err(otherwise) }
+}
+
+fn check_partition(key: &Key, turn: &WriteContext<ShareState>) -> Result<(), ErrorCode> {
+    check(key.partition >= 0, ErrorCode::InvalidRequest)?;
+    let exists =
+        turn.image().topics.by_id(&key.topic_id).is_some_and(|it| it.partitions.contains_key(&key.partition));
+    check(exists, ErrorCode::UnknownTopicOrPartition)
+}
+
+impl StateMachine for ShareState {
+    const TOPIC: &str = SHARE_STATE_TOPIC;
+    type Config = ShareCoordinator;
+    type Record = StateRecord;
+    type Undo = (Key, Option<Stored>);
+    type Command = std::convert::Infallible;
+
+    fn new(config: ShareCoordinator, now: Now) -> Self {
+        let next_prune = now.monotonic_ms + i64::from(config.prune_interval_ms);
+        Self { config, states: BTreeMap::new(), records: 0, next_prune }
+    }
+
+    fn encode(record: &StateRecord) -> Result<KeyValue, EncodeError> {
+        record::encode(record)
+    }
+
+    fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<StateRecord>, RecordError> {
+        record::decode(key, value)
+    }
+
+    fn apply(&mut self, record: StateRecord, _: Option<i64>, _: Now) -> Self::Undo {
+        self.records += 1;
+        match record {
+            StateRecord::Deleted(key) => self.put(key, None),
+            StateRecord::Snapshot(key, state, _) => {
+                let latest_leader =
+                    self.states.get(&key).map_or(0, |old| old.latest_leader).max(state.leader_epoch);
+                self.put(key, Some(Stored { latest_leader, ..state }))
+            }
+            StateRecord::Update(key, change) => {
+                // The snapshot of an update that has none was dropped, and a later one follows.
+                let state = self.states.get(&key).cloned().map(|mut state| {
+                    state.start = if change.start == UNCHOSEN { state.start } else { change.start };
+                    state.leader_epoch = state.leader_epoch.max(change.leader_epoch);
+                    state.latest_leader = state.latest_leader.max(change.leader_epoch);
+                    (state.done, state.updates) = (change.done, state.updates.saturating_add(1));
+                    state.merge(change.delivery_states());
+                    state
+                });
+                self.put(key, state)
+            }
+        }
+    }
+
+    fn undo(&mut self, (key, old): Self::Undo, _: Now) {
+        self.put(key, old);
+    }
+
+    fn on_loaded(&mut self, turn: &mut WriteContext<Self>) {
+        self.forget_deleted_topics(turn);
+    }
+
+    fn next_deadline(&self) -> i64 {
+        self.next_prune
+    }
+
+    /// Writes all states anew if that frees more records than it takes.
+    fn on_deadline(&mut self, turn: &mut WriteContext<Self>) {
+        self.next_prune = turn.now.monotonic_ms + i64::from(self.config.prune_interval_ms);
+        if self.records > 2 * self.states.len() {
+            self.records = 0;
+            for (key, state) in self.states.clone() {
+                self.snapshot(&key, state, turn);
+                turn.split();
+            }
+            turn.supersede();
+        }
+    }
+}

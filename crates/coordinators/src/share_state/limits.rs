@@ -1,0 +1,61 @@
+//! The settings with which a share group consumes.
+
+use ottla_config::{Config, OffsetReset};
+use ottla_quorum::MetadataImage;
+use ottla_quorum::features::SHARE_VERSION;
+use ottla_quorum::image::{ConfigResource, resource_type};
+
+use crate::group::Str;
+use crate::group::modern::Configs;
+
+/// From this `share.version` on there are dead letters (KIP-1191).
+const DEAD_LETTERS_FROM: i16 = 2;
+
+/// The settings of one group at one time.
+#[derive(Debug, Clone)]
+pub struct Limits {
+    /// `share.delivery.count.limit`.
+    pub deliveries: i16,
+    /// `share.record.lock.duration.ms`.
+    pub lock_ms: i32,
+    /// `share.partition.max.record.locks`.
+    pub max_locks: i32,
+    /// `share.renew.acknowledge.enable`.
+    pub renews: bool,
+    /// `share.isolation.level` is `read_committed`.
+    pub reads_committed: bool,
+    /// `share.auto.offset.reset`.
+    pub reset: OffsetReset,
+    /// `errors.deadletterqueue.topic.name`.
+    pub dead_letters: Option<Str>,
+    /// `errors.deadletterqueue.copy.record.enable`.
+    pub copies_dead_letters: bool,
+}
+
+impl Limits {
+    /// The group's configs within the broker's bounds, over the broker's.
+    pub fn of(group: &Str, config: &Config, image: &MetadataImage) -> Self {
+        let (own, configs) = (&config.group.share, Configs::of("share", group, config.node_id, image));
+        let bounded = |key, (mut value, bounds)| {
+            configs.within(key, bounds, &mut value);
+            value
+        };
+        let resource = ConfigResource { resource_type: resource_type::GROUP, name: group.clone() };
+        let text = |key: &str| image.configs.get(&resource)?.get(key).map(|it| it.trim());
+        let has_dead_letters = image.features.level(SHARE_VERSION) >= DEAD_LETTERS_FROM;
+        let dead_letters =
+            text("errors.deadletterqueue.topic.name").filter(|it| has_dead_letters && !it.is_empty());
+        let says = |key, value| text(key).is_some_and(|it| it.eq_ignore_ascii_case(value));
+        Self {
+            deliveries: i16::try_from(bounded("delivery.count.limit", own.delivery_limit))
+                .unwrap_or(i16::MAX),
+            lock_ms: bounded("record.lock.duration.ms", own.lock_ms),
+            max_locks: bounded("partition.max.record.locks", own.max_locks),
+            renews: !says("share.renew.acknowledge.enable", "false"),
+            reads_committed: says("share.isolation.level", "read_committed"),
+            reset: text("share.auto.offset.reset").and_then(OffsetReset::parse).unwrap_or_default(),
+            dead_letters: dead_letters.map(Str::from),
+            copies_dead_letters: says("errors.deadletterqueue.copy.record.enable", "true"),
+        }
+    }
+}

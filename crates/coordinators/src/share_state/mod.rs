@@ -1,0 +1,130 @@
+//! The delivery state of records in share groups (KIP-932).
+//!
+//! ```text
+//! members ─fetch, acknowledge─▶ SharePartition, on the partition's leader ─write─▶ ShareState, a coordinator
+//! ```
+//!
+//! The leader tracks which member has acquired a record. The coordinator persists what must survive a leader
+//! change: the completed records, and the delivery counts of the others. The broker's `share_leader` module
+//! drives both. Group membership is in [`crate::group::share`].
+
+mod acknowledge;
+mod acquire;
+mod coordinator;
+#[cfg(test)]
+mod coordinator_tests;
+mod limits;
+mod partition;
+#[cfg(test)]
+mod partition_tests;
+mod record;
+mod spans;
+
+use std::fmt;
+
+use ottla_wire::Uuid;
+
+pub use acknowledge::Acknowledgement;
+pub use acquire::{AcquireRequest, Batch};
+pub use coordinator::{ShareState, Stored};
+pub use limits::Limits;
+pub use partition::{SharePartition, Update};
+pub use spans::Span;
+
+use crate::group::Str;
+
+/// The start offset of a state that leaves the choice to `share.auto.offset.reset`.
+pub const UNCHOSEN: i64 = -1;
+
+/// A share group and a partition.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Key {
+    /// The group's id.
+    pub group: Str,
+    /// The topic's id.
+    pub topic_id: Uuid,
+    /// The partition.
+    pub partition: i32,
+}
+
+/// The text whose hash places the key in `__share_group_state`.
+impl fmt::Display for Key {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}:{}", self.group, self.topic_id, self.partition)
+    }
+}
+
+impl Key {
+    /// Reads that text.
+    pub fn parse(text: &str) -> Option<Self> {
+        let (rest, partition) = text.rsplit_once(':')?;
+        let (group, topic_id) = rest.rsplit_once(':').filter(|(group, _)| !group.trim().is_empty())?;
+        Some(Self {
+            group: group.into(),
+            topic_id: topic_id.parse().ok()?,
+            partition: partition.parse().ok()?,
+        })
+    }
+}
+
+/// The persisted state of a record. A later state compares as greater, so writes can be repeated and
+/// reordered.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct DeliveryState {
+    /// How often the record was delivered.
+    pub deliveries: i16,
+    /// Where it stands.
+    pub state: RecordState,
+}
+
+/// Where a record stands, with Kafka's numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum RecordState {
+    /// Any member may acquire it.
+    Available = 0,
+    /// A member holds it. This is never written.
+    Acquired = 1,
+    /// A member has accepted it.
+    Acknowledged = 2,
+    /// It is on its way to the dead letters.
+    Archiving = 3,
+    /// It is not delivered again.
+    Archived = 4,
+}
+
+impl DeliveryState {
+    /// From the fields of Kafka's messages. A record in an unknown state is delivered again.
+    pub fn new(state: i8, deliveries: i16) -> Self {
+        let known = [RecordState::Acknowledged, RecordState::Archiving, RecordState::Archived];
+        Self {
+            deliveries,
+            state: known.into_iter().find(|it| *it as i8 == state).unwrap_or(RecordState::Available),
+        }
+    }
+
+    fn is_done(self) -> bool {
+        matches!(self.state, RecordState::Acknowledged | RecordState::Archived)
+    }
+}
+
+/// Turns spans of delivery states into the `StateBatch`es of a message, and back. Each message has its own
+/// `StateBatch` type.
+#[macro_export]
+macro_rules! state_batches {
+    ($spans:expr => $batch:ty) => {
+        Vec::from_iter($spans.iter().map(|span| {
+            let mut batch = <$batch>::default();
+            (batch.first_offset, batch.last_offset) = (span.first, span.last);
+            (batch.delivery_state, batch.delivery_count) = (span.value.state as i8, span.value.deliveries);
+            batch
+        }))
+    };
+    ($batches:expr) => {
+        Vec::from_iter($batches.iter().map(|it| $crate::share_state::Span {
+            first: it.first_offset,
+            last: it.last_offset,
+            value: $crate::share_state::DeliveryState::new(it.delivery_state, it.delivery_count),
+        }))
+    };
+}
+pub use state_batches;

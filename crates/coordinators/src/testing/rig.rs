@@ -1,0 +1,221 @@
+//! Runs a state machine on the real runtime, with an in-memory log and a clock that the test advances.
+
+use std::sync::Arc;
+
+use arc_swap::ArcSwap;
+use bytes::Bytes;
+use futures::FutureExt as _;
+use ottla_common::clock::Now;
+use ottla_common::transaction::{Guard, Marker};
+use ottla_quorum::MetadataImage;
+use ottla_wire::ErrorCode;
+use ottla_wire::batch::{Batch, batches, patch_base_offset};
+use parking_lot::Mutex;
+
+use crate::runtime::{Answer, Reply, Runtime, Settings, Start, StateLog, StateMachine, WriteContext};
+
+/// A log whose high watermark the test moves.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct MemoryLog {
+    pub(crate) batches: Vec<Bytes>,
+    pub(crate) high_watermark: i64,
+    /// Another coordinator writes to it.
+    pub(crate) is_taken: bool,
+    pub(crate) refusal: Option<ErrorCode>,
+    /// The bytes that reads have asked for.
+    pub(crate) reads: Vec<usize>,
+}
+
+pub(crate) fn parsed(batch: &Bytes) -> Batch {
+    batches(batch).next().unwrap().unwrap()
+}
+
+impl MemoryLog {
+    pub(crate) fn end(&self) -> i64 {
+        self.batches.last().map_or(0, |batch| parsed(batch).header.next_offset())
+    }
+}
+
+impl StateLog for Mutex<MemoryLog> {
+    fn append_marker(&self, marker: Marker) -> Result<i64, ErrorCode> {
+        self.append(marker.batch(ottla_log::TimestampMs(0)), None)
+    }
+
+    fn append(&self, batch: Bytes, _: Option<Guard>) -> Result<i64, ErrorCode> {
+        let mut log = self.lock();
+        log.refusal.map_or(Ok(()), Err)?;
+        if batch.len() > 1 << 20 {
+            return Err(ErrorCode::UnknownServerError);
+        }
+        let mut bytes = batch.to_vec();
+        patch_base_offset(&mut bytes, log.end()).unwrap();
+        log.batches.push(bytes.into());
+        Ok(log.end())
+    }
+
+    fn committed(&self) -> Option<i64> {
+        let log = self.lock();
+        (!log.is_taken).then_some(log.high_watermark)
+    }
+
+    fn delete_before(&self, offset: i64) {
+        self.lock().batches.retain(|batch| parsed(batch).header.base_offset >= offset);
+    }
+
+    fn bounds(&self) -> (i64, i64) {
+        let log = self.lock();
+        (log.batches.first().map_or(0, |batch| parsed(batch).header.base_offset), log.end())
+    }
+
+    fn read(&self, offset: i64, max_bytes: usize) -> std::io::Result<Bytes> {
+        let mut log = self.lock();
+        log.reads.push(max_bytes);
+        let at = log.batches.partition_point(|batch| parsed(batch).header.last_offset() < offset);
+        Ok(log.batches.get(at).cloned().unwrap_or_default())
+    }
+
+    fn report_damage(&self, offset: i64, _: usize, error: &dyn std::fmt::Display) {
+        panic!("the log cannot be replayed at offset {offset}: {error}");
+    }
+}
+
+/// A machine under test.
+pub(crate) struct Rig<M: StateMachine> {
+    pub(crate) runtime: Runtime<M>,
+    pub(crate) log: Arc<Mutex<MemoryLog>>,
+    pub(crate) image: Arc<ArcSwap<MetadataImage>>,
+    pub(crate) clock: i64,
+    /// What the runtime has let go of.
+    pub(crate) commands: Vec<M::Command>,
+    config: M::Config,
+    settings: Settings,
+    epoch: i32,
+}
+
+impl<M: StateMachine> Rig<M> {
+    pub(crate) fn new(config: M::Config, settings: Settings) -> Self {
+        Self::on(MemoryLog::default(), config, settings, Arc::default(), 0, 0)
+    }
+
+    pub(crate) fn on(
+        log: MemoryLog,
+        config: M::Config,
+        settings: Settings,
+        image: Arc<ArcSwap<MetadataImage>>,
+        epoch: i32,
+        clock: i64,
+    ) -> Self {
+        let log = Arc::new(Mutex::new(log));
+        let start = Start {
+            log: Arc::clone(&log) as _,
+            config: config.clone(),
+            settings,
+            image: image.clone(),
+            epoch,
+        };
+        let runtime = Runtime::load(start, Now { monotonic_ms: clock, wall_ms: clock }).unwrap();
+        let mut rig = Self { runtime, log, image, clock, commands: Vec::new(), config, settings, epoch };
+        rig.turn();
+        rig
+    }
+
+    /// The next coordinator, which has only what is replicated.
+    pub(crate) fn successor(&self) -> Self {
+        let mut log = self.log.lock().clone();
+        log.batches.retain(|batch| parsed(batch).header.last_offset() < log.high_watermark);
+        log.refusal = None;
+        Self::on(log, self.config.clone(), self.settings, Arc::clone(&self.image), self.epoch + 1, self.clock)
+    }
+
+    pub(crate) fn machine(&self) -> &M {
+        &self.runtime.machine
+    }
+
+    pub(crate) fn now(&self) -> Now {
+        Now { monotonic_ms: self.clock, wall_ms: self.clock }
+    }
+
+    pub(crate) fn turn(&mut self) {
+        self.commands.extend(self.runtime.advance(self.now()).unwrap());
+    }
+
+    /// Decides without a turn, so that more decisions can join the batch.
+    pub(crate) fn queue<T>(
+        &mut self,
+        request: impl FnOnce(&mut M, &mut WriteContext<M>, Reply<T>),
+    ) -> Asked<T> {
+        let (reply, answer) = Reply::new();
+        self.runtime.decide(self.now(), |machine, turn| request(machine, turn, reply));
+        Asked { answer, got: None }
+    }
+
+    pub(crate) fn ask<T>(
+        &mut self,
+        request: impl FnOnce(&mut M, &mut WriteContext<M>, Reply<T>),
+    ) -> Asked<T> {
+        let asked = self.queue(request);
+        self.turn();
+        asked
+    }
+
+    pub(crate) fn decide<T: Send + 'static>(
+        &mut self,
+        decision: impl FnOnce(&mut M, &mut WriteContext<M>) -> Result<T, ErrorCode>,
+    ) -> Asked<T> {
+        self.ask(|machine, turn, reply| {
+            let answer = decision(machine, turn);
+            turn.answer(reply, answer);
+        })
+    }
+
+    /// Runs something that answers at once.
+    pub(crate) fn read<T>(&mut self, read: impl FnOnce(&mut M, &mut WriteContext<M>) -> T) -> T {
+        let asked = self.ask(|machine, turn, reply| reply.send(Ok(read(machine, turn))));
+        asked.answer.now_or_never().unwrap().unwrap()
+    }
+
+    pub(crate) fn refuse(&self, refusal: Option<ErrorCode>) {
+        self.log.lock().refusal = refusal;
+    }
+
+    /// Replicates so many more batches.
+    pub(crate) fn replicate(&mut self, count: usize) {
+        let mut log = self.log.lock();
+        let ends = log.batches.iter().map(|batch| parsed(batch).header.next_offset());
+        let reached = ends.filter(|end| *end > log.high_watermark).take(count).last();
+        log.high_watermark = reached.unwrap_or(log.high_watermark);
+        drop(log);
+        self.turn();
+    }
+
+    /// Replicates everything.
+    pub(crate) fn settle(&mut self) {
+        self.replicate(usize::MAX);
+    }
+
+    /// Lets time pass, from deadline to deadline.
+    pub(crate) fn pass(&mut self, ms: i64) {
+        let until = self.clock + ms;
+        while self.runtime.next_deadline() <= until {
+            self.clock = self.clock.max(self.runtime.next_deadline());
+            self.turn();
+        }
+        self.clock = until;
+    }
+}
+
+/// A request whose answer can be looked at again and again.
+pub(crate) struct Asked<T> {
+    answer: Answer<T>,
+    got: Option<Result<T, ErrorCode>>,
+}
+
+impl<T: Clone> Asked<T> {
+    /// `None` while it waits.
+    pub(crate) fn answer(&mut self) -> Option<Result<T, ErrorCode>> {
+        if self.got.is_none() {
+            self.got = (&mut self.answer).now_or_never();
+        }
+        self.got.clone()
+    }
+}

@@ -1,0 +1,132 @@
+//! Completes a transaction after its commit or abort is decided: sends the markers, and holds the requests
+//! that wait for them.
+
+use ottla_common::clock::Now;
+use ottla_common::transaction::Marker;
+use ottla_wire::Str;
+
+use super::{Transaction, Transactions};
+use crate::runtime::{Job, WriteContext};
+
+/// How long after a commit or abort the next request for the same ID waits for the markers. A client that
+/// gets CONCURRENT_TRANSACTIONS backs off for at least 20 ms, much longer than markers take. The wait is
+/// short because a broker's requests for other producers queue behind it.
+const COMPLETION_TIMEOUT_MS: i64 = 100;
+/// The pause before a Complete record is written again, in ms.
+const WRITE_AGAIN_MS: i64 = 200;
+/// The pause before markers are sent again that a partition has refused, in ms.
+const SEND_AGAIN_MS: i64 = 5_000;
+
+/// Markers to write. [`Transactions::on_markers`] takes the result.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct WriteMarkers {
+    /// The transactional id.
+    pub id: Str,
+    /// What to write.
+    pub marker: Marker,
+    /// Where.
+    pub partitions: Vec<(Str, i32)>,
+}
+
+/// A transaction whose outcome is decided but not yet complete. Times are on the monotonic clock.
+pub(super) enum PendingCompletion {
+    /// Its markers are on their way. Requests wait for them until then.
+    Sending { waiting: Vec<Job<Transactions>>, until: i64 },
+    /// A partition has refused its marker; all are sent again then.
+    Refused(i64),
+    /// The log has refused its Complete record; that is written again then.
+    Marked(i64),
+}
+
+impl PendingCompletion {
+    pub(super) fn deadline(&self) -> i64 {
+        match self {
+            Self::Sending { waiting, .. } if waiting.is_empty() => i64::MAX,
+            Self::Sending { until: at, .. } | Self::Refused(at) | Self::Marked(at) => *at,
+        }
+    }
+}
+
+impl Transactions {
+    /// Decides a request now; or, if the id's transaction has just been decided, when that is complete.
+    pub fn when_complete(
+        &mut self,
+        id: &Str,
+        turn: &mut WriteContext<Self>,
+        request: impl FnOnce(&mut Self, &mut WriteContext<Self>) + Send + 'static,
+    ) {
+        match self.endings.get_mut(id) {
+            Some(PendingCompletion::Sending { waiting, until }) if turn.now.monotonic_ms < *until => {
+                waiting.push(Box::new(request));
+            }
+            _ => request(self, turn),
+        }
+    }
+
+    /// Takes the result of [`WriteMarkers`]: every partition has its marker, or one has refused it for an
+    /// epoch. That is final only if a newer coordinator exists, which then ends this one.
+    pub fn on_markers(&mut self, id: &Str, are_written: bool, turn: &mut WriteContext<Self>) {
+        let Some(ending) = self.endings.remove(id) else { return };
+        if !are_written {
+            tracing::warn!(transactional_id = %id, "a partition rejected the transaction marker; retrying");
+            self.endings
+                .insert(id.clone(), PendingCompletion::Refused(turn.now.monotonic_ms + SEND_AGAIN_MS));
+        } else if let Some(decided) = self.by_id.get(id) {
+            self.write(id, decided.completed(turn.now.wall_ms), turn);
+        }
+        self.let_go(ending, turn);
+    }
+
+    pub(super) fn send_markers(&mut self, id: &Str, turn: &mut WriteContext<Self>) {
+        let Some((decided, commit)) = self.by_id.get(id).and_then(|it| Some((it, it.state.outcome()?)))
+        else {
+            return;
+        };
+        let marker = Marker {
+            producer_id: decided.producer.id,
+            producer_epoch: decided.producer.epoch,
+            coordinator_epoch: turn.epoch,
+            commit,
+            transaction_version: decided.version.level(),
+        };
+        turn.command(WriteMarkers {
+            id: id.clone(),
+            marker,
+            partitions: decided.partitions.iter().cloned().collect(),
+        });
+        let until = turn.now.monotonic_ms + COMPLETION_TIMEOUT_MS;
+        self.endings.insert(id.clone(), PendingCompletion::Sending { waiting: Vec::new(), until });
+    }
+
+    pub(super) fn resume_endings(&mut self, turn: &mut WriteContext<Self>) {
+        let due = self.endings.iter().filter(|(_, ending)| ending.deadline() <= turn.now.monotonic_ms);
+        for id in due.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            match self.endings.get_mut(&id) {
+                Some(PendingCompletion::Sending { waiting, .. }) => {
+                    std::mem::take(waiting).into_iter().for_each(|request| request(self, turn));
+                }
+                Some(PendingCompletion::Refused(_)) => self.send_markers(&id, turn),
+                Some(PendingCompletion::Marked(_)) => self.on_markers(&id, true, turn),
+                None => {}
+            }
+            turn.split();
+        }
+    }
+
+    /// The id goes back to `previous`. If that is decided, its markers were written: only Complete follows
+    /// it.
+    pub(super) fn undo_ending(&mut self, id: &Str, previous: Option<&Transaction>, now: Now) {
+        match previous.and_then(|previous| previous.state.outcome()) {
+            Some(_) => {
+                self.endings.insert(id.clone(), PendingCompletion::Marked(now.monotonic_ms + WRITE_AGAIN_MS))
+            }
+            None => self.endings.remove(id),
+        };
+    }
+
+    fn let_go(&mut self, ending: PendingCompletion, turn: &mut WriteContext<Self>) {
+        if let PendingCompletion::Sending { waiting, .. } = ending {
+            waiting.into_iter().for_each(|request| request(self, turn));
+        }
+    }
+}

@@ -1,0 +1,310 @@
+//! The state of one transactional ID, and its transitions.
+
+use std::collections::BTreeSet;
+
+use ottla_wire::{ErrorCode, Str};
+
+/// The last epoch that a client gets. The one above is kept for the markers that fence it.
+const LAST_EPOCH: i16 = i16::MAX - 1;
+/// The time-out of a two-phase transaction (KIP-939), which only its owner ends.
+const TWO_PHASE: i32 = i32::MAX;
+
+/// A producer id with an epoch.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Producer {
+    /// The id.
+    pub id: i64,
+    /// The epoch.
+    pub epoch: i16,
+}
+
+/// The rules that a client's transaction follows.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Version {
+    /// The epoch stays from one transaction to the next.
+    One,
+    /// Each end raises the epoch, so that no late request hits the next transaction (KIP-890).
+    Two,
+}
+
+impl Version {
+    /// The rules of a level of `transaction.version`.
+    pub fn of_level(level: i16) -> Self {
+        if level >= 2 { Self::Two } else { Self::One }
+    }
+
+    /// The level that records and markers carry.
+    pub fn level(self) -> i8 {
+        if self == Self::Two { 2 } else { 0 }
+    }
+}
+
+/// The state of a transaction, by Kafka's names and numbers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum TransactionState {
+    /// The producer has begun none yet.
+    Empty = 0,
+    /// It has partitions.
+    Ongoing = 1,
+    /// It is committed, and its markers are on their way.
+    PrepareCommit = 2,
+    /// It is aborted, and its markers are on their way.
+    PrepareAbort = 3,
+    /// All its partitions know that it is committed.
+    CompleteCommit = 4,
+    /// All its partitions know that it is aborted.
+    CompleteAbort = 5,
+}
+
+use TransactionState::{CompleteAbort, CompleteCommit, Empty, Ongoing, PrepareAbort, PrepareCommit};
+
+impl TransactionState {
+    /// All states, by their numbers.
+    pub const ALL: [Self; 6] = [Empty, Ongoing, PrepareCommit, PrepareAbort, CompleteCommit, CompleteAbort];
+
+    /// The name in Kafka's protocol.
+    pub fn name(self) -> &'static str {
+        match self {
+            Empty => "Empty",
+            Ongoing => "Ongoing",
+            PrepareCommit => "PrepareCommit",
+            PrepareAbort => "PrepareAbort",
+            CompleteCommit => "CompleteCommit",
+            CompleteAbort => "CompleteAbort",
+        }
+    }
+
+    /// Whether the markers that are due commit; `None` if none are due.
+    pub(super) fn outcome(self) -> Option<bool> {
+        matches!(self, PrepareCommit | PrepareAbort).then_some(self == PrepareCommit)
+    }
+
+    pub(super) fn is_open(self) -> bool {
+        matches!(self, Ongoing | PrepareCommit | PrepareAbort)
+    }
+}
+
+/// Why a request changes nothing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Refusal {
+    /// The client gets this error.
+    Error(ErrorCode),
+    /// The caller must get a fresh producer id from the controller, and ask again.
+    NeedsProducerId,
+}
+
+impl From<ErrorCode> for Refusal {
+    fn from(error: ErrorCode) -> Self {
+        Self::Error(error)
+    }
+}
+
+/// A transactional id's producer and its newest transaction.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Transaction {
+    /// Who may write.
+    pub producer: Producer,
+    /// The producer id before the last change.
+    pub previous_id: Option<i64>,
+    /// The producer id that takes over when this transaction is complete.
+    pub next_id: Option<i64>,
+    /// The epoch with which a client may repeat the request that raised it. The log does not keep it.
+    pub last_epoch: Option<i16>,
+    /// Milliseconds.
+    pub timeout_ms: i32,
+    /// The state.
+    pub state: TransactionState,
+    /// The partitions that get a marker.
+    pub partitions: BTreeSet<(Str, i32)>,
+    /// When it began, in ms since 1970; −1 if it has not.
+    pub started_ms: i64,
+    /// When this was written.
+    pub updated_ms: i64,
+    /// The rules of the newest transaction.
+    pub version: Version,
+}
+
+impl Transaction {
+    /// An id that is new.
+    pub(super) fn first(producer_id: i64, timeout_ms: i32, now: i64) -> Self {
+        Self {
+            producer: Producer { id: producer_id, epoch: 0 },
+            previous_id: Some(producer_id),
+            next_id: None,
+            last_epoch: None,
+            timeout_ms,
+            state: Empty,
+            partitions: BTreeSet::new(),
+            started_ms: -1,
+            updated_ms: now,
+            version: Version::One,
+        }
+    }
+
+    /// After InitProducerId by a client that was `known` as a producer before. An ongoing transaction is
+    /// aborted first.
+    pub(super) fn initialised(
+        &self,
+        timeout_ms: i32,
+        known: Option<Producer>,
+        fresh: Option<i64>,
+        level: i16,
+        now: i64,
+    ) -> Result<Self, Refusal> {
+        self.check_complete()?;
+        let is_ours = |it: Producer| it.id == self.producer.id || self.has_replaced(it);
+        if !known.is_none_or(is_ours) {
+            return Err(ErrorCode::ProducerFenced.into());
+        }
+        let (epoch, sent) = (self.producer.epoch, known.map(|known| known.epoch));
+        let is_repeat = sent.is_some() && sent == self.last_epoch;
+        let (producer, last_epoch) = match self.state {
+            Ongoing => {
+                let next_id = self.next_id(Version::of_level(level), fresh)?;
+                return Ok(Self { next_id, ..self.fenced(level, now) });
+            }
+            _ if is_repeat && epoch <= LAST_EPOCH => (self.producer, self.last_epoch),
+            _ if !is_repeat && sent.is_some_and(|sent| sent != epoch) => {
+                return Err(ErrorCode::ProducerFenced.into());
+            }
+            _ if epoch >= LAST_EPOCH => {
+                (Producer { id: fresh.ok_or(Refusal::NeedsProducerId)?, epoch: 0 }, sent)
+            }
+            _ => (Producer { epoch: epoch + 1, ..self.producer }, sent),
+        };
+        Ok(Self { producer, last_epoch, timeout_ms, started_ms: -1, next_id: None, ..self.next(Empty, now) })
+    }
+
+    /// With these partitions; `None` if it has them already.
+    pub(super) fn with_partitions(
+        &self,
+        producer: Producer,
+        partitions: &[(Str, i32)],
+        version: Version,
+        now: i64,
+    ) -> Result<Option<Self>, ErrorCode> {
+        self.check_complete()?;
+        self.check_producer(producer)?;
+        if self.state == Ongoing && partitions.iter().all(|partition| self.partitions.contains(partition)) {
+            return Ok(None);
+        }
+        let started_ms = if self.state == Ongoing { self.started_ms } else { now };
+        let mut next = Self { started_ms, version, ..self.next(Ongoing, now) };
+        next.partitions.extend(partitions.iter().cloned());
+        Ok(Some(next))
+    }
+
+    /// Whether the producer may write in a transaction now.
+    pub(super) fn check_writer(&self, producer: Producer) -> Result<(), ErrorCode> {
+        self.check_producer(producer)?;
+        self.check_complete()
+    }
+
+    /// Nothing changes while markers are due.
+    fn check_complete(&self) -> Result<(), ErrorCode> {
+        if self.state.outcome().is_some() { Err(ErrorCode::ConcurrentTransactions) } else { Ok(()) }
+    }
+
+    /// After EndTxn; `None` if the request repeats one that has succeeded.
+    pub(super) fn ended(
+        &self,
+        producer: Producer,
+        commit: bool,
+        version: Version,
+        fresh: Option<i64>,
+        now: i64,
+    ) -> Result<Option<Self>, Refusal> {
+        let is_repeat = match version {
+            Version::One => self.check_writer(producer).map(|()| self.state != Ongoing)?,
+            Version::Two => self.check_complete().and_then(|()| self.repeats_end(producer))?,
+        };
+        match (self.state, commit, is_repeat) {
+            (CompleteCommit, true, true) | (CompleteAbort, false, true) => Ok(None),
+            // A client that does not know whether it has added a partition aborts for the new epoch alone.
+            (Ongoing, _, _) | (Empty | CompleteCommit | CompleteAbort, false, false) => {
+                let next_id = self.next_id(version, fresh)?;
+                Ok(Some(Self { next_id, ..self.decided(commit, version, now) }))
+            }
+            _ => Err(ErrorCode::InvalidTxnState.into()),
+        }
+    }
+
+    /// Aborted under an epoch that its producer does not have.
+    pub(super) fn fenced(&self, level: i16, now: i64) -> Self {
+        let version = Version::of_level(level);
+        let last_epoch = (version == Version::Two).then_some(self.producer.epoch);
+        Self { version, last_epoch, ..self.decided(false, Version::Two, now) }
+    }
+
+    /// After all partitions have their markers.
+    pub(super) fn completed(&self, now: i64) -> Self {
+        let state = if self.state == PrepareCommit { CompleteCommit } else { CompleteAbort };
+        Self { producer: self.following_producer(), next_id: None, ..self.next(state, now) }
+    }
+
+    /// The producer of the next transaction.
+    pub(super) fn following_producer(&self) -> Producer {
+        self.next_id.map_or(self.producer, |id| Producer { id, epoch: 0 })
+    }
+
+    /// `known_for` ms count, too: the clock that has stamped its start may have been ahead.
+    pub(super) fn is_overdue(&self, now: i64, known_for: i64) -> bool {
+        let age = now.saturating_sub(self.started_ms).max(known_for);
+        self.timeout_ms != TWO_PHASE && age > self.timeout_ms.into()
+    }
+
+    /// The producer id of the next transaction, if ending this one uses up the epochs.
+    fn next_id(&self, version: Version, fresh: Option<i64>) -> Result<Option<i64>, Refusal> {
+        let rotates = version == Version::Two && self.producer.epoch >= LAST_EPOCH;
+        rotates.then(|| fresh.ok_or(Refusal::NeedsProducerId)).transpose()
+    }
+
+    fn decided(&self, commit: bool, version: Version, now: i64) -> Self {
+        let started_ms = if self.state == Ongoing { self.started_ms } else { now };
+        let mut next = self.next(if commit { PrepareCommit } else { PrepareAbort }, now);
+        if version == Version::Two {
+            next.last_epoch = Some(self.producer.epoch);
+            next.producer.epoch = self.producer.epoch.saturating_add(1);
+        }
+        Self { started_ms, version, ..next }
+    }
+
+    fn next(&self, state: TransactionState, now: i64) -> Self {
+        let partitions = if state.is_open() { self.partitions.clone() } else { BTreeSet::new() };
+        Self { state, partitions, updated_ms: now, previous_id: Some(self.producer.id), ..*self }
+    }
+
+    fn check_producer(&self, producer: Producer) -> Result<(), ErrorCode> {
+        if producer.id != self.producer.id {
+            Err(ErrorCode::InvalidProducerIdMapping)
+        } else if producer.epoch != self.producer.epoch || producer.epoch > LAST_EPOCH {
+            Err(ErrorCode::ProducerFenced)
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether an EndTxn of version 2 comes from the producer of the transaction that has ended last.
+    fn repeats_end(&self, producer: Producer) -> Result<bool, ErrorCode> {
+        let is_rotated = self.has_replaced(producer) && self.producer.epoch == 0;
+        let is_bumped =
+            producer.id == self.producer.id && producer.epoch.checked_add(1) == Some(self.producer.epoch);
+        match self.state {
+            // A time-out has used up the epochs: only InitProducerId gives one to write with.
+            CompleteCommit | CompleteAbort
+                if is_rotated || (is_bumped && self.producer.epoch <= LAST_EPOCH) =>
+            {
+                Ok(true)
+            }
+            _ if is_rotated => Err(ErrorCode::ProducerFenced),
+            _ => self.check_producer(producer).map(|()| false),
+        }
+    }
+
+    /// Whether the present producer id has replaced that of `producer`, whose epochs were used up.
+    fn has_replaced(&self, producer: Producer) -> bool {
+        self.previous_id == Some(producer.id)
+            && producer.id != self.producer.id
+            && producer.epoch >= LAST_EPOCH
+    }
+}

@@ -1,0 +1,70 @@
+//! Detects duplicate batches after a restart.
+//!
+//! In Kafka's format, a producer snapshot has only each producer's last batch. A client that had five batches
+//! in flight when all brokers stopped resends all five. Apache Kafka rejects the first with
+//! `OUT_OF_ORDER_SEQUENCE_NUMBER`, after which some clients fail and others write duplicates.
+//!
+//! Before it rejects such a batch, the log therefore searches its segments, once for each producer that was
+//! loaded from a snapshot.
+
+use super::{Log, Origin};
+use crate::error::{AppendError, LogError};
+use crate::producer::{Checked, Marker, ProducerEntry, Standing};
+use ottla_wire::batch::BatchHeader;
+
+/// How many bytes at the log's end are searched. That is more than a client has in flight, including what
+/// others wrote in between.
+const LOOK_BACK: u64 = 16 << 20;
+
+impl Log {
+    /// Checks the producer's epoch and sequence numbers of a batch that a leader is about to append.
+    pub(super) fn check_producer(
+        &mut self,
+        batch: &BatchHeader,
+        marker: Option<Marker>,
+        origin: Origin,
+        standing: Standing,
+    ) -> Result<Checked, AppendError> {
+        let checked = self.producers.check(batch, marker, origin, standing);
+        let is_strange = matches!(checked, Err(AppendError::OutOfOrderSequence(_)));
+        if !is_strange || !self.producers.is_abridged(batch.producer_id) {
+            return checked;
+        }
+        match self.last_batches(batch) {
+            Ok(found) => self.producers.complete(&found),
+            Err(error @ LogError::Corrupt { .. }) => {
+                tracing::warn!(%error, "failed to search the log for a duplicate batch");
+                return checked;
+            }
+            Err(error) => return Err(error.into()),
+        }
+        self.producers.check(batch, marker, origin, standing)
+    }
+
+    /// The last batches of a batch's producer, read from the end of the log.
+    fn last_batches(&self, batch: &BatchHeader) -> Result<ProducerEntry, LogError> {
+        let mut found = ProducerEntry::new(batch.producer_id, batch.producer_epoch);
+        let is_own = |header: &BatchHeader| header.producer_id == batch.producer_id && !header.is_control();
+        for segment in self.segments.values().skip(self.segments.len() - self.recent_segments()) {
+            let view = segment.view()?;
+            let Some(first) = view.across(view.size().saturating_sub(LOOK_BACK))? else { continue };
+            let mut walk = segment.walk_from(first.position)?;
+            while let Some(own) = walk.find(|other| is_own(&other.header))? {
+                found.add_batch(&own.header);
+            }
+        }
+        Ok(found)
+    }
+
+    /// How many segments have the last [`LOOK_BACK`] bytes.
+    fn recent_segments(&self) -> usize {
+        let (mut seen, mut count) = (0, 0);
+        for segment in self.segments.values().rev() {
+            if seen >= LOOK_BACK {
+                break;
+            }
+            (seen, count) = (seen + segment.size(), count + 1);
+        }
+        count
+    }
+}

@@ -1,0 +1,126 @@
+//! Removes records from either end of the log: truncation to the leader's log, and DeleteRecords.
+
+use super::Log;
+use crate::config::LogConfig;
+use crate::error::LogError;
+use crate::producer::ProducerStates;
+use crate::segment::Segment;
+use crate::testing::{Rule, keeps};
+use crate::types::{Offset, TimestampMs};
+use std::sync::Arc;
+
+impl Log {
+    /// Removes everything at and above `offset`, durably. A batch that straddles it goes as a whole.
+    ///
+    /// The recovery point moves back, and so do the log start and the end of the last cleaning: their
+    /// checkpoints must be written before anything is appended again.
+    ///
+    /// # Errors
+    /// I/O errors poison the log.
+    pub fn truncate_to(&mut self, offset: Offset, now: TimestampMs) -> Result<(), LogError> {
+        self.check_usable()?;
+        if offset >= self.end {
+            return Ok(());
+        }
+        if self.segments.first_key_value().is_some_and(|(first, _)| offset < *first) {
+            return self.truncate_fully_and_start_at(offset, now);
+        }
+        let truncated = self.try_truncate_to(offset, now);
+        self.poison_on_error(truncated)
+    }
+
+    fn try_truncate_to(&mut self, offset: Offset, now: TimestampMs) -> Result<(), LogError> {
+        self.truncations += 1;
+        self.abandon_swap()?;
+        self.tail.clear();
+        self.places = Arc::default();
+        let cut = self.segments.split_off(&offset.plus(1));
+        self.discard(cut.into_values(), now)?;
+        let end = self.active_mut()?.truncate_to(offset, now)?;
+        self.end = end;
+        self.start = self.start.min(end);
+        self.recovery_point = self.recovery_point.min(end);
+        if keeps(Rule::ForgetCleaned) {
+            self.cleaned_up_to = self.cleaned_up_to.map(|cleaned| cleaned.min(end));
+        }
+        self.epochs.truncate_from_end(end);
+        self.snapshots.remove_above(end)?;
+        self.producers = self.replay_producers(end, now)?;
+        self.sync_cut()?;
+        self.epochs.save_if_room()
+    }
+
+    /// Renames the segments' files to `.deleted`. [`Log::prepare_purge`] removes them later, without the
+    /// log's lock.
+    fn discard(
+        &mut self,
+        segments: impl Iterator<Item = Box<Segment>>,
+        now: TimestampMs,
+    ) -> Result<(), LogError> {
+        for mut segment in segments {
+            for path in segment.rename_to_deleted()? {
+                self.deleted.push_front((now, path));
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes the cut durable. Otherwise a crash could bring back what was cut, beside newer records.
+    fn sync_cut(&mut self) -> Result<(), LogError> {
+        self.active_mut()?.sync()?;
+        self.sync_dir()
+    }
+
+    /// Removes everything, durably; the next append begins at `offset`.
+    ///
+    /// # Errors
+    /// I/O errors poison the log.
+    pub fn truncate_fully_and_start_at(&mut self, offset: Offset, now: TimestampMs) -> Result<(), LogError> {
+        self.check_usable()?;
+        let truncated = self.try_start_at(offset, now);
+        self.poison_on_error(truncated)
+    }
+
+    pub(super) fn try_start_at(&mut self, offset: Offset, now: TimestampMs) -> Result<(), LogError> {
+        self.truncations += 1;
+        self.abandon_swap()?;
+        self.tail.clear();
+        self.places = Arc::default();
+        let all = std::mem::take(&mut self.segments);
+        self.discard(all.into_values(), now)?;
+        self.snapshots.remove_above(Offset(-1))?;
+        // Reserves no space: on a full disk that would fail, and leave the log without any segment.
+        let config = LogConfig { preallocate: false, ..self.config.clone() };
+        let segment = Segment::create(&self.disk, &self.dir, offset, &config, now)?;
+        self.segments.insert(offset, Box::new(segment));
+        self.producers = ProducerStates::empty(offset);
+        (self.start, self.end, self.recovery_point) = (offset, offset, offset);
+        if keeps(Rule::ForgetCleaned) {
+            self.cleaned_up_to = None;
+        }
+        self.epochs.truncate_from_end(Offset(i64::MIN));
+        self.sync_cut()?;
+        self.epochs.save_if_room()
+    }
+
+    /// Moves the log start up to `offset`; returns whether it moved. The next [`Log::retain`] deletes the
+    /// segments below.
+    ///
+    /// The caller bounds it by the high watermark and writes the log start checkpoint.
+    ///
+    /// # Errors
+    /// [`LogError::OutOfBounds`] above the log's end.
+    pub fn advance_start_offset(&mut self, offset: Offset) -> Result<bool, LogError> {
+        self.check_usable()?;
+        if offset > self.end {
+            return Err(LogError::OutOfBounds { offset, start: self.start, end: self.end });
+        }
+        if offset <= self.start {
+            return Ok(false);
+        }
+        self.start = offset;
+        // In memory only: when the log is opened again, its start offset drops the same epochs.
+        self.epochs.truncate_from_start(offset);
+        Ok(true)
+    }
+}

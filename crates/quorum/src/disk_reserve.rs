@@ -1,0 +1,37 @@
+//! Reserved disk space for the writes that must succeed on a full disk: votes, and an epoch's first record.
+
+use std::fmt;
+use std::sync::Arc;
+
+/// Disk space that the owner of a [`Quorum`](crate::Quorum) reserves and can free when the disk is full.
+/// The default is no reserve.
+#[derive(Clone, Default)]
+pub struct DiskReserve(Option<Arc<dyn Fn() + Send + Sync>>);
+
+impl DiskReserve {
+    /// `let_go` frees the reserve. It is called on the quorum's own thread, and may wait for the disk.
+    pub fn new(let_go: impl Fn() + Send + Sync + 'static) -> Self {
+        Self(Some(Arc::new(let_go)))
+    }
+
+    /// Calls `write`. If the disk is full, frees the reserve and calls it once more.
+    pub(crate) fn try_twice<T, E>(
+        &self,
+        is_no_space: impl Fn(&E) -> bool,
+        mut write: impl FnMut() -> Result<T, E>,
+    ) -> Result<T, E> {
+        match (write(), &self.0) {
+            (Err(error), Some(let_go)) if is_no_space(&error) => {
+                let_go();
+                write()
+            }
+            (done, _) => done,
+        }
+    }
+}
+
+impl fmt::Debug for DiskReserve {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("LastRoom").field(&self.0.is_some()).finish()
+    }
+}

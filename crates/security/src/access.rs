@@ -1,0 +1,236 @@
+//! The node's current authentication and authorization settings, updated at run time (`docs/decisions/0020`).
+//!
+//! The configuration follows the security file and this broker's dynamic properties. The listener policies,
+//! the inter-node connections and the authorizer follow the configuration. An invalid update is ignored.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, ArcSwapOption, Guard};
+use ottla_client::admin::{AccessReport, fingerprint};
+use ottla_common::clock;
+use ottla_config::{Config, ConfigError, ConfigErrors, ListenerName};
+use ottla_wire::Str;
+use parking_lot::Mutex;
+use rustls::pki_types::UnixTime;
+use tokio::sync::watch;
+
+use super::links::Followed;
+use super::policy::ListenerFiles;
+use super::reload::{Files, InForce, Reload as _, Reloading};
+use super::revocation::{RevocationError, RevocationSource};
+use super::tls::TlsError;
+use super::{Authorizer, NodeLinks, Policy, Tokens, Trial};
+
+/// The dynamic configs of one broker.
+type Dynamic = Arc<BTreeMap<Str, Str>>;
+
+/// Why settings of security cannot be used.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    /// The keys are wrong.
+    #[error(transparent)]
+    Config(#[from] ConfigErrors),
+    /// A listener's keys or certificates are.
+    #[error("listener {0}: {1}")]
+    Listener(ListenerName, TlsError),
+    /// Those for calling other nodes are.
+    #[error("invalid TLS settings for connections to other nodes: {0}")]
+    Links(TlsError),
+    /// The list of revoked certificates is.
+    #[error(transparent)]
+    Revocations(#[from] RevocationError),
+}
+
+/// The security of a node.
+pub struct Access {
+    /// How this node and others reach each other.
+    pub links: NodeLinks,
+    /// Whom trials have let in.
+    pub trial: Arc<Trial>,
+    /// Delegation tokens; `None` where there are none.
+    pub tokens: Option<Arc<Tokens>>,
+    config: ArcSwap<Config>,
+    policies: BTreeMap<ListenerName, InForce<Policy>>,
+    authorizer: ArcSwapOption<Authorizer>,
+    /// Locked while files are read.
+    sources: Mutex<Sources>,
+    /// What came of the last reading.
+    outcome: Mutex<AccessReport>,
+}
+
+struct Sources {
+    file: Reloading<SecurityFile>,
+    config: InForce<Config>,
+    revocations: RevocationSource,
+    others: Followed,
+}
+
+impl Access {
+    /// Reads the files that the configuration names. Blocks.
+    ///
+    /// # Errors
+    /// One of them cannot be used.
+    pub fn load(config: &Config) -> Result<Self, AccessError> {
+        let base = Arc::new(config.clone());
+        let (mut file, current) =
+            Reloading::new(SecurityFile { base: Arc::clone(&base), dynamic: Dynamic::default() });
+        file.load()?;
+        let revocations = RevocationSource::load(config.security_file.as_deref())?;
+        let mut others = Followed::new();
+        let links = NodeLinks::of(config, &current, &mut others).map_err(AccessError::Links)?;
+        let mut policies = BTreeMap::new();
+        for name in config.listeners.iter().map(|listener| &listener.name) {
+            let is_for_nodes =
+                *name == config.inter_broker_listener_name || config.controller_listener_names.contains(name);
+            let among_nodes = links.certificate().filter(|_| is_for_nodes).cloned();
+            let (mut files, policy) = Reloading::new(ListenerFiles {
+                listener: name.clone(),
+                config: Arc::clone(&current),
+                among_nodes,
+                revocations: revocations.subscribe(),
+            });
+            files.load().map_err(|error| AccessError::Listener(name.clone(), error))?;
+            others.push(Box::new(files));
+            policies.insert(name.clone(), policy);
+        }
+        let access = Self {
+            links,
+            trial: Arc::new(Trial::new(clock::monotonic())),
+            tokens: config.sasl.tokens.clone().map(Tokens::new).map(Arc::new),
+            config: ArcSwap::new(base),
+            policies,
+            authorizer: ArcSwapOption::empty(),
+            sources: Mutex::new(Sources { file, config: current, revocations, others }),
+            outcome: Mutex::default(),
+        };
+        access.reload();
+        Ok(access)
+    }
+
+    /// Whether there are files to follow.
+    pub fn has_files(&self) -> bool {
+        let config = self.config.load();
+        let has_tls = !config.tls.is_empty() || config.to_controllers.tls.is_some();
+        has_tls || config.security_file.is_some() || self.links.certificate().is_some()
+    }
+
+    /// Takes this broker's dynamic configs. Blocks.
+    pub fn configure(&self, dynamic: Dynamic) {
+        self.sources.lock().file.files.dynamic = dynamic;
+        self.reload();
+    }
+
+    /// Reads all files, and puts into force what has changed. Blocks.
+    pub fn reload(&self) {
+        let mut sources = self.sources.lock();
+        // The security file comes first: files of the same Secret are then at least as new as it is.
+        let mut problems = Vec::from_iter(sources.file.reload());
+        problems.extend(sources.revocations.reload());
+        problems.extend(sources.others.iter_mut().filter_map(|files| files.reload()));
+        if let Some(config) = sources.config.load_full().filter(|it| !Arc::ptr_eq(it, &self.config.load())) {
+            self.links.allow_plain_text(config.takes_plain_text_from_nodes);
+            let authorizer = config.authoriser.as_ref().map(|it| Arc::new(Authorizer::of(it, &self.trial)));
+            self.authorizer.store(authorizer);
+            self.config.store(config);
+        }
+        let mut outcome = self.outcome.lock();
+        if problems.is_empty() {
+            outcome.in_force = sources.file.contents().and_then(|(text, _)| text.as_deref()).map(fingerprint);
+        }
+        outcome.revocations = sources.revocations.fingerprint();
+        outcome.problems = problems;
+    }
+
+    /// Tries dynamic configs out, and changes nothing. Blocks.
+    ///
+    /// # Errors
+    /// They would have no effect, or clients might not recognise a listener any more.
+    pub fn check(&self, dynamic: &BTreeMap<Str, Str>) -> Result<(), AccessError> {
+        let config = Arc::new(self.config().with_security(b"", dynamic)?);
+        let tried = Arc::new(ArcSwapOption::new(Some(Arc::clone(&config))));
+        for (name, tls) in &config.tls {
+            let files = ListenerFiles {
+                listener: name.clone(),
+                config: Arc::clone(&tried),
+                among_nodes: None,
+                revocations: watch::channel(Arc::default()).1,
+            };
+            let former = self.policy(name).load_full();
+            let judged = files.read().and_then(|contents| {
+                let policy = files.settings(&contents, former.as_deref(), UnixTime::now())?;
+                let leaves = policy.leaf().zip(former.as_deref().and_then(Policy::leaf));
+                leaves.map_or(Ok(()), |(new, old)| new.check_follows(old, tls))
+            });
+            judged.map_err(|error| AccessError::Listener(name.clone(), error))?;
+        }
+        Ok(())
+    }
+
+    /// The node's configuration with the keys of security as they are now.
+    pub fn config(&self) -> Arc<Config> {
+        self.config.load_full()
+    }
+
+    /// What a listener asks of its clients. One that the node does not have has no policy, and serves nobody.
+    pub fn policy(&self, listener: &ListenerName) -> InForce<Policy> {
+        self.policies.get(listener).cloned().unwrap_or_default()
+    }
+
+    /// Decides what principals may do; without one everybody may do everything.
+    #[inline]
+    pub fn authorizer(&self) -> Guard<Option<Arc<Authorizer>>> {
+        self.authorizer.load()
+    }
+
+    /// What is in force, and whom trials have let in.
+    pub fn report(&self) -> AccessReport {
+        let AccessReport { in_force, revocations, problems, .. } = self.outcome.lock().clone();
+        AccessReport { in_force, revocations, problems, ..self.trial.report(clock::monotonic()) }
+    }
+}
+
+impl std::fmt::Debug for Access {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Access").field("policies", &self.policies).finish_non_exhaustive()
+    }
+}
+
+/// `ottla.security.config.path`, between what the node was started with and what requests have set.
+struct SecurityFile {
+    base: Arc<Config>,
+    dynamic: Dynamic,
+}
+
+impl Files for SecurityFile {
+    type Contents = (Option<Vec<u8>>, Dynamic);
+    type Settings = Config;
+    type Error = ConfigErrors;
+
+    fn title(&self) -> String {
+        "security properties".to_owned()
+    }
+
+    fn read(&self) -> Result<Self::Contents, ConfigErrors> {
+        let text = self.base.security_file.as_ref().map(|path| {
+            let unread = |reason: String| ConfigError::Read { path: path.as_path().into(), reason };
+            let text = std::fs::read(path).map_err(|error| unread(error.to_string()))?;
+            // An editor empties a file before it writes it. That must not open the node.
+            if text.is_empty() {
+                Err(unread("the file is empty: add a property or a comment".to_owned()))
+            } else {
+                Ok(text)
+            }
+        });
+        Ok((text.transpose()?, Arc::clone(&self.dynamic)))
+    }
+
+    fn settings(
+        &self,
+        (text, dynamic): &Self::Contents,
+        _: Option<&Config>,
+        _: UnixTime,
+    ) -> Result<Config, ConfigErrors> {
+        self.base.with_security(text.as_deref().unwrap_or_default(), &**dynamic)
+    }
+}

@@ -1,0 +1,145 @@
+//! ACL decisions, and a comparison of the index with a linear search.
+
+use proptest::prelude::*;
+
+use super::*;
+
+fn record(text: &str) -> AccessControlEntryRecord {
+    let words: Vec<_> = text.split(' ').collect();
+    let [permission, principal, operation, pattern, name, host] = words[..] else { panic!("{text}") };
+    AccessControlEntryRecord {
+        resource_type: ResourceType::Topic as i8,
+        resource_name: name.into(),
+        pattern_type: if pattern == "prefix" { PREFIXED } else { LITERAL },
+        principal: format!("User:{principal}").into(),
+        host: host.into(),
+        operation: (1..16)
+            .filter_map(Operation::from_code)
+            .find(|known| known.to_string() == operation)
+            .map_or(0, |operation| operation as i8),
+        permission_type: if permission == "allow" { ALLOW } else { DENY },
+        ..Default::default()
+    }
+}
+
+fn acls(entries: &[&str]) -> Acls {
+    Acls::of(entries.iter().map(|text| record(text)).collect::<Vec<_>>().iter())
+}
+
+fn decide(acls: &Acls, user: &str, operation: Operation, topic: &str) -> Option<bool> {
+    let principal = Principal { kind: "User".into(), name: user.into() };
+    let client = "10.0.0.7".parse().unwrap();
+    acls.deciding(&principal, client, operation, Resource::Topic(topic)).map(Entry::allows)
+}
+
+#[test]
+fn only_denials_match_in_the_spelling_of_an_earlier_release() {
+    for (former, today) in
+        [("CN=a=b,O=x#1", r"CN=a\=b,O=x\#1"), ("a=b", r"a\=b"), ("2.5.4.3=#1e020061", "CN=a")]
+    {
+        let acls =
+            acls(&[&format!("deny {former} READ literal t *"), &format!("allow {former} WRITE literal t *")]);
+        assert_eq!(decide(&acls, today, Operation::Read, "t"), Some(false));
+        assert_eq!(decide(&acls, today, Operation::Write, "t"), None);
+        assert_eq!(decide(&acls, r"CN=a\=b\,O\=x\#1", Operation::Read, "t"), None);
+    }
+}
+
+#[test]
+fn names_prefixes_and_wildcards_count_and_whoever_denies_wins() {
+    let acls = acls(&[
+        "allow ada READ literal orders *",
+        "allow ada WRITE prefix ord *",
+        "deny ada WRITE literal orders-old *",
+        "allow * READ literal * 10.0.0.0/24",
+        "deny bob READ prefix order *",
+        "allow carl ALL literal * 10.0.0.8",
+    ]);
+    let decide = |user, operation, topic| decide(&acls, user, operation, topic);
+    use Operation::{Describe, Read, Write};
+    assert_eq!(decide("ada", Read, "orders"), Some(true));
+    assert_eq!(decide("ada", Write, "order-lines"), Some(true), "by its prefix");
+    assert_eq!(decide("ada", Write, "orders-old"), Some(false), "who denies wins over a prefix");
+    assert_eq!(decide("ada", Write, "or"), None);
+    assert_eq!(decide("bob", Read, "orders"), Some(false), "and over entries for everybody");
+    assert_eq!(decide("bob", Describe, "orders"), Some(true), "who may not read may see it");
+    assert_eq!(decide("bob", Read, "other"), Some(true));
+    assert_eq!(decide("carl", Write, "orders"), None, "from another host");
+    assert!(acls.has_any(Resource::Topic("anything")));
+    assert!(!acls.has_any(Resource::Group("anything")));
+}
+
+#[test]
+fn operations_imply_that_the_resource_may_be_seen() {
+    use Operation as O;
+    let implied = [(O::Read, O::Describe), (O::Write, O::Describe), (O::Delete, O::Describe)];
+    let more = [(O::Alter, O::Describe), (O::AlterConfigs, O::DescribeConfigs)];
+    for (given, seen) in implied.into_iter().chain(more) {
+        let allowed = acls(&[&format!("allow ada {given} literal orders *")]);
+        assert_eq!(decide(&allowed, "ada", seen, "orders"), Some(true), "{given}");
+        let denied = acls(&[&format!("deny ada {given} literal orders *")]);
+        assert_eq!(decide(&denied, "ada", seen, "orders"), None, "{given}");
+    }
+    let create = acls(&["allow ada CREATE literal orders *"]);
+    assert_eq!(decide(&create, "ada", O::Describe, "orders"), None);
+}
+
+#[test]
+fn some_topic_is_enough_for_a_producer_id_unless_it_is_denied() {
+    let some = |entries: &[&str]| {
+        let (ada, client) = (Principal::parse("User:ada").unwrap(), "10.0.0.7".parse().unwrap());
+        acls(entries).allow_some(&ada, client, Operation::Write, ResourceType::Topic)
+    };
+    assert!(some(&["allow ada WRITE literal orders *"]));
+    assert!(!some(&["allow ada READ literal orders *"]));
+    assert!(!some(&["allow ada WRITE literal orders *", "deny ada WRITE literal orders *"]));
+    assert!(!some(&["allow ada WRITE literal orders *", "deny * WRITE prefix ord *"]));
+    assert!(!some(&["allow ada WRITE prefix ord *", "deny ada ALL literal * *"]));
+    assert!(some(&["allow ada WRITE literal * *", "deny ada WRITE prefix ord *"]), "some others are left");
+    assert!(some(&["allow ada WRITE prefix or *", "deny ada WRITE prefix ord *"]));
+}
+
+/// The rules, entry by entry.
+fn plainly(
+    records: &[AccessControlEntryRecord],
+    user: &str,
+    operation: Operation,
+    topic: &str,
+) -> Option<bool> {
+    let about = |record: &&AccessControlEntryRecord| {
+        let name = &*record.resource_name;
+        let is_named = match record.pattern_type {
+            LITERAL => name == "*" || name == topic,
+            _ => topic.starts_with(name),
+        };
+        is_named && [format!("User:{user}"), "User:*".to_owned()].contains(&record.principal.to_string())
+    };
+    let matching: Vec<_> = records.iter().filter(about).filter_map(Entry::of).collect();
+    let mut matching = matching.iter().filter(|entry| entry.is_about(operation)).map(|entry| entry.allows);
+    let first = matching.next()?;
+    Some(first && matching.all(|allows| allows))
+}
+
+proptest! {
+    #[test]
+    fn the_index_decides_as_a_look_at_every_entry(
+        entries in prop::collection::vec(
+            "(allow|deny) (a|b|\\*) (READ|WRITE|ALL|DESCRIBE) (literal|prefix) (\\*|[ab]{1,3}) \\*",
+            0..12,
+        ),
+        user in "a|b|c",
+        topic in "[ab]{1,4}",
+    ) {
+        let records: Vec<_> = entries.iter().map(|text| record(text)).collect();
+        let indexed = Acls::of(records.iter());
+        for operation in [Operation::Read, Operation::Write, Operation::Describe] {
+            let expected = plainly(&records, &user, operation, &topic);
+            prop_assert_eq!(decide(&indexed, &user, operation, &topic), expected);
+        }
+        let is_named = |record: &AccessControlEntryRecord| plainly(
+            &[AccessControlEntryRecord { principal: "User:*".into(), operation: 2, ..record.clone() }],
+            "", Operation::Read, &topic,
+        ).is_some();
+        prop_assert_eq!(indexed.has_any(Resource::Topic(&topic)), records.iter().any(is_named));
+    }
+}

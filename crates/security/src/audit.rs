@@ -1,0 +1,88 @@
+//! The audit log: every authorization decision, in Kafka's format, under the logger
+//! `kafka.authorizer.logger`.
+
+use std::fmt;
+
+use tracing::{Level, enabled, event};
+
+use super::authorizer::{Client, Purpose, Rule};
+use super::hosts::java_text;
+use super::{Operation, Resource};
+
+/// Kafka's name of the logger, which log pipelines go by.
+const LOGGER: &str = "kafka.authorizer.logger";
+
+/// Tells of a decision: at `INFO` who was denied something, at `DEBUG` who was allowed it, and at `TRACE`
+/// what clients were only told that they may do.
+pub(super) fn tell(
+    client: Client<'_>,
+    operation: Operation,
+    resource: Resource<'_>,
+    rule: &Rule<'_>,
+    purpose: Purpose,
+) {
+    let decision = Decision { client, operation, resource, rule };
+    match (purpose, rule.allows()) {
+        (Purpose::Access, false) if enabled!(target: LOGGER, Level::INFO) => {
+            event!(target: LOGGER, Level::INFO, "{decision}");
+        }
+        (Purpose::Access | Purpose::Shortcut, true) if enabled!(target: LOGGER, Level::DEBUG) => {
+            event!(target: LOGGER, Level::DEBUG, "{decision}");
+        }
+        (Purpose::Listing | Purpose::Shortcut, _) if enabled!(target: LOGGER, Level::TRACE) => {
+            event!(target: LOGGER, Level::TRACE, "{decision}");
+        }
+        _ => {}
+    }
+}
+
+/// Tells what a trial has allowed and would have denied.
+pub(super) fn tell_trial(client: Client<'_>, operation: Operation, resource: Resource<'_>, rule: &Rule<'_>) {
+    event!(target: LOGGER, Level::INFO, "Trial, not enforced: {}", Decision { client, operation, resource, rule });
+}
+
+struct Decision<'a> {
+    client: Client<'a>,
+    operation: Operation,
+    resource: Resource<'a>,
+    rule: &'a Rule<'a>,
+}
+
+impl fmt::Display for Decision<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { client, operation, resource, rule } = self;
+        let result = if rule.allows() { "Allowed" } else { "Denied" };
+        write!(f, "Principal = {} is {result} operation = {operation}", client.principal)?;
+        write!(f, " from host = {}", java_text(client.address))?;
+        write!(
+            f,
+            " on resource = {}:LITERAL:{}",
+            resource.kind(),
+            resource.name().replace(char::is_control, "?")
+        )?;
+        // A resource is asked about once for a request, however often that names it.
+        write!(f, " for request = {} with resourceRefCount = 1 based on rule {rule}", client.api)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_wire::ApiKey;
+
+    use super::*;
+    use crate::Principal;
+
+    #[test]
+    fn a_decision_reads_as_kafka_writes_it() {
+        let principal = Principal::parse("User:ada").unwrap();
+        let client = Client { principal: &principal, address: "::1".parse().unwrap(), api: ApiKey::Produce };
+        let rule = Rule::NoAcl { allows: false };
+        let (operation, resource) = (Operation::Write, Resource::Topic("orders"));
+        let decision = Decision { client, operation, resource, rule: &rule };
+        assert_eq!(
+            decision.to_string(),
+            "Principal = User:ada is Denied operation = WRITE from host = 0:0:0:0:0:0:0:1 on resource = \
+             Topic:LITERAL:orders for request = Produce with resourceRefCount = 1 based on rule DefaultDeny"
+        );
+    }
+}

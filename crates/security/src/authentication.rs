@@ -1,0 +1,281 @@
+//! The SASL authentication state of a connection (KIP-43, KIP-152, KIP-368). Pure: the time is a parameter.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_config::{ListenerSasl, Mechanism};
+use ottla_wire::{ApiKey, Str};
+
+use super::Principal;
+use super::sasl::{Bearer, Credentials, Denied, Exchange, Identity, Step};
+
+/// A client may not say who it is more often than this.
+const AGAIN: Duration = Duration::from_secs(1);
+
+/// The state of a connection to a listener with SASL.
+#[derive(Debug)]
+pub struct Authentication {
+    listener: Arc<ListenerSasl>,
+    stage: Stage,
+    /// What the client has proven before. It stays while the client proves it again.
+    session: Option<Session>,
+}
+
+#[derive(Debug)]
+enum Stage {
+    /// The client may ask which versions there are, once, or choose a mechanism.
+    Connected,
+    /// It may choose a mechanism.
+    Greeted,
+    /// It proves who it is.
+    Proving { mechanism: Mechanism, exchange: Exchange, framed: bool },
+    /// Its message is being judged: see [`Authentication::lend`].
+    Lent,
+    /// It is in.
+    Authenticated,
+}
+
+/// What a client has proven.
+#[derive(Debug)]
+struct Session {
+    identity: Identity,
+    mechanism: Mechanism,
+    began: Instant,
+    /// When the client has to prove it again.
+    expires: Option<Instant>,
+}
+
+/// What a client's choice of a mechanism leads to.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Choice {
+    /// The client goes on with the mechanism's messages.
+    Accepted,
+    /// The listener has no such mechanism.
+    Unknown,
+    /// The client has said who it is, and need not say it again.
+    Unwanted,
+}
+
+/// What follows a client's message.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Next {
+    /// The client gets the mechanism's message, and is told how long it is believed: zero for ever, or not
+    /// yet.
+    Tell(Vec<u8>, Duration),
+    /// The identity provider has to vouch for this. [`Authentication::judged`] takes its verdict.
+    Check(Bearer),
+}
+
+impl Authentication {
+    /// A new connection.
+    pub fn new(listener: Arc<ListenerSasl>) -> Self {
+        Self { listener, stage: Stage::Connected, session: None }
+    }
+
+    /// The listener's mechanisms, for clients to choose from.
+    pub fn mechanisms(&self) -> Vec<Str> {
+        self.listener.mechanisms.keys().map(|mechanism| Str::from_static(mechanism.name())).collect()
+    }
+
+    /// Whether the client may send requests of every kind.
+    #[inline]
+    pub fn is_over(&self) -> bool {
+        matches!(self.stage, Stage::Authenticated)
+    }
+
+    /// Whether the client may still go on without SASL.
+    #[inline]
+    pub fn is_optional(&self) -> bool {
+        self.listener.takes_anonymous && matches!(self.stage, Stage::Connected | Stage::Greeted)
+    }
+
+    /// Who the client has proven to be.
+    pub fn identity(&self) -> Option<&Identity> {
+        self.session.as_ref().map(|session| &session.identity)
+    }
+
+    /// Hands the state to whoever judges a message, which may take time. What stays here permits no request.
+    #[must_use]
+    pub fn lend(&mut self) -> Self {
+        let lent = Self { listener: Arc::clone(&self.listener), stage: Stage::Lent, session: None };
+        std::mem::replace(self, lent)
+    }
+
+    /// Whether the client has chosen a mechanism and not finished its exchange.
+    #[inline]
+    pub fn is_proving(&self) -> bool {
+        matches!(self.stage, Stage::Proving { .. })
+    }
+
+    /// Whether the next frame is a bare message of the mechanism, as after version 0 of SaslHandshake.
+    #[inline]
+    pub fn takes_bare_messages(&self) -> bool {
+        matches!(self.stage, Stage::Proving { framed: false, .. })
+    }
+
+    /// Whether a request may come now. One that may not ends the connection.
+    #[inline]
+    pub fn permits(&mut self, api: ApiKey, now: Instant) -> bool {
+        let is_expired =
+            self.session.as_ref().and_then(|session| session.expires).is_some_and(|end| end <= now);
+        match (&self.stage, api) {
+            (Stage::Connected, ApiKey::ApiVersions) => {
+                self.stage = Stage::Greeted;
+                true
+            }
+            (Stage::Greeted, ApiKey::ApiVersions) => self.listener.takes_anonymous,
+            (Stage::Lent, _) => false,
+            (Stage::Connected | Stage::Greeted, api) => api == ApiKey::SaslHandshake,
+            (Stage::Proving { .. }, api) => api == ApiKey::SaslAuthenticate,
+            (Stage::Authenticated, api) => !is_expired || api == ApiKey::SaslHandshake,
+        }
+    }
+
+    /// The client chooses a mechanism. `framed`: its messages come in SaslAuthenticate requests.
+    pub fn choose(&mut self, name: &str, framed: bool, now: Instant) -> Choice {
+        if let Some(session) = self.session.as_ref().filter(|_| self.is_over()) {
+            let may_come_again = session.expires.is_some() && now >= session.began + AGAIN;
+            if !may_come_again {
+                return Choice::Unwanted;
+            }
+        }
+        let known = Mechanism::from_name(name).filter(|known| self.listener.mechanisms.contains_key(known));
+        let Some(mechanism) = known else { return Choice::Unknown };
+        self.stage = Stage::Proving { mechanism, exchange: Exchange::new(mechanism), framed };
+        Choice::Accepted
+    }
+
+    /// Takes a message of the chosen mechanism.
+    ///
+    /// # Errors
+    /// The client is not who it says. Its connection ends.
+    pub fn take(&mut self, message: &[u8], known: &dyn Credentials, now: Instant) -> Result<Next, Denied> {
+        let Stage::Proving { mechanism, exchange, .. } = &mut self.stage else {
+            return Err(Denied("Unexpected Kafka request of type SaslAuthenticate".to_owned()));
+        };
+        let mechanism = *mechanism;
+        if let Some(before) = self.session.as_ref().filter(|before| before.mechanism != mechanism) {
+            return Err(Denied(format!(
+                "SASL mechanism '{mechanism}' requested by client is not supported for re-authentication of mechanism '{}'",
+                before.mechanism
+            )));
+        }
+        let step = exchange.take(message, known)?;
+        self.follow(mechanism, step, now)
+    }
+
+    /// Takes the verdict on a token: whose it is, if it is valid.
+    ///
+    /// # Errors
+    /// As [`Self::take`].
+    pub fn judged(&mut self, verdict: Option<Identity>, now: Instant) -> Result<Next, Denied> {
+        let Stage::Proving { exchange, .. } = &mut self.stage else {
+            return Err(Denied("Unexpected Kafka request of type SaslAuthenticate".to_owned()));
+        };
+        let step = exchange.judged(verdict);
+        self.follow(Mechanism::OAuthBearer, step, now)
+    }
+
+    fn follow(&mut self, mechanism: Mechanism, step: Step, now: Instant) -> Result<Next, Denied> {
+        Ok(match step {
+            Step::Challenge(message) => Next::Tell(message, Duration::ZERO),
+            Step::Check(bearer) => Next::Check(bearer),
+            Step::Authenticated(identity, message) => {
+                Next::Tell(message, self.begin(mechanism, identity, now)?)
+            }
+        })
+    }
+
+    /// Lets the client in, for as long as its proof holds and the mechanism's clients are believed.
+    fn begin(&mut self, mechanism: Mechanism, identity: Identity, now: Instant) -> Result<Duration, Denied> {
+        if let Some(before) = self.identity().filter(|before| before.principal != identity.principal) {
+            let text = |principal: &Principal| format!("{}.{}", principal.kind, principal.name);
+            return Err(Denied(format!(
+                "Cannot change principals during re-authentication from {}: {}",
+                text(&before.principal),
+                text(&identity.principal)
+            )));
+        }
+        let configured = self.listener.mechanisms.get(&mechanism).copied().flatten();
+        let lifetime = configured.into_iter().chain(identity.lasts).min();
+        let expires = lifetime.and_then(|lifetime| now.checked_add(lifetime));
+        self.session = Some(Session { identity, mechanism, began: now, expires });
+        self.stage = Stage::Authenticated;
+        Ok(lifetime.unwrap_or_default())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sasl::ScramCredential;
+
+    struct Users;
+
+    impl Credentials for Users {
+        fn password(&self, _: &str) -> Option<&str> {
+            Some("x")
+        }
+
+        fn scram(&self, _: Mechanism, _: &str) -> Option<ScramCredential> {
+            None
+        }
+    }
+
+    fn connection(lifetime: Option<Duration>) -> Authentication {
+        let mechanisms = [(Mechanism::Plain, lifetime), (Mechanism::ScramSha256, lifetime)].into();
+        Authentication::new(Arc::new(ListenerSasl { mechanisms, ..Default::default() }))
+    }
+
+    fn say(connection: &mut Authentication, message: &str, now: Instant) -> Result<Next, String> {
+        connection.take(message.as_bytes(), &Users, now).map_err(|denied| denied.0)
+    }
+
+    #[test]
+    fn nothing_is_served_before_the_client_has_said_who_it_is() {
+        let (mut connection, now) = (connection(None), Instant::now());
+        assert!(!connection.permits(ApiKey::Metadata, now));
+        assert!(connection.permits(ApiKey::ApiVersions, now));
+        assert!(!connection.permits(ApiKey::ApiVersions, now), "once");
+        assert!(!connection.permits(ApiKey::SaslAuthenticate, now));
+        assert_eq!(connection.choose("GSSAPI", true, now), Choice::Unknown);
+        assert_eq!(connection.choose("PLAIN", true, now), Choice::Accepted);
+        assert!(!connection.permits(ApiKey::Metadata, now) && !connection.takes_bare_messages());
+        let proof = say(&mut connection, "\0ada\0x", now).unwrap();
+        assert_eq!(proof, Next::Tell(Vec::new(), Duration::ZERO));
+        assert_eq!(connection.identity(), Some(&Identity::user("ada")));
+        assert!(connection.permits(ApiKey::Metadata, now + Duration::from_secs(1_000_000)));
+        assert_eq!(connection.choose("PLAIN", true, now + Duration::from_secs(60)), Choice::Unwanted);
+        assert!(connection.is_over());
+    }
+
+    #[test]
+    fn who_is_believed_for_a_while_says_it_again_as_the_same() {
+        let (mut connection, start) = (connection(Some(Duration::from_secs(10))), Instant::now());
+        let at = |seconds| start + Duration::from_secs(seconds);
+        connection.choose("PLAIN", true, at(0));
+        say(&mut connection, "\0ada\0x", at(0)).unwrap();
+        assert_eq!(connection.choose("PLAIN", true, at(0)), Choice::Unwanted, "too soon");
+        assert!(connection.permits(ApiKey::Metadata, at(9)));
+        assert!(!connection.permits(ApiKey::Metadata, at(10)));
+        assert!(connection.permits(ApiKey::SaslHandshake, at(10)));
+        assert_eq!(connection.choose("PLAIN", true, at(10)), Choice::Accepted);
+        say(&mut connection, "\0ada\0x", at(10)).unwrap();
+        assert!(connection.permits(ApiKey::Metadata, at(19)));
+        connection.choose("PLAIN", true, at(19));
+        let other = say(&mut connection, "\0bob\0x", at(19)).unwrap_err();
+        assert!(other.contains("Cannot change principals"), "{other}");
+    }
+
+    #[test]
+    fn who_comes_again_does_so_by_the_same_mechanism() {
+        let (mut connection, start) = (connection(Some(Duration::from_secs(10))), Instant::now());
+        connection.choose("PLAIN", false, start);
+        assert!(connection.takes_bare_messages());
+        say(&mut connection, "\0ada\0x", start).unwrap();
+        let later = start + Duration::from_secs(2);
+        assert_eq!(connection.choose("SCRAM-SHA-256", true, later), Choice::Accepted);
+        let other = say(&mut connection, "n,,n=ada,r=x", later).unwrap_err();
+        assert!(other.contains("not supported for re-authentication of mechanism 'PLAIN'"), "{other}");
+    }
+}

@@ -1,0 +1,219 @@
+//! The equivalent of Kafka's `StandardAuthorizer`: super users and cluster nodes have full access, and ACLs
+//! decide for all other principals.
+
+use std::collections::HashSet;
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use arc_swap::{ArcSwap, Guard};
+use ottla_client::pkix::subject::respelled;
+use ottla_common::clock;
+use ottla_quorum::image::{AclRecords, SecurityImage};
+use ottla_wire::ApiKey;
+
+use super::acls::{ALLOW, Acls, Entry};
+use super::audit;
+use super::{Operation, Principal, Resource, ResourceType, Trial};
+
+/// Who asks, and by which request.
+#[derive(Debug, Clone, Copy)]
+pub struct Client<'a> {
+    /// Who it is.
+    pub principal: &'a Principal,
+    /// Where it is.
+    pub address: IpAddr,
+    /// What it has sent.
+    pub api: ApiKey,
+}
+
+/// What a question is for. That decides how loudly the audit log tells of the answer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Purpose {
+    /// The client wants to do it now.
+    Access,
+    /// The client wants to do something that a narrower right allows, too. That one is asked for next.
+    Shortcut,
+    /// The client is only told what it may do, or shown what it may see.
+    Listing,
+}
+
+/// Authorizes requests by super users and ACLs.
+#[derive(Debug)]
+#[doc(alias = "StandardAuthorizer")]
+pub struct Authorizer {
+    super_users: HashSet<Principal>,
+    /// `allow.everyone.if.no.acl.found`.
+    allows_without_acls: bool,
+    indexed: ArcSwap<Indexed>,
+    /// On trial it allows everything, and notes here what it would refuse.
+    trial: Option<Arc<Trial>>,
+}
+
+/// Access control entries, and what they were made from.
+#[derive(Debug, Default)]
+struct Indexed {
+    records: Arc<AclRecords>,
+    acls: Acls,
+}
+
+/// Why an action is allowed or denied.
+pub(super) enum Rule<'a> {
+    SuperUser,
+    NotLoaded,
+    Acl(&'a Entry),
+    /// No entry is about the resource.
+    NoAcl {
+        allows: bool,
+    },
+}
+
+impl Rule<'_> {
+    pub(super) fn allows(&self) -> bool {
+        match self {
+            Self::SuperUser => true,
+            Self::NotLoaded => false,
+            Self::Acl(entry) => entry.allows(),
+            Self::NoAcl { allows } => *allows,
+        }
+    }
+}
+
+/// As Kafka's audit log names it.
+impl fmt::Display for Rule<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::SuperUser => f.write_str("SuperUser"),
+            Self::NotLoaded => f.write_str("AclsNotLoaded"),
+            Self::Acl(entry) => write!(f, "MatchingAcl(acl={entry})"),
+            Self::NoAcl { allows } => f.write_str(if *allows { "DefaultAllow" } else { "DefaultDeny" }),
+        }
+    }
+}
+
+fn warn_if_misspelled(principal: &str, place: &str) {
+    if let Some(name) = principal.strip_prefix("User:").and_then(respelled) {
+        let (principal, name) =
+            (principal.replace(char::is_control, "?"), name.replace(char::is_control, "?"));
+        tracing::warn!("{principal} in {place} cannot match a certificate subject: use User:{name}");
+    }
+}
+
+impl Authorizer {
+    /// With the node's `super.users` and `allow.everyone.if.no.acl.found`.
+    pub fn new(super_users: impl IntoIterator<Item = Principal>, allows_without_acls: bool) -> Self {
+        Self {
+            super_users: super_users.into_iter().collect(),
+            allows_without_acls,
+            indexed: ArcSwap::default(),
+            trial: None,
+        }
+    }
+
+    /// As the node is configured.
+    pub(super) fn of(settings: &ottla_config::Authoriser, trial: &Arc<Trial>) -> Self {
+        settings.super_users.iter().for_each(|user| warn_if_misspelled(user, "super.users"));
+        let super_users = settings.super_users.iter().filter_map(|user| Principal::parse(user));
+        let trial = settings.is_trial.then(|| Arc::clone(trial));
+        Self { trial, ..Self::new(super_users, settings.allows_without_acls) }
+    }
+
+    /// The entries of this image. They are indexed once, by whoever first asks after a change.
+    fn indexed(&self, security: &Arc<SecurityImage>) -> Guard<Arc<Indexed>> {
+        let indexed = self.indexed.load();
+        if Arc::ptr_eq(&indexed.records, &security.acls) {
+            return indexed;
+        }
+        let records = Arc::clone(&security.acls);
+        let new = records
+            .iter()
+            .filter(|(id, it)| it.permission_type == ALLOW && !indexed.records.contains_key(*id));
+        for principal in new.map(|(_, record)| &*record.principal).collect::<HashSet<_>>() {
+            warn_if_misspelled(principal, "an ACL");
+        }
+        let acls = Acls::of(records.values());
+        let indexed = Arc::new(Indexed { records, acls });
+        self.indexed.store(Arc::clone(&indexed));
+        Guard::from_inner(indexed)
+    }
+
+    fn is_super_user(&self, principal: &Principal) -> bool {
+        principal.is_node() || self.super_users.contains(principal)
+    }
+
+    /// As [`Self::allows`], while the node has not caught up with the ACLs.
+    pub fn allows_before_loading(
+        &self,
+        client: Client<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+        purpose: Purpose,
+    ) -> bool {
+        if self.trial.is_some() {
+            return true;
+        }
+        let rule = if self.is_super_user(client.principal) { Rule::SuperUser } else { Rule::NotLoaded };
+        audit::tell(client, operation, resource, &rule, purpose);
+        rule.allows()
+    }
+
+    fn rule<'a>(
+        &self,
+        acls: &'a Acls,
+        client: Client<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+    ) -> Rule<'a> {
+        if self.is_super_user(client.principal) {
+            return Rule::SuperUser;
+        }
+        match acls.deciding(client.principal, client.address, operation, resource) {
+            Some(entry) => Rule::Acl(entry),
+            None => Rule::NoAcl { allows: self.allows_without_acls && !acls.has_any(resource) },
+        }
+    }
+
+    /// Whether the client may do this to a resource. `security` is the newest metadata.
+    pub fn allows(
+        &self,
+        security: &Arc<SecurityImage>,
+        client: Client<'_>,
+        operation: Operation,
+        resource: Resource<'_>,
+        purpose: Purpose,
+    ) -> bool {
+        let indexed = self.indexed(security);
+        let rule = self.rule(&indexed.acls, client, operation, resource);
+        if let Some(trial) = self.trial.as_ref().filter(|_| !rule.allows() && purpose != Purpose::Shortcut) {
+            if purpose == Purpose::Access
+                && trial.note_denial(client.principal, operation, resource, clock::monotonic())
+            {
+                audit::tell_trial(client, operation, resource, &rule);
+            }
+            return true;
+        }
+        audit::tell(client, operation, resource, &rule, purpose);
+        rule.allows()
+    }
+
+    /// Whether the client may do this to some resource of the type.
+    pub fn allows_some(
+        &self,
+        security: &Arc<SecurityImage>,
+        client: Client<'_>,
+        operation: Operation,
+        kind: ResourceType,
+    ) -> bool {
+        let indexed = self.indexed(security);
+        // By this name Kafka finds out what holds for all, super users among it.
+        let any = match kind {
+            ResourceType::Group => Resource::Group("hardcode"),
+            ResourceType::TransactionalId => Resource::TransactionalId("hardcode"),
+            _ => Resource::Topic("hardcode"),
+        };
+        // A trial notes the resource when the client names it.
+        self.trial.is_some()
+            || self.rule(&indexed.acls, client, operation, any).allows()
+            || indexed.acls.allow_some(client.principal, client.address, operation, kind)
+    }
+}

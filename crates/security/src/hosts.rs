@@ -1,0 +1,95 @@
+//! The host pattern of an ACL.
+
+use std::net::{IpAddr, Ipv6Addr};
+
+/// The `host` of an access control entry, as Kafka compares it with a client's address.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Hosts {
+    /// `*`.
+    All,
+    /// An address as Java writes it.
+    One(IpAddr),
+    /// A range like `10.0.0.0/8` (KIP-1274): an address, and how many of its first bits count.
+    Range(IpAddr, u8),
+    /// Anything else, such as a host's name: Kafka never resolves it.
+    Nobody,
+}
+
+impl Hosts {
+    /// Reads the text of an entry.
+    pub fn of(text: &str) -> Self {
+        if text == "*" {
+            return Self::All;
+        }
+        if let Some((network, bits)) = text.split_once('/') {
+            return range(network, bits).map_or(Self::Nobody, |(network, bits)| Self::Range(network, bits));
+        }
+        let address = text.parse().ok().filter(|address| java_text(*address) == text);
+        address.map_or(Self::Nobody, Self::One)
+    }
+
+    /// Whether a client's address is one of these.
+    pub fn contains(self, client: IpAddr) -> bool {
+        match (self, client) {
+            (Self::All, _) => true,
+            (Self::One(address), client) => address == client,
+            (Self::Range(IpAddr::V4(network), bits), IpAddr::V4(client)) => {
+                (network.to_bits() ^ client.to_bits()).leading_zeros() >= bits.into()
+            }
+            (Self::Range(IpAddr::V6(network), bits), IpAddr::V6(client)) => {
+                (network.to_bits() ^ client.to_bits()).leading_zeros() >= bits.into()
+            }
+            _ => false,
+        }
+    }
+}
+
+fn range(network: &str, bits: &str) -> Option<(IpAddr, u8)> {
+    let network: IpAddr = network.parse().ok()?;
+    let most = if network.is_ipv4() { 32 } else { 128 };
+    let bits = bits.parse().ok().filter(|bits| *bits <= most)?;
+    Some((network, bits))
+}
+
+/// An address as Java writes it: `0:0:0:0:0:0:0:1`, where Rust writes `::1`.
+pub fn java_text(address: IpAddr) -> String {
+    match address {
+        IpAddr::V4(address) => address.to_string(),
+        IpAddr::V6(address) => long_text(address),
+    }
+}
+
+fn long_text(address: Ipv6Addr) -> String {
+    address.segments().map(|segment| format!("{segment:x}")).join(":")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn contains(hosts: &str, client: &str) -> bool {
+        Hosts::of(hosts).contains(client.parse().unwrap())
+    }
+
+    #[test]
+    fn addresses_are_compared_as_java_writes_them() {
+        assert!(contains("*", "10.1.2.3") && contains("*", "fe80::1"));
+        assert!(contains("10.1.2.3", "10.1.2.3") && !contains("10.1.2.3", "10.1.2.4"));
+        assert!(contains("0:0:0:0:0:0:0:1", "::1"));
+        assert!(!contains("::1", "::1"), "Kafka compares texts");
+        assert!(!contains("localhost", "127.0.0.1"), "names are never resolved");
+        assert!(!contains("010.1.2.3", "10.1.2.3"));
+    }
+
+    #[test]
+    fn ranges_hold_their_first_and_last_address() {
+        assert!(contains("10.0.0.0/8", "10.0.0.0") && contains("10.0.0.0/8", "10.255.255.255"));
+        assert!(!contains("10.0.0.0/8", "11.0.0.0") && !contains("10.0.0.0/8", "::ffff:1"));
+        assert!(contains("0.0.0.0/0", "200.1.2.3") && !contains("0.0.0.0/0", "::1"));
+        assert!(contains("10.1.2.3/32", "10.1.2.3") && !contains("10.1.2.3/32", "10.1.2.2"));
+        assert!(contains("2001:db8::/32", "2001:db8:ffff::1") && !contains("2001:db8::/32", "2001:db9::1"));
+        for wrong in ["10.0.0.0/33", "10.0.0/8", "10.0.0.0/", "/8", "::/129", "10.0.0.0/-1", "a/8"] {
+            assert_eq!(Hosts::of(wrong), Hosts::Nobody, "{wrong}");
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! Authentication and authorization: TLS, SASL, OAuth, delegation tokens and ACLs.
+//!
+//! Every request carries a [`Principal`]. Each handler calls the [`Authorizer`] for every resource that it
+//! accesses. [`Access`] holds each listener's current [`Policy`] and reloads it when its files change.
+#![expect(clippy::disallowed_methods, reason = "reads key files and calls identity providers")]
+
+mod access;
+mod acls;
+mod audit;
+mod authentication;
+mod authorizer;
+mod connecting;
+mod filter;
+mod hosts;
+mod links;
+pub mod oauth;
+mod operation;
+mod policy;
+mod principal;
+mod reload;
+mod revocation;
+pub mod sasl;
+pub mod tls;
+mod tokens;
+mod trial;
+
+pub use access::{Access, AccessError};
+pub use authentication::{Authentication, Choice, Next};
+pub use authorizer::{Authorizer, Client, Purpose};
+pub use connecting::connect_to_node;
+pub use filter::AclFilter;
+pub use hosts::Hosts;
+pub use links::NodeLinks;
+pub use operation::{CLUSTER, Operation, Resource, ResourceType};
+pub use policy::{Demand, Handshake, Policy};
+pub use principal::{Evidence, Principal};
+pub use revocation::{RevocationError, RevocationWatch};
+pub use tokens::Tokens;
+pub use trial::Trial;

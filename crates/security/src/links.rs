@@ -1,0 +1,97 @@
+//! TLS and SASL settings for connections between nodes.
+
+use std::sync::Arc;
+
+use ottla_client::{Encryption, Login, Mechanism as Proof, Security};
+use ottla_config::{Calls, Config, Mechanism, NodeLogin};
+
+use super::reload::{InForce, Reload, Reloading};
+use super::tls::{ClientTlsStores, NodeTls, TlsError};
+
+/// How other nodes are called, and how they may come. Nodes that have a certificate for each other speak TLS
+/// wherever both have one (`docs/decisions/0019`); otherwise it is as Kafka's keys say.
+#[derive(Clone, Debug, Default)]
+pub struct NodeLinks {
+    certificate: Option<InForce<NodeTls>>,
+    by_certificate: Option<Encryption>,
+    to_brokers: Security,
+    to_controllers: Security,
+}
+
+/// Files that a node follows.
+pub(super) type Followed = Vec<Box<dyn Reload>>;
+
+impl NodeLinks {
+    /// Those of a node that starts with `config`, and has `current` later on. Adds their files to `followed`.
+    /// Blocks.
+    ///
+    /// # Errors
+    /// A certificate that Kafka's keys name cannot be used. One for the admin port does not stop the start:
+    /// the node's clients need it.
+    pub(super) fn of(
+        config: &Config,
+        current: &InForce<Config>,
+        followed: &mut Followed,
+    ) -> Result<Self, TlsError> {
+        let mut links = Self::default();
+        if !config.admin.certificate.as_os_str().is_empty() {
+            let (mut files, in_force) = Reloading::new(config.admin.clone());
+            if let Err(error) = files.load() {
+                tracing::warn!(%error, "this node has no certificate for connections to other nodes yet");
+            }
+            followed.push(Box::new(files));
+            links.certificate = Some(Arc::clone(&in_force));
+            let settings = move || Some(Arc::clone(&in_force.load().as_ref()?.client));
+            links.by_certificate = Some(Encryption::new(settings, true));
+        }
+        let mut security = |calls: fn(&Config) -> &Calls| -> Result<Security, TlsError> {
+            let mut encryption = links.by_certificate.clone();
+            if calls(config).tls.is_some() {
+                let (mut files, in_force) =
+                    Reloading::new(ClientTlsStores { config: Arc::clone(current), calls });
+                files.load()?;
+                followed.push(Box::new(files));
+                encryption = Some(Encryption::new(move || in_force.load_full(), true));
+            }
+            Ok(Security { encryption, login: calls(config).login.as_ref().map(login) })
+        };
+        let (to_brokers, to_controllers) =
+            (security(|it| &it.to_brokers)?, security(|it| &it.to_controllers)?);
+        Ok(Self { to_brokers, to_controllers, ..links })
+    }
+
+    /// The node's own certificate, if it is configured to have one.
+    pub fn certificate(&self) -> Option<&InForce<NodeTls>> {
+        self.certificate.as_ref()
+    }
+
+    /// Says whether nodes that speak no TLS are called in plain text, where this one has a certificate.
+    pub(super) fn allow_plain_text(&self, is_allowed: bool) {
+        self.by_certificate.iter().for_each(|encryption| encryption.set_needed(!is_allowed));
+    }
+
+    /// How brokers are called.
+    pub fn to_brokers(&self) -> Security {
+        self.to_brokers.clone()
+    }
+
+    /// How controllers are called.
+    pub fn to_controllers(&self) -> Security {
+        self.to_controllers.clone()
+    }
+}
+
+fn login(login: &NodeLogin) -> Arc<Login> {
+    let mechanism = match login.mechanism {
+        // The configuration refuses OAUTHBEARER between nodes.
+        Mechanism::Plain | Mechanism::OAuthBearer => Proof::Plain,
+        Mechanism::ScramSha256 => Proof::ScramSha256,
+        Mechanism::ScramSha512 => Proof::ScramSha512,
+    };
+    Arc::new(Login {
+        mechanism,
+        user: login.user.clone(),
+        password: login.password.0.clone(),
+        is_token: false,
+    })
+}

@@ -1,0 +1,69 @@
+//! Asks the identity provider about a token (RFC 7662). The connections of one client share one answer.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use ottla_client::admin::fingerprint;
+use ottla_config::Secret;
+use parking_lot::Mutex;
+use serde_json::Value;
+use tokio::sync::OnceCell;
+
+use super::{Claims, Provider, TokenError};
+
+/// How long answers are kept at most. A token that the provider takes back counts for so long.
+const KEPT: Duration = Duration::from_secs(60);
+/// The most answers that are kept.
+const ANSWERS: usize = 1024;
+
+type Answer = Arc<OnceCell<Result<Claims, TokenError>>>;
+
+/// Asks one provider.
+pub(super) struct Introspection {
+    provider: Provider,
+    authorization: String,
+    /// By the hash of their token, and since when they are collected.
+    answers: Mutex<(HashMap<String, Answer>, Instant)>,
+}
+
+impl Introspection {
+    pub(super) fn new(provider: Provider, client: &str, secret: &Secret) -> Self {
+        let login = BASE64.encode(format!("{}:{}", escaped(client), escaped(&secret.0)));
+        let answers = Mutex::new((HashMap::new(), Instant::now()));
+        Self { provider, authorization: format!("Basic {login}"), answers }
+    }
+
+    /// The claims of a token that the provider calls active.
+    pub(super) async fn ask(&self, token: &str) -> Result<Claims, TokenError> {
+        let hash = fingerprint(token.as_bytes());
+        let answer = self.answer(&hash).get_or_init(|| self.request(token)).await.clone();
+        if let Err(TokenError::Provider(_)) = answer {
+            self.answers.lock().0.remove(&hash);
+        }
+        answer
+    }
+
+    fn answer(&self, hash: &str) -> Answer {
+        let (answers, since) = &mut *self.answers.lock();
+        if answers.len() >= ANSWERS || since.elapsed() >= KEPT {
+            (*answers, *since) = (HashMap::new(), Instant::now());
+        }
+        Arc::clone(answers.entry(hash.to_owned()).or_default())
+    }
+
+    async fn request(&self, token: &str) -> Result<Claims, TokenError> {
+        let form = format!("token={}&token_type_hint=access_token", escaped(token));
+        let answer = self.provider.post(form, &self.authorization).await?;
+        let unreadable =
+            |_| TokenError::Provider("the introspection response is not a JSON object".to_owned());
+        let claims: Claims = serde_json::from_slice(&answer).map_err(unreadable)?;
+        if claims.get("active") == Some(&Value::Bool(true)) { Ok(claims) } else { Err(TokenError::Inactive) }
+    }
+}
+
+fn escaped(text: &str) -> String {
+    form_urlencoded::byte_serialize(text.as_bytes()).collect()
+}

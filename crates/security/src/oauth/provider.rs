@@ -1,0 +1,116 @@
+//! Requests to one URL of an identity provider, bounded in number, time and size. Redirects are not followed.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, HOST, USER_AGENT};
+use hyper::http::request::Builder;
+use hyper::{Method, Request, Uri};
+use hyper_util::rt::TokioIo;
+use ottla_client::pkix::{ServerVerifier, Truststore};
+use ottla_client::stores::read_truststore;
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
+use tokio::net::TcpStream;
+use tokio::sync::Semaphore;
+use tokio_rustls::TlsConnector;
+use tokio_util::either::Either;
+
+use super::TokenError;
+use crate::tls::TlsError;
+
+/// For a request with its wait for a turn. Java's clients give a new connection ten seconds.
+const DEADLINE: Duration = Duration::from_secs(5);
+/// The most requests that are under way.
+const AT_ONCE: usize = 16;
+/// The longest answer, in bytes.
+const LONGEST_ANSWER: usize = 1 << 20;
+
+type Failure = Box<dyn std::error::Error + Send + Sync>;
+
+/// One URL of an identity provider.
+pub(super) struct Provider {
+    url: String,
+    tls: TlsConnector,
+    turns: Semaphore,
+}
+
+impl Provider {
+    /// `authorities` is PEM. Without it the public ones count.
+    pub(super) fn new(url: &str, authorities: Option<&str>) -> Result<Self, TlsError> {
+        let store = "ottla.oauthbearer.truststore.certificates".to_owned();
+        let truststore = match authorities {
+            Some(pem) => {
+                read_truststore(pem.as_bytes(), None).map_err(|source| TlsError::Store { store, source })?
+            }
+            None => Truststore::of_anchors(webpki_roots::TLS_SERVER_ROOTS),
+        };
+        let verifier = Arc::new(ServerVerifier { truststore, checks_host: true });
+        let config =
+            ClientConfig::builder_with_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()));
+        let config = config.with_safe_default_protocol_versions().map_err(TlsError::Settings)?;
+        let tls =
+            Arc::new(config.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth())
+                .into();
+        Ok(Self { url: url.to_owned(), tls, turns: Semaphore::new(AT_ONCE) })
+    }
+
+    /// What is at the URL, which may be that of a file.
+    pub(super) async fn get(&self) -> Result<Bytes, TokenError> {
+        match self.url.strip_prefix("file:") {
+            Some(path) => tokio::fs::read(path).await.map(Bytes::from).map_err(|error| self.failed(&error)),
+            None => self.ask(Request::builder(), String::new()).await,
+        }
+    }
+
+    /// The answer to a form.
+    pub(super) async fn post(&self, form: String, authorization: &str) -> Result<Bytes, TokenError> {
+        let request = Request::builder().method(Method::POST).header(AUTHORIZATION, authorization);
+        self.ask(request.header(CONTENT_TYPE, "application/x-www-form-urlencoded"), form).await
+    }
+
+    async fn ask(&self, request: Builder, body: String) -> Result<Bytes, TokenError> {
+        // Boxed, so that logins by other mechanisms do not carry its memory.
+        let answer = tokio::time::timeout(DEADLINE, Box::pin(self.exchange(request, body))).await;
+        answer.map_err(|_| self.failed(&"request timed out"))?.map_err(|error| self.failed(&error))
+    }
+
+    async fn exchange(&self, request: Builder, body: String) -> Result<Bytes, Failure> {
+        let _turn = self.turns.acquire().await?;
+        let url: Uri = self.url.parse()?;
+        let authority = url.authority().ok_or("the URL has no host")?;
+        let (host, is_tls) = (authority.host().trim_matches(['[', ']']), url.scheme_str() == Some("https"));
+        let socket =
+            TcpStream::connect((host, url.port_u16().unwrap_or(if is_tls { 443 } else { 80 }))).await?;
+        let stream = match is_tls {
+            true => {
+                let connected = self.tls.connect(ServerName::try_from(host.to_owned())?, socket).await;
+                let in_words = |error| std::io::Error::other(ottla_client::describe_io_error(&error));
+                Either::Left(connected.map_err(in_words)?)
+            }
+            false => Either::Right(socket),
+        };
+        let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+        let request = request
+            .uri(url.path_and_query().map_or("/", |it| it.as_str()))
+            .header(HOST, authority.as_str())
+            .header(ACCEPT, "application/json")
+            .header(USER_AGENT, "ottla")
+            .body(Full::new(Bytes::from(body)))?;
+        // The connection ends when this drops the sender.
+        let answer = async move {
+            let response = sender.send_request(request).await?;
+            if !response.status().is_success() {
+                return Err(format!("HTTP status {}", response.status()).into());
+            }
+            Ok(Limited::new(response.into_body(), LONGEST_ANSWER).collect().await?.to_bytes())
+        };
+        tokio::join!(answer, connection).0
+    }
+
+    fn failed(&self, reason: &dyn std::fmt::Display) -> TokenError {
+        TokenError::Provider(format!("{}: {reason}", self.url))
+    }
+}

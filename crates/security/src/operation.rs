@@ -1,0 +1,181 @@
+//! Kafka's ACL operations and resource types (KIP-11).
+
+use std::fmt;
+
+/// What a principal does to a resource. The numbers are Kafka's `AclOperation` codes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum Operation {
+    /// Every operation. Only access control entries say so.
+    All = 2,
+    /// Consume.
+    Read = 3,
+    /// Produce.
+    Write = 4,
+    /// Create.
+    Create = 5,
+    /// Delete.
+    Delete = 6,
+    /// Change, partitions for example.
+    Alter = 7,
+    /// See that it exists, and its layout.
+    Describe = 8,
+    /// What brokers do among themselves.
+    ClusterAction = 9,
+    /// See its configuration.
+    DescribeConfigs = 10,
+    /// Change its configuration.
+    AlterConfigs = 11,
+    /// Produce with a producer id.
+    IdempotentWrite = 12,
+    /// Create delegation tokens for a user.
+    CreateTokens = 13,
+    /// See a user's delegation tokens.
+    DescribeTokens = 14,
+    /// Take part in two-phase commits.
+    TwoPhaseCommit = 15,
+}
+
+impl Operation {
+    const EACH: [Self; 14] = [
+        Self::All,
+        Self::Read,
+        Self::Write,
+        Self::Create,
+        Self::Delete,
+        Self::Alter,
+        Self::Describe,
+        Self::ClusterAction,
+        Self::DescribeConfigs,
+        Self::AlterConfigs,
+        Self::IdempotentWrite,
+        Self::CreateTokens,
+        Self::DescribeTokens,
+        Self::TwoPhaseCommit,
+    ];
+
+    /// The operation with this code.
+    pub fn from_code(code: i8) -> Option<Self> {
+        Self::EACH.into_iter().find(|operation| *operation as i8 == code)
+    }
+}
+
+/// As Kafka's logs name it.
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::All => "ALL",
+            Self::Read => "READ",
+            Self::Write => "WRITE",
+            Self::Create => "CREATE",
+            Self::Delete => "DELETE",
+            Self::Alter => "ALTER",
+            Self::Describe => "DESCRIBE",
+            Self::ClusterAction => "CLUSTER_ACTION",
+            Self::DescribeConfigs => "DESCRIBE_CONFIGS",
+            Self::AlterConfigs => "ALTER_CONFIGS",
+            Self::IdempotentWrite => "IDEMPOTENT_WRITE",
+            Self::CreateTokens => "CREATE_TOKENS",
+            Self::DescribeTokens => "DESCRIBE_TOKENS",
+            Self::TwoPhaseCommit => "TWO_PHASE_COMMIT",
+        })
+    }
+}
+
+/// What a principal acts on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Resource<'a> {
+    /// A topic, by name.
+    Topic(&'a str),
+    /// A group, by id.
+    Group(&'a str),
+    /// The cluster.
+    Cluster,
+    /// A transactional id.
+    TransactionalId(&'a str),
+    /// A delegation token, by its id.
+    DelegationToken(&'a str),
+    /// A principal as the owner of tokens: `User:ada`.
+    User(&'a str),
+}
+
+impl<'a> Resource<'a> {
+    /// What kind of resource it is.
+    pub fn kind(self) -> ResourceType {
+        match self {
+            Self::Topic(_) => ResourceType::Topic,
+            Self::Group(_) => ResourceType::Group,
+            Self::Cluster => ResourceType::Cluster,
+            Self::TransactionalId(_) => ResourceType::TransactionalId,
+            Self::DelegationToken(_) => ResourceType::DelegationToken,
+            Self::User(_) => ResourceType::User,
+        }
+    }
+
+    /// The name that access control entries call it by.
+    pub fn name(self) -> &'a str {
+        match self {
+            Self::Topic(name)
+            | Self::Group(name)
+            | Self::TransactionalId(name)
+            | Self::DelegationToken(name)
+            | Self::User(name) => name,
+            Self::Cluster => CLUSTER,
+        }
+    }
+}
+
+/// The only resource of type [`ResourceType::Cluster`].
+pub const CLUSTER: &str = "kafka-cluster";
+
+/// Kinds of resources. The numbers are Kafka's `ResourceType` codes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+pub enum ResourceType {
+    /// Topics.
+    Topic = 2,
+    /// Groups of any protocol.
+    Group = 3,
+    /// The cluster.
+    Cluster = 4,
+    /// Transactional ids.
+    TransactionalId = 5,
+    /// Delegation tokens.
+    DelegationToken = 6,
+    /// Users on whose behalf others create or see delegation tokens.
+    User = 7,
+}
+
+impl ResourceType {
+    const EACH: [Self; 6] =
+        [Self::Topic, Self::Group, Self::Cluster, Self::TransactionalId, Self::DelegationToken, Self::User];
+
+    /// The type with this code.
+    pub fn from_code(code: i8) -> Option<Self> {
+        Self::EACH.into_iter().find(|kind| *kind as i8 == code)
+    }
+
+    /// Name of Kafka's constant.
+    pub fn constant(self) -> &'static str {
+        match self {
+            Self::Topic => "TOPIC",
+            Self::Group => "GROUP",
+            Self::Cluster => "CLUSTER",
+            Self::TransactionalId => "TRANSACTIONAL_ID",
+            Self::DelegationToken => "DELEGATION_TOKEN",
+            Self::User => "USER",
+        }
+    }
+}
+
+/// As Kafka's audit log names it.
+impl fmt::Display for ResourceType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Topic => "Topic",
+            Self::Group => "Group",
+            Self::Cluster => "Cluster",
+            Self::TransactionalId => "TransactionalId",
+            Self::DelegationToken => "DelegationToken",
+            Self::User => "User",
+        })
+    }
+}

@@ -1,0 +1,135 @@
+//! The example exchange of RFC 7677, and clients with wrong credentials.
+
+use std::num::NonZeroU32;
+
+use proptest::prelude::*;
+
+use super::*;
+
+/// Everybody has the password `pencil`.
+struct Users(&'static [&'static str]);
+
+fn salted(mechanism: Mechanism, salt: &[u8], password: &str) -> Vec<u8> {
+    hash(mechanism).salted(password, salt, NonZeroU32::new(4096).unwrap())
+}
+
+impl Credentials for Users {
+    fn password(&self, _: &str) -> Option<&str> {
+        None
+    }
+
+    fn scram(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential> {
+        let salt = BASE64.decode("W22ZaJ0SNY7soEsUEjb6gQ==").unwrap();
+        let salted = salted(mechanism, &salt, "pencil");
+        self.0.contains(&user).then(|| ScramCredential::of(mechanism, &salted, salt, 4096))
+    }
+}
+
+#[test]
+fn the_exchange_of_the_rfc() {
+    let mechanism = Mechanism::ScramSha256;
+    let first = "n,,n=user,r=rOprNGfwEbeRWgbNEkqO";
+    let random = "%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
+    let (begun, challenge) = Begun::new(mechanism, first, random, &Users(&["user"])).unwrap();
+    assert_eq!(
+        challenge,
+        "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,s=W22ZaJ0SNY7soEsUEjb6gQ==,i=4096"
+    );
+    let last = "c=biws,r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0,\
+                p=dHzbZapWIk4jUhN+Ute9ytag9zjfMHgsqmmiz7AndVQ=";
+    let proof = b"v=6rriTRBi23WpRR/wtup+mMhUZUn/dB5nLTJRsjl95G4=".to_vec();
+    assert_eq!(begun.finish(mechanism, last), Some(Step::Authenticated(Identity::user("user"), proof)));
+    let nonce = "r=rOprNGfwEbeRWgbNEkqO%hvYDpWUa2RaTCAfuxFIlj)hNlF$k0";
+    for wrong in [
+        last.replace("p=d", "p=e"),
+        last.replace("c=biws", "c=eSws"),
+        // CVE-2024-56128: a proof for another exchange.
+        last.replace(nonce, "r=rOprNGfwEbeRWgbNEkqO"),
+        last.replace("p=", "q="),
+        "c=biws,p=".to_owned(),
+        String::new(),
+    ] {
+        assert_eq!(begun.finish(mechanism, &wrong), None, "{wrong}");
+    }
+}
+
+/// What a client says last, with this password.
+fn last(mechanism: Mechanism, first: &str, challenge: &str, password: &str) -> String {
+    let nonce = challenge.split(',').next().unwrap();
+    let signed = format!("c=biws,{nonce}");
+    let messages = format!("{},{challenge},{signed}", &first[3..]);
+    proven(mechanism, challenge, &signed, &messages, password)
+}
+
+/// The same with a proof over these messages.
+fn proven(mechanism: Mechanism, challenge: &str, signed: &str, messages: &str, password: &str) -> String {
+    let salt = BASE64.decode(&challenge.split(',').nth(1).unwrap()[2..]).unwrap();
+    let salted = salted(mechanism, &salt, password);
+    let hash = hash(mechanism);
+    let client_key = hash.client_key(&salted);
+    let signature = hash.sign(&hash.stored_key(&client_key), messages.as_bytes());
+    let proof: Vec<_> = client_key.iter().zip(&signature).map(|(key, sign)| key ^ sign).collect();
+    format!("{signed},p={}", BASE64.encode(proof))
+}
+
+/// librdkafka before 2.7.
+#[test]
+fn clients_that_repeat_their_nonce_twice_are_let_in() {
+    let (mechanism, first) = (Mechanism::ScramSha256, "n,,n=ada,r=abc");
+    let (begun, challenge) = Begun::new(mechanism, first, "xyz", &Users(&["ada"])).unwrap();
+    let answer = last(mechanism, first, &challenge.replace("r=abcxyz", "r=abcabcxyz"), "pencil");
+    assert_eq!(begun.finish(mechanism, &answer), None, "the proof is about the server's message as it came");
+    let signed = "c=biws,r=abcabcxyz";
+    let messages = format!("{},{challenge},{signed}", &first[3..]);
+    assert!(begun.finish(mechanism, &proven(mechanism, &challenge, signed, &messages, "pencil")).is_some());
+}
+
+fn authenticate(mechanism: Mechanism, first: &str, password: &str) -> Result<Step, Denied> {
+    let (users, mut scram) = (Users(&["ada", "a,b=c"]), Scram::new(mechanism));
+    let Step::Challenge(challenge) = scram.take(first.as_bytes(), &users)? else { panic!("too soon") };
+    let challenge = String::from_utf8(challenge).unwrap();
+    scram.take(last(mechanism, first, &challenge, password).as_bytes(), &users)
+}
+
+#[test]
+fn a_password_lets_in_by_either_hash_and_a_wrong_one_does_not() {
+    for mechanism in [Mechanism::ScramSha256, Mechanism::ScramSha512] {
+        for (name, user) in [("ada", "ada"), ("a=2Cb=3Dc", "a,b=c")] {
+            let first = format!("n,,n={name},r=abc");
+            let authenticated = authenticate(mechanism, &first, "pencil");
+            assert!(
+                matches!(authenticated, Ok(Step::Authenticated(found, _)) if *found.principal.name == *user)
+            );
+        }
+        let denied = Err(Denied::invalid(mechanism));
+        assert_eq!(authenticate(mechanism, "n,,n=ada,r=abc", "pen"), denied);
+        assert_eq!(authenticate(mechanism, "n,,n=bob,r=abc", "pencil"), denied, "no such user");
+        for wrong in ["y,,n=ada,r=abc", "n,,n=ada", "n,,n=ada,r=", "n,,n=a=b,r=abc", "n,,n=,r=abc", "n,", ""]
+        {
+            assert_eq!(authenticate(mechanism, wrong, "pencil"), denied, "{wrong}");
+        }
+    }
+}
+
+#[test]
+fn who_is_not_there_has_the_same_salt_each_time() {
+    let challenge = |user: &str| {
+        let first = format!("n,,n={user},r=abc");
+        Begun::new(Mechanism::ScramSha256, &first, "x", &Users(&[])).unwrap().1
+    };
+    assert_eq!(challenge("bob"), challenge("bob"));
+    assert_ne!(challenge("bob"), challenge("carl"));
+}
+
+proptest! {
+    #[test]
+    fn whatever_comes_nobody_is_let_in_without_the_password(
+        first in "n,,n=ada,r=[a-z]{1,3}|[ -~]{0,20}",
+        second in "c=biws,r=[a-z]{1,3},p=[A-Za-z0-9+/]{0,44}=?|[ -~]{0,20}",
+    ) {
+        let (users, mut scram) = (Users(&["ada"]), Scram::new(Mechanism::ScramSha256));
+        if scram.take(first.as_bytes(), &users).is_ok() {
+            prop_assert!(scram.take(second.as_bytes(), &users).is_err());
+        }
+    }
+}

@@ -1,0 +1,61 @@
+//! The certificate that a node presents, and the checks before it replaces the previous one.
+
+use std::collections::BTreeSet;
+
+use ottla_config::ListenerTls;
+use rustls::pki_types::UnixTime;
+use x509_parser::certificate::Validity;
+
+use super::TlsError;
+
+/// What a certificate says.
+pub struct Leaf {
+    subject: String,
+    names: BTreeSet<String>,
+    validity: Validity,
+}
+
+impl Leaf {
+    /// Reads DER.
+    pub fn of(certificate: &[u8]) -> Option<Self> {
+        let (_, certificate) = x509_parser::parse_x509_certificate(certificate).ok()?;
+        let names = certificate.subject_alternative_name().ok().flatten();
+        let names = names.iter().flat_map(|it| &it.value.general_names).map(ToString::to_string).collect();
+        Some(Self {
+            subject: certificate.subject().to_string(),
+            names,
+            validity: certificate.validity().clone(),
+        })
+    }
+
+    /// Its end, in seconds since 1970.
+    pub fn not_after(&self) -> i64 {
+        self.validity.not_after.timestamp()
+    }
+
+    /// Refuses a certificate that has ended or not begun.
+    pub fn check_time(&self, now: UnixTime) -> Result<(), TlsError> {
+        let Validity { not_before, not_after } = &self.validity;
+        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        if (not_before.timestamp()..=not_after.timestamp()).contains(&now) {
+            return Ok(());
+        }
+        Err(TlsError::Unfit(format!("is expired or not yet valid (valid from {not_before} to {not_after})")))
+    }
+
+    /// Refuses a certificate by which clients may not recognise the node (KIP-978).
+    pub fn check_follows(&self, former: &Self, settings: &ListenerTls) -> Result<(), TlsError> {
+        let (old, new) = (&former.subject, &self.subject);
+        if old != new && !settings.subject_may_change {
+            return Err(TlsError::Unfit(format!(
+                "has subject {new} instead of {old}, and ssl.allow.dn.changes is false"
+            )));
+        }
+        match former.names.difference(&self.names).next().filter(|_| !settings.names_may_change) {
+            Some(name) => Err(TlsError::Unfit(format!(
+                "lacks the subject alternative name {name}, and ssl.allow.san.changes is false"
+            ))),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,12 @@
+//! TLS keys and certificates, reloaded when their files change.
+
+mod client;
+mod leaf;
+mod node;
+mod server;
+
+pub use super::reload::InForce;
+pub(super) use client::ClientTlsStores;
+pub(super) use leaf::Leaf;
+pub use node::NodeTls;
+pub use server::{Stores, TlsError};

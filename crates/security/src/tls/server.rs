@@ -1,0 +1,181 @@
+//! TLS for a listener: the server certificate, and the verification of client certificates.
+
+use std::sync::Arc;
+
+use ottla_client::admin::RevocationList;
+use ottla_client::pkix::{ClientVerifier, OwnKeys, PeerRole, PkixError, Truststore};
+use ottla_client::stores::{self, StoreError};
+use ottla_config::{ClientAuth, ListenerTls, MappingRuleError, Secret, Store};
+use rustls::crypto::{CryptoProvider, aws_lc_rs};
+use rustls::pki_types::UnixTime;
+use rustls::server::WebPkiClientVerifier;
+use rustls::server::danger::ClientCertVerifier;
+use rustls::sign::SingleCertAndKey;
+use rustls::version::{TLS12, TLS13};
+use rustls::{ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
+
+use super::Leaf;
+use crate::revocation::RevocationVerifier;
+
+/// Why a listener cannot have TLS.
+#[derive(Debug, thiserror::Error)]
+pub enum TlsError {
+    /// A file cannot be read.
+    #[error("{path}: {source}")]
+    Io {
+        /// The file.
+        path: String,
+        /// The system's reason.
+        source: std::io::Error,
+    },
+    /// What is in a store is none.
+    #[error("{store} {source}")]
+    Store {
+        /// The file, or the key that has it.
+        store: String,
+        /// What is wrong.
+        source: StoreError,
+    },
+    /// The keystore lacks a key, or a certificate for it.
+    #[error("{0} contains no private key with a certificate")]
+    NoKey(String),
+    /// The key or its certificate cannot be used.
+    #[error("{0}: {1}")]
+    Key(String, PkixError),
+    /// The certificate must not take the place of the one in force.
+    #[error("the certificate {0}")]
+    Unfit(String),
+    /// A rule cannot be read.
+    #[error("ssl.principal.mapping.rules: {0}")]
+    Rules(MappingRuleError),
+    /// What is asked for does not go together.
+    #[error("{0}")]
+    Settings(rustls::Error),
+}
+
+/// The bytes of a listener's two stores.
+#[derive(PartialEq, Eq)]
+pub struct Stores {
+    keys: Vec<u8>,
+    trusted: Option<Vec<u8>>,
+}
+
+/// A node's own certificate, and what the settings say besides.
+pub(super) struct Opened {
+    pub(super) own: OwnKeys,
+    pub(super) leaf: Leaf,
+    pub(super) provider: Arc<CryptoProvider>,
+    pub(super) versions: Vec<&'static SupportedProtocolVersion>,
+}
+
+impl Stores {
+    /// Reads the files. Blocks.
+    ///
+    /// # Errors
+    /// One cannot be read.
+    pub fn read(settings: &ListenerTls) -> Result<Self, TlsError> {
+        let trusted = settings.truststore.as_ref().map(bytes).transpose()?;
+        Ok(Self { keys: bytes(&settings.keystore)?, trusted })
+    }
+
+    /// The node's own certificate, with what the settings say besides.
+    ///
+    /// # Errors
+    /// They cannot be used.
+    pub(super) fn open(
+        &self,
+        settings: &ListenerTls,
+        role: PeerRole,
+        now: UnixTime,
+    ) -> Result<Opened, TlsError> {
+        let (store, key_password) = (&settings.keystore, settings.key_password.as_ref().map(|it| &*it.0));
+        let keystore = stores::read_keystore(&self.keys, password(store), key_password)
+            .map_err(|source| TlsError::Store { store: name(store), source })?;
+        let provider = provider(&settings.cipher_suites);
+        let own = OwnKeys::new(keystore, role, &provider, now).map_err(|error| match error {
+            PkixError::NoKey | PkixError::NoCertificate => TlsError::NoKey(name(store)),
+            error => TlsError::Key(name(store), error),
+        })?;
+        if let Some(warning) = own.ambiguity() {
+            tracing::warn!("keystore {} {warning}", name(store));
+        }
+        let leaf = own.best().cert.first().and_then(|certificate| Leaf::of(certificate));
+        let leaf = leaf.ok_or_else(|| TlsError::NoKey(name(store)))?;
+        let all = [("TLSv1.2", &TLS12), ("TLSv1.3", &TLS13)];
+        let wanted = all.into_iter().filter(|(name, _)| settings.versions.contains(name));
+        let versions = wanted.map(|(_, version)| version).collect();
+        Ok(Opened { own, leaf, provider, versions })
+    }
+
+    /// The trusted certificates; `None` without a truststore.
+    ///
+    /// # Errors
+    /// The truststore cannot be read.
+    pub(super) fn truststore(&self, settings: &ListenerTls) -> Result<Option<Truststore>, TlsError> {
+        let Some((store, bytes)) = settings.truststore.as_ref().zip(self.trusted.as_ref()) else {
+            return Ok(None);
+        };
+        let read = stores::read_truststore(bytes, password(store));
+        read.map(Some).map_err(|source| TlsError::Store { store: name(store), source })
+    }
+
+    /// The settings of a listener, and the certificate that it shows.
+    ///
+    /// # Errors
+    /// They cannot be used.
+    pub(crate) fn server(
+        &self,
+        settings: &ListenerTls,
+        revoked: &Arc<RevocationList>,
+        now: UnixTime,
+    ) -> Result<(ServerConfig, Leaf), TlsError> {
+        let Opened { own, leaf, provider, versions } = self.open(settings, PeerRole::Server, now)?;
+        // Where no client is asked, nobody needs the truststore to be readable.
+        let truststore =
+            if settings.client_auth == ClientAuth::None { None } else { self.truststore(settings)? };
+        let is_required = settings.client_auth == ClientAuth::Required;
+        let verifier: Arc<dyn ClientCertVerifier> = match truststore {
+            Some(truststore) => Arc::new(RevocationVerifier {
+                inner: ClientVerifier { truststore, is_required },
+                list: Arc::clone(revoked),
+            }),
+            None => WebPkiClientVerifier::no_client_auth(),
+        };
+        // Sessions to be resumed are this configuration's own: what another one let in is asked anew.
+        let config = ServerConfig::builder_with_provider(provider).with_protocol_versions(&versions);
+        let config = config.map_err(TlsError::Settings)?.with_client_cert_verifier(verifier);
+        Ok((config.with_cert_resolver(Arc::new(SingleCertAndKey::from(Arc::clone(own.best())))), leaf))
+    }
+}
+
+fn password(store: &Store) -> Option<&str> {
+    match store {
+        Store::File { password, .. } => password.as_ref().map(|it| &*it.0),
+        Store::Text(_) => None,
+    }
+}
+
+fn bytes(store: &Store) -> Result<Vec<u8>, TlsError> {
+    match store {
+        Store::File { path, .. } => {
+            std::fs::read(path).map_err(|source| TlsError::Io { path: path.display().to_string(), source })
+        }
+        Store::Text(Secret(text)) => Ok(text.clone().into_bytes()),
+    }
+}
+
+fn name(store: &Store) -> String {
+    match store {
+        Store::File { path, .. } => path.display().to_string(),
+        Store::Text(_) => "the configuration".to_owned(),
+    }
+}
+
+/// The library of cryptography with the wanted cipher suites, all if none is named.
+fn provider(wanted: &[&str]) -> Arc<CryptoProvider> {
+    let mut provider = aws_lc_rs::default_provider();
+    // Java calls those of TLS 1.3 without the version.
+    let name = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
+    provider.cipher_suites.retain(|suite| wanted.is_empty() || wanted.contains(&&*name(suite)));
+    Arc::new(provider)
+}

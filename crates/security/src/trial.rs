@@ -1,0 +1,146 @@
+//! Records the clients that were admitted only because a listener or the authorizer is in permissive mode
+//! (`trial`). Clients choose the recorded names, so their number and length are bounded.
+
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use ottla_client::admin::{AT_MOST, AccessReport, Denial, Lack, OpenClient, Seen};
+use ottla_common::clock::Millis;
+use ottla_config::ListenerName;
+use parking_lot::Mutex;
+
+use super::{Operation, Principal, Resource};
+
+/// The most denials that are remembered.
+const DENIALS: usize = 4096;
+/// The most clients that are remembered for one listener and one lack.
+const CLIENTS: usize = 32;
+/// Names are cut to so many characters. Those of topics are shorter.
+const LONGEST: usize = 255;
+
+/// What trials have seen.
+#[derive(Debug)]
+pub struct Trial {
+    began: Millis,
+    /// Kept apart, so that a crowd on one listener does not hide the last client of another.
+    clients: Mutex<BTreeMap<(ListenerName, Lack), Recent<OpenClient>>>,
+    denials: Mutex<Recent<Denial>>,
+    denied: AtomicU64,
+}
+
+impl Trial {
+    pub(super) fn new(now: Millis) -> Self {
+        let denials = Mutex::new(Recent::new(DENIALS));
+        Self { began: now, clients: Mutex::default(), denials, denied: AtomicU64::new(0) }
+    }
+
+    /// Notes a client that the listener would have refused.
+    pub fn note_client(
+        &self,
+        listener: &ListenerName,
+        lacks: Lack,
+        address: IpAddr,
+        client_id: &str,
+        now: Millis,
+    ) {
+        let client = OpenClient {
+            listener: listener.to_string(),
+            lacks,
+            address: address.to_string(),
+            client_id: short(client_id),
+        };
+        let mut clients = self.clients.lock();
+        clients.entry((listener.clone(), lacks)).or_insert_with(|| Recent::new(CLIENTS)).note(client, now);
+    }
+
+    /// Notes what the authoriser would have refused. Returns whether that is new.
+    pub(super) fn note_denial(
+        &self,
+        principal: &Principal,
+        operation: Operation,
+        resource: Resource<'_>,
+        now: Millis,
+    ) -> bool {
+        self.denied.fetch_add(1, Ordering::Relaxed);
+        let denial = Denial {
+            principal: short(&principal.to_string()),
+            resource_type: resource.kind().to_string(),
+            resource: short(resource.name()),
+            operation: format!("{operation:?}"),
+        };
+        self.denials.lock().note(denial, now)
+    }
+
+    /// How often the authoriser would have refused.
+    pub fn denied(&self) -> u64 {
+        self.denied.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn report(&self, now: Millis) -> AccessReport {
+        AccessReport {
+            watched_ms: now.since(self.began).unsigned_abs(),
+            open_clients: self.clients.lock().values().flat_map(|it| it.latest(now)).collect(),
+            denials: self.denials.lock().latest(now),
+            ..AccessReport::default()
+        }
+    }
+}
+
+fn short(name: &str) -> String {
+    name.chars().take(LONGEST).map(|it| if it.is_control() { '?' } else { it }).collect()
+}
+
+/// When things were last seen. The one that was seen last is always among them.
+#[derive(Debug)]
+struct Recent<T> {
+    seen: BTreeMap<T, Millis>,
+    most: usize,
+}
+
+impl<T: Ord + Clone> Recent<T> {
+    fn new(most: usize) -> Self {
+        Self { seen: BTreeMap::new(), most }
+    }
+
+    /// Returns whether the thing is new.
+    fn note(&mut self, thing: T, now: Millis) -> bool {
+        if self.seen.len() >= self.most && !self.seen.contains_key(&thing) {
+            // The older half goes at once, so that a flood of names costs little each.
+            let mut times: Vec<_> = self.seen.values().copied().collect();
+            let middle = *times.select_nth_unstable(self.most / 2).1;
+            self.seen.retain(|_, at| *at > middle);
+        }
+        self.seen.insert(thing, now).is_none()
+    }
+
+    fn latest(&self, now: Millis) -> Vec<Seen<T>> {
+        let mut all: Vec<_> = self.seen.iter().map(|(it, at)| (now.since(*at).unsigned_abs(), it)).collect();
+        all.sort_unstable_by_key(|(ago_ms, _)| *ago_ms);
+        all.into_iter().take(AT_MOST).map(|(ago_ms, what)| Seen { what: what.clone(), ago_ms }).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_crowd_takes_bounded_memory_and_hides_no_other_listener() {
+        let (trial, address) = (Trial::new(Millis(0)), IpAddr::from([127, 0, 0, 1]));
+        trial.note_client(&ListenerName::new("quiet"), Lack::Tls, address, "nightly\n", Millis(0));
+        for at in 1..=10_000 {
+            trial.note_client(
+                &ListenerName::new("busy"),
+                Lack::Tls,
+                address,
+                &format!("{at:x<999}"),
+                Millis(at),
+            );
+        }
+        let seen = trial.report(Millis(10_000)).open_clients;
+        assert!(seen.len() <= CLIENTS + 1 && seen.iter().all(|it| it.what.client_id.len() <= LONGEST));
+        assert_eq!(seen[0].ago_ms, 0);
+        assert_eq!(seen.last().map(|it| (&*it.what.client_id, it.ago_ms)), Some(("nightly?", 10_000)));
+    }
+}

@@ -10,6 +10,7 @@ use futures::future::{Either, join_all, select};
 use ottla_coordinators::placement::TRANSACTIONS_TOPIC;
 use ottla_coordinators::transaction::WriteMarkers;
 use ottla_wire::messages::WriteTxnMarkersRequest;
+use ottla_wire::messages::write_txn_markers_request::WritableTxnMarker;
 use ottla_wire::{ApiKey, decode_exact};
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
@@ -56,6 +57,7 @@ pub(super) async fn write_markers(
     stop: CancellationToken,
     WriteMarkers { id, marker, partitions }: WriteMarkers,
 ) {
+    tracing::info!(at = wire.0.now.get(), %id, ?marker, ?partitions, "a coordinator sends markers");
     let outcome =
         match select(pin!(markers.write(marker, partitions)), pin!(wire.sleep(SLOW_MARKERS_MS))).await {
             Either::Left((outcome, _)) => outcome,
@@ -67,6 +69,7 @@ pub(super) async fn write_markers(
             }
         };
     let are_written = outcome.is_ok();
+    tracing::info!(at = wire.0.now.get(), %id, ?marker, are_written, "a coordinator has sent its markers");
     loop {
         let (id, stop, own) = (id.clone(), stop.clone(), wire.clone());
         let report = move |broker: &mut Broker, _| {
@@ -148,8 +151,14 @@ async fn carry(wire: Wire, from: i32, request: EncodedRequest, reply: oneshot::S
 /// A marker of transaction version 1 can only be repeated by a sender that has had no response. A copy that
 /// followed the response could not be told from the next transaction's marker.
 fn is_idempotent(request: &EncodedRequest) -> bool {
-    let markers = || decode_exact::<WriteTxnMarkersRequest>(request.body.clone(), request.version).unwrap();
-    request.key != ApiKey::WriteTxnMarkers || markers().markers.iter().all(|it| it.transaction_version >= 2)
+    markers_of(request).iter().all(|it| it.transaction_version >= 2)
+}
+
+fn markers_of(request: &EncodedRequest) -> Vec<WritableTxnMarker> {
+    if request.key != ApiKey::WriteTxnMarkers {
+        return Vec::new();
+    }
+    decode_exact::<WriteTxnMarkersRequest>(request.body.clone(), request.version).unwrap().markers
 }
 
 /// Delivers the markers whose connection was reset at the worst moment for them: when the next transaction
@@ -169,5 +178,12 @@ fn deliver_later(wire: &Wire, from: i32, request: EncodedRequest) {
 
 async fn deliver(wire: &Wire, from: i32, request: EncodedRequest) -> Option<Bytes> {
     let (link, is_remote) = (To::Link(from, request.to), from != request.to);
-    wire.call(link, is_remote, move |broker, _| handlers::handle(broker, &request)).await.ok()
+    let own = wire.clone();
+    let handle = move |broker: &mut Broker, _| {
+        for marker in markers_of(&request) {
+            tracing::info!(at = own.0.now.get(), from, to = request.to, ?marker, "a marker arrives");
+        }
+        handlers::handle(broker, &request)
+    };
+    wire.call(link, is_remote, handle).await.ok()
 }

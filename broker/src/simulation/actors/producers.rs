@@ -66,6 +66,7 @@ impl Instance {
             wire.sleep(wire.below(200)).await;
             let number = wire.0.ledger.borrow_mut().begin(id);
             let written = this.write(number, &mut sequences).await;
+            tracing::info!(at = wire.0.now.get(), %id, number, ?written, "a transaction is written");
             if version == Version::One {
                 links::deliver_held_markers(wire).await;
             }

@@ -121,9 +121,14 @@ impl<M: StateMachine> Rig<M> {
 
     /// The next coordinator, which has only what is replicated.
     pub(crate) fn successor(&self) -> Self {
+        self.successor_refused(None)
+    }
+
+    /// The same, on a log that refuses writes from the start.
+    pub(crate) fn successor_refused(&self, refusal: Option<ErrorCode>) -> Self {
         let mut log = self.log.lock().clone();
         log.batches.retain(|batch| parsed(batch).header.last_offset() < log.high_watermark);
-        log.refusal = None;
+        log.refusal = refusal;
         Self::on(log, self.config.clone(), self.settings, Arc::clone(&self.image), self.epoch + 1, self.clock)
     }
 

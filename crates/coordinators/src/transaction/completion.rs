@@ -5,14 +5,14 @@ use ottla_common::clock::Now;
 use ottla_common::transaction::Marker;
 use ottla_wire::Str;
 
-use super::{Transaction, Transactions};
+use super::{Transaction, Transactions, Version};
 use crate::runtime::{Job, WriteContext};
 
 /// How long after a commit or abort the next request for the same ID waits for the markers. A client that
 /// gets CONCURRENT_TRANSACTIONS backs off for at least 20 ms, much longer than markers take. The wait is
 /// short because a broker's requests for other producers queue behind it.
 const COMPLETION_TIMEOUT_MS: i64 = 100;
-/// The pause before a Complete record is written again, in ms.
+/// The pause before a record that the log has refused is written again, in ms.
 const WRITE_AGAIN_MS: i64 = 200;
 /// The pause before markers are sent again that a partition has refused, in ms.
 const SEND_AGAIN_MS: i64 = 5_000;
@@ -30,6 +30,9 @@ pub struct WriteMarkers {
 
 /// A transaction whose outcome is decided but not yet complete. Times are on the monotonic clock.
 pub(super) enum PendingCompletion {
+    /// The log has refused the Prepare record of [`Transactions::resume_completion`]; that is written again
+    /// then.
+    Loaded(i64),
     /// Its markers are on their way. Requests wait for them until then.
     Sending { waiting: Vec<Job<Transactions>>, until: i64 },
     /// A partition has refused its marker; all are sent again then.
@@ -42,7 +45,7 @@ impl PendingCompletion {
     pub(super) fn deadline(&self) -> i64 {
         match self {
             Self::Sending { waiting, .. } if waiting.is_empty() => i64::MAX,
-            Self::Sending { until: at, .. } | Self::Refused(at) | Self::Marked(at) => *at,
+            Self::Loaded(at) | Self::Sending { until: at, .. } | Self::Refused(at) | Self::Marked(at) => *at,
         }
     }
 }
@@ -77,6 +80,19 @@ impl Transactions {
         self.let_go(ending, turn);
     }
 
+    /// Continues a completion that an earlier coordinator began.
+    ///
+    /// In version 1, only a higher coordinator epoch keeps this coordinator's markers from ending the next
+    /// transaction once it is replaced. Its successor must therefore send markers too. It would send none if
+    /// it still had an unreplicated Complete record from an earlier term. Replicating the Prepare record again
+    /// removes such a record from every replica that can lead.
+    pub(super) fn resume_completion(&mut self, id: &Str, turn: &mut WriteContext<Self>) {
+        match self.by_id.get(id) {
+            Some(decided) if decided.version == Version::One => self.write(id, decided.clone(), turn),
+            _ => self.send_markers(id, turn),
+        }
+    }
+
     pub(super) fn send_markers(&mut self, id: &Str, turn: &mut WriteContext<Self>) {
         let Some((decided, commit)) = self.by_id.get(id).and_then(|it| Some((it, it.state.outcome()?)))
         else {
@@ -105,6 +121,7 @@ impl Transactions {
                 Some(PendingCompletion::Sending { waiting, .. }) => {
                     std::mem::take(waiting).into_iter().for_each(|request| request(self, turn));
                 }
+                Some(PendingCompletion::Loaded(_)) => self.resume_completion(&id, turn),
                 Some(PendingCompletion::Refused(_)) => self.send_markers(&id, turn),
                 Some(PendingCompletion::Marked(_)) => self.on_markers(&id, true, turn),
                 None => {}
@@ -113,14 +130,14 @@ impl Transactions {
         }
     }
 
-    /// The id goes back to `previous`. If that is decided, its markers were written: only Complete follows
-    /// it.
+    /// The id goes back to `previous`. If that is decided, the refused record repeated or completed it.
     pub(super) fn undo_ending(&mut self, id: &Str, previous: Option<&Transaction>, now: Now) {
-        match previous.and_then(|previous| previous.state.outcome()) {
-            Some(_) => {
-                self.endings.insert(id.clone(), PendingCompletion::Marked(now.monotonic_ms + WRITE_AGAIN_MS))
-            }
-            None => self.endings.remove(id),
+        let is_decided = |it: Option<&Transaction>| it.is_some_and(|it| it.state.outcome().is_some());
+        let retry_at = now.monotonic_ms + WRITE_AGAIN_MS;
+        match (is_decided(previous), is_decided(self.by_id.get(id))) {
+            (true, true) => self.endings.insert(id.clone(), PendingCompletion::Loaded(retry_at)),
+            (true, false) => self.endings.insert(id.clone(), PendingCompletion::Marked(retry_at)),
+            (false, _) => self.endings.remove(id),
         };
     }
 

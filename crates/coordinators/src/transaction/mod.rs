@@ -244,7 +244,8 @@ impl StateMachine for Transactions {
             .iter()
             .filter(|(_, it)| it.state.outcome().is_some() && is_enforced(Invariant::ResumeMarkers));
         for id in decided.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
-            self.send_markers(&id, turn);
+            self.resume_completion(&id, turn);
+            turn.split();
         }
     }
 

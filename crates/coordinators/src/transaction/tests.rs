@@ -223,6 +223,37 @@ fn markers_leave_when_the_decision_is_replicated_and_again_from_the_next_coordin
     assert_eq!(next, ottla_common::transaction::Marker { coordinator_epoch: 1, ..own });
 }
 
+/// The former coordinator may hold an unreplicated Complete record. If it led again with that record, it
+/// would send no markers, and nothing would fence those of the coordinator in between.
+#[test]
+fn a_new_coordinator_replicates_a_record_before_it_resends_markers_of_version_1() {
+    let mut former = in_state(PrepareCommit, Version::One, 5);
+    let mut next = former.successor();
+    next.pass(60_000);
+    assert_eq!(next.commands, []);
+    assert_eq!(next.log.lock().end(), former.log.lock().end() + 1);
+    next.settle();
+    assert_eq!(next.successor().current(), former.successor().current());
+    let own = former.mark().marker;
+    assert_eq!(next.mark().marker, ottla_common::transaction::Marker { coordinator_epoch: 1, ..own });
+    assert_eq!((next.listed(), next.commands.len()), (vec![CompleteCommit], 0));
+}
+
+#[test]
+fn a_new_coordinator_that_cannot_write_does_not_skip_the_markers() {
+    let former = in_state(PrepareAbort, Version::One, 5);
+    let mut next = former.successor_refused(Some(E::CoordinatorNotAvailable));
+    next.pass(1_000);
+    next.settle();
+    assert_eq!((next.listed(), next.commands.len()), (vec![PrepareAbort], 0));
+    next.refuse(None);
+    next.pass(200);
+    next.settle();
+    assert_eq!((next.listed(), next.commands.len()), (vec![PrepareAbort], 1));
+    assert!(!next.mark().marker.commit);
+    assert_eq!(next.listed(), [CompleteAbort]);
+}
+
 #[test]
 fn the_next_transaction_waits_for_the_markers_but_not_for_long() {
     let mut world = in_state(PrepareCommit, Version::Two, 5);

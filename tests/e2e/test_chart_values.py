@@ -97,6 +97,9 @@ def test_where_prometheus_looks_beside_its_monitors_alone_each_namespace_has_its
         ("shop", "ottla-nodes"): nodes,
         ("billing", "ottla-nodes"): nodes,
     }
+    for (namespace, _), spec in found("PrometheusRule", apart).items():
+        for rule in (rule for group in spec["groups"] for rule in group["rules"]):
+            assert ("ottla_operator_" in rule["expr"]) == (namespace == "default"), rule
 
 
 def test_each_alert_links_to_its_runbook():

@@ -85,6 +85,28 @@ groups:
             Rolling restarts and scaling are blocked. Check that a majority of the controllers is running, and that the operator can reach their
             port 9090.
           runbook_url: docs/operations/alerts.md#ottlacontrollersunreachable
+      - alert: OttlaListenerOpen
+        expr: max by (cluster, namespace, exported_namespace, ottla_cluster, listener) (ottla_operator_listener_open) == 1
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: >-
+            Listener {{ $labels.listener }} of KafkaCluster
+            {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.ottla_cluster }} accepts unauthenticated clients
+          description: >-
+            The listener has no authentication, or it is in permissive mode. Enforce authentication, or silence this alert if that is intended.
+          runbook_url: docs/operations/alerts.md#ottlalisteneropen
+      - alert: OttlaCertificateNotRenewed
+        expr: max by (cluster, namespace, exported_namespace, ottla_cluster, kind, name) (ottla_operator_certificate_expiry_timestamp_seconds) - time() < 14 * 24 * 3600
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The {{ $labels.kind }} certificate {{ $labels.name }} of KafkaCluster
+            {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.ottla_cluster }} expires within 14 days
+          description: >-
+            If you provided this certificate, renew its Secret. Otherwise, the operator cannot renew it: check the conditions of the KafkaCluster.
+          runbook_url: docs/operations/alerts.md#ottlacertificatenotrenewed
 
   # Metrics of the Kafka nodes.
   - name: ottla-nodes
@@ -190,16 +212,6 @@ groups:
 
   - name: ottla-security
     rules:
-      - alert: OttlaListenerOpen
-        expr: max by (cluster, namespace, ottla_cluster, listener) (ottla_operator_listener_open) == 1
-        for: 1h
-        labels: {severity: info}
-        annotations:
-          summary: >-
-            Listener {{ $labels.listener }} of KafkaCluster {{ $labels.namespace }}/{{ $labels.ottla_cluster }} accepts unauthenticated clients
-          description: >-
-            The listener has no authentication, or it is in permissive mode. Enforce authentication, or silence this alert if that is intended.
-          runbook_url: docs/operations/alerts.md#ottlalisteneropen
       - alert: OttlaCertificateEnding
         expr: ottla_certificate_expiry_seconds - time() < 7 * 24 * 3600
         for: 1h
@@ -211,17 +223,6 @@ groups:
             Clients cannot connect once it expires. If you provided the certificate or its CA, renew that Secret. Otherwise, check the pod's log for
             certificate errors.
           runbook_url: docs/operations/alerts.md#ottlacertificateending
-      - alert: OttlaCertificateNotRenewed
-        expr: max by (cluster, namespace, exported_namespace, ottla_cluster, kind, name) (ottla_operator_certificate_expiry_timestamp_seconds) - time() < 14 * 24 * 3600
-        for: 1h
-        labels: {severity: warning}
-        annotations:
-          summary: >-
-            The {{ $labels.kind }} certificate {{ $labels.name }} of KafkaCluster
-            {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.ottla_cluster }} expires within 14 days
-          description: >-
-            If you provided this certificate, renew its Secret. Otherwise, the operator cannot renew it: check the conditions of the KafkaCluster.
-          runbook_url: docs/operations/alerts.md#ottlacertificatenotrenewed
 
   # Consumer lag, with the metric names of kafka_exporter.
   - name: ottla-groups

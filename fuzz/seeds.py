@@ -109,9 +109,14 @@ def logins():
     )
 
 
+def revocations():
+    issuer = b"issuer " + b"ab" * 32
+    yield "revocation_list", b"# Revoked\n" + issuer + b"\r\nsubject 100 900 CN=ada\nsubject 0 950 CN=ada\nsubject 7 8 CN=bob b\n"
+
+
 def main():
     corpus = Path(sys.argv[1]) if len(sys.argv) > 1 else ROOT / "fuzz/corpus"
-    for target, seed in [*frames(), *records(), *files(), *logins()]:
+    for target, seed in [*frames(), *records(), *files(), *logins(), *revocations()]:
         if len(seed) <= 4 * LONGEST:
             directory = corpus / target
             directory.mkdir(parents=True, exist_ok=True)

@@ -5,7 +5,7 @@
 //! anew. The one before is trusted until it expires, or until the spec says otherwise.
 
 pub use super::signer::Signer;
-use super::{BACKDATED, DAY, IssueError, bytes, each, later, text};
+use super::{BACKDATED, DAY, Facts, IssueError, bytes, each, later, text};
 use crate::{crd::cluster::AuthoritySpec, names};
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
@@ -98,7 +98,7 @@ pub enum Step {
 /// Why an authority is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
-    /// There is none, or what is there cannot be read.
+    /// Its Secret does not exist.
     Lost,
     /// It lasted its time.
     Expired,
@@ -219,6 +219,25 @@ impl Authority {
             asked_at: asked_at.parse().ok(),
             has_revoked: !revoked.is_empty(),
         })
+    }
+
+    /// What is damaged in a CA's Secret. [`Self::read`] takes such a CA, or that part of it, for missing.
+    pub fn damage(secret: &Secret) -> Option<String> {
+        let has = |key: &str| secret.data.iter().any(|it| it.get(key).is_some_and(|it| !it.0.is_empty()));
+        let part = |key| text(secret, key).unwrap_or_default();
+        let [next, next_key, old, cross, parents, ..] = AT_TIMES;
+        let rotation = (has(next) || has(next_key)).then_some((next, next_key));
+        for (certificate, key) in [(names::AUTHORITIES_FILE, KEY)].into_iter().chain(rotation) {
+            if Facts::read(part(certificate)).is_none() {
+                return Some(format!("{certificate} is missing or is not a PEM certificate"));
+            }
+            if Signer::read(part(certificate), part(key)).is_none() {
+                return Some(format!("{key} is missing or is not the private key of {certificate}"));
+            }
+        }
+        let is_valid = |pem: &str| each(pem).count() == pem.matches("-----BEGIN").count().max(1);
+        let bundle = [old, cross, parents].into_iter().find(|key| has(key) && !is_valid(part(key)))?;
+        Some(format!("{bundle} is not a list of PEM certificates"))
     }
 
     /// What its Secret holds.

@@ -36,7 +36,7 @@ pub enum IssueError {
     /// The file for Java.
     #[error("failed to create a PKCS12 keystore: {0}")]
     Store(#[from] p12_keystore::error::Error),
-    /// The user-provided CA cannot sign, and there is no usable copy of it: field, Secret and problem.
+    /// A CA's Secret is damaged, or the user-provided CA cannot sign and there is no usable copy of it.
     #[error("{0}")]
     UnusableAuthority(String),
 }

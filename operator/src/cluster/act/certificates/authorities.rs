@@ -36,6 +36,7 @@ impl Situation<'_> {
         renewal: &mut Renewal,
     ) -> Result<(Authority, Authority), IssueError> {
         let [nodes, clients, trust, operator] = &common_secrets(&self.cluster.name);
+        [nodes, clients].into_iter().try_for_each(|name| self.reject_damaged(name))?;
         let (of_nodes, of_users) =
             (self.cluster.security.cluster_ca.as_ref(), self.cluster.security.clients_ca.as_ref());
         let role = Role {
@@ -58,6 +59,15 @@ impl Situation<'_> {
         };
         let clients = self.authority(&role, Some(&nodes), fresh, renewal)?;
         Ok((nodes, clients))
+    }
+
+    /// A damaged Secret may hold the only copy of a key that clients depend on, so it is never overwritten.
+    fn reject_damaged(&self, name: &str) -> Result<(), IssueError> {
+        let Some(damage) = self.find(name).and_then(Authority::damage) else { return Ok(()) };
+        Err(IssueError::UnusableAuthority(format!(
+            "the CA in Secret {name} is damaged: {damage}. The Secret is left unchanged. Correct it, or \
+             restore it from a backup. Deleting it generates a new CA, which existing clients cannot use"
+        )))
     }
 
     /// An authority as it is to be; its Secret is written where that is another one.

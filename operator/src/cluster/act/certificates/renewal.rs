@@ -111,7 +111,7 @@ impl Situation<'_> {
         for (node, file) in self.cluster.nodes.iter().zip(files) {
             let secret = names::node_secret(&node.name);
             let signed = self.signed(&secret, self.wanted(node), &nodes, fresh)?;
-            let (data, mark) = of_node(&signed, &file, &nodes, &clients);
+            let (data, mark) = of_node(&signed, &file, &nodes, &clients.trusted());
             renewal.secrets.extend(self.changed(
                 &secret,
                 names::node_labels(name, &node.pool, node.id),
@@ -231,12 +231,12 @@ pub(super) fn of_node(
     signed: &Signed,
     file: &SecurityFile,
     nodes: &Authority,
-    clients: &Authority,
+    clients_bundle: &str,
 ) -> (Data, String) {
     let mut data = shown(signed, nodes);
     let key_store = format!("{}{}{}", signed.key, signed.certificate, nodes.chain());
     data.insert(names::KEY_STORE_FILE.to_owned(), bytes(&key_store));
-    data.insert(names::CLIENTS_AUTHORITIES_FILE.to_owned(), bytes(&clients.trusted()));
+    data.insert(names::CLIENTS_AUTHORITIES_FILE.to_owned(), bytes(clients_bundle));
     let others: Vec<u8> = data.values().flat_map(|it| it.0.iter().copied()).collect();
     let text = format!("# beside {}\n{file}", fingerprint(&others));
     data.insert(names::SECURITY_FILE.to_owned(), bytes(&text));

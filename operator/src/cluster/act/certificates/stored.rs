@@ -82,9 +82,13 @@ pub async fn renew(
 
 /// The new data of a Secret whose certificate is due.
 fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Option<Data> {
-    let authority = |name: String| all.iter().find(|it| it.name_any() == name).and_then(Authority::read);
+    let intact = |name: String| {
+        all.iter()
+            .find(|it| it.name_any() == name && Authority::damage(it).is_none())
+            .and_then(Authority::read)
+    };
     let facts = Facts::read(text(secret, names::CERTIFICATE_FILE)?).filter(|it| now >= it.renewed_at())?;
-    let nodes = authority(names::authority_secret(cluster));
+    let nodes = intact(names::authority_secret(cluster));
     let nodes = nodes.filter(|it| now.max(facts.not_after) < it.current.facts.not_after)?;
     let wanted = match names::pool_and_id(secret) {
         None => operators(),
@@ -96,6 +100,8 @@ fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Op
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;
     let signed = wanted.issue(&nodes, now, &key).ok()?;
     let Some(file) = text(secret, names::SECURITY_FILE) else { return Some(shown(&signed, &nodes)) };
-    let clients = authority(names::clients_authority_secret(cluster))?;
+    // A damaged clients CA must not let the nodes' certificates expire.
+    let clients = intact(names::clients_authority_secret(cluster)).map(|it| it.trusted());
+    let clients = clients.or_else(|| text(secret, names::CLIENTS_AUTHORITIES_FILE).map(str::to_owned))?;
     Some(of_node(&signed, &SecurityFile::read(file), &nodes, &clients).0)
 }

@@ -217,11 +217,33 @@ fn a_lost_authority_is_another_one_and_all_certificates_with_it_and_users_are_to
     assert_eq!(written(&renewal), [CA, TRUST, NODE, "demo-main-1-admin", OPERATORS]);
     assert!(renewal.news[0].contains("was lost"));
     assert_ne!(world.authority(), before);
-    // A key that does not go with the certificate is as good as none.
-    let key = before.current.key;
-    world.secret(CA).data.as_mut().unwrap().insert("ca.key".to_owned(), bytes(&key));
-    assert_eq!(world.pass().secrets.len(), 5, "all but the clients' authority");
     assert!(world.pass().secrets.is_empty());
+}
+
+#[test]
+fn a_damaged_ca_is_reported_and_left_unchanged() {
+    let other = World::new().authority().current;
+    let truncated = &other.certificate[..200];
+    for name in [CA, CLIENTS_CA] {
+        for (key, value, named) in [
+            ("ca.crt", truncated, "ca.crt"),
+            ("ca.crt", "", "ca.crt"),
+            ("ca.crt", &other.certificate, "ca.key"),
+            ("ca.key", "nonsense", "ca.key"),
+            ("ca.key", &other.key, "ca.key"),
+            ("next.crt", &other.certificate, "next.key"),
+            ("next.key", &other.key, "next.crt"),
+            ("old.crt", truncated, "old.crt"),
+        ] {
+            let mut world = World::new();
+            let intact = world.secret(name).clone();
+            world.secret(name).data.as_mut().unwrap().insert(key.to_owned(), bytes(value));
+            let error = world.try_pass().unwrap_err().to_string();
+            assert!(error.contains(&format!("Secret {name} is damaged: {named} ")), "{error}");
+            *world.secret(name) = intact;
+            assert!(world.pass().secrets.is_empty());
+        }
+    }
 }
 
 #[test]

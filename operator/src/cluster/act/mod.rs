@@ -113,7 +113,7 @@ pub async fn carry_out(
         tracing::warn!(cluster = cluster.name, %error, "failed to load the operator's client certificate");
     }
     let addresses = &applied.addresses;
-    let workload = build::workload(cluster, observed, addresses);
+    let mut workload = build::workload(cluster, observed, addresses);
     let leaving = plan::scale_down::leaving(cluster, observed);
     let is_due = plan::restart::is_due(cluster, &workload, observed);
     let wanted = addresses::wanted(cluster, observed, addresses);
@@ -123,6 +123,9 @@ pub async fn carry_out(
     );
     let configured = dynamic_config::carry_out(cluster, observed, resource, &answers, &context.kafka).await;
     let mut restart = plan::restart::plan(cluster, &workload, observed, &answers);
+    if let Some(it) = &restart.running_image {
+        workload.start_new_nodes_with((&it.image, it.is_requested), cluster, observed, addresses);
+    }
     apply::nodes(cluster, observed, &workload, &restart, context).await?;
     apply::budgets(cluster, observed, &restart.evictable, context).await?;
     for it in plan::pause::plan(cluster, observed, &restart.write) {

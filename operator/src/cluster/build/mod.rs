@@ -99,6 +99,38 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
     Workload { nodes: cluster.nodes.iter().map(node).collect() }
 }
 
+/// Whether nothing but the replication defaults of another cluster size sets a node's StatefulSet apart from
+/// the rendered one.
+pub fn differs_only_in_size(cluster: &ValidatedCluster, node: &Node, observed: &Observed) -> bool {
+    let Some(set) = kept::present(&node.name, observed) else { return false };
+    properties::for_all_sizes(cluster, node).any(|properties| {
+        let rendered = stateful_set::build(cluster, node, &properties, observed.pod_ids, Some(set));
+        rendered.annotations().get(names::TEMPLATE) == set.annotations().get(names::TEMPLATE)
+    })
+}
+
+impl Workload {
+    /// Renders the nodes that have no StatefulSet yet with another `image`. They then await the same rolling
+    /// restart as the others, which the spec has asked for if `is_requested`.
+    pub fn start_new_nodes_with(
+        &mut self,
+        (image, is_requested): (&str, bool),
+        cluster: &ValidatedCluster,
+        observed: &Observed,
+        addresses: &Addresses,
+    ) {
+        let cluster = ValidatedCluster { image: image.to_owned(), ..cluster.clone() };
+        for (node, other) in self.nodes.iter_mut().zip(workload(&cluster, observed, addresses).nodes) {
+            if kept::present(&node.stateful_set.name_any(), observed).is_none() {
+                *node = other;
+                if is_requested {
+                    node.stateful_set.annotations_mut().remove(names::REQUEST);
+                }
+            }
+        }
+    }
+}
+
 /// Adds controllers that are about to leave to the list of controllers. A new node may find the quorum with
 /// those alone. They are not part of any pod's digest.
 fn with_former_controllers(properties: &str, cluster: &ValidatedCluster, observed: &Observed) -> String {

@@ -24,6 +24,15 @@ const REPLICAS: usize = 3;
 
 /// The text of the file: the operator's keys, then those of the user's that a node is started with, in order.
 pub fn build(cluster: &ValidatedCluster, node: &Node) -> String {
+    for_size(cluster, node, cluster.brokers().count())
+}
+
+/// The file with the replication defaults for each size that has its own.
+pub fn for_all_sizes(cluster: &ValidatedCluster, node: &Node) -> impl Iterator<Item = String> {
+    (1..=REPLICAS).map(|brokers| for_size(cluster, node, brokers))
+}
+
+fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
     let own = [
         ("process.roles", join(node.roles.iter().map(|r| r.as_str().to_owned()))),
         ("node.id", node.id.to_string()),
@@ -51,7 +60,7 @@ pub fn build(cluster: &ValidatedCluster, node: &Node) -> String {
     let own = own.iter().map(|(key, value)| line(key, value));
     let asked = configuration::fixed(cluster, node);
     let latch = security::LATCH.into_iter().filter(|_| cluster.is_protected()).map(str::to_owned);
-    let defaults = defaults(cluster).into_iter().filter(|(key, _)| !asked.contains_key(*key));
+    let defaults = defaults(brokers).into_iter().filter(|(key, _)| !asked.contains_key(*key));
     let defaults = defaults.map(|(key, value)| line(key, &value.to_string()));
     let asked = asked.iter().map(|(key, value)| line(key, value));
     let defaults = defaults.chain(transaction_defaults(cluster, node));
@@ -60,7 +69,11 @@ pub fn build(cluster: &ValidatedCluster, node: &Node) -> String {
 
 /// How many replicas have to be in sync unless a topic or the user says otherwise: all but one.
 pub fn min_insync_replicas(cluster: &ValidatedCluster) -> usize {
-    (cluster.brokers().count().clamp(1, REPLICAS) - 1).max(1)
+    min_insync_of(cluster.brokers().count())
+}
+
+fn min_insync_of(brokers: usize) -> usize {
+    (brokers.clamp(1, REPLICAS) - 1).max(1)
 }
 
 /// Replicas that the topic with the offsets of groups is to have.
@@ -96,11 +109,11 @@ pub fn transaction_defaults(cluster: &ValidatedCluster, node: &Node) -> Vec<Stri
 
 /// What follows from the number of brokers, unless the user says otherwise: as many copies as survive the
 /// loss of a broker, and writes that go on without one.
-fn defaults(cluster: &ValidatedCluster) -> [(&'static str, usize); 3] {
-    let replicas = cluster.brokers().count().clamp(1, REPLICAS);
+fn defaults(brokers: usize) -> [(&'static str, usize); 3] {
+    let replicas = brokers.clamp(1, REPLICAS);
     [
         ("default.replication.factor", replicas),
-        ("min.insync.replicas", min_insync_replicas(cluster)),
+        ("min.insync.replicas", min_insync_of(brokers)),
         (OFFSETS_REPLICAS, replicas),
     ]
 }

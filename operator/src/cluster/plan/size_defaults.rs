@@ -44,9 +44,7 @@ pub fn min_isr(cluster: &ValidatedCluster, image: &MetadataImage, is_scaling_com
         ..3 if size.pending => ("2", "1"),
         _ => return Vec::new(),
     };
-    let is_chosen = |key: &str| {
-        cluster.config.contains_key(key) || cluster.nodes.iter().any(|node| node.config.contains_key(key))
-    };
+    let is_chosen = |key: &str| is_chosen(cluster, key);
     // After a raise, the partition must still tolerate the loss of a broker.
     let has_spare = |it: &PartitionImage| to == "1" || (it.isr.len() >= 3 && !it.is_reassigning());
     let mut due = Vec::new();
@@ -63,6 +61,16 @@ pub fn min_isr(cluster: &ValidatedCluster, image: &MetadataImage, is_scaling_com
     }
     due.retain(|it| image.configs.get(it).and_then(|all| all.get(MIN_ISR)).is_some_and(|it| &**it == from));
     due.into_iter().map(|resource| Setting { resource, key: MIN_ISR, value: Some(to.to_owned()) }).collect()
+}
+
+/// Whether three or more brokers have a cluster-wide `min.insync.replicas` of 1 that the spec does not set.
+pub fn has_low_min_isr(cluster: &ValidatedCluster, image: &MetadataImage) -> bool {
+    let is_one = image.configs.default_broker().get(MIN_ISR).is_some_and(|it| &**it == "1");
+    is_one && cluster.replication_defaults.brokers == 3 && !is_chosen(cluster, MIN_ISR)
+}
+
+fn is_chosen(cluster: &ValidatedCluster, key: &str) -> bool {
+    cluster.config.contains_key(key) || cluster.nodes.iter().any(|node| node.config.contains_key(key))
 }
 
 #[cfg(test)]
@@ -109,6 +117,14 @@ mod tests {
         world.in_sync(STATE, 0, &[0, 1]);
         world.topic("pair", &[&[0, 1]]);
         assert!(changes(&cluster, &world).is_empty());
+    }
+
+    #[test]
+    fn a_minimum_that_is_left_from_a_small_cluster_is_noticed() {
+        assert!(has_low_min_isr(&scaled(3, 3, &json!({})), &world("1").image));
+        assert!(!has_low_min_isr(&scaled(3, 3, &json!({})), &world("2").image));
+        assert!(!has_low_min_isr(&scaled(2, 2, &json!({})), &world("1").image));
+        assert!(!has_low_min_isr(&scaled(3, 3, &json!({MIN_ISR: 1})), &world("1").image));
     }
 
     #[test]

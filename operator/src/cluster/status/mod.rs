@@ -68,6 +68,7 @@ pub async fn tell(
     about.push(volumes.condition);
     about.extend(transactions::condition(&found, context).await);
     let image = context.metadata.image(&found.cluster.key());
+    status.warnings.extend(replication::min_isr_warning(&found, image.as_deref()));
     about.extend(image.and_then(|image| replication::condition(&found, &image)));
     reporting::write(found.resource, status, &reported, about, context).await?;
     if outcome.state != State::Progressing {

@@ -1,9 +1,10 @@
 //! The condition `TopicsReplicated`. A cluster of several brokers gets it with its first topic that has a
-//! single replica.
+//! single replica. Also the warning about a low `min.insync.replicas`.
 
 use super::Findings;
 use crate::{
     clock,
+    cluster::plan::size_defaults,
     crd::conditions::{self, ConditionType},
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
@@ -11,6 +12,9 @@ use ottla_quorum::MetadataImage;
 
 /// Topics that the message names.
 const NAMED: usize = 10;
+const LOW_MIN_ISR: &str = "spec.config: the cluster-wide min.insync.replicas is 1 although the cluster has \
+    three or more brokers, so one broker failure can lose acknowledged records; give every topic three \
+    replicas and set min.insync.replicas: 2, or set it to 1 if that is intended";
 
 /// `None` if there has never been such a topic. It emits no event, because one replica may be intended.
 pub fn condition(found: &Findings<'_>, image: &MetadataImage) -> Option<Condition> {
@@ -21,6 +25,14 @@ pub fn condition(found: &Findings<'_>, image: &MetadataImage) -> Option<Conditio
     }
     let (holds, why) = (lacking.is_none(), lacking.map(|message| ("SingleReplica", message)));
     Some(conditions::about(type_, holds, why, before, found.resource.metadata.generation, clock::now()))
+}
+
+/// The entry of `status.warnings` for a cluster that has outgrown its `min.insync.replicas`. The operator
+/// cannot tell that from a value set by hand, so it only warns.
+pub fn min_isr_warning(found: &Findings<'_>, image: Option<&MetadataImage>) -> Option<String> {
+    let before = found.resource.status.iter().flat_map(|it| &it.warnings).any(|it| it == LOW_MIN_ISR);
+    let is_low = image.map_or(before, |image| size_defaults::has_low_min_isr(found.cluster, image));
+    (is_low && !found.done.restart.awaits_scaling).then(|| LOW_MIN_ISR.to_owned())
 }
 
 fn message(image: &MetadataImage) -> Option<String> {

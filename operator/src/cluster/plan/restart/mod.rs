@@ -13,6 +13,7 @@ mod changes;
 mod drain;
 pub mod gate;
 mod leadership;
+mod new_nodes;
 mod risk;
 mod turn;
 mod view;
@@ -20,7 +21,7 @@ mod view;
 use super::{roles, size_defaults};
 use crate::{
     cluster::{
-        build::{Workload, kept::Keeps},
+        build::{self, Workload, kept::Keeps},
         observe::{Answers, Observed, pod},
         spec::ValidatedCluster,
     },
@@ -36,6 +37,7 @@ use crate::{
 use gate::Held;
 use jiff::Timestamp;
 use kube::ResourceExt;
+use new_nodes::RunningImage;
 use ottla_wire::Str;
 use std::collections::{BTreeMap, BTreeSet};
 use turn::{Company, may_go, next, order};
@@ -46,6 +48,8 @@ use view::{Change, View, views};
 pub struct Plan {
     /// Nodes whose ConfigMap and StatefulSet are written: new, unchanged, or released.
     pub write: BTreeSet<NodeId>,
+    /// The image for new nodes, if it is not the rendered one.
+    pub running_image: Option<RunningImage>,
     /// Nodes that are made whole and do not change.
     pub mend: BTreeMap<NodeId, Keeps>,
     /// The pods to delete, so that their StatefulSets make them anew: all of them may be away at once.
@@ -130,7 +134,10 @@ pub fn plan(cluster: &ValidatedCluster, workload: &Workload, observed: &Observed
     plan.awaits_scaling = is_scaled && !size_defaults::is_scaling_complete(cluster, observed, answers);
     for view in &mut views {
         view.held = view.set.and_then(|set| roles::held(view.node, set, answers));
-        if view.change == Change::Unasked && (approved.is_some() || (is_scaled && !plan.awaits_scaling)) {
+        // Scaling is no approval of an upgrade.
+        let is_resized =
+            || is_scaled && !plan.awaits_scaling && build::differs_only_in_size(cluster, view.node, observed);
+        if view.change == Change::Unasked && (approved.is_some() || is_resized()) {
             view.change = Change::Asked;
         }
         view.kept = kept(cluster, view, observed, answers);
@@ -154,6 +161,7 @@ pub fn plan(cluster: &ValidatedCluster, workload: &Workload, observed: &Observed
         plan.is_asked |= (view.kept.is_none() && view.is_told) || (is_asked && held.is_none());
         plan.held = plan.held.or_else(|| held.filter(|_| is_asked).cloned());
     }
+    plan.running_image = new_nodes::running_image(cluster, &views, held.is_some());
     plan.away = away(&views, cluster.rollout.at_a_time(), observed.at);
     plan.lead = leadership::due(cluster, &views, answers.image.as_deref(), observed.at);
     let mut brokers = views.iter().filter(|v| v.node.is_broker());

@@ -32,7 +32,7 @@ pub enum Change {
     /// Not at all, or nothing is there yet.
     None,
     /// By another release of the operator, or by the number of nodes: waits until the user asks for
-    /// something or consents to it, or until scaling is complete.
+    /// something or consents to it. A change by the number of nodes alone waits until scaling is complete.
     Unasked,
     /// By what the user asked for.
     Asked,
@@ -159,7 +159,7 @@ impl<'a> View<'a> {
     }
 
     /// It has served with what its set has, as far as is known.
-    fn has_served(&self) -> bool {
+    pub fn has_served(&self) -> bool {
         self.served == self.set.and_then(|set| set.annotations().get(names::TEMPLATE))
     }
 

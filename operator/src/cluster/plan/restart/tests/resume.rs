@@ -70,3 +70,56 @@ fn nodes_take_the_defaults_for_a_new_size_once_scaling_is_complete() {
     world.written(&world.plan());
     assert_eq!(world.plan().restart().unwrap().node, NodeId(0));
 }
+
+/// One node that serves with the broker image of the previous operator, and a spec that asks for three.
+fn scaled_after_an_upgrade(change: impl Fn(&mut Value)) -> World {
+    let mut world = world(
+        |_| {},
+        |spec| {
+            three(spec);
+            change(spec);
+        },
+    );
+    world.cluster.image = "ottla-broker:2".to_owned();
+    world.workload = workload(&world.cluster, &world.observed, &Addresses::default());
+    world
+}
+
+/// Creates the new nodes as a pass does, and returns their images.
+fn add_nodes(world: &mut World) -> Vec<String> {
+    let (plan, none) = (world.plan(), Addresses::default());
+    if let Some(it) = &plan.running_image {
+        let image = (it.image.as_str(), it.is_requested);
+        world.workload.start_new_nodes_with(image, &world.cluster, &world.observed, &none);
+    }
+    world.written(&plan);
+    world.observed.pods.extend(world.observed.stateful_sets[1..].iter().map(|set| pod(set, true)));
+    world.workload = workload(&world.cluster, &world.observed, &none);
+    world.cluster.reassignment.known = [0, 1, 2].into();
+    world.cluster.replication_defaults.pending = true;
+    let pods = world.observed.stateful_sets[1..].iter().map(|it| it.spec.clone().unwrap().template.spec);
+    pods.map(|it| it.unwrap().containers[0].image.clone().unwrap()).collect()
+}
+
+#[test]
+fn scaling_does_not_begin_an_upgrade_that_awaits_approval() {
+    let mut world = scaled_after_an_upgrade(|_| {});
+    assert_eq!(add_nodes(&mut world), ["ottla-broker:1"; 2]);
+    let plan = world.plan();
+    assert!(!plan.awaits_scaling && !plan.is_asked && plan.write.is_empty(), "{plan:?}");
+    let to_come = plan.to_come.unwrap();
+    assert_eq!(to_come.nodes.len(), 3);
+    world.cluster.approved.insert(to_come.id);
+    assert!(world.plan().is_asked && !world.plan().write.is_empty());
+}
+
+#[test]
+fn new_nodes_follow_a_requested_upgrade_when_its_rollout_does() {
+    let upgrade = |spec: &mut Value| spec["image"] = json!("ottla-broker:2");
+    assert_eq!(add_nodes(&mut scaled_after_an_upgrade(upgrade)), ["ottla-broker:2"; 2]);
+    let mut world = scaled_after_an_upgrade(upgrade);
+    world.cluster.rollout.paused = true;
+    assert_eq!(add_nodes(&mut world), ["ottla-broker:1"; 2]);
+    let views = views(&world.cluster, &world.workload, &world.observed);
+    assert!(views.iter().all(|it| it.change == Change::Asked), "no node needs an approval afterwards");
+}

@@ -1,0 +1,29 @@
+//! New nodes join with the image that the cluster runs, so that scaling does not begin an upgrade.
+
+use super::view::{Change, View};
+use crate::{cluster::spec::ValidatedCluster, names};
+
+/// The image for new nodes while an upgrade waits.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RunningImage {
+    /// The image of all existing nodes.
+    pub image: String,
+    /// The spec asks for the upgrade, so it needs no approval of its own once the rollout may proceed.
+    pub is_requested: bool,
+}
+
+/// `None` if no node is new, or if the upgrade has begun or may begin now.
+pub fn running_image(cluster: &ValidatedCluster, views: &[View<'_>], is_held: bool) -> Option<RunningImage> {
+    views.iter().find(|it| it.set.is_none())?;
+    let has_own_image = |view: &View<'_>| view.node.container().is_some_and(|it| it.image.is_some());
+    let existing: Vec<_> = views.iter().filter(|it| it.set.is_some() && !has_own_image(it)).collect();
+    let image = image_of(existing.iter().find(|it| it.has_served())?)?;
+    let is_requested = existing.iter().any(|it| it.change == Change::Asked);
+    let waits = (is_held || !is_requested) && existing.iter().all(|it| image_of(it) == Some(image));
+    (waits && image != cluster.image).then(|| RunningImage { image: image.to_owned(), is_requested })
+}
+
+fn image_of<'a>(view: &View<'a>) -> Option<&'a str> {
+    let containers = &view.set?.spec.as_ref()?.template.spec.as_ref()?.containers;
+    containers.iter().find(|it| it.name == names::BROKER_CONTAINER)?.image.as_deref()
+}

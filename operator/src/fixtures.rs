@@ -128,6 +128,7 @@ pub fn context(client: Client) -> Context {
         readings: Readings::default(),
         rolls: Rolls::default(),
         secret_versions: crate::context::SecretVersions::default(),
+        substitutes: crate::context::Substitutes::default(),
         triggers: Triggers::default(),
         metrics,
     }

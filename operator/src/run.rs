@@ -4,7 +4,7 @@ use crate::{
     cluster::{controller, status::unwatched, volumes},
     context::{
         Backoff, Context, FullVolumes, PodIds, Readings, RequestedReplication, Rolls, SecretVersions,
-        Troubles, report::Events,
+        Substitutes, Troubles, report::Events,
     },
     kafka::Pool,
     lease::{Keeper, Leadership, REQUEST},
@@ -142,6 +142,7 @@ where
         readings: Readings::default(),
         rolls: Rolls::default(),
         secret_versions: SecretVersions::default(),
+        substitutes: Substitutes::default(),
         triggers: Triggers::default(),
         metrics: Arc::clone(&metrics),
     });

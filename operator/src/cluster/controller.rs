@@ -1,11 +1,11 @@
 //! The reconcile of a `KafkaCluster`, and the watches that call it.
 
 use super::{
-    act::{self, dynamic_config},
+    act::{self, dynamic_config, spec_record},
     build::{self, address::Addresses},
     check,
-    observe::{self, Observed, api},
-    spec::{self, ValidatedCluster, last_valid},
+    observe::{self, Observed, api, resource::Unparsed},
+    spec::{self, Invalid, ValidatedCluster},
     status::{
         self, Findings, Rejection,
         reporting::{self, Interruption, ReconcileError, key},
@@ -30,7 +30,7 @@ use k8s_openapi::api::{
 };
 use kube::{
     Client, Resource, ResourceExt,
-    core::{NamespaceResourceScope, PartialObjectMeta},
+    core::{NamespaceResourceScope, PartialObjectMeta, error_boundary::InvalidObject},
     runtime::{
         Controller, WatchStreamExt,
         controller::{self, Action, Config},
@@ -112,6 +112,7 @@ fn forget_gone<R, Q>(error: &controller::Error<R, Q>, context: &Context) {
         context.troubles.forget(&key);
         context.readings.retain(|other| *other != key);
         context.rolls.forget(&key);
+        context.substitutes.forget(&key);
         context.metrics.certificates.forget(&key.namespace, &key.name);
         // Its topics are to say that it is gone.
         context.triggers.call(key, Duration::ZERO);
@@ -138,16 +139,10 @@ async fn reconcile(object: Arc<Guarded>, context: Arc<Context>) -> Result<Action
     let result = tokio::time::timeout(RECONCILE_DEADLINE, async {
         match &object.0 {
             Ok(cluster) => {
-                let (mut cluster, mut observed) = (cluster.clone(), Observed::default());
-                match pass(&mut cluster, &mut observed, &context).await {
-                    Ok(again) => Ok(Action::requeue(again)),
-                    Err(why) => reporting::interrupted(&cluster, &observed, why, &context).await,
-                }
+                context.substitutes.forget(&ClusterKey::of(cluster));
+                pass_and_report(cluster.clone(), None, &context).await
             }
-            Err(invalid) => {
-                report::invalid::<KafkaCluster>(invalid, &context).await?;
-                Ok(Action::await_change())
-            }
+            Err(invalid) => Box::pin(unparsed(&ClusterKey::of(&*object), invalid, &context)).await,
         }
     });
     let result = result.await.unwrap_or(Err(ReconcileError::Deadline));
@@ -165,9 +160,49 @@ fn on_error(object: Arc<Guarded>, error: &ReconcileError, context: Arc<Context>)
     Action::requeue(delay)
 }
 
+async fn pass_and_report(
+    mut cluster: KafkaCluster,
+    rejected: Option<Invalid>,
+    context: &Context,
+) -> Result<Action, ReconcileError> {
+    let mut observed = Observed::default();
+    match pass(&mut cluster, rejected, &mut observed, context).await {
+        Ok(again) => Ok(Action::requeue(again)),
+        Err(why) => reporting::interrupted(&cluster, &observed, why, context).await,
+    }
+}
+
+/// Reconciles a cluster that does not parse, as after a rollback of the operator, like one with an invalid
+/// spec.
+async fn unparsed(
+    key: &ClusterKey,
+    invalid: &InvalidObject,
+    context: &Context,
+) -> Result<Action, ReconcileError> {
+    let found = observe::resource::unparsed(key, invalid.metadata.generation, context.writer.client()).await;
+    let Some(Unparsed { mut cluster, has_valid_status }) = found.map_err(Box::new)? else {
+        return Ok(Action::requeue(reporting::UNDER_WAY));
+    };
+    let observed = observe::observe(&cluster, context).await.map_err(Box::new)?;
+    if has_valid_status
+        && let Some(last) = spec_record::read(&cluster, &observed, context).await.map_err(Box::new)?
+    {
+        cluster.spec = last.spec;
+        context.substitutes.set(cluster.clone());
+        return pass_and_report(cluster, Some(Invalid::Unparsed(invalid.error.clone())), context).await;
+    }
+    context.substitutes.forget(key);
+    act::resume::renew_certificates(&cluster, &observed, context).await;
+    report::invalid::<KafkaCluster>(invalid, context).await?;
+    act::apply::close_budgets(&key.namespace, &observed, context).await?;
+    Ok(Action::requeue(reporting::UNDER_WAY))
+}
+
 /// One pass over one cluster: when to look at it again. `cluster` has the status that was written last.
+/// `rejected` is set if its spec is already known to be invalid.
 async fn pass(
     cluster: &mut KafkaCluster,
+    rejected: Option<Invalid>,
     observed: &mut Observed,
     context: &Context,
 ) -> Result<Duration, Interruption> {
@@ -176,7 +211,11 @@ async fn pass(
     act::keep_serving(cluster, observed, context).await?;
     act::resume::carry_out(cluster, observed, context).await?;
     let volumes = volumes::look_after(cluster, observed, context).await;
-    let (wanted, rejected) = match current_spec(cluster, observed, context).await {
+    let current = match rejected {
+        None => current_spec(cluster, observed, context).await,
+        Some(why) => Err(why.into()),
+    };
+    let (wanted, rejected) = match current {
         Ok(wanted) => (wanted, None),
         Err(why) => match last_valid_spec(cluster, observed, &why, context).await {
             Some((wanted, rejection)) => (wanted, Some((rejection, why))),
@@ -202,11 +241,8 @@ async fn current_spec(
     observed: &Observed,
     context: &Context,
 ) -> Result<ValidatedCluster, Interruption> {
-    if context.requires_authentication {
-        spec::security::require_authentication(&cluster.spec)?;
-    }
     let wanted = checked(cluster, observed, context).await?;
-    act::apply::record_spec(cluster, &wanted, observed, context).await?;
+    spec_record::write(cluster, &wanted, observed, context).await?;
     Ok(wanted)
 }
 
@@ -221,9 +257,17 @@ async fn last_valid_spec(
         return None;
     }
     let (reason, message) = why.rejection()?;
-    let last = last_valid::of(cluster, observed)?;
+    let last = spec_record::read(cluster, observed, context).await.ok()??;
     let wanted = checked(&last, observed, context).await.ok()?;
     Some((wanted, Rejection { reason, message, last_valid: last.metadata.generation }))
+}
+
+/// Checks a spec against the operator's policy, which may have changed since the spec was last applied.
+fn check_policy(cluster: &KafkaCluster, context: &Context) -> Result<(), Invalid> {
+    match context.requires_authentication {
+        true => spec::security::require_authentication(&cluster.spec),
+        false => Ok(()),
+    }
 }
 
 /// Validates a spec, and checks that its nodes would start.
@@ -232,6 +276,7 @@ async fn checked(
     observed: &Observed,
     context: &Context,
 ) -> Result<ValidatedCluster, Interruption> {
+    check_policy(cluster, context)?;
     let mut wanted = act::node_ids::validate(cluster, observed, context).await??;
     check_configuration(cluster, &wanted, observed, context).await?;
     let addresses = Addresses::of(&observed.services, observed.machines.clone());
@@ -257,7 +302,8 @@ async fn check_configuration(
     if !news.is_empty() && wanted.mode == Mode::Running {
         // An unchecked spec may yet be rejected. Its policies would then alternate with the last valid ones.
         let validate = |last| spec::validate(&last, observed, &context.default_image, ids::random).ok();
-        let last = last_valid::of(cluster, observed).and_then(validate);
+        let last = spec_record::read(cluster, observed, context).await?;
+        let last = last.filter(|it| check_policy(it, context).is_ok()).and_then(validate);
         act::apply::network_policies(last.as_ref().unwrap_or(wanted), observed, context).await?;
         let keys = check::configuration::ask(wanted, observed, &context.kafka).await?;
         check::configuration::judge_by_kinds(&news, &keys)?;

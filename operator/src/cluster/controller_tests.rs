@@ -17,24 +17,28 @@ async fn a_restarted_operator_loads_its_certificate_and_retains_the_cas_before_i
     // As an earlier release left it.
     store.patch("demo-admin-ca", &json!({"metadata": {"ownerReferences": [wanted.owner]}}));
 
-    let restarted = store.context(fixtures::claims(&valid));
+    let restarted = restarted(&store);
     let mut cluster = fixtures::cluster(|spec| spec["config"]["num.partition"] = json!(3));
-    let result = pass(&mut cluster, &mut Observed::default(), &restarted).await;
+    let result = pass(&mut cluster, None, &mut Observed::default(), &restarted).await;
     assert!(matches!(result, Err(Interruption::Invalid(_))), "{result:?}");
     assert!(own.is_some() && restarted.kafka.identities.of(&wanted.key()) == own);
     assert!(store.get("demo-admin-ca").owner_references().is_empty());
 }
 
 const NODE: &str = "demo-main-0-admin";
+const RECORD: &str = "configmaps/demo.last-valid-spec";
+const SERVICE: &str = "services/demo-internal-bootstrap";
+const STATUS: &str = "kafkaclusters/demo/status";
 
 /// One pass of an operator that has just started. Returns its metrics.
-async fn after_restart(store: &SecretStore, mut cluster: KafkaCluster) -> String {
-    let context = store.context(fixtures::claims(&fixtures::cluster(|_| {})));
-    let mut observed = Observed::default();
-    if let Err(why) = pass(&mut cluster, &mut observed, &context).await {
-        reporting::interrupted(&cluster, &observed, why, &context).await.unwrap();
-    }
+async fn after_restart(store: &SecretStore, cluster: KafkaCluster) -> String {
+    let context = restarted(store);
+    pass_and_report(cluster, None, &context).await.unwrap();
     context.metrics.text()
+}
+
+fn restarted(store: &SecretStore) -> Context {
+    store.context(fixtures::claims(&fixtures::cluster(|_| {})))
 }
 
 fn with_typo() -> KafkaCluster {
@@ -95,6 +99,73 @@ async fn certificates_are_renewed_even_if_no_valid_spec_is_recorded() {
     assert!(after_restart(&store, with_typo()).await.contains("kind=\"node\""));
     assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
     assert_eq!((node_certificate(&store).names, settings()), before);
+}
+
+#[tokio::test]
+async fn the_last_valid_spec_is_not_reconciled_against_the_operators_policy() {
+    let store = due_for_renewal().await;
+    store.take(SERVICE).unwrap();
+    let context = Context { requires_authentication: true, ..restarted(&store) };
+    pass_and_report(fixtures::cluster(|_| {}), None, &context).await.unwrap();
+    assert!(store.take(SERVICE).is_none(), "the unauthenticated listener gets no Service");
+    assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
+}
+
+#[tokio::test]
+async fn an_edited_record_of_the_last_valid_spec_is_ignored() {
+    let store = due_for_renewal().await;
+    let edited = fixtures::cluster(|spec| spec["nodePools"][0]["replicas"] = json!(3));
+    store.patch_other(RECORD, &json!({"data": spec::last_valid::data(&edited)}));
+    after_restart(&store, with_typo()).await;
+    assert!(store.take("services/demo-main-1").is_none());
+    assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
+}
+
+#[tokio::test]
+async fn with_a_crd_that_prunes_the_digests_only_certificates_are_renewed() {
+    let store = due_for_renewal().await;
+    store.take(SERVICE).unwrap();
+    store.patch_other(STATUS, &json!({"status": {"lastValidSpecDigests": null}}));
+    after_restart(&store, with_typo()).await;
+    assert!(store.take(SERVICE).is_none());
+    assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
+}
+
+#[test]
+fn a_rejected_spec_still_protects_the_data_and_holds_a_rollout() {
+    let valid = fixtures::cluster(|spec| spec["nodePools"][0]["storage"]["deletionPolicy"] = json!("Delete"));
+    let rejected = fixtures::cluster(|spec| spec["rollout"] = json!({"paused": true, "approval": "manual"}));
+    let last_of = |valid, rejected| {
+        let record = spec::last_valid::data(valid);
+        spec::last_valid::of(rejected, &record, &[spec::last_valid::digest(&record)]).unwrap().spec
+    };
+    assert_eq!(last_of(&valid, &rejected), rejected.spec);
+    assert_eq!(last_of(&rejected, &valid), rejected.spec, "and it lifts no protection");
+}
+
+#[tokio::test]
+async fn certificates_are_renewed_even_if_neither_spec_nor_status_parses() {
+    let store = due_for_renewal().await;
+    let mut object = fixtures::cluster_json(|spec| spec["mode"] = json!("of-a-later-release"));
+    object["status"] = json!({"nodes": "of-a-later-release"});
+    store.patch_other(STATUS, &object);
+    let object: Guarded = serde_json::from_value(object).unwrap();
+    assert!(object.0.is_err());
+    reconcile(Arc::new(object), Arc::new(restarted(&store))).await.unwrap();
+    assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
+    assert_eq!(store.take(STATUS).unwrap()["status"]["nodes"], "of-a-later-release");
+}
+
+#[tokio::test]
+async fn node_certificates_are_renewed_while_the_clients_ca_is_damaged() {
+    let store = due_for_renewal().await;
+    store.patch("demo-clients-ca", &json!({"data": {"ca.crt": bytes("nonsense")}}));
+    let bundle = || text(&store.get(NODE), names::CLIENTS_AUTHORITIES_FILE).unwrap().to_owned();
+    let before = (store.get("demo-clients-ca").data, bundle());
+    after_restart(&store, fixtures::cluster(|_| {})).await;
+    assert_eq!((store.get("demo-clients-ca").data, bundle()), before);
+    assert!(node_certificate(&store).not_after > later(clock::now(), 80 * DAY));
+    assert_eq!(store.take(STATUS).unwrap()["status"]["conditions"][2]["reason"], "SecretUnusable");
 }
 
 #[tokio::test]

@@ -6,6 +6,7 @@ mod replication;
 pub mod report;
 pub mod rolls;
 mod secret_versions;
+mod substitutes;
 mod troubles;
 
 pub use full_volumes::FullVolumes;
@@ -13,6 +14,7 @@ pub use readings::Readings;
 pub use replication::{ReplicationFactors, RequestedReplication};
 pub use rolls::Rolls;
 pub use secret_versions::SecretVersions;
+pub use substitutes::Substitutes;
 pub use troubles::Troubles;
 
 use report::Events;
@@ -85,6 +87,8 @@ pub struct Context {
     pub rolls: Rolls,
     /// Which Secrets have not changed.
     pub secret_versions: SecretVersions,
+    /// Stand-ins for clusters that do not parse.
+    pub substitutes: Substitutes,
     /// Calls for passes over a cluster's topics.
     pub triggers: Triggers,
     /// Counters.

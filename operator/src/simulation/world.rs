@@ -23,6 +23,8 @@ pub struct Faults {
     pub is_operator_down: bool,
     /// Until then, some API requests are slow and some writes fail.
     pub api_fails_until: Ms,
+    /// The HTTP status with which all writes to Secrets fail.
+    pub secret_writes_fail_with: Option<u16>,
     /// Until then, packets between the operator and the Kafka nodes are dropped.
     pub partitioned_until: Ms,
     /// The end of the last fault that hindered the operator.

@@ -189,7 +189,7 @@ impl Controller {
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
         Input {
             key: key.clone(),
-            cluster: cluster.and_then(|it| it.0.as_ref().ok().cloned()),
+            cluster: cluster.and_then(|it| self.context.substitutes.resolve(&it)),
             topics: self.topics.of(key),
             deleted,
             has_unreadable: self.topics.has_unreadable(&key.namespace),

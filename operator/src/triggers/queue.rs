@@ -1,8 +1,7 @@
 //! When to make a pass over which cluster: a level-triggered queue, bounded by the number of clusters. A key
 //! is never worked on twice at the same time; what comes in meanwhile is one more pass afterwards.
 
-use crate::crd::KafkaCluster;
-use kube::ResourceExt;
+use kube::{Resource, ResourceExt};
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
@@ -19,7 +18,7 @@ pub struct ClusterKey {
 
 impl ClusterKey {
     /// That of a cluster that is there.
-    pub fn of(cluster: &KafkaCluster) -> Self {
+    pub fn of(cluster: &impl Resource) -> Self {
         Self { namespace: cluster.namespace().unwrap_or_default(), name: cluster.name_any() }
     }
 }

@@ -69,7 +69,7 @@ pub enum WriteError {
         /// Its name.
         name: String,
     },
-    /// The cluster cannot go on without a Secret that its spec names: field, Secret and problem.
+    /// The cluster cannot go on without a CA: the Secret, the problem and the fix.
     #[error("{0}")]
     SecretUnusable(String),
     /// The API server did not answer in time.
@@ -414,6 +414,25 @@ impl Writer {
             Err(error) if error.status() == Some(404) => Ok(()),
             result => result.map(drop),
         }
+    }
+
+    /// Changes some fields of the status of this very object. [`Self::status`] leaves them alone.
+    ///
+    /// # Errors
+    /// The API server rejects the patch, also if the object is gone.
+    pub async fn amend_status<K>(&self, object: &K, change: &Value) -> Result<(), WriteError>
+    where
+        K: Resource<DynamicType = ()>,
+    {
+        let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+        let kind = ApiResource::erase::<K>(&());
+        let api: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), &namespace, &kind);
+        let body = json!({
+            "apiVersion": kind.api_version, "kind": kind.kind, "metadata": {"uid": object.uid()}, "status": change,
+        });
+        let parameters =
+            PatchParams { field_manager: Some(FIELD_MANAGER.to_owned()), ..PatchParams::default() };
+        self.write::<K, _>(&name, api.patch_status(&name, &parameters, &Patch::Merge(&body))).await.map(drop)
     }
 
     /// Every write goes through here: begun while the Lease is held, and given up when it is not any more, or

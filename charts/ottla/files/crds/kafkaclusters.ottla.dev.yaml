@@ -2121,6 +2121,13 @@ spec:
                 - metadataVersion
                 - since
                 type: object
+              lastValidSpecDigests:
+                description: |-
+                  SHA-256 digests of the last valid spec, two while it is being replaced. The operator ignores a record
+                  in the ConfigMap `CLUSTER.last-valid-spec` that matches none of them.
+                items:
+                  type: string
+                type: array
               listeners:
                 description: Connection details for each listener.
                 items:

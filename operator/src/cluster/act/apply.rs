@@ -6,7 +6,7 @@ use crate::{
         build::{self, Workload, address::Addresses},
         observe::{Observed, last_served},
         plan::restart,
-        spec::{ValidatedCluster, last_valid},
+        spec::ValidatedCluster,
     },
     context::Context,
     crd::{
@@ -14,12 +14,12 @@ use crate::{
         cluster::{Mode, SecurityStatus},
     },
     ids::NodeId,
-    names::{self, pool_and_id},
+    names,
     write::WriteError,
 };
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
-    core::v1::{ConfigMap, PersistentVolumeClaim, Service},
+    core::v1::{PersistentVolumeClaim, Service},
     networking::v1::NetworkPolicy,
     policy::v1::PodDisruptionBudget,
 };
@@ -37,33 +37,6 @@ pub struct Foundation {
     pub addresses: Addresses,
     /// Those of nodes and operator.
     pub certificates: Certificates,
-}
-
-/// Records the spec of `resource` as the last valid one, before any of it is applied.
-///
-/// # Errors
-/// An older record cannot be replaced: falling back to it later would undo this spec.
-pub async fn record_spec(
-    resource: &KafkaCluster,
-    cluster: &ValidatedCluster,
-    observed: &Observed,
-    context: &Context,
-) -> Result<(), WriteError> {
-    let (data, present) = (Some(last_valid::data(resource)), observed.last_valid_spec.as_slice());
-    if present.iter().any(|it| it.data == data) {
-        return Ok(());
-    }
-    let metadata =
-        build::metadata(cluster, names::last_valid_spec(&cluster.name), names::labels(&cluster.name));
-    let record = ConfigMap { metadata, data, ..ConfigMap::default() };
-    match context.writer.apply(&cluster.namespace, &[record], present).await {
-        // A quota on ConfigMaps must not stop the cluster.
-        Err(error) if present.is_empty() && error.refusal().is_some() => {
-            tracing::warn!(cluster = cluster.name, %error, "failed to record the last valid spec");
-            Ok(())
-        }
-        result => result.map(drop),
-    }
 }
 
 /// Applies what pods depend on: claims, Services, NetworkPolicies and certificates.
@@ -216,10 +189,13 @@ pub async fn restore_lost(
     }
     let (namespace, owner) = (cluster.namespace().unwrap_or_default(), cluster.uid().unwrap_or_default());
     let asked = cluster.status.as_ref().map(|status| status.node_ids.as_slice()).unwrap_or_default();
+    let nodes = cluster.status.as_ref().map(|status| status.nodes.as_slice()).unwrap_or_default();
+    // By name, not by label: any ConfigMap can have a node's labels.
+    let is_asked = |name: String| nodes.iter().any(|node| node.name == name && asked.contains(&node.id));
     let mut maps = last_served::lost_maps(&owner, &observed.stateful_sets, &observed.config_maps);
-    maps.retain(|map| pool_and_id(map).is_some_and(|(_, id)| asked.contains(&id.0)));
+    maps.retain(|map| is_asked(map.name_any()));
     context.writer.apply(&namespace, &maps, &observed.config_maps).await?;
     let mut sets = observed.lost_sets.clone();
-    sets.retain(|set| pool_and_id(set).is_some_and(|(_, id)| asked.contains(&id.0)));
+    sets.retain(|set| is_asked(set.name_any()));
     context.writer.apply(&namespace, &sets, &observed.stateful_sets).await.map(drop)
 }

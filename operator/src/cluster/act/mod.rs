@@ -17,6 +17,7 @@ mod restart;
 pub mod resume;
 mod scale_down;
 pub mod security;
+pub mod spec_record;
 mod voters;
 
 pub use certificates::kubectl;

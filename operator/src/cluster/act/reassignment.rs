@@ -3,7 +3,7 @@
 use super::brokers;
 use crate::{
     cluster::{
-        observe::{Answers, Observed},
+        observe::{Answers, Observed, resource},
         plan::{
             reassignment::{Move, Plan, Situation, plan, settings},
             restart,
@@ -17,7 +17,6 @@ use crate::{
     kafka::{KafkaError, Target},
     write::WriteError,
 };
-use kube::Api;
 use ottla_quorum::MetadataImage;
 use ottla_wire::Str;
 
@@ -109,13 +108,11 @@ async fn status(
     cluster: &ValidatedCluster,
     context: &Context,
 ) -> Result<Option<KafkaClusterStatus>, WriteError> {
-    let api: Api<KafkaCluster> = Api::namespaced(context.writer.client().clone(), &cluster.namespace);
-    let found = api.get_opt(&cluster.name).await.map_err(|source| WriteError::Api {
+    resource::status(&cluster.key(), context.writer.client()).await.map_err(|source| WriteError::Api {
         kind: "KafkaCluster".to_owned(),
         name: cluster.name.clone(),
         source: Box::new(source),
-    })?;
-    Ok(found.map(|found| found.status.unwrap_or_default()))
+    })
 }
 
 /// Throttles and cordons first: nothing moves without them.

@@ -5,6 +5,7 @@ pub mod deployed;
 pub mod last_served;
 pub mod pod;
 pub mod pod_events;
+pub mod resource;
 
 use crate::{
     clock,

@@ -1,16 +1,25 @@
 //! The last spec that passed all checks. The operator reconciles it while the current spec is rejected
 //! (docs/decisions/0030).
+//!
+//! The record is a ConfigMap, which more users may write than a `KafkaCluster`. So it counts only if its
+//! digest is in the cluster's status.
 
-use crate::{cluster::observe::Observed, crd::KafkaCluster};
+use crate::{
+    cluster::observe::Observed,
+    crd::{DeletionPolicy, KafkaCluster, KafkaClusterSpec, rollout::Approval},
+};
 use kube::ResourceExt;
+use ottla_client::admin::fingerprint;
 use std::collections::BTreeMap;
 
 const SPEC: &str = "spec";
 const UID: &str = "uid";
 const GENERATION: &str = "generation";
 
+type Data = BTreeMap<String, String>;
+
 /// The data of the ConfigMap that records the spec of `cluster`.
-pub fn data(cluster: &KafkaCluster) -> BTreeMap<String, String> {
+pub fn data(cluster: &KafkaCluster) -> Data {
     let entries = [
         (SPEC, serde_json::to_string(&cluster.spec).unwrap_or_default()),
         (UID, cluster.uid().unwrap_or_default()),
@@ -19,14 +28,41 @@ pub fn data(cluster: &KafkaCluster) -> BTreeMap<String, String> {
     entries.map(|(key, value)| (key.to_owned(), value)).into()
 }
 
-/// `cluster` with the recorded spec and generation. The record of an earlier `KafkaCluster` of the same name
-/// is ignored.
-pub fn of(cluster: &KafkaCluster, observed: &Observed) -> Option<KafkaCluster> {
+/// The SHA-256 digest of a record.
+pub fn digest(data: &Data) -> String {
+    fingerprint(&serde_json::to_vec(data).unwrap_or_default())
+}
+
+/// The digests in the status of `cluster`.
+pub fn digests(cluster: &KafkaCluster) -> &[String] {
+    cluster.status.as_ref().map_or(&[], |status| &status.last_valid_spec_digests)
+}
+
+/// The record, not yet verified. That of an earlier `KafkaCluster` of the same name is ignored.
+pub fn record<'a>(cluster: &KafkaCluster, observed: &'a Observed) -> Option<&'a Data> {
     let data = observed.last_valid_spec.as_ref()?.data.as_ref()?;
-    data.get(UID).filter(|uid| cluster.metadata.uid.as_ref() == Some(uid))?;
-    let mut last = KafkaCluster { spec: serde_json::from_str(data.get(SPEC)?).ok()?, ..cluster.clone() };
-    last.metadata.generation = data.get(GENERATION)?.parse().ok();
-    // A typo elsewhere must not keep a user from stopping a rollout.
-    last.spec.rollout.paused |= cluster.spec.rollout.paused;
+    (data.get(UID) == cluster.metadata.uid.as_ref()).then_some(data)
+}
+
+/// `cluster` with the spec and generation of a record, if its digest is among `digests`.
+pub fn of(cluster: &KafkaCluster, record: &Data, digests: &[String]) -> Option<KafkaCluster> {
+    let spec = record.get(SPEC).filter(|_| digests.contains(&digest(record)))?;
+    let mut last = KafkaCluster { spec: serde_json::from_str(spec).ok()?, ..cluster.clone() };
+    last.metadata.generation = record.get(GENERATION)?.parse().ok();
+    adopt_safeguards(&mut last.spec, &cluster.spec);
     Some(last)
+}
+
+/// A typo elsewhere must not keep a user from stopping a rollout or from protecting the data.
+fn adopt_safeguards(last: &mut KafkaClusterSpec, rejected: &KafkaClusterSpec) {
+    last.rollout.paused |= rejected.rollout.paused;
+    if rejected.rollout.approval == Approval::Manual {
+        last.rollout.approval = Approval::Manual;
+    }
+    for pool in &mut last.node_pools {
+        let same = rejected.node_pools.iter().find(|it| it.name == pool.name);
+        if same.is_some_and(|it| it.storage.deletion_policy == DeletionPolicy::Retain) {
+            pool.storage.deletion_policy = DeletionPolicy::Retain;
+        }
+    }
 }

@@ -155,6 +155,9 @@ pub enum Invalid {
         /// What is wrong with it.
         reason: String,
     },
+    /// This release cannot parse the resource: the parser's message.
+    #[error("{0}")]
+    Unparsed(String),
     /// The claims.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -178,7 +181,7 @@ impl Invalid {
     /// The condition's reason.
     pub fn reason(&self) -> &'static str {
         match self {
-            Self::Spec { .. } => "InvalidSpec",
+            Self::Spec { .. } | Self::Unparsed(_) => "InvalidSpec",
             Self::Identity(_) => "ClaimConflict",
             Self::ClaimTerminating(_) => "ClaimTerminating",
             Self::Missing { .. } => "ReferenceNotFound",

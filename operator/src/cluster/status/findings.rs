@@ -120,6 +120,7 @@ impl<'a> Findings<'a> {
             finalization: None,
             live: done.configured.record.clone(),
             security: Some(done.secured.status.clone()),
+            last_valid_spec_digests: Vec::new(),
             warnings,
             listeners: cluster.listeners.iter().map(listener).collect(),
         }

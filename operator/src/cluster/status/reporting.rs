@@ -84,7 +84,7 @@ impl Interruption {
     /// Reason and message, if the spec itself is the problem, so that the last valid one can be reconciled.
     pub fn rejection(&self) -> Option<(&'static str, String)> {
         match self {
-            Self::Invalid(why @ (Invalid::Spec { .. } | Invalid::Missing { .. })) => {
+            Self::Invalid(why @ (Invalid::Spec { .. } | Invalid::Missing { .. } | Invalid::Unparsed(_))) => {
                 Some((why.reason(), why.to_string()))
             }
             Self::Unchecked(error) => Some((UNCHECKED, unchecked_message(error))),
@@ -304,6 +304,7 @@ pub async fn write(
     let previous = cluster.status.clone().unwrap_or_default();
     status.observed_generation = cluster.metadata.generation;
     status.operator = Some(context.operator.clone());
+    status.last_valid_spec_digests.clone_from(&previous.last_valid_spec_digests);
     status.conditions = outcome.conditions(&previous.conditions, cluster.metadata.generation, clock::now());
     status.conditions.extend(about);
     conditions::keep(&mut status.conditions, &previous.conditions);

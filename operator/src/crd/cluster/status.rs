@@ -78,6 +78,11 @@ pub struct KafkaClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security: Option<SecurityStatus>,
 
+    /// SHA-256 digests of the last valid spec, two while it is being replaced. The operator ignores a record
+    /// in the ConfigMap `CLUSTER.last-valid-spec` that matches none of them.
+    #[serde(default, skip_serializing_if = "is_patched_separately")]
+    pub last_valid_spec_digests: Vec<String>,
+
     /// Warnings about settings that work but are not recommended.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
@@ -86,6 +91,11 @@ pub struct KafkaClusterStatus {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["name".into()]))]
     pub listeners: Vec<ListenerStatus>,
+}
+
+/// The rest of the status is applied from a copy that may be stale, which must not revert this field.
+fn is_patched_separately(_: &[String]) -> bool {
+    true
 }
 
 /// Cluster size from which the replication defaults are derived.

@@ -209,6 +209,9 @@ impl World {
     }
 
     fn write_unreliably(&mut self, call: &Call, body: &Value) -> Written {
+        if let Some(code) = self.faults.secret_writes_fail_with.filter(|_| call.key.kind == super::SECRETS) {
+            return Err(Rejection(code, "Denied", "a policy does not allow this Secret".to_owned()));
+        }
         let fails = self.now < self.faults.api_fails_until && self.rng.one_in(3);
         if fails && !self.rng.one_in(3) {
             return Err(Rejection(500, "InternalError", "a webhook does not respond".to_owned()));
@@ -235,11 +238,7 @@ impl World {
                 by,
             ),
             Method::PUT => store.update(key, by, |it| it.clone_from(body)),
-            Method::PATCH if call.is_status && call.is_apply => store.update(key, by, |it| {
-                require(it, &body["metadata"]);
-                it["status"] = Value::Null;
-                super::fields::merge(&mut it["status"], &body["status"]);
-            }),
+            Method::PATCH if call.is_status => store.patch_status(key, body, call.is_apply),
             Method::PATCH if call.is_apply => store.apply(key, body, call.parameter("force") == "true"),
             Method::PATCH => store.patch(key, by, body),
             _ => {
@@ -247,6 +246,22 @@ impl World {
                 store.delete(&checked.key, by)
             }
         }
+    }
+}
+
+impl Store {
+    fn patch_status(&mut self, key: &Key, body: &Value, is_apply: bool) -> Written {
+        if !is_apply {
+            self.patched_status_fields.extend(body["status"].as_object().unwrap().keys().cloned());
+        }
+        let kept = self.patched_status_fields.clone();
+        self.update(key, Actor::Operator, |it| {
+            require(it, &body["metadata"]);
+            if let Some(status) = it["status"].as_object_mut().filter(|_| is_apply) {
+                status.retain(|field, _| kept.contains(field));
+            }
+            super::fields::merge(&mut it["status"], &body["status"]);
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use k8s_openapi::api::core::v1::Secret;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt,
     ops::Deref,
     sync::{Arc, OnceLock},
@@ -117,6 +117,8 @@ pub fn not_found(key: &Key) -> Rejection {
 pub struct Store {
     objects: BTreeMap<Key, Arc<Object>>,
     pub changes: Vec<Change>,
+    /// Status fields that the operator sets with merge patches. Applying a status does not remove them.
+    pub patched_status_fields: BTreeSet<String>,
     node_ports: u16,
 }
 

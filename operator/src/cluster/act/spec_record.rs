@@ -1,0 +1,82 @@
+//! Writes and reads the record of the [last valid spec](last_valid).
+
+use crate::{
+    cluster::{
+        build,
+        observe::{Observed, resource},
+        spec::{ValidatedCluster, last_valid},
+    },
+    context::Context,
+    crd::KafkaCluster,
+    names,
+    triggers::ClusterKey,
+    write::WriteError,
+};
+use k8s_openapi::api::core::v1::ConfigMap;
+use kube::ResourceExt;
+use serde_json::json;
+
+/// Records the spec of `resource` as the last valid one, before any of it is applied.
+///
+/// # Errors
+/// An older record cannot be replaced: falling back to it later would undo this spec.
+pub async fn write(
+    resource: &KafkaCluster,
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Result<(), WriteError> {
+    let (data, present) = (last_valid::data(resource), last_valid::record(resource, observed));
+    let (digest, known) = (last_valid::digest(&data), last_valid::digests(resource));
+    let set_digests = async |digests: &[&str]| {
+        context.writer.amend_status(resource, &json!({"lastValidSpecDigests": digests})).await
+    };
+    let is_replaced = present != Some(&data);
+    if is_replaced {
+        // Whichever of the two records a crash leaves behind is then usable.
+        if let Some(previous) = present.map(last_valid::digest).filter(|it| known.contains(it)) {
+            set_digests(&[&previous, &digest]).await?;
+        }
+        let metadata =
+            build::metadata(cluster, names::last_valid_spec(&cluster.name), names::labels(&cluster.name));
+        let record = ConfigMap { metadata, data: Some(data), ..ConfigMap::default() };
+        match context.writer.apply(&cluster.namespace, &[record], observed.last_valid_spec.as_slice()).await {
+            // A quota on ConfigMaps must not stop the cluster.
+            Err(error) if present.is_none() && error.refusal().is_some() => {
+                tracing::warn!(cluster = cluster.name, %error, "failed to record the last valid spec");
+                return Ok(());
+            }
+            result => drop(result?),
+        }
+    }
+    if is_replaced || known != [digest.as_str()] {
+        set_digests(&[&digest]).await?;
+    }
+    Ok(())
+}
+
+/// `cluster` with its last valid spec, if one is recorded and the status vouches for it.
+///
+/// # Errors
+/// The API server does not respond.
+pub async fn read(
+    cluster: &KafkaCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Result<Option<KafkaCluster>, kube::Error> {
+    let Some(record) = last_valid::record(cluster, observed) else { return Ok(None) };
+    if let Some(last) = last_valid::of(cluster, record, last_valid::digests(cluster)) {
+        return Ok(Some(last));
+    }
+    // The status comes from a watch, which may lag.
+    let status = resource::status(&ClusterKey::of(cluster), context.writer.client()).await?;
+    let last = last_valid::of(cluster, record, &status.unwrap_or_default().last_valid_spec_digests);
+    if last.is_none() {
+        tracing::warn!(
+            cluster = cluster.name_any(),
+            "ignoring the recorded last valid spec: it does not match status.lastValidSpecDigests; either \
+             its ConfigMap was edited, or the CRDs are older than the operator"
+        );
+    }
+    Ok(last)
+}

@@ -18,6 +18,8 @@ pub enum Step {
     EditStatic,
     EditDynamic,
     ToggleTypo,
+    /// Sets a value that the CRD of a later release allows, and that this operator cannot parse.
+    ToggleUnparsable,
     ToggleMissingImage,
     ToggleApproval,
     Approve,
@@ -30,6 +32,8 @@ pub enum Step {
     ReleaseTopic(usize),
     ApplyUser(usize),
     DeleteUser(usize),
+    /// Removes the finalizer, as `kubectl replace` does.
+    ReplaceUser(usize),
     /// Deletes the cluster, keeps its PVCs and applies it again.
     Reapply,
     /// Deletes the cluster and the users, and applies all but one user again.

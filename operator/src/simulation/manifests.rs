@@ -24,6 +24,7 @@ pub struct Spec {
     pub static_value: usize,
     pub dynamic_value: usize,
     pub has_typo: bool,
+    pub is_unparsable: bool,
     pub has_missing_image: bool,
     pub needs_approval: bool,
     pub is_hibernated: bool,
@@ -53,6 +54,9 @@ impl Spec {
         }
         if self.has_typo {
             spec["config"]["log.retention.huors"] = json!(1);
+        }
+        if self.is_unparsable {
+            spec["networkPolicies"] = json!("of-a-later-release");
         }
         if self.has_missing_image {
             spec["image"] = json!(MISSING_IMAGE);

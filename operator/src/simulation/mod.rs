@@ -22,11 +22,13 @@ mod play;
 mod world;
 
 use crate::fault_injection::{self, Bug};
+use api::{Actor, USERS};
 use harness::Verdict;
 use history::{History, Step};
-use manifests::DYNAMIC;
+use manifests::{DYNAMIC, key};
 use ottla_testkit::seeds;
 use play::{Player, ensure};
+use serde_json::json;
 use tracing_subscriber::EnvFilter;
 use world::World;
 
@@ -140,6 +142,57 @@ fn a_deleted_user_is_revoked_if_a_restore_comes_first() {
     assert_passes(&[Step::ToggleHibernation, Step::ReapplyWithoutUser(2), Step::RestoreWithoutTopic(2)]);
     for seed in [86, 472] {
         run(seed, &History::generate(seed), None).unwrap_or_else(|failure| panic!("{failure}"));
+    }
+}
+
+#[test]
+fn a_user_gets_its_finalizer_back_after_a_replace() {
+    let (wait, crash) = (Step::Wait { seconds: 10 }, Step::Crash { after_writes: 0, down_seconds: 10 });
+    // Only the finalizer tells an operator that was down of the deletion.
+    let deletions = [crash, Step::DeleteUser(0), Step::DeleteUser(2), Step::Wait { seconds: 200 }];
+    for before in [wait, Step::ToggleHibernation] {
+        let replaces = [before, wait, Step::ReplaceUser(0), Step::ReplaceUser(2), wait];
+        assert_passes(&[&replaces[..], &deletions].concat());
+    }
+}
+
+#[test]
+fn a_user_that_is_deleted_right_after_a_replace_is_revoked() {
+    let [ada, carol] = [0, 2].map(|it| [Step::ReplaceUser(it), Step::DeleteUser(it)]);
+    assert_passes(&[&ada[..], &carol, &[Step::Wait { seconds: 200 }]].concat());
+    assert_passes(&[&ada[..], &carol, &[Step::ApplyUser(0), Step::ApplyUser(2)]].concat());
+}
+
+#[test]
+fn a_cluster_that_does_not_parse_is_reconciled_with_its_last_valid_spec() {
+    let (wait, crash) = (Step::Wait { seconds: 200 }, Step::Crash { after_writes: 0, down_seconds: 2 });
+    assert_passes(&[Step::ToggleUnparsable, crash, Step::DeleteUser(0), wait, Step::Age { days: 100 }]);
+}
+
+#[test]
+fn the_operator_stops_writing_while_a_users_secret_is_rejected() {
+    for code in [403, 500] {
+        on_large_stack(|| {
+            let mut player = Player::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
+            player.converge().unwrap();
+            let (world, [dave, erin]) =
+                (player.harness.world.clone(), ["dave", "erin"].map(|it| key(USERS, it)));
+            let mut other = manifests::user("erin");
+            other["spec"]["authentication"]["password"] =
+                json!({"valueFrom": {"secretKeyRef": {"name": "missing", "key": "password"}}});
+            world.lock().faults.secret_writes_fail_with = Some(code);
+            world.lock().store.create(&dave, manifests::user("dave"), Actor::User).unwrap();
+            world.lock().store.create(&erin, other, Actor::User).unwrap();
+            player.harness.run_for(30).unwrap();
+            let last_write = world.lock().last_write.clone();
+            player.harness.run_for(60).unwrap();
+            assert_eq!(world.lock().last_write, last_write, "{code}");
+            let reason = |user| world.lock().store.get(user).unwrap().condition("Ready")["reason"].clone();
+            assert_eq!([reason(&dave), reason(&erin)], ["ApplyRefused", "SecretNotFound"]);
+            world.lock().faults.secret_writes_fail_with = None;
+            player.wanted.users.insert("dave");
+            player.converge().unwrap();
+        });
     }
 }
 

@@ -60,6 +60,7 @@ impl Player {
         let spec = &mut self.wanted.spec;
         let ends_invalid = spec.has_typo;
         (spec.has_typo, spec.has_missing_image, spec.needs_approval, spec.is_hibernated) = Default::default();
+        spec.is_unparsable = false;
         if ends_invalid {
             self.reject_next_spec()?;
         }
@@ -110,7 +111,8 @@ impl Player {
     fn settle(&mut self) -> Verdict {
         self.end_faults()?;
         let spec = &self.wanted.spec;
-        let is_blocked = spec.has_typo || spec.has_missing_image || spec.needs_approval || spec.is_hibernated;
+        let is_invalid = spec.has_typo || spec.is_unparsable;
+        let is_blocked = is_invalid || spec.has_missing_image || spec.needs_approval || spec.is_hibernated;
         if is_blocked { Ok(()) } else { self.converge() }
     }
 
@@ -191,6 +193,7 @@ impl Wanted {
             Step::EditStatic => spec.static_value += 1,
             Step::EditDynamic => spec.dynamic_value += 1,
             Step::ToggleTypo => spec.has_typo ^= true,
+            Step::ToggleUnparsable => spec.is_unparsable ^= true,
             Step::ToggleMissingImage => spec.has_missing_image ^= true,
             Step::ToggleApproval => spec.needs_approval ^= true,
             Step::ToggleHibernation => {
@@ -223,6 +226,10 @@ impl Wanted {
                 let patch = json!({"spec": {"deletionPolicy": "Retain"}});
                 world.store.patch(&topic, Actor::User, &patch).unwrap();
                 world.store.delete(&topic, Actor::User).unwrap();
+            }
+            Step::ReplaceUser(index) => {
+                let patch = json!({"metadata": {"finalizers": null}});
+                drop(world.store.patch(&key(USERS, USER_NAMES[index]), Actor::User, &patch));
             }
             Step::ApplyUser(index) if spec.is_secured => self.users.extend([USER_NAMES[index]]),
             Step::DeleteUser(index) if self.users.remove(USER_NAMES[index]) => {

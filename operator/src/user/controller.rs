@@ -1,6 +1,9 @@
 //! The loop that makes passes over the clusters' users: what calls for them, and what becomes of them.
 
-use super::pass::{self, Input, Memory, PassError};
+use super::{
+    pass::{self, Input, Memory, PassError},
+    removed::Removed,
+};
 use crate::{
     context::{Context, RECONCILE_DEADLINE, report},
     crd::{Guarded, KafkaUser},
@@ -78,6 +81,7 @@ pub async fn run(
         users,
         is_ready: false,
         memories: HashMap::new(),
+        removed: HashMap::new(),
         running: FuturesUnordered::new(),
     };
     while !stop.is_cancelled() {
@@ -89,6 +93,7 @@ pub async fn run(
             Some(()) = taking_over.next() => {
                 // The previous leader may have written tombstones.
                 all.memories.clear();
+                all.removed.clear();
                 all.call_all();
             }
             _ = resync.tick() => all.call_all(),
@@ -148,6 +153,8 @@ struct Controller {
     /// Whether all is known: what is missing from a half-read list is not gone.
     is_ready: bool,
     memories: HashMap<ClusterKey, Memory>,
+    /// Resources that were deleted without their finalizer since the cluster's last pass began.
+    removed: HashMap<ClusterKey, Removed>,
     running: FuturesUnordered<BoxFuture<'static, Ended>>,
 }
 
@@ -156,7 +163,8 @@ impl Controller {
         while self.is_ready
             && let Some(key) = self.triggers.start(PASSES)
         {
-            let memory = self.memories.remove(&key).unwrap_or_default();
+            let mut memory = self.memories.remove(&key).unwrap_or_default();
+            memory.removed.extend(self.removed.remove(&key).unwrap_or_default());
             let input = self.input(&key);
             self.running.push(work(input, memory, Arc::clone(&self.context)).boxed());
         }
@@ -175,7 +183,7 @@ impl Controller {
         users.sort_unstable_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
         Input {
             key: key.clone(),
-            cluster: cluster.and_then(|it| it.0.as_ref().ok().cloned()),
+            cluster: cluster.and_then(|it| self.context.substitutes.resolve(&it)),
             users,
             now: self.triggers.now(),
         }
@@ -196,8 +204,10 @@ impl Controller {
 
     async fn hear(&mut self, event: Event<Sighted>) {
         match event {
-            Event::Apply(DeserializeGuard(Ok(user))) | Event::Delete(DeserializeGuard(Ok(user))) => {
+            Event::Apply(DeserializeGuard(Ok(user))) => self.triggers.call(key(&user), DEBOUNCE),
+            Event::Delete(DeserializeGuard(Ok(user))) => {
                 self.triggers.call(key(&user), DEBOUNCE);
+                self.removed.entry(key(&user)).or_default().add(user);
             }
             Event::Apply(DeserializeGuard(Err(invalid)))
             | Event::InitApply(DeserializeGuard(Err(invalid))) => {
@@ -211,7 +221,7 @@ impl Controller {
     fn call_all(&self) {
         // A cluster without users may have tombstones.
         let clusters = self.clusters.iter().flat_map(Store::state);
-        let clusters = clusters.filter_map(|it| it.0.as_ref().ok().map(ClusterKey::of));
+        let clusters = clusters.map(|it| ClusterKey::of(&*it));
         let known = self.memories.keys().cloned();
         let keys: BTreeSet<_> = self.readable(|user| Some(key(user))).chain(clusters).chain(known).collect();
         keys.into_iter().for_each(|key| self.triggers.call(key, Duration::ZERO));
@@ -225,7 +235,8 @@ fn key(user: &KafkaUser) -> ClusterKey {
 /// Makes a pass, unless somebody else leads.
 async fn work(input: Input, mut memory: Memory, context: Arc<Context>) -> Ended {
     let key = input.key.clone();
-    if (input.users.is_empty() && input.cluster.is_none()) || context.writer.is_leading().is_err() {
+    let is_unused = input.users.is_empty() && input.cluster.is_none() && memory.removed.is_empty();
+    if is_unused || context.writer.is_leading().is_err() {
         return Ended { key, memory: None, again: None };
     }
     let start = Instant::now();

@@ -8,7 +8,7 @@ use super::{
     revocation,
     secret::is_ours,
     tombstone,
-    work::{Errand, FINALIZER, Known, Work},
+    work::{Errand, FINALIZER, Known, Work, has_credentials},
 };
 use crate::{
     cluster::observe::permitted,
@@ -24,6 +24,8 @@ use kube::{Api, ResourceExt, core::PartialObjectMeta};
 use serde_json::json;
 use std::{collections::HashMap, sync::Arc};
 
+const CRD: &str = "kafkausers.ottla.dev";
+
 /// Whether resources of the namespace are on their way out with their definition or the namespace.
 ///
 /// # Errors
@@ -32,10 +34,19 @@ pub async fn go_with_others(namespace: &str, context: &Context) -> Result<bool, 
     let client = context.writer.client();
     let definitions: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(client.clone());
     let namespaces: Api<PartialObjectMeta<Namespace>> = Api::all(client.clone());
-    let definition = permitted(definitions.get_opt("kafkausers.ottla.dev").await)?.flatten();
+    let definition = permitted(definitions.get_opt(CRD).await)?.flatten();
     let namespace = permitted(namespaces.get_opt(namespace).await)?.flatten();
     let metadata = [definition.map(|it| it.metadata), namespace.map(|it| it.metadata)];
     Ok(metadata.into_iter().flatten().any(|it| it.deletion_timestamp.is_some()))
+}
+
+/// Whether the CRD is known to be gone. Resources without a finalizer do not delay its deletion.
+///
+/// # Errors
+/// The API server does not respond.
+pub async fn is_crd_deleted(context: &Context) -> Result<bool, kube::Error> {
+    let api: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(context.writer.client().clone());
+    Ok(matches!(permitted(api.get_opt(CRD).await)?, Some(None)))
 }
 
 /// Releases deleted resources without changing Kafka. Their Secrets stay.
@@ -136,8 +147,28 @@ pub async fn hold(user: &KafkaUser, known: &mut Known, context: &Context) -> Res
     Ok(())
 }
 
+/// Adds the finalizer again where a client has removed it. That does not wait for Kafka.
+///
+/// # Errors
+/// The first write that failed. The others are still tried.
+pub async fn restore_finalizers(
+    users: &[Arc<KafkaUser>],
+    mut known: HashMap<String, &mut Known>,
+    context: &Context,
+) -> Result<(), PassError> {
+    let mut result = Ok(());
+    for user in users.iter().filter(|it| it.metadata.deletion_timestamp.is_none()) {
+        if let Some(known) = known.remove(&user.name_any()).filter(|it| has_credentials(&it.status)) {
+            result = result.and(hold(user, known, context).await);
+        }
+    }
+    result
+}
+
 async fn release(user: &KafkaUser, known: &mut Known, context: &Context) -> Result<(), PassError> {
-    set_finalizer(user, false, context).await?;
+    if !known.is_removed {
+        set_finalizer(user, false, context).await?;
+    }
     known.is_held = false;
     Ok(())
 }

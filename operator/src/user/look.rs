@@ -19,6 +19,7 @@ use crate::{
     },
     ids,
     kafka::Salted,
+    write::WriteError,
 };
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
@@ -150,7 +151,7 @@ async fn compare(
     Ok(())
 }
 
-fn password(work: &Work<'_>, type_: AuthenticationType, secrets: &Secrets) -> Result<String, Outcome> {
+fn password(work: &mut Work<'_>, type_: AuthenticationType, secrets: &Secrets) -> Result<String, Outcome> {
     let is_own = work.known.status.made.passwords.contains(&type_);
     let found = password::find(work.user, secrets, work.stored.is_some() && !is_own);
     let found = found.map_err(|problem| {
@@ -158,7 +159,8 @@ fn password(work: &Work<'_>, type_: AuthenticationType, secrets: &Secrets) -> Re
         let state = if work.stored.is_some() && is_own { State::ReadyDegraded } else { State::Degraded };
         Outcome { state, ..problem }
     });
-    Ok(found?.map_or_else(password::fresh, str::to_owned))
+    let generated = || work.known.unsaved_password.get_or_insert_with(password::fresh).clone();
+    Ok(found?.map_or_else(generated, str::to_owned))
 }
 
 /// The certificate that there is, or a new one.
@@ -204,16 +206,8 @@ async fn news(
 pub async fn hand_out(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     let ready = stream::iter(works.iter_mut().filter(|it| it.goes_on()));
     let write = async |work: &mut Work<'_>| {
-        if let Some((wanted, present)) = work.secret.take() {
-            let present: Vec<_> = present.into_iter().collect();
-            let namespace = &pass.input.key.namespace;
-            let written = match pass.context.writer.apply(namespace, &[wanted], &present).await {
-                Ok(written) => written,
-                Err(error) => return work.failed(error),
-            };
-            if let (Some(look), [own]) = (&mut work.looked, &*written) {
-                look.versions[0] = own.resource_version();
-            }
+        if let Err(error) = write_secret(pass, work).await {
+            return work.failed(error);
         }
         if let Some(mut look) = work.looked.take() {
             if let Some((_, salted)) = &work.password {
@@ -223,4 +217,28 @@ pub async fn hand_out(pass: &Pass<'_>, works: &mut [Work<'_>]) {
         }
     };
     ready.for_each_concurrent(AT_ONCE, write).await;
+}
+
+/// A rejection becomes the user's own condition, and is retried later.
+async fn write_secret(pass: &Pass<'_>, work: &mut Work<'_>) -> Result<(), WriteError> {
+    let Some((wanted, present)) = work.secret.take() else { return Ok(()) };
+    let is_usable = present
+        .as_ref()
+        .is_some_and(|it| secret::text(it, secret::PASSWORD) == secret::text(&wanted, secret::PASSWORD));
+    match pass.context.writer.apply(&pass.input.key.namespace, &[wanted], present.as_slice()).await {
+        Ok(written) => {
+            work.known.unsaved_password = None;
+            if let (Some(look), [own]) = (&mut work.looked, &*written) {
+                look.versions[0] = own.resource_version();
+            }
+        }
+        Err(error) => {
+            let Some(why) = error.refusal() else { return Err(error) };
+            let outcome = Outcome::degraded("ApplyRefused", why, is_usable);
+            work.looked.iter_mut().for_each(|look| look.problem = Some(outcome.clone()));
+            work.not_after = None;
+            work.note(outcome);
+        }
+    }
+    Ok(())
 }

@@ -20,6 +20,7 @@ pub mod look;
 pub mod pass;
 pub mod password;
 pub mod plan;
+pub mod removed;
 pub mod revocation;
 pub mod scram;
 pub mod secret;

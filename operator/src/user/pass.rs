@@ -8,6 +8,7 @@ use super::{
     entrance::{self, Entrance},
     forget, look,
     plan::{self, Claimants, Present},
+    removed::Removed,
     revocation,
     tell::{self, tell_all},
     tombstone,
@@ -87,11 +88,20 @@ pub struct Input {
     pub now: Duration,
 }
 
+impl Input {
+    /// The same cluster with other resources.
+    pub fn with_users(&self, users: Vec<Arc<KafkaUser>>) -> Self {
+        Self { key: self.key.clone(), cluster: self.cluster.clone(), users, now: self.now }
+    }
+}
+
 /// What one pass over a cluster leaves to the next.
 #[derive(Default)]
 pub struct Memory {
     /// By the resources' names.
     users: HashMap<String, Known>,
+    /// Resources that were deleted without their finalizer, and have no tombstone yet.
+    pub removed: Removed,
     /// Deleted users that are yet to be revoked; `None` until they are read.
     tombstones: Option<Vec<Arc<KafkaUser>>>,
     /// The `KafkaCluster` under which the tombstones were read.
@@ -105,7 +115,7 @@ pub struct Memory {
 impl Memory {
     /// Whether nothing is known.
     pub fn is_empty(&self) -> bool {
-        self.users.is_empty() && self.tombstones.is_none()
+        self.users.is_empty() && self.tombstones.is_none() && self.removed.is_empty()
     }
 
     /// When each user's certificate expires, for the metric.
@@ -135,12 +145,22 @@ impl Memory {
         recorded
     }
 
+    async fn record_removed(&mut self, input: &Input, context: &Context) -> Result<(), PassError> {
+        if self.removed.is_empty() {
+            return Ok(());
+        }
+        (self.tombstones, self.clients_ca) = (None, None);
+        self.removed.record(input, context).await
+    }
+
     /// All that is known, for those that there are.
     fn of(&mut self, users: &[Arc<KafkaUser>]) -> HashMap<String, &mut Known> {
         let there: BTreeSet<_> = users.iter().map(|it| (it.name_any(), it.uid())).collect();
         self.users.retain(|name, known| there.contains(&(name.clone(), known.uid.clone())));
         for user in users {
-            self.users.entry(user.name_any()).or_insert_with(|| Known::of(user)).recover_status(user);
+            let known = self.users.entry(user.name_any()).or_insert_with(|| Known::of(user));
+            known.observe_finalizer(user);
+            known.recover_status(user);
         }
         self.users.iter_mut().map(|(name, known)| (name.clone(), known)).collect()
     }
@@ -155,10 +175,17 @@ pub async fn pass(
     memory: &mut Memory,
     context: &Context,
 ) -> Result<Option<Duration>, PassError> {
-    // A failed revocation blocks only its own users.
+    memory.users.values_mut().for_each(|it| it.is_reported = false);
+    // A failure in these steps blocks only its own users.
+    let recorded = memory.record_removed(input, context).await;
+    let users = input.users.iter().filter(|it| !memory.removed.contains(&it.name_any()));
+    let input = &input.with_users(users.cloned().collect());
+    let restored = forget::restore_finalizers(&input.users, memory.of(&input.users), context).await;
     let revoked = memory.revoke(input, context).await;
     let again = reconcile_users(input, memory, context).await?;
-    Ok(again.into_iter().chain(revoked?).min())
+    recorded.and(restored)?;
+    let remaining = (!memory.removed.is_empty()).then_some(CHANGING);
+    Ok(again.into_iter().chain(revoked?).chain(remaining).min())
 }
 
 async fn reconcile_users(
@@ -362,8 +389,10 @@ pub async fn report_failure(
             None
         }
     };
+    // Overwriting a user's own outcome would flip its status in every reconciliation, and trigger the next.
+    let is_waiting = |known: &Known| is_new(known) && !known.is_reported;
     match outcome {
-        Some(outcome) => tell_all(input, &outcome, is_new, memory.of(&input.users), context).await,
+        Some(outcome) => tell_all(input, &outcome, is_waiting, memory.of(&input.users), context).await,
         None => Ok(()),
     }
 }

@@ -119,7 +119,7 @@ async fn check(user: &KafkaUser, known: &Known, context: &Context) -> Result<Fin
     let current = current_certificate(user, secret.as_ref());
     let Some(expires) = last_expiry(current.as_ref(), known) else { return Ok(Finding::Nothing) };
     let latest = Api::<KafkaUser>::namespaced(client.clone(), &namespace).get_opt(&user.name_any()).await?;
-    if latest.is_some_and(|it| it.uid() != user.uid() || version(&it) != version(user)) {
+    if !known.is_removed && latest.is_some_and(|it| it.uid() != user.uid() || version(&it) != version(user)) {
         return Ok(Finding::Outdated);
     }
     let (now, current) = (clock::now().as_second(), current.map(|it| it.not_before.as_second()));

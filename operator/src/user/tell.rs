@@ -185,6 +185,7 @@ async fn say(
     outcome: &Outcome,
     events: &AtomicUsize,
 ) -> Result<(), WriteError> {
+    known.is_reported = true;
     if known.status == status {
         return Ok(());
     }

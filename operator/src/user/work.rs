@@ -41,6 +41,14 @@ pub struct Known {
     pub status: KafkaUserStatus,
     /// The finalizer is there.
     pub is_held: bool,
+    /// The resource version from which `is_held` was last read.
+    version: Option<String>,
+    /// The resource no longer exists: it was deleted while it lacked the finalizer.
+    pub is_removed: bool,
+    /// The current reconciliation has reported an outcome for it.
+    pub is_reported: bool,
+    /// A generated password that is not in the Secret yet. Retries use it again.
+    pub unsaved_password: Option<String>,
     /// The last look at its Secrets.
     pub look: Option<Look>,
     /// Changes that the cluster has refused.
@@ -127,8 +135,22 @@ impl Known {
         Self {
             uid: user.uid(),
             status: user.status.clone().unwrap_or_default(),
-            is_held: user.finalizers().iter().any(|it| it == FINALIZER),
+            is_held: has_finalizer(user),
+            version: user.resource_version(),
             ..Self::default()
+        }
+    }
+
+    /// What is known of a resource that was deleted while it lacked the finalizer.
+    pub fn of_removed(user: &KafkaUser) -> Self {
+        Self { is_held: true, is_removed: true, ..Self::of(user) }
+    }
+
+    /// Notices that a client has removed the finalizer, as `kubectl replace` does.
+    pub fn observe_finalizer(&mut self, user: &KafkaUser) {
+        // An unchanged version may predate the operator's own write.
+        if self.version != user.metadata.resource_version && user.metadata.deletion_timestamp.is_none() {
+            (self.is_held, self.version) = (has_finalizer(user), user.resource_version());
         }
     }
 
@@ -141,6 +163,15 @@ impl Known {
             (self.status.username, self.status.made) = (Some(user.username()), Wanted::of(user).made());
         }
     }
+}
+
+fn has_finalizer(user: &KafkaUser) -> bool {
+    user.finalizers().iter().any(|it| it == FINALIZER)
+}
+
+/// Whether a status records anything that a deletion must revoke.
+pub fn has_credentials(status: &KafkaUserStatus) -> bool {
+    !status.made.is_empty() || status.secret.is_some() || status.certificate_not_after.is_some()
 }
 
 impl<'a> Work<'a> {

@@ -1,0 +1,68 @@
+//! Resources that were deleted while they lacked the finalizer, as right after `kubectl replace`.
+//!
+//! The watch's delete event is their only trace. They are handled like users that are deleted while their
+//! cluster is gone: their certificates are revoked, and a [`tombstone`](super::tombstone) records the rest.
+
+use super::{
+    forget,
+    pass::{Input, PassError},
+    revocation,
+    work::{Known, has_credentials},
+};
+use crate::{clock, context::Context, crd::KafkaUser};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use kube::ResourceExt;
+use std::{
+    collections::{BTreeMap, HashMap},
+    sync::Arc,
+};
+
+/// Such resources of one cluster, by name.
+#[derive(Default)]
+pub struct Removed(BTreeMap<String, (Arc<KafkaUser>, Known)>);
+
+impl Removed {
+    /// Adds the resource of a delete event, unless it went through its finalizer or has nothing to revoke.
+    pub fn add(&mut self, mut user: KafkaUser) {
+        if user.metadata.deletion_timestamp.is_none() && user.status.as_ref().is_some_and(has_credentials) {
+            user.metadata.deletion_timestamp = Some(Time(clock::now()));
+            let known = Known::of_removed(&user);
+            self.0.insert(user.name_any(), (Arc::new(user), known));
+        }
+    }
+
+    /// Takes over the resources of `other`.
+    pub fn extend(&mut self, other: Self) {
+        self.0.extend(other.0);
+    }
+
+    /// Whether none is left.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Whether a resource with this name is yet to be recorded. A new one with the name must wait.
+    pub fn contains(&self, name: &str) -> bool {
+        self.0.contains_key(name)
+    }
+
+    /// Revokes the certificates, writes the tombstones and deletes the Secrets.
+    ///
+    /// # Errors
+    /// The API server does not respond, or rejects a write. The remaining resources are kept.
+    pub async fn record(&mut self, input: &Input, context: &Context) -> Result<(), PassError> {
+        if forget::is_crd_deleted(context).await? {
+            self.0.clear();
+            return Ok(());
+        }
+        let input = input.with_users(self.0.values().map(|(user, _)| Arc::clone(user)).collect());
+        let revoked = revocation::record(&input, self.known(), &mut None, context).await;
+        let recorded = forget::without_cluster(&input, &mut self.known(), context).await;
+        self.0.retain(|_, (_, known)| known.is_held);
+        revoked.and(recorded)
+    }
+
+    fn known(&mut self) -> HashMap<String, &mut Known> {
+        self.0.iter_mut().map(|(name, (_, known))| (name.clone(), known)).collect()
+    }
+}

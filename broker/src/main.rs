@@ -186,7 +186,7 @@ fn start_logging() -> Arc<Loggers> {
     }
     let apply = move |targets| {
         if let Err(error) = handle.reload(targets) {
-            warn!(%error, "failed to change log levels");
+            warn!(%error, "failed to change log levels; the previous levels stay in effect");
         }
     };
     Arc::new(Loggers::new(&configured, Box::new(apply)))

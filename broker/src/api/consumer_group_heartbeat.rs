@@ -75,8 +75,14 @@ fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), Re
     check_fields([
         (needs_id && is_blank(&request.member_id), "MemberId must not be empty."),
         (is_blank(&request.group_id), "GroupId must not be empty."),
-        (request.instance_id.as_ref().is_some_and(is_blank), "InstanceId must not be empty."),
-        (request.rack_id.as_ref().is_some_and(is_blank), "RackId must not be empty."),
+        (
+            request.instance_id.as_ref().is_some_and(is_blank),
+            "InstanceId must not be empty. Set group.instance.id to a value, or remove it.",
+        ),
+        (
+            request.rack_id.as_ref().is_some_and(is_blank),
+            "RackId must not be empty. Set client.rack to a value, or remove it.",
+        ),
         (
             joins && request.rebalance_timeout_ms == UNCHANGED,
             "RebalanceTimeoutMs is required when joining a group.",

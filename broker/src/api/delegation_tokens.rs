@@ -168,7 +168,8 @@ pub(super) async fn remove_ended(node: Arc<NodeContext>) {
         if node.controller.is_active()
             && let Err(error) = write(&node, decide).await
         {
-            warn!(%error, "failed to remove expired delegation tokens from the metadata");
+            warn!(%error, "failed to remove expired delegation tokens from the metadata; \
+                 retrying at the next expiry check");
         }
     }
 }

@@ -137,7 +137,7 @@ fn describe_resource(
             Err(_) => invalid(format!("{:?} is not a valid broker ID", &*resource.resource_name)),
         },
         GROUP | CLIENT_METRICS if resource.resource_name.is_empty() => {
-            invalid("the resource name must not be empty".to_owned())
+            invalid("the config resource's name must not be empty".to_owned())
         }
         CLIENT_METRICS => Ok(describe_subscription(view, &resource.resource_name, &asked)),
         GROUP => Ok(describe_group(view, &resource.resource_name, &asked)),

@@ -132,7 +132,8 @@ async fn send<R: ControllerApi>(
     deadline: Instant,
 ) -> Result<R::Response, Failure> {
     let unfit = |reason: &dyn fmt::Display| {
-        warn!(api = %R::KEY, %reason, "failed to encode a forwarded request or decode its response");
+        warn!(api = %R::KEY, %reason, "failed to encode a forwarded request or decode its response; \
+             the client gets UNKNOWN_SERVER_ERROR");
         Failure::Final(ErrorCode::UnknownServerError)
     };
     let wrapped = envelope::wrap(context, request).map_err(|reason| unfit(&reason))?;

@@ -48,7 +48,10 @@ pub(super) async fn initialise(
     let (outcomes, id) = (broker.sharing.persister.initialise(group, &asked).await, group.clone());
     let failure = outcomes.values().find_map(|outcome| outcome.err());
     if let Some(error) = failure {
-        tracing::warn!(%group, %error, "failed to initialize share group partition state");
+        tracing::warn!(
+            %group, %error,
+            "failed to initialize share group partition state; retrying on a later heartbeat"
+        );
     }
     let noted = broker
         .groups
@@ -70,7 +73,10 @@ async fn beat(
     check_fields([
         (is_blank(&request.member_id), "MemberId must not be empty."),
         (is_blank(&request.group_id), "GroupId must not be empty."),
-        (request.rack_id.as_ref().is_some_and(is_blank), "RackId must not be empty."),
+        (
+            request.rack_id.as_ref().is_some_and(is_blank),
+            "RackId must not be empty. Set client.rack to a value, or remove it.",
+        ),
         (
             request.member_epoch == JOIN_EPOCH && has_no_topics,
             "SubscribedTopicNames is required when joining a group.",

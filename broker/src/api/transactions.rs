@@ -91,7 +91,10 @@ async fn ask<T: Send + 'static>(
 pub(super) async fn fresh_producer_id(broker: &Broker) -> Result<i64, ErrorCode> {
     // Boxed, so that the requests which need no id do not carry the memory of a call to the controller.
     Box::pin(broker.producer_ids.next()).await.map(|id| id.0).map_err(|error| {
-        warn!(%error, "failed to allocate producer IDs from the controller");
+        warn!(
+            %error,
+            "failed to allocate producer IDs from the controller; the producer gets a retriable error"
+        );
         ErrorCode::CoordinatorLoadInProgress
     })
 }

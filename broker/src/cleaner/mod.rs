@@ -97,7 +97,8 @@ impl LogCleaner {
         };
         join(surplus);
         if let Err(error) = self.start() {
-            warn!(%error, "failed to start a log cleaner thread");
+            warn!(%error, "failed to start a log cleaner thread; \
+                 compaction runs with fewer threads than log.cleaner.threads");
         }
     }
 

@@ -121,15 +121,20 @@ impl LogCleaner {
                 debug!(partition = %name, %error, "log compaction was interrupted");
             }
             CleanError::Log(error @ LogError::NoSpace { .. }) => {
-                warn!(partition = %name, %error, "not enough disk space to compact the log");
+                warn!(partition = %name, %error, "not enough disk space to compact the log; \
+                     retrying later. Free space or expand the disk");
             }
             CleanError::Log(error @ (LogError::Corrupt { .. } | LogError::Poisoned(_))) => {
-                warn!(partition = %name, %error, "failed to compact the log; marked the partition uncleanable");
+                warn!(
+                    partition = %name, %error,
+                    "failed to compact the log; marked the partition uncleanable, so it is no longer \
+                     compacted (see docs/operations/disks.md#damaged-records)"
+                );
                 partition.set_uncleanable();
                 return true;
             }
             CleanError::Log(error) => partition.directory().judge(name, error),
-            other => warn!(partition = %name, error = %other, "failed to compact the log"),
+            other => warn!(partition = %name, error = %other, "failed to compact the log; retrying later"),
         }
         false
     }

@@ -50,7 +50,8 @@ impl PartitionLog {
             ErrorCode::NotEnoughReplicas => ErrorCode::CoordinatorNotAvailable,
             _ => ErrorCode::UnknownServerError,
         };
-        tracing::warn!(partition = %self.partition.name(), %error, "failed to write coordinator records");
+        tracing::warn!(partition = %self.partition.name(), %error, "failed to write coordinator records; \
+             the group or transaction requests that needed this write get an error");
         told
     }
 }
@@ -72,7 +73,11 @@ impl StateLog for PartitionLog {
 
     fn delete_before(&self, offset: i64) {
         if let Err(error) = self.partition.delete_records(Some(Offset(offset))) {
-            tracing::warn!(partition = %self.partition.name(), %error, "failed to delete old coordinator records");
+            tracing::warn!(
+                partition = %self.partition.name(), %error,
+                "failed to delete old coordinator records; they keep using disk space until a later cleanup \
+                 succeeds"
+            );
         }
     }
 

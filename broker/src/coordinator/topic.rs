@@ -33,7 +33,10 @@ pub async fn create_internal_topic(
         ..Default::default()
     };
     let response = controller.call(move |_| request).await.map_err(|error| {
-        tracing::warn!(topic = name, %error, "failed to create internal topic");
+        tracing::warn!(
+            topic = name, %error,
+            "failed to create internal topic; retrying when a client next needs it"
+        );
         ErrorCode::NotController
     })?;
     let Some(result) = response.topics.first() else {

@@ -125,7 +125,8 @@ impl ResponseWriter {
             if sent == 0 {
                 return Err(io::Error::new(
                     io::ErrorKind::UnexpectedEof,
-                    "the log was truncated while the response was being sent",
+                    "a partition's log was truncated while its records were being sent in a fetch \
+                     response; the client must fetch again",
                 ));
             }
             position += sent as u64;

@@ -86,7 +86,7 @@ async fn look(file_systems: Vec<Arc<FileSystem>>, stopping: CancellationToken) {
         let all = Arc::clone(&file_systems);
         let look = move || all.iter().for_each(|file_system| file_system.look());
         if tokio::task::spawn_blocking(look).await.is_err() {
-            warn!("the disk space check panicked");
+            warn!("internal error: the disk space check panicked; it will run again. Please report this bug");
         }
         tokio::select! {
             () = stopping.cancelled() => return,
@@ -99,7 +99,10 @@ impl ControllerNode {
     /// Returns when the node has failed.
     pub async fn failed(&self) {
         self.context.controller.stopped().await;
-        error!("the controller of this node has failed");
+        error!(
+            "the controller of this node has failed; \
+             shutting down. See the preceding errors for the cause"
+        );
     }
 
     /// Stops the node. It gives up the quorum's leadership, and answers the requests in hand.
@@ -110,12 +113,12 @@ impl ControllerNode {
     async fn leave(self) {
         self.stopping.cancel();
         if let Err(error) = self.context.controller.stop().await {
-            warn!(%error, "the controller did not shut down cleanly");
+            warn!(%error, "the controller did not shut down cleanly; shutting down anyway");
         }
         self.server.stop().await;
         self.tasks.close();
         if tokio::time::timeout(DRAIN, self.tasks.wait()).await.is_err() {
-            warn!("timed out waiting for background tasks during shutdown");
+            warn!("timed out waiting for background tasks during shutdown; shutting down anyway");
         }
         info!("controller stopped");
     }

@@ -75,7 +75,8 @@ pub(super) async fn watch_health(broker: Arc<Broker>, failures: Arc<Notify>) {
     loop {
         tokio::select! {
             () = broker.controller.stopped() => {
-                error!("the controller of this node has failed");
+                error!("the controller of this node has failed; \
+                     shutting down. See the preceding errors for the cause");
                 return;
             }
             () = failures.notified() => {}
@@ -84,11 +85,12 @@ pub(super) async fn watch_health(broker: Arc<Broker>, failures: Arc<Notify>) {
         let directories = broker.partitions.directories();
         let metadata = &broker.config.metadata_log_dir;
         if directories.iter().any(|directory| directory.is_offline() && directory.path() == metadata) {
-            error!(directory = %metadata.display(), "the directory of the metadata log has failed");
+            error!(directory = %metadata.display(), "the directory of the metadata log has failed; \
+                 shutting down (see docs/operations/disks.md)");
             return;
         }
         if directories.iter().all(|directory| directory.is_offline()) {
-            error!("every log directory has failed");
+            error!("every log directory has failed; shutting down (see docs/operations/disks.md)");
             return;
         }
         let lost = directories.iter().filter(|directory| directory.is_offline());

@@ -153,7 +153,10 @@ async fn follow_files(node: Weak<NodeContext>) {
         tokio::time::sleep(RELOAD).await;
         let Some(node) = node.upgrade().filter(|node| node.access.has_files()) else { return };
         if tokio::task::spawn_blocking(move || node.access.reload()).await.is_err_and(|it| it.is_panic()) {
-            error!("reloading the security files panicked");
+            error!(
+                "internal error: reloading certificates and security files panicked, so changes to them \
+                 may not be in effect; retrying. Please report this bug"
+            );
         }
     }
 }

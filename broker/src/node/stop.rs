@@ -33,7 +33,10 @@ impl Node {
         let id = self.broker.node_id;
         let left = self.broker.until(|image| image.active_broker(id).is_none());
         if tokio::time::timeout(TOLD, left).await.is_err() {
-            warn!("timed out waiting for the cluster metadata to reflect this broker's shutdown");
+            warn!(
+                "timed out waiting for the cluster metadata to reflect this broker's shutdown; \
+                 shutting down anyway"
+            );
         }
         self.broker.resources.stopping.cancel();
         self.broker.sharing.close_all();
@@ -45,12 +48,12 @@ impl Node {
         if tokio::time::timeout(DRAIN, self.connections.wait()).await.is_err() {
             warn!(
                 connections = self.connections.len(),
-                "timed out waiting for connections to close during shutdown"
+                "timed out waiting for connections to close during shutdown; shutting down anyway"
             );
         }
         self.tasks.close();
         if tokio::time::timeout(DRAIN, self.tasks.wait()).await.is_err() {
-            warn!("timed out waiting for background tasks during shutdown");
+            warn!("timed out waiting for background tasks during shutdown; shutting down anyway");
         }
         let epoch = self.broker.lifecycle.epoch().load(Ordering::Acquire);
         let partitions = self.broker.partitions.clone();
@@ -66,7 +69,7 @@ impl Node {
         }
         // From here on another node leads the quorum. Requests that still come here are told so.
         if let Err(error) = self.broker.controller.stop().await {
-            warn!(%error, "the controller did not shut down cleanly");
+            warn!(%error, "the controller did not shut down cleanly; shutting down anyway");
         }
         self.server.stop().await;
         info!(took = ?began.elapsed(), "broker stopped");

@@ -13,10 +13,10 @@ pub enum PartitionError {
     #[error("leader epoch {0} is fenced")]
     FencedLeaderEpoch(i32),
     /// The client knows a newer leader epoch than the broker.
-    #[error("leader epoch {0} is not known yet")]
+    #[error("the request's leader epoch {0} is newer than the one that this broker knows")]
     UnknownLeaderEpoch(i32),
     /// The offset is not in the log.
-    #[error("offset {0} is out of range")]
+    #[error("offset {0} is out of range for the partition")]
     OffsetOutOfRange(Offset),
     /// Records of a topic that is only compacted are not deleted by offset.
     #[error("records cannot be deleted from a topic whose cleanup.policy does not include delete")]
@@ -77,7 +77,7 @@ pub enum ProduceError {
     #[error("the records were appended, but the ISR shrank below min.insync.replicas")]
     NotEnoughReplicasAfterAppend,
     /// No coordinator could confirm the transaction of an earlier batch, which has to come first.
-    #[error("the transaction of an earlier batch could not be verified")]
+    #[error("the batch was rejected because the broker could not verify the transaction of an earlier batch")]
     Unverified,
     /// The batch was refused by the log.
     #[error(transparent)]

@@ -217,7 +217,7 @@ impl FetchLoop {
             Ok(_) => info!(leader = self.leader, "resumed fetching from the leader"),
             Err(error) => {
                 if was_connected {
-                    warn!(leader = self.leader, %error, "failed to fetch from the leader");
+                    warn!(leader = self.leader, %error, "failed to fetch from the leader; retrying");
                 }
                 self.fetcher.failed(now);
             }

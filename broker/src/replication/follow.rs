@@ -126,9 +126,15 @@ fn tell(command: &Command, error: &FollowError) {
             debug!(%partition, %error, "discarded a stale fetch response");
         }
         FollowError::NoSpace | FollowError::NotNoted => {
-            warn!(%partition, %error, "failed to replicate partition from the leader");
+            warn!(%partition, %error, "failed to replicate partition from the leader; \
+                 retrying. Check this broker's free disk space");
         }
-        _ => error!(%partition, %error, "failed to replicate partition from the leader"),
+        _ => {
+            error!(
+                %partition, %error,
+                "failed to replicate partition from the leader; this replica may fall out of the ISR"
+            )
+        }
     }
 }
 

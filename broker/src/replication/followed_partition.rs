@@ -70,7 +70,11 @@ impl FollowedPartition {
                 FetchState::Resting(now.plus(rest))
             }
             _ => {
-                warn!(%partition, %error, "the leader rejected a partition fetch");
+                warn!(
+                    %partition, %error,
+                    "the partition leader answered this follower's fetch with an error; retrying. If it \
+                     persists, check the leader's log"
+                );
                 FetchState::Resting(now.plus(settings.backoff_ms))
             }
         };

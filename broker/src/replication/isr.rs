@@ -138,7 +138,7 @@ fn answers(
 ) -> Vec<(PartitionProposal, Answer)> {
     if response.error_code != 0 {
         let error = ErrorCode::try_from(response.error_code).unwrap_or(ErrorCode::UnknownServerError);
-        warn!(%error, "the controller rejected ISR changes");
+        warn!(%error, "the controller rejected ISR changes; retrying");
     }
     let answer = |asked: &PartitionProposal| {
         if response.error_code != 0 {

@@ -301,7 +301,10 @@ impl Hosted {
             // The group has never been given this partition.
             ErrorCode::InvalidRequest => ErrorCode::UnknownServerError,
             _ => {
-                warn!(group = %self.key.group, partition = %self.partition.name(), %error, "the share coordinator rejected a request");
+                warn!(
+                    group = %self.key.group, partition = %self.partition.name(), %error,
+                    "the share coordinator rejected a request; the share consumer gets UNKNOWN_SERVER_ERROR"
+                );
                 ErrorCode::UnknownServerError
             }
         }

@@ -12,7 +12,12 @@ pub fn log_files() -> usize {
     if limit != raised {
         match setrlimit(Resource::Nofile, raised) {
             Ok(()) => limit = raised,
-            Err(error) => warn!(%error, "failed to raise the open file limit"),
+            Err(error) => {
+                warn!(
+                    %error,
+                    "failed to raise the open file limit; continuing with the current limit (ulimit -n)"
+                )
+            }
         }
     }
     share(limit.current)

@@ -137,7 +137,10 @@ impl FileSystem {
         match self.space() {
             Ok(space) => self.let_go_if_full(space),
             Err(error) => {
-                warn!(directory = %self.dir.display(), %error, "failed to query free disk space");
+                warn!(
+                    directory = %self.dir.display(), %error,
+                    "failed to query free disk space; continuing, and checking again later"
+                );
             }
         }
     }
@@ -148,7 +151,8 @@ impl FileSystem {
             Ok(space) => space,
             // A disk that has died is found out by those who read and write.
             Err(error) => {
-                warn!(directory = %self.dir.display(), %error, "failed to query free disk space");
+                warn!(directory = %self.dir.display(), %error, "failed to query free disk space; \
+                     a full disk may go unnoticed until the check succeeds");
                 return;
             }
         };
@@ -198,11 +202,16 @@ impl FileSystem {
             Ok(there) => {
                 *held_now = Held::No;
                 if there && reserve > 0 {
-                    error!(file = %path.display(), available = space.available, "disk is completely full: released the emergency reserve file");
+                    error!(
+                        file = %path.display(), available = space.available,
+                        "disk is completely full: released the emergency reserve file. Free space or expand \
+                         the disk now (see docs/operations/disks.md)"
+                    );
                 }
             }
             Err(error) => {
-                warn!(file = %path.display(), %error, "failed to release the emergency disk reserve file");
+                warn!(file = %path.display(), %error, "failed to release the emergency disk reserve file; \
+                     the disk is full: free space or expand it");
             }
         }
     }
@@ -217,7 +226,8 @@ impl FileSystem {
         match file.and_then(|file| file.reserve(bytes)) {
             Ok(()) => *held = Held::Yes,
             Err(error) => {
-                warn!(file = %path.display(), %error, "failed to allocate the emergency disk reserve file");
+                warn!(file = %path.display(), %error, "failed to allocate the emergency disk reserve file; \
+                     retrying at the next disk space check");
                 // Not there or without blocks: either is as good as none, and the next look tries again.
                 drop(self.disk.remove_file(&path));
             }

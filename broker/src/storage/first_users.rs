@@ -95,8 +95,9 @@ impl FirstUser {
 
 fn random_salt() -> Result<Vec<u8>, String> {
     let mut salt = vec![0; SALT];
-    aws_lc_rs::rand::fill(&mut salt)
-        .map_err(|_| "failed to get random bytes from the operating system".to_owned())?;
+    aws_lc_rs::rand::fill(&mut salt).map_err(|_| {
+        "cannot create the SCRAM credential: failed to get random bytes from the operating system".to_owned()
+    })?;
     Ok(salt)
 }
 

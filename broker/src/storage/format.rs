@@ -327,9 +327,10 @@ fn initial_voters(config: &Config, list: &str, other: Uuid) -> Result<FirstVoter
             "node {} is listed, but its process.roles does not include controller",
             config.node_id
         )),
-        None if config.roles.controller => {
-            Err(format!("this controller (node {}) is missing from the list", config.node_id))
-        }
+        None if config.roles.controller => Err(format!(
+            "this controller (node {}) is missing from the list of initial controllers",
+            config.node_id
+        )),
         None => Ok(FirstVoters { set: Some(set), directory_id: other }),
     }
 }

@@ -120,10 +120,14 @@ impl TopicMetrics {
             ("totalfetchrequests", "Partitions in fetch requests", &self.fetch_requests),
             (
                 "failedproducerequests",
-                "Partitions in produce requests that failed",
+                "Produce failures, counted once per partition per request",
                 &self.failed_produce_requests,
             ),
-            ("failedfetchrequests", "Partitions in fetch requests that failed", &self.failed_fetch_requests),
+            (
+                "failedfetchrequests",
+                "Fetch failures, counted once per partition per request",
+                &self.failed_fetch_requests,
+            ),
         ]
     }
 }

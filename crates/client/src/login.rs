@@ -79,15 +79,20 @@ impl Connection {
         let last = if login.mechanism == Mechanism::Plain {
             self.prove(login.plain()).await?
         } else {
-            let scram =
-                Scram::begin(&login).ok_or(CallError::Protocol("failed to generate a random nonce"))?;
+            let scram = Scram::begin(&login).ok_or(CallError::Protocol(
+                "cannot start SCRAM authentication: the system's random number generator failed",
+            ))?;
             let challenge = self.prove(scram.first()).await?;
             let answer = scram.answer(&challenge.auth_bytes);
-            let (proof, expected) =
-                answer.ok_or(CallError::Protocol("the node sent no valid SCRAM challenge"))?;
+            let (proof, expected) = answer.ok_or(CallError::Protocol(
+                "the node sent no valid SCRAM challenge: check the port and the SASL mechanism",
+            ))?;
             let last = self.prove(proof).await?;
             if !is_proven(&last.auth_bytes, &expected) {
-                return Err(CallError::Protocol("the node's SCRAM signature is invalid"));
+                return Err(CallError::Protocol(
+                    "the node's SCRAM signature is invalid: \
+                     it could not prove that it has this user's credential",
+                ));
             }
             last
         };

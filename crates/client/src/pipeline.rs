@@ -47,7 +47,7 @@ impl Connection {
         let mut decoder = Decoder::new(crate::outcome(&self.address, frame.ok())?);
         let header = ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(sent.version))?;
         if header.correlation_id != sent.correlation_id {
-            return Err(CallError::Protocol("the correlation ID does not match the request"));
+            return Err(CallError::Protocol("the response's correlation ID does not match the request"));
         }
         Ok(R::Response::decode(&mut decoder, sent.version)?)
     }

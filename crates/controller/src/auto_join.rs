@@ -35,9 +35,10 @@ pub(super) async fn keep_voting(
             if let Some(error) = outcome.filter(|_| last.replace((voter, outcome)) != Some((voter, outcome)))
             {
                 info!(
-                    removes_former_disk = voter.is_some(),
-                    error = error.name(),
-                    "sent a request to join the controller quorum"
+                    removing_old_voter = voter.is_some(),
+                    result = if error.is_error() { error.name() } else { "accepted" },
+                    "asked the active controller to add this node to the controller quorum, or first to \
+                     remove its old voter entry"
                 );
             }
         }

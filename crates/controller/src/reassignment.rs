@@ -57,7 +57,11 @@ pub(crate) fn alter_reassignments(
     }
     let records = draft.into_records();
     if records.len() > MAX_CHANGES {
-        let error = TopicError::new(ErrorCode::PolicyViolation, "more than 10000 changes in one request");
+        let error = TopicError::new(
+            ErrorCode::PolicyViolation,
+            "the reassignment needs more than 10000 changes in one request: split it into smaller \
+             requests",
+        );
         return Decision::answer(refuse_alter(request, &error));
     }
     let response = AlterPartitionReassignmentsResponse {

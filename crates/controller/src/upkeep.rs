@@ -111,7 +111,12 @@ impl Upkeep {
         match duty {
             Duty::Fence { id, epoch } => {
                 if records > 0 {
-                    tracing::warn!(broker = id, epoch, "fenced broker: its heartbeat session expired");
+                    tracing::warn!(
+                        broker = id,
+                        epoch,
+                        "fenced broker: its heartbeat session expired; \
+                         it leads no partitions until it sends heartbeats again"
+                    );
                 }
                 brokers.end(id);
             }

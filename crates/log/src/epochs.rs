@@ -35,7 +35,10 @@ impl Epochs {
             Err(LogError::Corrupt { reason, .. }) => {
                 // The file can be made again from the batches, which carry their epochs. It must not stop a
                 // broker.
-                tracing::warn!(path = %path.display(), %reason, "ignoring a damaged leader epoch checkpoint");
+                tracing::warn!(
+                    path = %path.display(), %reason,
+                    "ignoring a damaged leader epoch checkpoint; opening the log without it"
+                );
                 None
             }
             other => other?,

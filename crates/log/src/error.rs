@@ -109,7 +109,11 @@ pub enum AppendError {
         record_errors: Vec<RecordError>,
     },
     /// Timestamps are outside of the allowed range.
-    #[error("record timestamps are out of range")]
+    #[error(
+        "record timestamps are out of range: \
+         check the producer's clock and the topic's message.timestamp.before.max.ms and \
+         message.timestamp.after.max.ms"
+    )]
     InvalidTimestamp {
         /// Which records.
         record_errors: Vec<RecordError>,
@@ -118,10 +122,10 @@ pub enum AppendError {
     #[error("message format with magic {0} is not supported: only magic 2 is supported")]
     UnsupportedFormat(i8),
     /// The codec is unknown.
-    #[error("compression type is not supported: {0}")]
+    #[error("the record batch's compression type is not supported by the broker: {0}")]
     UnsupportedCompression(String),
     /// The batch exceeds `max.message.bytes`.
-    #[error("record batch of {size} bytes exceeds the maximum of {max} bytes")]
+    #[error("record batch of {size} bytes exceeds the maximum of {max} bytes (max.message.bytes)")]
     TooLarge {
         /// Its size.
         size: usize,
@@ -129,7 +133,7 @@ pub enum AppendError {
         max: usize,
     },
     /// The batch exceeds `segment.bytes`.
-    #[error("record batches of {size} bytes exceed the segment size of {max} bytes")]
+    #[error("record batches of {size} bytes exceed the segment size of {max} bytes (segment.bytes)")]
     LargerThanSegment {
         /// Their size.
         size: usize,

@@ -46,7 +46,11 @@ pub enum LoadError {
         cause: ReplayError,
     },
     /// Records are missing.
-    #[error("metadata log {path}: begins at offset {begins}, but records from {expected} on are needed")]
+    #[error(
+        "metadata log {path}: begins at offset {begins}, but records from {expected} on are needed. \
+         A segment or snapshot is missing: restore it, or, if a majority of the controllers is healthy, \
+         rebuild this node (see docs/operations/servers.md#replace-a-lost-disk)"
+    )]
     Gap {
         /// The segment.
         path: PathBuf,

@@ -37,7 +37,9 @@ impl NodeLinks {
         if !config.admin.certificate.as_os_str().is_empty() {
             let (mut files, in_force) = Reloading::new(config.admin.clone());
             if let Err(error) = files.load() {
-                tracing::warn!(%error, "this node has no certificate for connections to other nodes yet");
+                tracing::warn!(%error, "this node has no certificate for connections to other nodes yet; \
+                     it is loaded as soon as its files are valid. If this persists, check that they are \
+                     mounted");
             }
             followed.push(Box::new(files));
             links.certificate = Some(Arc::clone(&in_force));

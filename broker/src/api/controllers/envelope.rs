@@ -27,7 +27,9 @@ pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeReq
     let deciding = match controller_apis::decide(node, inner, body) {
         Ok(deciding) => deciding,
         Err(reason) => {
-            warn!(%reason, "failed to decode a forwarded request");
+            warn!(%reason, "failed to decode a forwarded request; \
+                 rejecting it with UNSUPPORTED_VERSION. Check that the forwarding broker runs a \
+                 compatible release");
             return refused(ErrorCode::UnsupportedVersion);
         }
     };
@@ -38,7 +40,7 @@ pub(super) async fn answer(node: &NodeContext, call: &Call, request: EnvelopeReq
             EnvelopeResponse { response_data: response.parts.into_bytes(), ..Default::default() }
         }
         Err(reason) => {
-            warn!(%reason, "failed to respond to a forwarded request");
+            warn!(%reason, "failed to respond to a forwarded request; the client gets UNKNOWN_SERVER_ERROR");
             refused(ErrorCode::UnknownServerError)
         }
     }

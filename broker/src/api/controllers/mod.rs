@@ -120,7 +120,8 @@ impl ControllerServer {
         if tokio::time::timeout(DRAIN, ended).await.is_err() {
             warn!(
                 connections = self.connections.len(),
-                "timed out waiting for controller connections to close during shutdown"
+                "timed out waiting for controller connections to close during shutdown; \
+                 shutting down anyway"
             );
         }
     }
@@ -233,7 +234,11 @@ async fn follow_metadata(service: Arc<ControllerService>) {
             let following = Arc::clone(&service);
             // This may wait for the name server.
             if tokio::task::spawn_blocking(move || following.limit(&image)).await.is_err() {
-                error!("the task that applies limits panicked");
+                error!(
+                    "internal error: the task that applies connection limits and quotas to the controller \
+                     listeners panicked, so their last change may not be in effect. Restart this node and \
+                     report this bug"
+                );
             }
         }
         tokio::select! {

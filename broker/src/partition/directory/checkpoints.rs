@@ -36,7 +36,8 @@ impl Checkpoint {
         let file = OffsetCheckpoint::new(Arc::clone(disk), path);
         // A damaged checkpoint costs a recovery, nothing else.
         let written = file.read().unwrap_or_else(|error| {
-            warn!(%error, "ignoring an unreadable checkpoint file");
+            warn!(%error, "ignoring an unreadable checkpoint file; \
+                 it will be rewritten, and log recovery may take longer");
             BTreeMap::new()
         });
         Self { file, written }

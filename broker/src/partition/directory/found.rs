@@ -129,10 +129,15 @@ impl Found {
             let to = self.directory.path().join(format!("{name}.{}{STRAY}", unique()));
             match self.directory.disk().rename(&from, &to) {
                 Ok(()) => {
-                    warn!(partition = %name, kept_as = %to.display(), "renamed a stray partition directory that is not in the cluster metadata");
+                    warn!(
+                        partition = %name, kept_as = %to.display(),
+                        "renamed a stray partition directory that is not in the cluster metadata; its data \
+                         is kept: delete the directory if you do not need it"
+                    );
                 }
                 Err(error) => {
-                    warn!(partition = %name, %error, "failed to rename a stray partition directory");
+                    warn!(partition = %name, %error, "failed to rename a stray partition directory, \
+                         which is not in the cluster metadata; check the disk and its permissions");
                 }
             }
         }

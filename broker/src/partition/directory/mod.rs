@@ -215,7 +215,9 @@ impl LogDirectory {
     /// Takes the directory offline; its partitions refuse everything from now on.
     pub fn fence(&self, reason: &str) {
         if !self.offline.swap(true, Ordering::AcqRel) {
-            error!(directory = %self.path.display(), reason, "log directory failed and is now offline");
+            error!(directory = %self.path.display(), reason, "log directory failed and is now offline; \
+                 its replicas are unavailable on this broker (see \
+                 docs/operations/disks.md#recover-from-a-failed-disk)");
             self.failures.notify_one();
         }
     }

@@ -47,7 +47,11 @@ pub(in crate::partition) fn create(
         && !was_there
         && let Err(error) = disk.remove_dir_all(&path)
     {
-        warn!(path = %path.display(), %error, "failed to remove the directory of a partition whose creation failed");
+        warn!(
+            path = %path.display(), %error,
+            "failed to remove the directory of a partition whose creation failed; check the disk and its \
+             permissions"
+        );
     }
     created
 }
@@ -105,7 +109,8 @@ pub(in crate::partition) fn remove(disk: &dyn Disk, path: &Path) {
     match disk.remove_dir_all(path) {
         Ok(()) => info!(path = %path.display(), "removed a deleted partition"),
         Err(error) => {
-            warn!(path = %path.display(), %error, "failed to remove the directory of a deleted partition");
+            warn!(path = %path.display(), %error, "failed to remove the directory of a deleted partition; \
+                 it still uses disk space. Check the disk and its permissions");
         }
     }
 }

@@ -40,7 +40,7 @@ pub struct LeaderBounds {
 #[derive(Debug, thiserror::Error)]
 pub enum FollowError {
     /// The partition is led by this broker, or under another epoch, or gone.
-    #[error("not a follower under leader epoch {0}")]
+    #[error("this broker is no longer a follower of the partition in leader epoch {0}")]
     NotFollower(i32),
     /// The log does not end any more where the records begin that were asked for.
     #[error("fetched from offset {asked}, but the local log now ends at {end}")]
@@ -55,7 +55,7 @@ pub enum FollowError {
     #[error("the leader's first batch starts at offset {0}, before the local log end offset")]
     BeginsBefore(Offset),
     /// An earlier truncation is not noted on disk.
-    #[error("an earlier truncation has not been checkpointed yet")]
+    #[error("an earlier log truncation has not been written to the checkpoint files yet")]
     NotNoted,
     /// The disk is full up to what is kept back.
     #[error("disk is full")]

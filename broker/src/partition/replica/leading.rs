@@ -243,7 +243,9 @@ impl Partition {
         drop(role);
         if let Some(before) = was_above {
             let now = log.end_offset();
-            warn!(partition = %self.name(), %before, %now, "log truncation lowered the high watermark");
+            warn!(partition = %self.name(), %before, %now, "log truncation lowered the high watermark: \
+                 this replica dropped committed records that the leader does not have, as after an \
+                 unclean leader election");
         }
     }
 

@@ -97,7 +97,11 @@ impl ReplicaManager {
     ) -> bool {
         let preferred = self.moves.take_preferred(&name);
         let Some(directory) = preferred.or_else(|| self.choose_directory(state)) else {
-            error!(partition = %name, "no log directory is online");
+            error!(
+                partition = %name,
+                "cannot create the partition's replica: no log directory is online (see \
+                 docs/operations/disks.md)"
+            );
             return false;
         };
         if !self.forget_older(&directory, &name) {

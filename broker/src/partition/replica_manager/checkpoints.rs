@@ -166,7 +166,10 @@ impl ReplicaManager {
                 ((name.topic.to_string(), name.partition), offset)
             });
             if let Err(error) = kind.file(checkpoints).write(offsets.collect::<BTreeMap<_, _>>()) {
-                warn!(directory = %directory.path().display(), ?kind, %error, "failed to write checkpoint file");
+                warn!(
+                    directory = %directory.path().display(), ?kind, %error,
+                    "failed to write checkpoint file; check the disk's health and free space"
+                );
                 written = Err(error);
             }
         }
@@ -189,7 +192,8 @@ impl ReplicaManager {
         }
         match written {
             Err(error) if error.is_no_space() => {
-                error!(partition = %name, %error, "failed to create partition: the disk is full");
+                error!(partition = %name, %error, "failed to create partition: the disk is full. \
+                     Free space or expand the disk (see docs/operations/disks.md)");
                 self.shortage.note();
             }
             _ => directory

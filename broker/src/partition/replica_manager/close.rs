@@ -40,7 +40,11 @@ impl ReplicaManager {
                 continue;
             }
             if let Err(error) = offsets.write(directory, checkpoints, broker_epoch) {
-                warn!(directory = %directory.path().display(), %error, "failed to record a clean shutdown of the log directory");
+                warn!(
+                    directory = %directory.path().display(), %error,
+                    "failed to record a clean shutdown of the log directory; its logs will be recovered at \
+                     the next start"
+                );
             }
         }
     }
@@ -131,7 +135,10 @@ fn close_copy(moving: &Move, unclean: &Unclean, now: TimestampMs) -> Option<Row>
     let (end, high_watermark) = (copy.end_offset(), moving.high_watermark());
     let start = moving.partition().log_start_offset();
     if let Err(error) = copy.close_clean(now) {
-        warn!(partition = %name, %error, "failed to close the future replica's log cleanly");
+        warn!(
+            partition = %name, %error,
+            "failed to close the future replica's log cleanly; it will be recovered at the next start"
+        );
         target.judge(name, &error);
         unclean.0.lock().push(Arc::clone(target));
     }
@@ -150,7 +157,10 @@ struct Unclean(Mutex<Vec<Arc<LogDirectory>>>);
 
 impl Unclean {
     fn note(&self, partition: &Partition, error: &LogError) {
-        warn!(partition = %partition.name(), %error, "failed to close the log cleanly");
+        warn!(
+            partition = %partition.name(), %error,
+            "failed to close the log cleanly; it will be recovered at the next start"
+        );
         partition.judge(error);
         self.0.lock().push(partition.directory());
     }

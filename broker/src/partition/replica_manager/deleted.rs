@@ -55,7 +55,11 @@ impl ReplicaManager {
             match log.delete() {
                 Ok(()) => debug!(path = %path.display(), "deleted partition removed"),
                 Err(error) => {
-                    error!(path = %path.display(), %error, "failed to remove the directory of a deleted partition");
+                    error!(
+                        path = %path.display(), %error,
+                        "failed to remove the directory of a deleted partition; it still uses disk space. \
+                         Check the disk and its permissions"
+                    );
                 }
             }
         }

@@ -162,7 +162,8 @@ fn jobs(
             let all_online = !directories.iter().any(|directory| directory.is_offline());
             let place = find_place(found, &name, topic.id, state, config.node_id, all_online);
             let Some((place, noted, copy)) = place else {
-                error!(partition = %name, "partition is offline because its log directory is offline");
+                error!(partition = %name, "partition is offline because its log directory is offline (see \
+                     docs/operations/disks.md#recover-from-a-failed-disk)");
                 found.iter_mut().for_each(|found| found.leave(&name));
                 continue;
             };
@@ -254,12 +255,14 @@ impl Job {
                 Some(Opened::Partition(partition, copy))
             }
             Err(error) if error.is_no_space() => {
-                error!(partition = %name, %error, "failed to open partition: the disk is full");
+                error!(partition = %name, %error, "failed to open partition: the disk is full. \
+                     Free space or expand the disk (see docs/operations/disks.md)");
                 Some(if is_new { Opened::NoSpaceForNew } else { Opened::NoSpace(error) })
             }
             Err(error) => {
                 if matches!(error, LogError::Corrupt { .. }) {
-                    error!(partition = %name, %error, "failed to open partition: its log is corrupt");
+                    error!(partition = %name, %error, "failed to open partition: its log is corrupt; \
+                         taking the log directory offline (see docs/operations/disks.md#damaged-records)");
                 }
                 directory.fence(&error.to_string());
                 None

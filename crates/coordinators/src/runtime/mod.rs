@@ -180,7 +180,9 @@ impl<M: StateMachine> Runtime<M> {
                 self.append()?;
             }
             let records = records.map_err(|error| {
-                tracing::error!(topic = M::TOPIC, %error, "failed to encode a coordinator record");
+                tracing::error!(topic = M::TOPIC, %error, "failed to encode a coordinator record; \
+                     the request fails with UNKNOWN_SERVER_ERROR. Check for an overlong group ID or other \
+                     client-supplied name");
                 ErrorCode::UnknownServerError
             })?;
             let timestamp = self.turn.now.wall_ms;
@@ -215,7 +217,8 @@ impl<M: StateMachine> Runtime<M> {
         let codec = self.compression;
         let batch = batch.build_with(codec, |body| Ok(compress(codec, CompressionLevels::default(), body)?));
         let batch = batch.map_err(|error: BatchBuildError| {
-            tracing::error!(topic = M::TOPIC, %error, "failed to build a batch of coordinator records");
+            tracing::error!(topic = M::TOPIC, %error, "failed to build a batch of coordinator records; \
+                 the requests in it fail with UNKNOWN_SERVER_ERROR");
             ErrorCode::UnknownServerError
         })?;
         self.log.append(batch, guard).map(|end| self.note_appended(end, records))

@@ -117,7 +117,8 @@ impl<'a> Writer<'a> {
     /// Removes the half-written segment. If that fails, the next opening of the log removes it.
     pub(super) fn discard(mut self) {
         if let Err(error) = self.segment.remove() {
-            tracing::warn!(%error, "failed to delete a partially written cleaned segment");
+            tracing::warn!(%error, "failed to delete a partially written cleaned segment; \
+                 it is removed when the log is next opened");
         }
     }
 }

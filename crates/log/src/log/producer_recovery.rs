@@ -33,7 +33,11 @@ impl Log {
         match self.last_batches(batch) {
             Ok(found) => self.producers.complete(&found),
             Err(error @ LogError::Corrupt { .. }) => {
-                tracing::warn!(%error, "failed to search the log for a duplicate batch");
+                tracing::warn!(
+                    producer = batch.producer_id, %error,
+                    "failed to search the log for a duplicate batch; the producer gets \
+                     OUT_OF_ORDER_SEQUENCE_NUMBER (see docs/operations/disks.md#damaged-records)"
+                );
                 return checked;
             }
             Err(error) => return Err(error.into()),

@@ -231,7 +231,8 @@ fn check_voters(config: &QuorumConfig, loaded: &Loaded) -> Result<(), QuorumErro
                 && own.directory_id != config.directory_id =>
         {
             Err(QuorumError::Voters(format!(
-                "{}: the voter {} of the metadata log has directory id {}, this directory has {}",
+                "{}: the voter {} of the metadata log has directory id {}, this directory has {}: \
+                 restore the meta.properties that belongs to this metadata log",
                 config.log_dir.display(),
                 own.id,
                 own.directory_id,

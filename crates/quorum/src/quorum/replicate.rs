@@ -220,7 +220,8 @@ impl Quorum {
         now: i64,
     ) -> Result<Vec<Event>, QuorumError> {
         if let Err(cause) = self.write_part(id, position, bytes) {
-            tracing::warn!(%cause, "failed to write a chunk of a metadata snapshot");
+            tracing::warn!(%cause, "failed to write a chunk of a metadata snapshot; \
+                 fetching the snapshot again. Check the disk of the metadata log");
             self.part = None;
             return Ok(vec![Event::Refused]);
         }
@@ -297,7 +298,10 @@ impl Quorum {
         part: &PartialSnapshot,
         reason: &dyn std::fmt::Display,
     ) -> Result<bool, QuorumError> {
-        tracing::error!(%reason, snapshot = %part.path.display(), "failed to load the metadata snapshot fetched from the leader");
+        tracing::error!(
+            %reason, snapshot = %part.path.display(),
+            "failed to load the metadata snapshot fetched from the leader; discarding it and fetching again"
+        );
         let path = part.path.clone();
         self.disk.remove_file(&path).map_err(|cause| QuorumError::Io { path, cause })?;
         Ok(false)

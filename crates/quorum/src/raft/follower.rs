@@ -103,7 +103,9 @@ impl Raft {
         let committed = self.high_watermark.unwrap_or(0).max(snapshot);
         if offset < committed {
             self.out.push(Command::Halt(format!(
-                "the leader's log ends epoch {epoch} at {end_offset}, below this node's committed offset ({committed})"
+                "the quorum leader's metadata log ends epoch {epoch} at offset {end_offset}, below this \
+                 node's committed offset ({committed}); stopping rather than discarding committed \
+                 metadata"
             )));
             return;
         }

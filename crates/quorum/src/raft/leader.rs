@@ -175,7 +175,8 @@ impl Raft {
         if now >= self.check_quorum_deadline() {
             tracing::warn!(
                 epoch = self.epoch,
-                "resigning as quorum leader: a majority of the voters has not fetched in time"
+                "resigning as quorum leader: a majority of the voters has not fetched in time. \
+                 Check that the other controllers are running and reachable"
             );
             self.resign(now);
             return true;

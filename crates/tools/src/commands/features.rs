@@ -161,7 +161,10 @@ impl Tool for Features {
             let error = outcome.as_ref().err().map(Refusal::to_string);
             out.result(&json!({"feature": name, "level": level, "dryRun": dry_run, "error": error}), text);
         }
-        ensure!(outcomes.values().all(|(_, outcome)| outcome.is_ok()), "the controller rejected the update");
+        ensure!(
+            outcomes.values().all(|(_, outcome)| outcome.is_ok()),
+            "the controller rejected the feature update"
+        );
         Ok(())
     }
 }

@@ -38,10 +38,10 @@ pub enum DecodeFault {
         remaining: usize,
     },
     /// Arrays that would take far more memory than the frame has bytes.
-    #[error("too many elements for the size of the frame")]
+    #[error("the message declares too many elements for its size")]
     TooManyElements,
     /// Null where the version has no null.
-    #[error("null where null is not allowed")]
+    #[error("a field that must not be null is null")]
     Null,
     /// A string longer than 32,767 bytes.
     #[error("a string of {0} bytes exceeds the maximum length")]
@@ -99,7 +99,10 @@ pub enum EncodeFault {
     #[error("{0} is null, which this version does not allow")]
     Null(&'static str),
     /// A length that its prefix cannot hold.
-    #[error("a length of {0} does not fit its prefix")]
+    #[error(
+        "a field is too long for the Kafka protocol: its length is {0}, and a string can have at most \
+         32767 bytes"
+    )]
     TooLong(usize),
     /// Two tagged fields with the same tag.
     #[error("tag {0} occurs twice")]

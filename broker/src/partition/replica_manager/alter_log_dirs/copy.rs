@@ -236,16 +236,24 @@ fn judge(moving: &Move, fault: Fault) -> bool {
         Fault::Source(error) => moving.partition.judge(&error),
         Fault::Refused(error) => return give_up(moving, &error.to_string()),
         Fault::NoRoom => {
-            warn!(partition = %name, to = %moving.target.path().display(), "log directory move paused: the target disk is full");
+            warn!(
+                partition = %name, to = %moving.target.path().display(),
+                "log directory move paused: the target disk is full; it resumes when space is freed"
+            );
         }
         Fault::Unnoted => {
-            warn!(partition = %name, "log directory move paused: failed to write checkpoint files");
+            warn!(partition = %name, "log directory move paused: failed to write checkpoint files; \
+                 retrying. Check the disk's free space");
         }
     }
     false
 }
 
 fn give_up(moving: &Move, reason: &str) -> bool {
-    error!(partition = %moving.partition.name(), reason, "log directory move stalled: failed to copy the log");
+    error!(
+        partition = %moving.partition.name(), reason,
+        "log directory move stalled: failed to copy the log (see \
+         docs/operations/disks.md#move-partitions-between-disks)"
+    );
     !moving.failed.swap(true, Ordering::AcqRel)
 }

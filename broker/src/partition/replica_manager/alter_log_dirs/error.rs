@@ -6,13 +6,13 @@ use ottla_wire::ErrorCode;
 #[derive(Debug, thiserror::Error)]
 pub enum MoveError {
     /// The copy's directory would have too long a name.
-    #[error("the topic's name is too long")]
+    #[error("the topic's name is too long for the temporary directory name that a log directory move needs")]
     NameTooLong,
     /// No directory of this node has that path.
     #[error("no such log directory")]
     NoSuchDirectory,
     /// The target gets no new partitions (KIP-1066).
-    #[error("the log directory is cordoned")]
+    #[error("the target log directory is cordoned (cordoned.log.dirs)")]
     Cordoned,
     /// The target or the partition's own directory is offline, or the copy cannot be made.
     #[error("storage error: {0}")]

@@ -87,7 +87,11 @@ impl Found {
                 true
             }
             Err(error) => {
-                error!(partition = %name, %error, "failed to rename the future replica to complete a log directory move");
+                error!(
+                    partition = %name, %error,
+                    "failed to rename the future replica to complete a log directory move; taking the log \
+                     directory offline (see docs/operations/disks.md)"
+                );
                 self.directory.fence(&error.to_string());
                 false
             }
@@ -111,7 +115,8 @@ impl Resumed {
         match partition_dir::open_at(&directory, path, topic_id, config, noted.opening, now) {
             Ok(log) => Some((directory, Box::new(log))),
             Err(error @ LogError::NoSpace { .. }) => {
-                warn!(partition = %name, %error, "failed to resume log directory move: the disk is full");
+                warn!(partition = %name, %error, "failed to resume log directory move: the disk is full. \
+                     Free space or expand the disk");
                 None
             }
             Err(error) => {

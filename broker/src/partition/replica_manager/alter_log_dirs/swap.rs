@@ -109,7 +109,11 @@ fn rename(moving: &Move, copy: &mut Log, original: &mut Log) -> Result<(), Fault
     if moved.is_err()
         && let Err(error) = original.rename(&old).and_then(|()| sync(&source))
     {
-        error!(partition = name, %error, "failed to restore the replica's directory name after a failed log directory move");
+        error!(
+            partition = name, %error,
+            "failed to restore the replica's directory name after a failed log directory move; taking the \
+             source log directory offline (see docs/operations/disks.md)"
+        );
         source.fence(&error.to_string());
     }
     moved

@@ -74,9 +74,11 @@ fn check_shape(topology: &Topology) -> Result<(), Fault> {
     } else if all.len() > MOST_SUBTOPOLOGIES {
         format!("The topology has more than {MOST_SUBTOPOLOGIES} subtopologies. Split the application.")
     } else if all.windows(2).any(|pair| matches!(pair, [a, b] if a.subtopology_id == b.subtopology_id)) {
-        "Two subtopologies have the same id.".to_owned()
-    } else if all.iter().flat_map(|it| &it.repartition_source_topics).any(|it| it.partitions < UNDECIDED) {
-        "A repartition topic has a negative number of partitions.".to_owned()
+        "Two subtopologies of the Streams topology have the same ID.".to_owned()
+    } else if let Some(topic) =
+        all.iter().flat_map(|it| &it.repartition_source_topics).find(|it| it.partitions < UNDECIDED)
+    {
+        format!("Repartition topic {} has a negative number of partitions.", topic.name)
     } else {
         return Ok(());
     };
@@ -121,11 +123,17 @@ impl Sizes<'_> {
             let before = waiting.len();
             waiting.retain(|subtopology| !self.decide_sinks(subtopology));
             if waiting.len() == before {
-                return Err(Fault::Lasting("The repartition topics form a cycle.".to_owned()));
+                return Err(Fault::Lasting(
+                    "The repartition topics form a cycle. Change the Streams topology so that no \
+                     subtopology depends on its own output."
+                        .to_owned(),
+                ));
             }
         }
         let unwritten = read().find(|it| !self.decided.contains_key(&it.name));
-        unwritten.map_or(Ok(()), |it| Err(Fault::Lasting(format!("No subtopology writes to {}.", it.name))))
+        unwritten.map_or(Ok(()), |it| {
+            Err(Fault::Lasting(format!("No subtopology writes to the repartition topic {}.", it.name)))
+        })
     }
 
     /// Returns whether all that the subtopology writes has a size now.

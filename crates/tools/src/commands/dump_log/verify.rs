@@ -19,7 +19,8 @@ pub(super) fn directory(dir: &Path, out: Output) -> anyhow::Result<()> {
     }
     ensure!(
         damage.is_empty(),
-        "the replica is damaged: restore it from another one (docs/operations/disks.md)"
+        "the replica is damaged: restore {} from another broker (docs/operations/disks.md)",
+        dir.display()
     );
     let (start, end) = (offsets.start.0, offsets.end.0);
     out.result(

@@ -28,7 +28,13 @@ async fn ask(client: &Client) -> anyhow::Result<Quorum> {
     let log = answer.topics.pop().and_then(|mut it| it.partitions.pop()).unwrap_or_default();
     check(log.error_code, log.error_message.as_ref())?;
     let leader = log.current_voters.iter().chain(&log.observers).find(|it| it.replica_id == log.leader_id);
-    Ok(Quorum { leader: leader.cloned().context("the quorum has no leader")?, log, nodes: answer.nodes })
+    Ok(Quorum {
+        leader: leader.cloned().context(
+            "the controller quorum has no leader: check that a majority of the controllers is running",
+        )?,
+        log,
+        nodes: answer.nodes,
+    })
 }
 
 pub fn endpoint(name: &str, host: &str, port: u16) -> String {

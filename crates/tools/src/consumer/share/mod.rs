@@ -159,7 +159,9 @@ impl ShareConsumer {
             self.member.leave(&self.client).await?;
             Ok(all)
         };
-        timeout(patience, closing).await.map_err(|_| anyhow::anyhow!("the brokers did not respond"))?
+        timeout(patience, closing)
+            .await
+            .map_err(|_| anyhow::anyhow!("the brokers did not respond to the share consumer in time"))?
     }
 
     /// Does what is due for the group and for the leaders. Returns when more will be.

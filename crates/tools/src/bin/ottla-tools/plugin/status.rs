@@ -13,7 +13,10 @@ const MOST: usize = 5;
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let findings = why::findings(cluster, &cluster.waiting_members(kubectl)?.0);
     let state = if findings.is_empty() { "matches its spec" } else { "does not match its spec" };
-    say(format!("KafkaCluster {} in {} {state}.", cluster.metadata.name, cluster.metadata.namespace));
+    say(format!(
+        "KafkaCluster {} in namespace {} {state}.",
+        cluster.metadata.name, cluster.metadata.namespace
+    ));
     say_some(findings.iter().map(why::Finding::headline).collect(), "why");
     say(format!("\n{}\n\n{}\n", nodes(cluster), listeners(cluster)));
     cluster.status.plan.iter().for_each(|it| say(format!("{}\n", plan(it))));

@@ -105,7 +105,7 @@ impl Tunnel {
     pub fn spawn(&self, command: &mut Command) -> anyhow::Result<BufReader<ChildStdout>> {
         let mut children = self.traces.children.lock().unwrap_or_else(PoisonError::into_inner);
         let mut child = command.stdout(Stdio::piped()).spawn()?;
-        let printed = child.stdout.take().context("the process has no output")?;
+        let printed = child.stdout.take().context("failed to capture the output of a child process")?;
         children.push(child);
         Ok(BufReader::new(printed))
     }

@@ -240,7 +240,9 @@ impl<M: StateMachine> Runtime<M> {
         {
             answer(Err(error));
         }
-        self.commands.retain(|(position, _)| *position <= self.appended);
+        while let Some((_, command)) = self.commands.pop_back_if(|(position, _)| *position > self.appended) {
+            self.machine.on_command_dropped(command, self.turn.now);
+        }
         self.superseded.take_if(|(position, _)| *position > self.appended);
     }
 

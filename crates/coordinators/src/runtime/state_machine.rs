@@ -60,6 +60,10 @@ pub trait StateMachine: Send + Sized + 'static {
     /// Takes back the newest record, which the log has refused.
     fn undo(&mut self, undo: Self::Undo, now: Now);
 
+    /// Learns that a command will not be carried out, because the log has refused a record that it waited
+    /// for. That may be another key's record. Called after the refused records are undone.
+    fn on_command_dropped(&mut self, _command: Self::Command, _now: Now) {}
+
     /// Begins to serve: the whole log is replayed and replicated.
     fn on_loaded(&mut self, turn: &mut WriteContext<Self>);
 

@@ -30,9 +30,8 @@ pub struct WriteMarkers {
 
 /// A transaction whose outcome is decided but not yet complete. Times are on the monotonic clock.
 pub(super) enum PendingCompletion {
-    /// The log has refused the Prepare record of [`Transactions::resume_completion`]; that is written again
-    /// then.
-    Loaded(i64),
+    /// The log has refused a record that the markers waited for; the completion is resumed then.
+    Unsent(i64),
     /// Its markers are on their way. Requests wait for them until then.
     Sending { waiting: Vec<Job<Transactions>>, until: i64 },
     /// A partition has refused its marker; all are sent again then.
@@ -45,7 +44,7 @@ impl PendingCompletion {
     pub(super) fn deadline(&self) -> i64 {
         match self {
             Self::Sending { waiting, .. } if waiting.is_empty() => i64::MAX,
-            Self::Loaded(at) | Self::Sending { until: at, .. } | Self::Refused(at) | Self::Marked(at) => *at,
+            Self::Unsent(at) | Self::Sending { until: at, .. } | Self::Refused(at) | Self::Marked(at) => *at,
         }
     }
 }
@@ -121,7 +120,7 @@ impl Transactions {
                 Some(PendingCompletion::Sending { waiting, .. }) => {
                     std::mem::take(waiting).into_iter().for_each(|request| request(self, turn));
                 }
-                Some(PendingCompletion::Loaded(_)) => self.resume_completion(&id, turn),
+                Some(PendingCompletion::Unsent(_)) => self.resume_completion(&id, turn),
                 Some(PendingCompletion::Refused(_)) => self.send_markers(&id, turn),
                 Some(PendingCompletion::Marked(_)) => self.on_markers(&id, true, turn),
                 None => {}
@@ -135,10 +134,17 @@ impl Transactions {
         let is_decided = |it: Option<&Transaction>| it.is_some_and(|it| it.state.outcome().is_some());
         let retry_at = now.monotonic_ms + WRITE_AGAIN_MS;
         match (is_decided(previous), is_decided(self.by_id.get(id))) {
-            (true, true) => self.endings.insert(id.clone(), PendingCompletion::Loaded(retry_at)),
+            (true, true) => self.endings.insert(id.clone(), PendingCompletion::Unsent(retry_at)),
             (true, false) => self.endings.insert(id.clone(), PendingCompletion::Marked(retry_at)),
             (false, _) => self.endings.remove(id),
         };
+    }
+
+    /// The markers of `id` were dropped before they left.
+    pub(super) fn retry_unsent(&mut self, id: &Str, now: Now) {
+        if let Some(ending @ PendingCompletion::Sending { .. }) = self.endings.get_mut(id) {
+            *ending = PendingCompletion::Unsent(now.monotonic_ms + WRITE_AGAIN_MS);
+        }
     }
 
     fn let_go(&mut self, ending: PendingCompletion, turn: &mut WriteContext<Self>) {

@@ -238,6 +238,10 @@ impl StateMachine for Transactions {
         self.put(id, previous, now);
     }
 
+    fn on_command_dropped(&mut self, command: WriteMarkers, now: Now) {
+        self.retry_unsent(&command.id, now);
+    }
+
     fn on_loaded(&mut self, turn: &mut WriteContext<Self>) {
         let decided = self
             .by_id

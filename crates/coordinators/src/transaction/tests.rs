@@ -255,6 +255,21 @@ fn a_new_coordinator_that_cannot_write_does_not_skip_the_markers() {
 }
 
 #[test]
+fn markers_that_waited_for_the_refused_record_of_another_id_are_sent_later() {
+    let mut former = in_state(PrepareCommit, Version::Two, 5);
+    let other = Transaction { producer: producer(8, 0), version: Version::One, ..former.current() };
+    former.replicated(|it, _, turn| it.write(&"other".into(), other, turn));
+    let mut next = former.successor_refused(Some(E::CoordinatorNotAvailable));
+    next.pass(1_000);
+    next.refuse(None);
+    next.pass(200);
+    next.settle();
+    let mut ids = Vec::from_iter(next.commands.iter().map(|it| it.id.to_string()));
+    ids.sort();
+    assert_eq!(ids, ["other", "tx"]);
+}
+
+#[test]
 fn the_next_transaction_waits_for_the_markers_but_not_for_long() {
     let mut world = in_state(PrepareCommit, Version::Two, 5);
     let mut added = world.add_patiently(producer(7, 6));

@@ -1,9 +1,8 @@
 """Repeated pauses of leaders do not pile leadership on one broker, whose own pause would then stop all writes."""
 
-import statistics
 import time
 from collections import Counter
-from itertools import pairwise
+from itertools import pairwise, product
 
 import pytest
 from probes import Librdkafka
@@ -14,17 +13,26 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 PARTITIONS, ROUNDS, PAUSE = 16, 10, 25
 # The most that one of three Apache Kafka brokers leads in this scenario.
 MOST_LED = 11
-# Apache Kafka's median outage in this scenario, in seconds.
-MEDIAN_OUTAGE = 11.5
+# Apache Kafka's longest outage in this scenario when the client does not stall itself, in seconds.
+LONGEST_OUTAGE = 13.2
+
+
+def longest_gap(client: Librdkafka, since: float) -> float:
+    acks = sorted([since] + [ack for times in client.acks.times for ack in times if ack > since])
+    return max(later - earlier for earlier, later in pairwise(acks))
 
 
 def test_no_broker_leads_everything_after_repeated_pauses(cluster, tmp_path, report, kind):
     cluster.create_spread("t", PARTITIONS)
-    client = Librdkafka(cluster, "t", PARTITIONS, tmp_path, None, more={"metadata.max.age.ms": 5000})
-    most_led, outages = [], []
+    # If the second client asks the paused broker for metadata, it stops all its writes until that broker resumes,
+    # also on Apache Kafka. Its gaps are therefore reported, and those of the first client are asserted.
+    settings = {"default settings": {}, "metadata.max.age.ms=5000": {"metadata.max.age.ms": 5000}}
+    clients = {name: Librdkafka(cluster, "t", PARTITIONS, tmp_path, None, more=more) for name, more in settings.items()}
+    most_led, outages = [], {name: [] for name in clients}
 
     def until_all_is_acked() -> None:
-        cluster.until("all is acked", lambda: all(client.acks.since(p, time.monotonic() - 1) for p in range(PARTITIONS)))
+        pairs = list(product(clients.values(), range(PARTITIONS)))
+        cluster.until("all is acked", lambda: all(client.acks.since(p, time.monotonic() - 1) for client, p in pairs))
 
     try:
         until_all_is_acked()
@@ -39,12 +47,14 @@ def test_no_broker_leads_everything_after_repeated_pauses(cluster, tmp_path, rep
             cluster.until_whole("t")
             time.sleep(5)
             until_all_is_acked()
-            acks = sorted([at] + [ack for times in client.acks.times for ack in times if ack > at])
-            outages.append(max(later - earlier for earlier, later in pairwise(acks)))
+            for name, client in clients.items():
+                outages[name].append(longest_gap(client, at))
     finally:
-        client.end()
-    report(f"{kind}: most partitions on one leader {most_led}; longest time without any ack: {figures(outages)}")
+        for client in clients.values():
+            client.end()
+    report(f"{kind}: most partitions on one leader {most_led}")
+    for name, gaps in outages.items():
+        report(f"{kind}, {name}: longest time without any ack: {figures(gaps)}")
     if kind.startswith("ottla"):
         assert max(most_led) <= MOST_LED, most_led
-        assert max(outages) < PAUSE, outages
-        assert statistics.median(outages) < MEDIAN_OUTAGE, outages
+        assert max(outages["default settings"]) < LONGEST_OUTAGE, outages

@@ -57,7 +57,7 @@ impl RequestContext {
         }
     }
 
-    /// The client as the authoriser knows it.
+    /// The client as the authorizer knows it.
     pub fn requester(&self) -> Client<'_> {
         Client { principal: &self.principal, address: self.client_address, api: self.api }
     }

@@ -251,7 +251,7 @@ pub fn passes_through(name: &str) -> bool {
         "principal.builder.",
     ];
     let is_prefixed = PREFIXES.iter().any(|prefix| name.len() > prefix.len() && name.starts_with(prefix));
-    is_prefixed || super::authoriser::reads(name)
+    is_prefixed || super::authorizer::reads(name)
 }
 
 /// (scope, name) → (proof, documentation).

@@ -4,7 +4,7 @@
 //! by itself against [`keys`]), and those one [`Config`] (typed, cross-checked), which the rest of the broker
 //! reads. Errors are reported once, at the start, each with the key, the reason and the place.
 
-mod authoriser;
+mod authorizer;
 mod backslashes;
 mod client_metrics;
 mod conflicts;
@@ -47,7 +47,7 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
-pub use authoriser::Authoriser;
+pub use authorizer::AuthorizerConfig;
 pub use client_metrics::{Subscription, SubscriptionError};
 pub use dynamic::{
     BrokerLayers, BrokerScope, ConfigSource, Lookup, Nothing, Synonym, is_dynamic, list_append,
@@ -95,7 +95,7 @@ pub struct Config {
     /// `inter.broker.listener.name`.
     pub inter_broker_listener_name: ListenerName,
     /// How access is decided; `None` where everybody may do everything.
-    pub authoriser: Option<Authoriser>,
+    pub authorizer: Option<AuthorizerConfig>,
     /// How clients say who they are, on listeners with SASL.
     pub sasl: Sasl,
     /// TLS of listeners that have it.

@@ -2,7 +2,7 @@
 //! over them those that requests have set for this broker.
 
 use super::{
-    Config, ConfigError, ConfigErrors, Lookup, Origin, Settings, authoriser, is_dynamic, keys, oauth, sasl,
+    Config, ConfigError, ConfigErrors, Lookup, Origin, Settings, authorizer, is_dynamic, keys, oauth, sasl,
     ssl, typed, validation,
 };
 
@@ -65,13 +65,13 @@ fn is_of_listeners(key: &str) -> bool {
 
 fn belongs_in_file(key: &str) -> bool {
     const OTHERS: [&str; 5] = [
-        authoriser::CLASS,
-        authoriser::TRIAL,
+        authorizer::CLASS,
+        authorizer::TRIAL,
         "connections.max.reauth.ms",
         "listener.security.protocol.map",
         "ottla.nodes.plaintext.enable",
     ];
-    is_of_listeners(key) || authoriser::reads(key) || OTHERS.contains(&key)
+    is_of_listeners(key) || authorizer::reads(key) || OTHERS.contains(&key)
 }
 
 /// Whether a request that sets this key on a broker changes the security of its listeners. As in Kafka, no

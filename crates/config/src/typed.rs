@@ -9,7 +9,7 @@ use super::node::Node;
 use super::reader::Reader;
 use super::{
     AdminPort, Calls, Cleaner, Config, ConfigError, ConfigErrors, DefaultPorts, Elections, Fetch, Group,
-    LogTasks, Network, Offsets, Producers, Quorum, Quotas, Replication, Sasl, Settings, Topics, authoriser,
+    LogTasks, Network, Offsets, Producers, Quorum, Quotas, Replication, Sasl, Settings, Topics, authorizer,
     conflicts, inter_node, node, sasl, ssl,
 };
 
@@ -36,7 +36,7 @@ pub(super) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
         errors.push(error);
         AdminPort::default()
     });
-    let authoriser = authoriser::authoriser(&read).unwrap_or_else(|error| {
+    let authorizer = authorizer::authorizer(&read).unwrap_or_else(|error| {
         errors.push(error);
         None
     });
@@ -64,7 +64,7 @@ pub(super) fn config(settings: &Settings, host_name: &str) -> Result<Config, Con
         http,
         default_ports,
         admin,
-        authoriser,
+        authorizer,
         sasl,
         tls,
         to_brokers,
@@ -92,7 +92,7 @@ fn assemble(read: &Reader<'_>, node: Node, network: Network) -> Config {
         advertised_controller_listeners: node.advertised_controllers,
         controller_listener_names: node.controller_names,
         inter_broker_listener_name: node.inter_broker,
-        authoriser: None,
+        authorizer: None,
         sasl: Sasl::default(),
         tls: BTreeMap::new(),
         security_file: read

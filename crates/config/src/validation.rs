@@ -4,7 +4,7 @@
 //! that names them. An unsupported property that controls client access is rejected instead, because its lack
 //! of effect would go unnoticed.
 
-use super::authoriser;
+use super::authorizer;
 use super::error::ConfigError;
 use super::keys::{self, Key, Scope, Status, Visibility};
 use super::settings::{Setting, Settings};
@@ -25,9 +25,9 @@ enum Verdict {
 pub(super) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<String>) -> Vec<ConfigError> {
     // A file without roles may be meant for a cluster with ZooKeeper.
     let strictly_removed = strictly || !settings.is_set("process.roles");
-    let has_authoriser = settings.text(authoriser::CLASS).is_some_and(|class| !class.is_empty());
+    let has_authorizer = settings.text(authorizer::CLASS).is_some_and(|class| !class.is_empty());
     // The security file may name one at any time.
-    let has_authoriser = has_authoriser || settings.is_set("ottla.security.config.path");
+    let has_authorizer = has_authorizer || settings.is_set("ottla.security.config.path");
     let mut errors = Vec::new();
     settings.amend(|name, setting| {
         if let Some(error) = security_keys::refusal(name, &setting.value, &setting.origin) {
@@ -36,8 +36,8 @@ pub(super) fn judge(settings: &mut Settings, strictly: bool, warnings: &mut Vec<
         }
         let verdict = match keys::broker(name).filter(|key| key.visibility != Visibility::DynamicOnly) {
             Some(key) => known(key, setting),
-            None if authoriser::reads(name) && !has_authoriser => unknown(name, setting, strictly),
-            None if authoriser::reads(name) || sasl::reads(name) || ssl::reads(name) => {
+            None if authorizer::reads(name) && !has_authorizer => unknown(name, setting, strictly),
+            None if authorizer::reads(name) || sasl::reads(name) || ssl::reads(name) => {
                 Verdict::Kept(setting.value.clone(), Vec::new())
             }
             None if keys::passes_through(name) => {
@@ -87,7 +87,7 @@ fn known(key: &Key, setting: &Setting) -> Verdict {
         Ok(value) => value,
         Err(reason) => return refused(reason),
     };
-    if let Some(reason) = authoriser::refusal(&value).filter(|_| key.name == authoriser::CLASS) {
+    if let Some(reason) = authorizer::refusal(&value).filter(|_| key.name == authorizer::CLASS) {
         return refused(reason);
     }
     let mut warnings = Vec::new();
@@ -126,12 +126,12 @@ pub fn has_repeats(key: &Key, value: &str) -> bool {
 
 fn unknown(name: &str, setting: &Setting, strictly: bool) -> Verdict {
     let suggestion = keys::nearest(Scope::Broker, name);
-    if strictly || suggestion == Some(authoriser::CLASS) {
+    if strictly || suggestion == Some(authorizer::CLASS) {
         let (key, origin) = (name.to_owned(), setting.origin.clone());
         return Verdict::Refused(ConfigError::Unknown { key, origin, suggestion });
     }
-    if authoriser::reads(name) {
-        let reason = format!("{} is not set, so every client has full access", authoriser::CLASS);
+    if authorizer::reads(name) {
+        let reason = format!("{} is not set, so every client has full access", authorizer::CLASS);
         return Verdict::PassedOver(format!("{}{name} is ignored: {reason}", setting.origin));
     }
     let meant = suggestion.map_or_else(String::new, |name| format!("; did you mean {name}?"));

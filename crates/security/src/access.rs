@@ -130,7 +130,7 @@ impl Access {
         problems.extend(sources.others.iter_mut().filter_map(|files| files.reload()));
         if let Some(config) = sources.config.load_full().filter(|it| !Arc::ptr_eq(it, &self.config.load())) {
             self.links.allow_plain_text(config.takes_plain_text_from_nodes);
-            let authorizer = config.authoriser.as_ref().map(|it| Arc::new(Authorizer::of(it, &self.trial)));
+            let authorizer = config.authorizer.as_ref().map(|it| Arc::new(Authorizer::of(it, &self.trial)));
             self.authorizer.store(authorizer);
             self.config.store(config);
         }

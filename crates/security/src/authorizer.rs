@@ -111,7 +111,7 @@ impl Authorizer {
     }
 
     /// As the node is configured.
-    pub(super) fn of(settings: &ottla_config::Authoriser, trial: &Arc<Trial>) -> Self {
+    pub(super) fn of(settings: &ottla_config::AuthorizerConfig, trial: &Arc<Trial>) -> Self {
         settings.super_users.iter().for_each(|user| warn_if_misspelled(user, "super.users"));
         let super_users = settings.super_users.iter().filter_map(|user| Principal::parse(user));
         let trial = settings.is_trial.then(|| Arc::clone(trial));

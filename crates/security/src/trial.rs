@@ -54,7 +54,7 @@ impl Trial {
         clients.entry((listener.clone(), lacks)).or_insert_with(|| Recent::new(CLIENTS)).note(client, now);
     }
 
-    /// Notes what the authoriser would have refused. Returns whether that is new.
+    /// Notes what the authorizer would have refused. Returns whether that is new.
     pub(super) fn note_denial(
         &self,
         principal: &Principal,
@@ -72,7 +72,7 @@ impl Trial {
         self.denials.lock().note(denial, now)
     }
 
-    /// How often the authoriser would have refused.
+    /// How often the authorizer would have refused.
     pub fn denied(&self) -> u64 {
         self.denied.load(Ordering::Relaxed)
     }

@@ -19,7 +19,7 @@ pub struct AccessReport {
     pub watched_ms: u64,
     /// The latest clients that a closed listener would have refused.
     pub open_clients: Vec<Seen<OpenClient>>,
-    /// The latest requests that the authoriser would have refused.
+    /// The latest requests that the authorizer would have refused.
     pub denials: Vec<Seen<Denial>>,
 }
 
@@ -57,7 +57,7 @@ pub struct OpenClient {
     pub client_id: String,
 }
 
-/// What the authoriser would have refused.
+/// What the authorizer would have refused.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct Denial {

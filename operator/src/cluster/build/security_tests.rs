@@ -34,9 +34,9 @@ fn external() -> ListenerName {
 #[test]
 fn a_broker_asks_for_what_the_spec_says() {
     let open = understood(|_| {});
-    assert!(open.tls.is_empty() && open.sasl.listeners.is_empty() && open.authoriser.is_none());
+    assert!(open.tls.is_empty() && open.sasl.listeners.is_empty() && open.authorizer.is_none());
     let encrypted = understood(|spec| spec["listeners"][1]["tls"] = json!(true));
-    assert_eq!((encrypted.tls[&external()].client_auth, encrypted.authoriser), (ClientAuth::None, None));
+    assert_eq!((encrypted.tls[&external()].client_auth, encrypted.authorizer), (ClientAuth::None, None));
     assert_eq!(understood(|spec| close(spec, "tls")).tls[&external()].client_auth, ClientAuth::Required);
     for (type_, mechanism) in
         [("scram-sha-256", Mechanism::ScramSha256), ("scram-sha-512", Mechanism::ScramSha512)]
@@ -45,7 +45,7 @@ fn a_broker_asks_for_what_the_spec_says() {
         let sasl = &closed.sasl.listeners[&external()];
         assert!(sasl.mechanisms.keys().eq([&mechanism]) && !sasl.takes_anonymous);
         assert!(!closed.tls[&external()].takes_plain_text && !closed.takes_plain_text_from_nodes);
-        assert_eq!(closed.authoriser.unwrap().super_users, ["User:zoë", "User:CN=ops\nx=y"]);
+        assert_eq!(closed.authorizer.unwrap().super_users, ["User:zoë", "User:CN=ops\nx=y"]);
     }
 }
 
@@ -60,7 +60,7 @@ fn on_trial_a_broker_refuses_nobody() {
     let sasl = &config.sasl.listeners[&external()];
     assert_eq!(sasl.oauth.as_ref().unwrap().audiences, ["kafka"]);
     assert!(sasl.takes_anonymous && config.tls[&external()].takes_plain_text);
-    assert!(config.authoriser.unwrap().is_trial);
+    assert!(config.authorizer.unwrap().is_trial);
 }
 
 #[test]

@@ -127,7 +127,7 @@ impl Node {
         let Some((listener, what)) = protection.split_once('.') else {
             return match protection {
                 "nodes" => !config.takes_plain_text_from_nodes,
-                _ => config.authoriser.as_ref().is_some_and(|it| !it.is_trial && !it.allows_without_acls),
+                _ => config.authorizer.as_ref().is_some_and(|it| !it.is_trial && !it.allows_without_acls),
             };
         };
         let name = ListenerName::new(listener);

@@ -16,7 +16,7 @@ const STANDARD: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer"
 
 /// How access to the node is decided.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Authoriser {
+pub struct AuthorizerConfig {
     /// `super.users`: each a `Type:name`.
     pub super_users: Vec<String>,
     /// `allow.everyone.if.no.acl.found`.
@@ -40,7 +40,7 @@ pub(super) fn refusal(class: &str) -> Option<String> {
 ///
 /// # Errors
 /// A super user that is no `Type:name`.
-pub(super) fn authoriser(read: &Reader<'_>) -> Result<Option<Authoriser>, ConfigError> {
+pub(super) fn authorizer(read: &Reader<'_>) -> Result<Option<AuthorizerConfig>, ConfigError> {
     let settings = read.0;
     if settings.text(CLASS).is_none_or(str::is_empty) {
         return Ok(None);
@@ -55,5 +55,5 @@ pub(super) fn authoriser(read: &Reader<'_>) -> Result<Option<Authoriser>, Config
     }
     // As Java reads it: whatever is not "true" is false.
     let allows_without_acls = text(ALLOW_WITHOUT_ACLS).trim().eq_ignore_ascii_case("true");
-    Ok(Some(Authoriser { super_users, allows_without_acls, is_trial: read.flag(TRIAL) }))
+    Ok(Some(AuthorizerConfig { super_users, allows_without_acls, is_trial: read.flag(TRIAL) }))
 }

@@ -196,9 +196,16 @@ impl Keeper {
                 Ok(Ok(true)) => self.set(Some(sent + HOLD)),
                 Ok(Ok(false)) => self.set(None),
                 Ok(Err(error)) => {
-                    tracing::warn!(%error, "failed to acquire or renew the leader election Lease");
+                    tracing::warn!(
+                        %error,
+                        "failed to acquire or renew the leader election Lease; will retry. The operator \
+                         makes no changes without the Lease"
+                    );
                 }
-                Err(_) => tracing::warn!("timed out acquiring or renewing the leader election Lease"),
+                Err(_) => tracing::warn!(
+                    "timed out acquiring or renewing the leader election Lease; will retry. The operator \
+                     makes no changes without the Lease"
+                ),
             }
             if self.hold.borrow().is_some_and(|until| Instant::now() >= until) {
                 self.set(None);
@@ -211,7 +218,7 @@ impl Keeper {
     fn set(&self, until: Option<Instant>) {
         let held = self.hold.borrow().is_some();
         if held != until.is_some() {
-            tracing::info!(lease = self.name, held = until.is_some(), "operator leadership changed");
+            tracing::info!(lease = self.name, is_leader = until.is_some(), "operator leadership changed");
         }
         self.hold.send_replace(until);
     }

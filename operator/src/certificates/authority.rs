@@ -95,6 +95,19 @@ pub enum Step {
     ForgetOld,
 }
 
+impl Step {
+    /// What the step does, for the log.
+    pub fn description(&self) -> &'static str {
+        match self {
+            Self::Keep => "the signing CA stays the same",
+            Self::Make(_) => "generate a new CA",
+            Self::AddNext => "add a new CA, which is trusted but does not sign yet",
+            Self::Promote => "start signing with the new CA",
+            Self::ForgetOld => "stop trusting a previous CA",
+        }
+    }
+}
+
 /// Why an authority is made.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {

@@ -14,7 +14,9 @@ use std::collections::BTreeSet;
 /// The largest list, in bytes: half of what a Secret can hold.
 pub const MAX_BYTES: usize = 512 * 1024;
 /// How to shorten the list.
-pub const HOW_TO_SHORTEN: &str = "replace the clients CA and end the trust in the previous one, with spec.security.clientsCa.generation and trustFormer: false";
+pub const HOW_TO_SHORTEN: &str = "to shorten the list, replace the clients CA by increasing \
+    spec.security.clientsCa.generation, and once all clients have new certificates, set \
+    spec.security.clientsCa.trustFormer: false";
 /// Bytes of an entry's line, without the subject.
 const ENTRY_BYTES: usize = 31;
 

@@ -95,7 +95,12 @@ fn retried<K>(watch: impl Stream<Item = watcher::Result<K>> + Send + 'static) ->
 where
     K: Resource<DynamicType = ()> + Send + 'static,
 {
-    let log = |error: &watcher::Error| tracing::warn!(kind = %K::kind(&()), %error, "watch failed");
+    let log = |error: &watcher::Error| {
+        tracing::warn!(
+            kind = %K::kind(&()), %error,
+            "watch of Kubernetes resources failed; will retry"
+        );
+    };
     watch.default_backoff().inspect_err(log).filter(|it| future::ready(it.is_ok())).boxed()
 }
 
@@ -156,7 +161,10 @@ async fn reconcile(object: Arc<Guarded>, context: Arc<Context>) -> Result<Action
 
 fn on_error(object: Arc<Guarded>, error: &ReconcileError, context: Arc<Context>) -> Action {
     let delay = context.backoff.failed(&key(&*object));
-    tracing::warn!(cluster = key(&*object), %error, ?delay, "reconcile failed");
+    tracing::warn!(
+        cluster = key(&*object), %error, retry_in = ?delay,
+        "failed to reconcile a KafkaCluster; will retry"
+    );
     Action::requeue(delay)
 }
 

@@ -98,8 +98,15 @@ pub async fn event(
     tokio::spawn(async move {
         match tokio::time::timeout(REQUEST, recorder.publish(&event, &object)).await {
             Ok(Ok(())) => {}
-            Ok(Err(error)) => tracing::warn!(%error, "failed to publish an event"),
-            Err(_) => tracing::warn!("timed out publishing an event"),
+            Ok(Err(error)) => tracing::warn!(
+                object = object.name.as_deref(), reason = event.reason, %error,
+                "failed to publish a Kubernetes event; it is dropped"
+            ),
+            Err(_) => tracing::warn!(
+                object = object.name.as_deref(),
+                reason = event.reason,
+                "timed out publishing a Kubernetes event; it is not retried"
+            ),
         }
         drop(place);
     });

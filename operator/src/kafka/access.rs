@@ -241,7 +241,10 @@ fn all(count: usize, results: impl Iterator<Item = Result<(), KafkaError>>) -> R
     let results: Outcomes = results.collect();
     match results.len() == count {
         true => Ok(results),
-        false => Err(CallError::Protocol("the number of results does not match the request").into()),
+        false => {
+            Err(CallError::Protocol("the number of results does not match the number of requested changes")
+                .into())
+        }
     }
 }
 
@@ -253,6 +256,8 @@ fn outcome(
     results: &BTreeMap<Str, AlterUserScramCredentialsResult>,
     user: &str,
 ) -> Result<Result<(), KafkaError>, KafkaError> {
-    let result = results.get(user).ok_or(CallError::Protocol("the result for a user is missing"))?;
+    let result = results
+        .get(user)
+        .ok_or(CallError::Protocol("the AlterUserScramCredentials response has no result for a user"))?;
     Ok(KafkaError::check(result.error_code, result.error_message.as_ref()))
 }

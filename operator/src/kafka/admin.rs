@@ -52,7 +52,7 @@ impl Admin {
             .results
             .into_iter()
             .next()
-            .ok_or(CallError::Protocol("the requested resource is missing"))?;
+            .ok_or(CallError::Protocol("the DescribeConfigs response has no result"))?;
         KafkaError::check(result.error_code, result.error_message.as_ref())?;
         Ok(result.configs.into_iter().map(|c| (c.name.to_string(), c.config_type.into())).collect())
     }

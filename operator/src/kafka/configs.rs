@@ -137,10 +137,9 @@ impl Admin {
             let is_it = |r: &&ConfigResource| {
                 r.resource_type == result.resource_type && r.name == result.resource_name
             };
-            let resource = resources
-                .iter()
-                .find(is_it)
-                .ok_or(CallError::Protocol("it has a resource that was not requested"))?;
+            let resource = resources.iter().find(is_it).ok_or(CallError::Protocol(
+                "the DescribeConfigs response has a config resource that was not requested",
+            ))?;
             let own = result.configs.into_iter().filter(|c| c.config_source == source(resource));
             let own = own.filter_map(|c| Some((c.name.to_string(), c.value?.to_string())));
             found.insert(resource.clone(), own.collect());
@@ -163,7 +162,7 @@ impl Admin {
             .into_iter()
             .next()
             .map(|(_, result)| result)
-            .ok_or(CallError::Protocol("the requested resource is missing"))?
+            .ok_or(CallError::Protocol("the IncrementalAlterConfigs response has no result"))?
     }
 
     /// Changes what is set on several resources: their names, and what became of each.

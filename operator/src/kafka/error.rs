@@ -12,6 +12,9 @@ pub enum KafkaError {
     /// Another instance of the operator makes the changes.
     #[error("this operator instance does not hold the leader election Lease")]
     NotLeader,
+    /// There is no node to send the request to.
+    #[error("no broker is available")]
+    NoBroker,
     /// The broker says no.
     #[error("{}: {message}", code.name())]
     Broker {

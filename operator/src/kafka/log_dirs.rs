@@ -120,8 +120,10 @@ impl Admin {
             ..IncrementalAlterConfigsRequest::default()
         };
         let response = self.change(&request).await?;
-        let result =
-            response.responses.first().ok_or(CallError::Protocol("the requested resource is missing"))?;
+        let result = response
+            .responses
+            .first()
+            .ok_or(CallError::Protocol("the IncrementalAlterConfigs response has no result"))?;
         KafkaError::check(result.error_code, result.error_message.as_ref())
     }
 }

@@ -137,7 +137,11 @@ impl Link {
                 connection.send(&DescribeClusterRequest { endpoint_type, ..Default::default() }).await?;
             KafkaError::check(found.error_code, found.error_message.as_ref())?;
             if &*found.cluster_id != expected {
-                return Err(CallError::Protocol("the node belongs to another cluster").into());
+                return Err(CallError::Protocol(
+                    "the node belongs to another cluster (its cluster ID differs); check which pods the \
+                     cluster's Services select",
+                )
+                .into());
             }
         }
         Ok(connection)

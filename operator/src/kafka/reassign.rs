@@ -136,7 +136,8 @@ impl Admin {
         let response = self.send(&request).await?;
         KafkaError::check(response.error_code, response.error_message.as_ref())?;
         let partition = response.topics.iter().flat_map(|t| &t.partitions).next();
-        let partition = partition.ok_or(CallError::Protocol("the metadata partition is missing"))?;
+        let partition = partition
+            .ok_or(CallError::Protocol("the DescribeQuorum response lacks the metadata partition"))?;
         KafkaError::check(partition.error_code, partition.error_message.as_ref())?;
         Ok(partition.high_watermark)
     }

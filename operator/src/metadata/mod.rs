@@ -213,7 +213,13 @@ impl Cluster {
             return false;
         }
         let (cluster, namespace) = (&self.key.name, &self.key.namespace);
-        tracing::error!(cluster, namespace, "too many topics and partitions for the operator's memory limit");
+        tracing::error!(
+            cluster,
+            namespace,
+            "too many topics and partitions for the operator's memory limit, so it cannot read this \
+             cluster's metadata or reconcile its KafkaTopics and KafkaUsers. Raise the Helm value \
+             resources.limits.memory"
+        );
         self.is_too_large.store(true, Ordering::Relaxed);
         *lock(&self.known) = None;
         self.calls.call(&self.key, DEBOUNCE);

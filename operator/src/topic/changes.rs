@@ -109,7 +109,7 @@ impl<'a> Left<'a> {
             }
         }
         if taken > 0 {
-            tracing::info!(topics = taken, first = batch.first().map(|it| it.name), "{done}");
+            tracing::info!(topics = taken, first_topic = batch.first().map(|it| it.name), "{done}");
         }
     }
 }
@@ -117,7 +117,11 @@ impl<'a> Left<'a> {
 fn refused(name: &str, step: &Step, refusal: Outcome, tried: &mut Tried, now: Duration) {
     let reason = refusal.message.clone();
     if tried.refused(name, step, refusal, now) {
-        tracing::warn!(topic = name, reason, "the brokers rejected a topic change");
+        tracing::warn!(
+            topic = name,
+            reason,
+            "the brokers rejected a topic change; correct the KafkaTopic's spec"
+        );
     }
 }
 

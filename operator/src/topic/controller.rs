@@ -297,9 +297,17 @@ async fn report_invalid(invalid: InvalidObject, context: Arc<Context>) {
     match tokio::time::timeout(REPORT_DEADLINE, report::invalid::<KafkaTopic>(&invalid, &context)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
-            tracing::warn!(topic = name, %error, "failed to update the status of an invalid KafkaTopic");
+            tracing::warn!(
+                topic = name, %error,
+                "failed to update the status of an invalid KafkaTopic, so its status may not show the error \
+                 in its spec"
+            );
         }
-        Err(_) => tracing::warn!(topic = name, "timed out updating the status of an invalid KafkaTopic"),
+        Err(_) => tracing::warn!(
+            topic = name,
+            "timed out updating the status of an invalid KafkaTopic, so its status may not show the error \
+             in its spec"
+        ),
     }
 }
 

@@ -407,7 +407,13 @@ async fn tell_deleted(cluster: &KafkaCluster, topics: &[&str], context: &Context
 }
 
 async fn tell_kept(cluster: &KafkaCluster, topic: &str, error: &KafkaError, context: &Context) {
-    let note = format!("failed to delete topic {topic} after its KafkaTopic was deleted: {error}");
-    tracing::warn!(topic, %error, "failed to delete a topic");
+    let note = format!(
+        "failed to delete topic {topic} after its KafkaTopic was deleted: {error}; the topic and its \
+         records still exist"
+    );
+    tracing::warn!(
+        cluster = cluster.name_any(), topic, %error,
+        "failed to delete a topic after its KafkaTopic was deleted; the topic and its records still exist"
+    );
     report::event(context, &cluster.object_ref(&()), EventType::Warning, "TopicNotDeleted", note).await;
 }

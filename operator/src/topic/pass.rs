@@ -190,7 +190,9 @@ pub async fn pass(
 }
 
 async fn report_too_large(cluster: &KafkaCluster, context: &Context) {
-    let note = "the cluster has too many topics and partitions for the operator's memory, so the operator cannot read its metadata or reconcile its KafkaTopics and KafkaUsers. Raise resources.limits.memory in the operator's chart";
+    let note = "the cluster has too many topics and partitions for the operator's memory, so the operator \
+        cannot read its metadata or reconcile its KafkaTopics and KafkaUsers. Raise \
+        resources.limits.memory in the operator's chart";
     let object = cluster.object_ref(&());
     report::event(context, &object, EventType::Warning, "TopicsNotLookedAfter", note.to_owned()).await;
 }
@@ -311,7 +313,11 @@ fn unanswered(input: &Input, error: &PassError, failing_for: Duration) -> Option
     let name = &input.key.name;
     let is_ready = input.cluster.as_ref().is_some_and(is_ready);
     let unreachable = || {
-        let message = format!("failed to reach KafkaCluster {name} to reconcile its topics: {error}");
+        let message = format!(
+            "failed to reach KafkaCluster {name} to reconcile its topics: {error}. The operator \
+             retries; if this persists, check the cluster's conditions and that the operator can reach \
+             ports 9090 and 9091"
+        );
         Outcome::degraded("ClusterUnreachable", message, false)
     };
     match is_ready {

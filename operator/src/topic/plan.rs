@@ -51,7 +51,8 @@ pub fn claimants<'a>(topics: impl Iterator<Item = &'a Topic>) -> Claims<'a> {
 /// The condition of a resource whose topic is another's.
 pub fn conflict(owner: &Topic) -> Outcome {
     let message = format!(
-        "spec.topicName: topic {} is already managed by the older KafkaTopic {}",
+        "spec.topicName: topic {} is already managed by the older KafkaTopic {}, so this one has no \
+         effect",
         owner.topic_name(),
         owner.name
     );
@@ -135,8 +136,8 @@ pub fn plan(topic: &Topic, present: Option<&Present>) -> Plan {
         Some(count) if count < present.partitions => {
             let has = present.partitions;
             let message = format!(
-                "spec.partitions: {count} is less than the topic's current {has}, and Kafka cannot remove \
-                 partitions"
+                "spec.partitions: {count} is less than the topic's current {has}, and Kafka cannot \
+                 remove partitions; set it to at least {has}"
             );
             plan.refused = Some(Refusal { reason: "PartitionsCannotGoDown", message });
         }
@@ -173,7 +174,8 @@ pub fn lacking(topic: &Topic, image: &MetadataImage) -> Option<Outcome> {
         0 => None,
         _ if asked > brokers => {
             let message = format!(
-                "spec.replicas: replication factor {asked} exceeds the number of brokers ({brokers})"
+                "spec.replicas: replication factor {asked} exceeds the number of brokers ({brokers}); \
+                 lower it, or add brokers"
             );
             Some(Outcome::degraded("InvalidReplicationFactor", message, true))
         }

@@ -77,7 +77,10 @@ pub async fn tell(
     }
     if let Some(error) = failed {
         let (cluster, topics) = (&input.key.name, silent.0.len());
-        tracing::warn!(cluster, topics, %error, "failed to update KafkaTopic status");
+        tracing::warn!(
+            cluster, topics, %error,
+            "failed to update KafkaTopic status; will retry"
+        );
     }
     for update in events {
         publish(&input.key.namespace, &update, context).await;

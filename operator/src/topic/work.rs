@@ -71,13 +71,17 @@ async fn fail(
     // Right after its start the operator knows no cluster's metadata.
     if !matches!(error, PassError::Unknown) || failing_for >= TOLD_AFTER {
         tracing::warn!(
-            cluster = key.name, namespace = key.namespace, %error, ?delay,
-            "failed to reconcile KafkaTopics"
+            cluster = key.name, namespace = key.namespace, %error, retry_in = ?delay,
+            "failed to reconcile KafkaTopics; will retry"
         );
     }
     let told = pass::report_failure(input, error, failing_for, memory, done, context);
     if !matches!(tokio::time::timeout(REPORT_DEADLINE, told).await, Ok(Ok(()))) {
-        tracing::warn!(cluster = key.name, "failed to report a reconciliation error in KafkaTopic status");
+        tracing::warn!(
+            cluster = key.name,
+            "failed to report a reconciliation error in KafkaTopic status, which may be out of date until \
+             the next reconciliation"
+        );
     }
     delay.min(REFUSED_FOR)
 }

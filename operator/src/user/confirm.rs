@@ -72,7 +72,8 @@ pub async fn confirm(pass: &Pass<'_>, works: &[Work<'_>]) {
     if tokio::time::timeout(PATIENCE, all).await.is_err() {
         tracing::warn!(
             cluster = pass.input.key.name,
-            "timed out waiting for user changes to reach all brokers"
+            "timed out waiting for changed credentials or ACLs to reach all brokers; continuing, so a \
+             lagging broker may briefly use the old ones"
         );
     }
 }

@@ -268,13 +268,17 @@ async fn fail(
     // Right after its start the operator knows no cluster's metadata.
     if !matches!(error, PassError::Unknown) || failing_for >= TOLD_AFTER {
         tracing::warn!(
-            cluster = key.name, namespace = key.namespace, %error, ?delay,
-            "failed to reconcile KafkaUsers"
+            cluster = key.name, namespace = key.namespace, %error, retry_in = ?delay,
+            "failed to reconcile KafkaUsers; will retry"
         );
     }
     let told = pass::report_failure(input, error, failing_for, memory, context);
     if !matches!(tokio::time::timeout(REPORT_DEADLINE, told).await, Ok(Ok(()))) {
-        tracing::warn!(cluster = key.name, "failed to report a reconciliation error in KafkaUser status");
+        tracing::warn!(
+            cluster = key.name,
+            "failed to report a reconciliation error in KafkaUser status, which may be out of date until \
+             the next reconciliation"
+        );
     }
     delay
 }
@@ -288,8 +292,16 @@ async fn report_invalid(invalid: &InvalidObject, context: &Context) {
     match tokio::time::timeout(REPORT_DEADLINE, report::invalid::<KafkaUser>(invalid, context)).await {
         Ok(Ok(())) => {}
         Ok(Err(error)) => {
-            tracing::warn!(user = name, %error, "failed to update the status of an invalid KafkaUser");
+            tracing::warn!(
+                user = name, %error,
+                "failed to update the status of an invalid KafkaUser, so its status may not show the error \
+                 in its spec"
+            );
         }
-        Err(_) => tracing::warn!(user = name, "timed out updating the status of an invalid KafkaUser"),
+        Err(_) => tracing::warn!(
+            user = name,
+            "timed out updating the status of an invalid KafkaUser, so its status may not show the error in \
+             its spec"
+        ),
     }
 }

@@ -108,7 +108,11 @@ pub async fn finish(pass: &Pass<'_>, works: &mut [Work<'_>]) {
                 if let Err(error) = release(work.user, work.known, pass.context).await {
                     work.failed(error);
                 } else {
-                    tracing::info!(user = work.username, cluster = pass.input.key.name, "forgotten");
+                    tracing::info!(
+                        user = work.username,
+                        cluster = pass.input.key.name,
+                        "finished cleaning up after a deleted KafkaUser, and removed its finalizer"
+                    );
                 }
             }
             // The status is written when the user is settled under its new name.

@@ -180,7 +180,10 @@ async fn certified(pass: &Pass<'_>, work: &mut Work<'_>, secrets: &Secrets) -> R
         Ok(there) => return Ok(there),
         Err(why) => why,
     };
-    tracing::info!(user = work.username, cluster = pass.input.key.name, %why, "issuing certificate");
+    tracing::info!(
+        user = work.username, cluster = pass.input.key.name, reason = %why,
+        "issuing a KafkaUser's certificate"
+    );
     work.replaced_not_after = revocation::last_expiry(current.as_ref(), work.known);
     // Backdating must not move the certificate before the revocation of its name.
     let (authority, now) = (authority.clone(), now.max(later(valid_from, BACKDATED)));

@@ -378,7 +378,11 @@ pub async fn report_failure(
             error.told(failing_for).map(|why| Outcome::degraded("ApplyRefused", why, false))
         }
         PassError::Kafka(_) | PassError::Unanswered(_) | PassError::Unknown => {
-            let message = format!("failed to reach KafkaCluster {name} to reconcile its users: {error}");
+            let message = format!(
+                "failed to reach KafkaCluster {name} to reconcile its users: {error}. The operator \
+                 retries; if this persists, check the cluster's conditions and that the operator can \
+                 reach ports 9090 and 9091"
+            );
             let unreachable = Outcome::degraded("ClusterUnreachable", message, false);
             match input.cluster.as_ref().is_some_and(is_ready) {
                 true => (failing_for >= UNREACHABLE_AFTER).then_some(unreachable),

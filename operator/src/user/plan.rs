@@ -206,7 +206,7 @@ pub fn claimants<'a>(users: impl Iterator<Item = &'a Arc<KafkaUser>>) -> BTreeMa
 /// The condition of a resource whose user is another's.
 pub fn conflict(owner: &KafkaUser) -> Outcome {
     let message = format!(
-        "spec.userName: user {} is already managed by the older KafkaUser {}",
+        "spec.userName: user {} is already managed by the older KafkaUser {}, so this one has no effect",
         owner.username(),
         owner.name_any()
     );

@@ -166,7 +166,12 @@ async fn revoke(
             let note = format!(
                 "the certificates of {subject} stay valid, because the revocation list of KafkaCluster {cluster} is full: {HOW_TO_SHORTEN}"
             );
-            tracing::warn!(user = subject, cluster, "failed to revoke certificates: the list is full");
+            tracing::warn!(
+                user = subject,
+                cluster,
+                "failed to revoke a user's certificates, which stay valid, because the revocation list is \
+                 full: {HOW_TO_SHORTEN}"
+            );
             report::event(context, &user.object_ref(&()), EventType::Warning, "CertificateNotRevoked", note)
                 .await;
         } else {

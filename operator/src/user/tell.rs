@@ -105,7 +105,8 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
         let type_ = serde_json::to_value(Some(type_).filter(|it| pass.entrance.of(*it).is_none())?).ok()?;
         let asks_for = type_.as_str()?.trim_end_matches("-external");
         let message = format!(
-            "spec.authentication: no listener of KafkaCluster {cluster} uses authentication type {asks_for}"
+            "spec.authentication: no listener of KafkaCluster {cluster} uses authentication type \
+             {asks_for}; change spec.authentication.type, or add such a listener to the cluster"
         );
         Some(Outcome::degraded("NoListener", message, true))
     };

@@ -120,7 +120,11 @@ pub async fn revoke(
         let (name, uid) = (work.user.name_any(), work.user.uid().unwrap_or_default());
         pass.context.writer.delete::<ConfigMap>(&cluster.namespace, &name, uid).await?;
         tombstones.retain(|it| it.name_any() != name);
-        tracing::info!(user = work.username, cluster = cluster.name, "revoked a deleted user");
+        tracing::info!(
+            user = work.username,
+            cluster = cluster.name,
+            "revoked the access of a deleted KafkaUser"
+        );
     }
     works.into_iter().find_map(|it| it.failure).map_or(Ok(()), Err)
 }

@@ -58,7 +58,8 @@ async fn admit(
     next: Next,
 ) -> Response {
     if local_only && !access::is_local(peer) {
-        return (StatusCode::FORBIDDEN, "webUi.localOnly is set: use kubectl port-forward\n").into_response();
+        return (StatusCode::FORBIDDEN, "the Helm value webUi.localOnly is set: use kubectl port-forward\n")
+            .into_response();
     }
     next.run(request).await
 }

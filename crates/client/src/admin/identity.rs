@@ -28,7 +28,7 @@ const CLIENT_AUTH: [u8; 8] = [0x2B, 6, 1, 5, 5, 7, 3, 2];
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     /// No certificate in the text, or one that cannot be read.
-    #[error("{what}: {reason}")]
+    #[error("failed to parse the {what}: {reason}")]
     Unreadable {
         /// Which of the texts.
         what: &'static str,
@@ -42,7 +42,7 @@ pub enum IdentityError {
     #[error("the certificate failed validation: {0}")]
     Invalid(webpki::Error),
     /// The authorities cannot be used.
-    #[error("authorities: {0}")]
+    #[error("failed to set up TLS with the CA certificates: {0}")]
     Authorities(String),
 }
 
@@ -82,7 +82,7 @@ impl Identity {
         let chain = certificates("certificate", certificate)?;
         let key = PrivateKeyDer::from_pem_slice(key)
             .map_err(|error| IdentityError::Unreadable { what: "key", reason: error.to_string() })?;
-        let authorities = certificates("authorities", authorities)?;
+        let authorities = certificates("CA certificates", authorities)?;
         let mut roots = RootCertStore::empty();
         for authority in &authorities {
             roots.add(authority.clone()).map_err(|error| IdentityError::Authorities(error.to_string()))?;

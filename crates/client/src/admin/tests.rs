@@ -73,7 +73,7 @@ fn what_is_missing_or_does_not_fit_is_no_identity() {
     assert!(matches!(read(&empty, &ours.pem()), Err(IdentityError::Unreadable { what: "certificate", .. })));
     let damaged = (made.0.clone(), made.1.replace("BEGIN", "BEGUN"));
     assert!(matches!(read(&damaged, &ours.pem()), Err(IdentityError::Unreadable { what: "key", .. })));
-    assert!(matches!(read(&made, ""), Err(IdentityError::Unreadable { what: "authorities", .. })));
+    assert!(matches!(read(&made, ""), Err(IdentityError::Unreadable { what: "CA certificates", .. })));
 }
 
 #[test]

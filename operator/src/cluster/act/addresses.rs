@@ -135,14 +135,19 @@ pub async fn tell(cluster: &ValidatedCluster, wanted: &[WantedAddresses], own: O
                 told.ending.extend(answer.is_ending.then_some(broker.id));
                 if !answer.news.is_empty() {
                     let news = format!("broker {}: {}", broker.id, answer.news.join(", "));
-                    tracing::info!(cluster = cluster.name, news, "updated a broker's advertised listeners");
+                    tracing::info!(
+                        cluster = cluster.name,
+                        changes = news,
+                        "updated a broker's advertised listeners"
+                    );
                     told.news.push(news);
                 }
             }
             Err(error) if broker.is_ready && !broker.addresses.is_empty() => {
                 tracing::warn!(
                     cluster = cluster.name, node = broker.id.0, %error,
-                    "failed to update a broker's advertised listeners"
+                    "failed to update a broker's advertised listeners, so clients may get an outdated \
+                     address; retrying at the next reconciliation"
                 );
                 told.unreached.insert(broker.id, error.to_string());
             }

@@ -8,14 +8,14 @@ use crate::{
     },
     context::Context,
     crd::cluster::Mode,
-    kafka::{Admin, KafkaError, Placement, Pool, Quorum},
+    kafka::{Admin, Placement, Pool, Quorum},
     names,
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
 use std::time::Duration;
 
-/// For each question. What is not known in time is asked again in the next pass.
+/// For the DescribeQuorum request, which the next reconciliation repeats.
 const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Where the operator finds a broker of the cluster.
@@ -46,7 +46,7 @@ pub async fn ask(
     if !is_several || !is_served || (cluster.mode == Mode::Paused && pause::has_begun(observed)) {
         return Answers { image, ..Answers::default() };
     }
-    let quorum: Option<Quorum> = answer(cluster, "quorum", admin(cluster, &context.kafka).quorum()).await;
+    let quorum = describe_quorum(cluster, context).await;
     let is_asked = is_due || !leaving.is_empty();
     let placement = image.as_deref().filter(|_| is_asked).map(Placement::from);
     Answers { quorum, placement, image }
@@ -59,21 +59,17 @@ pub(super) fn controllers(namespace: &str, observed: &Observed) -> Vec<String> {
     nodes.map(|node| names::voter_address(&node, namespace)).collect()
 }
 
-async fn answer<T>(
-    cluster: &ValidatedCluster,
-    question: &'static str,
-    answer: impl Future<Output = Result<T, KafkaError>>,
-) -> Option<T> {
-    let name = cluster.name.as_str();
-    match tokio::time::timeout(DEADLINE, answer).await {
-        Ok(Ok(answer)) => Some(answer),
-        Ok(Err(error)) => {
-            tracing::warn!(cluster = name, question, %error, "request to the brokers failed");
-            None
-        }
-        Err(_) => {
-            tracing::warn!(cluster = name, question, "request to the brokers timed out");
-            None
-        }
-    }
+async fn describe_quorum(cluster: &ValidatedCluster, context: &Context) -> Option<Quorum> {
+    let error = match tokio::time::timeout(DEADLINE, admin(cluster, &context.kafka).quorum()).await {
+        Ok(Ok(quorum)) => return Some(quorum),
+        Ok(Err(error)) => error.to_string(),
+        Err(_) => format!("timed out after {} s", DEADLINE.as_secs()),
+    };
+    tracing::warn!(
+        cluster = cluster.name,
+        error,
+        "failed to get the controller quorum's status from a broker; retrying at the next reconciliation. If \
+         this persists, check that there is an active controller and that the operator can reach port 9091"
+    );
+    None
 }

@@ -150,7 +150,7 @@ impl Push<'_> {
                 Err(error) => {
                     tracing::warn!(
                         cluster = self.cluster.name, node = node.id.0, %error,
-                        "failed to read a node's configuration"
+                        "failed to read a node's dynamic configuration; retrying at the next reconciliation"
                     );
                     self.failed.unreached.insert(node.id, error.to_string());
                 }
@@ -196,7 +196,7 @@ impl Push<'_> {
     }
 
     async fn alter(&self, resource: &ConfigResource, changes: &[ConfigChange]) -> Result<(), KafkaError> {
-        let node = self.whom(resource).ok_or(CallError::Protocol("no broker is available"))?;
+        let node = self.whom(resource).ok_or(KafkaError::NoBroker)?;
         in_time(node, self.admin(node).alter_configs(resource, changes)).await?;
         tracing::info!(
             cluster = self.cluster.name,
@@ -228,7 +228,8 @@ impl Push<'_> {
         let told = dynamic_config::told(resource, changes);
         tracing::warn!(
             cluster = self.cluster.name, changes = told, %error,
-            "failed to update dynamic configuration"
+            "failed to update dynamic configuration; the change may not be in effect. See the \
+             KafkaCluster's conditions"
         );
         let is_given_back = |key: &String| is_loggers(resource) && !self.wanted.loggers.contains_key(key);
         if error.is_final() {
@@ -277,8 +278,11 @@ impl Push<'_> {
         if !refused.is_empty() {
             return Some(("ConfigurationRefused", join(refused)));
         }
-        let unreached =
-            self.failed.unreached.iter().map(|(id, why)| format!("failed to configure node {id}: {why}"));
+        let unreached = self
+            .failed
+            .unreached
+            .iter()
+            .map(|(id, why)| format!("failed to configure node {id}: {why}; will retry"));
         if !self.failed.unreached.is_empty() {
             return Some((UNREACHED, join(unreached)));
         }

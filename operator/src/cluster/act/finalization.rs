@@ -49,7 +49,7 @@ pub async fn carry_out(
         if let Err(error) = brokers::admin(cluster, &context.kafka).raise(feature, level).await {
             tracing::warn!(
                 cluster = cluster.name, feature, level, %error,
-                "failed to finalize a feature version"
+                "failed to finalize a feature version; retrying at the next reconciliation"
             );
             return Finalization { status: Some(status), wait: None, news };
         }

@@ -111,7 +111,11 @@ pub async fn carry_out(
     let is_closed =
         cluster.has(protections::NODES, Stage::Enforced) && applied.certificates.reports.refusals.is_empty();
     if let Some(Err(error)) = own.map(|own| context.kafka.identities.know(&cluster.key(), own, is_closed)) {
-        tracing::warn!(cluster = cluster.name, %error, "failed to load the operator's client certificate");
+        tracing::warn!(
+            cluster = cluster.name, %error,
+            "failed to load the operator's client certificate for this cluster, so its TLS connections to \
+             the nodes may fail; retrying at the next reconciliation"
+        );
     }
     let addresses = &applied.addresses;
     let mut workload = build::workload(cluster, observed, addresses);

@@ -28,8 +28,11 @@ pub async fn validate(
         let Ok(cluster) = &wanted else { return Ok(wanted) };
         let Some(node) = first_taken(cluster, observed, context).await? else { return Ok(wanted) };
         let secret = names::node_secret(&node.name);
-        let note =
-            format!("node ID {} is not used, because its Secret {secret} belongs to a KafkaUser", node.id);
+        let note = format!(
+            "node ID {} is not used, because its Secret {secret} belongs to a KafkaUser; the new \
+             node gets another ID, and no action is needed",
+            node.id
+        );
         report::event(context, &resource.object_ref(&()), EventType::Normal, "NodeIdSkipped", note).await;
         let pools = resource.spec.node_pools.iter_mut().filter(|pool| pool.name == node.pool);
         pools.for_each(|pool| pool.leaving.push(node.id.0));

@@ -99,7 +99,11 @@ impl StopPermit {
     pub async fn give_back(self) {
         let Some((controller, node)) = self.given else { return };
         if let Err(error) = controller.return_permit(node).await {
-            tracing::warn!(node, %error, "failed to release a shutdown permit; it expires by itself");
+            tracing::warn!(
+                node, %error,
+                "failed to tell the active controller that a node's restart was canceled; other restarts \
+                 wait until this node's shutdown permit expires by itself"
+            );
         }
     }
 }
@@ -126,7 +130,8 @@ pub async fn ask(
     let silent = |error: AdminError| {
         tracing::warn!(
             cluster = cluster.name, controller, %error,
-            "failed to request a shutdown permit from the active controller"
+            "failed to ask the active controller whether a node can be stopped safely (shutdown permit); \
+             the node keeps running, and the operator will retry"
         );
         match error {
             AdminError::NotActive(_) => "the active controller has just changed".to_owned(),
@@ -136,10 +141,7 @@ pub async fn ask(
     let client = client(cluster, own.ok_or(NO_CERTIFICATE)?, &controller).map_err(silent)?;
     let answer = client.ask_permit(node.0, cluster.rollout.at_a_time()).await.map_err(silent)?;
     tracing::info!(
-        cluster = cluster.name,
-        node = node.0,
-        controller,
-        ?answer,
+        cluster = cluster.name, node = node.0, controller, response = ?answer,
         "requested a shutdown permit from the active controller"
     );
     let cost = judge(&answer)?;
@@ -161,7 +163,8 @@ async fn is_leaderless(cluster: &ValidatedCluster, own: Option<&Identity>, node:
         Err(error) => {
             tracing::warn!(
                 cluster = cluster.name, node, %error,
-                "a voter that is not ready did not respond; assuming that it is not part of a quorum"
+                "a controller whose pod is not ready did not respond; assuming that it is not part of a \
+                 working quorum"
             );
             Ok(())
         }
@@ -195,7 +198,8 @@ pub async fn has_its_logs(
     if let Err(error) = &answer {
         tracing::warn!(
             cluster = cluster.name, node = node.name, %error,
-            "failed to get the startup progress of a node that is not ready"
+            "failed to get the startup progress of a node that is not ready; if it stays unready, check the \
+             log of its pod"
         );
     }
     is_through(restart, answer.ok().as_ref(), now)

@@ -71,7 +71,10 @@ pub async fn carry_out(
         context.writer.status::<KafkaCluster>(&cluster.namespace, &cluster.name, &noted).await?;
     }
     if let Err(error) = ask(cluster, &plan, context).await {
-        tracing::warn!(cluster = cluster.name, %error, "failed to reassign partitions");
+        tracing::warn!(
+            cluster = cluster.name, %error,
+            "failed to reassign partitions; retrying at the next reconciliation"
+        );
         plan.waits = Some(error.to_string());
     }
     // Without an answer it is known to be later than what was seen.
@@ -97,8 +100,15 @@ pub async fn set_min_isr(
         return false;
     }
     match brokers::admin(cluster, &context.kafka).set(&settings).await {
-        Ok(()) => tracing::info!(cluster = cluster.name, ?settings, "changed min.insync.replicas"),
-        Err(error) => tracing::warn!(cluster = cluster.name, %error, "failed to change min.insync.replicas"),
+        Ok(()) => tracing::info!(
+            cluster = cluster.name, changes = ?settings,
+            "changed min.insync.replicas to suit the number of brokers"
+        ),
+        Err(error) => tracing::warn!(
+            cluster = cluster.name, %error,
+            "failed to change min.insync.replicas to suit the number of brokers; retrying at the next \
+             reconciliation"
+        ),
     }
     true
 }
@@ -120,10 +130,10 @@ async fn ask(cluster: &ValidatedCluster, plan: &Plan, context: &Context) -> Resu
     let admin = brokers::admin(cluster, &context.kafka);
     tracing::info!(
         cluster = cluster.name,
-        settings = plan.settings.len(),
-        begin = plan.begin.len(),
-        cancel = plan.cancel.len(),
-        elect = plan.elect.len(),
+        config_changes = plan.settings.len(),
+        reassignments_to_start = plan.begin.len(),
+        reassignments_to_cancel = plan.cancel.len(),
+        leader_elections = plan.elect.len(),
         "reassigning partitions"
     );
     if !plan.settings.is_empty() {

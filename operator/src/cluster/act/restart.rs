@@ -52,9 +52,13 @@ pub async fn lead(cluster: &ValidatedCluster, partitions: &[(Str, i32)], context
     if partitions.is_empty() {
         return;
     }
-    tracing::info!(cluster = cluster.name, count = partitions.len(), "electing preferred leaders");
+    tracing::info!(cluster = cluster.name, partitions = partitions.len(), "electing preferred leaders");
     if let Err(error) = brokers::admin(cluster, &context.kafka).elect_preferred(partitions).await {
-        tracing::warn!(cluster = cluster.name, %error, "failed to elect preferred leaders");
+        tracing::warn!(
+            cluster = cluster.name, %error,
+            "failed to elect preferred leaders; the current leaders keep serving, and the operator retries \
+             for a while"
+        );
     }
 }
 

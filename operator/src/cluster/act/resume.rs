@@ -39,13 +39,22 @@ pub async fn carry_out(
         if let Some(identity) = stored::identity(&secrets, &key.name, clock::now())
             && let Err(error) = context.kafka.identities.know(&key, &identity, requires_tls(cluster))
         {
-            tracing::warn!(cluster = key.name, %error, "failed to load the operator's client certificate");
+            tracing::warn!(
+                cluster = key.name, %error,
+                "failed to load the operator's client certificate for this cluster, so its TLS connections \
+                 to the nodes may fail; retrying at the next reconciliation"
+            );
         }
         // An earlier release may have left owner references, and an invalid spec must not keep them there.
         if retention::has_retained_claim(observed, cluster.metadata.uid.as_deref().unwrap_or_default())
             && let Err(error) = retention::update(&key, None, &secrets, &context.writer).await
         {
-            tracing::warn!(cluster = key.name, %error, "failed to remove the owner reference of a CA Secret");
+            tracing::warn!(
+                cluster = key.name, %error,
+                "failed to remove the owner reference of a CA Secret, so deleting the KafkaCluster would \
+                 also delete the CA that its retained PVCs need. Back up the CA Secrets before you delete \
+                 it"
+            );
         }
     }
     follow_metadata(cluster, observed, context);
@@ -67,7 +76,12 @@ pub async fn renew_certificates(cluster: &KafkaCluster, observed: &Observed, con
         Err(error) => Some(error.to_string()),
     };
     if let Some(error) = error {
-        tracing::warn!(cluster = key.name, error, "failed to renew certificates");
+        tracing::warn!(
+            cluster = key.name,
+            error,
+            "failed to renew the certificates of the nodes and the operator; retrying at the next \
+             reconciliation"
+        );
     }
 }
 

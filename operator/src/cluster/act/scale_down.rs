@@ -42,7 +42,8 @@ pub async fn carry_out(
                 Err(error) => {
                     tracing::warn!(
                         cluster = cluster.name, node = id.0, %error,
-                        "failed to unregister a broker"
+                        "failed to unregister a broker that is being removed; retrying at the next \
+                         reconciliation"
                     );
                     scale_down.held.insert(id, format!("is being removed; failed to unregister it: {error}"));
                 }

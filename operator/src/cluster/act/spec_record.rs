@@ -43,7 +43,11 @@ pub async fn write(
         match context.writer.apply(&cluster.namespace, &[record], observed.last_valid_spec.as_slice()).await {
             // A quota on ConfigMaps must not stop the cluster.
             Err(error) if present.is_none() && error.refusal().is_some() => {
-                tracing::warn!(cluster = cluster.name, %error, "failed to record the last valid spec");
+                tracing::warn!(
+                    cluster = cluster.name, %error,
+                    "failed to record the last valid spec in a ConfigMap, so the operator cannot fall back \
+                     to it after an invalid change; check the namespace's ConfigMap quota"
+                );
                 return Ok(());
             }
             result => drop(result?),

@@ -29,13 +29,16 @@ pub async fn carry_out(
         wanted.chain(scale_down.blocked.union(&scale_down.full).map(|id| id.0).filter(is_voter)).collect();
     let plan = quorum::plan(&wanted, &roles::of_controllers(state, observed));
     let quorum::Plan::Step(step) = plan else { return Some(plan) };
-    tracing::info!(cluster = cluster.name, ?step, "changing the controller quorum's voters");
+    tracing::info!(
+        cluster = cluster.name, change = ?step,
+        "changing the controller quorum's voters"
+    );
     match take_step(cluster, step, context).await {
         Ok(()) => Some(plan),
         Err(error) => {
             tracing::warn!(
-                cluster = cluster.name, ?step, %error,
-                "failed to change the controller quorum's voters"
+                cluster = cluster.name, change = ?step, %error,
+                "failed to change the controller quorum's voters; retrying at the next reconciliation"
             );
             Some(quorum::Plan::Waits(error.to_string()))
         }

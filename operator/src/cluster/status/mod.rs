@@ -157,7 +157,7 @@ fn unreachable(status: &KafkaClusterStatus, found: &Findings<'_>) -> Option<(&'s
         return Some(("AddressPending", pending.join("; ")));
     }
     let untold = |(id, why): (&NodeId, &String)| {
-        format!("failed to update the advertised listeners of node {id}: {why}")
+        format!("failed to update the advertised listeners of node {id}: {why}; will retry")
     };
     let untold: Vec<_> = found.done.told.unreached.iter().map(untold).collect();
     if !untold.is_empty() {

@@ -61,13 +61,17 @@ fn claim_problem(
             claim.and_then(|c| c.spec.as_ref()?.storage_class_name.clone()).or_else(|| volume.class.clone());
         match class {
             Some(class) if !classes.names.contains(&class) => {
-                let message =
-                    format!("{field}: PVC {name} is not bound, because StorageClass {class} does not exist");
+                let message = format!(
+                    "{field}: PVC {name} is not bound, because StorageClass {class} does not exist; \
+                     create it"
+                );
                 Some(Outcome::degraded("StorageClassNotFound", message, false))
             }
             None if !classes.has_default => {
-                let message =
-                    format!("{field}: PVC {name} is not bound, because there is no default StorageClass");
+                let message = format!(
+                    "{field}: PVC {name} is not bound, because there is no default StorageClass; \
+                     mark one as the default"
+                );
                 Some(Outcome::degraded("NoDefaultStorageClass", message, false))
             }
             _ => None,

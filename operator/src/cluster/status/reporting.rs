@@ -94,7 +94,11 @@ impl Interruption {
 }
 
 fn unchecked_message(error: &KafkaError) -> String {
-    format!("spec.config has changed, but no broker is available to validate it: {error}")
+    format!(
+        "the change to spec.config is not applied, because no broker could validate it: {error}. The \
+         operator retries; if this persists, check the brokers' logs and that the operator can reach \
+         port 9091"
+    )
 }
 
 impl From<kube::Error> for Interruption {

@@ -433,6 +433,6 @@ fn a_listener_that_waits_for_an_address_keeps_nothing_else_from_being_ready() {
     let (reason, message) = why(&status, &done).unwrap();
     assert_eq!(
         (reason, &*message),
-        ("BrokerUnreached", "failed to update the advertised listeners of node 0: no route")
+        ("BrokerUnreached", "failed to update the advertised listeners of node 0: no route; will retry")
     );
 }

@@ -38,7 +38,10 @@ pub async fn run(
             while context.writer.is_leading().is_ok()
                 && let Err(error) = tell(&context, &looked_after).await
             {
-                tracing::warn!(%error, "failed to mark KafkaClusters in unwatched namespaces as unmanaged");
+                tracing::warn!(
+                    %error,
+                    "failed to mark KafkaClusters in unwatched namespaces as unmanaged; will retry"
+                );
                 tokio::time::sleep(AGAIN).await;
             }
             leadership.lost().await;

@@ -108,9 +108,16 @@ async fn one(
     if let Err(error) = begin(&admin, node.0, &plan).await {
         tracing::warn!(
             cluster = cluster.name_any(), node = node.0, %error,
-            "failed to move partitions off a log directory"
+            "failed to move partitions off a log directory whose volume is being removed; retrying at the \
+             next reconciliation"
         );
-        plan.notes.push(Note::harmless("VolumeLeaving", format!("node {node}: {error}")));
+        plan.notes.push(Note::harmless(
+            "VolumeLeaving",
+            format!(
+                "failed to move partitions off a volume of node {node} that is being removed: {error}; will \
+                 retry"
+            ),
+        ));
         return plan.notes;
     }
     for (id, mark) in plan.marks {
@@ -127,7 +134,13 @@ async fn one(
             }
         };
         if let Err(error) = done {
-            plan.notes.push(Note::harmless("VolumeLeaving", format!("PVC {claim}: {error}")));
+            plan.notes.push(Note::harmless(
+                "VolumeLeaving",
+                format!(
+                    "failed to update or delete PVC {claim}, whose volume is being removed: {error}; will \
+                     retry"
+                ),
+            ));
         } else if mark == Removal::Gone {
             observed.claims.retain(|c| c.name_any() != *claim || *policy == DeletionPolicy::Retain);
             let what = if *policy == DeletionPolicy::Retain { "retained its PVC" } else { "deleted its PVC" };

@@ -164,17 +164,22 @@ async fn act(
     let claim = match tokio::time::timeout(DEADLINE, api.get(name)).await {
         Ok(Ok(claim)) => claim,
         Ok(Err(error)) => {
-            return tracing::warn!(claim = name, %error, "failed to read a PVC for automatic expansion");
+            return tracing::warn!(
+                pvc = name, %error,
+                "failed to read a PVC for automatic expansion; will retry"
+            );
         }
-        Err(_) => return tracing::warn!(claim = name, "timed out reading a PVC for automatic expansion"),
+        Err(_) => {
+            return tracing::warn!(pvc = name, "timed out reading a PVC for automatic expansion; will retry");
+        }
     };
     match judge(grow, &claim, directory) {
         None | Some(Verdict::Waits) => {}
         Some(Verdict::AtMaximum) => {
             let note = format!(
-                "PVC {name} is more than {}% full and has reached autoGrow.max ({}): raise autoGrow.max, \
-                 shorten the retention, or move partitions to other brokers; produce requests are rejected \
-                 once it is full",
+                "PVC {name} is more than {}% full and has reached autoGrow.max ({}): raise \
+                 spec.nodePools[].storage.volumes[].autoGrow.max, shorten the retention, or move \
+                 partitions to other brokers; produce requests are rejected once it is full",
                 grow.at, grow.max
             );
             report::event(context, &object, EventType::Warning, "VolumeAtMaximum", note).await;
@@ -191,13 +196,14 @@ async fn act(
                         "automatically expanding PVC {name} from {from} to {}: it is more than {}% full",
                         size.0, grow.at
                     );
-                    tracing::info!(cluster = cluster.name_any(), note);
+                    tracing::info!(cluster = cluster.name_any(), "{note}");
                     report::event(context, &object, EventType::Normal, "VolumeGrown", note).await;
                 }
                 Err(error) => {
                     tracing::warn!(
-                        cluster = cluster.name_any(), claim = name, %error,
-                        "failed to expand a PVC automatically"
+                        cluster = cluster.name_any(), pvc = name, %error,
+                        "failed to expand a PVC automatically, so it may fill up; the KafkaCluster's events \
+                         have the fix"
                     );
                     let why = error.refusal().unwrap_or_else(|| error.to_string());
                     let note = growth::refused(name, &size.0, &why);

@@ -37,15 +37,16 @@ pub(super) async fn carry_out(
             Ok(claim) => {
                 super::replace(observed, claim);
                 let note = format!("expanding PVC {} from {} to {}", growth.claim, growth.from, growth.to);
-                tracing::info!(cluster = cluster.name_any(), note);
+                tracing::info!(cluster = cluster.name_any(), "{note}");
                 report::event(context, &cluster.object_ref(&()), EventType::Normal, "VolumeGrown", note)
                     .await;
             }
             Err(error) => {
                 let why = error.refusal().unwrap_or_else(|| error.to_string());
                 tracing::warn!(
-                    cluster = cluster.name_any(), claim = growth.claim, %error,
-                    "failed to expand a PVC"
+                    cluster = cluster.name_any(), pvc = growth.claim, %error,
+                    "failed to expand a PVC; retrying at the next reconciliation. The KafkaCluster's \
+                     VolumesReady condition has the fix"
                 );
                 notes.push(refused(&growth.claim, &growth.to, &why));
             }

@@ -273,7 +273,7 @@ async fn begin_anew(
     let from =
         if volume.is_asked { "as requested by the PVC's annotation" } else { "from the other replicas" };
     let news = format!("PVC {}: rebuilding node {} on an empty volume, {from}", volume.claim, volume.node);
-    tracing::warn!(cluster = cluster.name_any(), news);
+    tracing::warn!(cluster = cluster.name_any(), "{news}");
     report::event(context, &cluster.object_ref(&()), EventType::Warning, "VolumeRebuilt", news).await;
     Ok(())
 }

@@ -72,7 +72,10 @@ async fn mend_all(writer: &Writer, namespace: Option<&str>) -> bool {
         let found = match claims.list_metadata(&page).await {
             Ok(found) => found,
             Err(error) => {
-                tracing::warn!(%error, "failed to list PVCs to update their metadata; will retry");
+                tracing::warn!(
+                    %error,
+                    "failed to list PVCs to update their metadata; will retry"
+                );
                 return false;
             }
         };
@@ -94,7 +97,7 @@ async fn mend(writer: &Writer, claim: &impl ResourceExt) -> Option<PersistentVol
         Ok(mended) => Some(mended),
         Err(error) => {
             tracing::warn!(
-                claim = name, namespace, %error,
+                pvc = name, namespace, %error,
                 "failed to update the metadata of a PVC; will retry"
             );
             None

@@ -205,7 +205,10 @@ async fn tell(cluster: &mut KafkaCluster, notes: &[Note], context: &Context) -> 
     let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
     match context.writer.status::<KafkaCluster>(&namespace, &name, &status).await {
         Ok(()) => cluster.status = Some(status),
-        Err(error) => tracing::warn!(cluster = name, %error, "failed to update the VolumesReady condition"),
+        Err(error) => tracing::warn!(
+            cluster = name, %error,
+            "failed to update the VolumesReady condition; retrying at the next reconciliation"
+        ),
     }
     now
 }

@@ -98,7 +98,7 @@ impl Situation<'_> {
             ));
         }
         if stored.as_ref() != Some(&authority) {
-            tracing::info!(cluster, secret, ?step, "updating CA");
+            tracing::info!(cluster, secret, change = step.description(), "updating the Secret of a CA");
             renewal.secrets.extend(self.changed(secret, names::labels(cluster), "Opaque", authority.data()));
         }
         renewal.authorities.push(AuthorityStatus {
@@ -191,8 +191,8 @@ impl Situation<'_> {
         };
         let (of_nodes, of_users) = (nodes.trusted(), users.trusted() + &users.parents);
         if each(&of_nodes).any(|(_, one)| each(&of_users).any(|(_, it)| it.public_key == one.public_key)) {
-            let why = "every user could impersonate a node, because clusterCa is the same CA as clientsCa \
-                or signs it; use separate CAs";
+            let why = "every user could impersonate a node, because spec.security.clusterCa is the same \
+                CA as spec.security.clientsCa or signs it; use separate CAs";
             return Err(Unusable::Signs(why.to_owned()));
         }
         Ok(given)

@@ -38,7 +38,11 @@ pub async fn respond(cluster: &KafkaCluster, context: &Context) {
     if !requests.is_empty()
         && let Err(error) = write_responses(cluster, &requests, context).await
     {
-        tracing::warn!(cluster = cluster.name_any(), %error, "failed to issue a certificate for kubectl ottla");
+        tracing::warn!(
+            cluster = cluster.name_any(), %error,
+            "failed to issue a short-lived certificate for kubectl ottla; the plugin falls back to the \
+             long-lived key in the cluster's Secret"
+        );
     }
 }
 

@@ -156,7 +156,10 @@ impl Situation<'_> {
             }
             (why, _) => why.unwrap_or(Due::Missing),
         };
-        tracing::info!(cluster = self.cluster.name, secret, %why, "issuing certificate");
+        tracing::info!(
+            cluster = self.cluster.name, secret, reason = %why,
+            "issuing certificate"
+        );
         wanted.issue(authority, self.now, &(fresh.key)()?)
     }
 

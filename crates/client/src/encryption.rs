@@ -63,8 +63,12 @@ impl Encryption {
 
     /// Shakes hands with the node at `address`, a `host:port`. It must have a certificate for that host.
     pub(crate) async fn begin(&self, address: &str, socket: Box<dyn Stream>) -> io::Result<Box<dyn Stream>> {
-        let settings =
-            (self.settings)().ok_or_else(|| io::Error::other("this node has no valid TLS certificate"))?;
+        let settings = (self.settings)().ok_or_else(|| {
+            io::Error::other(
+                "cannot connect with TLS: the connecting node has no valid TLS certificate; check its \
+                 certificate and key files",
+            )
+        })?;
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;

@@ -77,22 +77,25 @@ pub enum CallError {
     #[error("{0} did not respond")]
     Deadline(String),
     /// The node does not say which versions it serves.
-    #[error("the broker rejected the ApiVersions request: {}", .0.name())]
+    #[error("the broker rejected the ApiVersions request: {}; check its version and its log", .0.name())]
     Versions(ErrorCode),
     /// No common version. Nothing was sent.
-    #[error("the broker supports no version of {0:?} that this client supports")]
+    #[error(
+        "the broker supports no version of {0:?} that this client supports: check the broker's version \
+         and the port"
+    )]
     Unsupported(ApiKey),
     /// A request that cannot be written, e.g. text that is too long. Nothing was sent.
     #[error("failed to encode the request: {0}")]
     Encode(#[from] EncodeError),
     /// Bytes that are no answer.
-    #[error("failed to decode the broker's response: {0}")]
+    #[error("failed to decode the broker's response: {0}; check that the address is a Kafka listener")]
     Decode(#[from] DecodeError),
     /// The node does not let us in.
     #[error("authentication failed: {0}")]
     Denied(String),
     /// An answer of another request, or one without what it must have.
-    #[error("invalid response from the broker: {0}")]
+    #[error("the request failed: {0}")]
     Protocol(&'static str),
 }
 
@@ -259,6 +262,8 @@ impl Connection {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let client_id = Some(self.options.client_id.clone());
         let parts = encode_request(request, version, self.correlation_id, client_id)?;
-        parts.into_bytes().ok_or(CallError::Protocol("a request is bytes"))
+        parts.into_bytes().ok_or(CallError::Protocol(
+            "internal error: the request cannot be encoded in memory; report this bug",
+        ))
     }
 }

@@ -72,7 +72,8 @@ impl Connection {
         if chosen.error_code != 0 {
             let offered = chosen.mechanisms.join(", ");
             return Err(CallError::Denied(format!(
-                "the listener offers the SASL mechanisms {offered}, not {}",
+                "the listener offers the SASL mechanisms {offered}, not {}: use one of those, or enable \
+                 it on the listener",
                 login.mechanism.name()
             )));
         }
@@ -80,7 +81,8 @@ impl Connection {
             self.prove(login.plain()).await?
         } else {
             let scram = Scram::begin(&login).ok_or(CallError::Protocol(
-                "cannot start SCRAM authentication: the system's random number generator failed",
+                "cannot start SCRAM authentication: the system's random number generator failed on the \
+                 client's machine",
             ))?;
             let challenge = self.prove(scram.first()).await?;
             let answer = scram.answer(&challenge.auth_bytes);

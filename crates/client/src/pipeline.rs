@@ -76,7 +76,10 @@ impl Connection {
         if length > self.options.longest_answer {
             return Err(io::Error::new(
                 io::ErrorKind::InvalidData,
-                format!("invalid size of {length} bytes"),
+                format!(
+                    "the response has an invalid size of {length} bytes: check that the port is a Kafka \
+                     listener and that the security protocol matches"
+                ),
             ));
         }
         self.read_until(length.saturating_add(LENGTH)).await?;

@@ -36,7 +36,8 @@ pub(super) fn refused(read: &Reader<'_>) -> Vec<ConfigError> {
         ),
         (
             long("max.connections.per.ip") > 0 || !read.text("max.connections.per.ip.overrides").is_empty(),
-            "max.connections.per.ip may be 0 only with max.connections.per.ip.overrides",
+            "max.connections.per.ip may be 0 only with max.connections.per.ip.overrides: otherwise no \
+             client could connect",
         ),
         (
             may_be_cordoned(&read.list(CORDONED), &log_dirs(read)),

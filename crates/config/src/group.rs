@@ -206,10 +206,12 @@ pub fn validate_group_configs(
 fn check_text(key: &Key, value: &str) -> Result<(), ConfigError> {
     let reason = match key.name {
         "share.auto.offset.reset" if OffsetReset::parse(value).is_none() => {
-            "must be earliest, latest, or by_duration: and a duration such as P1DT12H"
+            "must be earliest, latest, or by_duration:DURATION, such as by_duration:P1DT12H"
         }
-        "errors.deadletterqueue.topic.name" if value.trim().starts_with("__") => "must not begin with __",
-        "streams.assignor.name" if value.trim() != "sticky" => "must be sticky",
+        "errors.deadletterqueue.topic.name" if value.trim().starts_with("__") => {
+            "must not begin with __, which is reserved for internal topics"
+        }
+        "streams.assignor.name" if value.trim() != "sticky" => "must be sticky, the only supported assignor",
         _ => return Ok(()),
     };
     Err(invalid(key, value, reason.to_owned()))

@@ -23,7 +23,7 @@ pub fn parse(text: &str) -> Result<LoginModule, String> {
     let mut words = Words { rest: text.chars().peekable() };
     let module = module(&mut words)?;
     if words.next().is_some() {
-        return Err("names more than one login module".to_owned());
+        return Err("names more than one login module: keep only one".to_owned());
     }
     Ok(module)
 }

@@ -45,7 +45,9 @@ impl JaasFile {
     pub fn section(&self, names: &[&str]) -> Result<&[LoginModule], JaasFileError> {
         let sections = self.sections.as_ref().map_err(|reason| self.error(reason.clone()))?;
         let found = names.iter().find_map(|name| sections.get(*name)).map(Vec::as_slice);
-        found.ok_or_else(|| self.error(format!("add a section {}", names.join(" or "))))
+        found.ok_or_else(|| {
+            self.error(format!("a required section is missing: add a section {}", names.join(" or ")))
+        })
     }
 
     /// The module with which a client logs in. As in Kafka: the first with a user, whatever its class.
@@ -56,7 +58,12 @@ impl JaasFile {
         let has_user =
             |it: &&LoginModule| ["username", "password"].iter().all(|key| it.options.contains_key(*key));
         let found = self.section(names)?.iter().find(has_user);
-        found.ok_or_else(|| self.error(format!("add username and password to {}", names.join(" or "))))
+        found.ok_or_else(|| {
+            self.error(format!(
+                "the login has no credentials: add username and password to {}",
+                names.join(" or ")
+            ))
+        })
     }
 
     fn error(&self, reason: String) -> JaasFileError {

@@ -53,7 +53,9 @@ impl JavaRegex {
         // In `(?iu)[\w.]` Rust folds the Kelvin sign and the long s into `\w`. Java does not.
         if self.folds_ascii_class && text.contains(['\u{212A}', '\u{17F}']) {
             return Err(JavaRegexError(
-                "the text contains a Unicode look-alike of an ASCII letter (U+212A or U+017F)".to_owned(),
+                "the text contains a Unicode look-alike of an ASCII letter (U+212A or U+017F), which a \
+                 case-insensitive pattern cannot match safely"
+                    .to_owned(),
             ));
         }
         if !self.whole.is_match(text)? {

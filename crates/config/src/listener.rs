@@ -220,7 +220,7 @@ pub(super) fn check_ports(listeners: &[Listener]) -> Result<(), String> {
                 && !matches!((family(one), family(other)), (Some(a), Some(b)) if a != b)
         });
         if let Some(other) = clash {
-            return Err(format!("{one} and {other} have the same port"));
+            return Err(format!("{one} and {other} have the same port: give each listener its own"));
         }
     }
     Ok(())

@@ -204,7 +204,13 @@ fn advertised(
     let explicit = parse_listeners(read, KEY, &read.list(KEY), protocols)?;
     for listener in &explicit {
         if !listeners.iter().any(|bound| bound.name == listener.name) {
-            return Err(read.invalid(KEY, format!("{} is not defined in listeners", listener.name)));
+            return Err(read.invalid(
+                KEY,
+                format!(
+                    "{} is not defined in listeners: add it there, or do not advertise it",
+                    listener.name
+                ),
+            ));
         }
         if listener.is_wildcard() && !listener.host.is_empty() {
             return Err(read.invalid(

@@ -159,9 +159,10 @@ impl Provider {
     ) -> Result<Option<String>, String> {
         match self {
             Self::Elsewhere => Ok(None),
-            Self::Environment(_) if !variable.path.is_empty() => {
-                Err(format!("{variable} contains a path, which EnvVarConfigProvider does not accept"))
-            }
+            Self::Environment(_) if !variable.path.is_empty() => Err(format!(
+                "{variable} contains a path, which EnvVarConfigProvider does not accept: write it in the \
+                 form ${{env:NAME}}"
+            )),
             Self::Environment(allowed) => {
                 // The last one is in force, as for a process.
                 let found = environment.iter().rev().find(|(name, _)| name == variable.key);

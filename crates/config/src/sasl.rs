@@ -173,7 +173,13 @@ fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, C
         }
     }
     if sasl.mechanisms.is_empty() {
-        return Err(read.invalid(key, format!("listener {name} uses SASL, but no mechanism is enabled")));
+        return Err(read.invalid(
+            key,
+            format!(
+                "listener {name} uses SASL, but no mechanism is enabled: list at least one, such as \
+                 SCRAM-SHA-512"
+            ),
+        ));
     }
     Ok(sasl)
 }

@@ -44,7 +44,8 @@ impl Config {
             if !belongs_in_file(key) {
                 let origin = &setting.origin;
                 let reason = format!(
-                    "{origin}{key} is not a security property that can be reloaded without a restart"
+                    "{origin}{key} is not a security property that can be reloaded without a restart: \
+                     move it to the node's main configuration file"
                 );
                 return Err(ConfigError::Conflict(reason).into());
             }

@@ -170,7 +170,9 @@ pub(super) fn unmet_variables(config: &Config, environment: &[(String, String)])
         let names = [format!("KAFKA_TLS_{listener}_CLIENT_AUTH"), "KAFKA_TLS_CLIENT_AUTH".to_owned()];
         let (name, value) = names.iter().find_map(|name| environment.iter().find(|it| it.0 == *name))?;
         let key = listener.key("ssl.client.auth");
-        let reason = format!("environment variable {name} is not read: set {key}=required");
+        let reason = format!(
+            "environment variable {name} is not read: set {key}=required to require client certificates"
+        );
         (value.trim() == "required" && !config.settings.is_set(&key)).then_some(ConfigError::Conflict(reason))
     });
     unmet.collect()

@@ -126,7 +126,11 @@ impl Settings {
                 origin: setting.origin.clone(),
             })?;
             let told = |it: &String| {
-                format!("{}{key}: {it} was not found, so the placeholder is left unchanged", setting.origin)
+                format!(
+                    "{}{key}: {it} was not found, so the placeholder is left unchanged; check that the \
+                     variable, file or key exists and that the config provider allows it",
+                    setting.origin
+                )
             };
             warnings.extend(resolved.missing.iter().map(told));
             if !resolved.missing.is_empty() {

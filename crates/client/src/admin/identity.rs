@@ -36,10 +36,16 @@ pub enum IdentityError {
         reason: String,
     },
     /// The key is another certificate's, or of a kind that is not known.
-    #[error("the private key does not match the certificate: {0}")]
+    #[error(
+        "the private key does not match the certificate, or is of an unsupported type: provide the \
+         certificate's own key ({0})"
+    )]
     Key(rustls::Error),
     /// None of the authorities vouches for the certificate, now and for this purpose.
-    #[error("the certificate failed validation: {0}")]
+    #[error(
+        "the certificate failed validation: {0}; it must be signed by a trusted CA, be valid now and \
+         allow this key usage"
+    )]
     Invalid(webpki::Error),
     /// The authorities cannot be used.
     #[error("failed to set up TLS with the CA certificates: {0}")]

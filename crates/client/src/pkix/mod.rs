@@ -20,13 +20,13 @@ pub use verifier::{ClientVerifier, ServerVerifier};
 #[derive(Debug, thiserror::Error)]
 pub enum PkixError {
     /// The keystore has only trusted certificates.
-    #[error("the keystore has no key with a certificate")]
+    #[error("the keystore has no key with a certificate: add a private key and its certificate")]
     NoKey,
     /// The keystore has only a key.
     #[error("the private key has no certificate: add it to the keystore")]
     NoCertificate,
     /// It cannot be parsed.
-    #[error("the certificate is not valid X.509")]
+    #[error("the certificate is not valid X.509: check that the file is complete, or reissue it")]
     Malformed,
     /// Stricter than the JDK.
     #[error("certificate {0} has an RSA key below 2048 bits, which Ottla rejects: reissue it with a new key")]

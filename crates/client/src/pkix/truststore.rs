@@ -135,7 +135,9 @@ fn problem(error: &webpki::Error) -> String {
         E::UnsupportedCriticalExtension => {
             "has an unsupported critical extension: reissue it without that extension"
         }
-        E::NameConstraintViolation => "has a name that the name constraints of its CA forbid",
+        E::NameConstraintViolation => {
+            "has a name that the name constraints of its CA forbid: reissue it with permitted names"
+        }
         E::PathLenConstraintViolated => "has more intermediate CAs than a CA's path length constraint allows",
         E::UnsupportedSignatureAlgorithmContext(_)
         | E::UnsupportedSignatureAlgorithmForPublicKeyContext(_) => {

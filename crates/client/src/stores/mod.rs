@@ -46,7 +46,7 @@ pub enum StoreError {
     #[error("has a key with an unsupported encryption: convert it with openssl pkcs8 -topk8 -v2 aes-256-cbc")]
     KeyEncryption,
     /// It is not a keystore.
-    #[error("has no key with a certificate")]
+    #[error("has no key with a certificate: add a private key and its certificate")]
     NoKey,
     /// It is not a truststore.
     #[error("has no trusted certificate: use a PEM file, or add one with keytool -importcert")]

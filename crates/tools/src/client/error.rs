@@ -61,7 +61,7 @@ pub enum ClientError {
     #[error("timed out after {0:?}: {1}")]
     Late(Duration, String),
     /// The user has named a node that the cluster does not know.
-    #[error("the cluster has no running node {0}")]
+    #[error("the cluster has no running node {0}; kafka-cluster list-endpoints shows the nodes")]
     NoSuchNode(i32),
 }
 

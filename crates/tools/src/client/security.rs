@@ -36,7 +36,11 @@ fn login(properties: &Properties) -> Result<Login> {
         [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512].map(|it| (it.name(), it));
     let named = properties.text("sasl.mechanism");
     named.ok_or_else(|| {
-        PropertyError::value("sasl.mechanism", "is not set, and the default, GSSAPI, is not supported")
+        PropertyError::value(
+            "sasl.mechanism",
+            "is not set, and the default, GSSAPI, is not supported: set it to PLAIN, SCRAM-SHA-256 or \
+             SCRAM-SHA-512",
+        )
     })?;
     let mechanism = properties.choice("sasl.mechanism", &mechanisms)?;
     let wrong = |reason: String| PropertyError::value("sasl.jaas.config", reason);

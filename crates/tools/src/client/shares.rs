@@ -79,7 +79,10 @@ impl Client {
                 let start = if it.start_offset < 0 { ShareStart::default() } else { start };
                 match check(it.error_code, it.error_message.as_ref()) {
                     Ok(()) => drop(all.insert(partition, start)),
-                    Err(refusal) => eprintln!("WARN {partition} of group {id}: {refusal}"),
+                    Err(refusal) => eprintln!(
+                        "WARN skipping {partition} of group {id}, because its start offset cannot be \
+                         read: {refusal}"
+                    ),
                 }
             }
         }

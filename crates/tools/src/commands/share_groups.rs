@@ -73,7 +73,10 @@ impl ShareGroups {
     async fn reset(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<()> {
         let (verbs, described) = (&self.verbs, found(client.share_group(group).await)?);
         if described.as_ref().is_some_and(|it| !it.members.is_empty()) {
-            return Err(Told(format!("share group {group} has active members")).into());
+            return Err(Told(format!(
+                "share group {group} has active members: stop them before you reset its offsets"
+            ))
+            .into());
         }
         let starts = if described.is_some() { client.share_starts(group).await? } else { BTreeMap::new() };
         let current: Offsets =

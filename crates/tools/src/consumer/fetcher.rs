@@ -101,9 +101,9 @@ impl Fetcher {
     /// The next record that has arrived.
     pub fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
         while let Some(first) = self.fetched.front_mut() {
-            let next = first
-                .next(self.checks_crc)
-                .with_context(|| format!("{} at offset {}", first.partition, first.position))?;
+            let next = first.next(self.checks_crc).with_context(|| {
+                format!("failed to read {} at offset {}", first.partition, first.position)
+            })?;
             if next.is_some() {
                 return Ok(next);
             }
@@ -144,14 +144,16 @@ impl Fetcher {
                 .map(Some)
                 .or_else(|refusal| if refusal.code.is_retriable() { Ok(None) } else { Err(refusal) })?;
             let Some(leader) = found.and_then(|it| it.leader) else { continue };
-            let time =
-                match self.positions.get(&it) {
-                    Some(Position::Time(time)) => Some(*time),
-                    Some(Position::Reset) => Some(self.reset.with_context(|| {
-                        format!("{it} has no valid offset, and auto.offset.reset is none")
-                    })?),
-                    _ => None,
-                };
+            let time = match self.positions.get(&it) {
+                Some(Position::Time(time)) => Some(*time),
+                Some(Position::Reset) => Some(self.reset.with_context(|| {
+                    format!(
+                        "{it} has no valid offset, and auto.offset.reset is none: set it to \
+                         earliest or latest"
+                    )
+                })?),
+                _ => None,
+            };
             time.into_iter().for_each(|time| by_time.entry(time).or_default().push(it.clone()));
             self.leaders.insert(it, leader);
         }

@@ -165,9 +165,12 @@ impl Consumer {
             }
             Ok(revoked)
         };
-        tokio::time::timeout(patience, closing)
-            .await
-            .map_err(|_| anyhow::anyhow!("the group coordinator did not respond"))?
+        tokio::time::timeout(patience, closing).await.map_err(|_| {
+            anyhow::anyhow!(
+                "the group coordinator did not respond while the consumer was closing, so its last \
+                 offsets may not be committed"
+            )
+        })?
     }
 
     /// Does what is due for the group. Returns whether this generation still fits the topics.

@@ -47,7 +47,7 @@ impl Settings {
         if is_idempotent && !can_be_idempotent {
             return Err(PropertyError::value(
                 "enable.idempotence",
-                "needs acks=all, retries, and at most 5 requests in flight",
+                "needs acks=all, retries above 0, and max.in.flight.requests.per.connection of at most 5",
             ));
         }
         let usual = CompressionLevels::default();

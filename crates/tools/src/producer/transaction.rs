@@ -35,7 +35,10 @@ impl Transaction {
 impl<T> Producer<T> {
     /// Takes a transactional id over. Call it before the first record.
     pub async fn init_transactions(&mut self, id: &str, timeout_ms: i32) -> anyhow::Result<()> {
-        ensure!(self.queues.settings.is_idempotent, "transactions need an idempotent producer");
+        ensure!(
+            self.queues.settings.is_idempotent,
+            "transactions need an idempotent producer: set enable.idempotence=true and acks=all"
+        );
         let id = Str::from(id);
         let identity = self.client.take_over(&id, timeout_ms).await?;
         self.queues.settings.is_transactional = true;

@@ -34,8 +34,9 @@ const TRANSACTION_STATES: [&str; 8] = [
 /// A record of the metadata log.
 pub fn metadata(value: Bytes) -> anyhow::Result<Json> {
     let frame = decode_frame(value)?;
-    let schema = Schema::numbered("metadata", frame.api_key)
-        .with_context(|| format!("unknown type {}", frame.api_key))?;
+    let schema = Schema::numbered("metadata", frame.api_key).with_context(|| {
+        format!("unknown metadata record type {}: a newer version may have written it", frame.api_key)
+    })?;
     let letters = schema
         .name
         .chars()

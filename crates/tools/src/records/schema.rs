@@ -106,7 +106,11 @@ impl Schema {
 
     /// Reads a message.
     pub fn read(&self, bytes: Bytes, version: i16) -> anyhow::Result<Json> {
-        anyhow::ensure!(covers(&self.valid_versions, version), "{} has no version {version}", self.name);
+        anyhow::ensure!(
+            covers(&self.valid_versions, version),
+            "cannot decode {}: this tool does not know version {version} of it",
+            self.name
+        );
         let reader = Reader { schema: self, version, is_flexible: covers(&self.flexible_versions, version) };
         Ok(reader.object(&self.fields, &mut Decoder::new(bytes))?)
     }

@@ -163,7 +163,10 @@ impl Reset {
         out: Output,
     ) -> anyhow::Result<Offsets> {
         for (name, found) in client.partitions(partitions).await? {
-            ensure!(found?.leader.is_some(), "partition {name} has no leader");
+            ensure!(
+                found?.leader.is_some(),
+                "partition {name} has no leader, so the offsets cannot be reset; retry when it has one"
+            );
         }
         let current = |it: &TopicPartition| current.get(it).copied();
         let ends = client.all_offsets_at(partitions, LATEST).await?;
@@ -171,9 +174,12 @@ impl Reset {
             ends.iter().map(|(it, end)| Ok((it.clone(), new(it, *end)?))).collect()
         };
         let shifted = |it: &TopicPartition, by| {
-            current(it)
-                .map(|at| at.saturating_add(by))
-                .with_context(|| Usage(format!("the group has no committed offset in {it} to shift")))
+            current(it).map(|at| at.saturating_add(by)).with_context(|| {
+                Usage(format!(
+                    "the group has no committed offset in {it} to shift: use --to-offset, \
+                     --to-earliest or --to-latest instead"
+                ))
+            })
         };
         match (self.to_offset, self.shift_by, self.to_datetime.or(self.by_duration)) {
             (Some(offset), ..) => within_logs(client, each(&|_, _| Ok(offset))?).await,

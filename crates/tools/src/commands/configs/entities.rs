@@ -78,7 +78,7 @@ impl Entities {
         );
         demand!(
             first.defaults.is_some() || !self.names.contains(&String::new()),
-            "{} have no defaults",
+            "{} have no defaults: specify --entity-name instead of --entity-default",
             first.plural
         );
         let has_ids = matches!(first.has, Has::Configs(ResourceKind::Broker | ResourceKind::Loggers));

@@ -42,7 +42,10 @@ pub async fn describe(client: &Client, entities: &Entities, out: Output) -> Resu
 pub async fn alter(client: &Client, entities: &Entities, changes: &[Change]) -> anyhow::Result<()> {
     let former = quotas(client, entities).await?.into_values().next().unwrap_or_default();
     let change = |(key, value): &Change| {
-        ensure!(value.is_some() || former.contains_key(key), "{key} is not set for this entity");
+        ensure!(
+            value.is_some() || former.contains_key(key),
+            "{key} is not set for this entity, so it cannot be deleted"
+        );
         let number = value
             .as_deref()
             .map_or(Ok(0.0), str::parse)

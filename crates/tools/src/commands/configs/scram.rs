@@ -68,7 +68,10 @@ pub async fn alter(client: &Client, user: &str, changes: &[Change]) -> anyhow::R
             let (iterations, password) = credential(value).with_context(form)?;
             let mut salt = vec![0; 24];
             aws_lc_rs::rand::fill(&mut salt).map_err(|_| {
-                anyhow!("cannot create the SCRAM credential: the system's random number generator failed")
+                anyhow!(
+                    "cannot create the SCRAM credential: the system's random number generator failed \
+                     on the machine that runs this tool"
+                )
             })?;
             request.upsertions.push(ScramCredentialUpsertion {
                 name: user.into(),

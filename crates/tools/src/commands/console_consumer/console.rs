@@ -138,7 +138,10 @@ impl Console {
             match formed {
                 Ok(()) => is_read = stdout.write_all(&line).is_ok(),
                 Err(error) if goes_on => {
-                    eprintln!("{} at offset {}: {error}", record.partition, record.record.offset);
+                    eprintln!(
+                        "skipping the record of {} at offset {}: {error}",
+                        record.partition, record.record.offset
+                    );
                 }
                 Err(error) => return Err(error),
             }

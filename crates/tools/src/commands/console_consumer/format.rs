@@ -54,7 +54,13 @@ impl Deserializer {
             Self::Double => bytes.try_into().map(|it| java::double(f64::from_be_bytes(it))),
             Self::Boolean => bytes.try_into().map(|[it]: [u8; 1]| (it != 0).to_string()),
         };
-        text.ok().with_context(|| format!("cannot deserialize {} bytes as {self:?}", bytes.len()))
+        text.ok().with_context(|| {
+            format!(
+                "cannot deserialize {} bytes as {self:?}: check that the deserializer matches the topic's \
+                 data",
+                bytes.len()
+            )
+        })
     }
 }
 

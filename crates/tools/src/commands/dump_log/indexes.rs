@@ -34,7 +34,10 @@ fn entries<T, const SIZE: usize>(
 ) -> anyhow::Result<Vec<(i64, T)>> {
     let (bytes, (base, _)) = (fs::read(path)?, numbers(path)?);
     let (whole, rest) = bytes.as_chunks::<SIZE>();
-    ensure!(rest.is_empty(), "the file size is not a multiple of {SIZE}");
+    ensure!(
+        rest.is_empty(),
+        "the index is damaged: the file size is not a multiple of {SIZE} bytes, the size of an entry"
+    );
     let all = whole.iter().map(|entry| read(&mut &entry[..])).enumerate();
     let written = all.take_while(|(at, (relative, _))| *at == 0 || *relative != 0);
     Ok(written.map(|(_, (relative, value))| (base.saturating_add(relative.into()), value)).collect())
@@ -57,7 +60,11 @@ impl Shown {
         for (offset, position) in entries {
             let found = batches_from(&log, position)?.next().map(|batch| batch.header.last_offset());
             if found != Some(offset) && position > 0 {
-                eprintln!("{}: no batch at position {position} ends with offset {offset}", path.display());
+                eprintln!(
+                    "{}: the index does not match the log: no batch at position {position} ends with \
+                     offset {offset}",
+                    path.display()
+                );
             }
             if !self.verify_index_only {
                 show(out, [("offset", offset.into()), ("position", position.into())]);
@@ -88,7 +95,8 @@ impl Shown {
                 })
             {
                 eprintln!(
-                    "{}: no batch with timestamp {timestamp} ends with offset {offset}",
+                    "{}: the index does not match the log: no batch with timestamp {timestamp} ends with \
+                     offset {offset}",
                     path.display()
                 );
             }
@@ -104,11 +112,11 @@ fn sanity<T: PartialOrd>(path: &Path, entries: &[(i64, T)], out: Output) -> anyh
     let (base, _) = numbers(path)?;
     ensure!(
         entries.iter().all(|(offset, _)| *offset >= base),
-        "the index has an offset below the segment's base offset"
+        "sanity check failed: the index has an offset below the segment's base offset"
     );
     ensure!(
         entries.is_sorted_by(|one, next| one.0 <= next.0 && one.1 <= next.1),
-        "the index entries are out of order"
+        "sanity check failed: the index entries are out of order"
     );
     out.result(&json!({"file": path, "sane": true}), format!("{} passed sanity check.", path.display()));
     Ok(())
@@ -132,7 +140,7 @@ pub fn producers(path: &Path, out: Output) -> anyhow::Result<()> {
     let mut rest = &bytes[..];
     ensure!(
         rest.try_get_i16()? == 1 && rest.try_get_u32()? == crc32c(rest),
-        "the snapshot has an invalid version or checksum"
+        "the snapshot has an invalid version or checksum: it is damaged, or is not a producer snapshot"
     );
     rest.try_get_i32()?;
     for entry in rest.as_chunks::<46>().0 {

@@ -54,10 +54,10 @@ fn numbers(file: &Path) -> anyhow::Result<(i64, Option<i64>)> {
     let mut parts =
         file.file_stem().and_then(|it| it.to_str()).unwrap_or_default().split('-').map(|it| it.parse().ok());
     Ok((
-        parts
-            .next()
-            .flatten()
-            .context("the file name is not a base offset, such as 00000000000000000000.log")?,
+        parts.next().flatten().context(
+            "the file name is not a base offset, such as 00000000000000000000.log: restore the \
+             file's original name",
+        )?,
         parts.next().flatten(),
     ))
 }

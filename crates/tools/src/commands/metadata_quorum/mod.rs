@@ -120,7 +120,13 @@ fn voter(properties: &Properties) -> anyhow::Result<AddRaftVoterRequest> {
         ["metadata.log.dir", "log.dirs", "log.dir"].iter().find_map(|key| properties.list(key).next());
     let directory = Path::new(directory.context("log.dirs is not set")?);
     let id = MetaProperties::read(&StdDisk, directory)?.and_then(|it| it.directory_id);
-    let id = id.with_context(|| format!("{} is not formatted", directory.display()))?;
+    let id = id.with_context(|| {
+        format!(
+            "{} is not formatted: run this command on the new controller's machine, once that controller \
+             is formatted and running",
+            directory.display()
+        )
+    })?;
     let all =
         properties.list("listeners").chain(properties.list("advertised.listeners")).filter_map(listener);
     let mut all: BTreeMap<_, _> = all.map(|it| (it.name.to_string(), it)).collect();

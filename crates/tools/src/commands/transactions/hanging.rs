@@ -157,8 +157,12 @@ async fn beginning_at(client: &Client, partition: &TopicPartition, offset: i64) 
     let mut producers =
         client.producers(std::slice::from_ref(partition), None).await?.into_values().flatten();
     let found = producers.find(|it| offset >= 0 && it.current_txn_start_offset == offset);
-    let found =
-        found.with_context(|| format!("no open transaction begins at offset {offset} of {partition}"))?;
+    let found = found.with_context(|| {
+        format!(
+            "no open transaction begins at offset {offset} of {partition}; describe-producers shows \
+             the start offsets"
+        )
+    })?;
     Ok(Marker {
         producer_id: found.producer_id,
         producer_epoch: found.producer_epoch.try_into()?,

@@ -245,7 +245,10 @@ impl Acknowledged {
     /// Tells of verdicts that do not count.
     pub fn warn(&self) {
         if let Some(error) = &self.error {
-            eprintln!("WARN records of {} may be delivered again: {error}", self.partition);
+            eprintln!(
+                "WARN records of {} may be delivered again, because their acknowledgment failed: {error}",
+                self.partition
+            );
         }
     }
 }

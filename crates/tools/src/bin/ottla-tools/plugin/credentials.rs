@@ -48,13 +48,16 @@ pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<String
 fn obtain(run: Run<'_>, cluster: &Cluster, timeout: Duration) -> anyhow::Result<Credentials> {
     request(run, cluster, timeout).or_else(|error| {
         let secret = format!("secret/{}-admin-operator", cluster.metadata.name);
-        eprintln!("warning: no short-lived certificate: {error:#}. Using the long-lived key in {secret}");
+        eprintln!(
+            "warning: no short-lived certificate was issued for this command: {error:#}. Using the \
+             long-lived key in {secret} instead"
+        );
         read_secret(run, &secret)
     })
 }
 
 fn request(run: Run<'_>, cluster: &Cluster, timeout: Duration) -> anyhow::Result<Credentials> {
-    let failed = |_| anyhow!("failed to generate a key");
+    let failed = |_| anyhow!("failed to generate a key for the plugin's client certificate");
     let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(failed)?;
     let key = pem("PRIVATE KEY", pair.to_pkcs8v1().map_err(failed)?.as_ref());
     let public_key = pem("PUBLIC KEY", pair.public_key().as_der().map_err(failed)?.as_ref());
@@ -85,7 +88,10 @@ fn await_response(
             return Ok(response);
         }
         if start.elapsed() >= timeout {
-            bail!("the operator did not respond (it is down or older, or this machine's clock is wrong)");
+            bail!(
+                "the operator did not respond (it is down or older than this plugin, or this machine's \
+                 clock is wrong)"
+            );
         }
         std::thread::sleep(POLL_INTERVAL);
     }

@@ -109,8 +109,10 @@ impl Tail {
     /// The options of each consumer. A time is another offset in each partition, so each gets its own.
     fn starts(&self, tunnel: &Tunnel, topic: &str) -> anyhow::Result<Vec<Vec<String>>> {
         let described: Vec<Topic> = tunnel.ask("topics", &["--describe", topic])?;
-        let described =
-            described.into_iter().find(|it| it.topic == self.topic).context("the topic does not exist")?;
+        let described = described
+            .into_iter()
+            .find(|it| it.topic == self.topic)
+            .context("the topic does not exist; `kubectl ottla topics` lists the topics")?;
         let time = match self.from {
             Place::Beginning => return Ok(vec![vec!["--from-beginning".to_owned()]]),
             Place::End => return Ok(vec![vec![]]),
@@ -151,7 +153,7 @@ impl Produce {
                 &format!("--reader-property=key.separator={separator}"),
             ]);
         }
-        ensure!(producer.status()?.success(), "failed to send some lines");
+        ensure!(producer.status()?.success(), "failed to send some lines; see the producer's errors above");
         Ok(())
     }
 }

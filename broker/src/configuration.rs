@@ -10,7 +10,8 @@ use crate::config::Config;
 pub(crate) fn current_config(config: &Config, image: &MetadataImage) -> Config {
     let (cluster, broker) = (image.configs.default_broker(), image.configs.broker(config.node_id));
     config.with_dynamic(&*cluster, &*broker).unwrap_or_else(|errors| {
-        warn!(%errors, "ignoring this broker's dynamic configs because they are invalid");
+        warn!(%errors, "ignoring this broker's dynamic configs because they are invalid; its static \
+            configuration applies until you correct them with kafka-configs");
         config.clone()
     })
 }

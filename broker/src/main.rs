@@ -107,7 +107,7 @@ fn run(runtime: &Runtime, config: Config, loggers: Arc<Loggers>) -> anyhow::Resu
         };
         node.stop().await;
         if failed {
-            error!("stopped after a failure");
+            error!("stopped after a failure; see the preceding errors for the cause");
             anyhow::bail!("the node stopped after a fatal error; see the log for the cause");
         }
         info!("bye");
@@ -150,7 +150,7 @@ async fn start(config: Config, loggers: Arc<Loggers>) -> anyhow::Result<Node> {
         };
         match started {
             Err(error) if error.is_no_space() => {
-                error!(%error, "not enough disk space to start; retrying");
+                error!(%error, "not enough disk space to start; retrying. Free space or expand the disk");
                 admin::wait(http.as_ref(), WITHOUT_SPACE).await;
             }
             Err(error) if error.is_locked() => {

@@ -191,7 +191,9 @@ async fn registered_addresses(State(it): State<Questions>) -> Response {
     }
     match it.0.node.controller.image().broker(it.0.node.node_id) {
         Some(broker) => json(StatusCode::OK, &addresses::registered(&it.0.node.config, &broker.endpoints)),
-        None => (StatusCode::SERVICE_UNAVAILABLE, "the broker is not registered yet").into_response(),
+        None => {
+            (StatusCode::SERVICE_UNAVAILABLE, "the broker is not registered yet; retry later").into_response()
+        }
     }
 }
 

@@ -94,7 +94,7 @@ pub async fn serve(listener: TcpListener, begun: Begun, stopping: CancellationTo
         .with_state(begun);
     let server = axum::serve(listener, app).with_graceful_shutdown(stopping.cancelled_owned());
     if let Err(error) = server.await {
-        warn!(%error, "http server failed");
+        warn!(%error, "http server failed, so the health and metrics endpoints are down; restart this node");
     }
 }
 

@@ -39,7 +39,7 @@ pub(super) async fn serve(
     let server = axum::serve(authenticated, app).with_graceful_shutdown(stopping.cancelled_owned());
     tokio::select! {
         result = server => if let Err(error) = result {
-            warn!(%error, "the admin port failed");
+            warn!(%error, "the admin port failed, so the operator cannot query this node; restart this node");
         },
         () = greet(listener, in_force, greeted) => {}
     }
@@ -54,7 +54,11 @@ async fn greet(mut listener: TcpListener, in_force: InForce<NodeTls>, greeted: m
         let (stream, peer) = Listener::accept(&mut listener).await;
         while handshakes.try_join_next().is_some() {}
         let Some(config) = in_force.load().as_ref().map(|tls| Arc::clone(&tls.admin)) else {
-            refusals.note(peer, "this node has no valid certificate");
+            refusals.note(
+                peer,
+                "this node has no valid certificate for the admin port; check the files in \
+                 ottla.admin.tls.*.path",
+            );
             continue;
         };
         let (greeted, refusals) = (greeted.clone(), Arc::clone(&refusals));
@@ -64,7 +68,7 @@ async fn greet(mut listener: TcpListener, in_force: InForce<NodeTls>, greeted: m
                 // Fails only when nobody serves any more.
                 Ok(Ok(stream)) => drop(greeted.send((stream, peer)).await),
                 Ok(Err(error)) => refusals.note(peer, &error.to_string()),
-                Err(_) => refusals.note(peer, "TLS handshake timed out"),
+                Err(_) => refusals.note(peer, "TLS handshake timed out waiting for the client"),
             }
             drop(place);
         });

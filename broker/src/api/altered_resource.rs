@@ -102,7 +102,8 @@ pub(super) fn warn_of_set<'a>(
     for (name, value) in set {
         let key = keys::find(scope, name);
         if key.map_or(!is_security_by_request(name), |key| key.status == Status::NoEffect) {
-            warn!(%resource, "{name} has no effect");
+            warn!(%resource, "{name} has no effect: Ottla does not use this config. Check its name, or \
+                remove it");
         }
         let value = value.as_deref().unwrap_or_default();
         if key.is_some_and(|key| has_repeats(key, value)) {

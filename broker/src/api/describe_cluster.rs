@@ -54,8 +54,8 @@ pub(crate) async fn controllers(
     }
     let image = node.controller.image();
     if !image.metadata_version().is_some_and(|level| level.has_controller_registration()) {
-        let message =
-            "the cluster's metadata.version does not support direct client connections to controllers";
+        let message = "the cluster's metadata.version does not support direct client connections to \
+                       controllers: connect to a broker instead";
         return refused(ErrorCode::UnsupportedVersion, message.into());
     }
     if !node.allows(context, Operation::Alter, Resource::Cluster) {

@@ -144,7 +144,9 @@ fn describe_resource(
         BROKER_LOGGER => logger_levels::check_node(&resource.resource_name, view.node_id)
             .map(|()| logger_levels::describe(view.loggers, |name| asked.wants(name)))
             .map_err(|error| Refusal(error.code, error.message.to_string())),
-        other => invalid(format!("configs of resource type {other} are not supported on this node")),
+        other => invalid(format!(
+            "configs of resource type {other} are not supported by the node that received the request"
+        )),
     }
 }
 

@@ -28,7 +28,10 @@ const SETTLING_MS: i64 = 500;
 pub(super) fn check(broker: &Broker, context: &RequestContext, all: &[Subtopology]) -> Result<(), Refused> {
     let names: BTreeSet<&Str> = all.iter().flat_map(names_of).collect();
     if let Some(name) = names.iter().find(|name| is_internal(name) || check_topic_name(name).is_err()) {
-        let why = format!("A topology cannot have a topic named {name}.");
+        let why = format!(
+            "A topology cannot have a topic named {name}. The name is invalid, or is that of one of Kafka's \
+             internal topics."
+        );
         return Err(Refusal(ErrorCode::StreamsInvalidTopology, why).into());
     }
     Ok(check_topics(broker, context, names)?)

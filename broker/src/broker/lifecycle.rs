@@ -180,7 +180,8 @@ impl Task {
             let stopping = wanted.clone();
             let answer = tokio::select! {
                 answer = self.channel.call(move |version| fit_heartbeat(request, version)) => answer,
-                () = given_up(&self.member, beat, stopping) => Err(PeerError("request timed out".to_owned())),
+                () = given_up(&self.member, beat, stopping) => Err(PeerError(
+                    "request timed out waiting for the active controller".to_owned())),
             };
             let standing = self.member.beaten(answer, beat, clock::monotonic());
             self.shared.standing.send_if_modified(|known| std::mem::replace(known, standing) != standing);

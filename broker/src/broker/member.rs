@@ -147,7 +147,12 @@ impl Member {
             },
             Err(error) => error,
         };
-        self.failed(&error, "cannot register with the controller yet", now);
+        self.failed(
+            &error,
+            "cannot register with the controller yet; retrying. If this persists, check the controller \
+             quorum, the network, and that node.id is unique",
+            now,
+        );
         if wanted.stop {
             self.standing = BrokerState::MayStop;
         }
@@ -194,16 +199,30 @@ impl Member {
                 let error = PeerError(error.to_string());
                 self.failed(
                     &error,
-                    "this broker's registration with the controller is no longer valid",
+                    "this broker's registration with the controller is no longer valid: it was unregistered, \
+                     or another process registered with its node.id. Check that node.id is unique, and \
+                     restart this broker if it does not register again",
                     beat.sent,
                 );
                 if wanted.stop { BrokerState::MayStop } else { BrokerState::Removed }
             }
             Ok((Some(error), _)) => {
                 let error = PeerError(error.to_string());
-                self.unheard(&error, "the controller rejected this broker's heartbeat", beat, now)
+                self.unheard(
+                    &error,
+                    "the controller rejected this broker's heartbeat; retrying. If this persists, check the \
+                     active controller's log",
+                    beat,
+                    now,
+                )
             }
-            Err(error) => self.unheard(&error, "failed to send a heartbeat to the controller", beat, now),
+            Err(error) => self.unheard(
+                &error,
+                "failed to send a heartbeat to the controller; retrying. If this persists, check the \
+                 controller quorum and the network",
+                beat,
+                now,
+            ),
         };
         self.standing
     }

@@ -149,7 +149,10 @@ impl LogCleaner {
 fn join(threads: Vec<JoinHandle<()>>) {
     for thread in threads {
         if thread.join().is_err() {
-            warn!("a log cleaner thread panicked");
+            warn!(
+                "internal error: a log cleaner thread panicked, so compaction may have fallen behind. Please \
+                 report this bug"
+            );
         }
     }
 }

@@ -102,7 +102,9 @@ impl LogCleaner {
             map_utilisation = cleaned.map_utilisation, "log cleaned"
         );
         if cleaned.keyless > 0 {
-            warn!(partition = %taken.partition.name(), records = cleaned.keyless, "log compaction dropped records without a key");
+            warn!(partition = %taken.partition.name(), records = cleaned.keyless,
+                "log compaction dropped records without a key; a compacted topic keeps only records that \
+                 have one");
         }
         let mut runs = self.last_runs.lock();
         if runs.len() <= index {

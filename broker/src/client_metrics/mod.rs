@@ -39,7 +39,10 @@ impl ClientMetrics {
 fn subscriptions(configs: &ConfigsImage) -> Vec<Subscription> {
     let stored = configs.iter().filter(|(it, _)| it.resource_type == resource_type::CLIENT_METRICS);
     let read = stored.filter_map(|(resource, configs)| {
-        let tell = |error: &_| tracing::warn!(name = %resource.name, %error, "ignoring an invalid client metrics subscription");
+        let tell = |error: &_| {
+            tracing::warn!(name = %resource.name, %error,
+                "ignoring an invalid client metrics subscription; correct or delete it with kafka-configs")
+        };
         Subscription::read(&**configs).inspect_err(tell).ok()
     });
     read.collect()

@@ -47,7 +47,10 @@ pub async fn create_internal_topic(
         Ok(error) => {
             if is_to_be_told() {
                 tracing::warn!(topic = name, %error, message = result.error_message.as_deref().unwrap_or_default(),
-                    "cannot create internal topic yet, so clients that need it must wait; check its replication.factor in the broker configuration");
+                    "cannot create internal topic yet, so clients that need it must wait. If there are too \
+                     few brokers, start more, or lower its replication factor \
+                     (offsets.topic.replication.factor, transaction.state.log.replication.factor or \
+                     share.coordinator.state.topic.replication.factor)");
             }
             Err(error)
         }

@@ -188,7 +188,8 @@ impl<S: Service> Connection<S> {
             Err(End::Idle) => debug!(%client, "idle connection closed"),
             Err(End::Write(error)) => debug!(%client, %error, "connection lost"),
             Err(End::Frame(FrameError::Io(error))) => debug!(%client, %error, "connection lost"),
-            Err(reason) => info!(%client, listener = %self.peer.listener, %reason, "connection refused"),
+            Err(reason) => info!(%client, listener = %self.peer.listener, %reason,
+                "closing the client's connection"),
         }
         // The lifetime ends only when the client leaves. If this node stops, a controller must not conclude
         // that the broker at the other end is gone.

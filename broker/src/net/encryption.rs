@@ -49,8 +49,9 @@ async fn shake_hands(
     socket: TcpStream,
     client: &mut ConnectionContext,
 ) -> io::Result<Stream> {
-    let settings =
-        handshake.settings().ok_or_else(|| io::Error::other("the listener has no valid certificate"))?;
+    let settings = handshake.settings().ok_or_else(|| {
+        io::Error::other("the listener has no valid certificate; check its keystore or certificate files")
+    })?;
     let accepted =
         tokio::time::timeout(DEADLINE, TlsAcceptor::from(settings).accept(ReadAhead::new(socket))).await;
     let stream = accepted.map_err(|_| io::Error::other("TLS handshake timed out"))??;

@@ -33,7 +33,10 @@ pub enum FrameError {
     #[error("connection closed in the middle of a request")]
     Half,
     /// The length is negative or above `socket.request.max.bytes`.
-    #[error("request size {length} is outside the range 0 to {max} (socket.request.max.bytes)")]
+    #[error(
+        "request size {length} is outside the range 0 to {max} (socket.request.max.bytes): the request is \
+         too large, or the client uses the wrong protocol, such as TLS on a plaintext listener"
+    )]
     Length {
         /// As sent.
         length: i32,

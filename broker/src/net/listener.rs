@@ -151,7 +151,8 @@ impl Listener {
                 }
                 Ok(None) => {}
                 Err(error) => {
-                    warn!(listener = %self.name, %error, "failed to accept a connection");
+                    warn!(listener = %self.name, %error, "failed to accept a connection; retrying. If this \
+                        persists, check the node's open file limit and memory");
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
             }

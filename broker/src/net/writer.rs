@@ -60,7 +60,8 @@ impl ResponseWriter {
         behind: usize,
     ) -> io::Result<u64> {
         self.waiting = parts.in_memory() + behind;
-        let length = i32::try_from(parts.len()).map_err(|_| io::Error::other("response exceeds 2 GiB"))?;
+        let length = i32::try_from(parts.len())
+            .map_err(|_| io::Error::other("the response exceeds 2 GiB, the limit of the Kafka protocol"))?;
         let total = 4 + parts.len() as u64;
         self.gather(Bytes::copy_from_slice(&length.to_be_bytes()));
         for part in parts {

@@ -19,7 +19,10 @@ pub(super) async fn follow_metadata(broker: Arc<Broker>) {
         if image.offset() > broker.image().offset() {
             let applying = Arc::clone(&broker);
             if tokio::task::spawn_blocking(move || applying.apply(image)).await.is_err() {
-                error!("applying metadata panicked");
+                error!(
+                    "internal error: applying metadata panicked, so this broker no longer applies metadata \
+                     changes. Restart it and report this bug"
+                );
                 return;
             }
             departed::ask(&broker);
@@ -65,7 +68,10 @@ pub(super) async fn follow_placements(broker: Arc<Broker>) {
 async fn create_missing(broker: &Arc<Broker>) {
     let creating = Arc::clone(broker);
     if tokio::task::spawn_blocking(move || creating.create_missing()).await.is_err() {
-        error!("creating partitions panicked");
+        error!(
+            "internal error: creating partitions panicked, so some replicas may be missing on this broker. \
+             Restart it and report this bug"
+        );
     }
 }
 

@@ -42,7 +42,10 @@ pub enum StartError {
     #[error(transparent)]
     Quorum(#[from] QuorumError),
     /// The active controller refuses this broker for good.
-    #[error("the controller rejected this broker's registration: {0}")]
+    #[error(
+        "the controller rejected this broker's registration: {0}. Check the cluster ID, the controllers' \
+         addresses and this broker's release"
+    )]
     Registration(ErrorCode),
     /// This node's controller has failed.
     #[error("controller: {0}")]
@@ -245,7 +248,8 @@ fn prepare(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartEr
         })
         .collect();
     for (path, reason) in &found.failed {
-        error!(directory = %path.display(), %reason, "log directory is unusable; continuing with the remaining directories");
+        error!(directory = %path.display(), %reason, "log directory is unusable; continuing with the \
+            remaining directories (see docs/operations/disks.md#recover-from-a-failed-disk)");
         let file_system = FileSystem::new(Arc::clone(disk), path, Some(0));
         directories.push(LogDirectory::failed(
             path.clone(),

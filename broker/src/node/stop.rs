@@ -65,7 +65,10 @@ impl Node {
             partitions.close(epoch, threads, clock::now());
         };
         if tokio::task::spawn_blocking(close).await.is_err() {
-            warn!("closing the logs panicked");
+            warn!(
+                "internal error: closing the logs panicked; logs that were not closed will be recovered at \
+                 the next start. Please report this bug"
+            );
         }
         // From here on another node leads the quorum. Requests that still come here are told so.
         if let Err(error) = self.broker.controller.stop().await {

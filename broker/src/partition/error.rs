@@ -10,7 +10,7 @@ pub enum PartitionError {
     #[error("this broker is not the partition leader")]
     NotLeader,
     /// The client knows an older leader epoch than the broker.
-    #[error("leader epoch {0} is fenced")]
+    #[error("the request's leader epoch {0} is fenced: the partition has a newer leader epoch")]
     FencedLeaderEpoch(i32),
     /// The client knows a newer leader epoch than the broker.
     #[error("the request's leader epoch {0} is newer than the one that this broker knows")]
@@ -66,7 +66,10 @@ pub enum ProduceError {
     #[error("this broker is not the partition leader")]
     NotLeader,
     /// acks=all, and fewer replicas than `min.insync.replicas` are in sync: nothing was written.
-    #[error("the ISR has {isr} replicas, but min.insync.replicas is {min}")]
+    #[error(
+        "the ISR has {isr} replicas, but min.insync.replicas is {min}; check for brokers that are down or \
+         lagging"
+    )]
     NotEnoughReplicas {
         /// Size of the ISR.
         isr: usize,

@@ -48,7 +48,8 @@ impl Limits {
                 Some(host) => {
                     let addresses = addresses_of(host);
                     if addresses.is_empty() {
-                        warn!(%host, "ignoring the quota of a host that cannot be resolved");
+                        warn!(%host, "ignoring the quota of a host that cannot be resolved; correct the host \
+                            name, or set the quota for its IP address");
                     }
                     limits.own.extend(addresses.into_iter().map(|address| (address, *limit)));
                 }

@@ -69,7 +69,13 @@ impl Broker {
         let broker = image.broker(self.node);
         let endpoint = broker.and_then(|broker| broker.endpoints.iter().find(|it| it.name == *listener));
         let address = endpoint.map(|endpoint| address(&endpoint.host, endpoint.port));
-        address.ok_or_else(|| PeerError(format!("broker {} has no address on {listener}", self.node)))
+        address.ok_or_else(|| {
+            PeerError(format!(
+                "broker {} is not registered, or advertises no address for the inter-broker listener \
+                 {listener}",
+                self.node
+            ))
+        })
     }
 }
 
@@ -179,7 +185,10 @@ mod tests {
     async fn who_is_not_in_the_metadata_is_named() {
         let mut peer = connections(&Arc::new(Mutex::new(image("127.0.0.1:1")))).peer(7);
         let error = peer.call(|_| MetadataRequest::default()).await.expect_err("nobody to ask");
-        assert_eq!(error.to_string(), "broker 7 has no address on INTERNAL");
+        assert_eq!(
+            error.to_string(),
+            "broker 7 is not registered, or advertises no address for the inter-broker listener INTERNAL"
+        );
     }
 
     #[tokio::test]

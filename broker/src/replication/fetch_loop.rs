@@ -217,7 +217,8 @@ impl FetchLoop {
             Ok(_) => info!(leader = self.leader, "resumed fetching from the leader"),
             Err(error) => {
                 if was_connected {
-                    warn!(leader = self.leader, %error, "failed to fetch from the leader; retrying");
+                    warn!(leader = self.leader, %error, "failed to fetch from the leader; retrying. If this \
+                        persists, check that broker and the network");
                 }
                 self.fetcher.failed(now);
             }

@@ -87,7 +87,8 @@ pub fn carry_out(
     }
     if cut && !partitions.note_cuts() {
         warn!(
-            "failed to checkpoint log truncations; replication of these partitions is paused until it succeeds"
+            "failed to checkpoint log truncations; replication of the truncated partitions is paused until \
+             it succeeds. Check this broker's disk health and free space"
         );
     }
     positions(outcomes, now)
@@ -132,7 +133,9 @@ fn tell(command: &Command, error: &FollowError) {
         _ => {
             error!(
                 %partition, %error,
-                "failed to replicate partition from the leader; this replica may fall out of the ISR"
+                "failed to replicate partition from the leader: this follower could not update its own log, \
+                 and may fall out of the ISR. If this persists, check both brokers for disk errors or \
+                 damaged records (see docs/operations/disks.md)"
             )
         }
     }

@@ -114,7 +114,11 @@ async fn change_logs(steps: &mut FetchLoop, work: LogWork) {
     };
     match positions {
         Ok(positions) => steps.worked(positions, clock::monotonic()),
-        Err(_) => error!(leader = steps.leader, "a replica fetcher task panicked"),
+        Err(_) => error!(
+            leader = steps.leader,
+            "internal error: a replica fetcher task panicked, so replication from this leader may stall. \
+             Restart this broker and report this bug"
+        ),
     }
 }
 

@@ -6,7 +6,7 @@ use ottla_wire::{ApiKey, DecodeError, EncodeError, ErrorCode};
 #[derive(Debug, thiserror::Error)]
 pub enum Refusal {
     /// There is no such API, or it is not served.
-    #[error("API key {0} is not supported")]
+    #[error("the request's API key {0} is not supported on this listener")]
     UnknownApi(i16),
     /// The API is not served in this version.
     #[error("{api} version {version} is not supported")]
@@ -20,7 +20,7 @@ pub enum Refusal {
     #[error("invalid request header: {0}")]
     Header(DecodeError),
     /// The body does not match the schema.
-    #[error("{api} version {version}: {reason}")]
+    #[error("malformed request: {api} version {version}: {reason}")]
     Malformed {
         /// The API.
         api: ApiKey,
@@ -30,7 +30,7 @@ pub enum Refusal {
         reason: DecodeError,
     },
     /// A response does not fit its version: a fault of the broker.
-    #[error("{api} version {version} cannot be encoded: {reason}")]
+    #[error("internal error: the response to {api} version {version} cannot be encoded: {reason}")]
     Unencodable {
         /// The API.
         api: ApiKey,
@@ -40,7 +40,10 @@ pub enum Refusal {
         reason: EncodeError,
     },
     /// The client has to say first who it is, or to say it again.
-    #[error("received a {0} request before the client authenticated")]
+    #[error(
+        "received a {0} request before the client authenticated; check the client's security.protocol and \
+         SASL settings"
+    )]
     NotAuthenticated(ApiKey),
     /// The listener has come to need TLS while the client was connected.
     #[error("the client used plaintext on a listener that requires TLS")]
@@ -49,7 +52,7 @@ pub enum Refusal {
     #[error("{0}")]
     Unauthenticated(String),
     /// The node is stopping.
-    #[error("the node is shutting down")]
+    #[error("this node is shutting down")]
     Stopping,
     /// A produce request with acks=0 failed. There is no response to it, so closing the connection tells the
     /// client.

@@ -109,7 +109,8 @@ impl Sharing {
         let creates = creates.map_or(own.creates_dead_letter_topics, |it| it.eq_ignore_ascii_case("true"));
         match image.topics.by_name(topic) {
             _ if topic.starts_with("__") || !topic.starts_with(&prefix) => Some(format!(
-                "the topic name must start with errors.deadletterqueue.topic.name.prefix, which is {prefix:?}"
+                "the topic name must start with errors.deadletterqueue.topic.name.prefix, which is \
+                 {prefix:?}, and must not start with __"
             )),
             Some(_) if !topic_config(&self.config, &image, topic).takes_dead_letters => {
                 Some(format!("the topic requires the config {ENABLED}=true"))

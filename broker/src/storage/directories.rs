@@ -57,7 +57,8 @@ pub enum StorageError {
     )]
     Nameless(PathBuf),
     /// A directory belongs to another cluster than the others, or than was asked for.
-    #[error("{}: cluster.id is {found}, expected {expected}: it belongs to another cluster", path.display())]
+    #[error("{}: cluster.id is {found}, expected {expected}: it belongs to another cluster. Check the \
+        cluster ID, log.dirs and which disk is mounted there", path.display())]
     OtherCluster {
         /// The `meta.properties`.
         path: PathBuf,
@@ -67,7 +68,8 @@ pub enum StorageError {
         expected: String,
     },
     /// A directory belongs to another node.
-    #[error("{}: node.id is {found}, expected {expected}: it belongs to another node", path.display())]
+    #[error("{}: node.id is {found}, expected {expected}: it belongs to another node. Check node.id, \
+        log.dirs and which disk is mounted there", path.display())]
     OtherNode {
         /// The `meta.properties`.
         path: PathBuf,
@@ -77,7 +79,8 @@ pub enum StorageError {
         expected: i32,
     },
     /// Two directories have one id: one is a copy of the other.
-    #[error("{} and {} have the same directory.id: one is a copy of the other", .0.display(), .1.display())]
+    #[error("{} and {} have the same directory.id: one is a copy of the other. Remove the copy from \
+        log.dirs", .0.display(), .1.display())]
     SameDirectory(PathBuf, PathBuf),
     /// A `meta.properties` without something that it has to have.
     #[error("{}: {reason}", path.display())]

@@ -100,7 +100,9 @@ impl<C: Connect> Markers<C> {
                 return Ok(());
             };
             if quiet_since.elapsed() >= LATE {
-                warn!(producer = marker.producer_id, %topic, partition, %error, "failed to write a transaction marker; still retrying");
+                warn!(producer = marker.producer_id, %topic, partition, %error,
+                    "failed to write a transaction marker; still retrying. The transaction cannot complete \
+                     until then: check the partition's leader and ISR");
                 quiet_since = Instant::now();
             }
             partitions = lacking.into_iter().map(|(partition, _)| partition).collect();

@@ -83,8 +83,13 @@ impl<F: Files> Reloading<F> {
     fn note_failure(&mut self, why: String) {
         let before = self.failure.take().filter(|(before, _)| *before == why);
         if let Some((_, false)) = before {
-            let remains = if self.contents.is_some() { "the previous version" } else { "none" };
-            warn!(%why, "failed to load {}; still in effect: {remains}", self.files.title());
+            let remains = if self.contents.is_some() {
+                "the previous version stays in effect"
+            } else {
+                "no version is in effect yet"
+            };
+            warn!(%why, "failed to load the {}; {remains}. Correct the files or settings; they are reloaded \
+                automatically", self.files.title());
         }
         self.failure = Some((why, before.is_some()));
     }

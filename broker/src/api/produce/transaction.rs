@@ -105,8 +105,13 @@ fn failure(code: ErrorCode, version: i16) -> Failure {
             format!("failed to verify that the partition is in the transaction: {code}"),
         )
     };
-    let foreign =
-        || Failure::saying(ErrorCode::InvalidTxnState, "the partition was not added to the transaction");
+    let foreign = || {
+        Failure::saying(
+            ErrorCode::InvalidTxnState,
+            "the partition was not added to the transaction, or the transaction has already ended; abort it \
+             and start a new one",
+        )
+    };
     match code {
         ErrorCode::NetworkException
         | ErrorCode::CoordinatorLoadInProgress
@@ -118,7 +123,8 @@ fn failure(code: ErrorCode, version: i16) -> Failure {
         ErrorCode::InvalidTxnState => foreign(),
         ErrorCode::ClusterAuthorizationFailed => Failure::saying(
             ErrorCode::InvalidTxnState,
-            "this broker is not authorized to verify the transaction with its coordinator",
+            "this broker is not authorized to verify the transaction with its coordinator: grant the \
+             brokers' principal ClusterAction on the cluster",
         ),
         other => other.into(),
     }

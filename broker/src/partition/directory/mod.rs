@@ -201,7 +201,8 @@ impl LogDirectory {
     /// Decides what an error means: a full disk passes, everything else fences the directory.
     pub fn judge(&self, partition: &TopicPartition, error: &LogError) {
         if error.is_no_space() {
-            warn!(%partition, %error, "disk full");
+            warn!(%partition, %error, "disk full: a write to the partition's log failed. Free space or \
+                expand the disk");
             return;
         }
         self.fence(&format!("{partition}: {error}"));

@@ -77,7 +77,8 @@ pub(in crate::partition) fn open_at(
 pub(super) fn topic_id(disk: &dyn Disk, path: &Path) -> Result<Option<Uuid>, LogError> {
     match PartitionMetadata::read(disk, path) {
         Err(LogError::Corrupt { reason, .. }) => {
-            warn!(path = %path.display(), reason, "partition.metadata is corrupt");
+            warn!(path = %path.display(), reason, "partition.metadata is corrupt; treating the file as \
+                missing. Check the disk's health");
             Ok(None)
         }
         other => Ok(other?.and_then(|metadata| metadata.topic_id.parse().ok())),

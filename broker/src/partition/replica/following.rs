@@ -52,7 +52,7 @@ pub enum FollowError {
     },
     /// The leader's first batch begins before this log ends, because the leader's log start lies within that
     /// batch. Whether the two logs are the same below, the leader cannot tell any more.
-    #[error("the leader's first batch starts at offset {0}, before the local log end offset")]
+    #[error("the batch fetched from the leader starts at offset {0}, so it overlaps this follower's log")]
     BeginsBefore(Offset),
     /// An earlier truncation is not noted on disk.
     #[error("an earlier log truncation has not been written to the checkpoint files yet")]

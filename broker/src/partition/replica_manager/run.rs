@@ -24,7 +24,11 @@ impl BackgroundTask {
             }
             let Some(job) = self.turn(clock::monotonic()) else { continue };
             if tokio::task::spawn_blocking(move || job(clock::now())).await.is_err() {
-                warn!(background_task = self.name, "a background partition task panicked");
+                warn!(
+                    background_task = self.name,
+                    "internal error: a background partition task panicked; it will run again. Please report \
+                     this bug"
+                );
             }
             self.done(clock::monotonic());
         }

@@ -58,7 +58,8 @@ impl ReplicaManager {
                 continue;
             }
             if let Err(error) = work(&partition) {
-                warn!(partition = %partition.name(), task, %error, "background task failed");
+                warn!(partition = %partition.name(), task, %error, "background task failed on the \
+                    partition's log; check the disk's health and free space");
                 partition.judge(&error);
             }
         }

@@ -70,7 +70,9 @@ impl Transactions {
     pub fn on_markers(&mut self, id: &Str, are_written: bool, turn: &mut WriteContext<Self>) {
         let Some(ending) = self.endings.remove(id) else { return };
         if !are_written {
-            tracing::warn!(transactional_id = %id, "a partition rejected the transaction marker; retrying");
+            tracing::warn!(transactional_id = %id, "a partition rejected the transaction marker because it \
+                knows a newer coordinator or producer epoch; retrying until it is accepted or another \
+                coordinator takes over");
             self.endings
                 .insert(id.clone(), PendingCompletion::Refused(turn.now.monotonic_ms + SEND_AGAIN_MS));
         } else if let Some(decided) = self.by_id.get(id) {

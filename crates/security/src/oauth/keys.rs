@@ -130,7 +130,8 @@ impl PublishedKeys {
         let keys = self.provider.get().await.and_then(|json| KeySet::read(&json).ok_or_else(no_keys));
         let outcome = keys.map(|keys| self.known.store(Some(Arc::new(keys))));
         if let Err(error) = &outcome {
-            warn!(%error, "failed to refresh the identity provider's signing keys; keeping any cached keys");
+            warn!(%error, "failed to refresh the identity provider's signing keys; keeping any cached keys. \
+                Check the provider and sasl.oauthbearer.jwks.endpoint.url");
         }
         *last = Some(Attempt { ended: Instant::now(), outcome: outcome.clone() });
         outcome

@@ -52,7 +52,7 @@ impl Files for AdminPort {
     type Error = FileError;
 
     fn title(&self) -> String {
-        "certificates of this node".to_owned()
+        "certificates of this node (ottla.admin.tls.*.path)".to_owned()
     }
 
     fn read(&self) -> Result<Contents, FileError> {

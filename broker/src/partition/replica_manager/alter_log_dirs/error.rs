@@ -9,7 +9,7 @@ pub enum MoveError {
     #[error("the topic's name is too long for the temporary directory name that a log directory move needs")]
     NameTooLong,
     /// No directory of this node has that path.
-    #[error("no such log directory")]
+    #[error("no such log directory: the target must be one of this broker's log.dirs")]
     NoSuchDirectory,
     /// The target gets no new partitions (KIP-1066).
     #[error("the target log directory is cordoned (cordoned.log.dirs)")]

@@ -34,7 +34,8 @@ impl<K: Kind> Group<K> {
     /// Removes one member whose time is over.
     pub fn on_deadline(&mut self, step: &mut Step<'_, K>) {
         let Some((id, duty)) = self.timers.pop_due(step.now.monotonic_ms) else { return };
-        tracing::info!(group = %self.id, member = %id, missed = ?duty, "fenced a group member");
+        tracing::info!(group = %self.id, member = %id, missed = ?duty, "fenced a group member that missed a \
+            deadline; it must rejoin the group");
         self.remove_members(&[id], step);
     }
 

@@ -138,7 +138,9 @@ impl StreamsGroup {
         let exists =
             |task: &&Task| layout.tasks.get(&task.id.0).is_some_and(|size| (0..*size).contains(&task.id.1));
         match request.owned.iter().flatten().find(|task| layout.trouble.is_none() && !exists(task)) {
-            Some(Task { id: (id, at), .. }) => Err(invalid(&format!("The topology has no task {id}_{at}."))),
+            Some(Task { id: (id, at), .. }) => Err(invalid(&format!(
+                "The member claims task {id}_{at}, which is not in the group's topology."
+            ))),
             None => Ok(layout),
         }
     }

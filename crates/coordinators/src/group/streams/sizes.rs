@@ -70,7 +70,7 @@ impl Layout {
 fn check_shape(topology: &Topology) -> Result<(), Fault> {
     let all = topology.subtopologies();
     let why = if topology.epoch() < 0 {
-        "The topology's epoch is negative.".to_owned()
+        "The topology's epoch must not be negative.".to_owned()
     } else if all.len() > MOST_SUBTOPOLOGIES {
         format!("The topology has more than {MOST_SUBTOPOLOGIES} subtopologies. Split the application.")
     } else if all.windows(2).any(|pair| matches!(pair, [a, b] if a.subtopology_id == b.subtopology_id)) {
@@ -132,7 +132,11 @@ impl Sizes<'_> {
         }
         let unwritten = read().find(|it| !self.decided.contains_key(&it.name));
         unwritten.map_or(Ok(()), |it| {
-            Err(Fault::Lasting(format!("No subtopology writes to the repartition topic {}.", it.name)))
+            Err(Fault::Lasting(format!(
+                "No subtopology writes to the repartition topic {}. Its partition count therefore cannot be \
+                 determined: check the Streams topology.",
+                it.name
+            )))
         })
     }
 
@@ -179,13 +183,19 @@ impl Sizes<'_> {
         for subtopology in all {
             let (id, size) =
                 (&subtopology.subtopology_id, inputs(subtopology).filter_map(|it| self.of(it)).max());
-            let size =
-                size.ok_or_else(|| Fault::Lasting(format!("Subtopology {id} has no source topic.")))?;
+            let size = size.ok_or_else(|| {
+                Fault::Lasting(format!(
+                    "Subtopology {id} has no source topic. Every subtopology must read at least one topic."
+                ))
+            })?;
             self.decided.extend(subtopology.state_changelog_topics.iter().map(|it| (it.name.clone(), size)));
             tasks.insert(id.clone(), size);
         }
         if tasks.values().map(|size| i64::from(*size)).sum::<i64>() > MOST_TASKS {
-            return Err(Fault::Lasting(format!("The topology has more than {MOST_TASKS} tasks.")));
+            return Err(Fault::Lasting(format!(
+                "The topology has more than {MOST_TASKS} tasks. That exceeds the limit: split the \
+                 application."
+            )));
         }
         Ok(tasks)
     }
@@ -218,8 +228,12 @@ fn copartitions(subtopology: &Subtopology) -> impl Iterator<Item = Result<BTreeS
         let repartitions = group.repartition_source_topics.iter();
         let repartitions =
             repartitions.map(|at| Some(&subtopology.repartition_source_topics.get(place(at))?.name));
-        let why =
-            || format!("Subtopology {} joins a topic that it does not read.", subtopology.subtopology_id);
+        let why = || {
+            format!(
+                "The Streams topology is invalid: subtopology {} joins a topic that it does not read.",
+                subtopology.subtopology_id
+            )
+        };
         sources.chain(repartitions).collect::<Option<_>>().ok_or_else(|| Fault::Lasting(why()))
     })
 }

@@ -103,7 +103,7 @@ pub struct Leadership(watch::Receiver<Option<Instant>>);
 
 /// Another instance may be writing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("this operator instance does not hold the leader election Lease")]
+#[error("this operator instance does not hold the leader election Lease, so it makes no changes")]
 pub struct NotHeld;
 
 impl Leadership {
@@ -218,7 +218,11 @@ impl Keeper {
     fn set(&self, until: Option<Instant>) {
         let held = self.hold.borrow().is_some();
         if held != until.is_some() {
-            tracing::info!(lease = self.name, is_leader = until.is_some(), "operator leadership changed");
+            tracing::info!(
+                lease = self.name,
+                is_leader = until.is_some(),
+                "operator leadership changed; only the leader makes changes"
+            );
         }
         self.hold.send_replace(until);
     }

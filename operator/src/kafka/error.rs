@@ -10,7 +10,7 @@ pub enum KafkaError {
     #[error(transparent)]
     Call(#[from] CallError),
     /// Another instance of the operator makes the changes.
-    #[error("this operator instance does not hold the leader election Lease")]
+    #[error("this operator instance does not hold the leader election Lease, so it makes no changes")]
     NotLeader,
     /// There is no node to send the request to.
     #[error("no broker is available")]

@@ -68,7 +68,12 @@ impl Collector for KafkaClusters {
         let open = all.iter().flat_map(|(of, status)| open(of, status.as_ref()));
         gauges(&mut encoder, "listener_open", "1 if the listener accepts unauthenticated clients", open)?;
         let rollouts = all.iter().flat_map(|(of, status)| rollout(of, status.as_ref()));
-        gauges(&mut encoder, "rollout", "1 for the current state of the rolling restart", rollouts)
+        gauges(
+            &mut encoder,
+            "rollout",
+            "1 if the rolling restart is in the state that the state label names",
+            rollouts,
+        )
     }
 }
 

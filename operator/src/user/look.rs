@@ -165,7 +165,12 @@ fn password(work: &mut Work<'_>, type_: AuthenticationType, secrets: &Secrets) -
 
 /// The certificate that there is, or a new one.
 async fn certified(pass: &Pass<'_>, work: &mut Work<'_>, secrets: &Secrets) -> Result<Certified, Outcome> {
-    let waiting = || Outcome::progressing("ClusterNotReady", "the cluster has no clients CA yet");
+    let waiting = || {
+        Outcome::progressing(
+            "ClusterNotReady",
+            "waiting to issue the user's certificate: the cluster has no clients CA yet",
+        )
+    };
     let (Some(authority), Some(authentication)) = (&pass.signer, &work.user.spec.authentication) else {
         return Err(waiting());
     };

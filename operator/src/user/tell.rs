@@ -95,7 +95,10 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
         if pass.entrance.of(type_).is_none()
             && super::entrance::has_listener(pass.input.cluster.as_ref()?, type_)
         {
-            let message = format!("the user's listener of KafkaCluster {cluster} has no address yet");
+            let message = format!(
+                "the listener of KafkaCluster {cluster} for this user's authentication type has no address \
+                 yet; see the cluster's ListenersReady condition"
+            );
             return Some(Outcome {
                 reason: "AddressPending",
                 message,

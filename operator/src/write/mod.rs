@@ -40,10 +40,13 @@ pub struct Writer {
 #[derive(Debug, thiserror::Error)]
 pub enum WriteError {
     /// Another instance of the operator writes.
-    #[error("this operator instance does not hold the leader election Lease")]
+    #[error("this operator instance does not hold the leader election Lease, so it makes no changes")]
     NotLeader,
     /// Somebody else's object has the name.
-    #[error("{kind} {name} exists and does not belong to this cluster")]
+    #[error(
+        "{kind} {name} exists and does not belong to this cluster, which needs that name; check what uses \
+         it before you rename or delete it"
+    )]
     NameTaken {
         /// Kind of the object.
         kind: String,

@@ -125,7 +125,7 @@ pub async fn until_refused(address: &str) {
     if timeout(PATIENCE, refused).await.is_err() {
         tracing::info!(
             address,
-            "Service still routes to a pod that was removed from its endpoints; continuing"
+            "Service still routes to a pod that was removed from its endpoints; restarting the pod anyway"
         );
     }
 }

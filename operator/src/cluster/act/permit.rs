@@ -156,9 +156,10 @@ async fn is_leaderless(cluster: &ValidatedCluster, own: Option<&Identity>, node:
         Err(error) => Err(error),
     };
     match state.map(|state| state.quorum.leader) {
-        Ok(Some(leader)) => {
-            Err(format!("the active controller, node {leader}, does not respond to the operator"))
-        }
+        Ok(Some(leader)) => Err(format!(
+            "the active controller, node {leader}, does not respond to the operator; check its pod, and \
+             that the operator can reach it"
+        )),
         Ok(None) => Ok(()),
         Err(error) => {
             tracing::warn!(
@@ -209,15 +210,18 @@ fn is_through(restart: &Restart, answer: Option<&CaughtUp>, now: Timestamp) -> R
     let is_new = restart.started.is_none_or(|since| now.duration_since(since).abs() < START);
     let knows_its_logs = answer.is_some_and(|it| it.logs.is_none_or(|logs| logs.found > 0));
     match answer {
-        _ if is_new && !knows_its_logs => Err("the node has only just started".to_owned()),
+        _ if is_new && !knows_its_logs => {
+            Err("the node has only just started, and gets time to become ready first".to_owned())
+        }
         Some(CaughtUp { caught_up: true, .. }) if restart.is_silent => {
             Err("the broker is serving, but its kubelet has not reported the pod as ready".to_owned())
         }
-        Some(CaughtUp { logs: Some(logs), .. }) if logs.opened < logs.found => {
-            Err(format!("the node is loading its logs: {} of {}", logs.opened, logs.found))
-        }
+        Some(CaughtUp { logs: Some(logs), .. }) if logs.opened < logs.found => Err(format!(
+            "the node is loading its logs after its previous start: {} of {}",
+            logs.opened, logs.found
+        )),
         Some(CaughtUp { open_for_ms: Some(ms), .. }) if *ms < CATCH_UP_MS => {
-            Err("the node has just loaded its logs and is catching up".to_owned())
+            Err("the node is still catching up after its previous start".to_owned())
         }
         _ => Ok(()),
     }
@@ -333,7 +337,7 @@ mod tests {
         };
         let opens = |opened| CaughtUp { logs: Some(Logs { opened, found: 3 }), ..CaughtUp::default() };
         let told = is_through(&restart(Some(300)), Some(&opens(1)), now);
-        assert_eq!(told, Err("the node is loading its logs: 1 of 3".to_owned()));
+        assert_eq!(told, Err("the node is loading its logs after its previous start: 1 of 3".to_owned()));
         assert_eq!(is_through(&restart(Some(1)), Some(&opens(3)), now), Ok(()));
         let open_for = |ms| CaughtUp { open_for_ms: Some(ms), ..opens(3) };
         assert!(is_through(&restart(Some(300)), Some(&open_for(1000)), now).is_err());

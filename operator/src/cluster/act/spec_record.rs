@@ -78,8 +78,9 @@ pub async fn read(
     if last.is_none() {
         tracing::warn!(
             cluster = cluster.name_any(),
-            "ignoring the recorded last valid spec: it does not match status.lastValidSpecDigests; either \
-             its ConfigMap was edited, or the CRDs are older than the operator"
+            "ignoring the recorded last valid spec, so the operator cannot fall back to it: it does not \
+             match status.lastValidSpecDigests; either its ConfigMap was edited, or the CRDs are older than \
+             the operator"
         );
     }
     Ok(last)

@@ -49,10 +49,14 @@ pub fn plan(wanted: &BTreeSet<i32>, quorum: &Quorum) -> Plan {
         return Plan::Settled;
     }
     if quorum.leader.is_none() {
-        return Plan::Waits("there is no active controller".to_owned());
+        return Plan::Waits("there is no active controller; check the controller pods".to_owned());
     }
     if quorum.voters.iter().any(|v| v.directory.is_zero()) {
-        return Plan::Waits("the voters are static (kraft.version 0) and cannot be changed".to_owned());
+        return Plan::Waits(
+            "the voters are static (kraft.version 0) and cannot be changed; upgrade the feature \
+             kraft.version to 1, or revert the change to spec.nodePools"
+                .to_owned(),
+        );
     }
     if let Some(old) = replaced {
         return match quorum.has_caught_up(old) {

@@ -178,10 +178,18 @@ fn effect_on_listener(listener: &Listener, key: &str, value: Option<&str>) -> Op
     let field = format!("spec.listeners[{}].authentication", listener.name);
     let has_oauth = listener.authentication.as_ref().is_some_and(|it| it.oauth.is_some());
     if key == "sasl.enabled.mechanisms" && listener.mechanism().is_some_and(|it| !is_equivalent(value, it)) {
-        return Some(format!("brokers accept other SASL mechanisms than {field}.type"));
+        return Some(format!(
+            "brokers accept other SASL mechanisms than {field}.type; remove the property if that is not \
+             intended"
+        ));
     }
     let is_oauth = has_oauth && OAUTH_KEYS.contains(&key.strip_prefix("oauthbearer.").unwrap_or(key));
-    is_oauth.then(|| format!("brokers validate tokens with this value instead of {field}.oauth"))
+    is_oauth.then(|| {
+        format!(
+            "brokers validate tokens with this value instead of {field}.oauth; remove the property if that \
+             is not intended"
+        )
+    })
 }
 
 /// Whether a list names only `mechanism`. The two SCRAM mechanisms count as one: both check the users that

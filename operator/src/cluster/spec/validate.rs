@@ -224,7 +224,9 @@ fn volumes(
         let present = has.and_then(|s| s.resources.as_ref()?.requests.as_ref()?.get("storage")).cloned();
         Ok(NodeVolume {
             id: *id,
-            size: present.or(size).ok_or_else(|| spec("spec.nodePools", "a volume has no size"))?,
+            size: present
+                .or(size)
+                .ok_or_else(|| spec("spec.nodePools", "a volume has no size; set storage.volumes[].size"))?,
             class: match has {
                 Some(has) => has.storage_class_name.clone(),
                 None => asked(*id).and_then(|v| v.class.clone()),

@@ -20,8 +20,8 @@ pub fn of(nodes: &[Node]) -> Vec<String> {
     }
     if voters % 2 == 0 && voters > 0 {
         warnings.push(format!(
-            "spec.nodePools: {voters} controllers tolerate {survives} failure(s), no more than {} would; \
-             use an odd number",
+            "spec.nodePools: {voters} controllers tolerate {survives} failure(s), the same as {} \
+             controller(s); use an odd number",
             voters - 1
         ));
     }

@@ -95,8 +95,14 @@ async fn tell_news(found: &Findings<'_>, context: &Context) {
         .protections
         .iter()
         .filter(|(name, now)| before.get(*name).is_some_and(|it| it != *now));
-    let staged: Vec<_> =
-        staged.map(|(name, stage)| format!("security setting {name} is now in state {stage:?}")).collect();
+    let staged: Vec<_> = staged
+        .map(|(name, stage)| {
+            format!(
+                "security setting {name} is now in state {stage:?} (Trial only records violations, Enforced \
+                 rejects them)"
+            )
+        })
+        .collect();
     let staged = staged.iter().map(|it| (EventType::Normal, "ProtectionChanged", it));
     for (type_, reason, news) in authority.chain(addresses).chain(configured).chain(staged) {
         report::event(context, &object, type_, reason, news.clone()).await;

@@ -52,7 +52,10 @@ fn claim_problem(
         if phase == Some("Lost") {
             return Some(Outcome::degraded(
                 "VolumeLost",
-                format!("PVC {name}: its PersistentVolume no longer exists"),
+                format!(
+                    "PVC {name}: its PersistentVolume no longer exists; restore the volume, or rebuild the \
+                     node (see docs/operations/volumes.md)"
+                ),
                 false,
             ));
         }

@@ -209,7 +209,8 @@ fn former_controllers(found: &Findings<'_>) -> Option<String> {
     is_told.then(|| {
         format!(
             "retained PVCs belong to controllers {}, which are missing from spec.nodePools; if the cluster \
-             does not start, add them back",
+             does not start, add them back by restoring their pool with its previous name and the \
+             controller role",
             missed.join(", ")
         )
     })

@@ -382,7 +382,10 @@ fn what_is_not_advisable_is_said() {
     let warnings = |change: &dyn Fn(&mut Value)| folded(change, "Bound", Some(ready()), true).0.warnings;
     let replicas = |n: i32| move |s: &mut Value| s["nodePools"][0]["replicas"] = json!(n);
     assert_eq!(warnings(&replicas(1)).len(), 0);
-    assert!(warnings(&replicas(2))[0].contains("2 controllers tolerate 0 failure(s), no more than 1 would"));
+    assert!(
+        warnings(&replicas(2))[0]
+            .contains("2 controllers tolerate 0 failure(s), the same as 1 controller(s)")
+    );
     assert_eq!(warnings(&replicas(3)).len(), 0);
     assert_eq!(warnings(&replicas(10)).len(), 2);
 }

@@ -141,7 +141,8 @@ impl Situation<'_> {
                 all.partition(|it| bundles.iter().any(|all| all.contains(it)));
             if !revoked.is_empty() {
                 renewal.news.push(format!(
-                    "Secret {secret} was replaced by an older copy; its previous CA is not trusted again"
+                    "Secret {secret} was replaced by an older copy, which still lists a previous CA that is \
+                     no longer trusted; that CA stays untrusted"
                 ));
                 stored.old = kept.concat();
             }

@@ -16,8 +16,8 @@ use std::{collections::BTreeMap, time::Duration};
 
 /// For each question with its answer. Who does not answer in time is asked again in the next pass.
 const DEADLINE: Duration = Duration::from_secs(2);
-const EARLIER: &str =
-    "was started by an older release and cannot apply security changes until it is upgraded";
+const EARLIER: &str = "was started by an older release and cannot apply security changes until it is \
+                       upgraded (see docs/operations/upgrades.md)";
 
 pub(super) type Answers = BTreeMap<NodeId, Result<AccessReport, AdminError>>;
 

@@ -178,7 +178,8 @@ fn next(
         return Next { begin, ..Next::default() };
     }
     if let Some(other) = &under_way.other {
-        let waits = Some(format!("{other} has a reassignment in progress that the operator did not start"));
+        let waits =
+            Some(format!("partition {other} has a reassignment in progress that the operator did not start"));
         return Next { waits, ..Next::default() };
     }
     let begin = fill::moves(&mut layout, filling, &mut room);

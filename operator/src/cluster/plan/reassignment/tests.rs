@@ -120,7 +120,7 @@ fn a_new_broker_waits_for_others_moves_and_for_nodes_that_are_not_ready() {
     let plan = world.plan();
     assert_eq!(
         plan.waits.as_deref(),
-        Some("orders-0 has a reassignment in progress that the operator did not start")
+        Some("partition orders-0 has a reassignment in progress that the operator did not start")
     );
     assert!(!plan.has_requests());
 

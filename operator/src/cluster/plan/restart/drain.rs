@@ -43,7 +43,7 @@ pub fn take_part(
         let is_other = |v: &View<'_>| plan.restarts.iter().any(|restart| restart.node != v.node.id);
         let mut others = views.iter().filter(|v| is_other(v) && v.is_ready());
         if let Some(other) = others.find(|v| may_be_evicted(v, observed)) {
-            let why = format!("pod {} may be evicted at any moment", names::pod(&other.node.name));
+            let why = format!("pod {} may be evicted at any moment by a drain", names::pod(&other.node.name));
             let nodes: Vec<_> = plan.restarts.iter().map(|restart| restart.node).collect();
             nodes.into_iter().rev().for_each(|node| plan.refuse(node, &why));
         }
@@ -100,7 +100,7 @@ impl<'a> Rest<'a> {
         now: Timestamp,
     ) -> Result<(), String> {
         if let Some(other) = self.open.iter().find(|id| **id != view.node.id) {
-            return Err(format!("node {other} may be evicted at any moment"));
+            return Err(format!("node {other} may be evicted at any moment by a drain"));
         }
         // Of two machines that are emptied in turns each may keep a node whose counterpart has left the other
         // one.
@@ -124,7 +124,10 @@ impl<'a> Rest<'a> {
         if !view.node.is_broker() || !other.node.is_broker() {
             return Ok(());
         }
-        let placement = answers.placement.as_ref().ok_or("the controllers do not respond to the operator")?;
+        let placement = answers.placement.as_ref().ok_or(
+            "the controllers do not respond to the operator; check their pods, and that the operator can \
+             reach them",
+        )?;
         let partition = placement.on(view.node.id.0).find(|it| it.replicas.contains(&other.node.id.0));
         let told = |it: &Partition| {
             format!("pod {pod} is still unscheduled and also has a replica of partition {}", it.name)

@@ -150,7 +150,10 @@ pub fn may_go(view: &View<'_>, views: &[View<'_>], answers: &Answers, now: Times
     }
     let id = view.node.id.0;
     if view.node.is_broker() && others.clone().any(|v| v.node.is_broker()) {
-        let placement = answers.placement.as_ref().ok_or("the controllers do not respond to the operator")?;
+        let placement = answers.placement.as_ref().ok_or(
+            "the controllers do not respond to the operator; check their pods, and that the operator can \
+             reach them",
+        )?;
         // One that is left alone in sync and does not serve: the others cannot catch up before it does.
         let counts = |p: &&Partition| view.is_ready() || (p.isr.contains(&id) && p.isr.len() > 1);
         if let Some(partition) = placement.on(id).filter(counts).find(|p| p.lacks_others_than(id)) {
@@ -173,7 +176,11 @@ fn may_lack_voter(
     let quorum = answers.quorum.as_ref().filter(|quorum| quorum.leader.is_some());
     let Some(quorum) = quorum else {
         // Where too many do not serve there is no quorum before they have what mends them.
-        return if view.is_stuck(now) { Ok(()) } else { Err("the active controller is unknown".to_owned()) };
+        return if view.is_stuck(now) {
+            Ok(())
+        } else {
+            Err("the active controller is unknown; check the controller pods".to_owned())
+        };
     };
     let id = view.node.id.0;
     let (up, majority) = quorum.majority_without(id);

@@ -136,7 +136,7 @@ fn a_changed_spec_goes_first_and_not_while_somebody_may_be_evicted() {
     let plan = world.plan();
     assert_eq!((plan.restart(), plan.evictable.len()), (None, 0));
     let reason = plan.rollout.unwrap().reason.unwrap();
-    assert_eq!(reason, "pod demo-main-2-0 may be evicted at any moment");
+    assert_eq!(reason, "pod demo-main-2-0 may be evicted at any moment by a drain");
     world.observed.budgets = budget::build(&world.cluster, &world.observed, &BTreeSet::new());
     assert!(world.plan().restart().is_some());
 }

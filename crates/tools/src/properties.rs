@@ -93,8 +93,12 @@ impl Properties {
 
     /// A number, `true` or `false`.
     pub fn get<T: FromStr>(&self, key: &str, default: T) -> Result<T, PropertyError> {
-        let wrong =
-            |_| PropertyError::value(key, format!("must be of the type {}", std::any::type_name::<T>()));
+        let expected = match std::any::type_name::<T>() {
+            "bool" => "must be true or false",
+            unsigned if unsigned.starts_with('u') => "must be a whole number, not negative and not too large",
+            _ => "must be a whole number that is not too large",
+        };
+        let wrong = |_| PropertyError::value(key, expected);
         self.text(key).map_or(Ok(default), |text| text.to_lowercase().parse().map_err(wrong))
     }
 

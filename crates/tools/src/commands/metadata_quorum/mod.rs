@@ -97,7 +97,8 @@ async fn add(client: &Client, file: Option<&Path>, dry_run: bool, out: Output) -
         voter.listeners.iter().map(|it| describe::endpoint(&it.name, &it.host, it.port)).collect();
     if !dry_run {
         let answer = client.ask(&AddRaftVoterRequest { timeout_ms: client.timeout_ms(), ..voter }).await?;
-        check(answer.error_code, answer.error_message.as_ref())?;
+        check(answer.error_code, answer.error_message.as_ref())
+            .with_context(|| format!("adding controller {id} to the voters failed"))?;
     }
     let verb = if dry_run { "DRY RUN of adding" } else { "Added" };
     let text = format!(
@@ -171,7 +172,8 @@ async fn remove(
             ..Default::default()
         };
         let answer = client.ask(&request).await?;
-        check(answer.error_code, answer.error_message.as_ref())?;
+        check(answer.error_code, answer.error_message.as_ref())
+            .with_context(|| format!("removing controller {id} from the voters failed"))?;
     }
     out.text(format!("{} KRaft controller {id} with directory id {directory}", verb("Removed", "removing")));
     if unregister && !dry_run {

@@ -37,8 +37,8 @@ pub(super) async fn keep_voting(
                 info!(
                     removing_old_voter = voter.is_some(),
                     result = if error.is_error() { error.name() } else { "accepted" },
-                    "asked the active controller to add this node to the controller quorum, or first to \
-                     remove its old voter entry"
+                    "auto-join: asked the active controller to add this node to the controller quorum \
+                     (with removing_old_voter=true, to remove its old voter entry first)"
                 );
             }
         }

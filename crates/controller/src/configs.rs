@@ -172,7 +172,10 @@ pub fn check_operations(changes: &[AlterableConfig]) -> Result<(), TopicError> {
         return invalid(format!("Null value not supported for : {}", without_value.join(", ")));
     }
     match changes.iter().find(|change| !(SET..=SUBTRACT).contains(&change.config_operation)) {
-        Some(change) => invalid(format!("Unknown operation type {}", change.config_operation)),
+        Some(change) => invalid(format!(
+            "Unknown config operation type {}: expected SET (0), DELETE (1), APPEND (2) or SUBTRACT (3)",
+            change.config_operation
+        )),
         None => Ok(()),
     }
 }

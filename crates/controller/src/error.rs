@@ -26,7 +26,10 @@ impl TopicError {
 
     /// The error for a request whose timeout leaves no time at all.
     pub(crate) fn out_of_time() -> Self {
-        Self::new(ErrorCode::RequestTimedOut, "the request timed out")
+        Self::new(
+            ErrorCode::RequestTimedOut,
+            "the request timed out: its timeout left the controller no time to process it",
+        )
     }
 }
 
@@ -41,7 +44,10 @@ impl From<ErrorCode> for TopicError {
 #[derive(Debug, thiserror::Error)]
 pub enum ControllerError {
     /// It has stopped, or its log failed.
-    #[error("the controller has stopped")]
+    #[error(
+        "the controller has stopped: its node is shutting down, or its metadata log failed; see that \
+         node's log"
+    )]
     Stopped,
     /// The quorum has not taken the records.
     #[error(transparent)]

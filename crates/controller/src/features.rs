@@ -183,8 +183,10 @@ fn check(
 fn not_served(name: &str, level: i16) -> Option<String> {
     match features::SUPPORTED.iter().find(|feature| feature.name == name) {
         Some(feature) if (feature.min..=feature.max).contains(&level) => None,
-        Some(feature) => Some(format!("This broker supports levels {} to {}.", feature.min, feature.max)),
-        None => Some("This broker does not know the feature.".to_owned()),
+        Some(feature) => {
+            Some(format!("The active controller supports levels {} to {}.", feature.min, feature.max))
+        }
+        None => Some("The active controller does not know the feature.".to_owned()),
     }
 }
 

@@ -210,7 +210,10 @@ impl<N: NetworkChannel> Task<N> {
     fn timed<R>(&mut self, work: impl FnOnce(&mut Self) -> R) -> R {
         let began = clock::monotonic();
         let result = work(self);
-        self.stood_still(clock::monotonic().since(began), "was blocked by slow disk I/O");
+        self.stood_still(
+            clock::monotonic().since(began),
+            "was blocked by slow disk I/O; check the disk of the metadata log",
+        );
         result
     }
 
@@ -267,7 +270,8 @@ impl<N: NetworkChannel> Task<N> {
                 tracing::info!(end_offset = id.end_offset, epoch = id.epoch, "metadata snapshot written");
             }
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "metadata snapshot failed"),
+            Err(error) => tracing::warn!(%error,
+                "failed to write a metadata snapshot; retrying later. Check the disk of the metadata log"),
         }
         if monotonic < self.clean_due {
             return;
@@ -276,7 +280,9 @@ impl<N: NetworkChannel> Task<N> {
         match quorum.clean(wall) {
             Ok(0) => {}
             Ok(removed) => tracing::info!(removed, "old metadata snapshots removed"),
-            Err(error) => tracing::warn!(%error, "metadata retention failed"),
+            Err(error) => tracing::warn!(%error,
+                "failed to delete old metadata snapshots or segments; retrying later. Check the disk of \
+                 the metadata log"),
         }
     }
 }

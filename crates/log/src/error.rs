@@ -37,7 +37,7 @@ pub enum LogError {
         reason: String,
     },
     /// The log can only be truncated or moved inside its bounds.
-    #[error("offset {offset} is outside the range {start} to {end}")]
+    #[error("offset {offset} is outside the range {start} to {end} of the local log")]
     OutOfBounds {
         /// Offset asked for.
         offset: Offset,
@@ -119,7 +119,10 @@ pub enum AppendError {
         record_errors: Vec<RecordError>,
     },
     /// Magic 0 or 1.
-    #[error("message format with magic {0} is not supported: only magic 2 is supported")]
+    #[error(
+        "message format with magic {0} is not supported: only magic 2 is supported (the format of Kafka \
+         0.11 and later)"
+    )]
     UnsupportedFormat(i8),
     /// The codec is unknown.
     #[error("the record batch's compression type is not supported by the broker: {0}")]
@@ -133,7 +136,10 @@ pub enum AppendError {
         max: usize,
     },
     /// The batch exceeds `segment.bytes`.
-    #[error("record batches of {size} bytes exceed the segment size of {max} bytes (segment.bytes)")]
+    #[error(
+        "record batches of {size} bytes exceed the segment size of {max} bytes (segment.bytes): send \
+         smaller batches, or raise the topic's segment.bytes"
+    )]
     LargerThanSegment {
         /// Their size.
         size: usize,
@@ -153,7 +159,10 @@ pub enum AppendError {
     #[error("{0}")]
     CoordinatorFenced(String),
     /// A follower's batches do not begin at its log end, or go back.
-    #[error("offset {offset} does not follow log end {log_end}")]
+    #[error(
+        "the fetched batch at offset {offset} does not continue this replica's log, whose end offset is \
+         {log_end}"
+    )]
     OffsetsOutOfOrder {
         /// First offset of the offending batch.
         offset: Offset,
@@ -214,7 +223,7 @@ impl AppendError {
 #[non_exhaustive]
 pub enum ReadError {
     /// Below the log start or above the log end.
-    #[error("offset {offset} is outside the range {start} to {end}")]
+    #[error("offset {offset} is outside the range {start} to {end} of the local log")]
     OffsetOutOfRange {
         /// Offset asked for.
         offset: Offset,

@@ -144,16 +144,16 @@ impl<R: Read> RecordStream<R> {
         let headers =
             u64::try_from(headers).map_err(|_| invalid(BatchError::Record("negative header count")))?;
         if headers > left / 2 {
-            return Err(invalid(BatchError::Record("header count exceeds the record size")));
+            return Err(invalid(BatchError::Record("it declares more headers than fit in its size")));
         }
         for _ in 0..headers {
             if !self.nullable(&mut left)? {
-                return Err(invalid(BatchError::Record("header key is null")));
+                return Err(invalid(BatchError::Record("a header key is null, which is not allowed")));
             }
             self.nullable(&mut left)?;
         }
         if left > 0 {
-            return Err(invalid(BatchError::Record("bytes after the last header")));
+            return Err(invalid(BatchError::Record("unexpected bytes after the last header")));
         }
         Ok(RecordMeta { offset_delta, timestamp_delta, has_key })
     }

@@ -77,7 +77,10 @@ pub const SUPPORTED: &[SupportedFeature] = &[
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FeatureError {
     /// The feature is known, the level is not served.
-    #[error("feature {name} is finalized at level {level}; this broker supports levels {min} to {max}")]
+    #[error(
+        "feature {name} is finalized at level {level}; this broker supports levels {min} to {max}. Run a \
+         release that supports the cluster's level"
+    )]
     Level {
         /// Name of the feature.
         name: String,
@@ -90,7 +93,8 @@ pub enum FeatureError {
     },
     /// Nobody here has heard of the feature.
     #[error(
-        "feature {name} is finalized at level {level}; this broker does not know it and supports only level 0"
+        "feature {name} is finalized at level {level}; this broker does not know it and supports only \
+         level 0. Run a release that supports the feature"
     )]
     Unknown {
         /// Name of the feature.
@@ -137,11 +141,13 @@ mod tests {
         let refused = |name, level| check(name, level).expect_err("not served").to_string();
         assert_eq!(
             refused("transaction.version", 3),
-            "feature transaction.version is finalized at level 3; this broker supports levels 0 to 2"
+            "feature transaction.version is finalized at level 3; this broker supports levels 0 to 2. \
+             Run a release that supports the cluster's level"
         );
         assert_eq!(
             refused("metadata.version", 34),
-            "feature metadata.version is finalized at level 34; this broker supports levels 7 to 33"
+            "feature metadata.version is finalized at level 34; this broker supports levels 7 to 33. \
+             Run a release that supports the cluster's level"
         );
         assert!(refused("a.future.feature", 1).contains("a.future.feature"));
     }

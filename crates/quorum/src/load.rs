@@ -38,7 +38,11 @@ pub enum LoadError {
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
     /// A whole batch cannot be applied.
-    #[error("metadata log {path}: {cause}")]
+    #[error(
+        "cannot load metadata log {path}: {cause}. If a newer release wrote it, run that release. \
+         Otherwise, if a majority of the controllers is healthy, rebuild this node (see \
+         docs/operations/servers.md#replace-a-lost-disk)"
+    )]
     Replay {
         /// The segment.
         path: PathBuf,

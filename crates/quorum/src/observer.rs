@@ -46,13 +46,13 @@ pub enum ObserverError {
     #[error(transparent)]
     Replay(#[from] ReplayError),
     /// A snapshot cannot be read.
-    #[error("snapshot: {0}")]
+    #[error("cannot load the fetched metadata snapshot: {0}")]
     Snapshot(#[from] SnapshotFault),
     /// What was taken for committed is not in the leader's log.
     #[error("the local metadata log has diverged from the leader's log")]
     OtherLog,
     /// An answer to something else.
-    #[error("the fetch response does not continue from the requested position")]
+    #[error("the metadata fetch response does not continue from the requested position")]
     Misplaced,
 }
 

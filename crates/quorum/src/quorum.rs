@@ -157,7 +157,7 @@ pub enum QuorumError {
     #[error(transparent)]
     Log(#[from] LogError),
     /// The log refused a batch. Nothing was written.
-    #[error("metadata log: {0}")]
+    #[error("cannot append to the metadata log: {0}")]
     Append(#[from] AppendError),
     /// The system refuses.
     #[error("{path}: {cause}")]
@@ -177,7 +177,10 @@ pub enum QuorumError {
     #[error(transparent)]
     Upgrade(#[from] UpgradeError),
     /// More than one batch holds. Nothing was written.
-    #[error("{records} metadata records of {bytes} bytes are too many for one batch")]
+    #[error(
+        "{records} metadata records of {bytes} bytes are too many for one batch: split the change into \
+         smaller requests"
+    )]
     TooLarge {
         /// Number of records.
         records: usize,
@@ -185,7 +188,7 @@ pub enum QuorumError {
         bytes: usize,
     },
     /// Another node leads, or nobody does.
-    #[error("this node is not the active controller")]
+    #[error("the node that handled the request is not the active controller")]
     NotLeader,
     /// An earlier write failed.
     #[error("metadata log is unusable after an earlier failure: {0}")]

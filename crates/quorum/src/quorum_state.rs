@@ -28,7 +28,10 @@ pub enum QuorumStateError {
         cause: io::Error,
     },
     /// The file is not what Kafka writes.
-    #[error("{path} is damaged: {reason}")]
+    #[error(
+        "{path} is damaged: {reason}. If a majority of the controllers is healthy, rebuild this node \
+         (see docs/operations/servers.md#replace-a-lost-disk)"
+    )]
     Damaged {
         /// The file.
         path: PathBuf,

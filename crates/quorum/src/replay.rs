@@ -25,7 +25,11 @@ pub enum ReplayError {
         cause: BatchError,
     },
     /// Metadata batches are never compressed.
-    #[error("offset {offset}: metadata batch is compressed with {}", compression.name())]
+    #[error(
+        "offset {offset}: metadata batch is compressed with {}, but only uncompressed metadata is \
+         supported",
+        compression.name()
+    )]
     Compressed {
         /// Offset of the batch.
         offset: i64,
@@ -41,7 +45,7 @@ pub enum ReplayError {
         cause: RecordError,
     },
     /// A record without a value.
-    #[error("offset {0}: metadata record without a value")]
+    #[error("offset {0}: invalid metadata record without a value")]
     NoValue(i64),
     /// A record does not fit.
     #[error("offset {offset}: {cause}")]
@@ -52,7 +56,7 @@ pub enum ReplayError {
         cause: ApplyError,
     },
     /// `BeginTransaction` inside of a transaction, or an end outside.
-    #[error("offset {offset}: {marker} {place} a transaction")]
+    #[error("offset {offset}: unexpected {marker} {place} a transaction")]
     Transaction {
         /// Offset of the record.
         offset: i64,
@@ -63,7 +67,8 @@ pub enum ReplayError {
     },
     /// `kraft.version` at a level that is not served.
     #[error(
-        "offset {offset}: feature kraft.version is finalized at level {level}; this broker supports levels 0 to 1"
+        "offset {offset}: feature kraft.version is finalized at level {level}; this broker supports levels 0 \
+         to 1"
     )]
     KRaftVersion {
         /// Offset of the record.

@@ -59,7 +59,7 @@ impl SnapshotId {
 #[non_exhaustive]
 pub enum SnapshotError {
     /// The system refuses.
-    #[error("snapshot {path}: {cause}")]
+    #[error("I/O error on metadata snapshot {path}: {cause}")]
     Io {
         /// The file.
         path: PathBuf,
@@ -67,7 +67,11 @@ pub enum SnapshotError {
         cause: io::Error,
     },
     /// A batch is damaged or does not fit.
-    #[error("snapshot {path}: {cause}")]
+    #[error(
+        "cannot load metadata snapshot {path}: {cause}. If a newer release wrote it, run that release. \
+         Otherwise, if this prevents startup and a majority of the controllers is healthy, rebuild this \
+         node (see docs/operations/servers.md#replace-a-lost-disk)"
+    )]
     Replay {
         /// The file.
         path: PathBuf,
@@ -75,7 +79,10 @@ pub enum SnapshotError {
         cause: ReplayError,
     },
     /// The file does not begin with a header and end with a footer.
-    #[error("snapshot {path}: {reason}")]
+    #[error(
+        "damaged metadata snapshot {path}: {reason}. If this prevents startup and a majority of the \
+         controllers is healthy, rebuild this node (see docs/operations/servers.md#replace-a-lost-disk)"
+    )]
     Incomplete {
         /// The file.
         path: PathBuf,
@@ -83,7 +90,7 @@ pub enum SnapshotError {
         reason: &'static str,
     },
     /// A record cannot be written.
-    #[error("snapshot: {0}")]
+    #[error("cannot write the metadata snapshot: {0}")]
     Record(#[from] RecordError),
 }
 

@@ -110,7 +110,7 @@ error_codes! {
     4 InvalidFetchSize INVALID_FETCH_SIZE fatal "the fetch size is not valid";
     5 LeaderNotAvailable LEADER_NOT_AVAILABLE retriable "the partition has no leader at the moment";
     6 NotLeaderOrFollower NOT_LEADER_OR_FOLLOWER retriable
-        "this broker is not the leader or a replica of the partition";
+        "the contacted broker is not the leader or a replica of the partition";
     7 RequestTimedOut REQUEST_TIMED_OUT retriable "the request timed out";
     8 BrokerNotAvailable BROKER_NOT_AVAILABLE fatal "the broker is not available";
     9 ReplicaNotAvailable REPLICA_NOT_AVAILABLE retriable "the replica is not available";
@@ -125,7 +125,7 @@ error_codes! {
     15 CoordinatorNotAvailable COORDINATOR_NOT_AVAILABLE retriable
         "the group or transaction coordinator is not available; try again";
     16 NotCoordinator NOT_COORDINATOR retriable
-        "this broker is not the coordinator of this group or transactional ID";
+        "the contacted broker is not the coordinator of this group or transactional ID";
     17 InvalidTopicException INVALID_TOPIC_EXCEPTION fatal
         "the topic name is not valid, or the topic must not be written to";
     18 RecordListTooLarge RECORD_LIST_TOO_LARGE fatal
@@ -135,26 +135,34 @@ error_codes! {
     20 NotEnoughReplicasAfterAppend NOT_ENOUGH_REPLICAS_AFTER_APPEND retriable
         "the records were written, but to fewer in-sync replicas than min.insync.replicas";
     21 InvalidRequiredAcks INVALID_REQUIRED_ACKS fatal "the required acks are not one of -1, 0 and 1";
-    22 IllegalGeneration ILLEGAL_GENERATION fatal "the group generation is not the current one";
+    22 IllegalGeneration ILLEGAL_GENERATION fatal
+        "the group generation is not the current one: the group has rebalanced, so the member must rejoin";
     23 InconsistentGroupProtocol INCONSISTENT_GROUP_PROTOCOL fatal
-        "the member's protocols do not match the group's";
+        "the member's protocols do not match the group's: check partition.assignment.strategy and \
+         group.protocol";
     24 InvalidGroupId INVALID_GROUP_ID fatal "the group id is not valid";
-    25 UnknownMemberId UNKNOWN_MEMBER_ID fatal "the member is not known to the coordinator";
+    25 UnknownMemberId UNKNOWN_MEMBER_ID fatal
+        "the member is not known to the coordinator: it must rejoin the group";
     26 InvalidSessionTimeout INVALID_SESSION_TIMEOUT fatal
         "the session timeout is outside of the allowed range (group.min.session.timeout.ms to \
          group.max.session.timeout.ms)";
     27 RebalanceInProgress REBALANCE_IN_PROGRESS fatal "the group is rebalancing";
     28 InvalidCommitOffsetSize INVALID_COMMIT_OFFSET_SIZE fatal "the offset commit is too large";
-    29 TopicAuthorizationFailed TOPIC_AUTHORIZATION_FAILED fatal "not authorized to access the topic";
-    30 GroupAuthorizationFailed GROUP_AUTHORIZATION_FAILED fatal "not authorized to access the group";
+    29 TopicAuthorizationFailed TOPIC_AUTHORIZATION_FAILED fatal
+        "not authorized to access the topic: check the user's ACLs";
+    30 GroupAuthorizationFailed GROUP_AUTHORIZATION_FAILED fatal
+        "not authorized to access the group: check the user's ACLs";
     31 ClusterAuthorizationFailed CLUSTER_AUTHORIZATION_FAILED fatal
-        "not authorized for this cluster operation";
+        "not authorized for this cluster operation: check the user's ACLs";
     32 InvalidTimestamp INVALID_TIMESTAMP fatal
         "a record's timestamp is outside the range that the topic's message.timestamp.before.max.ms and \
          message.timestamp.after.max.ms allow";
     33 UnsupportedSaslMechanism UNSUPPORTED_SASL_MECHANISM fatal
-        "the SASL mechanism is not enabled on this listener";
-    34 IllegalSaslState ILLEGAL_SASL_STATE fatal "the request is not valid in the current SASL state";
+        "the requested SASL mechanism is unknown or not enabled on the listener: check its name and \
+         sasl.enabled.mechanisms";
+    34 IllegalSaslState ILLEGAL_SASL_STATE fatal
+        "the request is not valid in the current SASL state: check the client's security.protocol and \
+         sasl.mechanism";
     35 UnsupportedVersion UNSUPPORTED_VERSION fatal
         "the broker does not support this version of the request, or the cluster's metadata.version or \
          feature levels do not enable it";
@@ -164,16 +172,18 @@ error_codes! {
         "the replication factor is not valid, or larger than the number of brokers";
     39 InvalidReplicaAssignment INVALID_REPLICA_ASSIGNMENT fatal "the replica assignment is not valid";
     40 InvalidConfig INVALID_CONFIG fatal "the configuration is not valid";
-    41 NotController NOT_CONTROLLER retriable "this node is not the active controller";
+    41 NotController NOT_CONTROLLER retriable "the contacted node is not the active controller";
     42 InvalidRequest INVALID_REQUEST fatal "the request is malformed or contradicts itself";
     43 UnsupportedForMessageFormat UNSUPPORTED_FOR_MESSAGE_FORMAT fatal
-        "the message format does not support the request";
+        "the record format version does not support the request";
     44 PolicyViolation POLICY_VIOLATION fatal "the request violates the configured policy";
     45 OutOfOrderSequenceNumber OUT_OF_ORDER_SEQUENCE_NUMBER fatal
-        "the producer's sequence number is out of order";
+        "the producer's sequence number is out of order: the broker may lack an earlier batch";
     46 DuplicateSequenceNumber DUPLICATE_SEQUENCE_NUMBER fatal
         "the producer's sequence number is a duplicate: the batch was already written";
-    47 InvalidProducerEpoch INVALID_PRODUCER_EPOCH fatal "the producer epoch is older than the current one";
+    47 InvalidProducerEpoch INVALID_PRODUCER_EPOCH fatal
+        "the producer epoch is older than the current one: a newer producer instance or a transaction \
+         timeout has fenced it";
     48 InvalidTxnState INVALID_TXN_STATE fatal "the transaction is not in a state that allows this operation";
     49 InvalidProducerIdMapping INVALID_PRODUCER_ID_MAPPING fatal
         "the producer id does not belong to the transactional id";
@@ -184,12 +194,14 @@ error_codes! {
     52 TransactionCoordinatorFenced TRANSACTION_COORDINATOR_FENCED fatal
         "a newer transaction coordinator has taken over";
     53 TransactionalIdAuthorizationFailed TRANSACTIONAL_ID_AUTHORIZATION_FAILED fatal
-        "not authorized to use the transactional id";
-    54 SecurityDisabled SECURITY_DISABLED fatal "security features are disabled";
+        "not authorized to use the transactional id: check the user's ACLs";
+    54 SecurityDisabled SECURITY_DISABLED fatal
+        "security features are disabled: ACL requests need authorizer.class.name on the brokers";
     55 OperationNotAttempted OPERATION_NOT_ATTEMPTED fatal
         "not attempted, since another part of the request failed";
-    56 KafkaStorageError KAFKA_STORAGE_ERROR retriable "a disk error occurred in the log directory";
-    57 LogDirNotFound LOG_DIR_NOT_FOUND fatal "no such log directory";
+    56 KafkaStorageError KAFKA_STORAGE_ERROR retriable
+        "a disk error occurred in the log directory; see the log of the broker that hosts it";
+    57 LogDirNotFound LOG_DIR_NOT_FOUND fatal "no such log directory in the broker's log.dirs";
     58 SaslAuthenticationFailed SASL_AUTHENTICATION_FAILED fatal "authentication failed";
     59 UnknownProducerId UNKNOWN_PRODUCER_ID fatal "the producer id is unknown to the broker";
     60 ReassignmentInProgress REASSIGNMENT_IN_PROGRESS fatal "a reassignment of the partition is in progress";
@@ -204,12 +216,14 @@ error_codes! {
     65 DelegationTokenAuthorizationFailed DELEGATION_TOKEN_AUTHORIZATION_FAILED fatal
         "not authorized to access the delegation token";
     66 DelegationTokenExpired DELEGATION_TOKEN_EXPIRED fatal "the delegation token has expired";
-    67 InvalidPrincipalType INVALID_PRINCIPAL_TYPE fatal "the type of principal is not supported";
+    67 InvalidPrincipalType INVALID_PRINCIPAL_TYPE fatal
+        "the type of principal is not supported: use User:NAME";
     68 NonEmptyGroup NON_EMPTY_GROUP fatal "the group is not empty: stop its members first";
     69 GroupIdNotFound GROUP_ID_NOT_FOUND fatal "no such group";
-    70 FetchSessionIdNotFound FETCH_SESSION_ID_NOT_FOUND retriable "no such fetch session";
+    70 FetchSessionIdNotFound FETCH_SESSION_ID_NOT_FOUND retriable
+        "no such fetch session on the broker: the client must open a new one";
     71 InvalidFetchSessionEpoch INVALID_FETCH_SESSION_EPOCH retriable
-        "the fetch session epoch is not the expected one";
+        "the fetch session is out of date (wrong epoch): the client must open a new one";
     72 ListenerNotFound LISTENER_NOT_FOUND retriable
         "the partition leader has no listener with the name that this client connected to";
     73 TopicDeletionDisabled TOPIC_DELETION_DISABLED fatal
@@ -221,16 +235,19 @@ error_codes! {
     76 UnsupportedCompressionType UNSUPPORTED_COMPRESSION_TYPE fatal
         "the broker does not support the compression type in this request (zstd needs a client of Kafka 2.1 \
          or later): use another compression type";
-    77 StaleBrokerEpoch STALE_BROKER_EPOCH fatal "the broker epoch is not the current one";
+    77 StaleBrokerEpoch STALE_BROKER_EPOCH fatal
+        "the broker epoch is not the current one: the request is from an outdated broker registration";
     78 OffsetNotAvailable OFFSET_NOT_AVAILABLE retriable
         "offsets are not available until the new leader has caught up";
     79 MemberIdRequired MEMBER_ID_REQUIRED fatal
         "the member must rejoin the group with the member ID that the coordinator assigned";
     80 PreferredLeaderNotAvailable PREFERRED_LEADER_NOT_AVAILABLE retriable
         "the preferred leader is not available";
-    81 GroupMaxSizeReached GROUP_MAX_SIZE_REACHED fatal "the group is full";
+    81 GroupMaxSizeReached GROUP_MAX_SIZE_REACHED fatal
+        "the group is full (group.max.size, or the limit for its group type)";
     82 FencedInstanceId FENCED_INSTANCE_ID fatal "another group member has taken this group.instance.id";
-    83 EligibleLeadersNotAvailable ELIGIBLE_LEADERS_NOT_AVAILABLE retriable "no eligible leader is available";
+    83 EligibleLeadersNotAvailable ELIGIBLE_LEADERS_NOT_AVAILABLE retriable
+        "no eligible leader is available: start a broker that has an in-sync replica";
     84 ElectionNotNeeded ELECTION_NOT_NEEDED retriable "the partition needs no leader election";
     85 NoReassignmentInProgress NO_REASSIGNMENT_IN_PROGRESS fatal "no reassignment is in progress";
     86 GroupSubscribedToTopic GROUP_SUBSCRIBED_TO_TOPIC fatal
@@ -238,8 +255,9 @@ error_codes! {
     87 InvalidRecord INVALID_RECORD fatal "the record failed validation";
     88 UnstableOffsetCommit UNSTABLE_OFFSET_COMMIT retriable
         "the offset is part of a transaction that has not completed yet";
-    89 ThrottlingQuotaExceeded THROTTLING_QUOTA_EXCEEDED retriable "a quota is exceeded";
-    90 ProducerFenced PRODUCER_FENCED fatal "a newer producer has the same transactional id";
+    89 ThrottlingQuotaExceeded THROTTLING_QUOTA_EXCEEDED retriable "a quota is exceeded; try again later";
+    90 ProducerFenced PRODUCER_FENCED fatal
+        "a newer producer has the same transactional id, so this producer is fenced";
     91 ResourceNotFound RESOURCE_NOT_FOUND fatal "no such resource";
     92 DuplicateResource DUPLICATE_RESOURCE fatal "the request names the same resource twice";
     93 UnacceptableCredential UNACCEPTABLE_CREDENTIAL fatal
@@ -250,21 +268,23 @@ error_codes! {
     96 FeatureUpdateFailed FEATURE_UPDATE_FAILED fatal "the feature could not be updated";
     97 PrincipalDeserializationFailure PRINCIPAL_DESERIALIZATION_FAILURE fatal
         "the controller cannot read the client's principal in a forwarded request";
-    98 SnapshotNotFound SNAPSHOT_NOT_FOUND fatal "no such snapshot";
+    98 SnapshotNotFound SNAPSHOT_NOT_FOUND fatal "no such metadata snapshot on the quorum leader";
     99 PositionOutOfRange POSITION_OUT_OF_RANGE fatal
         "the requested position is outside the metadata snapshot";
     100 UnknownTopicId UNKNOWN_TOPIC_ID retriable "no such topic id on this server";
     101 DuplicateBrokerRegistration DUPLICATE_BROKER_REGISTRATION fatal
         "the broker ID is in use by another registered broker: check node.id";
-    102 BrokerIdNotRegistered BROKER_ID_NOT_REGISTERED fatal "the broker id is not registered";
+    102 BrokerIdNotRegistered BROKER_ID_NOT_REGISTERED fatal
+        "the broker id is not registered with the controller";
     103 InconsistentTopicId INCONSISTENT_TOPIC_ID retriable
-        "the topic id does not match the topic id of the log";
+        "the topic id does not match the topic id of the log: the topic may have been deleted and recreated";
     104 InconsistentClusterId INCONSISTENT_CLUSTER_ID fatal
         "the cluster ID in the request does not match this cluster's: check cluster.id in meta.properties";
     105 TransactionalIdNotFound TRANSACTIONAL_ID_NOT_FOUND fatal "no such transactional id";
     106 FetchSessionTopicIdError FETCH_SESSION_TOPIC_ID_ERROR retriable
         "the fetch session mixes topic ids and names";
-    107 IneligibleReplica INELIGIBLE_REPLICA fatal "a replica is not eligible for the ISR";
+    107 IneligibleReplica INELIGIBLE_REPLICA fatal
+        "a replica is not eligible for the ISR: its broker is fenced, shutting down or has restarted";
     108 NewLeaderElected NEW_LEADER_ELECTED fatal "the ISR change was applied, and a new leader was elected";
     109 OffsetMovedToTieredStorage OFFSET_MOVED_TO_TIERED_STORAGE fatal "the offset is in tiered storage";
     110 FencedMemberEpoch FENCED_MEMBER_EPOCH fatal
@@ -273,7 +293,8 @@ error_codes! {
         "the group.instance.id is still in use by another group member";
     112 UnsupportedAssignor UNSUPPORTED_ASSIGNOR fatal
         "the assignor or its version is not supported by the group";
-    113 StaleMemberEpoch STALE_MEMBER_EPOCH fatal "the member epoch is out of date";
+    113 StaleMemberEpoch STALE_MEMBER_EPOCH fatal
+        "the member epoch is out of date: retry after the member's next heartbeat";
     114 MismatchedEndpointType MISMATCHED_ENDPOINT_TYPE fatal
         "the request was sent to the wrong kind of node: a controller instead of a broker, or the reverse";
     115 UnsupportedEndpointType UNSUPPORTED_ENDPOINT_TYPE fatal
@@ -286,16 +307,20 @@ error_codes! {
     119 InvalidRegistration INVALID_REGISTRATION fatal
         "the node's registration with the controller is not valid";
     120 TransactionAbortable TRANSACTION_ABORTABLE fatal "the transaction failed and can be aborted";
-    121 InvalidRecordState INVALID_RECORD_STATE fatal "the record is not in a state that can be acknowledged";
-    122 ShareSessionNotFound SHARE_SESSION_NOT_FOUND retriable "no such share session";
+    121 InvalidRecordState INVALID_RECORD_STATE fatal
+        "the record is not in a state that can be acknowledged: its acquisition lock may have expired";
+    122 ShareSessionNotFound SHARE_SESSION_NOT_FOUND retriable
+        "no such share session on the broker: the client must open a new one";
     123 InvalidShareSessionEpoch INVALID_SHARE_SESSION_EPOCH retriable
-        "the share session epoch is not the expected one";
+        "the share session is out of date (wrong epoch): the client must open a new one";
     124 FencedStateEpoch FENCED_STATE_EPOCH fatal "the share partition's state epoch is not the current one";
     125 InvalidVoterKey INVALID_VOTER_KEY fatal
         "the voter's node ID or directory ID in the request does not match the controller that received it";
     126 DuplicateVoter DUPLICATE_VOTER fatal "the node is already a voter of the controller quorum";
-    127 VoterNotFound VOTER_NOT_FOUND fatal "no such voter";
-    128 InvalidRegularExpression INVALID_REGULAR_EXPRESSION fatal "the regular expression is not valid";
+    127 VoterNotFound VOTER_NOT_FOUND fatal
+        "no such voter in the controller quorum: check the node ID and directory ID";
+    128 InvalidRegularExpression INVALID_REGULAR_EXPRESSION fatal
+        "the regular expression is not valid RE2 syntax, or is too large";
     129 RebootstrapRequired REBOOTSTRAP_REQUIRED fatal
         "the client's metadata is out of date: bootstrap again";
     130 StreamsInvalidTopology STREAMS_INVALID_TOPOLOGY fatal "the Streams topology is not valid";
@@ -303,10 +328,11 @@ error_codes! {
         "the Streams topology epoch is not valid";
     132 StreamsTopologyFenced STREAMS_TOPOLOGY_FENCED fatal
         "the member's Streams topology epoch is out of date";
-    133 ShareSessionLimitReached SHARE_SESSION_LIMIT_REACHED retriable "too many share sessions";
+    133 ShareSessionLimitReached SHARE_SESSION_LIMIT_REACHED retriable
+        "too many share sessions on the broker (group.share.max.share.sessions)";
     134 GroupDeletionFailed GROUP_DELETION_FAILED fatal
-        "the group could not be deleted; see the error message";
+        "the group could not be deleted; see the broker's log";
     135 StreamsTopologyDescriptionUpdateFailed STREAMS_TOPOLOGY_DESCRIPTION_UPDATE_FAILED fatal
-        "the topology's description could not be stored";
+        "the Streams topology's description could not be stored";
     136 ControllerIdNotRegistered CONTROLLER_ID_NOT_REGISTERED fatal "the controller id is not registered";
 }

@@ -301,7 +301,10 @@ fn effective_configs(
 }
 
 pub(super) fn too_many() -> TopicError {
-    TopicError::new(ErrorCode::PolicyViolation, "more than 10000 partitions in one request")
+    TopicError::new(
+        ErrorCode::PolicyViolation,
+        "cannot create more than 10000 partitions in one request: split it into smaller requests",
+    )
 }
 
 fn refused(name: &Str, error: &TopicError) -> CreatableTopicResult {

@@ -20,19 +20,21 @@ pub(crate) fn read_entries<T>(
 
 pub(super) fn decode<T>(text: &str, parse: impl Fn(&[&str]) -> Option<T>) -> Result<Vec<T>, String> {
     let mut lines = text.lines();
-    let version = lines.next().ok_or("missing version line")?;
+    let version = lines.next().ok_or("damaged checkpoint file: missing version line")?;
     if version.trim() != VERSION {
-        return Err(format!("unknown version {version:?}"));
+        return Err(format!("checkpoint file has unknown version {version:?}"));
     }
-    let count = lines.next().ok_or("missing entry count")?;
-    let count: usize = count.trim().parse().map_err(|_| format!("malformed count {count:?}"))?;
+    let count = lines.next().ok_or("damaged checkpoint file: missing entry count")?;
+    let count: usize =
+        count.trim().parse().map_err(|_| format!("damaged checkpoint file: malformed count {count:?}"))?;
     let mut entries = Vec::new();
     for line in lines {
         let fields: Vec<_> = line.split_whitespace().collect();
-        entries.push(parse(&fields).ok_or_else(|| format!("malformed line {line:?}"))?);
+        entries
+            .push(parse(&fields).ok_or_else(|| format!("damaged checkpoint file: malformed line {line:?}"))?);
     }
     if entries.len() != count {
-        return Err(format!("{count} entries expected, {} found", entries.len()));
+        return Err(format!("damaged checkpoint file: {count} entries expected, {} found", entries.len()));
     }
     Ok(entries)
 }

@@ -41,12 +41,13 @@ impl MetaProperties {
             found.into_iter().map(|property| (property.key, property.value)).collect();
         let version = others.remove("version").unwrap_or_else(|| "0".into());
         if version != "0" && version != "1" {
-            return Err(format!("unknown version {version}"));
+            return Err(format!("unknown version {version}; expected version=0 or version=1"));
         }
         let (node_id, broker_id) = (others.remove("node.id"), others.remove("broker.id"));
         let node_id = if version == "1" { node_id } else { broker_id };
-        let node_id =
-            node_id.map(|id| id.parse().map_err(|_| format!("malformed node.id {id:?}"))).transpose()?;
+        let node_id = node_id
+            .map(|id| id.parse().map_err(|_| format!("malformed node.id {id:?}; expected an integer")))
+            .transpose()?;
         let cluster_id = others.remove("cluster.id");
         Ok(Self { cluster_id, node_id, directory_id: others.remove("directory.id"), others })
     }

@@ -80,12 +80,14 @@ pub(crate) fn read_text(disk: &dyn Disk, path: &Path) -> Result<Option<String>, 
     match disk.len(path).map_err(|e| LogError::io("stat", path, e))? {
         None => return Ok(None),
         Some(len) if len > MAX_LEN => {
-            return Err(corrupt(path, format!("the file is too large ({len} bytes)")));
+            return Err(corrupt(path, format!("the file is too large ({len} bytes) to be valid")));
         }
         Some(_) => {}
     }
     match disk.read(path) {
-        Ok(raw) => String::from_utf8(raw).map(Some).map_err(|_| corrupt(path, "not UTF-8")),
+        Ok(raw) => String::from_utf8(raw)
+            .map(Some)
+            .map_err(|_| corrupt(path, "the file is damaged: it is not UTF-8")),
         Err(e) if e.kind() == ErrorKind::NotFound => Ok(None),
         Err(e) => Err(LogError::io("read", path, e)),
     }

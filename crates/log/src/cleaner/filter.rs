@@ -198,7 +198,8 @@ impl Filter<'_> {
             compression::compress(codec, self.levels, &records)?
         };
         let length = HEADER_LEN - LOG_OVERHEAD + records.len();
-        header.batch_length = i32::try_from(length).map_err(|_| BatchError::Build("batch exceeds 2 GiB"))?;
+        header.batch_length =
+            i32::try_from(length).map_err(|_| BatchError::Build("the compacted batch exceeds 2 GiB"))?;
         header.seal(&records);
         Ok((header, [&header.to_bytes()[..], &records].concat().into()))
     }
@@ -232,5 +233,5 @@ pub(super) fn for_each_record(
         (record, rest) = RawRecord::parse(rest)?;
         each(&record);
     }
-    if rest.is_empty() { Ok(()) } else { Err(BatchError::Record("bytes after the last record")) }
+    if rest.is_empty() { Ok(()) } else { Err(BatchError::Record("unexpected bytes after the last record")) }
 }

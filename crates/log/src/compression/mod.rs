@@ -25,10 +25,10 @@ const ZSTD_WINDOW_LOG_MAX: u32 = 27;
 #[non_exhaustive]
 pub enum CompressionError {
     /// The decompressed body exceeds the limit.
-    #[error("decompressed records exceed {0} bytes")]
+    #[error("decompressed records exceed the limit of {0} bytes")]
     TooLarge(usize),
     /// The body is not valid for its codec.
-    #[error("cannot decompress {codec}: {source}", codec = .codec.name())]
+    #[error("cannot decompress {codec} records: {source}", codec = .codec.name())]
     Corrupt {
         /// The codec that the attributes name.
         codec: Compression,
@@ -36,7 +36,7 @@ pub enum CompressionError {
         source: io::Error,
     },
     /// The encoder failed.
-    #[error("cannot compress {codec}: {source}", codec = .codec.name())]
+    #[error("cannot compress records with {codec}: {source}", codec = .codec.name())]
     Encode {
         /// The codec.
         codec: Compression,

@@ -35,7 +35,10 @@ impl<'a> Reader<'a> {
         let packed = if self.framed { self.take_frame()? } else { std::mem::take(&mut self.rest) };
         let claimed = snap::raw::decompress_len(packed)?;
         if claimed > packed.len().saturating_mul(MAX_RATIO) {
-            return Err(io::Error::new(ErrorKind::InvalidData, "block claims an impossible size"));
+            return Err(io::Error::new(
+                ErrorKind::InvalidData,
+                "a block declares an impossible uncompressed size",
+            ));
         }
         self.block.resize(claimed, 0);
         snap::raw::Decoder::new().decompress(packed, &mut self.block)?;

@@ -99,7 +99,7 @@ impl<E: Entry> IndexView<E> {
             None => Vec::new(),
         };
         if entries.len() < count {
-            let reason = format!("no entry {}", at + entries.len());
+            let reason = format!("damaged index: no entry {}", at + entries.len());
             return Err(LogError::Corrupt { path: self.path.clone(), reason });
         }
         Ok(entries)
@@ -252,7 +252,10 @@ impl<E: Entry> IndexFile<E> {
         let len = self.file(state)?.len().map_err(|e| LogError::io("stat", &self.path, e))?;
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         if len % E::SIZE != 0 {
-            return Err(self.corrupt(format!("size {len} is not a multiple of {}", E::SIZE)));
+            return Err(self.corrupt(format!(
+                "index size {len} is not a multiple of the entry size, {} bytes",
+                E::SIZE
+            )));
         }
         let stored = len / E::SIZE;
         state.stored = Some(stored);
@@ -264,7 +267,9 @@ impl<E: Entry> IndexFile<E> {
                 || last.key() < first.key()
             {
                 state.stored = None;
-                return Err(self.corrupt(format!("last entry {last:?} is below the first, {first:?}")));
+                return Err(self.corrupt(format!(
+                    "index is out of order: last entry {last:?} is below the first, {first:?}"
+                )));
             }
             state.last = Some(last);
         }
@@ -279,10 +284,10 @@ impl<E: Entry> IndexFile<E> {
         let stored = state.stored.unwrap_or_default();
         if let Some(in_tail) = at.checked_sub(stored) {
             let entry = state.tail.get(in_tail).copied();
-            return entry.ok_or_else(|| self.corrupt(format!("no entry {at}")));
+            return entry.ok_or_else(|| self.corrupt(format!("damaged index: no entry {at}")));
         }
         let entries = self.entries(state, at, 1)?;
-        entries.first().copied().ok_or_else(|| self.corrupt(format!("no entry {at}")))
+        entries.first().copied().ok_or_else(|| self.corrupt(format!("damaged index: no entry {at}")))
     }
 
     fn viewed(&self, state: &mut IndexState<E>) -> Result<IndexView<E>, LogError> {

@@ -165,8 +165,10 @@ impl TxnIndex {
     fn decode(&self, raw: &[u8]) -> Result<Vec<AbortedTxn>, LogError> {
         let entries = raw.chunks_exact(ENTRY_LEN).map(decode);
         let entries: Option<Vec<_>> = entries.collect();
-        let corrupt =
-            || LogError::Corrupt { path: self.path.clone(), reason: "unknown entry version".into() };
+        let corrupt = || LogError::Corrupt {
+            path: self.path.clone(),
+            reason: "damaged transaction index: unknown entry version".into(),
+        };
         entries.ok_or_else(corrupt)
     }
 

@@ -371,5 +371,5 @@ impl Log {
 }
 
 fn no_segment(dir: &Path) -> LogError {
-    LogError::Corrupt { path: dir.to_path_buf(), reason: "log has no segment".into() }
+    LogError::Corrupt { path: dir.to_path_buf(), reason: "the log unexpectedly has no segment".into() }
 }

@@ -143,7 +143,8 @@ impl Log {
             if segment.indexes_look_sane()? {
                 continue;
             }
-            tracing::warn!(dir = %self.dir.display(), base = %segment.base(), "rebuilding damaged indexes");
+            tracing::warn!(dir = %self.dir.display(), base = %segment.base(),
+                "rebuilding damaged indexes from the segment's records; no action is needed");
             // A damaged log file is dealt with by the recovery, or when it is read.
             if let Err(error) =
                 segment.rebuild_indexes(&self.config).and_then(|()| segment.sync().map_err(LogError::of_copy))
@@ -193,7 +194,8 @@ impl Log {
             };
             if let Some((bytes, reason)) = &recovered.cut {
                 tracing::warn!(dir = %self.dir.display(), segment = %base, end = %recovered.end, bytes, reason,
-                    "truncated the log at its first invalid batch during recovery");
+                    "truncated the log at its first invalid batch during recovery; this is expected \
+                     after a crash or power loss, otherwise check the disk");
             }
             self.end = recovered.end;
             if recovered.cut.is_some() && keeps(Rule::CutDamaged) {

@@ -93,7 +93,8 @@ impl Log {
             return Ok(());
         }
         let reason = format!(
-            "at position {position}: the batch has offsets {base_offset} to {last_offset}, but must lie within {first} to {last}"
+            "at position {position}: the batch has offsets {base_offset} to {last_offset}, but must lie \
+             within {first} to {last}, so it is corrupt"
         );
         Err(LogError::Corrupt { path: self.log_file(first), reason })
     }

@@ -82,7 +82,8 @@ fn check_standing(
     match standing {
         Standing::Unverified if !entry.is_some_and(|entry| entry.is_in_transaction(batch.producer_epoch)) => {
             Err(AppendError::InvalidTxnState(format!(
-                "producer {producer} has no open transaction on this partition"
+                "producer {producer} has no open transaction on this partition, so its transactional \
+                 write was rejected"
             )))
         }
         Standing::Verified { lowest_sequence, bumps_epoch } if has_sequences => {
@@ -104,7 +105,8 @@ pub(super) fn check_epoch(entry: &ProducerEntry, epoch: i16) -> Result<(), Appen
         return Ok(());
     }
     Err(AppendError::InvalidProducerEpoch(format!(
-        "epoch of producer {} is {epoch}, which is smaller than the last seen epoch {}",
+        "epoch of producer {} is {epoch}, which is smaller than the last seen epoch {}: a newer producer \
+         instance or a transaction timeout has fenced it",
         entry.producer_id, entry.epoch
     )))
 }
@@ -135,7 +137,8 @@ fn check_transaction(entry: &ProducerEntry, batch: &BatchHeader) -> Result<(), A
         return Ok(());
     }
     Err(AppendError::InvalidTxnState(format!(
-        "expected transactional write from producer {} while its transaction is open",
+        "expected transactional write from producer {} while its transaction is open, but got a \
+         non-transactional batch",
         batch.producer_id
     )))
 }
@@ -145,7 +148,8 @@ fn check_coordinator(entry: &ProducerEntry, marker: Marker) -> Result<(), Append
         return Ok(());
     }
     Err(AppendError::CoordinatorFenced(format!(
-        "coordinator epoch {} of a marker for producer {} is smaller than {}",
+        "coordinator epoch {} of a marker for producer {} is smaller than {}: a newer transaction \
+         coordinator has taken over",
         marker.coordinator_epoch, entry.producer_id, entry.coordinator_epoch
     )))
 }

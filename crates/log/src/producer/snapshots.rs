@@ -70,7 +70,8 @@ impl Snapshots {
             match snapshot::decode(&raw) {
                 Ok(entries) => return Ok(ProducerStates::from_entries(entries, newest, now, expiration_ms)),
                 Err(reason) => {
-                    tracing::warn!(path = %path.display(), %reason, "deleting a damaged producer snapshot");
+                    tracing::warn!(path = %path.display(), %reason,
+                        "deleting a damaged producer snapshot; producer state is rebuilt from the log");
                     self.remove(newest)?;
                 }
             }

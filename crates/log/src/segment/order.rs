@@ -52,7 +52,8 @@ impl fmt::Display for Misplaced {
         let Self { batch: BatchAt { header, position }, allowed } = self;
         write!(
             f,
-            "at position {position}: the batch has offsets {} to {}, but must lie within {} to {}",
+            "at position {position}: the batch has offsets {} to {}, but must lie within {} to {}, so it \
+             is corrupt",
             header.base_offset,
             header.last_offset(),
             allowed.start,

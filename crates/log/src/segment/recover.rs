@@ -172,7 +172,10 @@ impl Scan {
             ));
         }
         if !segment.fits(Offset(header.last_offset())) {
-            return Some(format!("offset {} is too far from the base offset", header.last_offset()));
+            return Some(format!(
+                "offset {} is too far from the base offset of its segment",
+                header.last_offset()
+            ));
         }
         None
     }

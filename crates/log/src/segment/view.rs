@@ -179,7 +179,8 @@ pub(super) fn checked_position(entry: Option<OffsetEntry>, size: u64, path: &Pat
 fn unless_damaged<T>(read: Result<T, LogError>) -> Result<Option<T>, LogError> {
     match read {
         Err(LogError::Corrupt { path, reason }) => {
-            tracing::warn!(path = %path.display(), reason, "ignoring a damaged index");
+            tracing::warn!(path = %path.display(), reason,
+                "ignoring a damaged index; reading the segment without it");
             Ok(None)
         }
         other => other.map(Some),

@@ -102,7 +102,10 @@ fn check_batch(batch: &Batch, terms: &Terms<'_>) -> Result<Compression, AppendEr
             )));
         }
         Origin::Raft if header.partition_leader_epoch != terms.leader_epoch.0 => {
-            return Err(AppendError::invalid("append by the quorum leader has no leader epoch"));
+            return Err(AppendError::invalid(
+                "internal error: a metadata batch lacks the quorum leader's current epoch; report this \
+                 bug",
+            ));
         }
         _ => {}
     }
@@ -129,20 +132,21 @@ fn check_offsets(header: &BatchHeader, origin: Origin) -> Result<(), AppendError
     let span = i64::from(header.last_offset_delta) + 1;
     if span <= 0 {
         return Err(AppendError::invalid(format!(
-            "batch has an invalid offset range: [{}, {}]",
+            "batch has an invalid offset range: [{}, {}]; check the producer's client library",
             header.base_offset,
             header.last_offset()
         )));
     }
     if header.record_count <= 0 {
         return Err(AppendError::invalid(format!(
-            "invalid reported count for record batch: {}",
+            "invalid reported count for record batch: {}; a batch must have at least one record",
             header.record_count
         )));
     }
     if i64::from(header.record_count) != span {
         return Err(AppendError::invalid(format!(
-            "inconsistent batch offset range [{}, {}] and count of records {}",
+            "inconsistent batch offset range [{}, {}] and count of records {}; check the producer's \
+             client library",
             header.base_offset,
             header.last_offset(),
             header.record_count

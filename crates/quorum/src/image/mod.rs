@@ -37,13 +37,13 @@ use crate::record::{MetadataRecord, VersionedRecord};
 #[non_exhaustive]
 pub enum ApplyError {
     /// No topic has the id.
-    #[error("no topic has the id {0}")]
+    #[error("a record refers to an unknown topic: no topic has the id {0}")]
     UnknownTopic(Uuid),
     /// Two topics with one name.
-    #[error("topic {0} already exists")]
+    #[error("a record creates a topic, but topic {0} already exists")]
     DuplicateTopic(Str),
     /// No such partition in the topic.
-    #[error("topic {topic} has no partition {partition}")]
+    #[error("a record refers to an unknown partition: topic {topic} has no partition {partition}")]
     UnknownPartition {
         /// Name of the topic.
         topic: Str,
@@ -51,7 +51,10 @@ pub enum ApplyError {
         partition: i32,
     },
     /// Replicas and directories are lists of one length.
-    #[error("partition {partition} of topic {topic} has {replicas} replicas and {directories} directories")]
+    #[error(
+        "partition {partition} of topic {topic} has {replicas} replicas and {directories} directories, \
+         but needs one directory per replica"
+    )]
     Directories {
         /// Name of the topic.
         topic: Str,
@@ -63,7 +66,7 @@ pub enum ApplyError {
         directories: usize,
     },
     /// The broker is not registered, or with another epoch.
-    #[error("broker {id} is not registered with epoch {epoch}")]
+    #[error("a record refers to an unknown registration: broker {id} is not registered with epoch {epoch}")]
     UnknownBroker {
         /// Id of the broker.
         id: i32,

@@ -112,7 +112,8 @@ impl Quorum {
         if loaded.torn_bytes > 0 {
             tracing::warn!(
                 bytes = loaded.torn_bytes,
-                "truncated an incomplete batch at the end of the metadata log"
+                "truncated an incomplete batch at the end of the metadata log; this is expected after a \
+                 crash or power loss, otherwise check the disk"
             );
         }
         if let Some(id) = loaded.snapshots.last().filter(|id| is_superseded(&log, **id)) {

@@ -46,7 +46,9 @@ impl Quorum {
             }
             Err(error) => {
                 if !std::mem::replace(&mut self.refuses, true) {
-                    tracing::warn!(%error, "failed to append records from the metadata log leader; retrying");
+                    tracing::warn!(%error,
+                        "failed to append records from the metadata log leader; retrying. This node's \
+                         metadata falls behind until it succeeds");
                 }
                 Event::Refused
             }
@@ -256,7 +258,11 @@ impl Quorum {
         let checked = match read {
             Ok(snapshot) if snapshot.image.features.check_supported().is_ok() => snapshot,
             Ok(_) => {
-                return self.refuse_snapshot(part, &"it finalizes features that this node does not support");
+                return self.refuse_snapshot(
+                    part,
+                    &"it finalizes features that this node does not support; run a release that supports \
+                     the cluster's feature levels",
+                );
             }
             Err(error) => return self.refuse_snapshot(part, &error),
         };

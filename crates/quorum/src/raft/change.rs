@@ -47,10 +47,17 @@ impl Raft {
             ));
         }
         if self.voters.get(voter.id).is_some() {
-            return Err((ErrorCode::DuplicateVoter, format!("a voter with ID {} already exists", voter.id)));
+            return Err((
+                ErrorCode::DuplicateVoter,
+                format!("a voter with ID {} already exists; to replace it, remove it first", voter.id),
+            ));
         }
         if !voter.endpoints.iter().any(|endpoint| endpoint.name == self.config.listener) {
-            let reason = format!("the voter has no address for the listener {}", self.config.listener);
+            let reason = format!(
+                "the voter has no address for the listener {}, which the quorum uses; check its \
+                 controller.listener.names",
+                self.config.listener
+            );
             return Err((ErrorCode::InvalidRequest, reason));
         }
         let Role::Leader(leading) = &self.role else { return Ok(()) };
@@ -62,7 +69,11 @@ impl Raft {
         } else {
             Err((
                 ErrorCode::RequestTimedOut,
-                format!("node {} has not caught up with the metadata log", voter.id),
+                format!(
+                    "node {} has not caught up with the metadata log; check that it is running and can \
+                     reach the quorum, then retry",
+                    voter.id
+                ),
             ))
         }
     }
@@ -73,7 +84,14 @@ impl Raft {
             match known {
                 Some(_) if self.voters.len() > 1 => Ok(()),
                 Some(_) => Err((ErrorCode::VoterNotFound, "the last voter cannot be removed".to_owned())),
-                None => Err((ErrorCode::VoterNotFound, format!("{} is not a voter", voter.id))),
+                None => Err((
+                    ErrorCode::VoterNotFound,
+                    format!(
+                        "node {} is not a voter, or has a different directory ID; see \
+                         kafka-metadata-quorum describe --status",
+                        voter.id
+                    ),
+                )),
             }
         });
         if let Err((error, message)) = checked {
@@ -97,7 +115,11 @@ impl Raft {
         }
         match self.voters.get(voter.id).filter(|known| known.directory_id == voter.directory_id) {
             None => {
-                let message = format!("{} is not a voter", voter.id);
+                let message = format!(
+                    "node {} is not a voter, or has a different directory ID; see kafka-metadata-quorum \
+                     describe --status",
+                    voter.id
+                );
                 self.answer_change(token, ChangeKind::Update, ErrorCode::VoterNotFound, &message);
             }
             Some(known) if *known == voter => {
@@ -115,11 +137,15 @@ impl Raft {
         let (min, max) = voter.kraft_versions;
         let level = self.version.level();
         if !voter.endpoints.iter().any(|endpoint| endpoint.name == self.config.listener) {
-            let reason = format!("the voter has no address for the listener {}", self.config.listener);
+            let reason = format!(
+                "the voter has no address for the listener {}, which the quorum uses; check its \
+                 controller.listener.names",
+                self.config.listener
+            );
             return Err((ErrorCode::InvalidRequest, reason));
         }
         if !(min..=max).contains(&level) {
-            let reason = format!("the voter does not support kraft.version {level}");
+            let reason = format!("the voter does not support kraft.version {level}, which the quorum uses");
             return Err((ErrorCode::InvalidRequest, reason));
         }
         Ok(())
@@ -133,20 +159,27 @@ impl Raft {
             return Err((ErrorCode::UnsupportedVersion, reason.to_owned()));
         }
         if matches!(&self.role, Role::Leader(leading) if leading.change.is_some()) {
-            return Err((ErrorCode::RequestTimedOut, "another voter change is not committed yet".to_owned()));
+            return Err((
+                ErrorCode::RequestTimedOut,
+                "another voter change is not committed yet; retry later".to_owned(),
+            ));
         }
         Ok(())
     }
 
     fn check_leads(&self, epoch: i32) -> Result<(), Refusal> {
-        self.check_leader_request(epoch)
-            .map_err(|error| (error, "this node is not the quorum leader".to_owned()))?;
+        self.check_leader_request(epoch).map_err(|error| {
+            (
+                error,
+                "the contacted controller is not the quorum leader of the request's epoch; retry".to_owned(),
+            )
+        })?;
         if self.is_active_leader() {
             return Ok(());
         }
         Err((
             ErrorCode::RequestTimedOut,
-            "the new quorum leader has not established its high watermark yet".to_owned(),
+            "the new quorum leader has not established its high watermark yet; retry shortly".to_owned(),
         ))
     }
 
@@ -168,7 +201,7 @@ impl Raft {
                 token,
                 kind,
                 ErrorCode::KafkaStorageError,
-                "failed to write the new voter set",
+                "failed to write the new voter set; see the active controller's log",
             );
         }
     }
@@ -193,7 +226,8 @@ impl Raft {
                 token,
                 kind,
                 ErrorCode::RequestTimedOut,
-                "the voter change was not committed in time",
+                "the voter change was not committed in time, but may still take effect; check with \
+                 kafka-metadata-quorum describe --status",
             );
         }
         false

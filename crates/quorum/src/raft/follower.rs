@@ -105,7 +105,8 @@ impl Raft {
             self.out.push(Command::Halt(format!(
                 "the quorum leader's metadata log ends epoch {epoch} at offset {end_offset}, below this \
                  node's committed offset ({committed}); stopping rather than discarding committed \
-                 metadata"
+                 metadata. Keep this node's disk, and check whether other controllers were reformatted \
+                 or restored from a backup"
             )));
             return;
         }

@@ -304,7 +304,8 @@ impl Raft {
                 token,
                 kind,
                 ErrorCode::NotLeaderOrFollower,
-                "this node is no longer the quorum leader",
+                "the quorum leader stepped down during the voter change, which may still take effect; \
+                 check with kafka-metadata-quorum describe --status, and retry if needed",
             );
         }
     }

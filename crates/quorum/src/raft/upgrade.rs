@@ -19,7 +19,7 @@ use crate::voters::{Voter, VoterSet};
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpgradeError {
     /// Another node decides, or nobody does.
-    #[error("this node is not the active controller")]
+    #[error("the node that handled the request is not the active controller")]
     NotLeader,
     /// A voter has not reported itself.
     #[error(

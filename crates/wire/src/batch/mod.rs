@@ -50,7 +50,7 @@ pub const NO_LEADER_EPOCH: i32 = -1;
 #[non_exhaustive]
 pub enum BatchError {
     /// Fewer bytes than the header or the length field asks for.
-    #[error("batch needs {needed} bytes, {available} remain")]
+    #[error("truncated batch: it needs {needed} bytes, but only {available} remain")]
     Truncated {
         /// Bytes that the batch needs.
         needed: usize,
@@ -58,13 +58,13 @@ pub enum BatchError {
         available: usize,
     },
     /// Message sets of magic 0 and 1 are not supported, nor is anything above 2.
-    #[error("unsupported magic {0}")]
+    #[error("unsupported magic {0} (record format version); only 2 is supported")]
     UnsupportedMagic(i8),
     /// The length field is negative or smaller than a header.
     #[error("invalid batch length {0}")]
     InvalidLength(i32),
     /// Checksum in the header and over the bytes differ.
-    #[error("crc in the header is {stored:#010x}, computed {computed:#010x}")]
+    #[error("checksum mismatch: crc in the header is {stored:#010x}, computed {computed:#010x}")]
     Crc {
         /// Value in the header.
         stored: u32,
@@ -75,7 +75,7 @@ pub enum BatchError {
     #[error("unknown compression type {0}")]
     UnknownCompression(u8),
     /// Records are asked for while the body is compressed.
-    #[error("body is compressed with {0:?}")]
+    #[error("expected an uncompressed batch, but its body is compressed with {0:?}")]
     Compressed(Compression),
     /// A varint is too long or ends early.
     #[error("malformed varint")]

@@ -74,7 +74,7 @@ impl Iterator for Records {
     fn next(&mut self) -> Option<Self::Item> {
         if self.left <= 0 {
             let leftover = !std::mem::take(&mut self.rest).is_empty();
-            return leftover.then_some(Err(BatchError::Record("bytes after the last record")));
+            return leftover.then_some(Err(BatchError::Record("unexpected bytes after the last record")));
         }
         self.left -= 1;
         let record = self.read();
@@ -112,12 +112,12 @@ pub fn skim_record(input: &[u8]) -> Result<(RecordMeta, &[u8]), BatchError> {
     for _ in 0..header_count(count, rest)? {
         let (name, after) = take_nullable(rest, "header")?;
         if name.is_none() {
-            return Err(BatchError::Record("header key is null"));
+            return Err(BatchError::Record("a header key is null, which is not allowed"));
         }
         (_, rest) = take_nullable(after, "header")?;
     }
     if !rest.is_empty() {
-        return Err(BatchError::Record("bytes after the last header"));
+        return Err(BatchError::Record("unexpected bytes after the last header"));
     }
     Ok((RecordMeta { has_key: key.is_some(), ..meta }, input.get(len..).unwrap_or_default()))
 }
@@ -166,20 +166,24 @@ fn read_headers(record: &Bytes, input: &[u8]) -> Result<Vec<(ByteString, Option<
     let mut headers = Vec::with_capacity(count);
     for _ in 0..count {
         let (name, after) = read_bytes(record, rest, "header")?;
-        let name = name.ok_or(BatchError::Record("header key is null"))?;
+        let name = name.ok_or(BatchError::Record("a header key is null, which is not allowed"))?;
         let name = ByteString::try_from(name).map_err(|_| BatchError::Record("header key is not UTF-8"))?;
         let value;
         (value, rest) = read_bytes(record, after, "header")?;
         headers.push((name, value));
     }
-    if rest.is_empty() { Ok(headers) } else { Err(BatchError::Record("bytes after the last header")) }
+    if rest.is_empty() {
+        Ok(headers)
+    } else {
+        Err(BatchError::Record("unexpected bytes after the last header"))
+    }
 }
 
 /// Checks a header count before anything is allocated for it: each header takes at least two bytes.
 fn header_count(count: i32, rest: &[u8]) -> Result<usize, BatchError> {
     let count = usize::try_from(count).map_err(|_| BatchError::Record("negative header count"))?;
     if count > rest.len() / 2 {
-        return Err(BatchError::Record("header count exceeds the record size"));
+        return Err(BatchError::Record("it declares more headers than fit in its size"));
     }
     Ok(count)
 }

@@ -22,7 +22,7 @@ pub struct DecodeError {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeFault {
     /// A field wants more bytes than there are.
-    #[error("{wanted} bytes needed, {remaining} remain")]
+    #[error("the data ends early: {wanted} bytes needed, {remaining} remain")]
     Truncated {
         /// What the field wants.
         wanted: usize,
@@ -108,7 +108,7 @@ pub enum EncodeFault {
     #[error("tag {0} occurs twice")]
     DuplicateTag(u32),
     /// A file region where bytes are asked for.
-    #[error("holds a file region")]
+    #[error("internal error: the message holds a file region, which cannot be encoded in memory")]
     Region,
     /// The message has no such version.
     #[error("only versions {} to {} exist", supported.start(), supported.end())]

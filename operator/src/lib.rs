@@ -3,6 +3,7 @@
 //! [`cluster`] reconciles `KafkaCluster`s, [`topic`] the `KafkaTopic`s of each, and [`user`] its
 //! `KafkaUser`s. All read what is there, decide, and write. What decides is a function of what was read.
 
+mod api_error;
 mod blocking;
 pub mod certificates;
 pub mod clock;

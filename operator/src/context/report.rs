@@ -29,7 +29,7 @@ use tokio::time::Instant;
 #[derive(Debug, thiserror::Error)]
 pub enum ReportError {
     /// Reading its status.
-    #[error("failed to read the resource's status: {0}")]
+    #[error("failed to read the resource's status: {}", crate::api_error::describe(.0))]
     Read(#[from] Box<kube::Error>),
     /// Writing it.
     #[error(transparent)]

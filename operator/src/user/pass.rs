@@ -60,7 +60,7 @@ pub enum PassError {
     #[error("the operator has not loaded the cluster's metadata")]
     Unknown,
     /// The API server did not answer.
-    #[error(transparent)]
+    #[error("failed to read from the Kubernetes API: {}", crate::api_error::describe(.0))]
     Read(#[from] kube::Error),
     /// The API server did not take something.
     #[error(transparent)]

@@ -87,7 +87,7 @@ pub enum WriteError {
     #[error("{0}")]
     Certificate(String),
     /// The API server refused, or could not be asked.
-    #[error("{kind} {name}: {source}")]
+    #[error("{kind} {name}: {}", crate::api_error::describe(.source))]
     Api {
         /// Kind of the object.
         kind: String,

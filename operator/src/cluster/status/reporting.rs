@@ -36,7 +36,7 @@ const UNCHECKED: &str = "ConfigurationUnchecked";
 #[derive(Debug, thiserror::Error)]
 pub enum ReconcileError {
     /// Reading the cluster's objects.
-    #[error("failed to read the cluster's Kubernetes objects: {0}")]
+    #[error("failed to read the cluster's Kubernetes objects: {}", crate::api_error::describe(.0))]
     Observe(#[from] Box<kube::Error>),
     /// Writing them.
     #[error(transparent)]

@@ -1,10 +1,11 @@
 //! A certificate that signs nothing: a node's, the operator's, or a user's.
 
 use super::{BACKDATED, Facts, IssueError, authority::Authority, date, later};
+use crate::memo;
 use jiff::Timestamp;
 use ottla_client::admin::{Identity, Purpose, UnixTime};
 use rcgen::{CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, KeyPair, KeyUsagePurpose};
-use std::{collections::BTreeSet, fmt, time::Duration};
+use std::{collections::BTreeSet, fmt, mem::discriminant, time::Duration};
 
 /// What a certificate is to be.
 #[derive(Clone, Debug)]
@@ -58,13 +59,11 @@ impl Wanted {
     /// Why it is to be made now; `None` while what is there holds. `present` are certificate and key, PEM.
     pub fn due(&self, present: Option<(&str, &str)>, authority: &Authority, now: Timestamp) -> Option<Due> {
         let Some((certificate, key)) = present else { return Some(Due::Missing) };
-        let at = UnixTime::since_unix_epoch(Duration::from_secs(u64::try_from(now.as_second()).unwrap_or(0)));
-        let read =
-            Identity::read(certificate.as_bytes(), key.as_bytes(), authority.current.certificate.as_bytes());
-        if let Err(why) = read.and_then(|identity| identity.check(self.purpose, at)) {
-            return Some(Due::Invalid(why.to_string()));
+        let facts = Facts::read(certificate);
+        if let Err(why) = self.verify((certificate, key), facts.as_ref(), authority, now) {
+            return Some(Due::Invalid(why));
         }
-        let Some(facts) = Facts::read(certificate) else {
+        let Some(facts) = facts else {
             return Some(Due::Invalid("the certificate cannot be parsed".to_owned()));
         };
         let renewed_at = match self.renewal {
@@ -76,6 +75,24 @@ impl Wanted {
             return Some(Due::Old);
         }
         (!facts.names.is_superset(&self.names)).then_some(Due::Names(facts.names))
+    }
+
+    /// Checks the key, the signature, the purpose and the validity period.
+    fn verify(
+        &self,
+        (certificate, key): (&str, &str),
+        facts: Option<&Facts>,
+        authority: &Authority,
+        now: Timestamp,
+    ) -> Result<(), String> {
+        let ca = &authority.current.certificate;
+        // The result is the same throughout the validity period.
+        let is_current = facts.is_some_and(|it| (it.not_before..it.not_after).contains(&now));
+        memo::of((certificate, key, ca, discriminant(&self.purpose), (!is_current).then_some(now)), || {
+            let at = UnixTime::since_unix_epoch(Duration::from_secs(now.as_second().try_into().unwrap_or(0)));
+            let identity = Identity::read(certificate.as_bytes(), key.as_bytes(), ca.as_bytes());
+            identity.and_then(|it| it.check(self.purpose, at)).map_err(|why| why.to_string())
+        })
     }
 
     /// Has it signed.

@@ -3,7 +3,7 @@
 //! A stored password is compared by hashing with the salt that it has: what is the same is not written again,
 //! which a new salt each time would make impossible to tell.
 
-use crate::{crd::user::AuthenticationType, kafka::Salted};
+use crate::{crd::user::AuthenticationType, kafka::Salted, memo};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
 use ottla_client::ScramHash;
 use ottla_wire::records::metadata::UserScramCredentialRecord;
@@ -74,7 +74,7 @@ impl Mechanism {
 
     fn hash(self, password: &str, salt: &[u8], iterations: i32) -> Vec<u8> {
         let iterations = u32::try_from(iterations).ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN);
-        self.by().salted(password, salt, iterations)
+        memo::of((self.code(), password, salt, iterations), || self.by().salted(password, salt, iterations))
     }
 }
 

@@ -33,8 +33,8 @@ use tracing_subscriber::EnvFilter;
 use world::World;
 
 const SEEDS: &str = "OTTLA_OPERATOR";
-/// Random histories per run. They take about two minutes of one core in a release build.
-const HISTORIES: u64 = 50;
+/// Random histories per run. They take less than two minutes of one core in a release build.
+const HISTORIES: u64 = 60;
 /// Lines of the trace that a failure prints.
 const TAIL: usize = 60;
 
@@ -197,6 +197,15 @@ fn the_operator_stops_writing_while_a_users_secret_is_rejected() {
 }
 
 #[test]
+fn a_rebuild_that_a_crash_interrupts_is_completed() {
+    for after_writes in 1..=4 {
+        let crash = Step::Crash { after_writes, down_seconds: 2 };
+        let loss = Step::LoseVolume { node: 0, is_wiped: false };
+        assert_passes(&[Step::Wait { seconds: 30 }, crash, loss, Step::Wait { seconds: 30 }]);
+    }
+}
+
+#[test]
 fn a_static_edit_while_all_nodes_start_keeps_the_quorum() {
     let steps = vec![Step::Scale(5), Step::Settle, Step::RestoreWithoutTopic(1), Step::EditStatic];
     let history = History { replicas: 3, is_secured: false, steps };
@@ -232,14 +241,15 @@ fn a_seed_replays_exactly() {
 }
 
 #[test]
-#[ignore = "no long run has passed yet"]
 fn random_histories_keep_the_invariants() {
     let fails = |seed: &u64| {
-        let result = run(*seed, &History::generate(*seed), None);
+        // A panic must not end a long search.
+        let result = std::panic::catch_unwind(|| run(*seed, &History::generate(*seed), None));
+        let result = result.unwrap_or_else(|_| Err(format!("{SEEDS}_SEED={seed} panics")));
         println!("{}", result.as_ref().map_or_else(String::clone, |()| format!("seed {seed} passes")));
         result.is_err()
     };
-    let seeds = seeds::from_environment(SEEDS, seeds::fresh(), HISTORIES);
-    let failed: Vec<_> = seeds.into_iter().filter(fails).collect();
+    let first = seeds::asked("OTTLA_OPERATOR_FIRST_SEED").unwrap_or(0);
+    let failed: Vec<_> = seeds::from_environment(SEEDS, first, HISTORIES).into_iter().filter(fails).collect();
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
 }

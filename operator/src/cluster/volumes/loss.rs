@@ -104,8 +104,7 @@ pub fn lost(volumes: &[PresentVolume<'_>]) -> Vec<Lost> {
     let of = |volume: &PresentVolume<'_>| {
         let annotation = |key: &str| volume.claim.annotations().get(key).cloned();
         let is_formatted = annotation(names::FORMATTED).as_deref() == Some("true");
-        let phase = volume.claim.status.as_ref().and_then(|s| s.phase.as_deref());
-        let loss = match phase {
+        let loss = match phase(volume) {
             _ if volume.pod.is_some_and(pod::is_ready) => return None,
             Some("Lost") => Loss::Lost,
             _ if is_formatted && volume.pod.is_some_and(|p| finds_nothing_in(p, volume.id)) => Loss::Empty,
@@ -124,8 +123,21 @@ pub fn lost(volumes: &[PresentVolume<'_>]) -> Vec<Lost> {
             pod: volume.pod.and_then(|p| Some((p.name_any(), p.uid()?))),
         })
     };
-    let there = volumes.iter().filter(|v| v.claim.metadata.deletion_timestamp.is_none());
+    let there =
+        volumes.iter().filter(|v| v.claim.metadata.deletion_timestamp.is_none() || is_half_rebuilt(v));
     there.filter_map(of).collect()
+}
+
+fn phase<'a>(volume: &PresentVolume<'a>) -> Option<&'a str> {
+    volume.claim.status.as_ref()?.phase.as_deref()
+}
+
+/// A rebuild deletes the PVC and then the pod. If it is interrupted in between, the pod keeps the PVC from
+/// being removed. A pod that is not scheduled does not.
+fn is_half_rebuilt(volume: &PresentVolume<'_>) -> bool {
+    let is_scheduled = |it: &Pod| it.spec.as_ref().is_some_and(|spec| spec.node_name.is_some());
+    let blocks = |it: &Pod| is_scheduled(it) && !pod::is_ready(it) && !pod::is_leaving(it);
+    phase(volume) == Some("Lost") && volume.is_mounted() && volume.pod.is_some_and(blocks)
 }
 
 /// The broker's last words, when it was refused its directory.
@@ -296,7 +308,7 @@ fn leaving_claims(volumes: &[PresentVolume<'_>]) -> Vec<Note> {
         );
         Note::wrong("ClaimDeleted", message)
     };
-    deleted.map(note).collect()
+    deleted.filter(|v| !is_half_rebuilt(v)).map(note).collect()
 }
 
 #[cfg(test)]

@@ -148,3 +148,18 @@ fn a_claim_that_was_deleted_under_a_node_that_runs_is_told() {
         "{note:?}"
     );
 }
+
+#[test]
+fn a_deleted_pvc_is_rebuilt_only_if_its_volume_is_lost_and_its_pod_blocks_the_removal() {
+    let found = |phase: &str, is_ready, machine: Option<&str>| {
+        let (cluster, mut observed) = world("", is_ready);
+        observed.claims[2].metadata.deletion_timestamp = Some(Time(jiff::Timestamp::UNIX_EPOCH));
+        observed.claims[2].status.get_or_insert_default().phase = Some(phase.to_owned());
+        observed.pods[2].spec.as_mut().unwrap().node_name = machine.map(str::to_owned);
+        let volumes = present(&cluster, &observed);
+        (lost(&volumes).len(), leaving_claims(&volumes).len())
+    };
+    assert_eq!(found("Lost", false, Some("a")), (1, 0));
+    assert_eq!([found("Bound", false, Some("a")), found("Lost", true, Some("a"))], [(0, 1); 2]);
+    assert_eq!(found("Lost", false, None).0, 0);
+}

@@ -86,7 +86,8 @@ async fn await_records(peer: &Peer, request: &FetchRequest) {
 impl World {
     fn handle(&mut self, peer: &Peer, key: ApiKey, frame: &Frame) -> Option<Bytes> {
         let (kafka, rng) = (self.clusters.get_mut(&peer.cluster).unwrap(), &mut self.rng);
-        let is_led = kafka.leader.is_some();
+        // The next tick notices that the leader has exited.
+        let is_led = kafka.leader.is_some_and(|id| kafka.nodes.contains_key(&id));
         let read = match key {
             ApiKey::ApiVersions => frame.answer(versions),
             ApiKey::Fetch => frame.answer(|it| kafka.fetch(peer.id, &it)),

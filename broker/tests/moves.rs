@@ -260,13 +260,13 @@ async fn a_move_takes_no_more_than_configured() {
     let rows = described(&mut client, &path(dir.path(), target), 0).await;
     assert!(rows[0].is_future_key && rows[0].offset_lag == 2, "{rows:?}");
     assert!((700_000..700_200).contains(&rows[0].partition_size), "{rows:?}");
-    let figures = || node.broker().partitions.move_figures();
-    let now = figures();
+    let metrics = || node.broker().partitions.move_metrics();
+    let now = metrics();
     assert_eq!((now.partitions, now.max_lag, now.completed, now.failed), (1, 2, 0, 0), "{now:?}");
     assert!((1_400_000..1_400_400).contains(&now.left_bytes) && now.copied_bytes > 700_000, "{now:?}");
     set(&mut client, BROKER, "", &[(RATE, "1000000000")]).await;
     until_moved(&mut client, dir.path(), target, 0).await;
-    let now = figures();
+    let now = metrics();
     assert_eq!((now.partitions, now.left_bytes, now.max_lag, now.completed), (0, 0, 0, 1), "{now:?}");
     node.stop().await;
 }

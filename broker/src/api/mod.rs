@@ -1,5 +1,5 @@
 //! The APIs, one file each. A file has `pub async fn handle(&Arc<Broker>, &RequestContext, XRequest) ->
-//! XResponse`, or `decide` if the active controller answers (`controlled`, `forward`).
+//! XResponse`, or `decide` if the active controller answers (`controller_apis`, `forward`).
 
 mod authentication;
 pub mod auto_create;

@@ -48,8 +48,8 @@ impl LastLook {
     }
 }
 
-/// Name, meaning and value.
-pub type Figure = (&'static str, &'static str, i64);
+/// The name, help text and value of a gauge.
+pub type CleanerMetric = (&'static str, &'static str, i64);
 
 /// What of a log directory cannot be cleaned.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -63,8 +63,8 @@ pub struct Uncleanable {
 }
 
 impl LogCleaner {
-    /// The cleaner's state, under the names of the JMX exporter.
-    pub fn figures(&self) -> Vec<Figure> {
+    /// Returns the cleaner's gauges, under the names that the JMX exporter uses.
+    pub fn metrics(&self) -> Vec<CleanerMetric> {
         let runs = self.last_runs.lock();
         let most = |of: fn(&LastRun) -> i64| runs.iter().map(of).max().unwrap_or(0);
         let look = *self.last_look.lock();

@@ -26,7 +26,7 @@ use crate::config::Cleaner as Settings;
 use crate::partition::{ReplicaManager, TopicPartition};
 
 use metrics::LastRun;
-pub use metrics::{Figure, Uncleanable};
+pub use metrics::{CleanerMetric, Uncleanable};
 
 /// What all cleaner threads share.
 #[derive(Debug)]

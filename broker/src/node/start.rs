@@ -320,7 +320,7 @@ fn assemble(
     let Loaded { image, partitions, current_config } = loaded;
     let config = &context.config;
     let seed = u64::from_be_bytes(*identity.incarnation_id.as_bytes().first_chunk().unwrap_or(&[0; 8]));
-    let (verifier, markers, leadership_check) = transaction_links(&context, &current_config, seed);
+    let (verifier, markers, leadership_check) = transaction_rpc(&context, &current_config, seed);
     let cleaner = LogCleaner::new(Arc::clone(&partitions), current_config.cleaner.clone());
     let groups = coordinators::groups(config);
     groups.apply(&image, &partitions);
@@ -381,7 +381,7 @@ fn replication(
     Replication::new(config, Arc::clone(partitions), connections, Handle::current(), tasks.clone())
 }
 
-fn transaction_links(
+fn transaction_rpc(
     context: &NodeContext,
     config: &Config,
     seed: u64,

@@ -30,7 +30,7 @@ pub use replica::{
     WakeupCount,
 };
 pub(crate) use replica_manager::{Assigner, BackgroundTask, topic_config};
-pub use replica_manager::{FutureReplica, MoveError, MoveFigures, Placement, ReplicaManager};
+pub use replica_manager::{FutureReplica, MoveError, MoveMetrics, Placement, ReplicaManager};
 
 #[cfg(test)]
 pub(crate) use directory::count_names;

@@ -185,8 +185,8 @@ async fn a_map_is_as_full_as_configured() {
             (0..40).map(|i| keyed(&format!("key-{i}"), Some(&"x".repeat(50)), now_ms())).collect();
         topic.produce_all(written).await;
         let fill = |topic: &Topic| {
-            let figures = topic.node.node.broker().cleaner.figures();
-            figures.iter().find(|(name, ..)| name.contains("max_buffer_utilization")).unwrap().2
+            let metrics = topic.node.node.broker().cleaner.metrics();
+            metrics.iter().find(|(name, ..)| name.contains("max_buffer_utilization")).unwrap().2
         };
         until("a cleaning", || fill(&topic) > 0).await;
         let fill = fill(&topic);

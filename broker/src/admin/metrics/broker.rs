@@ -11,7 +11,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::broker::Broker;
 use crate::cleaner::Uncleanable;
-use crate::partition::MoveFigures;
+use crate::partition::MoveMetrics;
 use crate::storage::FileSystem;
 
 /// Kafka's number for a broker that serves.
@@ -35,7 +35,7 @@ impl Collector for BrokerState {
             ConstGauge::new(value).encode(family)?;
         }
         isr_changes(&broker, &mut encoder)?;
-        moves(&broker.partitions.move_figures(), &mut encoder)?;
+        moves(&broker.partitions.move_metrics(), &mut encoder)?;
         uncleanable(&broker, &mut encoder)?;
         cordons(&broker, &mut encoder)?;
         disks(&broker, &mut encoder)?;
@@ -50,7 +50,7 @@ pub(super) type Number = (&'static str, &'static str, i64);
 fn numbers(broker: &Broker) -> Vec<Number> {
     let mut numbers = replicas(broker);
     numbers.push(super::late_transactions::late(broker));
-    numbers.extend(broker.cleaner.figures());
+    numbers.extend(broker.cleaner.metrics());
     numbers.extend(memory(broker));
     let offline = broker.partitions.directories().iter().filter(|directory| directory.is_offline()).count();
     numbers.push((
@@ -165,13 +165,13 @@ impl EncodeLabelSet for MovesLabel {
     }
 }
 
-fn moves(figures: &MoveFigures, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
-    let standing = number(figures.standing);
+fn moves(metrics: &MoveMetrics, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
+    let standing = number(metrics.standing);
     for (name, help, value) in [
         (
             "maxlag",
             "Maximum lag of a replica being moved to another log directory, in records",
-            figures.max_lag,
+            metrics.max_lag,
         ),
         ("failedpartitionscount", "Log directory moves that have stalled", standing),
     ] {
@@ -179,17 +179,17 @@ fn moves(figures: &MoveFigures, encoder: &mut DescriptorEncoder<'_>) -> Result<(
         let mut family = encoder.encode_descriptor(&name, help, None, MetricType::Gauge)?;
         ConstGauge::new(value).encode(family.encode_family(&MovesLabel)?)?;
     }
-    let left = i64::try_from(figures.left_bytes).unwrap_or(i64::MAX);
+    let left = i64::try_from(metrics.left_bytes).unwrap_or(i64::MAX);
     for (name, help, value) in [
         (
             "ottla_moves_partitions",
             "Partitions being moved between log directories",
-            number(figures.partitions),
+            number(metrics.partitions),
         ),
         (
             "ottla_moves_waiting",
             "Log directory moves waiting because the target disk is full",
-            number(figures.waiting),
+            number(metrics.waiting),
         ),
         ("ottla_moves_left_bytes", "Bytes remaining to copy between log directories", left),
     ] {
@@ -197,9 +197,9 @@ fn moves(figures: &MoveFigures, encoder: &mut DescriptorEncoder<'_>) -> Result<(
         ConstGauge::new(value).encode(family)?;
     }
     for (name, help, count) in [
-        ("ottla_moves_copied_bytes", "Bytes copied between log directories", figures.copied_bytes),
-        ("ottla_moves_completed", "Completed log directory moves", figures.completed),
-        ("ottla_moves_failed", "Failed log directory moves", figures.failed),
+        ("ottla_moves_copied_bytes", "Bytes copied between log directories", metrics.copied_bytes),
+        ("ottla_moves_completed", "Completed log directory moves", metrics.completed),
+        ("ottla_moves_failed", "Failed log directory moves", metrics.failed),
     ] {
         let family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
         ConstCounter::new(count).encode(family)?;

@@ -22,7 +22,7 @@ mod run;
 mod space;
 mod upkeep;
 
-pub use alter_log_dirs::{FutureReplica, MoveError, MoveFigures};
+pub use alter_log_dirs::{FutureReplica, MoveError, MoveMetrics};
 pub(crate) use assigner::Assigner;
 pub(crate) use assignment::topic_config;
 pub(crate) use background_task::BackgroundTask;

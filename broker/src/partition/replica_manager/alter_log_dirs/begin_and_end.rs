@@ -141,8 +141,8 @@ impl ReplicaManager {
         let described = |moving: &Arc<Move>| FutureReplica {
             partition: Arc::clone(&moving.partition),
             directory: Arc::clone(&moving.target),
-            size: moving.figures.size.load(Ordering::Acquire),
-            end: Offset(moving.figures.end.load(Ordering::Acquire)),
+            size: moving.metrics.size.load(Ordering::Acquire),
+            end: Offset(moving.metrics.end.load(Ordering::Acquire)),
         };
         self.moves.all().iter().map(described).collect()
     }

@@ -96,7 +96,7 @@ impl ReplicaManager {
             Next::Rest(why) => Ok(self.rest(moving, &mut work, why)),
         };
         if let Some(copy) = &work.copy {
-            moving.figures.note(copy);
+            moving.metrics.note(copy);
         }
         let no_room = matches!(&done, Err(fault) if fault.is_no_room());
         moving.waits_for_room.store(no_room, Ordering::Release);
@@ -141,7 +141,7 @@ impl ReplicaManager {
             work.unnoted_cut = true;
             work.progress.fitted(false);
             copy.cut_to(offset, now).map_err(Fault::Target)?;
-            moving.figures.note(copy);
+            moving.metrics.note(copy);
         }
         if work.unnoted_cut {
             let noted = [Kind::RecoveryPoint, Kind::HighWatermark].map(|kind| self.checkpoint(kind));

@@ -39,7 +39,7 @@
 mod begin_and_end;
 mod copy;
 mod error;
-mod figures;
+mod metrics;
 mod progress;
 mod restart;
 mod swap;
@@ -62,7 +62,7 @@ use crate::partition::{LogDirectory, Partition, TopicPartition};
 use progress::MoveProgress;
 
 pub use error::MoveError;
-pub use figures::MoveFigures;
+pub use metrics::MoveMetrics;
 pub(super) use restart::{Resumed, current, resumed};
 
 /// A copy as it is described.
@@ -91,7 +91,7 @@ pub(super) struct Moves {
     pub(super) changed: watch::Sender<()>,
     /// The controller is to be told of places.
     pub(super) placements: Notify,
-    counts: figures::Counts,
+    counts: metrics::Counts,
 }
 
 /// One partition on its way.
@@ -114,13 +114,13 @@ pub(super) struct Move {
     taken: AtomicBool,
     /// In ms of the monotonic clock.
     rests_until: AtomicI64,
-    figures: CopyFigures,
+    metrics: CopyMetrics,
     work: Mutex<Work>,
 }
 
-/// Of the copy, as of the last step.
+/// The offsets and size of the copy after the last step.
 #[derive(Debug, Default)]
-struct CopyFigures {
+struct CopyMetrics {
     end: AtomicI64,
     size: AtomicU64,
     recovery_point: AtomicI64,
@@ -143,8 +143,8 @@ impl Move {
         clean_before: Option<Offset>,
         noted: bool,
     ) -> Arc<Self> {
-        let figures = CopyFigures::default();
-        figures.note(&copy);
+        let metrics = CopyMetrics::default();
+        metrics.note(&copy);
         Arc::new(Self {
             partition,
             target,
@@ -155,7 +155,7 @@ impl Move {
             waits_for_room: AtomicBool::new(false),
             taken: AtomicBool::new(false),
             rests_until: AtomicI64::new(i64::MIN),
-            figures,
+            metrics,
             work: Mutex::new(Work {
                 copy: Some(copy),
                 progress: MoveProgress::default(),
@@ -166,12 +166,12 @@ impl Move {
 
     /// The offset up to which the copy is on disk, or where it begins, as its checkpoints have it.
     pub(super) fn recovery_point(&self) -> Offset {
-        Offset(self.figures.recovery_point.load(Ordering::Acquire))
+        Offset(self.metrics.recovery_point.load(Ordering::Acquire))
     }
 
     /// What of the copy is below the high watermark.
     pub(super) fn high_watermark(&self) -> Offset {
-        self.partition.high_watermark().min(Offset(self.figures.end.load(Ordering::Acquire)))
+        self.partition.high_watermark().min(Offset(self.metrics.end.load(Ordering::Acquire)))
     }
 
     /// The partition that moves.
@@ -195,7 +195,7 @@ impl Move {
     }
 }
 
-impl CopyFigures {
+impl CopyMetrics {
     fn note(&self, copy: &Log) {
         self.end.store(copy.end_offset().0, Ordering::Release);
         self.size.store(copy.size(), Ordering::Release);

@@ -20,7 +20,7 @@ impl ReplicaManager {
         let Some(copy) = work.copy.as_mut() else { return Ok(Step::Done) };
         // Before the partition is locked, so that little is left to flush while it is.
         copy.flush(now).map_err(Fault::Target)?;
-        moving.figures.note(copy);
+        moving.metrics.note(copy);
         // Clients may have been told the log start: it must not be lost with the original's directory.
         if moving.partition.log_start_offset() > Offset::ZERO {
             self.checkpoint(Kind::LogStart).map_err(|_| Fault::Unnoted)?;

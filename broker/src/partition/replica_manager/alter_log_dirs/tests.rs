@@ -389,8 +389,8 @@ fn a_target_that_fails_ends_the_move_until_the_next_start() {
     assert!(fixture.partitions.directories()[1].is_offline());
     fixture.partitions.directories_failed();
     assert!(fixture.step().is_none());
-    let figures = fixture.partitions.move_figures();
-    assert_eq!((figures.partitions, figures.failed, figures.completed), (0, 1, 0), "{figures:?}");
+    let metrics = fixture.partitions.move_metrics();
+    assert_eq!((metrics.partitions, metrics.failed, metrics.completed), (0, 1, 0), "{metrics:?}");
     assert!(fixture.append() && fixture.lies_in(0));
     assert_eq!(fixture.partitions.misplaced(&fixture.image), [(TOPIC, 0, id(0))]);
     fixture.note_places();
@@ -435,15 +435,15 @@ fn a_full_target_makes_the_move_wait() {
     fixture.disk.set_space_left(Some(100));
     assert!(matches!(fixture.step(), Some(Step::Rest(_))));
     assert!(!fixture.partitions.directories()[1].is_offline());
-    let figures = fixture.partitions.move_figures();
-    assert_eq!((figures.partitions, figures.waiting, figures.completed), (1, 1, 0), "{figures:?}");
-    assert!(figures.left_bytes > 0 && figures.max_lag > 0, "{figures:?}");
+    let metrics = fixture.partitions.move_metrics();
+    assert_eq!((metrics.partitions, metrics.waiting, metrics.completed), (1, 1, 0), "{metrics:?}");
+    assert!(metrics.left_bytes > 0 && metrics.max_lag > 0, "{metrics:?}");
     fixture.disk.set_space_left(None);
     assert!(fixture.finish(2) && fixture.lies_in(1));
     assert_eq!(fixture.values(), fixture.expected);
-    let figures = fixture.partitions.move_figures();
-    assert_eq!((figures.partitions, figures.waiting, figures.completed), (0, 0, 1), "{figures:?}");
-    assert_eq!((figures.left_bytes, figures.failed), (0, 0), "{figures:?}");
+    let metrics = fixture.partitions.move_metrics();
+    assert_eq!((metrics.partitions, metrics.waiting, metrics.completed), (0, 0, 1), "{metrics:?}");
+    assert_eq!((metrics.left_bytes, metrics.failed), (0, 0), "{metrics:?}");
 }
 
 #[test]

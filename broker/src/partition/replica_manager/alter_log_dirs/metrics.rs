@@ -28,42 +28,41 @@ impl Counts {
     }
 }
 
-/// Moves as they are now, and counts since the node was started.
+/// Gauges of the running log directory moves, and counters since the node started.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct MoveFigures {
-    /// Partitions that are on their way.
+pub struct MoveMetrics {
+    /// Partitions that are being moved.
     pub partitions: usize,
-    /// Of these, whose target is full.
+    /// Moves that are paused because the target directory is full.
     pub waiting: usize,
-    /// Of these, whose log cannot be copied: they stand still until the next start, or until somebody ends
-    /// them.
+    /// Moves that have stalled because the log cannot be copied, until a restart or a cancellation.
     pub standing: usize,
-    /// Bytes that the copies still lack.
+    /// Bytes that remain to be copied.
     pub left_bytes: u64,
-    /// Records that the copy lacks which lacks most.
+    /// The largest lag of any copy, in records.
     pub max_lag: i64,
     /// Bytes copied.
     pub copied_bytes: u64,
-    /// Moves that came to their end.
+    /// Moves that completed.
     pub completed: u64,
-    /// Moves that were given up because a log cannot be copied, or the target has failed.
+    /// Moves that failed because the log cannot be copied or the target directory is offline.
     pub failed: u64,
 }
 
 impl ReplicaManager {
-    /// How moves stand.
-    pub fn move_figures(&self) -> MoveFigures {
+    /// Returns the current metrics of log directory moves.
+    pub fn move_metrics(&self) -> MoveMetrics {
         let all = self.moves.all();
         let count = |which: fn(&Move) -> bool| all.iter().filter(|moving| which(moving)).count();
         let left = |moving: &Arc<Move>| {
-            let copied = moving.figures.size.load(Ordering::Acquire);
+            let copied = moving.metrics.size.load(Ordering::Acquire);
             moving.partition.size().saturating_sub(copied)
         };
         let lag = |moving: &Arc<Move>| {
-            moving.partition.log_end_offset().0 - moving.figures.end.load(Ordering::Acquire)
+            moving.partition.log_end_offset().0 - moving.metrics.end.load(Ordering::Acquire)
         };
         let counts = &self.moves.counts;
-        MoveFigures {
+        MoveMetrics {
             partitions: all.len(),
             waiting: count(|moving| moving.waits_for_room.load(Ordering::Acquire)),
             standing: count(|moving| moving.failed.load(Ordering::Acquire)),

@@ -5,6 +5,7 @@
 
 mod api_error;
 mod blocking;
+pub mod broker_stats;
 pub mod certificates;
 pub mod clock;
 pub mod cluster;
@@ -16,8 +17,8 @@ mod fault_injection;
 mod fixtures;
 pub mod ids;
 pub mod kafka;
+pub mod kube_nodes;
 pub mod lease;
-pub mod machines;
 mod memo;
 pub mod metadata;
 pub mod names;
@@ -25,7 +26,6 @@ pub mod run;
 pub mod secret_watch;
 #[cfg(test)]
 mod simulation;
-pub mod survey;
 pub mod telemetry;
 pub mod topic;
 pub mod triggers;

@@ -1,16 +1,17 @@
 //! Wiring: the client, the Lease, the controllers, the HTTP endpoints, and an orderly end.
 
 use crate::{
+    broker_stats,
     cluster::{controller, status::unwatched, volumes},
     context::{
         Backoff, Context, FullVolumes, PodIds, Readings, RequestedReplication, Rolls, SecretVersions,
         Substitutes, Troubles, report::Events,
     },
     kafka::Pool,
+    kube_nodes,
     lease::{Keeper, Leadership, REQUEST},
-    machines,
     metadata::Metadata,
-    secret_watch, survey,
+    secret_watch,
     telemetry::{self, Health, Metrics},
     topic::{self, watch::Watches},
     triggers::Triggers,
@@ -123,7 +124,7 @@ where
         Keeper::new(client.clone(), &lease_namespace, &options.lease_name, &options.identity);
     let metrics = Arc::new(Metrics::default());
     let warm = Arc::new(AtomicBool::new(false));
-    let (machines, watching) = machines::watch(&client, stop.clone());
+    let (kube_nodes, watching) = kube_nodes::watch(&client, stop.clone());
     let context = Arc::new(Context {
         writer: Writer::new(client.clone(), leadership.clone(), Arc::clone(&metrics)),
         events: Events::new(client, &options.identity),
@@ -135,7 +136,7 @@ where
         backoff: Backoff::default(),
         kafka: Pool::new(leadership.clone(), Arc::clone(&metrics)),
         metadata: Metadata::new(Arc::clone(&metrics)),
-        machines,
+        kube_nodes,
         requested_replication: RequestedReplication::default(),
         full_volumes: FullVolumes::default(),
         troubles: Troubles::default(),
@@ -198,7 +199,7 @@ async fn controllers(
     for scope in &scopes {
         let namespace = scope.map(str::to_owned);
         marking.push(volumes::marks::run(Arc::clone(context), namespace, leadership.clone(), stop.clone()));
-        let again = stream::select(taking_over(leadership), context.machines.changes());
+        let again = stream::select(taking_over(leadership), context.kube_nodes.changes());
         let (store, run) = controller::run(Arc::clone(context), *scope, again, stop.clone());
         clusters.push(store);
         runs.push(run);
@@ -227,7 +228,7 @@ async fn controllers(
     future::join4(
         users,
         future::join_all(secrets),
-        survey::run(Arc::clone(context), stop.clone()),
+        broker_stats::run(Arc::clone(context), stop.clone()),
         future::join5(future::join_all(runs), topics, filling, future::join_all(marking), telling),
     )
     .await;

@@ -1,8 +1,9 @@
-//! An authority: who signs, who will next, who did before.
+//! A certificate authority (CA) and its rotation: the current, the next and the previous signing
+//! certificates.
 //!
-//! A new one signs once all nodes trust it, and clients will believe it. Applications read whom they trust
-//! when they start. So the one before vouches for the new one, or the new one waits until most have started
-//! anew. The one before is trusted until it expires, or until the spec says otherwise.
+//! A new CA starts signing once all nodes trust it and clients will accept it. Applications load their
+//! truststores at startup, so either the previous CA cross-signs the new one, or the new one waits until most
+//! applications have restarted. The previous CA stays trusted until it expires or the spec distrusts it.
 
 pub use super::signer::Signer;
 use super::{BACKDATED, DAY, Facts, IssueError, bytes, each, later, text};
@@ -21,53 +22,53 @@ pub const LEAD: i64 = 180 * DAY;
 const GENERATIONS: usize = 3;
 
 const KEY: &str = "ca.key";
-/// What an authority's Secret holds at times, in the order of [`Authority::data`].
+/// What an authority's Secret holds at times, in the order of [`CertificateAuthority::data`].
 pub const AT_TIMES: [&str; 8] =
     ["next.crt", "next.key", "old.crt", "cross.crt", "parents.crt", "origin", "asked-at", "revoked"];
 /// The origin of an authority that is the user's.
 const GIVEN: &str = "given";
 
-/// All that is in the authority's Secret.
+/// The contents of a CA's Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Authority {
-    /// Signs.
+pub struct CertificateAuthority {
+    /// The CA that signs certificates now.
     pub current: Signer,
-    /// Will sign; trusted already.
+    /// The CA that will sign next. It is already trusted.
     pub next: Option<Signer>,
-    /// Signed before; trusted still. PEM, empty if there is none.
+    /// Previous CAs that are still trusted, as PEM. Empty if there are none.
     pub old: String,
-    /// Cross-certificates that lead from the one that signs to those before it. PEM, the newest first.
+    /// Cross-certificates that chain the current CA to the previous ones, as PEM, newest first.
     pub cross: String,
-    /// Those that have signed given ones. Clients may need them; nodes do not trust them. PEM.
+    /// The issuers of user-provided CAs, as PEM. Clients may need them, but nodes do not trust them.
     pub parents: String,
-    /// Where the newest one comes from: `given`, or the spec's `generation`.
+    /// The source of the newest CA: `given` if it is user-provided, otherwise the spec's `generation`.
     pub origin: String,
-    /// When the user asked for the next one; `None` if it has come by age.
+    /// When the user requested the next CA. `None` for an automatic renewal.
     pub asked_at: Option<Timestamp>,
     /// `trustFormer: false` has taken effect. Left in the spec, it does not apply to automatic renewals.
     pub has_revoked: bool,
 }
 
-/// What is asked of an authority, and whether it may take a step that depends on the nodes.
+/// The desired state of a CA, and whether the nodes are ready for the next step of a rotation.
 #[derive(Clone, Debug, Default)]
-pub struct Wish {
-    /// As in the spec.
+pub struct DesiredCa {
+    /// The CA's settings in the spec.
     pub spec: AuthoritySpec,
-    /// What the spec's Secret holds, if that can sign.
-    pub given: Option<Authority>,
-    /// Only nodes check what it signs, so no client has to learn of it.
+    /// The user-provided CA from the Secret that the spec names, if it can sign.
+    pub given: Option<CertificateAuthority>,
+    /// Whether this is the clients CA. Only nodes verify its certificates, so clients need not trust it.
     pub is_for_users: bool,
-    /// All nodes have reported that they trust and show what their Secrets hold.
+    /// Whether all nodes have reported that they trust and present the certificates in their Secrets.
     pub nodes_follow: bool,
 }
 
-impl Wish {
+impl DesiredCa {
     fn origin(&self) -> String {
         self.spec.generation.filter(|it| *it != 0).map(|it| it.to_string()).unwrap_or_default()
     }
 
     /// Whether it asks for another one than the newest. A Secret that cannot be used asks for nothing.
-    fn replaces(&self, authority: &Authority) -> bool {
+    fn replaces(&self, authority: &CertificateAuthority) -> bool {
         let newest = authority.next.as_ref().unwrap_or(&authority.current);
         match &self.given {
             Some(given) => given.current.certificate != newest.certificate,
@@ -75,7 +76,7 @@ impl Wish {
         }
     }
 
-    fn drops_former(&self, authority: &Authority) -> bool {
+    fn drops_former(&self, authority: &CertificateAuthority) -> bool {
         self.spec.trust_former == Some(false) && self.nodes_follow && !authority.has_revoked
     }
 }
@@ -127,20 +128,20 @@ impl fmt::Display for Why {
 }
 
 /// What is due.
-pub fn step(authority: Option<&Authority>, wish: &Wish, now: Timestamp) -> Step {
+pub fn step(authority: Option<&CertificateAuthority>, desired: &DesiredCa, now: Timestamp) -> Step {
     let Some(authority) = authority else { return Step::Make(Why::Lost) };
     let has_expired = |pem: &str| each(pem).any(|(_, facts)| now >= facts.not_after);
     let is_expired = now >= authority.current.facts.not_after;
-    match authority.next_signs_at(wish) {
+    match authority.next_signs_at(desired) {
         // A generated CA never takes the place of the one that the spec names.
-        _ if is_expired && wish.spec.secret_name.is_some() && wish.given.is_none() => Step::Keep,
+        _ if is_expired && desired.spec.secret_name.is_some() && desired.given.is_none() => Step::Keep,
         _ if is_expired => Step::Make(Why::Expired),
-        _ if wish.replaces(authority) => Step::AddNext,
+        _ if desired.replaces(authority) => Step::AddNext,
         // One that has come by age has been in the nodes' Secrets for months.
-        Some(due) if now >= due && (wish.nodes_follow || authority.asked_at.is_none()) => Step::Promote,
+        Some(due) if now >= due && (desired.nodes_follow || authority.asked_at.is_none()) => Step::Promote,
         None if authority.origin != GIVEN && now >= authority.current.facts.renewed_at() => Step::AddNext,
         _ if has_expired(&authority.old) || has_expired(&authority.cross) => Step::ForgetOld,
-        _ if wish.drops_former(authority) && !authority.old.is_empty() => Step::ForgetOld,
+        _ if desired.drops_former(authority) && !authority.old.is_empty() => Step::ForgetOld,
         _ => Step::Keep,
     }
 }
@@ -151,26 +152,26 @@ pub fn step(authority: Option<&Authority>, wish: &Wish, now: Timestamp) -> Step 
 /// # Errors
 /// No certificate can be made.
 pub fn take(
-    before: Option<Authority>,
-    wish: &Wish,
+    before: Option<CertificateAuthority>,
+    desired: &DesiredCa,
     (title, cluster): (&str, &str),
     now: Timestamp,
     fresh_key: &mut impl FnMut() -> Result<KeyPair, rcgen::Error>,
-) -> Result<Authority, IssueError> {
+) -> Result<CertificateAuthority, IssueError> {
     let mut own = || -> Result<_, IssueError> {
         let signer = Signer::make((title, cluster), now, &fresh_key()?)?;
-        Ok(Authority { origin: wish.origin(), ..Authority::lone(signer) })
+        Ok(CertificateAuthority { origin: desired.origin(), ..CertificateAuthority::lone(signer) })
     };
-    let mut new = || wish.given.clone().map_or_else(&mut own, Ok);
-    let after = match (step(before.as_ref(), wish, now), before) {
+    let mut new = || desired.given.clone().map_or_else(&mut own, Ok);
+    let after = match (step(before.as_ref(), desired, now), before) {
         (_, None) | (Step::Make(_), _) => new()?,
         (Step::Keep, Some(authority)) => authority,
         (Step::AddNext, Some(authority)) => {
-            let (new, asked_at) = (new()?, wish.replaces(&authority).then_some(now));
+            let (new, asked_at) = (new()?, desired.replaces(&authority).then_some(now));
             let parents = unexpired(&(authority.parents.clone() + &new.parents), now);
             // A rotation that the spec asks for is no automatic renewal.
             let has_revoked = authority.has_revoked && new.origin == authority.origin;
-            Authority {
+            CertificateAuthority {
                 next: Some(new.current),
                 origin: new.origin,
                 has_revoked,
@@ -182,14 +183,14 @@ pub fn take(
         (Step::Promote, Some(authority)) => authority.promoted(now),
         (Step::ForgetOld, Some(authority)) => {
             let old =
-                if wish.drops_former(&authority) { String::new() } else { unexpired(&authority.old, now) };
+                if desired.drops_former(&authority) { String::new() } else { unexpired(&authority.old, now) };
             let cross = each(&authority.cross).take_while(|(_, facts)| now < facts.not_after);
-            Authority { old, cross: cross.map(|(pem, _)| pem).collect(), ..authority }
+            CertificateAuthority { old, cross: cross.map(|(pem, _)| pem).collect(), ..authority }
         }
     };
     let is_done = after.old.is_empty() && after.asked_at.is_none();
-    Ok(Authority {
-        has_revoked: wish.spec.trust_former == Some(false) && (after.has_revoked || is_done),
+    Ok(CertificateAuthority {
+        has_revoked: desired.spec.trust_former == Some(false) && (after.has_revoked || is_done),
         ..after
     })
 }
@@ -200,7 +201,7 @@ fn unexpired(pem: &str, now: Timestamp) -> String {
     valid.fold(String::new(), |all, (one, _)| if all.contains(&one) { all } else { all + &one })
 }
 
-impl Authority {
+impl CertificateAuthority {
     /// One without a past.
     pub fn lone(current: Signer) -> Self {
         let (next, old, cross, parents, origin, asked_at) = Default::default();
@@ -289,13 +290,13 @@ impl Authority {
     }
 
     /// When clients will believe the next one; `None` if there is none.
-    pub fn next_signs_at(&self, wish: &Wish) -> Option<Timestamp> {
+    pub fn next_signs_at(&self, desired: &DesiredCa) -> Option<Timestamp> {
         let next = self.next.as_ref()?;
         let Some(asked_at) = self.asked_at else {
             return Some(later(next.facts.not_before, BACKDATED + LEAD));
         };
-        let is_believed = wish.is_for_users || self.cross_of(next, asked_at).is_some();
-        let lead = wish.spec.lead_seconds.unwrap_or(if is_believed { 0 } else { LEAD });
+        let is_believed = desired.is_for_users || self.cross_of(next, asked_at).is_some();
+        let lead = desired.spec.lead_seconds.unwrap_or(if is_believed { 0 } else { LEAD });
         Some(later(asked_at, lead).min(later(self.current.facts.not_after, -DAY)))
     }
 

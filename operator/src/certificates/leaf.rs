@@ -1,6 +1,6 @@
 //! A certificate that signs nothing: a node's, the operator's, or a user's.
 
-use super::{BACKDATED, Facts, IssueError, authority::Authority, date, later};
+use super::{BACKDATED, Facts, IssueError, authority::CertificateAuthority, date, later};
 use crate::memo;
 use jiff::Timestamp;
 use ottla_client::admin::{Identity, Purpose, UnixTime};
@@ -57,7 +57,12 @@ impl fmt::Display for Due {
 
 impl Wanted {
     /// Why it is to be made now; `None` while what is there holds. `present` are certificate and key, PEM.
-    pub fn due(&self, present: Option<(&str, &str)>, authority: &Authority, now: Timestamp) -> Option<Due> {
+    pub fn due(
+        &self,
+        present: Option<(&str, &str)>,
+        authority: &CertificateAuthority,
+        now: Timestamp,
+    ) -> Option<Due> {
         let Some((certificate, key)) = present else { return Some(Due::Missing) };
         let facts = Facts::read(certificate);
         if let Err(why) = self.verify((certificate, key), facts.as_ref(), authority, now) {
@@ -82,7 +87,7 @@ impl Wanted {
         &self,
         (certificate, key): (&str, &str),
         facts: Option<&Facts>,
-        authority: &Authority,
+        authority: &CertificateAuthority,
         now: Timestamp,
     ) -> Result<(), String> {
         let ca = &authority.current.certificate;
@@ -99,7 +104,12 @@ impl Wanted {
     ///
     /// # Errors
     /// It cannot be made.
-    pub fn issue(&self, authority: &Authority, now: Timestamp, key: &KeyPair) -> Result<Signed, IssueError> {
+    pub fn issue(
+        &self,
+        authority: &CertificateAuthority,
+        now: Timestamp,
+        key: &KeyPair,
+    ) -> Result<Signed, IssueError> {
         Ok(Signed { certificate: self.sign(authority, now, key)?, key: key.serialize_pem() })
     }
 
@@ -109,7 +119,7 @@ impl Wanted {
     /// It cannot be signed.
     pub fn sign(
         &self,
-        authority: &Authority,
+        authority: &CertificateAuthority,
         now: Timestamp,
         key: &impl rcgen::PublicKeyData,
     ) -> Result<String, IssueError> {

@@ -5,13 +5,13 @@
 //! The other signs users' certificates. Nodes trust it on listeners of clients alone.
 
 pub mod authority;
-pub mod given;
 mod leaf;
 pub mod revocation;
 mod signer;
 mod store;
+pub mod user_provided;
 
-pub use authority::Authority;
+pub use authority::CertificateAuthority;
 pub use leaf::{Due, Signed, Wanted};
 pub use store::{key_store, trust_store};
 
@@ -173,9 +173,9 @@ pub fn bytes(text: &str) -> ByteString {
 
 /// The authority that signs the certificates of a cluster's users. There is none before the cluster's first
 /// pass, or while it has expired.
-pub fn of_clients(secret: Option<&Secret>, cluster: &str) -> Option<Authority> {
+pub fn of_clients(secret: Option<&Secret>, cluster: &str) -> Option<CertificateAuthority> {
     let secret = secret.filter(|secret| secret.labels().get(names::CLUSTER).is_some_and(|it| it == cluster));
-    secret.and_then(Authority::read).filter(|it| crate::clock::now() < it.current.facts.not_after)
+    secret.and_then(CertificateAuthority::read).filter(|it| crate::clock::now() < it.current.facts.not_after)
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! The Secret of the clients CA holds it, so it lives and is backed up with the CA. Each node's Secret has a
 //! copy. Both are written with merge patches, which server-side apply of the other keys leaves alone.
 
-use super::{Authority, DAY, bytes, each, text};
+use super::{CertificateAuthority, DAY, bytes, each, text};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
@@ -53,9 +53,10 @@ pub fn extend(
 ///
 /// A long list also drops those that are older than the only trusted CA. A short one keeps them, in case the
 /// previous CA is restored. A user-provided CA may be a renewal with the same key, so its age says nothing.
-pub fn prune(list: &mut RevocationList, authority: Option<&Authority>, now: Timestamp) {
+pub fn prune(list: &mut RevocationList, authority: Option<&CertificateAuthority>, now: Timestamp) {
     list.subjects.retain(|_, it| now.as_second() <= it.expires.saturating_add(DAY));
-    let is_alone = |it: &&Authority| !it.is_user_provided() && it.next.is_none() && it.old.is_empty();
+    let is_alone =
+        |it: &&CertificateAuthority| !it.is_user_provided() && it.next.is_none() && it.old.is_empty();
     if let Some(authority) = authority.filter(is_alone).filter(|_| size(list) > MAX_BYTES / 2) {
         let since = authority.current.facts.not_before.as_second();
         list.subjects.retain(|_, it| it.issued_before == 0 || it.issued_before > since);
@@ -83,7 +84,7 @@ pub fn patch(ca: &Secret, list: &RevocationList) -> Option<Value> {
 mod tests {
     use super::*;
     use crate::certificates::{
-        authority::{Wish, take},
+        authority::{DesiredCa, take},
         later,
     };
 
@@ -113,16 +114,16 @@ mod tests {
     #[test]
     fn entries_end_with_their_certificates_or_in_a_long_list_with_their_ca() {
         let mut key = || rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
-        let mut ca = |day| take(None, &Wish::default(), ("Clients", "demo"), at(day), &mut key).unwrap();
+        let mut ca = |day| take(None, &DesiredCa::default(), ("Clients", "demo"), at(day), &mut key).unwrap();
         let (first, second) = (ca(-1), ca(1));
-        let left = |count, authority: &Authority, day| {
+        let left = |count, authority: &CertificateAuthority, day| {
             let mut list = RevocationList { subjects: users(count).collect(), ..RevocationList::default() };
             prune(&mut list, Some(authority), at(day));
             list.subjects.len()
         };
         assert_eq!((left(1, &first, 366), left(1, &first, 367)), (1, 0));
         assert_eq!((left(5000, &first, 2), left(5000, &second, 2), left(1, &second, 2)), (5000, 0, 1));
-        assert_eq!(left(5000, &Authority { old: first.trusted(), ..second.clone() }, 2), 5000);
-        assert_eq!(left(5000, &Authority::given(second.current, String::new()), 2), 5000);
+        assert_eq!(left(5000, &CertificateAuthority { old: first.trusted(), ..second.clone() }, 2), 5000);
+        assert_eq!(left(5000, &CertificateAuthority::given(second.current, String::new()), 2), 5000);
     }
 }

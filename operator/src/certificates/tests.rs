@@ -1,5 +1,5 @@
 use super::*;
-use authority::{LEAD, Signer, Step, Why, Wish, step, take};
+use authority::{DesiredCa, LEAD, Signer, Step, Why, step, take};
 use ottla_client::admin::Purpose;
 use rcgen::KeyPair;
 
@@ -11,8 +11,8 @@ fn fresh_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
 }
 
-fn made(now: Timestamp) -> Authority {
-    take(None, &Wish::default(), ("Test CA", "demo"), now, &mut fresh_key).unwrap()
+fn made(now: Timestamp) -> CertificateAuthority {
+    take(None, &DesiredCa::default(), ("Test CA", "demo"), now, &mut fresh_key).unwrap()
 }
 
 fn user() -> Wanted {
@@ -33,13 +33,13 @@ fn signer(from: i64, to: i64) -> Signer {
 #[test]
 fn each_step_of_an_authority_has_its_time() {
     let life = 3 * LEAD;
-    let lone = Authority::lone(signer(0, life));
-    let step = |authority: Option<&Authority>, now| step(authority, &Wish::default(), now);
-    let followed = Authority { next: Some(signer(2 * LEAD, 5 * LEAD)), ..lone.clone() };
+    let lone = CertificateAuthority::lone(signer(0, life));
+    let step = |authority: Option<&CertificateAuthority>, now| step(authority, &DesiredCa::default(), now);
+    let followed = CertificateAuthority { next: Some(signer(2 * LEAD, 5 * LEAD)), ..lone.clone() };
     let former = made(at(0)).current;
     let end = former.facts.not_after.as_second();
     let current = signer(end - LEAD, end + 2 * LEAD);
-    let following = Authority { old: former.certificate, ..Authority::lone(current) };
+    let following = CertificateAuthority { old: former.certificate, ..CertificateAuthority::lone(current) };
     for (authority, now, expected) in [
         (None, 0, Step::Make(Why::Lost)),
         (Some(&lone), 2 * LEAD - 1, Step::Keep),
@@ -53,7 +53,7 @@ fn each_step_of_an_authority_has_its_time() {
     ] {
         assert_eq!(step(authority, at(now)), expected, "{now}");
     }
-    let followed = Authority { current: signer(0, 4 * LEAD), ..followed };
+    let followed = CertificateAuthority { current: signer(0, 4 * LEAD), ..followed };
     assert_eq!(step(Some(&followed), at(3 * LEAD + BACKDATED - 1)), Step::Keep);
     assert_eq!(step(Some(&followed), at(3 * LEAD + BACKDATED)), Step::Promote);
 }
@@ -66,15 +66,17 @@ fn a_users_certificate_holds_until_shortly_before_its_end_or_until_another_autho
     assert_eq!(wanted.due(None, &authority, start), Some(Due::Missing));
     let signed = wanted.issue(&authority, start, &fresh_key().unwrap()).unwrap();
     let present = Some((signed.certificate.as_str(), signed.key.as_str()));
-    let due = |authority: &Authority, days: i64| wanted.due(present, authority, later(start, days * DAY));
+    let due = |authority: &CertificateAuthority, days: i64| {
+        wanted.due(present, authority, later(start, days * DAY))
+    };
     assert_eq!(due(&authority, 334), None);
     assert_eq!(due(&authority, 335), Some(Due::Old));
     assert!(matches!(due(&made(start), 1), Some(Due::Invalid(_))), "of another authority");
-    let mut wish = Wish { nodes_follow: true, ..Wish::default() };
-    wish.spec.generation = Some(1);
-    let next = take(Some(authority), &wish, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
+    let mut desired = DesiredCa { nodes_follow: true, ..DesiredCa::default() };
+    desired.spec.generation = Some(1);
+    let next = take(Some(authority), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
     assert_eq!(due(&next, 1), None, "the next one does not sign yet");
-    let next = take(Some(next), &wish, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
+    let next = take(Some(next), &desired, ("Test CA", "demo"), start, &mut fresh_key).unwrap();
     assert!(matches!(due(&next, 1), Some(Due::Invalid(_))));
 }
 

@@ -287,11 +287,11 @@ async fn checked(
     check_policy(cluster, context)?;
     let mut wanted = act::node_ids::validate(cluster, observed, context).await??;
     check_configuration(cluster, &wanted, observed, context).await?;
-    let addresses = Addresses::of(&observed.services, observed.machines.clone());
+    let addresses = Addresses::of(&observed.services, observed.kube_nodes.clone());
     let workload = build::workload(&wanted, observed, &addresses);
     let missing = check::references::check(&wanted, &workload, observed, context.writer.client()).await??;
     check::pod_fields::judge(&wanted, &workload, observed, &context.writer).await??;
-    wanted.warnings.extend(volumes::growth::warnings(cluster, observed));
+    wanted.warnings.extend(volumes::expansion::warnings(cluster, observed));
     wanted.warnings.extend(addresses.warnings(&wanted, observed));
     wanted.warnings.extend(missing);
     Ok(wanted)

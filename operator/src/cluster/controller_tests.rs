@@ -1,6 +1,6 @@
 use super::*;
 use crate::{
-    certificates::{Authority, DAY, Facts, Wanted, bytes, later, text},
+    certificates::{CertificateAuthority, DAY, Facts, Wanted, bytes, later, text},
     clock,
     fixtures::{self, SecretStore},
 };
@@ -60,8 +60,10 @@ async fn due_for_renewal() -> SecretStore {
     after_restart(&store, fixtures::cluster(|_| {})).await;
     let (names, purpose) = (node_certificate(&store).names, ottla_client::admin::Purpose::Both);
     let wanted = Wanted { subject: "demo-main-0".to_owned(), names, purpose, life: 90 * DAY, renewal: None };
-    let (ca, key) =
-        (Authority::read(&store.get("demo-admin-ca")).unwrap(), rcgen::KeyPair::generate().unwrap());
+    let (ca, key) = (
+        CertificateAuthority::read(&store.get("demo-admin-ca")).unwrap(),
+        rcgen::KeyPair::generate().unwrap(),
+    );
     let old = wanted.issue(&ca, later(clock::now(), -80 * DAY), &key).unwrap();
     store.patch(NODE, &json!({"data": {"tls.crt": bytes(&old.certificate), "tls.key": bytes(&old.key)}}));
     store

@@ -22,7 +22,7 @@ use report::Events;
 use crate::{
     crd::conditions::{Outcome, State},
     kafka::Pool,
-    machines,
+    kube_nodes,
     metadata::Metadata,
     telemetry::Metrics,
     triggers::Triggers,
@@ -73,8 +73,8 @@ pub struct Context {
     pub kafka: Pool,
     /// The clusters' metadata.
     pub metadata: Metadata,
-    /// Addresses of the machines.
-    pub machines: machines::Watched,
+    /// The watch of Kubernetes nodes.
+    pub kube_nodes: kube_nodes::Watched,
     /// What topics ask of their clusters.
     pub requested_replication: RequestedReplication,
     /// Volumes without room for producers.

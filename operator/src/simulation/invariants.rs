@@ -7,7 +7,7 @@ use super::{
     world::{Ms, World},
 };
 use crate::{
-    certificates::{self, Authority, Facts},
+    certificates::{self, CertificateAuthority, Facts},
     clock, names,
 };
 use ottla_quorum::MetadataImage;
@@ -88,7 +88,7 @@ impl World {
         let (value, may_change) = match name.ends_with("-ca") {
             true => {
                 let is_rotated = self.ledger.has_rotated_ca && *name == names::authority_secret(CLUSTER);
-                (Authority::read(&secret).map(|it| it.current.key), is_rotated)
+                (CertificateAuthority::read(&secret).map(|it| it.current.key), is_rotated)
             }
             false => (
                 certificates::text(&secret, "password").map(str::to_owned),

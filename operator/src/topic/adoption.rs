@@ -30,7 +30,7 @@ fn protects_data(key: &str) -> bool {
 
 /// Whether the resource's status records that it manages the topic with this ID.
 pub fn is_managed(topic: &Topic, id: Uuid) -> bool {
-    matches!(topic.said.found(), InKafka::There(recorded, _) if recorded == id)
+    matches!(topic.status_digest.found(), InKafka::There(recorded, _) if recorded == id)
 }
 
 /// The value of `status.adoptedConfig`.
@@ -38,9 +38,9 @@ pub fn is_managed(topic: &Topic, id: Uuid) -> bool {
 /// An override stays until the value in `spec.config` is in effect. Otherwise, removing a value that the
 /// brokers rejected would reset the override.
 pub fn adopted_config(topic: &Topic, present: Option<&Present>) -> Overrides {
-    let Some(present) = present else { return topic.said.adopted_config().clone() };
+    let Some(present) = present else { return topic.status_digest.adopted_config().clone() };
     let mut adopted: Vec<_> = if is_managed(topic, present.id) {
-        topic.said.adopted_config().to_vec()
+        topic.status_digest.adopted_config().to_vec()
     } else {
         let protective = present.config.iter().filter(|(key, _)| protects_data(key));
         protective.map(|(key, value)| (Box::from(&**key), Box::from(&**value))).collect()

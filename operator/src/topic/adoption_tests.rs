@@ -164,8 +164,9 @@ async fn a_late_status_of_a_deleted_resource_does_not_skip_the_adoption_by_its_s
         successor["metadata"]["uid"] = json!("successor");
         successor["status"] = if is_watched { late.clone() } else { Value::Null };
         lock(topics).take(None, Event::Apply(serde_json::from_value(successor).unwrap()));
-        let said = crate::topic::said::Said::of(&serde_json::from_value(late).unwrap());
-        lock(topics).said(&topic.scene.key, NAME, "uid-ledger", said);
+        let status_digest =
+            crate::topic::status_digest::StatusDigest::of(&serde_json::from_value(late).unwrap());
+        lock(topics).set_status_digest(&topic.scene.key, NAME, "uid-ledger", status_digest);
         topic.scene.pass(&topic.address, &mut Memory::default(), 0).await;
         assert_eq!((topic.config(), topic.status()["adoptedConfig"].clone()), (original(), original()));
     }

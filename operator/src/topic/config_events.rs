@@ -2,8 +2,8 @@
 
 use super::{
     due::Due,
-    pass::Pass,
     plan::{Present, Step},
+    reconcile::Pass,
 };
 use crate::{context::report, kafka::ConfigChange};
 use kube::runtime::events::EventType;

@@ -4,10 +4,10 @@
 
 use super::{
     final_policies::FinalPolicies,
-    pass::{Input, Memory},
+    reconcile::{Input, Memory},
     resource::Sighted,
+    status,
     store::{News, Topics},
-    tell,
     watch::Watches,
     work::{Ended, REPORT_DEADLINE, work},
 };
@@ -147,7 +147,7 @@ impl Controller {
             given_up: None,
             events: 0,
             memories: HashMap::new(),
-            writes: Arc::new(Semaphore::new(tell::AT_ONCE)),
+            writes: Arc::new(Semaphore::new(status::AT_ONCE)),
             running: FuturesUnordered::new(),
             reports: FuturesUnordered::new(),
             is_warm,
@@ -201,8 +201,8 @@ impl Controller {
     fn end_pass(&mut self, ended: Ended) {
         let Ended { key, memory, seen, done, again } = ended;
         self.context.triggers.finish(&key);
-        for (topic, uid, said) in done.told {
-            self.topics.said(&key, &topic, &uid, said);
+        for (topic, uid, status_digest) in done.told {
+            self.topics.set_status_digest(&key, &topic, &uid, status_digest);
         }
         let count = self.topics.count(&key);
         self.context.metrics.topics.counted(&key, count, done.pending + count.saturating_sub(seen));

@@ -2,7 +2,7 @@ use super::*;
 use crate::{
     cluster::plan::reassignment::world::World,
     fixtures::topic,
-    topic::{plan::claimants, said::Said},
+    topic::{plan::claimants, status_digest::StatusDigest},
 };
 use ottla_quorum::image::ConfigResource;
 use serde_json::json;
@@ -25,7 +25,7 @@ fn names(due: &[Due<'_>]) -> Vec<String> {
 fn told(topic: &Topic, situation: &Situation<'_, '_>) -> Topic {
     let due = Due { name: topic.topic_name(), topic, steps: Vec::new() };
     let update = situation.update(&due, true, Timestamp::UNIX_EPOCH).unwrap();
-    Topic { said: Said::of(&update.status), ..topic.clone() }
+    Topic { status_digest: StatusDigest::of(&update.status), ..topic.clone() }
 }
 
 /// The reason that a topic is told, if it is told anything.
@@ -131,8 +131,8 @@ fn a_resource_about_another_s_topic_is_told_so_once() {
     let before = situation(&claims, &world, &tried);
     assert_eq!(names(&before.due(9, |_| false).0), ["a", "b"]);
     let topics = [told(&owner, &before), told(&other, &before)];
-    assert!(topics[0].said.has_reason("Ready") && topics[1].said.has_reason("Conflict"));
-    assert_eq!(topics[1].said.found(), InKafka::Unknown, "the topic is not its own");
+    assert!(topics[0].status_digest.has_reason("Ready") && topics[1].status_digest.has_reason("Conflict"));
+    assert_eq!(topics[1].status_digest.found(), InKafka::Unknown, "the topic is not its own");
     let claims = claimants(topics.iter());
     assert_eq!(situation(&claims, &world, &tried).due(9, |_| false).1, 0);
 }

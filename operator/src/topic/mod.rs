@@ -1,26 +1,27 @@
-//! Reconciling the `KafkaTopic`s of a cluster: who owns which topic, what to change, what to delete, what to
-//! say.
+//! Reconciles the `KafkaTopic`s of a cluster: topic ownership, changes, deletions and status.
 //!
-//! Functions: [`plan`] compares one topic, [`due`] chooses those of a pass, [`deletion`] says what goes,
-//! [`record`] what is kept of that. [`pass`] does one pass, with [`changes`], [`deleting`] and [`tell`] for
-//! its requests; [`controller`] decides when there is one, from what [`watch`] and [`store`] know.
+//! The decisions are pure functions: [`plan`] compares one topic with its resource, [`due`] selects the
+//! topics to reconcile, [`deletion_plan`] decides which topics to delete, and [`record`] holds the state for
+//! that decision. [`reconcile`] runs one reconciliation, and sends its requests through [`changes`],
+//! [`delete`] and [`status`]. [`controller`] schedules reconciliations from the state in [`watch`] and
+//! [`store`].
 
 pub mod adoption;
 pub mod changes;
 pub mod config_events;
 pub mod controller;
-pub mod deleting;
-pub mod deletion;
+pub mod delete;
+pub mod deletion_plan;
 pub mod due;
 pub mod final_policies;
-pub mod pass;
 pub mod plan;
+pub mod reconcile;
 pub mod record;
 pub mod resource;
-pub mod said;
+pub mod status;
+pub mod status_digest;
 pub mod status_update;
 pub mod store;
-pub mod tell;
 pub mod watch;
 pub mod work;
 

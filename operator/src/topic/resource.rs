@@ -1,7 +1,7 @@
 //! A `KafkaTopic` as the operator keeps it. There may be tens of thousands: what passes need of each is a few
 //! hundred bytes, the object as the API server sends it ten times as much.
 
-use super::said::Said;
+use super::status_digest::StatusDigest;
 use crate::{
     crd::{ConfigValueError, DeletionPolicy, GROUP, KafkaTopic, KafkaTopicSpec, KafkaTopicStatus},
     triggers::ClusterKey,
@@ -37,8 +37,8 @@ pub struct Topic {
     pub config: Config,
     /// `spec.deletionPolicy`.
     pub deletion_policy: DeletionPolicy,
-    /// What its status says.
-    pub said: Said,
+    /// The digest of its status.
+    pub status_digest: StatusDigest,
 }
 
 /// Topic config properties and their values as Kafka takes them, sorted by name.
@@ -65,7 +65,7 @@ impl Topic {
             config: rendered
                 .map(|all| all.into_iter().map(|(key, value)| (key.into(), value.into())).collect()),
             deletion_policy: spec.deletion_policy,
-            said: status.map(Said::of).unwrap_or_default(),
+            status_digest: status.map(StatusDigest::of).unwrap_or_default(),
         }
     }
 
@@ -76,7 +76,7 @@ impl Topic {
 
     /// Whether the topic is as its spec is now, by its status.
     pub fn is_carried_out(&self) -> bool {
-        self.said.is_ready_at(self.generation)
+        self.status_digest.is_ready_at(self.generation)
     }
 
     /// For events.

@@ -2,7 +2,7 @@
 
 use super::{
     resource::{Overrides, Topic},
-    said::Said,
+    status_digest::StatusDigest,
 };
 use crate::{
     crd::{KafkaTopicStatus, conditions::Outcome},
@@ -47,18 +47,18 @@ impl<'a> StatusUpdate<'a> {
         };
         let status = KafkaTopicStatus {
             observed_generation: topic.generation,
-            conditions: outcome.conditions(&topic.said.conditions(), topic.generation, at),
+            conditions: outcome.conditions(&topic.status_digest.conditions(), topic.generation, at),
             topic_name: (found != InKafka::Unknown).then(|| topic.topic_name().to_owned()),
             topic_id: id,
             partitions,
             adopted_config: adopted.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect(),
             resource_uid: Some(topic.uid.to_string()),
         };
-        (!topic.said.is_same(&Said::of(&status))).then_some(Self { topic, status, outcome })
+        (!topic.status_digest.is_same(&StatusDigest::of(&status))).then_some(Self { topic, status, outcome })
     }
 
     /// The same with what the status has of the topic in Kafka.
     pub fn about_the_rest(topic: &'a Topic, outcome: Outcome, at: Timestamp) -> Option<Self> {
-        Self::new(topic, outcome, topic.said.found(), topic.said.adopted_config(), at)
+        Self::new(topic, outcome, topic.status_digest.found(), topic.status_digest.adopted_config(), at)
     }
 }

@@ -3,7 +3,7 @@
 use super::{
     final_policies::ObservedDeletions,
     resource::{Sighted, Topic},
-    said::Said,
+    status_digest::StatusDigest,
 };
 use crate::triggers::ClusterKey;
 use kube::{core::error_boundary::InvalidObject, runtime::watcher::Event};
@@ -187,12 +187,18 @@ impl Topics {
         self.clusters.get(key).map_or(0, BTreeSet::len)
     }
 
-    /// The status of a topic says this now. The watch shows it, too, some time later.
-    pub fn said(&mut self, key: &ClusterKey, name: &str, uid: &str, said: Said) {
+    /// Records a status that was just written, before the watch delivers it.
+    pub fn set_status_digest(
+        &mut self,
+        key: &ClusterKey,
+        name: &str,
+        uid: &str,
+        status_digest: StatusDigest,
+    ) {
         let Some(topics) = self.clusters.get_mut(key) else { return };
         if let Some(ByName(mut topic)) = topics.take(name) {
             if *topic.uid == *uid {
-                Arc::make_mut(&mut topic).said = said;
+                Arc::make_mut(&mut topic).status_digest = status_digest;
             }
             topics.insert(ByName(topic));
         }

@@ -2,7 +2,7 @@
 
 use super::{
     due::REFUSED_FOR,
-    pass::{self, Done, Input, Memory, PassError},
+    reconcile::{self, Done, Input, Memory, PassError},
 };
 use crate::{
     context::{Context, RECONCILE_DEADLINE},
@@ -39,7 +39,7 @@ pub async fn work(input: Input, mut memory: Memory, context: Arc<Context>) -> En
         return Ended { key, memory: None, seen, done, again: None };
     }
     let start = Instant::now();
-    let passed = pass::pass(&input, &mut memory, &mut done, &context);
+    let passed = reconcile::pass(&input, &mut memory, &mut done, &context);
     let result = tokio::time::timeout(RECONCILE_DEADLINE, passed).await.unwrap_or(Err(PassError::Deadline));
     let name = format!("KafkaTopic/{}/{}", key.namespace, key.name);
     let (label, again) = match &result {
@@ -75,7 +75,7 @@ async fn fail(
             "failed to reconcile KafkaTopics; will retry"
         );
     }
-    let told = pass::report_failure(input, error, failing_for, memory, done, context);
+    let told = reconcile::report_failure(input, error, failing_for, memory, done, context);
     if !matches!(tokio::time::timeout(REPORT_DEADLINE, told).await, Ok(Ok(()))) {
         tracing::warn!(
             cluster = key.name,

@@ -2,7 +2,7 @@
 
 use super::secret::text;
 use crate::{
-    certificates::{Authority, DAY, Due, Facts, IssueError, Signed, Wanted, key_store},
+    certificates::{CertificateAuthority, DAY, Due, Facts, IssueError, Signed, Wanted, key_store},
     crd::user::Authentication,
 };
 use jiff::Timestamp;
@@ -56,7 +56,7 @@ impl Certified {
     pub fn read(
         secret: Option<&Secret>,
         wanted: &Wanted,
-        authority: &Authority,
+        authority: &CertificateAuthority,
         now: Timestamp,
     ) -> Result<Self, Due> {
         let part = |key| secret.and_then(|it| text(it, key)).map(str::to_owned);
@@ -78,7 +78,7 @@ impl Certified {
     /// It cannot be made.
     pub fn issue(
         wanted: &Wanted,
-        authority: &Authority,
+        authority: &CertificateAuthority,
         now: Timestamp,
         store_password: String,
     ) -> Result<Self, IssueError> {
@@ -98,10 +98,10 @@ impl Certified {
 mod tests {
     use super::*;
     use crate::{
-        certificates::authority::{Wish, take},
+        certificates::authority::{DesiredCa, take},
         fixtures::user,
         user::{
-            entrance::Entrance,
+            client_listeners::ClientListeners,
             secret::{self, Proof},
         },
     };
@@ -113,9 +113,9 @@ mod tests {
         Timestamp::from_second(NOW + days * DAY).unwrap()
     }
 
-    fn authority() -> Authority {
+    fn authority() -> CertificateAuthority {
         let mut key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
-        take(None, &Wish::default(), ("Clients", "demo"), at(0), &mut key).unwrap()
+        take(None, &DesiredCa::default(), ("Clients", "demo"), at(0), &mut key).unwrap()
     }
 
     #[test]
@@ -128,10 +128,14 @@ mod tests {
         let (wanted, authority) = (wanted("ada", ada.spec.authentication.as_ref().unwrap()), authority());
         let first = Certified::issue(&wanted, &authority, at(0), "p".to_owned()).unwrap();
         assert_eq!(first.not_after(), Some(at(90)));
-        let mut there =
-            secret::secret(&ada, secret::data("ada", &Proof::Certificate(&first), &Entrance::default()));
+        let mut there = secret::secret(
+            &ada,
+            secret::data("ada", &Proof::Certificate(&first), &ClientListeners::default()),
+        );
 
-        let read = |secret: &Secret, day, by: &Authority| Certified::read(Some(secret), &wanted, by, at(day));
+        let read = |secret: &Secret, day, by: &CertificateAuthority| {
+            Certified::read(Some(secret), &wanted, by, at(day))
+        };
         let again = read(&there, 69, &authority).ok().unwrap();
         assert!(again.signed == first.signed && again.store == first.store);
         assert_eq!(read(&there, 70, &authority).err(), Some(Due::Old));

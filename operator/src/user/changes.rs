@@ -101,7 +101,7 @@ fn note<T>(
         let Some(work) = works.get_mut(*place) else { continue };
         match results.next() {
             Some(result) => work.take(field, result, now),
-            None => work.failed(super::pass::PassError::Unanswered(failure.clone().unwrap_or_default())),
+            None => work.failed(super::reconcile::PassError::Unanswered(failure.clone().unwrap_or_default())),
         }
     }
 }

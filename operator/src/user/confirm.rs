@@ -1,7 +1,7 @@
 //! Waits until every broker knows what was changed. A client that one of them refuses does not try again: it
 //! ends.
 
-use super::{pass::Pass, plan::principal, work::Work};
+use super::{plan::principal, reconcile::Pass, work::Work};
 use crate::{
     kafka::{AclEntry, Admin, KafkaError},
     names,

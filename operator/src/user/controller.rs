@@ -1,7 +1,7 @@
 //! The loop that makes passes over the clusters' users: what calls for them, and what becomes of them.
 
 use super::{
-    pass::{self, Input, Memory, PassError},
+    reconcile::{self, Input, Memory, PassError},
     removed::Removed,
 };
 use crate::{
@@ -240,7 +240,7 @@ async fn work(input: Input, mut memory: Memory, context: Arc<Context>) -> Ended 
         return Ended { key, memory: None, again: None };
     }
     let start = Instant::now();
-    let passed = pass::pass(&input, &mut memory, &context);
+    let passed = reconcile::pass(&input, &mut memory, &context);
     let result = tokio::time::timeout(RECONCILE_DEADLINE, passed).await.unwrap_or(Err(PassError::Deadline));
     let name = format!("KafkaUser/{}/{}", key.namespace, key.name);
     let (label, again) = match result {
@@ -272,7 +272,7 @@ async fn fail(
             "failed to reconcile KafkaUsers; will retry"
         );
     }
-    let told = pass::report_failure(input, error, failing_for, memory, context);
+    let told = reconcile::report_failure(input, error, failing_for, memory, context);
     if !matches!(tokio::time::timeout(REPORT_DEADLINE, told).await, Ok(Ok(()))) {
         tracing::warn!(
             cluster = key.name,

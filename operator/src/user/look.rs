@@ -3,15 +3,15 @@
 
 use super::{
     certificate::{self, Certified},
-    pass::Pass,
     password::{self, Secrets},
+    reconcile::Pass,
     revocation,
     scram::Mechanism,
     secret::{self, Proof},
-    work::{Look, Work},
+    work::{SecretCheck, Work},
 };
 use crate::{
-    certificates::{Authority, BACKDATED, DAY, Due, later},
+    certificates::{BACKDATED, CertificateAuthority, DAY, Due, later},
     clock,
     crd::{
         conditions::{Outcome, State},
@@ -52,7 +52,7 @@ pub fn skip_unchanged(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     }
 }
 
-fn digest(signer: Option<&Authority>) -> u64 {
+fn digest(signer: Option<&CertificateAuthority>) -> u64 {
     let mut hasher = DefaultHasher::new();
     signer.map(|it| (&it.current.certificate, it.trusted())).hash(&mut hasher);
     hasher.finish()
@@ -88,7 +88,7 @@ async fn look(pass: &Pass<'_>, work: &mut Work<'_>) {
         Err(error) => return work.failed(error),
     };
     let now = clock::now();
-    let look = Look {
+    let look = SecretCheck {
         with: work.compared_with,
         salt: work.stored.as_ref().map(|it| it.salt.clone()),
         versions: secrets.versions(),
@@ -98,8 +98,8 @@ async fn look(pass: &Pass<'_>, work: &mut Work<'_>) {
         expires: later(now, DAY),
         problem: None,
     };
-    let is_same = |before: &Look| {
-        Look { at: look.at, signer: look.signer, expires: look.expires, ..before.clone() } == look
+    let is_same = |before: &SecretCheck| {
+        SecretCheck { at: look.at, signer: look.signer, expires: look.expires, ..before.clone() } == look
     };
     let is_known = work.known.look.as_ref().is_some_and(is_same);
     work.looked = Some(look);
@@ -107,7 +107,8 @@ async fn look(pass: &Pass<'_>, work: &mut Work<'_>) {
     if (!is_known || type_ == AuthenticationType::Tls)
         && let Err(problem) = compare(pass, work, type_, secrets).await
     {
-        work.known.look = work.looked.take().map(|look| Look { problem: Some(problem.clone()), ..look });
+        work.known.look =
+            work.looked.take().map(|look| SecretCheck { problem: Some(problem.clone()), ..look });
         work.note(problem);
     }
     if let (Some(renewal), Some(look)) = (renewal_time(work, now), &mut work.looked) {
@@ -123,7 +124,7 @@ async fn compare(
     secrets: Secrets,
 ) -> Result<(), Outcome> {
     password::refuse_foreign(work.user, &secrets)?;
-    if secrets.own.is_none() && pass.entrance.is_changing {
+    if secrets.own.is_none() && pass.client_listeners.is_changing {
         // An application starts when its Secret appears, and ends if one broker refuses it.
         return Err(Outcome::progressing(
             "ClusterNotReady",
@@ -135,12 +136,12 @@ async fn compare(
             let password = password(work, type_, &secrets)?;
             let salted = news(mechanism, work.stored.clone(), password.clone()).await;
             work.password = salted.map(|salted| (mechanism, salted));
-            secret::data(&work.username, &Proof::Password(type_, &password), &pass.entrance)
+            secret::data(&work.username, &Proof::Password(type_, &password), &pass.client_listeners)
         }
         None => {
             let certified = certified(pass, work, &secrets).await?;
             work.not_after = certified.not_after();
-            secret::data(&work.username, &Proof::Certificate(&certified), &pass.entrance)
+            secret::data(&work.username, &Proof::Certificate(&certified), &pass.client_listeners)
         }
     };
     let wanted = secret::secret(work.user, data);

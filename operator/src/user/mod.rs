@@ -1,29 +1,29 @@
-//! Reconciling the `KafkaUser`s of a cluster: what they may do, how they prove who they are, and the Secrets
-//! that their clients get.
+//! Reconciles the `KafkaUser`s of a cluster: their permissions, their credentials, and the Secrets for their
+//! clients.
 //!
-//! Functions: [`plan`] compares one user with the cluster's metadata, [`password`] and
-//! [`certificate`] say how it proves who it is,
-//! [`secret`] says what its Secret holds. [`pass`] does one pass over all: [`look`] reads and writes Secrets,
-//! [`changes`] asks Kafka, [`confirm`] waits for all brokers, [`forget`] and [`tell`] end it.
-//! [`revocation`] comes before all of them. [`controller`] decides when there is one.
+//! The decisions are pure functions: [`plan`] compares one user with the cluster's metadata, [`password`] and
+//! [`certificate`] determine its credentials, and [`secret`] renders its Secret. [`reconcile`] runs one
+//! reconciliation of all users: [`look`] reads and writes Secrets, [`changes`] sends requests to Kafka,
+//! [`confirm`] waits for all brokers, and [`finalizer`] and [`status`] update the resources.
+//! [`revocation`] runs before all of them. [`controller`] schedules reconciliations.
 //!
-//! Passwords are in Secrets and in Kafka's requests, and nowhere else: nothing that holds one can be printed.
+//! Passwords appear only in Secrets and in requests to Kafka. No type that holds one can be printed.
 
 pub mod acl;
 pub mod certificate;
 pub mod changes;
+pub mod client_listeners;
 pub mod confirm;
 pub mod controller;
-pub mod entrance;
-pub mod forget;
+pub mod finalizer;
 pub mod look;
-pub mod pass;
 pub mod password;
 pub mod plan;
+pub mod reconcile;
 pub mod removed;
 pub mod revocation;
 pub mod scram;
 pub mod secret;
-pub mod tell;
+pub mod status;
 pub mod tombstone;
 pub mod work;

@@ -4,8 +4,8 @@
 //! cluster is gone: their certificates are revoked, and a [`tombstone`](super::tombstone) records the rest.
 
 use super::{
-    forget,
-    pass::{Input, PassError},
+    finalizer,
+    reconcile::{Input, PassError},
     revocation,
     work::{Known, has_credentials},
 };
@@ -51,13 +51,13 @@ impl Removed {
     /// # Errors
     /// The API server does not respond, or rejects a write. The remaining resources are kept.
     pub async fn record(&mut self, input: &Input, context: &Context) -> Result<(), PassError> {
-        if forget::is_crd_deleted(context).await? {
+        if finalizer::is_crd_deleted(context).await? {
             self.0.clear();
             return Ok(());
         }
         let input = input.with_users(self.0.values().map(|(user, _)| Arc::clone(user)).collect());
         let revoked = revocation::record(&input, self.known(), &mut None, context).await;
-        let recorded = forget::without_cluster(&input, &mut self.known(), context).await;
+        let recorded = finalizer::without_cluster(&input, &mut self.known(), context).await;
         self.0.retain(|_, (_, known)| known.is_held);
         revoked.and(recorded)
     }

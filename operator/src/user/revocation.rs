@@ -4,14 +4,14 @@
 //! stay as they are until then: they are the only record that certificates were issued.
 
 use super::{
-    certificate, forget,
-    pass::{Input, Pass, PassError},
+    certificate, finalizer,
+    reconcile::{Input, Pass, PassError},
     secret::{is_ours, text},
     work::{Known, Work},
 };
 use crate::{
     certificates::{
-        Authority, BACKDATED, Facts,
+        BACKDATED, CertificateAuthority, Facts,
         authority::LIFE,
         revocation::{self, HOW_TO_SHORTEN},
     },
@@ -89,7 +89,9 @@ pub async fn record(
     let all = input.users.iter().filter_map(|user| Some((&**user, known.remove(&user.name_any())?)));
     let mut due: Vec<_> = all.filter(|(user, known)| is_due(user, known)).collect();
     let is_deleted = |user: &KafkaUser| user.metadata.deletion_timestamp.is_some();
-    if due.iter().any(|it| is_deleted(it.0)) && forget::go_with_others(&input.key.namespace, context).await? {
+    if due.iter().any(|it| is_deleted(it.0))
+        && finalizer::go_with_others(&input.key.namespace, context).await?
+    {
         due.retain(|it| !is_deleted(it.0));
     }
     // Creating thousands of users must not delay a revocation.
@@ -211,7 +213,7 @@ async fn store(
     let ca = ca.ok_or(PassError::NoClientsCa)?;
     let mut list = revocation::read(Some(&ca));
     let entries = entries(&list);
-    revocation::prune(&mut list, Authority::read(&ca).as_ref(), clock::now());
+    revocation::prune(&mut list, CertificateAuthority::read(&ca).as_ref(), clock::now());
     let rejected = revocation::extend(&mut list, entries);
     let mut written = Ok(());
     if let Some(patch) = revocation::patch(&ca, &list) {

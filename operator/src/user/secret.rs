@@ -5,7 +5,7 @@
 
 use super::{
     certificate::{self, Certified},
-    entrance::{Door, Entrance},
+    client_listeners::{ClientListener, ClientListeners},
     scram::Mechanism,
 };
 pub use crate::certificates::text;
@@ -75,7 +75,7 @@ pub fn is_as(present: &Secret, wanted: &Secret) -> bool {
 }
 
 /// What the Secret of a user holds. Without a listener that takes the proof there is nowhere to connect.
-pub fn data(username: &str, proof: &Proof<'_>, entrance: &Entrance) -> Data {
+pub fn data(username: &str, proof: &Proof<'_>, client_listeners: &ClientListeners) -> Data {
     let (type_, mut data, settings) = match proof {
         Proof::Password(type_, password) => {
             (*type_, with_password(username, password), login(*type_, username, password))
@@ -84,15 +84,17 @@ pub fn data(username: &str, proof: &Proof<'_>, entrance: &Entrance) -> Data {
             (AuthenticationType::Tls, with_certificate(certified), key_store(&certified.signed))
         }
     };
-    if let Some(door) = entrance.of(type_) {
-        let mut all =
-            vec![("bootstrap.servers", door.bootstrap.clone()), ("security.protocol", protocol(proof, door))];
+    if let Some(client_listener) = client_listeners.of(type_) {
+        let mut all = vec![
+            ("bootstrap.servers", client_listener.bootstrap.clone()),
+            ("security.protocol", protocol(proof, client_listener)),
+        ];
         all.extend(settings);
-        if door.is_encrypted {
-            all.extend(trust(&entrance.authorities));
-            data.insert("cluster-ca.crt".to_owned(), bytes(&entrance.authorities));
+        if client_listener.is_encrypted {
+            all.extend(trust(&client_listeners.authorities));
+            data.insert("cluster-ca.crt".to_owned(), bytes(&client_listeners.authorities));
         }
-        data.insert("bootstrap.servers".to_owned(), bytes(&door.bootstrap));
+        data.insert("bootstrap.servers".to_owned(), bytes(&client_listener.bootstrap));
         data.insert("client.properties".to_owned(), bytes(&properties(&all)));
     }
     data
@@ -115,10 +117,10 @@ fn with_certificate(certified: &Certified) -> Data {
     ])
 }
 
-fn protocol(proof: &Proof<'_>, door: &Door) -> String {
+fn protocol(proof: &Proof<'_>, client_listener: &ClientListener) -> String {
     let protocol = match proof {
         Proof::Certificate(_) => "SSL",
-        Proof::Password(..) if door.is_encrypted => "SASL_SSL",
+        Proof::Password(..) if client_listener.is_encrypted => "SASL_SSL",
         Proof::Password(..) => "SASL_PLAINTEXT",
     };
     protocol.to_owned()
@@ -173,25 +175,29 @@ mod tests {
     use crate::fixtures::user;
     use serde_json::json;
 
-    fn entrance(is_encrypted: bool) -> Entrance {
-        let door = Door {
+    fn client_listeners(is_encrypted: bool) -> ClientListeners {
+        let client_listener = ClientListener {
             bootstrap: "demo:9094".to_owned(),
             is_encrypted,
             asks_for: Some(AuthenticationType::ScramSha512),
             is_inside: true,
         };
-        Entrance { is_changing: false, doors: vec![door], authorities: "-----BEGIN\nAAAA\n".to_owned() }
+        ClientListeners {
+            is_changing: false,
+            listeners: vec![client_listener],
+            authorities: "-----BEGIN\nAAAA\n".to_owned(),
+        }
     }
 
-    fn texts(proof: &Proof<'_>, entrance: &Entrance) -> BTreeMap<String, String> {
-        let data = data("ada", proof, entrance);
+    fn texts(proof: &Proof<'_>, client_listeners: &ClientListeners) -> BTreeMap<String, String> {
+        let data = data("ada", proof, client_listeners);
         data.into_iter().map(|(key, value)| (key, String::from_utf8(value.0).unwrap())).collect()
     }
 
     #[test]
     fn a_password_comes_with_all_that_clients_need() {
         let proof = Proof::Password(AuthenticationType::ScramSha512, r#"p"\ä"#);
-        let texts = texts(&proof, &entrance(true));
+        let texts = texts(&proof, &client_listeners(true));
         assert_eq!(texts["password"], r#"p"\ä"#);
         let module = "org.apache.kafka.common.security.scram.ScramLoginModule required";
         assert_eq!(texts["sasl.jaas.config"], format!(r#"{module} username="ada" password="p\"\\ä";"#));
@@ -213,10 +219,10 @@ mod tests {
     #[test]
     fn without_encryption_there_is_nobody_to_trust_and_without_a_listener_nowhere_to_go() {
         let proof = Proof::Password(AuthenticationType::ScramSha512, "p");
-        let plain = texts(&proof, &entrance(false));
+        let plain = texts(&proof, &client_listeners(false));
         assert!(plain["client.properties"].contains("security.protocol=SASL_PLAINTEXT\n"));
         assert!(!plain["client.properties"].contains("truststore") && !plain.contains_key("cluster-ca.crt"));
-        let alone = texts(&proof, &Entrance::default());
+        let alone = texts(&proof, &ClientListeners::default());
         assert_eq!(alone.keys().collect::<Vec<_>>(), ["password", "sasl.jaas.config"]);
     }
 

@@ -6,8 +6,8 @@
 use super::{
     changes,
     confirm::confirm,
-    pass::{Pass, PassError},
     plan::Present,
+    reconcile::{Pass, PassError},
     work::{Known, Work},
 };
 use crate::{
@@ -111,7 +111,7 @@ pub async fn revoke(
     let distinct = tombstones.iter().filter(|it| usernames.insert(it.username()));
     let batch: Vec<_> = distinct.take(BATCH).cloned().collect();
     let mut known: Vec<_> = batch.iter().map(|it| Known::of(it)).collect();
-    let work = |(user, known)| Work::new(user, known, present, &pass.entrance, pass.input.now);
+    let work = |(user, known)| Work::new(user, known, present, &pass.client_listeners, pass.input.now);
     let mut works: Vec<_> = batch.iter().zip(&mut known).map(work).collect();
     changes::carry_out(&pass.admin, &mut works, pass.input.now).await;
     confirm(pass, &works).await;

@@ -1,9 +1,9 @@
 //! One user in a pass: what is known of it, what is to be done, and what came of that.
 
 use super::{
-    entrance::Entrance,
-    pass::PassError,
+    client_listeners::ClientListeners,
     plan::{Changes, Plan, Present, Wanted, either, plan},
+    reconcile::PassError,
     scram::Mechanism,
 };
 use crate::{
@@ -50,29 +50,29 @@ pub struct Known {
     /// A generated password that is not in the Secret yet. Retries use it again.
     pub unsaved_password: Option<String>,
     /// The last look at its Secrets.
-    pub look: Option<Look>,
+    pub look: Option<SecretCheck>,
     /// Changes that the cluster has refused.
     pub refused: Option<Refused>,
     /// The generation, and whether it was being deleted, for which no certificate is left to revoke.
     pub revocation_checked: Option<(Option<i64>, bool)>,
 }
 
-/// A look at the Secrets of a user.
+/// The result of checking a user's Secrets.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Look {
-    /// What they were compared with, but for the password.
+pub struct SecretCheck {
+    /// Digest of the inputs that the Secrets were compared with, except the password.
     pub with: u64,
-    /// The salt of the password that the cluster has since.
+    /// The salt of the password that the cluster has stored since the check.
     pub salt: Option<Bytes>,
-    /// Which contents they had.
+    /// The versions of the Secrets' contents.
     pub versions: [Option<String>; 2],
-    /// When.
+    /// The time of the check.
     pub at: Duration,
     /// Digest of the clients CA.
     pub signer: u64,
-    /// When they are read again even if nothing has changed.
+    /// When the Secrets are read again even if nothing has changed.
     pub expires: Timestamp,
-    /// What was wrong.
+    /// The problem that the check found, if any.
     pub problem: Option<Outcome>,
 }
 
@@ -84,14 +84,14 @@ pub struct Refused {
     at: Duration,
 }
 
-/// What a pass is to do about a user.
+/// The action that a reconciliation takes for a user.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Errand {
-    /// Make it as the resource says.
+pub enum UserAction {
+    /// Create or update the user to match the resource.
     Settle,
-    /// The resource has another name for it: the cluster forgets the one before.
+    /// The username has changed: delete the previous user from Kafka.
     Rename,
-    /// The resource is deleted: the cluster forgets it.
+    /// The resource was deleted: delete the user from Kafka.
     Forget,
 }
 
@@ -101,8 +101,8 @@ pub struct Work<'a> {
     pub user: &'a Arc<KafkaUser>,
     /// Its name in Kafka.
     pub username: String,
-    /// What is to be done.
-    pub errand: Errand,
+    /// The action to take.
+    pub action: UserAction,
     /// From earlier passes.
     pub known: &'a mut Known,
     /// What is to be changed in Kafka.
@@ -112,7 +112,7 @@ pub struct Work<'a> {
     /// All else that the contents of its Secret depend on.
     pub compared_with: u64,
     /// A look at its Secrets; it counts once all that follows from it is done.
-    pub looked: Option<Look>,
+    pub looked: Option<SecretCheck>,
     /// A password for the cluster.
     pub password: Option<(Mechanism, Salted)>,
     /// When the certificate ends, where that was looked at.
@@ -180,27 +180,27 @@ impl<'a> Work<'a> {
         user: &'a Arc<KafkaUser>,
         known: &'a mut Known,
         present: &Present<'_>,
-        entrance: &Entrance,
+        client_listeners: &ClientListeners,
         now: Duration,
     ) -> Self {
         let before = known.status.username.clone().filter(|_| !known.status.made.is_empty());
         let username = user.username();
-        let errand = match &before {
-            _ if user.metadata.deletion_timestamp.is_some() => Errand::Forget,
-            Some(before) if *before != username => Errand::Rename,
-            _ => Errand::Settle,
+        let action = match &before {
+            _ if user.metadata.deletion_timestamp.is_some() => UserAction::Forget,
+            Some(before) if *before != username => UserAction::Rename,
+            _ => UserAction::Settle,
         };
-        let wanted = if errand == Errand::Settle { Wanted::of(user) } else { Wanted::default() };
-        let username = if errand == Errand::Settle { username } else { before.unwrap_or(username) };
+        let wanted = if action == UserAction::Settle { Wanted::of(user) } else { Wanted::default() };
+        let username = if action == UserAction::Settle { username } else { before.unwrap_or(username) };
         let plan = plan(&username, &wanted, &known.status.made, present);
         let type_ = user.spec.authentication.as_ref().map(|it| it.type_);
         let stored = type_.and_then(|type_| present.password(&username, type_)).cloned();
         let mut digest = DefaultHasher::new();
-        (user.metadata.generation, entrance).hash(&mut digest);
+        (user.metadata.generation, client_listeners).hash(&mut digest);
         let mut work = Self {
             user,
             username,
-            errand,
+            action,
             known,
             plan,
             stored,
@@ -235,14 +235,14 @@ impl<'a> Work<'a> {
     /// The type of its proof, if it has one that the operator makes.
     pub fn proof(&self) -> Option<AuthenticationType> {
         let type_ = self.user.spec.authentication.as_ref()?.type_;
-        (type_ != AuthenticationType::TlsExternal && self.errand == Errand::Settle).then_some(type_)
+        (type_ != AuthenticationType::TlsExternal && self.action == UserAction::Settle).then_some(type_)
     }
 
     /// When its Secrets are to be looked at; never where it has none.
     pub fn next_look(&self, now: Duration) -> Option<Duration> {
         self.proof()?;
         let recent = self.known.look.as_ref().filter(|look| self.is_same_as(look));
-        let lasts = |look: &Look| if look.problem.is_some() { REFUSED_FOR } else { LOOKED_FOR };
+        let lasts = |look: &SecretCheck| if look.problem.is_some() { REFUSED_FOR } else { LOOKED_FOR };
         Some(recent.map_or(Duration::ZERO, |look| (look.at + lasts(look)).saturating_sub(now)))
     }
 
@@ -252,7 +252,7 @@ impl<'a> Work<'a> {
     }
 
     /// Whether nothing but the Secrets themselves can have changed since.
-    pub fn is_same_as(&self, look: &Look) -> bool {
+    pub fn is_same_as(&self, look: &SecretCheck) -> bool {
         look.with == self.compared_with && look.salt.as_ref() == self.stored.as_ref().map(|it| &it.salt)
     }
 

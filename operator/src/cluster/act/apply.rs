@@ -60,7 +60,7 @@ pub async fn foundation(
     );
     let (services, policies) = (claims.and(services)?, policies?);
     // For the addresses that the Services have by now.
-    let addresses = Addresses::of(&services, observed.machines.clone());
+    let addresses = Addresses::of(&services, observed.kube_nodes.clone());
     let certificates = certificates::carry_out(cluster, observed, &addresses, security, context).await?;
     Ok(Foundation { services, policies, addresses, certificates })
 }
@@ -148,7 +148,7 @@ pub async fn budgets(
     context: &Context,
 ) -> Result<(), WriteError> {
     let (writer, namespace) = (&context.writer, cluster.namespace.as_str());
-    let budgets = build::budget::build(cluster, observed, evictable);
+    let budgets = build::pdb::build(cluster, observed, evictable);
     writer.apply(namespace, &budgets, &observed.budgets).await?;
     // At once: a pod with two budgets cannot be evicted at all.
     let wanted: Vec<_> = budgets.iter().map(ResourceExt::name_any).collect();
@@ -166,8 +166,7 @@ pub async fn close_budgets(
 ) -> Result<(), WriteError> {
     let is_missed = observed.stateful_sets.len() > 1;
     let of_node = |budget: &&PodDisruptionBudget| budget.labels().contains_key(names::NODE);
-    for budget in observed.budgets.iter().filter(of_node).filter(|it| is_missed && build::budget::is_open(it))
-    {
+    for budget in observed.budgets.iter().filter(of_node).filter(|it| is_missed && build::pdb::is_open(it)) {
         let closed = json!({"spec": {"minAvailable": 1}});
         context.writer.amend::<PodDisruptionBudget>(namespace, &budget.name_any(), &closed).await?;
     }

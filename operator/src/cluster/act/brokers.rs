@@ -2,7 +2,7 @@
 
 use crate::{
     cluster::{
-        observe::{Answers, Observed, pod},
+        observe::{KafkaState, Observed, pod},
         plan::{pause, scale_down::LeavingNode},
         spec::ValidatedCluster,
     },
@@ -34,7 +34,7 @@ pub async fn ask(
     leaving: &[LeavingNode],
     is_due: bool,
     context: &Context,
-) -> Answers {
+) -> KafkaState {
     let key = cluster.key();
     let security = context.kafka.identities.security(&key);
     let controllers = controllers(&cluster.namespace, observed);
@@ -44,12 +44,12 @@ pub async fn ask(
     let is_broker = |pod: &&Pod| pod.labels().contains_key(names::BROKER);
     let is_served = observed.pods.iter().filter(is_broker).any(pod::is_ready);
     if !is_several || !is_served || (cluster.mode == Mode::Paused && pause::has_begun(observed)) {
-        return Answers { image, ..Answers::default() };
+        return KafkaState { image, ..KafkaState::default() };
     }
     let quorum = describe_quorum(cluster, context).await;
     let is_asked = is_due || !leaving.is_empty();
     let placement = image.as_deref().filter(|_| is_asked).map(Placement::from);
-    Answers { quorum, placement, image }
+    KafkaState { quorum, placement, image }
 }
 
 /// Where the controllers that have pods answer, those on their way out too.

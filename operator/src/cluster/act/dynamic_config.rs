@@ -2,7 +2,7 @@
 
 use crate::{
     cluster::{
-        observe::{Answers, Observed, pod},
+        observe::{KafkaState, Observed, pod},
         plan::dynamic_config::{self, Changes, Present, Wanted},
         spec::{Node, ValidatedCluster, configuration},
     },
@@ -85,7 +85,7 @@ pub async fn carry_out(
     cluster: &ValidatedCluster,
     observed: &Observed,
     resource: &KafkaCluster,
-    answers: &Answers,
+    answers: &KafkaState,
     kafka: &Pool,
 ) -> Configured {
     let (record, image) = (&live(resource), answers.image.as_deref());

@@ -24,7 +24,7 @@ pub use certificates::kubectl;
 
 use super::{
     build::{self, address::Addresses},
-    observe::{Answers, Observed, deployed},
+    observe::{KafkaState, Observed, deployed},
     plan::{self, scale_down::LeavingNode},
     spec::{ValidatedCluster, protections},
 };
@@ -137,7 +137,7 @@ pub async fn carry_out(
         context.writer.scale(&cluster.namespace, &it.name, &it.uid, it.replicas).await?;
     }
     // Who is to stop is asked for nothing more.
-    let answers = if cluster.mode == Mode::Running { answers } else { Answers::default() };
+    let answers = if cluster.mode == Mode::Running { answers } else { KafkaState::default() };
     let asking = restart::Asking { cluster, observed, answers: &answers, own, metrics: &context.metrics };
     restart::lead(cluster, &restart.lead, context).await;
     restart::carry_out(&asking, &mut restart, context).await?;

@@ -6,7 +6,7 @@
 
 use crate::{
     cluster::{
-        observe::{Answers, Observed, pod},
+        observe::{KafkaState, Observed, pod},
         plan::restart::Restart,
         spec::ValidatedCluster,
     },
@@ -46,7 +46,7 @@ pub enum Whom {
 /// A node alone takes nothing from others, nor does one of several where none serves. Without an active
 /// controller a broker may go by what was seen of its partitions, as the plan has judged it already; a voter
 /// that serves never, and one that does not may be what the others wait for.
-pub fn whom(cluster: &ValidatedCluster, observed: &Observed, answers: &Answers, node: NodeId) -> Whom {
+pub fn whom(cluster: &ValidatedCluster, observed: &Observed, answers: &KafkaState, node: NodeId) -> Whom {
     let others = observed.stateful_sets.iter().filter(|set| number(set.labels()) != Some(node.0));
     if others.count() == 0 || !observed.pods.iter().any(pod::is_ready) {
         return Whom::Nobody;
@@ -115,7 +115,7 @@ impl StopPermit {
 pub async fn ask(
     cluster: &ValidatedCluster,
     observed: &Observed,
-    answers: &Answers,
+    answers: &KafkaState,
     own: Option<&Identity>,
     node: NodeId,
 ) -> Result<StopPermit, String> {
@@ -266,7 +266,7 @@ mod tests {
     use serde_json::json;
 
     /// So many combined nodes that run, of which one leads the quorum.
-    fn world(nodes: i32, leader: Option<i32>) -> (ValidatedCluster, Observed, Answers) {
+    fn world(nodes: i32, leader: Option<i32>) -> (ValidatedCluster, Observed, KafkaState) {
         let cluster =
             validated(&cluster(|s| s["nodePools"][0]["replicas"] = json!(nodes)), &Observed::default())
                 .unwrap();
@@ -283,7 +283,7 @@ mod tests {
         let directory = crate::ids::Uuid::from_bytes([1; 16]);
         let voters = (0..nodes).map(|id| Replica { id, directory, caught_up_ms: 0, fetched_ms: 0 }).collect();
         let quorum = Some(Quorum { leader, voters, observers: Vec::new() });
-        (cluster, observed, Answers { quorum, ..Answers::default() })
+        (cluster, observed, KafkaState { quorum, ..KafkaState::default() })
     }
 
     #[test]
@@ -298,7 +298,7 @@ mod tests {
     #[test]
     fn a_node_alone_asks_nobody() {
         let (cluster, observed, _) = world(1, Some(0));
-        assert_eq!(whom(&cluster, &observed, &Answers::default(), NodeId(0)), Whom::Nobody);
+        assert_eq!(whom(&cluster, &observed, &KafkaState::default(), NodeId(0)), Whom::Nobody);
     }
 
     #[test]
@@ -311,7 +311,7 @@ mod tests {
     #[test]
     fn without_an_active_controller_no_voter_stops() {
         let (cluster, observed, answers) = world(3, None);
-        for answers in [answers, Answers::default()] {
+        for answers in [answers, KafkaState::default()] {
             assert!(matches!(whom(&cluster, &observed, &answers, NodeId(0)), Whom::Wait(_)));
             // One that does not serve may be what the others wait for.
             let mut observed = observed.clone();

@@ -3,7 +3,7 @@
 use super::{apply::Foundation, certificates};
 use crate::{
     cluster::{
-        observe::{Answers, Observed},
+        observe::{KafkaState, Observed},
         plan::{claims, scale_down},
         spec::ValidatedCluster,
     },
@@ -53,7 +53,7 @@ pub async fn carry_out(
     observed: &Observed,
     applied: &Foundation,
     scale_down: &scale_down::Plan,
-    answers: &Answers,
+    answers: &KafkaState,
     context: &Context,
 ) -> Result<(), WriteError> {
     let (writer, namespace) = (&context.writer, cluster.namespace.as_str());

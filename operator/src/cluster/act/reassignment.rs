@@ -3,7 +3,7 @@
 use super::brokers;
 use crate::{
     cluster::{
-        observe::{Answers, Observed, resource},
+        observe::{KafkaState, Observed, resource},
         plan::{
             reassignment::{Move, Plan, Situation, plan, settings},
             restart,
@@ -27,7 +27,7 @@ use ottla_wire::Str;
 pub async fn carry_out(
     cluster: &ValidatedCluster,
     observed: &Observed,
-    answers: &Answers,
+    answers: &KafkaState,
     restart: &restart::Plan,
     leaving: &[LeavingNode],
     context: &Context,
@@ -87,7 +87,7 @@ pub async fn carry_out(
 pub async fn set_min_isr(
     cluster: &ValidatedCluster,
     observed: &Observed,
-    answers: &Answers,
+    answers: &KafkaState,
     context: &Context,
 ) -> bool {
     let Some(image) = &answers.image else { return false };

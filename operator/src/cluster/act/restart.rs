@@ -7,7 +7,7 @@ use super::{
 use crate::{
     clock,
     cluster::{
-        observe::{Answers, Observed, pod},
+        observe::{KafkaState, Observed, pod},
         plan::restart,
         spec::ValidatedCluster,
     },
@@ -30,7 +30,7 @@ use serde::de::DeserializeOwned;
 pub struct Asking<'a> {
     pub cluster: &'a ValidatedCluster,
     pub observed: &'a Observed,
-    pub answers: &'a Answers,
+    pub answers: &'a KafkaState,
     pub own: Option<&'a Identity>,
     pub metrics: &'a Metrics,
 }

@@ -3,7 +3,7 @@
 use super::{certificates::Certificates, dynamic_config::PENDING};
 use crate::{
     clock,
-    cluster::{plan::closing, spec::ValidatedCluster},
+    cluster::{plan::security_enforcement, spec::ValidatedCluster},
     crd::cluster::SecurityStatus,
 };
 use std::time::Duration;
@@ -36,12 +36,13 @@ impl Secured {
         before: Option<&SecurityStatus>,
         done: &Certificates,
     ) -> Self {
-        let planned = closing::plan(cluster, before, &done.reports, clock::now());
+        let planned = security_enforcement::plan(cluster, before, &done.reports, clock::now());
         let status = SecurityStatus { authorities: done.authorities.clone(), ..planned };
         let is_polled = done.is_polled || status.authorities.iter().any(|it| it.next_signs_at.is_some());
         let waits = [
             (!status.pending_nodes.is_empty() || done.is_revoking).then_some(SOON),
-            (!status.waiting.is_empty()).then(|| (closing::quiet_seconds(cluster) / 4).clamp(SOON, POLLED)),
+            (!status.waiting.is_empty())
+                .then(|| (security_enforcement::quiet_seconds(cluster) / 4).clamp(SOON, POLLED)),
             is_polled.then_some(POLLED),
         ];
         let again = waits.into_iter().flatten().min().map(|it| Duration::from_secs(it.unsigned_abs()));

@@ -4,7 +4,7 @@ use super::brokers;
 use crate::{
     cluster::{
         build,
-        observe::{Answers, Observed},
+        observe::{KafkaState, Observed},
         plan::{quorum, roles, scale_down},
         spec::ValidatedCluster,
     },
@@ -18,7 +18,7 @@ pub async fn carry_out(
     cluster: &ValidatedCluster,
     observed: &Observed,
     scale_down: &scale_down::Plan,
-    answers: &Answers,
+    answers: &KafkaState,
     context: &Context,
 ) -> Option<quorum::Plan> {
     let wanted = cluster.controllers().map(|n| n.id.0);

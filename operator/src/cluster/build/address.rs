@@ -8,7 +8,7 @@ use crate::{
         spec::{Node, ValidatedCluster},
     },
     crd::cluster::{Listener, ListenerType},
-    machines::Machines,
+    kube_nodes::KubeNodes,
 };
 use k8s_openapi::api::core::v1::{Pod, PodStatus, Service};
 use kube::ResourceExt;
@@ -24,7 +24,7 @@ const BOOTSTRAP_HOSTS: usize = 3;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Addresses {
     services: BTreeMap<String, Assigned>,
-    machines: Option<Machines>,
+    kube_nodes: Option<KubeNodes>,
 }
 
 /// What Kubernetes assigned to a Service.
@@ -65,9 +65,9 @@ impl<'a> When<'a> {
 
 impl Addresses {
     /// Reads them from applied Services.
-    pub fn of(services: &[Service], machines: Option<Machines>) -> Self {
+    pub fn of(services: &[Service], kube_nodes: Option<KubeNodes>) -> Self {
         let services = services.iter().map(|s| (s.name_any(), assigned(s))).collect();
-        Self { services, machines }
+        Self { services, kube_nodes }
     }
 
     /// The node port of a Service.
@@ -116,7 +116,7 @@ impl Addresses {
     }
 
     fn preferred(&self, listener: &Listener, pod: &Pod) -> Option<String> {
-        let addresses = self.machines.as_ref()?.of(pod.spec.as_ref()?.node_name.as_ref()?)?;
+        let addresses = self.kube_nodes.as_ref()?.of(pod.spec.as_ref()?.node_name.as_ref()?)?;
         let of =
             |kind: &str| addresses.iter().find(|(has, _)| has == kind).map(|(_, address)| address.clone());
         listener.preferred_address_types.iter().find_map(|kind| of(kind.as_str()))
@@ -187,7 +187,7 @@ impl Addresses {
         let prefers = |l: &&Listener| !l.preferred_address_types.is_empty();
         let warning = |listener: &Listener| {
             let field = format!("spec.listeners[{}].preferredAddressTypes", listener.name);
-            if self.machines.is_none() {
+            if self.kube_nodes.is_none() {
                 return Some(format!(
                     "{field}: has no effect, because the operator has no permission to read Nodes (Helm \
                      value clusterRole); brokers advertise their Kubernetes node's internal IP"
@@ -238,7 +238,7 @@ impl Addresses {
         let assigned = |port| Assigned { node_port: Some(port), ..Assigned::default() };
         let services =
             ports.into_iter().map(|(service, port)| (service.to_owned(), assigned(port))).collect();
-        Self { services, machines: None }
+        Self { services, kube_nodes: None }
     }
 }
 

@@ -10,8 +10,8 @@ struct World {
     observed: Observed,
 }
 
-fn machines() -> Machines {
-    Machines::from([
+fn kube_nodes() -> KubeNodes {
+    KubeNodes::from([
         ("m0", &[("InternalIP", "172.18.0.2"), ("Hostname", "m0"), ("ExternalIP", "203.0.113.2")][..]),
         ("m1", &[("InternalIP", "fd00::2"), ("Hostname", "m1")][..]),
     ])
@@ -46,7 +46,7 @@ fn world(listener: Value) -> World {
     let pods =
         [("demo-main-0-0", "m0", "172.18.0.2", "10.244.1.5"), ("demo-main-1-0", "m1", "fd00::2", "fd01::5")];
     let observed = Observed { pods: pods.map(pod).into(), ..Observed::default() };
-    World { addresses: Addresses::of(&services, Some(machines())), cluster, observed }
+    World { addresses: Addresses::of(&services, Some(kube_nodes())), cluster, observed }
 }
 
 impl World {
@@ -207,7 +207,7 @@ fn of_a_machines_addresses_the_first_preferred_one_is_told() {
         "{warned:?}"
     );
 
-    let blind = Addresses { machines: None, ..world.addresses.clone() };
+    let blind = Addresses { kube_nodes: None, ..world.addresses.clone() };
     let world = World { addresses: blind, ..world };
     assert_eq!(told(world.now()), ["172.18.0.2:31005", "[fd00::2]:31006"]);
     let warned = world.addresses.warnings(&world.cluster, &world.observed);

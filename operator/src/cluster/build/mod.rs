@@ -3,13 +3,13 @@
 //! ConfigMap that its pod mounts.
 
 pub mod address;
-pub mod budget;
 pub mod certificate_names;
-pub mod claim;
 pub mod kept;
 pub mod network_policy;
+pub mod pdb;
 pub mod pod_details;
 pub mod properties;
+pub mod pvc;
 mod requests;
 pub mod security;
 pub mod service;
@@ -73,7 +73,7 @@ impl NodeWorkload {
 
 /// Claims and Services.
 pub fn foundation(cluster: &ValidatedCluster, observed: &Observed) -> Foundation {
-    let claims = |node| claim::build(cluster, node);
+    let claims = |node| pvc::build(cluster, node);
     Foundation {
         claims: cluster.nodes.iter().flat_map(claims).collect(),
         services: service::build(cluster, observed),

@@ -242,12 +242,12 @@ fn told_with(node: Option<&str>, before: Option<&str>) -> String {
         config_maps: before.map(|_| serde_json::from_value(map).unwrap()).into_iter().collect(),
         ..Observed::default()
     };
-    let machines = crate::machines::Machines::from([("m0", &[("ExternalIP", "203.0.113.2")][..])]);
+    let kube_nodes = crate::kube_nodes::KubeNodes::from([("m0", &[("ExternalIP", "203.0.113.2")][..])]);
     let mut services = foundation(&cluster, &Observed::default()).services;
     for service in &mut services {
         service.spec.as_mut().unwrap().ports.as_mut().unwrap()[0].node_port = Some(31_001);
     }
-    let addresses = Addresses::of(&services, Some(machines));
+    let addresses = Addresses::of(&services, Some(kube_nodes));
     advertised(&workload(&cluster, &observed, &addresses)).to_owned()
 }
 

@@ -1,7 +1,7 @@
 //! Reads what is there: the objects of one cluster, by label, and what it takes to judge its claims.
 
-pub mod answers;
 pub mod deployed;
+pub mod kafka_state;
 pub mod last_served;
 pub mod pod;
 pub mod pod_events;
@@ -11,10 +11,9 @@ use crate::{
     clock,
     context::{Context, PodIds},
     crd::KafkaCluster,
-    machines::Machines,
+    kube_nodes::KubeNodes,
     names,
 };
-pub use answers::Answers;
 use jiff::Timestamp;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
@@ -23,6 +22,7 @@ use k8s_openapi::api::{
     policy::v1::PodDisruptionBudget,
     storage::v1::StorageClass,
 };
+pub use kafka_state::KafkaState;
 use kube::{
     Api, Client, Resource, ResourceExt, api::ListParams, core::NamespaceResourceScope,
     runtime::reflector::Lookup,
@@ -61,8 +61,8 @@ pub struct Observed {
     /// The storage classes, where a claim is not bound yet and the operator may read them; else not asked
     /// for.
     pub storage_classes: Option<StorageClasses>,
-    /// Addresses of the machines, where the operator may read them.
-    pub machines: Option<Machines>,
+    /// The Kubernetes nodes, if the operator has permission to read them.
+    pub kube_nodes: Option<KubeNodes>,
     /// Who gives pods their ids here.
     pub pod_ids: PodIds,
     /// When it was looked at.
@@ -83,7 +83,7 @@ pub struct StorageClasses {
 /// # Errors
 /// The first request that fails.
 pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observed, kube::Error> {
-    let (client, machines) = (context.writer.client(), context.machines.now().await);
+    let (client, kube_nodes) = (context.writer.client(), context.kube_nodes.now().await);
     let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
     let name = cluster.metadata.name.as_deref().unwrap_or_default();
     let (claims, services, config_maps, stateful_sets, budgets, policies, pods) = futures::join!(
@@ -130,7 +130,7 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
         pods,
         pod_failures,
         storage_classes,
-        machines,
+        kube_nodes,
         pod_ids: context.pod_ids,
         at,
     })

@@ -4,7 +4,7 @@
 use super::scale_down;
 use crate::{
     cluster::{
-        observe::{Answers, Observed},
+        observe::{KafkaState, Observed},
         spec::ValidatedCluster,
     },
     names,
@@ -17,7 +17,7 @@ pub fn of_gone_nodes<'a>(
     cluster: &'a ValidatedCluster,
     observed: &'a Observed,
     scale_down: &'a scale_down::Plan,
-    answers: &'a Answers,
+    answers: &'a KafkaState,
 ) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
     let has_left = move |claim: &&PersistentVolumeClaim| {
         // By its name: labels may have been changed by hand.
@@ -32,7 +32,7 @@ pub fn of_gone_nodes<'a>(
 }
 
 /// It is no broker, has no replica and no vote, as far as is known; what is not known keeps its claims.
-fn is_unknown(cluster: &ValidatedCluster, answers: &Answers, id: i32) -> bool {
+fn is_unknown(cluster: &ValidatedCluster, answers: &KafkaState, id: i32) -> bool {
     let Some(image) = &answers.image else { return false };
     let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
     // A node alone is not asked who votes: it does.
@@ -67,10 +67,10 @@ mod tests {
             };
             let observed = Observed { claims: crate::fixtures::claims(&sized(3)), ..Observed::default() };
             let two = validated(&sized(2), &observed).unwrap();
-            let gone = |scale_down: &scale_down::Plan, answers: &Answers| -> Vec<String> {
+            let gone = |scale_down: &scale_down::Plan, answers: &KafkaState| -> Vec<String> {
                 of_gone_nodes(&two, &observed, scale_down, answers).map(ResourceExt::name_any).collect()
             };
-            let mut answers = Answers::default();
+            let mut answers = KafkaState::default();
             let mut scale_down = scale_down::Plan::default();
             assert!(gone(&scale_down, &answers).is_empty(), "nothing is known");
             answers.quorum = Some(Quorum::default());
@@ -84,7 +84,7 @@ mod tests {
             let record = RegisterBrokerRecord { broker_id: 2, ..RegisterBrokerRecord::default() };
             image.apply(&MetadataRecord::RegisterBroker(record)).unwrap();
             assert!(
-                gone(&scale_down, &Answers { image: Some(Arc::new(image)), ..answers.clone() }).is_empty()
+                gone(&scale_down, &KafkaState { image: Some(Arc::new(image)), ..answers.clone() }).is_empty()
             );
             let directory = crate::ids::Uuid::from_bytes([1; 16]);
             let voters = vec![Replica { id: 2, directory, caught_up_ms: 0, fetched_ms: 0 }];

@@ -2,7 +2,6 @@
 //! the brokers have answered; [`super::act`] carries it out.
 
 pub mod claims;
-pub mod closing;
 pub mod dynamic_config;
 pub mod finalization;
 pub mod pause;
@@ -11,4 +10,5 @@ pub mod reassignment;
 pub mod restart;
 pub mod roles;
 pub mod scale_down;
+pub mod security_enforcement;
 pub mod size_defaults;

@@ -3,7 +3,7 @@
 
 use crate::{
     cluster::{
-        observe::{Answers, Observed, pod},
+        observe::{KafkaState, Observed, pod},
         spec::Node,
     },
     kafka::{Quorum, quorum::Replica},
@@ -13,7 +13,7 @@ use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
 
 /// Why `node` has to stay as `set` starts it, with a role that it is to lose.
-pub fn held(node: &Node, set: &StatefulSet, answers: &Answers) -> Option<String> {
+pub fn held(node: &Node, set: &StatefulSet, answers: &KafkaState) -> Option<String> {
     if pod::starts(set, names::CONTROLLER) && !node.is_controller() {
         let Some(quorum) = &answers.quorum else {
             return Some("keeps the controller role until the active controller is known".to_owned());

@@ -26,7 +26,7 @@ const CONTROLLER: &[&str] = &["controller"];
 struct World {
     cluster: ValidatedCluster,
     observed: Observed,
-    answers: Answers,
+    answers: KafkaState,
 }
 
 fn spec(pools: Pools<'_>) -> impl FnOnce(&mut Value) {
@@ -58,8 +58,11 @@ impl World {
         let voters: Vec<_> = cluster.controllers().map(|n| replica(n.id.0)).collect();
         let leader = voters.first().map(|v| v.id);
         let quorum = Quorum { leader, voters, observers: Vec::new() };
-        let answers =
-            Answers { quorum: Some(quorum), placement: Some(Placement::default()), ..Answers::default() };
+        let answers = KafkaState {
+            quorum: Some(quorum),
+            placement: Some(Placement::default()),
+            ..KafkaState::default()
+        };
         let mut world = Self { cluster, observed: Observed::default(), answers };
         world.restart();
         world

@@ -8,7 +8,7 @@
 use super::reassignment;
 use crate::{
     cluster::{
-        observe::{Answers, Observed, pod},
+        observe::{KafkaState, Observed, pod},
         spec::ValidatedCluster,
     },
     ids::NodeId,
@@ -101,7 +101,7 @@ fn node(cluster: &ValidatedCluster, observed: &Observed, id: NodeId, pool: Strin
 }
 
 /// Plans the pass.
-pub fn plan(leaving: &[LeavingNode], answers: &Answers, moves: &reassignment::Plan) -> Plan {
+pub fn plan(leaving: &[LeavingNode], answers: &KafkaState, moves: &reassignment::Plan) -> Plan {
     let mut plan = Plan::default();
     let verdicts = leaving.iter().rev().map(|node| (node, judge(node, answers, moves)));
     let mut verdicts: Vec<_> = verdicts.collect();
@@ -141,7 +141,7 @@ enum Verdict {
 }
 
 /// What keeps a broker while it has replicas.
-fn replicas(node: &LeavingNode, answers: &Answers, moves: &reassignment::Plan) -> Option<Verdict> {
+fn replicas(node: &LeavingNode, answers: &KafkaState, moves: &reassignment::Plan) -> Option<Verdict> {
     if let Some(why) = &moves.refused {
         return Some(Verdict::Blocked(why.clone()));
     }
@@ -157,7 +157,7 @@ fn replicas(node: &LeavingNode, answers: &Answers, moves: &reassignment::Plan) -
     Some(Verdict::Full(what + &waits.unwrap_or_default()))
 }
 
-fn judge(node: &LeavingNode, answers: &Answers, moves: &reassignment::Plan) -> Verdict {
+fn judge(node: &LeavingNode, answers: &KafkaState, moves: &reassignment::Plan) -> Verdict {
     if node.is_broker
         && let Some(verdict) = replicas(node, answers, moves)
     {
@@ -195,17 +195,17 @@ mod tests {
         Replica { id, directory: crate::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
     }
 
-    fn answers(voters: &[i32], replicas: &[i32]) -> Answers {
+    fn answers(voters: &[i32], replicas: &[i32]) -> KafkaState {
         let partition =
             Partition { name: "orders-0".into(), replicas: replicas.to_vec(), isr: replicas.to_vec() };
-        Answers {
+        KafkaState {
             quorum: Some(Quorum {
                 leader: Some(0),
                 voters: voters.iter().map(|id| replica(*id)).collect(),
                 observers: Vec::new(),
             }),
             placement: Some(Placement(vec![partition])),
-            ..Answers::default()
+            ..KafkaState::default()
         }
     }
 
@@ -300,7 +300,7 @@ mod tests {
 
     #[test]
     fn without_answers_nothing_is_done() {
-        let plan = plan(&two_leave(false), &Answers::default(), &reassignment::Plan::default());
+        let plan = plan(&two_leave(false), &KafkaState::default(), &reassignment::Plan::default());
         assert_eq!((plan.step, plan.held.len()), (None, 2));
     }
 }

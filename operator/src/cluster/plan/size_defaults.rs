@@ -3,7 +3,7 @@
 
 use crate::{
     cluster::{
-        observe::{Answers, Observed},
+        observe::{KafkaState, Observed},
         spec::ValidatedCluster,
     },
     crd::reassignment::Rebalance,
@@ -24,7 +24,7 @@ const INTERNAL: [(&str, &[&str]); 2] = [
 ];
 
 /// Whether the nodes are those of the spec, all controllers vote, and the operator moves no replica.
-pub fn is_scaling_complete(cluster: &ValidatedCluster, observed: &Observed, answers: &Answers) -> bool {
+pub fn is_scaling_complete(cluster: &ValidatedCluster, observed: &Observed, answers: &KafkaState) -> bool {
     let (moves, nodes) = (&cluster.reassignment, &cluster.nodes);
     let is_filling = moves.rebalance == Rebalance::Auto && !moves.record.filling.is_empty();
     let votes =

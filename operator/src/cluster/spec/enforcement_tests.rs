@@ -1,5 +1,5 @@
 use crate::{
-    cluster::{observe::Observed, plan::closing},
+    cluster::{observe::Observed, plan::security_enforcement},
     fixtures::{cluster, validated},
 };
 use serde_json::{Value, json};
@@ -101,7 +101,12 @@ fn overrides(change: impl FnOnce(&mut Value)) -> Vec<String> {
         change(spec);
     });
     let cluster = validated(&cluster, &Observed::default()).unwrap();
-    let status = closing::plan(&cluster, None, &closing::Reports::default(), jiff::Timestamp::UNIX_EPOCH);
+    let status = security_enforcement::plan(
+        &cluster,
+        None,
+        &security_enforcement::Reports::default(),
+        jiff::Timestamp::UNIX_EPOCH,
+    );
     assert_eq!(cluster.warnings, status.overrides);
     status.overrides
 }

@@ -96,7 +96,8 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
         return None;
     }
     let machine = pod.spec.as_ref().and_then(|spec| spec.node_name.as_deref());
-    if let Some(machine) = machine.filter(|it| observed.machines.as_ref().is_some_and(|all| all.is_away(it)))
+    if let Some(machine) =
+        machine.filter(|it| observed.kube_nodes.as_ref().is_some_and(|all| all.is_away(it)))
     {
         let message = format!(
             "pod {name}: Kubernetes node {machine} is not ready. If it is permanently lost, first make \

@@ -91,7 +91,7 @@ fn a_pod_that_does_not_serve_since_its_machine_is_away_names_the_machine() {
         Some(serde_json::from_value(json!({"nodeName": "m1", "containers": []})).unwrap());
     let outcome = |observed: &Observed| fold(&cluster, observed, &done(&cluster, observed)).1;
     assert_eq!(outcome(&observed).reason, "PodStarting");
-    observed.machines = Some(crate::machines::Machines::away(&["m1"]));
+    observed.kube_nodes = Some(crate::kube_nodes::KubeNodes::away(&["m1"]));
     let outcome = outcome(&observed);
     assert_eq!((outcome.reason, outcome.state), ("MachineAway", State::Degraded));
     assert!(outcome.message.contains("Kubernetes node m1 is not ready"), "{}", outcome.message);

@@ -2,7 +2,7 @@
 //! the fuller one is, the sooner it is looked at again. The claim says how large a volume is, whoever made it
 //! so: nodes of a pool may differ.
 
-use super::{growth, requested};
+use super::{expansion, requested};
 use crate::{
     cluster::spec::{configuration, quantity},
     context::{Context, readings::Disk, report},
@@ -206,7 +206,7 @@ async fn act(
                          have the fix"
                     );
                     let why = error.refusal().unwrap_or_else(|| error.to_string());
-                    let note = growth::refused(name, &size.0, &why);
+                    let note = expansion::refused(name, &size.0, &why);
                     report::event(context, &object, EventType::Warning, note.reason, note.message).await;
                 }
             }

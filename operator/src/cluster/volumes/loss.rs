@@ -92,7 +92,7 @@ pub(super) async fn carry_out(
             let done = begin_anew(cluster, &volume, &others, observed, context).await;
             notes.extend(done.err());
         } else {
-            let next = || Hindrance::Passing("another node is being rebuilt first".to_owned());
+            let next = || RebuildBlocker::Passing("another node is being rebuilt first".to_owned());
             notes.push(note(&volume, &verdict.err().unwrap_or_else(next)));
         }
     }
@@ -150,15 +150,15 @@ fn finds_nothing_in(pod: &Pod, volume: i32) -> bool {
     })
 }
 
-/// Why a node does not begin anew by itself. What is advised depends on it: a command that gives up records
-/// is no answer to a moment without an answer.
+/// The reason why a lost volume is not rebuilt automatically. It determines the advice to the user: a
+/// temporary failure must not suggest a command that discards records.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Hindrance {
-    /// Nothing but the volume itself helps.
+pub enum RebuildBlocker {
+    /// The cluster cannot recover without this volume.
     Indispensable(String),
-    /// Nobody else has all that it had. Somebody may say that it may be lost.
+    /// No other node has all of its data. The user can accept the loss.
     Alone(String),
-    /// That may change: others are not well, or do not answer.
+    /// A temporary condition: other nodes are unhealthy or do not respond.
     Passing(String),
 }
 
@@ -166,19 +166,19 @@ pub enum Hindrance {
 ///
 /// # Errors
 /// What they lack, or that nobody says.
-pub fn judge(volume: &Lost, others: &Others) -> Result<(), Hindrance> {
+pub fn judge(volume: &Lost, others: &Others) -> Result<(), RebuildBlocker> {
     let id = volume.node.0;
-    let passing = |why: &str| Hindrance::Passing(why.to_owned());
+    let passing = |why: &str| RebuildBlocker::Passing(why.to_owned());
     if volume.is_controller && others.controllers == 1 && others.nodes > 1 {
         let why = "it was the only controller, so no other node has the metadata and the cluster cannot \
             recover without this volume";
-        return Err(Hindrance::Indispensable(why.to_owned()));
+        return Err(RebuildBlocker::Indispensable(why.to_owned()));
     }
     if volume.is_asked {
         return Ok(());
     }
     if others.nodes == 1 {
-        return Err(Hindrance::Alone("there is no other node to replicate from".to_owned()));
+        return Err(RebuildBlocker::Alone("there is no other node to replicate from".to_owned()));
     }
     if volume.is_broker {
         let placement = others
@@ -188,7 +188,7 @@ pub fn judge(volume: &Lost, others: &Others) -> Result<(), Hindrance> {
         let is_alone = |p: &&crate::kafka::Partition| !p.isr.iter().any(|r| *r != id);
         if let Some(partition) = placement.on(id).find(is_alone) {
             let why = format!("partition {} has no other in-sync replica", partition.name);
-            return Err(Hindrance::Alone(why));
+            return Err(RebuildBlocker::Alone(why));
         }
     }
     if volume.is_controller {
@@ -201,20 +201,22 @@ pub fn judge(volume: &Lost, others: &Others) -> Result<(), Hindrance> {
     Ok(())
 }
 
-fn note(volume: &Lost, hindrance: &Hindrance) -> Note {
+fn note(volume: &Lost, blocker: &RebuildBlocker) -> Note {
     let (claim, node) = (&volume.claim, volume.node);
     let (reason, what) = match volume.loss {
         Loss::Lost => ("VolumeLost", "its PersistentVolume no longer exists"),
         Loss::Empty => ("VolumeEmpty", "its volume was formatted before, but is now empty"),
     };
-    let (why, way) = match hindrance {
-        Hindrance::Indispensable(why) => (why, "Restore the volume, from a backup if necessary".to_owned()),
-        Hindrance::Passing(why) => (
+    let (why, way) = match blocker {
+        RebuildBlocker::Indispensable(why) => {
+            (why, "Restore the volume, from a backup if necessary".to_owned())
+        }
+        RebuildBlocker::Passing(why) => (
             why,
             "The rebuild starts once that is resolved; check the other nodes, and do not change this one"
                 .to_owned(),
         ),
-        Hindrance::Alone(why) => {
+        RebuildBlocker::Alone(why) => {
             let command = format!("kubectl annotate pvc {claim} {}={}", names::REBUILD, volume.directory);
             let cost = "rebuilds the node, and permanently loses the records that only this node had";
             (why, format!("Restore the volume. Only if that is impossible: {command} {cost}"))
@@ -276,7 +278,7 @@ async fn begin_anew(
             }
         }
     };
-    let refused = |error| Hindrance::Passing(format!("a request to the API server failed: {error}"));
+    let refused = |error| RebuildBlocker::Passing(format!("a request to the API server failed: {error}"));
     done.map_err(|error| note(volume, &refused(error)))?;
     if volume.loss == Loss::Lost {
         let gone = observed.claims.iter_mut().find(|c| c.name_any() == volume.claim);

@@ -69,7 +69,7 @@ fn a_node_is_rebuilt_by_itself_where_the_others_have_everything() {
     let (cluster, observed) = world(EMPTY, false);
     let [volume] = lost(&present(&cluster, &observed)).try_into().unwrap();
     assert_eq!(judge(&volume, &others(&[0, 1], &[0, 1])), Ok(()));
-    let (alone, passing) = (Hindrance::Alone as fn(String) -> Hindrance, Hindrance::Passing);
+    let (alone, passing) = (RebuildBlocker::Alone as fn(String) -> RebuildBlocker, RebuildBlocker::Passing);
     for (others, kind, why) in [
         (others(&[2], &[0, 1]), alone, "partition orders-0 has no other in-sync replica"),
         (
@@ -89,12 +89,12 @@ fn a_node_is_rebuilt_by_itself_where_the_others_have_everything() {
             "there is no other node to replicate from",
         ),
     ] {
-        let hindrance = kind(why.to_owned());
-        assert_eq!(judge(&volume, &others), Err(hindrance.clone()));
-        let gives_up = note(&volume, &hindrance).message.contains("kubectl annotate");
+        let blocker = kind(why.to_owned());
+        assert_eq!(judge(&volume, &others), Err(blocker.clone()));
+        let gives_up = note(&volume, &blocker).message.contains("kubectl annotate");
         assert_eq!(
             gives_up,
-            matches!(hindrance, Hindrance::Alone(_)),
+            matches!(blocker, RebuildBlocker::Alone(_)),
             "{why}: records are given up only where that helps"
         );
         let asked = Lost { is_asked: true, ..volume.clone() };

@@ -7,7 +7,7 @@
 //! operator takes over.
 
 use crate::{
-    cluster::build::claim,
+    cluster::build::pvc,
     cluster::observe::{Observed, api},
     context::Context,
     lease::Leadership,
@@ -25,7 +25,7 @@ const AGAIN: Duration = Duration::from_secs(30);
 
 /// What a claim lacks. Whoever gives a marked one the label again means it.
 fn lacking(annotations: &BTreeMap<String, String>) -> Option<Value> {
-    let mut marks = claim::marks();
+    let mut marks = pvc::marks();
     marks.retain(|key, _| !annotations.contains_key(key));
     let change = json!({"metadata": {"labels": {names::INSTANCE: null}, "annotations": marks}});
     (!marks.is_empty()).then_some(change)

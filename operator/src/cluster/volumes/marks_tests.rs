@@ -37,9 +37,7 @@ fn whatever_else_is_made_has_an_owner() {
     owned.extend(workload.nodes.iter().map(|it| it.stateful_set.metadata.clone()));
     owned.extend(workload.nodes.into_iter().map(|it| it.config_map.metadata));
     owned.extend(build::network_policy::build(&cluster, None).into_iter().map(|it| it.metadata));
-    owned.extend(
-        build::budget::build(&cluster, &there, &Default::default()).into_iter().map(|it| it.metadata),
-    );
+    owned.extend(build::pdb::build(&cluster, &there, &Default::default()).into_iter().map(|it| it.metadata));
     for metadata in owned {
         let owners = metadata.owner_references.unwrap_or_default();
         assert_eq!(owners, std::slice::from_ref(&cluster.owner), "{:?}", metadata.name);

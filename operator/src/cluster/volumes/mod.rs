@@ -4,12 +4,12 @@
 //! disk from growing. What is under way is written on the claims, where [`super::spec::identity`] reads it.
 //! Volumes that grow by themselves have a pace of their own ([`filling`]).
 
-pub mod departure;
 mod directories;
+pub mod expansion;
 pub mod filling;
-pub mod growth;
 pub mod loss;
 pub mod marks;
+pub mod removal;
 
 use super::{observe::Observed, spec::identity::Removal};
 use crate::{
@@ -106,10 +106,10 @@ pub struct Report {
 /// condition of the volumes is in its status, where that is news.
 pub async fn look_after(cluster: &mut KafkaCluster, observed: &mut Observed, context: &Context) -> Report {
     marks::carry_out(observed, context).await;
-    let mut notes = growth::carry_out(cluster, observed, context).await;
+    let mut notes = expansion::carry_out(cluster, observed, context).await;
     let mut again = (!notes.is_empty()).then_some(REFUSED);
     let mut moving = loss::carry_out(cluster, observed, context).await;
-    moving.extend(departure::carry_out(cluster, observed, context).await);
+    moving.extend(removal::carry_out(cluster, observed, context).await);
     if !moving.is_empty() {
         again = Some(UNDER_WAY);
     }

@@ -3,11 +3,10 @@
 use super::renewal::{Fresh, Renewal, Situation, common_secrets, operators};
 use crate::{
     certificates::{
-        Authority, IssueError,
-        authority::{self, Step, Wish},
-        each,
-        given::{self, Unusable},
-        text,
+        CertificateAuthority, IssueError,
+        authority::{self, DesiredCa, Step},
+        each, text,
+        user_provided::{self, Unusable},
     },
     crd::cluster::{AuthoritySpec, AuthorityStatus},
     names,
@@ -34,7 +33,7 @@ impl Situation<'_> {
         &self,
         fresh: &mut Fresh<'_>,
         renewal: &mut Renewal,
-    ) -> Result<(Authority, Authority), IssueError> {
+    ) -> Result<(CertificateAuthority, CertificateAuthority), IssueError> {
         let [nodes, clients, trust, operator] = &common_secrets(&self.cluster.name);
         [nodes, clients].into_iter().try_for_each(|name| self.reject_damaged(name))?;
         let (of_nodes, of_users) =
@@ -47,8 +46,12 @@ impl Situation<'_> {
             witness: operator,
             is_for_users: false,
         };
-        let nodes =
-            self.authority(&role, self.find(clients).and_then(Authority::read).as_ref(), fresh, renewal)?;
+        let nodes = self.authority(
+            &role,
+            self.find(clients).and_then(CertificateAuthority::read).as_ref(),
+            fresh,
+            renewal,
+        )?;
         let role = Role {
             field: "clientsCa",
             spec: of_users,
@@ -63,7 +66,7 @@ impl Situation<'_> {
 
     /// A damaged Secret may hold the only copy of a key that clients depend on, so it is never overwritten.
     fn reject_damaged(&self, name: &str) -> Result<(), IssueError> {
-        let Some(damage) = self.find(name).and_then(Authority::damage) else { return Ok(()) };
+        let Some(damage) = self.find(name).and_then(CertificateAuthority::damage) else { return Ok(()) };
         Err(IssueError::UnusableAuthority(format!(
             "the CA in Secret {name} is damaged: {damage}. The Secret is left unchanged. Correct it, or \
              restore it from a backup. Deleting it generates a new CA, which existing clients cannot use"
@@ -74,23 +77,24 @@ impl Situation<'_> {
     fn authority(
         &self,
         role: &Role<'_>,
-        other: Option<&Authority>,
+        other: Option<&CertificateAuthority>,
         fresh: &mut Fresh<'_>,
         renewal: &mut Renewal,
-    ) -> Result<Authority, IssueError> {
+    ) -> Result<CertificateAuthority, IssueError> {
         let (cluster, secret) = (&self.cluster.name, role.secret);
         let spec = role.spec.cloned().unwrap_or_default();
-        let stored = self.find(secret).and_then(Authority::read);
+        let stored = self.find(secret).and_then(CertificateAuthority::read);
         let before = stored.clone().map(|it| self.compared_with_nodes(role, it, renewal));
         let given = self.provided(role, before.as_ref(), other, renewal)?;
-        let wish = Wish { spec, given, is_for_users: role.is_for_users, nodes_follow: self.nodes_follow };
-        let step = authority::step(before.as_ref(), &wish, self.now);
+        let desired =
+            DesiredCa { spec, given, is_for_users: role.is_for_users, nodes_follow: self.nodes_follow };
+        let step = authority::step(before.as_ref(), &desired, self.now);
         if let Step::Make(why) = step
             && self.find(role.witness).is_some()
         {
             renewal.news.push(format!("the CA in Secret {secret} {why} and has been replaced: {REPLACED}"));
         }
-        let authority = authority::take(before, &wish, (role.title, cluster), self.now, &mut fresh.key)?;
+        let authority = authority::take(before, &desired, (role.title, cluster), self.now, &mut fresh.key)?;
         if authority.has_revoked && !authority.old.is_empty() {
             renewal.warnings.insert(format!(
                 "spec.security.{}.trustFormer: false has already taken effect, and does not apply to the CA that was renewed since; to end the trust in that CA, remove the field and then set it again",
@@ -104,7 +108,7 @@ impl Situation<'_> {
         renewal.authorities.push(AuthorityStatus {
             name: role.field.to_owned(),
             not_after: Time(authority.current.facts.not_after),
-            next_signs_at: authority.next_signs_at(&wish).map(Time),
+            next_signs_at: authority.next_signs_at(&desired).map(Time),
             trusts_former: !authority.old.is_empty(),
         });
         Ok(authority)
@@ -116,9 +120,9 @@ impl Situation<'_> {
     fn compared_with_nodes(
         &self,
         role: &Role<'_>,
-        mut stored: Authority,
+        mut stored: CertificateAuthority,
         renewal: &mut Renewal,
-    ) -> Authority {
+    ) -> CertificateAuthority {
         let key = if role.is_for_users { names::CLIENTS_AUTHORITIES_FILE } else { names::AUTHORITIES_FILE };
         let bundles: Vec<_> = self
             .cluster
@@ -155,10 +159,10 @@ impl Situation<'_> {
     fn provided(
         &self,
         role: &Role<'_>,
-        stored: Option<&Authority>,
-        other: Option<&Authority>,
+        stored: Option<&CertificateAuthority>,
+        other: Option<&CertificateAuthority>,
         renewal: &mut Renewal,
-    ) -> Result<Option<Authority>, IssueError> {
+    ) -> Result<Option<CertificateAuthority>, IssueError> {
         let Some(name) = role.spec.and_then(|it| it.secret_name.as_ref()) else { return Ok(None) };
         let why = match self.given_authority(name, role, other) {
             Ok(given) => return Ok(Some(given)),
@@ -179,12 +183,15 @@ impl Situation<'_> {
         &self,
         secret: &str,
         role: &Role<'_>,
-        other: Option<&Authority>,
-    ) -> Result<Authority, Unusable> {
+        other: Option<&CertificateAuthority>,
+    ) -> Result<CertificateAuthority, Unusable> {
         let names =
             self.cluster.nodes.iter().flat_map(|node| self.wanted(node).names).chain(operators().names);
-        let given =
-            given::authority(self.given(secret)?, names.filter(|_| !role.is_for_users).collect(), self.now)?;
+        let given = user_provided::authority(
+            self.given(secret)?,
+            names.filter(|_| !role.is_for_users).collect(),
+            self.now,
+        )?;
         let (nodes, users) = match other {
             Some(other) if role.is_for_users => (other, &given),
             Some(other) => (&given, other),

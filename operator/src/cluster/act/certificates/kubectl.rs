@@ -5,7 +5,7 @@
 //! request that stays behind is never renewed. It has no DNS name, so the admin port rejects it.
 
 use crate::{
-    certificates::{Authority, BACKDATED, Wanted, later},
+    certificates::{BACKDATED, CertificateAuthority, Wanted, later},
     clock,
     context::Context,
     crd::KafkaCluster,
@@ -73,7 +73,7 @@ async fn write_responses(
     }
     let secrets = super::stored::read(client, &key).await?;
     let ca = secrets.iter().find(|it| it.name_any() == names::authority_secret(&key.name));
-    let Some(ca) = ca.and_then(Authority::read) else { return Ok(()) };
+    let Some(ca) = ca.and_then(CertificateAuthority::read) else { return Ok(()) };
     let mut data = BTreeMap::from([(names::AUTHORITIES_FILE.to_owned(), ca.trusted())]);
     for request in requests {
         let certificate = earlier.remove(request.id).map_or_else(|| sign(request, &ca, &key.name), Ok)?;
@@ -93,7 +93,7 @@ async fn write_responses(
     context.writer.apply(&key.namespace, &[map], &[]).await.map(drop)
 }
 
-fn sign(request: &Request<'_>, ca: &Authority, cluster: &str) -> Result<String, WriteError> {
+fn sign(request: &Request<'_>, ca: &CertificateAuthority, cluster: &str) -> Result<String, WriteError> {
     let subject = "kubectl-ottla".to_owned();
     let wanted =
         Wanted { subject, names: BTreeSet::new(), purpose: Purpose::Client, life: LIFETIME, renewal: None };

@@ -17,7 +17,10 @@ pub mod stored;
 use crate::{
     certificates::{IssueError, authority::AT_TIMES, text},
     clock,
-    cluster::{build::address::Addresses, observe::Observed, plan::closing::Reports, spec::ValidatedCluster},
+    cluster::{
+        build::address::Addresses, observe::Observed, plan::security_enforcement::Reports,
+        spec::ValidatedCluster,
+    },
     context::Context,
     crd::cluster::{AuthorityStatus, SecurityStatus, Stage},
     ids, names,

@@ -4,9 +4,8 @@
 use super::renewal::{Renewal, Situation};
 use crate::{
     certificates::{
-        Authority, each,
-        given::{self, Unusable},
-        public_roots, text,
+        CertificateAuthority, each, public_roots, text,
+        user_provided::{self, Unusable},
     },
     cluster::{
         build::{address::When, security::SecurityFile},
@@ -62,7 +61,12 @@ impl Taken {
 
 impl Situation<'_> {
     /// The security file of a node.
-    pub(super) fn file(&self, node: &Node, clients: &Authority, renewal: &mut Renewal) -> SecurityFile {
+    pub(super) fn file(
+        &self,
+        node: &Node,
+        clients: &CertificateAuthority,
+        renewal: &mut Renewal,
+    ) -> SecurityFile {
         let before = self.find(&names::node_secret(&node.name)).and_then(|it| text(it, names::SECURITY_FILE));
         let before = SecurityFile::read(before.unwrap_or_default());
         let mut file = SecurityFile::of(self.cluster, node);
@@ -112,23 +116,26 @@ impl Situation<'_> {
         taken: Taken,
         secret: &Secret,
         (listener, node): (&Listener, &Node),
-        clients: &Authority,
+        clients: &CertificateAuthority,
     ) -> Result<Vec<(&'static str, String)>, Unusable> {
         let no_file = ("location", String::new());
         Ok(match taken {
             Taken::Certificate => {
                 let when = self.pod(node).map_or(When::Start(None), When::Now);
                 let host = self.addresses.told(self.cluster, listener, node, when).map(|it| it.host);
-                let signed =
-                    given::certificate(secret, host.as_deref().filter(|it| !it.contains('$')), self.now)?;
+                let signed = user_provided::certificate(
+                    secret,
+                    host.as_deref().filter(|it| !it.contains('$')),
+                    self.now,
+                )?;
                 vec![no_file, ("key", signed.key), ("certificate.chain", signed.certificate)]
             }
             Taken::ClientAuthorities => {
-                vec![no_file, ("certificates", clients.trusted() + &given::trusted(secret)?)]
+                vec![no_file, ("certificates", clients.trusted() + &user_provided::trusted(secret)?)]
             }
-            Taken::ProviderAuthorities => vec![("certificates", given::trusted(secret)?)],
+            Taken::ProviderAuthorities => vec![("certificates", user_provided::trusted(secret)?)],
             Taken::ProviderLogin => {
-                let part = |key| given::part(secret, key).map(str::to_owned);
+                let part = |key| user_provided::part(secret, key).map(str::to_owned);
                 vec![("id", part("username")?), ("secret", part("password")?)]
             }
         })

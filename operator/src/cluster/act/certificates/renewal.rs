@@ -3,8 +3,8 @@
 use super::retention;
 use crate::{
     certificates::{
-        Authority, DAY, Due, IssueError, Signed, Wanted, authority::AT_TIMES, bytes, given::Unusable, text,
-        trust_store,
+        CertificateAuthority, DAY, Due, IssueError, Signed, Wanted, authority::AT_TIMES, bytes, text,
+        trust_store, user_provided::Unusable,
     },
     cluster::{
         build::{self, address::Addresses, certificate_names, security::SecurityFile},
@@ -139,7 +139,7 @@ impl Situation<'_> {
         &self,
         secret: &str,
         mut wanted: Wanted,
-        authority: &Authority,
+        authority: &CertificateAuthority,
         fresh: &mut Fresh<'_>,
     ) -> Result<Signed, IssueError> {
         let part = |key| self.find(secret).and_then(|secret| text(secret, key));
@@ -209,7 +209,7 @@ impl Situation<'_> {
         if retention::is_retained(&self.cluster.name, name) {
             metadata.owner_references =
                 retention::owner(self.cluster, self.observed).map(|it| vec![it.clone()]);
-            metadata.annotations = Some(build::claim::marks());
+            metadata.annotations = Some(build::pvc::marks());
         }
         (!has_all).then(|| Secret {
             metadata,
@@ -233,7 +233,7 @@ pub(super) fn operators() -> Wanted {
 pub(super) fn of_node(
     signed: &Signed,
     file: &SecurityFile,
-    nodes: &Authority,
+    nodes: &CertificateAuthority,
     clients_bundle: &str,
 ) -> (Data, String) {
     let mut data = shown(signed, nodes);
@@ -249,7 +249,7 @@ pub(super) fn of_node(
 }
 
 /// A certificate, its key, and whom its owner trusts.
-pub(super) fn shown(signed: &Signed, authority: &Authority) -> Data {
+pub(super) fn shown(signed: &Signed, authority: &CertificateAuthority) -> Data {
     let parts = [
         (names::CERTIFICATE_FILE, bytes(&signed.certificate)),
         (names::KEY_FILE, bytes(&signed.key)),

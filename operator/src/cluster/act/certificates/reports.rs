@@ -3,7 +3,7 @@
 use crate::{
     cluster::{
         observe::{Observed, pod},
-        plan::closing::Reports,
+        plan::security_enforcement::Reports,
         spec::{Node, ValidatedCluster},
     },
     ids::NodeId,

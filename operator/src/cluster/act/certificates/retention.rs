@@ -2,7 +2,7 @@
 //! (docs/decisions/0029).
 
 use crate::{
-    cluster::{build::claim, observe::Observed, spec::ValidatedCluster},
+    cluster::{build::pvc, observe::Observed, spec::ValidatedCluster},
     crd::DeletionPolicy,
     fault_injection::Bug,
     names,
@@ -55,7 +55,7 @@ pub async fn update(
 fn patch(secret: &Secret, cluster: &str, owner: Option<&OwnerReference>) -> Option<Value> {
     let (ours, others): (Vec<_>, Vec<_>) =
         secret.owner_references().iter().partition(|it| it.kind == "KafkaCluster" && it.name == cluster);
-    let mut missing = claim::marks();
+    let mut missing = pvc::marks();
     missing.retain(|key, _| !secret.annotations().contains_key(key));
     if missing.is_empty() && ours.iter().map(|it| &it.uid).eq(owner.map(|it| &it.uid)) {
         return None;

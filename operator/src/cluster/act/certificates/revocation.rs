@@ -6,7 +6,7 @@
 use super::reports::Answers;
 use crate::{
     certificates::{
-        Authority, bytes,
+        CertificateAuthority, bytes,
         revocation::{self, HOW_TO_SHORTEN, MAX_BYTES},
         text,
     },
@@ -40,7 +40,7 @@ fn is_of_node(secret: &&Secret) -> bool {
 /// The CA's list together with the nodes' copies, so that losing the CA's Secret, or restoring an older one,
 /// ends no revocation.
 fn merged(ca: Option<&Secret>, present: &[Secret], now: Timestamp) -> RevocationList {
-    let authority = ca.and_then(Authority::read);
+    let authority = ca.and_then(CertificateAuthority::read);
     let pruned = |secret| {
         let mut list = revocation::read(secret);
         revocation::prune(&mut list, authority.as_ref(), now);

@@ -6,7 +6,7 @@ use super::{
     revocation,
 };
 use crate::{
-    certificates::{Authority, Facts, Wanted, text},
+    certificates::{CertificateAuthority, Facts, Wanted, text},
     clock,
     cluster::{build::security::SecurityFile, observe::Observed},
     context::Context,
@@ -37,7 +37,7 @@ pub fn identity(secrets: &[Secret], cluster: &str, now: Timestamp) -> Option<Ide
     let find = |name: String| secrets.iter().find(|secret| secret.name_any() == name);
     let own = find(names::operator_secret(cluster));
     let stored = own.and_then(super::identity);
-    let Some(authority) = find(names::authority_secret(cluster)).and_then(Authority::read) else {
+    let Some(authority) = find(names::authority_secret(cluster)).and_then(CertificateAuthority::read) else {
         return stored;
     };
     let present = own.and_then(|it| text(it, names::CERTIFICATE_FILE).zip(text(it, names::KEY_FILE)));
@@ -84,8 +84,8 @@ pub async fn renew(
 fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Option<Data> {
     let intact = |name: String| {
         all.iter()
-            .find(|it| it.name_any() == name && Authority::damage(it).is_none())
-            .and_then(Authority::read)
+            .find(|it| it.name_any() == name && CertificateAuthority::damage(it).is_none())
+            .and_then(CertificateAuthority::read)
     };
     let facts = Facts::read(text(secret, names::CERTIFICATE_FILE)?).filter(|it| now >= it.renewed_at())?;
     let nodes = intact(names::authority_secret(cluster));

@@ -4,7 +4,7 @@ mod revoked;
 
 use super::*;
 use crate::{
-    certificates::{Authority, DAY, Facts, Wanted, authority::LEAD, bytes, later},
+    certificates::{CertificateAuthority, DAY, Facts, Wanted, authority::LEAD, bytes, later},
     fixtures::{cluster, validated},
 };
 use jiff::Timestamp;
@@ -92,8 +92,11 @@ impl World {
         self.secrets.retain(|s| s.name_any() != name);
     }
 
-    fn authority(&self) -> Authority {
-        self.secrets.iter().find_map(|s| (s.name_any() == CA).then(|| Authority::read(s).unwrap())).unwrap()
+    fn authority(&self) -> CertificateAuthority {
+        self.secrets
+            .iter()
+            .find_map(|s| (s.name_any() == CA).then(|| CertificateAuthority::read(s).unwrap()))
+            .unwrap()
     }
 
     fn text(&mut self, name: &str, key: &str) -> String {
@@ -335,7 +338,7 @@ fn nodes_get_files_for_what_their_listeners_do() {
     let certificate = world.text(NODE, "tls.crt");
     world.pass();
     assert_eq!(world.text(NODE, "tls.crt"), certificate);
-    let clients = Authority::read(world.secret(CLIENTS_CA)).unwrap();
+    let clients = CertificateAuthority::read(world.secret(CLIENTS_CA)).unwrap();
     assert_eq!(world.text(NODE, "clients-ca.crt"), clients.trusted());
     assert!(world.pass().secrets.is_empty());
 }

@@ -4,14 +4,14 @@
 
 use super::{
     Plan, risk,
-    turn::{may_go, order},
+    turn::{can_restart, order},
     view::View,
 };
 use crate::{
     cluster::{
-        build::budget,
+        build::pdb,
         observe::{
-            Answers, Observed,
+            KafkaState, Observed,
             pod::{condition, is_ready},
         },
         spec::ValidatedCluster,
@@ -37,7 +37,7 @@ pub fn take_part(
     cluster: &ValidatedCluster,
     views: &[View<'_>],
     observed: &Observed,
-    answers: &Answers,
+    answers: &KafkaState,
 ) {
     if !plan.restarts.is_empty() {
         let is_other = |v: &View<'_>| plan.restarts.iter().any(|restart| restart.node != v.node.id);
@@ -96,7 +96,7 @@ impl<'a> Rest<'a> {
         &self,
         view: &View<'_>,
         machine: &str,
-        answers: &Answers,
+        answers: &KafkaState,
         now: Timestamp,
     ) -> Result<(), String> {
         if let Some(other) = self.open.iter().find(|id| **id != view.node.id) {
@@ -110,11 +110,11 @@ impl<'a> Rest<'a> {
         for other in &self.stranded {
             Self::shares_nothing(view, other, answers)?;
         }
-        may_go(view, &self.others, answers, now)
+        can_restart(view, &self.others, answers, now)
     }
 
     /// A moment after a node has gone it still counts as in sync, and as a voter that keeps up.
-    fn shares_nothing(view: &View<'_>, other: &View<'_>, answers: &Answers) -> Result<(), String> {
+    fn shares_nothing(view: &View<'_>, other: &View<'_>, answers: &KafkaState) -> Result<(), String> {
         let pod = names::pod(&other.node.name);
         if view.node.is_controller() && other.node.is_controller() {
             return Err(format!(
@@ -143,7 +143,7 @@ pub fn machine<'a>(view: &View<'a>, observed: &Observed) -> Option<&'a str> {
 
 fn emptied<'a>(pod: &'a Pod, observed: &Observed) -> Option<&'a str> {
     let machine = pod.spec.as_ref()?.node_name.as_deref()?;
-    observed.machines.as_ref()?.is_emptied(machine).then_some(machine)
+    observed.kube_nodes.as_ref()?.is_emptied(machine).then_some(machine)
 }
 
 /// The machine that a node's volume was made for.
@@ -155,7 +155,7 @@ fn home<'a>(view: &View<'_>, observed: &'a Observed) -> Option<&'a str> {
 }
 
 fn may_be_evicted(view: &View<'_>, observed: &Observed) -> bool {
-    observed.budgets.iter().any(|it| it.name_any() == view.node.name && budget::is_open(it))
+    observed.budgets.iter().any(|it| it.name_any() == view.node.name && pdb::is_open(it))
 }
 
 fn is_stranded(view: &View<'_>) -> bool {

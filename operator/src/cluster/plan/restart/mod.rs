@@ -22,7 +22,7 @@ use super::{roles, size_defaults};
 use crate::{
     cluster::{
         build::{self, Workload, kept::Keeps},
-        observe::{Answers, Observed, pod},
+        observe::{KafkaState, Observed, pod},
         spec::ValidatedCluster,
     },
     crd::{
@@ -40,7 +40,7 @@ use kube::ResourceExt;
 use new_nodes::RunningImage;
 use ottla_wire::Str;
 use std::collections::{BTreeMap, BTreeSet};
-use turn::{Company, may_go, next, order};
+use turn::{RestartBatch, can_restart, next, order};
 use view::{Change, View, views};
 
 /// What this pass does about changed nodes.
@@ -121,7 +121,12 @@ pub fn is_due(cluster: &ValidatedCluster, workload: &Workload, observed: &Observ
 }
 
 /// Plans the pass.
-pub fn plan(cluster: &ValidatedCluster, workload: &Workload, observed: &Observed, answers: &Answers) -> Plan {
+pub fn plan(
+    cluster: &ValidatedCluster,
+    workload: &Workload,
+    observed: &Observed,
+    answers: &KafkaState,
+) -> Plan {
     let mut plan = Plan::default();
     if cluster.mode == Mode::Paused {
         return plan;
@@ -211,7 +216,7 @@ fn kept(
     cluster: &ValidatedCluster,
     view: &View<'_>,
     observed: &Observed,
-    answers: &Answers,
+    answers: &KafkaState,
 ) -> Option<String> {
     if !view.is_ready() || !(view.is_released() || view.change == Change::Asked) {
         return None;
@@ -225,13 +230,13 @@ fn kept(
 fn take_turn(
     plan: &mut Plan,
     views: &[View<'_>],
-    answers: &Answers,
+    answers: &KafkaState,
     at_a_time: usize,
     now: Timestamp,
 ) -> Option<(NodeId, Option<String>)> {
     let is_open = plan.held.is_none();
-    let company = Company { views, is_open, answers, at_a_time, now };
-    let joining = company.beside();
+    let batch = RestartBatch { views, is_open, answers, at_a_time, now };
+    let joining = batch.beside();
     if let Some(first) = joining.first() {
         joining.iter().for_each(|view| release(plan, view));
         return Some((first.node.id, None));
@@ -242,18 +247,18 @@ fn take_turn(
     }
     let next = next(views, is_open, answers, now)?;
     let id = next.node.id;
-    let may_go = match plan.lead.first() {
+    let can_restart = match plan.lead.first() {
         Some((topic, index)) => {
             Err(format!("partition {topic}-{index} is moving back to its preferred leader"))
         }
-        None => may_go(next, views, answers, now),
+        None => can_restart(next, views, answers, now),
     };
-    if let Err(why) = may_go {
+    if let Err(why) = can_restart {
         plan.pending.insert(id, format!("is next to apply the spec change; waiting: {why}"));
         return Some((id, Some(why)));
     }
     release(plan, next);
-    company.along_with(next).into_iter().for_each(|view| release(plan, view));
+    batch.along_with(next).into_iter().for_each(|view| release(plan, view));
     Some((id, None))
 }
 
@@ -290,7 +295,7 @@ fn to_come(
     id: String,
     cluster: &ValidatedCluster,
     views: &[View<'_>],
-    answers: &Answers,
+    answers: &KafkaState,
 ) -> Option<PlanStatus> {
     let mut due: Vec<_> = views.iter().filter(|v| v.is_released() || v.change != Change::None).collect();
     due.sort_by_key(|v| order(v, answers));

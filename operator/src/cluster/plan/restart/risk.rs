@@ -3,7 +3,7 @@
 use crate::{
     cluster::{
         build::properties,
-        observe::Answers,
+        observe::KafkaState,
         spec::{Node, ValidatedCluster},
     },
     crd::rollout::Unprotected,
@@ -14,7 +14,7 @@ use ottla_quorum::{MetadataImage, image::TopicImage};
 const MIN_ISR: &str = "min.insync.replicas";
 
 /// For people; none where all goes on, as far as is known.
-pub fn at_risk(cluster: &ValidatedCluster, answers: &Answers, node: &Node) -> Option<String> {
+pub fn at_risk(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Option<String> {
     if cluster.nodes.len() == 1 {
         return Some("the cluster is unavailable during the restart: it has only one node".to_owned());
     }
@@ -28,7 +28,7 @@ pub fn at_risk(cluster: &ValidatedCluster, answers: &Answers, node: &Node) -> Op
 }
 
 /// The same where the user would rather wait than pay for it; for people.
-pub fn unwanted(cluster: &ValidatedCluster, answers: &Answers, node: &Node) -> Option<String> {
+pub fn unwanted(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Option<String> {
     if cluster.rollout.unprotected == Unprotected::Proceed || cluster.nodes.len() == 1 {
         return None;
     }

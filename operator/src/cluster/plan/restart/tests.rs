@@ -25,7 +25,7 @@ struct World {
     cluster: ValidatedCluster,
     workload: Workload,
     observed: Observed,
-    answers: Answers,
+    answers: KafkaState,
 }
 
 fn three(s: &mut Value) {
@@ -67,8 +67,11 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
     let quorum = Quorum { leader: voters.first().map(|v| v.id), voters, observers: Vec::new() };
     let brokers: Vec<_> = cluster.brokers().map(|n| n.id.0).collect();
     let partition = Partition { name: "orders-0".into(), replicas: brokers.clone(), isr: brokers };
-    let answers =
-        Answers { quorum: Some(quorum), placement: Some(Placement(vec![partition])), ..Answers::default() };
+    let answers = KafkaState {
+        quorum: Some(quorum),
+        placement: Some(Placement(vec![partition])),
+        ..KafkaState::default()
+    };
     World { cluster, workload, observed, answers }
 }
 
@@ -274,7 +277,7 @@ fn where_none_serves_all_take_the_change_one_after_the_other() {
 fn nodes_that_only_serve_together_are_not_waited_for_one_by_one_for_ever() {
     let mut world = world(three, more_partitions);
     (0..3).for_each(|index| world.unready(index));
-    world.answers = Answers::default();
+    world.answers = KafkaState::default();
     let made: Timestamp = "2026-03-01T12:00:00Z".parse().unwrap();
     for id in 0..3 {
         world.observed.at = made + SignedDuration::from_secs(61);
@@ -584,7 +587,7 @@ fn nobody_goes_while_a_replica_elsewhere_is_not_in_sync() {
 
 #[test]
 fn nobody_goes_unless_the_brokers_and_the_controllers_answer() {
-    for forget in [|a: &mut Answers| a.placement = None, |a: &mut Answers| a.quorum = None] {
+    for forget in [|a: &mut KafkaState| a.placement = None, |a: &mut KafkaState| a.quorum = None] {
         let mut world = world(three, more_partitions);
         forget(&mut world.answers);
         assert!(world.plan().write.is_empty());
@@ -672,7 +675,7 @@ fn a_pod_that_waits_for_its_readiness_gate_is_waited_for_however_long() {
 fn what_does_not_run_takes_a_changed_spec_at_once() {
     let mut world = world(three, more_partitions);
     (0..3).for_each(|index| world.crash(index));
-    world.answers = Answers::default();
+    world.answers = KafkaState::default();
     let release = world.plan();
     assert_eq!(ids(&release), [0, 1, 2], "a spec that kept all of them from starting is mended");
     world.written(&release);
@@ -682,7 +685,7 @@ fn what_does_not_run_takes_a_changed_spec_at_once() {
 #[test]
 fn a_lone_node_asks_nobody() {
     let mut world = world(|_| {}, more_partitions);
-    world.answers = Answers::default();
+    world.answers = KafkaState::default();
     world.unready(0);
     let release = world.plan();
     assert_eq!(ids(&release), [0]);
@@ -760,7 +763,7 @@ fn an_address_that_changes_is_no_change_of_a_node() {
 fn brokers_that_are_all_stuck_are_mended_while_the_controllers_serve() {
     let mut world = world(apart, more_partitions);
     [0, 1].into_iter().for_each(|index| world.unready(index));
-    world.answers = Answers::default();
+    world.answers = KafkaState::default();
     assert_eq!(ids(&world.plan()), [0]);
 }
 

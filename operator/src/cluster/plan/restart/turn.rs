@@ -1,8 +1,8 @@
-//! Whose turn it is to restart, and whether all others do without it.
+//! Chooses the next nodes to restart, and checks that the cluster stays available without them.
 
 use super::view::View;
 use crate::{
-    cluster::observe::Answers,
+    cluster::observe::KafkaState,
     fault_injection::Bug,
     kafka::{Partition, Placement},
     names,
@@ -17,14 +17,14 @@ pub const SETTLING: SignedDuration = SignedDuration::from_secs(4);
 /// The order in which nodes restart. First those that do not serve or lag behind: a restart may mend them,
 /// and others wait for that. Then those that are released already, then controllers, the active one last,
 /// then brokers.
-pub fn order(view: &View<'_>, answers: &Answers) -> impl Ord + use<> {
+pub fn order(view: &View<'_>, answers: &KafkaState) -> impl Ord + use<> {
     let id = view.node.id;
     let leader = answers.quorum.as_ref().and_then(|q| q.leader);
     (is_well(view, answers), !view.is_released(), !view.node.is_controller(), leader == Some(id.0), id)
 }
 
 /// It serves, and its replicas are in sync.
-fn is_well(view: &View<'_>, answers: &Answers) -> bool {
+fn is_well(view: &View<'_>, answers: &KafkaState) -> bool {
     let id = view.node.id.0;
     let lags = |placement: &Placement| placement.on(id).any(|p| !p.isr.contains(&id));
     view.is_ready() && !answers.placement.as_ref().is_some_and(lags)
@@ -35,16 +35,16 @@ fn is_well(view: &View<'_>, answers: &Answers) -> bool {
 pub fn next<'a, 'b>(
     views: &'b [View<'a>],
     is_open: bool,
-    answers: &Answers,
+    answers: &KafkaState,
     now: Timestamp,
 ) -> Option<&'b View<'a>> {
     let due = due(views, is_open, answers);
-    let ill = due.iter().find(|v| !is_well(v, answers) && may_go(v, views, answers, now).is_ok());
+    let ill = due.iter().find(|v| !is_well(v, answers) && can_restart(v, views, answers, now).is_ok());
     ill.or(due.first()).copied()
 }
 
 /// Who is to restart, in order.
-fn due<'a, 'b>(views: &'b [View<'a>], is_open: bool, answers: &Answers) -> Vec<&'b View<'a>> {
+fn due<'a, 'b>(views: &'b [View<'a>], is_open: bool, answers: &KafkaState) -> Vec<&'b View<'a>> {
     let is_changed = |v: &View<'_>| v.is_behind || (v.may_change() && v.is_running());
     // Who does not serve takes what its set has, whatever is held.
     let is_mended = |v: &View<'_>| v.is_behind && !v.is_ready();
@@ -55,18 +55,18 @@ fn due<'a, 'b>(views: &'b [View<'a>], is_open: bool, answers: &Answers) -> Vec<&
     due
 }
 
-/// What decides who restarts together.
-pub struct Company<'a, 'b> {
+/// Selects the brokers that can restart at the same time.
+pub struct RestartBatch<'a, 'b> {
     pub views: &'b [View<'a>],
-    /// A changed spec may be taken.
+    /// Whether the rollout may apply a spec change.
     pub is_open: bool,
-    pub answers: &'b Answers,
-    /// No more than so many are away at once.
+    pub answers: &'b KafkaState,
+    /// The maximum number of nodes that are down at once.
     pub at_a_time: usize,
     pub now: Timestamp,
 }
 
-impl<'a, 'b> Company<'a, 'b> {
+impl<'a, 'b> RestartBatch<'a, 'b> {
     /// Who may restart while others do. Nobody while one is away for another reason than a restart, or for
     /// long.
     pub fn beside(&self) -> Vec<&'b View<'a>> {
@@ -121,8 +121,13 @@ fn is_only_broker(view: &View<'_>) -> bool {
     view.node.is_broker() && !view.node.is_controller()
 }
 
-/// Whether all others do without this node for a while.
-pub fn may_go(view: &View<'_>, views: &[View<'_>], answers: &Answers, now: Timestamp) -> Result<(), String> {
+/// Checks that the cluster stays available while this node restarts. The error is the reason to wait.
+pub fn can_restart(
+    view: &View<'_>,
+    views: &[View<'_>],
+    answers: &KafkaState,
+    now: Timestamp,
+) -> Result<(), String> {
     if Bug::UncheckedRestart.is_injected() {
         return Ok(());
     }
@@ -170,7 +175,7 @@ pub fn may_go(view: &View<'_>, views: &[View<'_>], answers: &Answers, now: Times
 fn may_lack_voter(
     view: &View<'_>,
     views: &[View<'_>],
-    answers: &Answers,
+    answers: &KafkaState,
     now: Timestamp,
 ) -> Result<(), String> {
     let quorum = answers.quorum.as_ref().filter(|quorum| quorum.leader.is_some());

@@ -45,9 +45,9 @@ fn a_new_authority_signs_once_nodes_trust_it_and_old_clients_believe_it() {
     let mut world = World::new();
     world.given = vec![mine(AUTHORITY, "ca", 2040)];
     let first = world.text(TRUST, "ca.crt");
-    for wish in [json!({"generation": 1}), json!({"secretName": "mine"}), json!({})] {
+    for desired in [json!({"generation": 1}), json!({"secretName": "mine"}), json!({})] {
         let before = world.authority().current;
-        assert_eq!(world.ask(json!({"clusterCa": wish})).unusable, BTreeSet::new());
+        assert_eq!(world.ask(json!({"clusterCa": desired})).unusable, BTreeSet::new());
         assert!(world.after(DAY).is_empty() && world.authority().current == before, "no node has reported");
         world.follow();
         let current = world.authority().current;
@@ -165,7 +165,7 @@ fn an_expired_user_provided_ca_is_not_replaced_by_a_generated_one() {
 
 /// The Secret `mine` with a certificate that `parent` has signed, and without a root.
 fn signed_by(parent: &Secret, is_ca: IsCa, host: &str) -> Secret {
-    let parent = crate::certificates::given::authority(
+    let parent = crate::certificates::user_provided::authority(
         parent,
         BTreeSet::new(),
         Timestamp::UNIX_EPOCH + jiff::SignedDuration::from_hours(480_000),

@@ -61,7 +61,7 @@ async fn all_nodes_get_the_list_and_the_files_that_earlier_releases_read_stay_th
     let pod = store.take("pods/demo-main-0-0").unwrap();
     assert_eq!(pod["metadata"]["annotations"][names::REVOCATIONS], fingerprint(&file.0));
 
-    let ca = Authority::read(&store.get(CLIENTS_CA)).unwrap();
+    let ca = CertificateAuthority::read(&store.get(CLIENTS_CA)).unwrap();
     let issued = operators_certificate(&ca);
     let (_, pem) = x509_parser::pem::parse_x509_pem(issued.as_bytes()).unwrap();
     let issuer = fingerprint(pem.parse_x509().unwrap().issuer().as_raw());
@@ -74,7 +74,7 @@ async fn all_nodes_get_the_list_and_the_files_that_earlier_releases_read_stay_th
     assert_eq!(store.take_writes(), Vec::<Value>::new());
 }
 
-fn operators_certificate(ca: &Authority) -> String {
+fn operators_certificate(ca: &CertificateAuthority) -> String {
     renewal::operators().sign(ca, clock::now(), &KeyPair::generate().unwrap()).unwrap()
 }
 

@@ -1,7 +1,7 @@
 //! Machines that are emptied.
 
 use super::*;
-use crate::{cluster::build::budget, machines::Machines};
+use crate::{cluster::build::pdb, kube_nodes::KubeNodes};
 use k8s_openapi::api::core::v1::{Pod, PodSpec};
 
 /// Where a pod runs.
@@ -20,11 +20,11 @@ pub(super) fn strand(pod: &mut Pod) {
 
 impl World {
     /// Each pod is on a machine of the list, in order; these are emptied.
-    fn emptied(mut self, of_pods: &[&str], machines: &[&str]) -> Self {
+    fn emptied(mut self, of_pods: &[&str], kube_nodes: &[&str]) -> Self {
         for (pod, machine) in self.observed.pods.iter_mut().zip(of_pods) {
             pod.spec = on(machine);
         }
-        self.observed.machines = Some(Machines::emptied(machines));
+        self.observed.kube_nodes = Some(KubeNodes::emptied(kube_nodes));
         self
     }
 
@@ -110,7 +110,7 @@ fn nobody_leaves_unless_a_machine_is_emptied() {
 #[test]
 fn nobody_else_may_leave_while_somebody_may_be_gone_already() {
     let mut world = world(three, |_| {}).emptied(&["a", "b", "c"], &["a", "b"]);
-    world.observed.budgets = budget::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(0)]));
+    world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(0)]));
     assert_eq!(world.evictable(), [0], "it has been told so");
     world.unready(0);
     assert_eq!(world.evictable(), [0; 0]);
@@ -132,12 +132,12 @@ fn a_changed_spec_goes_first_and_not_while_somebody_may_be_evicted() {
     let mut world = world(three, more_partitions).emptied(&["a", "b", "c"], &["c"]);
     let plan = world.plan();
     world.written(&plan);
-    world.observed.budgets = budget::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(2)]));
+    world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::from([NodeId(2)]));
     let plan = world.plan();
     assert_eq!((plan.restart(), plan.evictable.len()), (None, 0));
     let reason = plan.rollout.unwrap().reason.unwrap();
     assert_eq!(reason, "pod demo-main-2-0 may be evicted at any moment by a drain");
-    world.observed.budgets = budget::build(&world.cluster, &world.observed, &BTreeSet::new());
+    world.observed.budgets = pdb::build(&world.cluster, &world.observed, &BTreeSet::new());
     assert!(world.plan().restart().is_some());
 }
 

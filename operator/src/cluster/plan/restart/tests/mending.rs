@@ -97,7 +97,7 @@ fn a_cluster_that_has_never_served_takes_what_mends_it_without_consent() {
     }
     world.observed.config_maps.iter_mut().for_each(|map| map.metadata.annotations = None);
     (0..3).for_each(|index| world.crash(index));
-    world.answers = Answers::default();
+    world.answers = KafkaState::default();
     assert_eq!(ids(&world.plan()), [0, 1, 2]);
 }
 

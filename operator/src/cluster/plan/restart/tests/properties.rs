@@ -7,9 +7,9 @@ use super::{
     *,
 };
 use crate::{
-    cluster::{build::budget, observe::pod::is_ready},
+    cluster::{build::pdb, observe::pod::is_ready},
     fixtures::Dice,
-    machines::Machines,
+    kube_nodes::KubeNodes,
 };
 use k8s_openapi::api::core::v1::Pod;
 
@@ -89,12 +89,12 @@ impl Rolling {
     }
 
     /// These machines are drained from now on, the others are used again.
-    fn drain(&mut self, machines: &[&str]) {
-        self.world.observed.machines = Some(Machines::emptied(machines));
+    fn drain(&mut self, kube_nodes: &[&str]) {
+        self.world.observed.kube_nodes = Some(KubeNodes::emptied(kube_nodes));
     }
 
     fn is_emptied(&self, index: usize) -> bool {
-        self.world.observed.machines.as_ref().is_some_and(|all| all.is_emptied(machine(index)))
+        self.world.observed.kube_nodes.as_ref().is_some_and(|all| all.is_emptied(machine(index)))
     }
 
     /// `kubectl drain` asks for one pod after the other, and is refused those that serve while their budgets
@@ -103,7 +103,7 @@ impl Rolling {
         let index = dice.below(self.world.cluster.nodes.len());
         let (is_emptied, observed) = (self.is_emptied(index), &mut self.world.observed);
         let name = &self.world.cluster.nodes[index].name;
-        let is_open = observed.budgets.iter().any(|it| it.name_any() == *name && budget::is_open(it));
+        let is_open = observed.budgets.iter().any(|it| it.name_any() == *name && pdb::is_open(it));
         let pod = &mut observed.pods[index];
         let is_there = pod.spec.is_some() && pod.metadata.deletion_timestamp.is_none();
         if is_emptied && is_there && (is_open || !is_ready(pod)) {
@@ -123,7 +123,7 @@ impl Rolling {
     }
 
     /// What the brokers say now.
-    fn answers(&self) -> Answers {
+    fn answers(&self) -> KafkaState {
         let whole = self.whole();
         let controllers = self.world.cluster.controllers().map(|n| n.id.0);
         let voters: Vec<_> = controllers
@@ -136,7 +136,7 @@ impl Rolling {
             isr: replicas.iter().copied().filter(|id| whole.contains(id)).collect(),
         });
         let placement = Some(Placement(partitions.collect()));
-        Answers { quorum: Some(Quorum { leader, voters, observers: Vec::new() }), placement, image: None }
+        KafkaState { quorum: Some(Quorum { leader, voters, observers: Vec::new() }), placement, image: None }
     }
 
     /// A node starts, comes up, or has a fault of its own.
@@ -171,14 +171,14 @@ impl Rolling {
     fn pass(&mut self, dice: &mut Dice, has_faults: bool) -> Vec<i32> {
         let mut fails = |sides| has_faults && dice.one_in(sides);
         self.world.observed.at += SignedDuration::from_secs(2);
-        self.world.answers = if fails(6) { Answers::default() } else { self.answers() };
+        self.world.answers = if fails(6) { KafkaState::default() } else { self.answers() };
         let plan = self.world.plan();
         plan.evictable.iter().for_each(|id| self.judge(id.0));
         if fails(8) {
             return Vec::new();
         }
         self.world.written(&plan);
-        let budgets = budget::build(&self.world.cluster, &self.world.observed, &plan.evictable);
+        let budgets = pdb::build(&self.world.cluster, &self.world.observed, &plan.evictable);
         let begun = plan.restarts.iter().take_while(|_| !fails(8));
         let restarted = begun.map(|restart| self.stop(restart)).collect();
         self.world.observed.budgets = budgets;
@@ -203,7 +203,7 @@ impl Rolling {
         let nodes = self.world.cluster.nodes.iter().zip(&observed.pods);
         let mut others = nodes.filter(|(node, pod)| node.id != restart.node && is_ready(pod));
         let is_open =
-            |name: &str| observed.budgets.iter().any(|it| it.name_any() == name && budget::is_open(it));
+            |name: &str| observed.budgets.iter().any(|it| it.name_any() == name && pdb::is_open(it));
         assert!(!others.any(|(node, _)| is_open(&node.name)), "{id} stops, another one may be evicted");
         self.judge(id);
     }

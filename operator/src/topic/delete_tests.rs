@@ -1,7 +1,7 @@
 //! When a missing resource deletes its topic, through whole reconciliations.
 
 use super::*;
-use crate::{crd::topic::TopicDeletion, topic::deletion::CONFIRM};
+use crate::{crd::topic::TopicDeletion, topic::deletion_plan::CONFIRM};
 use kube::ResourceExt;
 
 const CRD: &str = "/kafkatopics.ottla.dev";

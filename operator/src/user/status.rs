@@ -1,10 +1,11 @@
-//! What users' resources say: before something is made in the cluster whose it will be, and what came of it.
+//! Writes the statuses of `KafkaUser`s: ownership before anything is created in Kafka, and the outcome
+//! afterward.
 
 use super::{
-    forget,
-    pass::{Input, Pass, PassError},
+    finalizer,
     plan::{self, Claimants},
-    work::{Errand, Known, Work},
+    reconcile::{Input, Pass, PassError},
+    work::{Known, UserAction, Work},
 };
 use crate::{
     clock,
@@ -37,7 +38,9 @@ pub async fn announce(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     let begins = |it: &&mut Work<'_>| {
         // A resource that finds everything in place needs the finalizer too.
         let adopts = !it.known.is_held && (!it.plan.made.is_empty() || it.not_after.is_some());
-        it.goes_on() && it.errand == Errand::Settle && (it.changes_kafka() || it.secret.is_some() || adopts)
+        it.goes_on()
+            && it.action == UserAction::Settle
+            && (it.changes_kafka() || it.secret.is_some() || adopts)
     };
     let announce = async |work: &mut Work<'_>| {
         if let Err(error) = announce_one(pass.context, work).await {
@@ -48,7 +51,7 @@ pub async fn announce(pass: &Pass<'_>, works: &mut [Work<'_>]) {
 }
 
 async fn announce_one(context: &Context, work: &mut Work<'_>) -> Result<(), PassError> {
-    forget::hold(work.user, work.known, context).await?;
+    finalizer::hold(work.user, work.known, context).await?;
     let made = work.made_meanwhile();
     if work.changes_kafka() && work.known.status.made != made {
         let username = Some(work.username.clone());
@@ -83,7 +86,7 @@ pub async fn tell(pass: &Pass<'_>, works: &mut [Work<'_>]) {
             work.failed(error);
         }
     };
-    let told = works.iter_mut().filter(|it| it.failure.is_none() && it.errand == Errand::Settle);
+    let told = works.iter_mut().filter(|it| it.failure.is_none() && it.action == UserAction::Settle);
     stream::iter(told).for_each_concurrent(AT_ONCE, tell).await;
 }
 
@@ -92,8 +95,8 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
     let cluster = &pass.input.key.name;
     let without_door = || {
         let type_ = work.user.spec.authentication.as_ref()?.type_;
-        if pass.entrance.of(type_).is_none()
-            && super::entrance::has_listener(pass.input.cluster.as_ref()?, type_)
+        if pass.client_listeners.of(type_).is_none()
+            && super::client_listeners::has_listener(pass.input.cluster.as_ref()?, type_)
         {
             let message = format!(
                 "the listener of KafkaCluster {cluster} for this user's authentication type has no address \
@@ -105,7 +108,8 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
                 state: conditions::State::ReadyProgressing,
             });
         }
-        let type_ = serde_json::to_value(Some(type_).filter(|it| pass.entrance.of(*it).is_none())?).ok()?;
+        let type_ =
+            serde_json::to_value(Some(type_).filter(|it| pass.client_listeners.of(*it).is_none())?).ok()?;
         let asks_for = type_.as_str()?.trim_end_matches("-external");
         let message = format!(
             "spec.authentication: no listener of KafkaCluster {cluster} uses authentication type \

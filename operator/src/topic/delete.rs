@@ -1,10 +1,10 @@
-//! Keeps the record of a cluster's topics, and deletes in Kafka what [`deletion`] says.
+//! Maintains the record of a cluster's topics, and deletes from Kafka those that [`deletion_plan`] selects.
 
 use super::{
-    deletion::{self, Confirmed, Decision, SETTLE, Surroundings},
+    deletion_plan::{self, Confirmed, Decision, SETTLE, Surroundings},
     final_policies::FinalPolicies,
-    pass::{Input, Memory, Pass, PassError},
     plan::Claims,
+    reconcile::{Input, Memory, Pass, PassError},
     record::{Data, PARTS, Record},
     resource::Sighted,
 };
@@ -112,7 +112,7 @@ pub async fn keep_record(
     }
     let surroundings = surroundings(pass, &record, memory).await?;
     let live = claims.keys().map(|name| (*name).to_owned()).collect();
-    let decision = deletion::decide(&record, &live, &surroundings, &mut memory.gone, input.now);
+    let decision = deletion_plan::decide(&record, &live, &surroundings, &mut memory.gone, input.now);
     memory.confirmed =
         Confirmed { value: surroundings.confirmed.clone(), topics: decision.confirmed.clone() };
     match surroundings.is_terminating() {
@@ -294,7 +294,7 @@ async fn surroundings(pass: &Pass<'_>, record: &Record, memory: &Memory) -> Resu
     let namespace = permitted(namespaces.get_opt(&input.key.namespace).await)?.map(active_uid);
     // The watch of clusters may lag behind the watch of topics.
     let current = active_uid(clusters.get_opt(&input.key.name).await?);
-    let confirmed = cluster.annotations().get(deletion::CONFIRM).cloned();
+    let confirmed = cluster.annotations().get(deletion_plan::CONFIRM).cloned();
     let limit = cluster.spec.topic_deletion.as_ref().and_then(|it| it.max_unconfirmed);
     Ok(Surroundings {
         leaving: current != cluster.uid() || namespace == Some(None) || definition == Some(None),
@@ -372,7 +372,7 @@ async fn tell_held(
         "the KafkaTopics of {count} topic(s) are gone ({named}), and the topics are kept because {why}. Apply the KafkaTopics again to manage them. To delete the topics and their records permanently: kubectl annotate kafkaclusters.ottla.dev {} -n {} --overwrite {}={value}",
         cluster.name_any(),
         cluster.namespace().unwrap_or_default(),
-        deletion::CONFIRM
+        deletion_plan::CONFIRM
     );
     tracing::warn!(cluster = cluster.name_any(), "{note}");
     report::event(context, &cluster.object_ref(&()), EventType::Warning, "TopicDeletionHeld", note).await;

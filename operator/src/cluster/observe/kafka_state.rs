@@ -1,12 +1,13 @@
-//! What the brokers have answered.
+//! The state of a cluster as its Kafka nodes report it.
 
 use crate::kafka::{Placement, Quorum};
 use ottla_quorum::MetadataImage;
 use std::sync::Arc;
 
-/// The answers; absent where nobody answered, or nobody was asked.
+/// The quorum, partitions and metadata of a cluster. A field is `None` if it was not requested or no node
+/// responded.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Answers {
+pub struct KafkaState {
     /// The metadata quorum.
     pub quorum: Option<Quorum>,
     /// All partitions.

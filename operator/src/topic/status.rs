@@ -1,7 +1,6 @@
-//! Tells topics what became of them: one status each, several on their way at a time, and only to those whose
-//! status says something else.
+//! Writes the statuses of `KafkaTopic`s, several at a time, and only if they have changed.
 
-use super::{due::REFUSED_FOR, pass::Input, said::Said, status_update::StatusUpdate};
+use super::{due::REFUSED_FOR, reconcile::Input, status_digest::StatusDigest, status_update::StatusUpdate};
 use crate::{
     context::{Context, report},
     crd::{KafkaTopic, conditions::State},
@@ -39,7 +38,7 @@ impl Silent {
 }
 
 /// Name and UID of a resource whose status was written, and that status.
-pub type Told = (Box<str>, Box<str>, Said);
+pub type Told = (Box<str>, Box<str>, StatusDigest);
 
 /// Writes the statuses. One that is not taken is noted, and keeps no other from being written.
 ///
@@ -63,8 +62,12 @@ pub async fn tell(
         let Some((update, result)) = writes.next().await else { break };
         match result {
             Ok(()) => {
-                told.push((update.topic.name.clone(), update.topic.uid.clone(), Said::of(&update.status)));
-                if events.len() < EVENTS && !update.topic.said.has_reason(update.outcome.reason) {
+                told.push((
+                    update.topic.name.clone(),
+                    update.topic.uid.clone(),
+                    StatusDigest::of(&update.status),
+                ));
+                if events.len() < EVENTS && !update.topic.status_digest.has_reason(update.outcome.reason) {
                     events.push(update);
                 }
             }

@@ -1,8 +1,8 @@
-//! Takes volumes out of nodes when the spec does not ask for them any more. The broker gets no new partitions
-//! in the directory, then moves what lies in it to its other directories, then restarts without it.
+//! Removes volumes that are no longer in the spec. The broker stops placing new partitions in the log
+//! directory, moves its replicas to its other directories, and then restarts without the volume.
 //!
-//! How far that is stands on the claim ([`Removal`]). So a pass begins where the last one ended, and a spec
-//! that goes back finds everything in its place.
+//! Progress is recorded on the PVC ([`Removal`]), so each reconciliation resumes where the last one ended,
+//! and reverting the spec cancels the removal.
 
 use super::{Note, PresentVolume, present};
 use crate::{
@@ -298,5 +298,5 @@ fn moves(from: &LogDirectory, all: &[LogDirectory], open: &[&LogDirectory]) -> (
 }
 
 #[cfg(test)]
-#[path = "departure_tests.rs"]
+#[path = "removal_tests.rs"]
 mod tests;

@@ -1,4 +1,4 @@
-//! Where the clients of a cluster's users get in.
+//! The listeners that the clients of a cluster's users connect to.
 
 use crate::{
     certificates::text,
@@ -13,35 +13,35 @@ use crate::{
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 
-/// A listener.
+/// The connection settings of one listener.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Door {
-    /// Where clients connect first.
+pub struct ClientListener {
+    /// The bootstrap servers.
     pub bootstrap: String,
-    /// Whether it speaks TLS.
+    /// Whether the listener uses TLS.
     pub is_encrypted: bool,
-    /// How clients prove who they are; absent where nobody is asked.
+    /// The type of `KafkaUser` that can authenticate here. `None` without authentication, and for OAuth.
     pub asks_for: Option<AuthenticationType>,
-    /// Whether clients are in the Kubernetes cluster.
+    /// Whether the listener is internal to the Kubernetes cluster.
     pub is_inside: bool,
 }
 
-/// All listeners of a cluster.
+/// The listeners of a cluster that have an address, and the CAs that their clients must trust.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Entrance {
-    /// In the order of the spec.
-    pub doors: Vec<Door>,
-    /// Who signs the nodes' certificates, PEM; empty where no listener speaks TLS.
+pub struct ClientListeners {
+    /// The listeners, in the order of the spec.
+    pub listeners: Vec<ClientListener>,
+    /// The CAs that sign the nodes' certificates, as PEM. Empty if no listener uses TLS.
     pub authorities: String,
-    /// Some brokers may not have the listeners as they are here yet.
+    /// Whether some brokers may not have applied these listener settings yet.
     pub is_changing: bool,
 }
 
-impl Entrance {
+impl ClientListeners {
     /// The listener for users of this type, one inside the Kubernetes cluster first.
-    pub fn of(&self, type_: AuthenticationType) -> Option<&Door> {
+    pub fn of(&self, type_: AuthenticationType) -> Option<&ClientListener> {
         let type_ = if type_ == AuthenticationType::TlsExternal { AuthenticationType::Tls } else { type_ };
-        self.doors.iter().filter(|it| it.asks_for == Some(type_)).min_by_key(|it| !it.is_inside)
+        self.listeners.iter().filter(|it| it.asks_for == Some(type_)).min_by_key(|it| !it.is_inside)
     }
 }
 
@@ -53,17 +53,17 @@ pub async fn read(
     cluster: &KafkaCluster,
     secret: &mut Option<Secret>,
     context: &Context,
-) -> Result<Entrance, kube::Error> {
-    let doors = doors(cluster);
+) -> Result<ClientListeners, kube::Error> {
+    let listeners = listeners(cluster);
     let mut authorities = String::new();
-    if doors.iter().any(|it| it.is_encrypted) {
+    if listeners.iter().any(|it| it.is_encrypted) {
         let namespace = cluster.namespace().unwrap_or_default();
         let name = names::trust_secret(&cluster.name_any());
         context.secret_versions.refresh(secret, context.writer.client(), &namespace, &name).await?;
         let trusted = secret.as_ref().and_then(|it| text(it, names::AUTHORITIES_FILE));
         authorities.push_str(trusted.unwrap_or_default());
     }
-    Ok(Entrance { doors, authorities, is_changing: is_changing(cluster) })
+    Ok(ClientListeners { listeners, authorities, is_changing: is_changing(cluster) })
 }
 
 fn is_changing(cluster: &KafkaCluster) -> bool {
@@ -85,20 +85,20 @@ pub fn has_listener(cluster: &KafkaCluster, type_: AuthenticationType) -> bool {
 }
 
 /// The listeners that have an address.
-fn doors(cluster: &KafkaCluster) -> Vec<Door> {
+fn listeners(cluster: &KafkaCluster) -> Vec<ClientListener> {
     let told = |listener: &Listener| {
         let mut told = cluster.status.iter().flat_map(|status| &status.listeners);
         told.find(|it| it.name == listener.name)?.bootstrap_servers.clone()
     };
-    let door = |listener: &Listener| {
-        Some(Door {
+    let client_listener = |listener: &Listener| {
+        Some(ClientListener {
             bootstrap: told(listener)?,
             is_encrypted: listener.tls,
             asks_for: listener.authentication.as_ref().and_then(|it| type_of(it.type_)),
             is_inside: listener.type_ == ListenerType::Internal,
         })
     };
-    cluster.spec.listeners.iter().filter_map(door).collect()
+    cluster.spec.listeners.iter().filter_map(client_listener).collect()
 }
 
 fn type_of(type_: cluster::AuthenticationType) -> Option<AuthenticationType> {
@@ -118,20 +118,20 @@ mod tests {
 
     #[test]
     fn users_get_in_where_they_are_asked_for_what_they_have() {
-        let door = |bootstrap: &str, asks_for, is_inside| Door {
+        let client_listener = |bootstrap: &str, asks_for, is_inside| ClientListener {
             bootstrap: bootstrap.to_owned(),
             is_encrypted: true,
             asks_for,
             is_inside,
         };
-        let doors = vec![
-            door("open", None, true),
-            door("outside", Some(ScramSha512), false),
-            door("inside", Some(ScramSha512), true),
-            door("certified", Some(Tls), false),
+        let listeners = vec![
+            client_listener("open", None, true),
+            client_listener("outside", Some(ScramSha512), false),
+            client_listener("inside", Some(ScramSha512), true),
+            client_listener("certified", Some(Tls), false),
         ];
-        let entrance = Entrance { doors, ..Entrance::default() };
-        let found = |type_| entrance.of(type_).map(|it| &*it.bootstrap);
+        let client_listeners = ClientListeners { listeners, ..ClientListeners::default() };
+        let found = |type_| client_listeners.of(type_).map(|it| &*it.bootstrap);
         assert_eq!(found(ScramSha512), Some("inside"));
         assert_eq!((found(Tls), found(TlsExternal)), (Some("certified"), Some("certified")));
         assert_eq!(found(AuthenticationType::ScramSha256), None);
@@ -143,17 +143,17 @@ mod tests {
             spec["listeners"][0]["tls"] = true.into();
             spec["listeners"][0]["authentication"] = json!({"type": "tls"});
         });
-        assert_eq!(doors(&cluster), []);
+        assert_eq!(listeners(&cluster), []);
         assert!(has_listener(&cluster, TlsExternal) && !has_listener(&cluster, ScramSha512));
         let told =
             json!({"listeners": [{"name": "internal", "type": "internal", "bootstrapServers": "demo:9092"}]});
         cluster.status = Some(serde_json::from_value(told).unwrap());
-        let expected = Door {
+        let expected = ClientListener {
             bootstrap: "demo:9092".to_owned(),
             is_encrypted: true,
             asks_for: Some(Tls),
             is_inside: true,
         };
-        assert_eq!(doors(&cluster), [expected]);
+        assert_eq!(listeners(&cluster), [expected]);
     }
 }

@@ -1,7 +1,8 @@
-//! Decides from the nodes' reports which protections end their trial, and what users are shown of it.
+//! Decides from the nodes' reports which security settings move from permissive mode to enforcement, and
+//! builds the security status.
 //!
-//! A trial ends when every node has watched for `quietSeconds` and has seen nobody whom it would have
-//! refused. A node that is away, or has restarted since, may have seen somebody.
+//! A setting is enforced once every node has observed clients for `quietSeconds` and has seen none that it
+//! would reject. A node that is down, or has restarted since, may have seen such a client.
 
 use crate::{
     certificates::later,
@@ -51,7 +52,7 @@ pub fn plan(
         |before: &&SecurityStatus| on_trial().all(|name| before.protections.get(name) == Some(&Stage::Trial));
     let since = before.filter(goes_on).and_then(|it| Some(it.trial_since.as_ref()?.0));
     let since = since.or_else(|| reports.are_complete(cluster).then(|| later(now, 0)));
-    let seen = Sightings::of(cluster, reports);
+    let seen = Violations::of(cluster, reports);
     let mut status = SecurityStatus {
         protections: cluster.protections.clone(),
         overrides: cluster.security_overrides.clone(),
@@ -97,13 +98,14 @@ fn unproven(
     }
 }
 
-/// Whom the protections on trial would have refused lately.
-struct Sightings<'a> {
+/// The clients and requests that settings in permissive mode would have rejected during the observation
+/// period.
+struct Violations<'a> {
     clients: BTreeSet<&'a OpenClient>,
     denials: BTreeSet<&'a Denial>,
 }
 
-impl<'a> Sightings<'a> {
+impl<'a> Violations<'a> {
     fn of(cluster: &ValidatedCluster, reports: &'a Reports) -> Self {
         let counts = |protection: &str, ago_ms: u64| {
             cluster.has(protection, Stage::Trial) && ago_ms / 1000 < quiet_seconds(cluster).unsigned_abs()
@@ -155,5 +157,5 @@ fn proposed(denials: &BTreeSet<&Denial>) -> BTreeMap<String, Vec<ProposedAcl>> {
 }
 
 #[cfg(test)]
-#[path = "closing_tests.rs"]
+#[path = "security_enforcement_tests.rs"]
 mod tests;

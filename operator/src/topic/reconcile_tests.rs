@@ -1,4 +1,4 @@
-//! Whole passes, against an API server and a broker that note what they are asked.
+//! Complete reconciliations against a mock API server and a mock broker that record their requests.
 
 use super::*;
 use crate::{
@@ -31,8 +31,8 @@ use std::{
 
 #[path = "adoption_tests.rs"]
 mod adoption;
-#[path = "deleting_tests.rs"]
-mod deleting;
+#[path = "delete_tests.rs"]
+mod delete;
 
 /// What there is, and what was asked for.
 struct Scene {
@@ -262,8 +262,8 @@ impl Scene {
         let pass = Pass { input: &input, cluster, claims: &claims, admin, context: &self.context };
         let (image, mut done) = (Arc::new(lock(&self.world).image.clone()), Done::default());
         pass.reconcile(image, memory, &mut done).await.unwrap();
-        for (name, uid, said) in &done.told {
-            lock(&self.topics).said(&self.key, name, uid, said.clone());
+        for (name, uid, status_digest) in &done.told {
+            lock(&self.topics).set_status_digest(&self.key, name, uid, status_digest.clone());
         }
         (done.told.len(), done.again == Some(Duration::ZERO))
     }

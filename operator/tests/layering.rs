@@ -1,5 +1,5 @@
-//! Modules of the operator use each other in one direction only: those at the top, and those of a pass over a
-//! cluster among themselves.
+//! The operator has no import cycles, either among its top-level modules or among the steps of a cluster's
+//! reconciliation.
 
 use ottla_testkit::layering::cycle;
 use std::{fs, io, path::Path};

@@ -1,5 +1,7 @@
-//! Disruption budgets: one for each node, closed but for the one that may leave its machine now; one over all
-//! nodes where the operator may not read machines (docs/decisions/0009-a-budget-for-each-node.md).
+//! Builds one `PodDisruptionBudget` per Kafka node, which blocks eviction unless that node may be evicted
+//! now.
+//! Without permission to read Kubernetes nodes, the operator builds a single one for the whole cluster
+//! (docs/decisions/0009-a-budget-for-each-node.md).
 
 use super::names;
 use crate::{
@@ -31,7 +33,7 @@ pub fn build(
     let wanted = cluster.nodes.iter().map(|n| (n.id, n.name.clone()));
     let present = observed.stateful_sets.iter().filter_map(|set| Some((pool_and_id(set)?.1, set.name_any())));
     let nodes: BTreeMap<_, _> = wanted.chain(present).collect();
-    if observed.machines.is_none() {
+    if observed.kube_nodes.is_none() {
         return vec![over_all(cluster, observed, nodes.len())];
     }
     let of_node = |(id, name): (&NodeId, &String)| {
@@ -100,12 +102,17 @@ mod tests {
     use super::*;
     use crate::{
         fixtures::{cluster, validated},
-        machines::Machines,
+        kube_nodes::KubeNodes,
     };
     use serde_json::{Value, json};
 
     /// Of so many nodes, the first of which is in this state.
-    fn built(nodes: i32, state: Value, ready: bool, machines: Option<Machines>) -> Vec<PodDisruptionBudget> {
+    fn built(
+        nodes: i32,
+        state: Value,
+        ready: bool,
+        kube_nodes: Option<KubeNodes>,
+    ) -> Vec<PodDisruptionBudget> {
         let cluster = cluster(|s| s["nodePools"][0]["replicas"] = json!(nodes));
         let cluster = validated(&cluster, &Observed::default()).unwrap();
         let pod = serde_json::from_value(json!({
@@ -114,7 +121,7 @@ mod tests {
                 "name": names::BROKER_CONTAINER, "image": "", "imageID": "", "ready": ready, "restartCount": 0, "state": state
             }]}
         }));
-        let observed = Observed { pods: vec![pod.unwrap()], machines, ..Observed::default() };
+        let observed = Observed { pods: vec![pod.unwrap()], kube_nodes, ..Observed::default() };
         build(&cluster, &observed, &BTreeSet::from([NodeId(1)]))
     }
 
@@ -124,7 +131,7 @@ mod tests {
 
     #[test]
     fn each_node_has_its_own_which_is_open_when_it_may_go() {
-        let of = |nodes, state, ready| built(nodes, state, ready, Some(Machines::default()));
+        let of = |nodes, state, ready| built(nodes, state, ready, Some(KubeNodes::default()));
         let budgets = of(3, json!({"running": {}}), true);
         assert_eq!(budgets.iter().map(is_open).collect::<Vec<_>>(), [false, true, false]);
         insta::assert_yaml_snapshot!("budgets", budgets[..2]);

@@ -1,6 +1,5 @@
-//! The machines, Kubernetes' Nodes: watched, because clients may be told their addresses, and brokers are to
-//! leave those that are emptied. They belong to no namespace; an operator that may not read them does
-//! without.
+//! Watches Kubernetes nodes. Listeners may advertise their addresses, and brokers must leave a node that is
+//! being drained. Nodes are cluster-scoped, so the operator also works without permission to read them.
 
 use futures::{Stream, StreamExt, stream};
 use k8s_openapi::api::core::v1::Node;
@@ -20,19 +19,19 @@ const AFTER_ERROR: Duration = Duration::from_secs(1);
 /// With this taint Karpenter announces that a machine goes; it does not cordon it.
 const GOES: &str = "karpenter.sh/disrupted";
 
-/// By name. Cheap to clone.
+/// The Kubernetes nodes, by name. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Machines(Arc<BTreeMap<String, Machine>>);
+pub struct KubeNodes(Arc<BTreeMap<String, KubeNode>>);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Machine {
-    /// Kinds with the address, in Kubernetes' order.
+struct KubeNode {
+    /// The type and value of each address, in the order that Kubernetes lists them.
     addresses: Vec<(String, String)>,
     is_emptied: bool,
     is_away: bool,
 }
 
-impl From<&Node> for Machine {
+impl From<&Node> for KubeNode {
     fn from(node: &Node) -> Self {
         let status = node.status.as_ref();
         let addresses = status.and_then(|s| s.addresses.as_ref()).into_iter().flatten();
@@ -48,32 +47,32 @@ impl From<&Node> for Machine {
     }
 }
 
-impl Machines {
-    /// The addresses of a machine.
-    pub fn of(&self, machine: &str) -> Option<&[(String, String)]> {
-        self.0.get(machine).map(|it| it.addresses.as_slice())
+impl KubeNodes {
+    /// The addresses of a Kubernetes node.
+    pub fn of(&self, kube_node: &str) -> Option<&[(String, String)]> {
+        self.0.get(kube_node).map(|it| it.addresses.as_slice())
     }
 
-    /// Whether what runs on a machine is to leave it: it is cordoned, as `kubectl drain` does first, or about
+    /// Whether a Kubernetes node is being drained: it is cordoned, which `kubectl drain` does first, or about
     /// to be removed.
-    pub fn is_emptied(&self, machine: &str) -> bool {
-        self.0.get(machine).is_some_and(|it| it.is_emptied)
+    pub fn is_emptied(&self, kube_node: &str) -> bool {
+        self.0.get(kube_node).is_some_and(|it| it.is_emptied)
     }
 
-    /// Whether Kubernetes has not heard of a machine for a while, or nothing good.
-    pub fn is_away(&self, machine: &str) -> bool {
-        self.0.get(machine).is_some_and(|it| it.is_away)
+    /// Whether a Kubernetes node's `Ready` condition is `False` or `Unknown`.
+    pub fn is_away(&self, kube_node: &str) -> bool {
+        self.0.get(kube_node).is_some_and(|it| it.is_away)
     }
 
     fn with(&self, node: &Node) -> Self {
         let mut all = (*self.0).clone();
-        all.insert(node.name_any(), Machine::from(node));
+        all.insert(node.name_any(), KubeNode::from(node));
         Self(Arc::new(all))
     }
 
-    fn without(&self, machine: &str) -> Self {
+    fn without(&self, kube_node: &str) -> Self {
         let mut all = (*self.0).clone();
-        all.remove(machine);
+        all.remove(kube_node);
         Self(Arc::new(all))
     }
 }
@@ -87,15 +86,15 @@ enum Known {
     #[default]
     NotYet,
     Forbidden,
-    All(Machines),
+    All(KubeNodes),
 }
 
 impl Watched {
     /// None where the operator may not read them. Waits until that is known.
-    pub async fn now(&self) -> Option<Machines> {
+    pub async fn now(&self) -> Option<KubeNodes> {
         let mut known = self.0.clone();
         match known.wait_for(|known| *known != Known::NotYet).await.as_deref() {
-            Ok(Known::All(machines)) => Some(machines.clone()),
+            Ok(Known::All(kube_nodes)) => Some(kube_nodes.clone()),
             _ => None,
         }
     }
@@ -143,10 +142,10 @@ async fn follow(api: Api<Node>, known: &watch::Sender<Known>) {
         tokio::time::sleep(ASK_AGAIN).await;
     }
     let mut events = watcher(api, watcher::Config::default().page_size(100)).default_backoff().boxed();
-    let mut anew = Machines::default();
+    let mut anew = KubeNodes::default();
     while let Some(event) = events.next().await {
         match event {
-            Ok(watcher::Event::Init) => anew = Machines::default(),
+            Ok(watcher::Event::Init) => anew = KubeNodes::default(),
             Ok(watcher::Event::InitApply(node)) => anew = anew.with(&node),
             Ok(watcher::Event::InitDone) => put(known, |_| std::mem::take(&mut anew)),
             Ok(watcher::Event::Apply(node)) => put(known, |now| now.with(&node)),
@@ -157,11 +156,11 @@ async fn follow(api: Api<Node>, known: &watch::Sender<Known>) {
 }
 
 /// Whoever follows is told only where it is something else.
-fn put(known: &watch::Sender<Known>, change: impl FnOnce(&Machines) -> Machines) {
+fn put(known: &watch::Sender<Known>, change: impl FnOnce(&KubeNodes) -> KubeNodes) {
     known.send_if_modified(|now| {
         let next = Known::All(match now {
-            Known::All(machines) => change(machines),
-            _ => change(&Machines::default()),
+            Known::All(kube_nodes) => change(kube_nodes),
+            _ => change(&KubeNodes::default()),
         });
         let is_new = *now != next;
         *now = next;
@@ -170,31 +169,31 @@ fn put(known: &watch::Sender<Known>, change: impl FnOnce(&Machines) -> Machines)
 }
 
 #[cfg(test)]
-impl<const N: usize> From<[(&str, &[(&str, &str)]); N]> for Machines {
-    fn from(machines: [(&str, &[(&str, &str)]); N]) -> Self {
+impl<const N: usize> From<[(&str, &[(&str, &str)]); N]> for KubeNodes {
+    fn from(kube_nodes: [(&str, &[(&str, &str)]); N]) -> Self {
         let owned = |(kind, address): &(&str, &str)| ((*kind).to_owned(), (*address).to_owned());
-        let machine = |all: &[(&str, &str)]| Machine {
+        let kube_node = |all: &[(&str, &str)]| KubeNode {
             addresses: all.iter().map(owned).collect(),
-            ..Machine::default()
+            ..KubeNode::default()
         };
-        Self(Arc::new(machines.into_iter().map(|(name, all)| (name.to_owned(), machine(all))).collect()))
+        Self(Arc::new(kube_nodes.into_iter().map(|(name, all)| (name.to_owned(), kube_node(all))).collect()))
     }
 }
 
 #[cfg(test)]
-impl Machines {
+impl KubeNodes {
     /// These are emptied; there are no others.
     pub fn emptied(names: &[&str]) -> Self {
-        Self::alike(names, &Machine { is_emptied: true, ..Machine::default() })
+        Self::alike(names, &KubeNode { is_emptied: true, ..KubeNode::default() })
     }
 
     /// These are away; there are no others.
     pub fn away(names: &[&str]) -> Self {
-        Self::alike(names, &Machine { is_away: true, ..Machine::default() })
+        Self::alike(names, &KubeNode { is_away: true, ..KubeNode::default() })
     }
 
-    fn alike(names: &[&str], machine: &Machine) -> Self {
-        Self(Arc::new(names.iter().map(|name| ((*name).to_owned(), machine.clone())).collect()))
+    fn alike(names: &[&str], kube_node: &KubeNode) -> Self {
+        Self(Arc::new(names.iter().map(|name| ((*name).to_owned(), kube_node.clone())).collect()))
     }
 }
 
@@ -213,13 +212,13 @@ mod tests {
     #[test]
     fn a_change_of_addresses_is_told_and_nothing_else() {
         let (sender, mut receiver) = watch::channel(Known::NotYet);
-        let mut is_told = |change: &dyn Fn(&Machines) -> Machines| {
+        let mut is_told = |change: &dyn Fn(&KubeNodes) -> KubeNodes| {
             put(&sender, change);
             let told = receiver.has_changed().unwrap();
             receiver.mark_unchanged();
             told
         };
-        assert!(is_told(&|_| Machines::default()), "that they may be read");
+        assert!(is_told(&|_| KubeNodes::default()), "that they may be read");
         assert!(is_told(&|now| now.with(&node("a", "10.0.0.1"))));
         assert!(!is_told(&|now| now.with(&node("a", "10.0.0.1"))), "a heartbeat");
         assert!(is_told(&|now| now.with(&node("a", "10.0.0.2"))));
@@ -227,21 +226,21 @@ mod tests {
         assert!(is_told(&|now| now.without("a")));
         assert_eq!(
             *sender.borrow(),
-            Known::All(Machines::default().with(&node("a", "10.0.0.2")).without("a"))
+            Known::All(KubeNodes::default().with(&node("a", "10.0.0.2")).without("a"))
         );
     }
     #[test]
     fn a_machine_is_emptied_that_is_cordoned_or_about_to_be_removed() {
         let is_emptied = |spec: serde_json::Value| {
             let node = serde_json::from_value(json!({"metadata": {"name": "a"}, "spec": spec})).unwrap();
-            Machines::default().with(&node).is_emptied("a")
+            KubeNodes::default().with(&node).is_emptied("a")
         };
         let tainted = |key: &str| json!({"taints": [{"key": key, "effect": "NoSchedule"}]});
         assert!(is_emptied(json!({"unschedulable": true})));
         assert!(is_emptied(tainted("karpenter.sh/disrupted")));
         assert!(!is_emptied(json!({})));
         assert!(!is_emptied(tainted("for-databases-only")));
-        assert!(!Machines::default().is_emptied("a"));
+        assert!(!KubeNodes::default().is_emptied("a"));
     }
 
     #[test]
@@ -249,7 +248,7 @@ mod tests {
         let is_away = |ready: &str| {
             let status = json!({"conditions": [{"type": "DiskPressure", "status": "False"}, {"type": "Ready", "status": ready}]});
             let node = serde_json::from_value(json!({"metadata": {"name": "a"}, "status": status})).unwrap();
-            Machines::default().with(&node).is_away("a")
+            KubeNodes::default().with(&node).is_away("a")
         };
         assert_eq!(["True", "Unknown", "False"].map(is_away), [false, true, true]);
     }

@@ -1,14 +1,15 @@
-//! Deleted resources: the cluster forgets what they have made, their Secrets go, and then they do.
+//! Finalizes deleted `KafkaUser`s: deletes what they created in Kafka, deletes their Secrets, and then
+//! removes the finalizer.
 //!
-//! Resources that go with their definition or their namespace were not deleted for their own sake: their
-//! users stay, and are as they were once the resources are back.
+//! Resources that are deleted along with their CRD or namespace keep their users in Kafka. Those users are
+//! unchanged when the resources are restored.
 
 use super::{
-    pass::{Input, Pass, PassError},
+    reconcile::{Input, Pass, PassError},
     revocation,
     secret::is_ours,
     tombstone,
-    work::{Errand, FINALIZER, Known, Work, has_credentials},
+    work::{FINALIZER, Known, UserAction, Work, has_credentials},
 };
 use crate::{
     cluster::observe::permitted,
@@ -95,16 +96,16 @@ pub async fn without_cluster(
 /// Ends the errands of users that the cluster has forgotten, and takes Secrets away that are of no use.
 pub async fn finish(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     for work in works.iter_mut().filter(|it| it.goes_on() && !revocation::is_due(it.user, it.known)) {
-        let is_forgotten = work.errand == Errand::Forget && work.known.is_held;
-        let is_useless = work.errand == Errand::Settle && work.proof().is_none();
+        let is_forgotten = work.action == UserAction::Forget && work.known.is_held;
+        let is_useless = work.action == UserAction::Settle && work.proof().is_none();
         if (is_forgotten || (is_useless && work.known.status.secret.is_some()))
             && let Err(error) = delete_secret(work.user, pass.context).await
         {
             work.failed(error);
             continue;
         }
-        match work.errand {
-            Errand::Forget if work.known.is_held => {
+        match work.action {
+            UserAction::Forget if work.known.is_held => {
                 if let Err(error) = release(work.user, work.known, pass.context).await {
                     work.failed(error);
                 } else {
@@ -116,7 +117,7 @@ pub async fn finish(pass: &Pass<'_>, works: &mut [Work<'_>]) {
                 }
             }
             // The status is written when the user is settled under its new name.
-            Errand::Rename => {
+            UserAction::Rename => {
                 let status = std::mem::take(&mut work.known.status);
                 work.known.status = KafkaUserStatus {
                     conditions: status.conditions,

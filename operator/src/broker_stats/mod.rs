@@ -1,6 +1,7 @@
-//! Asks brokers what their clients do, and notes it in [`Context::readings`]. It changes nothing.
+//! Polls brokers for traffic, consumer lag and late transactions, and stores the results in
+//! [`Context::readings`]. It changes nothing in the cluster.
 //!
-//! A broker of an earlier release does not know the questions. It counts as one with nothing to report.
+//! A broker of an earlier release lacks these endpoints, and is treated as having nothing to report.
 
 mod hanging;
 mod lag;
@@ -34,10 +35,10 @@ const DEADLINE: Duration = Duration::from_secs(3);
 /// Rates that are kept of each cluster: a quarter of an hour.
 const RATES: usize = 90;
 
-/// A cluster, and its brokers that serve.
-struct Surveyed {
+/// A cluster and its ready brokers.
+struct PolledCluster {
     key: ClusterKey,
-    /// Their names, by id.
+    /// Broker names by node ID.
     brokers: BTreeMap<i32, String>,
 }
 
@@ -83,23 +84,26 @@ async fn follow_lag(context: &Context) {
     }
 }
 
-fn clusters(context: &Context) -> Vec<Surveyed> {
+fn clusters(context: &Context) -> Vec<PolledCluster> {
     if context.writer.is_leading().is_err() {
         return Vec::new();
     }
-    context.metrics.clusters.all().iter().filter_map(|it| it.0.as_ref().ok()).map(surveyed).collect()
+    context.metrics.clusters.all().iter().filter_map(|it| it.0.as_ref().ok()).map(polled_cluster).collect()
 }
 
-fn surveyed(cluster: &KafkaCluster) -> Surveyed {
+fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
     // A pool that has left the spec may still have brokers.
     let is_broker = |pool: &str| {
         cluster.spec.node_pools.iter().all(|it| it.name != pool || it.roles.contains(&Role::Broker))
     };
     let nodes = cluster.status.iter().flat_map(|it| &it.nodes).filter(|it| it.ready && is_broker(&it.pool));
-    Surveyed { key: ClusterKey::of(cluster), brokers: nodes.map(|it| (it.id, it.name.clone())).collect() }
+    PolledCluster {
+        key: ClusterKey::of(cluster),
+        brokers: nodes.map(|it| (it.id, it.name.clone())).collect(),
+    }
 }
 
-async fn round(cluster: &Surveyed, memory: &mut Memory, context: &Context) {
+async fn round(cluster: &PolledCluster, memory: &mut Memory, context: &Context) {
     let (answers, is_complete) = ask(cluster, context, async |broker| broker.activity().await).await;
     let rates = memory.counters.advance(&answers, clock::now());
     let late: BTreeSet<_> = answers.into_values().flat_map(|it: Activity| it.late_transactions).collect();
@@ -119,7 +123,7 @@ async fn round(cluster: &Surveyed, memory: &mut Memory, context: &Context) {
 
 /// The answers by the brokers' ids, and whether each broker has answered or does not know the question.
 async fn ask<T>(
-    cluster: &Surveyed,
+    cluster: &PolledCluster,
     context: &Context,
     question: impl AsyncFn(AdminClient) -> Result<T, AdminError>,
 ) -> (BTreeMap<i32, T>, bool) {
@@ -145,7 +149,7 @@ async fn ask<T>(
 
 /// The late transactions that no coordinator will end; none unless all coordinators have answered.
 async fn orphans(
-    cluster: &Surveyed,
+    cluster: &PolledCluster,
     late: &BTreeSet<LateTransaction>,
     context: &Context,
 ) -> Option<BTreeSet<LateTransaction>> {

@@ -1,5 +1,5 @@
-//! What the status of a `KafkaTopic` says, in a few bytes: enough to see whether another one would say the
-//! same, and since when it does.
+//! A compact digest of a `KafkaTopic` status. It is enough to detect whether a new status differs, and to
+//! keep the transition times of the conditions.
 
 use super::{resource::Overrides, status_update::InKafka};
 use crate::{
@@ -16,25 +16,25 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 /// The conditions that a topic has.
 const TYPES: [ConditionType; 3] = [ConditionType::Ready, ConditionType::Progressing, ConditionType::Degraded];
 
-/// What a status says.
+/// Digest of a `KafkaTopic` status, used to skip redundant writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Said {
-    /// Of everything but the times; none where nothing is said.
+pub struct StatusDigest {
+    /// Hash of everything except the timestamps. `None` if there is no status.
     digest: Option<u64>,
-    /// Of the reason of `Ready`.
+    /// Hash of the reason of the `Ready` condition.
     reason: u64,
     generation: Option<i64>,
-    /// That of the last spec that was carried out.
+    /// The generation of the last spec that was applied.
     carried_out: Option<i64>,
-    /// Of each type whether it holds, and since which second.
+    /// For each condition type, whether it is true, and its last transition time in Unix seconds.
     conditions: [Option<(bool, i64)>; 3],
-    /// Id and partitions of the topic in Kafka.
+    /// The ID and partition count of the topic in Kafka.
     topic: Option<(Uuid, i32)>,
     adopted_config: Overrides,
 }
 
-impl Said {
-    /// What `status` says. Conditions of others are theirs.
+impl StatusDigest {
+    /// Computes the digest of `status`, ignoring conditions that other controllers own.
     pub fn of(status: &KafkaTopicStatus) -> Self {
         let conditions = TYPES.map(|type_| conditions::of(type_, &status.conditions));
         let mut digest = DefaultHasher::new();
@@ -91,8 +91,8 @@ impl Said {
 
     /// The conditions, as far as those that follow depend on them.
     pub fn conditions(&self) -> Vec<Condition> {
-        let condition = |(type_, said): (ConditionType, Option<(bool, i64)>)| {
-            let (holds, since) = said?;
+        let condition = |(type_, state): (ConditionType, Option<(bool, i64)>)| {
+            let (holds, since) = state?;
             Some(Condition {
                 type_: type_.as_str().to_owned(),
                 status: if holds { "True" } else { "False" }.to_owned(),
@@ -117,7 +117,7 @@ mod tests {
     use super::*;
     use crate::crd::conditions::Outcome;
 
-    fn status(outcome: &Outcome, before: &Said, second: i64) -> KafkaTopicStatus {
+    fn status(outcome: &Outcome, before: &StatusDigest, second: i64) -> KafkaTopicStatus {
         let now = Timestamp::from_second(second).unwrap();
         KafkaTopicStatus {
             observed_generation: Some(1),
@@ -129,45 +129,48 @@ mod tests {
     #[test]
     fn the_same_said_later_is_the_same_and_has_its_old_time() {
         let ready = Outcome::ready("x");
-        let first = status(&ready, &Said::default(), 10);
-        let said = Said::of(&first);
-        let second = status(&ready, &said, 99);
+        let first = status(&ready, &StatusDigest::default(), 10);
+        let digest = StatusDigest::of(&first);
+        let second = status(&ready, &digest, 99);
         assert_eq!(second, first);
-        assert!(said.is_same(&Said::of(&status(&ready, &Said::default(), 99))), "times do not count");
-        assert!(said.is_ready_at(Some(1)) && !said.is_ready_at(Some(2)));
-        assert!(said.has_reason("Ready") && !said.has_reason("Conflict"));
+        assert!(
+            digest.is_same(&StatusDigest::of(&status(&ready, &StatusDigest::default(), 99))),
+            "times do not count"
+        );
+        assert!(digest.is_ready_at(Some(1)) && !digest.is_ready_at(Some(2)));
+        assert!(digest.has_reason("Ready") && !digest.has_reason("Conflict"));
     }
 
     #[test]
     fn a_spec_that_cannot_be_carried_out_leaves_ready_with_the_one_before() {
-        let said = Said::of(&status(&Outcome::ready("x"), &Said::default(), 10));
+        let digest = StatusDigest::of(&status(&Outcome::ready("x"), &StatusDigest::default(), 10));
         let refused = Outcome::degraded("PartitionsCannotGoDown", "x", true);
-        let conditions = refused.conditions(&said.conditions(), Some(2), Timestamp::UNIX_EPOCH);
+        let conditions = refused.conditions(&digest.conditions(), Some(2), Timestamp::UNIX_EPOCH);
         assert_eq!(conditions::carried_out(&conditions), Some(1));
     }
 
     #[test]
     fn anything_else_is_not_the_same() {
-        let said = Said::of(&status(&Outcome::ready("x"), &Said::default(), 10));
+        let digest = StatusDigest::of(&status(&Outcome::ready("x"), &StatusDigest::default(), 10));
         let others = [
-            status(&Outcome::ready("y"), &said, 10),
-            status(&Outcome::degraded("Ready", "x", false), &said, 10),
-            KafkaTopicStatus { partitions: Some(3), ..status(&Outcome::ready("x"), &said, 10) },
+            status(&Outcome::ready("y"), &digest, 10),
+            status(&Outcome::degraded("Ready", "x", false), &digest, 10),
+            KafkaTopicStatus { partitions: Some(3), ..status(&Outcome::ready("x"), &digest, 10) },
             KafkaTopicStatus::default(),
         ];
         for other in others {
-            assert!(!said.is_same(&Said::of(&other)), "{other:?}");
+            assert!(!digest.is_same(&StatusDigest::of(&other)), "{other:?}");
         }
-        assert!(!Said::default().is_same(&Said::of(&KafkaTopicStatus::default())));
-        assert!(!Said::default().has_reason(""), "nothing was said");
+        assert!(!StatusDigest::default().is_same(&StatusDigest::of(&KafkaTopicStatus::default())));
+        assert!(!StatusDigest::default().has_reason(""), "nothing was said");
     }
 
     #[test]
     fn a_condition_of_somebody_else_is_none_of_ours() {
-        let mut status = status(&Outcome::ready("x"), &Said::default(), 10);
-        let said = Said::of(&status);
+        let mut status = status(&Outcome::ready("x"), &StatusDigest::default(), 10);
+        let digest = StatusDigest::of(&status);
         let theirs = Condition { type_: "Audited".to_owned(), ..status.conditions[0].clone() };
         status.conditions.insert(0, theirs);
-        assert!(said.is_same(&Said::of(&status)));
+        assert!(digest.is_same(&StatusDigest::of(&status)));
     }
 }

@@ -1,10 +1,11 @@
-//! Claims: made by name, annotated with the ids, owned by the cluster only while the policy says that they go
-//! with it, and marked so that no tool takes them for its own ([`marks`]).
+//! Builds PVCs. Each has a fixed name, and annotations with the cluster and directory IDs. The cluster owns a
+//! PVC only under `deletionPolicy: Delete`. Other annotations keep deployment tools from pruning it
+//! ([`marks`]).
 
 use super::names;
 use crate::{
     cluster::{
-        build::claim,
+        build::pvc,
         spec::{Node, NodeVolume, ValidatedCluster},
     },
     crd::DeletionPolicy,
@@ -21,7 +22,7 @@ pub fn build(cluster: &ValidatedCluster, node: &Node) -> Vec<PersistentVolumeCla
 }
 
 fn claim(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> PersistentVolumeClaim {
-    let mut annotations = claim::marks();
+    let mut annotations = pvc::marks();
     annotations.extend(node.claim_metadata.annotations.clone());
     annotations.extend([
         (names::CLUSTER_ID.to_owned(), cluster.cluster_id.to_string()),

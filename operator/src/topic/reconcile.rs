@@ -1,17 +1,17 @@
-//! One pass over the topics of one cluster: compare, change, record, delete, tell. It takes on a bounded
-//! number of topics; the next pass goes on with the rest, from what is known then.
+//! One reconciliation of a cluster's topics: compare, change, record, delete, and update statuses. It handles
+//! a bounded number of topics. The next reconciliation continues with the rest, using the state at that time.
 
 use super::{
     changes, config_events,
-    deleting::keep_record,
-    deletion::{Confirmed, GoneSince},
+    delete::keep_record,
+    deletion_plan::{Confirmed, GoneSince},
     due::{Due, REFUSED_FOR, Situation, Tried},
     final_policies::FinalPolicies,
     plan::{self, Claims},
     record::Record,
     resource::Topic,
+    status::{Silent, Told, tell},
     status_update::StatusUpdate,
-    tell::{Silent, Told, tell},
 };
 use crate::{
     clock,
@@ -346,5 +346,5 @@ async fn tell_all(
 }
 
 #[cfg(test)]
-#[path = "pass_tests.rs"]
+#[path = "reconcile_tests.rs"]
 mod tests;

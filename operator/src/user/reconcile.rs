@@ -1,21 +1,21 @@
-//! One pass over the users of one cluster: compare, change, wait until all brokers know, hand out the
-//! Secrets, tell. What is as it should be costs a comparison with the cluster's metadata, and its Secrets are
-//! read again only when they have changed.
+//! One reconciliation of a cluster's users: compare, change, wait for all brokers, write the Secrets, and
+//! update statuses. An up-to-date user costs only a comparison with the cluster's metadata, and its Secrets
+//! are read again only when they have changed.
 
 use super::{
     changes,
+    client_listeners::{self, ClientListeners},
     confirm::confirm,
-    entrance::{self, Entrance},
-    forget, look,
+    finalizer, look,
     plan::{self, Claimants, Present},
     removed::Removed,
     revocation,
-    tell::{self, tell_all},
+    status::{self, tell_all},
     tombstone,
-    work::{Errand, Known, REFUSED_FOR, Work},
+    work::{Known, REFUSED_FOR, UserAction, Work},
 };
 use crate::{
-    certificates::{self, Authority},
+    certificates::{self, CertificateAuthority},
     context::Context,
     crd::{
         KafkaCluster, KafkaUser,
@@ -180,7 +180,7 @@ pub async fn pass(
     let recorded = memory.record_removed(input, context).await;
     let users = input.users.iter().filter(|it| !memory.removed.contains(&it.name_any()));
     let input = &input.with_users(users.cloned().collect());
-    let restored = forget::restore_finalizers(&input.users, memory.of(&input.users), context).await;
+    let restored = finalizer::restore_finalizers(&input.users, memory.of(&input.users), context).await;
     let revoked = memory.revoke(input, context).await;
     let again = reconcile_users(input, memory, context).await?;
     recorded.and(restored)?;
@@ -197,7 +197,7 @@ async fn reconcile_users(
     let Some(cluster) = cluster else {
         memory.tombstones = None;
         let mut known = memory.of(&input.users);
-        forget::without_cluster(input, &mut known, context).await?;
+        finalizer::without_cluster(input, &mut known, context).await?;
         let message = format!(
             "spec.cluster: KafkaCluster {} does not exist in namespace {}",
             input.key.name, input.key.namespace
@@ -223,12 +223,12 @@ async fn reconcile_users(
     }
     let service = names::bootstrap(&input.key.name, "replication");
     let admin = context.kafka.admin(&input.key, &names::replication_address(&service, &input.key.namespace));
-    let entrance = entrance::read(cluster, &mut memory.trust, context).await?;
+    let client_listeners = client_listeners::read(cluster, &mut memory.trust, context).await?;
     let signer = signer(input, &mut memory.clients_ca, context).await?;
     let revoked = certificates::revocation::read(memory.clients_ca.as_ref());
     let image = image.ok_or(PassError::Unknown)?;
-    let pass = Pass { input, admin, entrance, signer, revoked, image, context };
-    let changing = pass.entrance.is_changing.then_some(CHANGING);
+    let pass = Pass { input, admin, client_listeners, signer, revoked, image, context };
+    let changing = pass.client_listeners.is_changing.then_some(CHANGING);
     Ok(pass.reconcile(memory).await?.into_iter().chain(changing).min())
 }
 
@@ -236,7 +236,7 @@ async fn signer(
     input: &Input,
     secret: &mut Option<Secret>,
     context: &Context,
-) -> Result<Option<Authority>, kube::Error> {
+) -> Result<Option<CertificateAuthority>, kube::Error> {
     let type_ = |it: &KafkaUser| it.spec.authentication.as_ref().map(|it| it.type_);
     if !input.users.iter().any(|it| type_(it) == Some(AuthenticationType::Tls)) {
         return Ok(None);
@@ -265,10 +265,10 @@ pub struct Pass<'a> {
     pub input: &'a Input,
     /// Whom to ask for changes.
     pub admin: Admin,
-    /// Where users get in.
-    pub entrance: Entrance,
+    /// The listeners that users connect to.
+    pub client_listeners: ClientListeners,
     /// Who signs the certificates of users; none where nobody needs it.
-    pub signer: Option<Authority>,
+    pub signer: Option<CertificateAuthority>,
     /// The revocation list, as current as `signer`.
     pub revoked: RevocationList,
     /// What the cluster has.
@@ -295,24 +295,24 @@ impl Pass<'_> {
         let mut known = memory.of(&self.input.users);
         let is_leaving = |it: &&Arc<KafkaUser>| it.metadata.deletion_timestamp.is_some();
         let (leaving, staying): (Vec<_>, Vec<_>) = self.input.users.iter().partition(is_leaving);
-        if !leaving.is_empty() && forget::go_with_others(&self.input.key.namespace, self.context).await? {
-            forget::let_go(&self.input.users, &mut known, self.context).await?;
+        if !leaving.is_empty() && finalizer::go_with_others(&self.input.key.namespace, self.context).await? {
+            finalizer::let_go(&self.input.users, &mut known, self.context).await?;
             return Ok(None);
         }
         let claims = plan::claimants(staying.into_iter());
         let (mut works, has_more) = self.works(&leaving, &claims, &mut known, &present);
         let waits = |it: &Work<'_>| unrevoked.contains(&it.username) || revocation::is_due(it.user, it.known);
-        works.retain(|it| it.errand != Errand::Settle || !waits(it));
+        works.retain(|it| it.action != UserAction::Settle || !waits(it));
 
         look::carry_out(self, &mut works).await;
         revocation::record_replaced(self, &mut works).await;
-        tell::announce(self, &mut works).await;
+        status::announce(self, &mut works).await;
         changes::carry_out(&self.admin, &mut works, self.input.now).await;
         confirm(self, &works).await;
         look::hand_out(self, &mut works).await;
-        forget::finish(self, &mut works).await;
-        tell::tell(self, &mut works).await;
-        tell::tell_conflicts(self, &claims, known).await?;
+        finalizer::finish(self, &mut works).await;
+        status::tell(self, &mut works).await;
+        status::tell_conflicts(self, &claims, known).await?;
 
         let again = again(&works, has_more, self.input.now);
         works.into_iter().find_map(|it| it.failure).map_or(Ok(again), Err)
@@ -330,17 +330,17 @@ impl Pass<'_> {
         let all = leaving.iter().copied().chain(claims.values().map(|it| it.owner));
         let mut works: Vec<_> = all
             .filter_map(|user| {
-                Some(Work::new(user, known.remove(&user.name_any())?, present, &self.entrance, now))
+                Some(Work::new(user, known.remove(&user.name_any())?, present, &self.client_listeners, now))
             })
             .collect();
         look::skip_unchanged(self, &mut works);
         let forgotten: BTreeSet<_> =
-            works.iter().filter(|it| it.errand != Errand::Settle).map(|it| it.username.clone()).collect();
+            works.iter().filter(|it| it.action != UserAction::Settle).map(|it| it.username.clone()).collect();
         let (mut due, mut left) = (0, false);
         works.retain(|it| {
             // Who takes over from another resource comes after it.
-            let waits = it.errand == Errand::Settle && forgotten.contains(&it.username);
-            let is_due = it.errand != Errand::Settle || it.changes_kafka() || it.is_due_for_a_look(now);
+            let waits = it.action == UserAction::Settle && forgotten.contains(&it.username);
+            let is_due = it.action != UserAction::Settle || it.changes_kafka() || it.is_due_for_a_look(now);
             due += usize::from(is_due);
             let is_taken = !waits && (!is_due || due <= AT_ONCE);
             left |= !is_taken;
@@ -352,7 +352,7 @@ impl Pass<'_> {
 
 /// When another pass is due: at once where this one has left something over.
 fn again(works: &[Work<'_>], has_more: bool, now: Duration) -> Option<Duration> {
-    if has_more || works.iter().any(|it| it.errand == Errand::Rename) {
+    if has_more || works.iter().any(|it| it.action == UserAction::Rename) {
         return Some(Duration::ZERO);
     }
     let is_refused = works.iter().any(|it| it.problem.is_some() || it.flaw.is_some());
@@ -402,5 +402,5 @@ pub async fn report_failure(
 }
 
 #[cfg(test)]
-#[path = "pass_tests.rs"]
+#[path = "reconcile_tests.rs"]
 mod tests;

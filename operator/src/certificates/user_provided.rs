@@ -1,7 +1,7 @@
-//! Certificates and authorities in Secrets of the user's, laid out as cert-manager does it. Each is judged
-//! before any node gets it.
+//! Reads user-provided certificates and CAs from Secrets in cert-manager's layout. Each is validated before
+//! any node receives it.
 
-use super::{Authority, DAY, Facts, Signed, Wanted, authority::Signer, each, text};
+use super::{CertificateAuthority, DAY, Facts, Signed, Wanted, authority::Signer, each, text};
 use crate::names::{AUTHORITIES_FILE, CERTIFICATE_FILE, KEY_FILE};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
@@ -66,12 +66,17 @@ pub fn certificate(secret: &Secret, host: Option<&str>, now: Timestamp) -> Resul
 ///
 /// # Errors
 /// Nodes would not believe what it signs for these `names`.
-pub fn authority(secret: &Secret, names: BTreeSet<String>, now: Timestamp) -> Result<Authority, Unusable> {
+pub fn authority(
+    secret: &Secret,
+    names: BTreeSet<String>,
+    now: Timestamp,
+) -> Result<CertificateAuthority, Unusable> {
     let (own, facts, parents) = read(secret, now)?;
     if !facts.is_authority {
         return Err(Unusable::Signs("its certificate lacks CA:TRUE".to_owned()));
     }
-    let authority = Authority::given(Signer::read(&own.certificate, &own.key).ok_or(Unusable::Key)?, parents);
+    let authority =
+        CertificateAuthority::given(Signer::read(&own.certificate, &own.key).ok_or(Unusable::Key)?, parents);
     // The sample is thrown away, so any key will do.
     let key = KeyPair::from_pem(&own.key).map_err(|_| Unusable::Key)?;
     let wanted =

@@ -1,12 +1,12 @@
-//! Whole passes, against an API server and a broker that do as they are asked.
+//! Complete reconciliations against a mock API server and a mock broker that apply their requests.
 
 use super::*;
 use crate::{
-    certificates::authority::{Wish, take},
+    certificates::authority::{DesiredCa, take},
     clock,
     fixtures::{cluster, context, user},
     user::{
-        entrance::Door,
+        client_listeners::ClientListener,
         scram::Mechanism,
         secret::{self, text},
     },
@@ -58,7 +58,7 @@ mod revocations;
 /// What there is, and what was asked for.
 struct Scene {
     context: Context,
-    signer: Authority,
+    signer: CertificateAuthority,
     /// Objects by plural and name.
     objects: Mutex<BTreeMap<(String, String), Value>>,
     image: Mutex<MetadataImage>,
@@ -78,7 +78,7 @@ impl Scene {
     async fn new() -> (Arc<Self>, String) {
         let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
         let mut key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
-        let signer = take(None, &Wish::default(), ("Clients", "demo"), clock::now(), &mut key);
+        let signer = take(None, &DesiredCa::default(), ("Clients", "demo"), clock::now(), &mut key);
         let scene = Arc::new(Self {
             signer: signer.unwrap(),
             context: context(Client::new(service, "shop")),
@@ -379,7 +379,7 @@ impl Scene {
         let users = names.iter().map(|name| Arc::new(self.user(name))).collect();
         let input =
             Input { key: key_of_demo(), cluster: Some(cluster(|_| {})), users, now: Duration::from_secs(at) };
-        let door = Door {
+        let client_listener = ClientListener {
             bootstrap: "demo:9094".to_owned(),
             is_encrypted: false,
             asks_for: Some(AuthenticationType::ScramSha512),
@@ -391,7 +391,10 @@ impl Scene {
             admin: self.context.kafka.admin(&key_of_demo(), address),
             signer: Some(self.signer.clone()),
             revoked: certificates::revocation::read(self.secret("demo-clients-ca").as_ref()),
-            entrance: Entrance { doors: vec![door], ..Entrance::default() },
+            client_listeners: ClientListeners {
+                listeners: vec![client_listener],
+                ..ClientListeners::default()
+            },
             image: Arc::new(lock(&self.image).clone()),
             context: &self.context,
         };

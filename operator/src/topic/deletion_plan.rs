@@ -1,11 +1,11 @@
-//! Which topics to delete in Kafka: a function of the record, of the resources and of their definition's
-//! state.
+//! Decides which topics to delete from Kafka, as a pure function of the record, the resources and the state
+//! of the CRD.
 //!
-//! A topic is deleted because its resource was deleted, and for no other reason. Resources vanish in other
-//! ways too: with their definition, with their namespace, or all at once by a mistake. Then the topics stay;
-//! where all vanish at once, until somebody confirms it or their resources are back, and neither other
-//! resources nor a restart of the operator changes that. The same applies when more disappear than the
-//! cluster's limit allows. A record from another `KafkaCluster` UID, as after a restore, deletes nothing.
+//! A topic is deleted only because its resource was deleted. Resources also disappear with their CRD, with
+//! their namespace, or all at once by mistake, and then the topics are retained. If all disappear at once,
+//! the topics stay until a user confirms the deletion or the resources return. Neither other resources nor an
+//! operator restart changes that. The same applies when more disappear than the cluster's limit allows.
+//! A record from another `KafkaCluster` UID, as after a restore, deletes nothing.
 //! A deletion that the watch did not show needs confirmation too: the policy may have become `Retain` first.
 
 use super::record::Record;

@@ -1,5 +1,5 @@
-//! Claims grow when the spec says so. Nothing else is asked for that, neither that the rest of the spec makes
-//! sense nor that anything runs.
+//! Expands PVCs to the size in the spec. This works even if the rest of the spec is invalid or no node is
+//! running.
 
 use super::{Note, PresentVolume, present, requested};
 use crate::{
@@ -173,5 +173,5 @@ fn pending(claim: &PersistentVolumeClaim) -> Option<Note> {
 }
 
 #[cfg(test)]
-#[path = "growth_tests.rs"]
+#[path = "expansion_tests.rs"]
 mod tests;

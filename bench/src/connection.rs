@@ -14,8 +14,8 @@ use ottla_wire::messages::ResponseHeader;
 use ottla_wire::{Decoder, Message as _, Request, Str, encode_request};
 use rustls::{ClientConfig, ClientConnection, Stream};
 
-/// How long an answer may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// How long a read from or a write to the socket may block.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// The longest answer that is accepted, in bytes.
 const LONGEST_ANSWER: usize = 64 << 20;
 
@@ -38,8 +38,8 @@ impl Connection {
     pub fn open(address: SocketAddr, client_id: &str) -> anyhow::Result<Self> {
         let socket = TcpStream::connect_timeout(&address, Duration::from_secs(10))?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(PATIENCE))?;
-        socket.set_write_timeout(Some(PATIENCE))?;
+        socket.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+        socket.set_write_timeout(Some(REQUEST_TIMEOUT))?;
         Ok(Self { socket, client_id: Str::from(client_id), tls: None, plain: Vec::new() })
     }
 

@@ -290,9 +290,9 @@ pub const POD_IP: &str = "OTTLA_POD_IP";
 /// Variable of the pod: the rack, from the pod's own label.
 pub const RACK: &str = "KAFKA_BROKER_RACK";
 
-/// Variable of the pod: for how long its broker serves on after it was told to stop, where others cannot do
-/// without it.
-pub const STOP_PATIENCE: &str = "KAFKA_OTTLA_STOP_PATIENCE_MS";
+/// The pod's environment variable for the longest time by which a broker delays a shutdown that would harm
+/// availability.
+pub const SHUTDOWN_DELAY_TIMEOUT: &str = "KAFKA_OTTLA_STOP_PATIENCE_MS";
 
 /// Variable of the pod: the cluster's id. A broker refuses the disks of another one.
 pub const OWN_CLUSTER_ID: &str = "OTTLA_CLUSTER_ID";

@@ -7,7 +7,7 @@ import transactions
 from confluent_kafka import Consumer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from test_apache_takes_over import assert_quiet
-from transactions import PATIENCE, begin, read, until_none_is_open
+from transactions import CLIENT_TIMEOUT, begin, read, until_none_is_open
 
 pytestmark = pytest.mark.fast
 
@@ -24,19 +24,19 @@ class Open:
             begin(writer, TOPIC, f"{name}-{fate}")
         self.consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": "handed", "log_level": 0})
         offsets = [TopicPartition(TOPIC, 0, offset)]
-        self.writers["kept"].send_offsets_to_transaction(offsets, self.consumer.consumer_group_metadata(), PATIENCE)
+        self.writers["kept"].send_offsets_to_transaction(offsets, self.consumer.consumer_group_metadata(), CLIENT_TIMEOUT)
 
     def end(self, before: list[str]) -> list[str]:
         """Returns all that is committed then."""
         assert read(self.bootstrap, TOPIC) == before
         self.writers["kept"].produce(TOPIC, f"{self.name}-more", partition=0)
-        self.writers["kept"].commit_transaction(PATIENCE)
-        self.writers["aborted"].abort_transaction(PATIENCE)
+        self.writers["kept"].commit_transaction(CLIENT_TIMEOUT)
+        self.writers["aborted"].abort_transaction(CLIENT_TIMEOUT)
         transactions.producer(self.bootstrap, f"{self.name}-left")
         until_none_is_open(self.bootstrap, TOPIC)
         after = [*before, f"{self.name}-kept", f"{self.name}-more"]
         assert read(self.bootstrap, TOPIC) == after
-        assert [it.offset for it in self.consumer.committed([TopicPartition(TOPIC, 0)], PATIENCE)] == [self.offset]
+        assert [it.offset for it in self.consumer.committed([TopicPartition(TOPIC, 0)], CLIENT_TIMEOUT)] == [self.offset]
         self.consumer.close()
         return after
 

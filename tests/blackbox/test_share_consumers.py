@@ -68,12 +68,12 @@ def test_the_console_reads_only_what_is_committed(bootstrap, admin, name):
         (["c"], writer.commit_transaction),
     ):
         transactions.begin(writer, name, *values)
-        end(transactions.PATIENCE)
+        end(transactions.CLIENT_TIMEOUT)
     transactions.begin(writer, name, "open")
     assert console(bootstrap, name, 3) == ["a", "b", "c"]
-    writer.abort_transaction(transactions.PATIENCE)
+    writer.abort_transaction(transactions.CLIENT_TIMEOUT)
     transactions.begin(writer, name, "d")
-    writer.commit_transaction(transactions.PATIENCE)
+    writer.commit_transaction(transactions.CLIENT_TIMEOUT)
     # Five records and four markers lie before it.
     assert sharing.take(bootstrap, name, name, 1) == [(9, 1)]
 

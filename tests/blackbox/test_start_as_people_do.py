@@ -45,7 +45,7 @@ def test_two_nodes_without_a_file_share_a_machine(tmp_path):
         assert raw.produce(node.port, "t", raw.batch(b"x"))[0] == 0
         writer = transactions.producer(node.bootstrap, "with-one-copy")
         transactions.begin(writer, "t", "y")
-        writer.commit_transaction(transactions.PATIENCE)
+        writer.commit_transaction(transactions.CLIENT_TIMEOUT)
     assert "health and metrics endpoints are disabled: set ottla.http.listener" in pair[1].tail(100)
     for node in pair:
         assert node.stop() == 0

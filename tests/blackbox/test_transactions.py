@@ -6,7 +6,7 @@ import transactions
 from confluent_kafka import Consumer, KafkaError, KafkaException, TopicPartition
 from confluent_kafka.admin import NewTopic
 from nodes import REPLICAS
-from transactions import PATIENCE, begin, read, until_none_is_open
+from transactions import CLIENT_TIMEOUT, begin, read, until_none_is_open
 
 pytestmark = pytest.mark.fast
 
@@ -20,12 +20,12 @@ def topic(admin, name) -> str:
 def test_only_what_is_committed_is_read_and_nothing_behind_what_is_open(bootstrap, topic):
     one, other = (transactions.producer(bootstrap, f"{topic}-{id}") for id in ("one", "other"))
     begin(one, topic, "kept")
-    one.commit_transaction(PATIENCE)
+    one.commit_transaction(CLIENT_TIMEOUT)
     begin(one, topic, "aborted")
     begin(other, topic, "behind")
-    other.commit_transaction(PATIENCE)
+    other.commit_transaction(CLIENT_TIMEOUT)
     assert read(bootstrap, topic) == ["kept"]
-    one.abort_transaction(PATIENCE)
+    one.abort_transaction(CLIENT_TIMEOUT)
     until_none_is_open(bootstrap, topic)
     assert read(bootstrap, topic) == ["kept", "behind"]
     assert read(bootstrap, topic, isolation="read_uncommitted") == ["kept", "aborted", "behind"]
@@ -36,9 +36,9 @@ def test_offsets_count_with_their_transaction(bootstrap, topic):
     consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": topic})
     for offset, end in ((3, writer.commit_transaction), (7, writer.abort_transaction)):
         begin(writer, topic, "x")
-        writer.send_offsets_to_transaction([TopicPartition(topic, 0, offset)], consumer.consumer_group_metadata(), PATIENCE)
-        end(PATIENCE)
-        assert [it.offset for it in consumer.committed([TopicPartition(topic, 0)], PATIENCE)] == [3]
+        writer.send_offsets_to_transaction([TopicPartition(topic, 0, offset)], consumer.consumer_group_metadata(), CLIENT_TIMEOUT)
+        end(CLIENT_TIMEOUT)
+        assert [it.offset for it in consumer.committed([TopicPartition(topic, 0)], CLIENT_TIMEOUT)] == [3]
     consumer.close()
 
 
@@ -47,10 +47,10 @@ def test_a_successor_fences_a_producer_and_aborts_what_it_left(bootstrap, topic)
     begin(former, topic, "left")
     successor = transactions.producer(bootstrap, topic)
     with pytest.raises(KafkaException) as refused:
-        former.commit_transaction(PATIENCE)
+        former.commit_transaction(CLIENT_TIMEOUT)
     assert refused.value.args[0].code() == KafkaError._FENCED
     begin(successor, topic, "kept")
-    successor.commit_transaction(PATIENCE)
+    successor.commit_transaction(CLIENT_TIMEOUT)
     until_none_is_open(bootstrap, topic)
     assert read(bootstrap, topic) == ["kept"]
 
@@ -61,7 +61,7 @@ def test_a_producer_that_sleeps_past_its_time_out_commits_nothing(bootstrap, top
     until_none_is_open(bootstrap, topic, seconds=3 + 10 + 10)
     with pytest.raises(KafkaException):
         sleeper.produce(topic, "after", partition=0)
-        sleeper.commit_transaction(PATIENCE)
+        sleeper.commit_transaction(CLIENT_TIMEOUT)
     assert read(bootstrap, topic) == []
     assert read(bootstrap, topic, isolation="read_uncommitted") == ["before"]
 
@@ -75,10 +75,14 @@ def test_kafka_python_commits_and_aborts(bootstrap, topic):
         (b"two", writer.commit_transaction),
     ):
         writer.begin_transaction()
-        writer.send(topic, value).get(PATIENCE)
+        writer.send(topic, value).get(CLIENT_TIMEOUT)
         end()
     writer.close()
-    settings = {"isolation_level": "read_committed", "auto_offset_reset": "earliest", "consumer_timeout_ms": PATIENCE * 1000}
+    settings = {
+        "isolation_level": "read_committed",
+        "auto_offset_reset": "earliest",
+        "consumer_timeout_ms": CLIENT_TIMEOUT * 1000,
+    }
     consumer = kafka.KafkaConsumer(topic, bootstrap_servers=bootstrap, **settings)
     assert [next(consumer).value for _ in range(2)] == [b"one", b"two"]
     consumer.close()

@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.full, pytest.mark.alone]
 
 ROUNDS = int(os.environ.get("OTTLA_FAILOVER_ROUNDS", "1"))
 PARTITIONS = 16
-PATIENCE = 45
+FAILOVER_TIMEOUT = 45
 
 
 @dataclass(frozen=True)
@@ -98,7 +98,7 @@ def one_round(cluster: Cluster, home, case: Case) -> dict[str, list[float]]:
         else:
             cluster.nodes[lost].process.terminate()
         by_hand = ByHand(cluster, "t", PARTITIONS, lost)
-        end = at + PATIENCE
+        end = at + FAILOVER_TIMEOUT
         # By a new leader: the old one is given the time to have answered what it had.
         while time.monotonic() < end and (by_hand.left or any(not gap_is_over(c, p, at) for c in clients for p in everywhere)):
             time.sleep(0.1)

@@ -29,8 +29,8 @@ PARTITIONS = 6
 AWAY, PAUSE = 10, 0.3
 # Seconds: the median and the longest gap.
 MEDIAN, LONGEST = 1.0, 3.0
-# What comes next waits until every partition is acknowledged again, for no longer than this.
-PATIENCE = 20
+# Seconds to wait for every partition to acknowledge writes again before the next failure.
+RECOVERY_TIMEOUT = 20
 
 
 @pytest.mark.timeout(3600)
@@ -94,7 +94,7 @@ def producing(cluster: Cluster, home) -> Iterator[Librdkafka]:
 def wait_until_acked(client: Librdkafka) -> None:
     begun = time.monotonic()
     while not all(client.acks.since(partition, begun) for partition in range(PARTITIONS)):
-        assert time.monotonic() < begun + PATIENCE, "partitions are not acknowledged any more"
+        assert time.monotonic() < begun + RECOVERY_TIMEOUT, "partitions are not acknowledged any more"
         time.sleep(0.05)
 
 

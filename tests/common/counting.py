@@ -39,12 +39,12 @@ class Counting(threading.Thread):
                 writer.begin_transaction()
                 for partition in range(PARTITIONS):
                     writer.produce("counted", str(number), partition=partition)
-                writer.flush(transactions.PATIENCE)
+                writer.flush(transactions.CLIENT_TIMEOUT)
                 if number % 3 == 0:
-                    writer.abort_transaction(transactions.PATIENCE)
+                    writer.abort_transaction(transactions.CLIENT_TIMEOUT)
                     continue
                 self.outcomes[number] = None
-                writer.commit_transaction(transactions.PATIENCE)
+                writer.commit_transaction(transactions.CLIENT_TIMEOUT)
                 self.outcomes[number] = True
                 time.sleep(0.05)
         except KafkaException:
@@ -53,7 +53,7 @@ class Counting(threading.Thread):
     def judged(self) -> int:
         """Each transaction is whole or absent, as its producer was told. Returns how many were committed."""
         self.goes_on = False
-        self.join(3 * transactions.PATIENCE)
+        self.join(3 * transactions.CLIENT_TIMEOUT)
         assert not self.is_alive() and not self.failure, self.failure
         transactions.until_none_is_open(self.bootstrap, "counted", PARTITIONS, copier.TIMEOUT_MS / 1000 + 10)
         found = [int(value) for value in transactions.read(self.bootstrap, "counted", PARTITIONS)]

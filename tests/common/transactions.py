@@ -12,14 +12,14 @@ import wire
 from confluent_kafka import OFFSET_BEGINNING, Consumer, IsolationLevel, KafkaError, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, OffsetSpec
 
-PATIENCE = 60
+CLIENT_TIMEOUT = 60
 
 
 def producer(bootstrap: str, id: str, timeout_ms: int = 600_000) -> Producer:
     made = Producer(
         {"bootstrap.servers": bootstrap, "transactional.id": id, "transaction.timeout.ms": timeout_ms, "log_level": 0}
     )
-    made.init_transactions(PATIENCE)
+    made.init_transactions(CLIENT_TIMEOUT)
     return made
 
 
@@ -27,10 +27,10 @@ def begin(writer: Producer, topic: str, *values: str) -> None:
     """A transaction whose records are in partition 0."""
     writer.begin_transaction()
     # Else librdkafka looks for the topic at its next tick, a second later.
-    writer.list_topics(topic, PATIENCE)
+    writer.list_topics(topic, CLIENT_TIMEOUT)
     for value in values:
         writer.produce(topic, value, partition=0)
-    assert writer.flush(PATIENCE) == 0
+    assert writer.flush(CLIENT_TIMEOUT) == 0
 
 
 def read(bootstrap: str, topic: str, partitions: int = 1, isolation: str = "read_committed") -> list[str]:
@@ -40,7 +40,7 @@ def read(bootstrap: str, topic: str, partitions: int = 1, isolation: str = "read
     consumer.assign([TopicPartition(topic, partition, OFFSET_BEGINNING) for partition in range(partitions)])
     values, ended = [], set()
     while len(ended) < partitions:
-        record = consumer.poll(PATIENCE)
+        record = consumer.poll(CLIENT_TIMEOUT)
         assert record is not None, f"{topic} has no end"
         if record.error():
             assert record.error().code() == KafkaError._PARTITION_EOF, record.error()
@@ -55,11 +55,11 @@ def ends(bootstrap: str, topic: str, partitions: int, isolation: str) -> list[in
     """The last stable offsets, or the high watermarks."""
     admin = AdminClient({"bootstrap.servers": bootstrap, "log_level": 0})
     asked = {TopicPartition(topic, partition): OffsetSpec.latest() for partition in range(partitions)}
-    found = admin.list_offsets(asked, isolation_level=IsolationLevel[isolation.upper()], request_timeout=PATIENCE)
+    found = admin.list_offsets(asked, isolation_level=IsolationLevel[isolation.upper()], request_timeout=CLIENT_TIMEOUT)
     return [found[partition].result().offset for partition in asked]
 
 
-def until_none_is_open(bootstrap: str, topic: str, partitions: int = 1, seconds: float = PATIENCE) -> None:
+def until_none_is_open(bootstrap: str, topic: str, partitions: int = 1, seconds: float = CLIENT_TIMEOUT) -> None:
     """A client is told of an end before the markers are written."""
     end = time.monotonic() + seconds
     while len({tuple(ends(bootstrap, topic, partitions, it)) for it in ("read_committed", "read_uncommitted")}) > 1:
@@ -86,7 +86,7 @@ if __name__ == "__main__":
     writer = producer(bootstrap, id)
     begin(writer, topic, id)
     if late:
-        writer.commit_transaction(PATIENCE)
+        writer.commit_transaction(CLIENT_TIMEOUT)
         until_none_is_open(bootstrap, topic)
         _write_late(bootstrap, topic)
     os._exit(0)

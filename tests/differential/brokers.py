@@ -11,8 +11,8 @@ from typing import Any
 import codec
 from nodes import receive
 
-# A request that is not answered in this time is noted as unanswered, in seconds.
-PATIENCE = 5.0
+# Seconds after which a request is recorded as unanswered.
+RESPONSE_TIMEOUT = 5.0
 UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 # The id of no topic.
 UNKNOWN_ID = "CQkJCQkJCQkJCQkJCQkJCQ"
@@ -71,7 +71,7 @@ class Broker:
         """Those that both brokers serve; empty if one does not serve it at all."""
         return self.common.get(api, range(0))
 
-    def ask(self, api: str, version: int | None, body: Any, label: str = "", patience: float = PATIENCE) -> dict:
+    def ask(self, api: str, version: int | None, body: Any, label: str = "", patience: float = RESPONSE_TIMEOUT) -> dict:
         return self.main.ask(api, version, body, label, patience)
 
     def each(self, api: str, body: Any, label: str = "", versions: Any = None) -> list[dict]:
@@ -156,7 +156,7 @@ class Connection:
     def open(self) -> socket.socket:
         if not self.socket:
             port = self.broker.sasl_port if self.user else self.broker.port
-            self.socket = socket.create_connection(("127.0.0.1", port), PATIENCE, (self.address, 0))
+            self.socket = socket.create_connection(("127.0.0.1", port), RESPONSE_TIMEOUT, (self.address, 0))
             if any(self.user or ()):
                 self.authenticate(*self.user)
         return self.socket
@@ -166,7 +166,7 @@ class Connection:
         answer = self.exchange("SaslAuthenticate", 2, {"auth_bytes": f"\0{user}\0{password}".encode()})
         assert answer["error_code"] == 0, answer
 
-    def ask(self, api: str, version: int | None, body: Any, label: str = "", patience: float = PATIENCE) -> dict:
+    def ask(self, api: str, version: int | None, body: Any, label: str = "", patience: float = RESPONSE_TIMEOUT) -> dict:
         """Sends a request, notes it, and returns the answer; {} without one. Without a version: the highest.
 
         Where one of the brokers does not serve it, nothing is asked."""
@@ -176,7 +176,7 @@ class Connection:
             return {}
         return self.force(api, version, body, label, patience)
 
-    def force(self, api: str, version: int, body: Any, label: str = "", patience: float = PATIENCE) -> dict:
+    def force(self, api: str, version: int, body: Any, label: str = "", patience: float = RESPONSE_TIMEOUT) -> dict:
         """As `ask`, whether it is served or not."""
         if self.broker.is_behind and api in LOOKS:
             self.broker.fence()
@@ -184,7 +184,7 @@ class Connection:
         self.broker.steps.append(Step(api, version, label, outcome))
         return outcome if isinstance(outcome, dict) else {}
 
-    def raw(self, label: str, data: bytes, patience: float = PATIENCE) -> None:
+    def raw(self, label: str, data: bytes, patience: float = RESPONSE_TIMEOUT) -> None:
         """Sends bytes and notes whether the connection is answered or closed."""
         try:
             self.open().settimeout(patience)
@@ -205,13 +205,13 @@ class Connection:
         self.open().sendall(struct.pack(">i", len(data)) + data)
         return api, version, self.correlation
 
-    def receive(self, sent: tuple[str, int, int], label: str = "", patience: float = PATIENCE) -> dict:
+    def receive(self, sent: tuple[str, int, int], label: str = "", patience: float = RESPONSE_TIMEOUT) -> dict:
         """The answer to what was sent, noted."""
         outcome = self._outcome(sent, patience)
         self.broker.steps.append(Step(sent[0], sent[1], label, outcome))
         return outcome if isinstance(outcome, dict) else {}
 
-    def exchange(self, api: str, version: int, body: Any, patience: float = PATIENCE) -> dict | str:
+    def exchange(self, api: str, version: int, body: Any, patience: float = RESPONSE_TIMEOUT) -> dict | str:
         try:
             sent = self.send(api, version, body)
         except OSError:

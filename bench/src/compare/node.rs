@@ -13,7 +13,7 @@ use serde::Serialize;
 use crate::cgroup::MemoryLimit;
 
 /// How long a broker may take to stop.
-const PATIENCE: Duration = Duration::from_secs(60);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
 /// What `kafka-server-start` and `kafka-run-class` give the JVM.
 const STOCK_FLAGS: [&str; 9] = [
     "-Xmx1G",
@@ -243,7 +243,7 @@ impl Node {
     pub fn stop(&mut self) -> anyhow::Result<()> {
         let pid = self.pid()?;
         Command::new("kill").arg(pid.to_string()).status()?;
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + SHUTDOWN_TIMEOUT;
         while Instant::now() < end {
             if self.process.as_mut().is_none_or(|process| !matches!(process.try_wait(), Ok(None))) {
                 self.process = None;
@@ -252,7 +252,7 @@ impl Node {
             std::thread::sleep(Duration::from_millis(20));
         }
         self.kill();
-        anyhow::bail!("the broker did not exit within {} s", PATIENCE.as_secs())
+        anyhow::bail!("the broker did not exit within {} s", SHUTDOWN_TIMEOUT.as_secs())
     }
 
     /// Kills it, if it runs.

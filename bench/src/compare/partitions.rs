@@ -20,7 +20,7 @@ use crate::connection::Connection;
 use crate::load::Outcome;
 
 /// How long any single step may take.
-const PATIENCE: Duration = Duration::from_secs(120);
+const STEP_TIMEOUT: Duration = Duration::from_secs(120);
 /// Partitions that one produce request writes to.
 const AT_ONCE: usize = 500;
 
@@ -181,7 +181,7 @@ impl<'a> Bench<'a> {
         };
         let request = CreateTopicsRequest {
             topics: (0..topics).map(topic).collect(),
-            timeout_ms: i32::try_from(PATIENCE.as_millis())?,
+            timeout_ms: i32::try_from(STEP_TIMEOUT.as_millis())?,
             ..CreateTopicsRequest::default()
         };
         let mut connection = self.connection()?;
@@ -212,7 +212,7 @@ impl<'a> Bench<'a> {
     fn start_to_first_ack(&mut self) -> anyhow::Result<Step> {
         let step = RunningStep { since: Instant::now(), cpu: 0.0 };
         self.node.start(None)?;
-        first_ack::wait(self.node.address(), "start-0", step.since + PATIENCE)?;
+        first_ack::wait(self.node.address(), "start-0", step.since + STEP_TIMEOUT)?;
         step.end(self)
     }
 
@@ -244,7 +244,7 @@ impl<'a> Bench<'a> {
         let answer = std::env::temp_dir().join(format!("ottla-partitions-{}.json", std::process::id()));
         let step = self.begin()?;
         let child = prepared(&arguments, None)?.stdout(std::fs::File::create(&answer)?).spawn()?;
-        let bound = Duration::try_from_secs_f64(options.seconds)? + PATIENCE;
+        let bound = Duration::try_from_secs_f64(options.seconds)? + STEP_TIMEOUT;
         let ended = ended(child, bound).with_context(|| arguments.join(" "));
         let text = std::fs::read(&answer)?;
         let _ = std::fs::remove_file(&answer);
@@ -259,7 +259,7 @@ impl<'a> Bench<'a> {
 
     /// Connects as soon as the broker listens.
     fn connection(&self) -> anyhow::Result<Connection> {
-        let end = Instant::now() + PATIENCE;
+        let end = Instant::now() + STEP_TIMEOUT;
         loop {
             match Connection::open(self.node.address(), "partitions") {
                 Ok(connection) => return Ok(connection),

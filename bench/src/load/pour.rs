@@ -24,8 +24,8 @@ use crate::series::{Series, nanoseconds};
 /// How many values are made beforehand and sent in turn. Making one for each record would take CPU time from
 /// the broker.
 const VALUES: u64 = 1024;
-/// How long the last acknowledgements may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long to wait for the last acknowledgments.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
 /// Connections are made before the load begins.
 const SET_UP: Duration = Duration::from_millis(500);
 
@@ -50,7 +50,7 @@ pub fn pour(options: &Options) -> anyhow::Result<Outcome> {
     let pouring = Pouring { options, tally: &tally, client, partitions: partitions.unsigned_abs() };
     let Some(schedule) = tally.schedule else { return pouring.as_fast_as_it_goes() };
     pouring.at_rate(schedule);
-    let _ = pouring.client.flush(PATIENCE);
+    let _ = pouring.client.flush(FLUSH_TIMEOUT);
     tally.outcome(options)
 }
 
@@ -204,7 +204,7 @@ impl Pouring<'_> {
         let (since, before) = steady.unwrap_or((self.tally.start, first));
         let seconds = since.elapsed().as_secs_f64().max(0.001);
         let rate = ((self.log_ends(&reader)? - before) * self.tally.size) as f64 / seconds / MB;
-        self.client.flush(PATIENCE).context("the last acknowledgements")?;
+        self.client.flush(FLUSH_TIMEOUT).context("the last acknowledgements")?;
         self.tally.acked.store(self.log_ends(&reader)? - first, Ordering::Relaxed);
         Ok(Outcome { rate, ..self.tally.outcome(self.options)? })
     }
@@ -212,7 +212,7 @@ impl Pouring<'_> {
     /// How many records the topic was ever given: the sum of its partitions' end offsets.
     fn log_ends(&self, reader: &BaseConsumer<Complaints>) -> anyhow::Result<u64> {
         let partitions = i32::try_from(self.partitions)?;
-        let marks = watermarks(reader, &self.options.topic, partitions, Instant::now() + PATIENCE)?;
+        let marks = watermarks(reader, &self.options.topic, partitions, Instant::now() + FLUSH_TIMEOUT)?;
         Ok(marks.iter().map(|(_, next)| next.unsigned_abs()).sum())
     }
 

@@ -16,8 +16,8 @@ use std::{
 use tokio::time::Instant;
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
-/// A virtual machine starts slowly where others do.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// How long to wait for the expected metadata. A JVM starts slowly on a busy machine.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A process that ends with the test.
 struct Node(Child);
@@ -64,7 +64,7 @@ fn start(libs: &Path, home: &Path, broker: u16, controller: u16) -> Node {
 async fn until(metadata: &Metadata, key: &ClusterKey, is_so: impl Fn(&MetadataImage) -> bool) {
     let began = Instant::now();
     while !metadata.image(key).is_some_and(|image| is_so(&image)) {
-        assert!(began.elapsed() < PATIENCE, "{:?}", metadata.image(key));
+        assert!(began.elapsed() < METADATA_TIMEOUT, "{:?}", metadata.image(key));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

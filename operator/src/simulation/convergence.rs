@@ -12,7 +12,7 @@ use super::{
 use crate::{certificates, names, user::scram::Mechanism};
 
 /// How long convergence may take, in seconds.
-const PATIENCE: u64 = 900;
+const CONVERGENCE_TIMEOUT: u64 = 900;
 
 impl Player {
     pub fn converge(&mut self) -> Verdict {
@@ -24,20 +24,20 @@ impl Player {
             wanted.users.iter().try_for_each(|name| check_user(world, kafka, name))
         };
         // A resource that was still terminating has to be applied again.
-        for _ in 0..PATIENCE / 10 {
+        for _ in 0..CONVERGENCE_TIMEOUT / 10 {
             self.apply();
             self.harness.run_for(10)?;
             if check(&self.harness.world.lock()).is_ok() {
                 break;
             }
         }
-        check(&self.harness.world.lock()).map_err(|why| format!("5: after {PATIENCE} s, {why}"))
+        check(&self.harness.world.lock()).map_err(|why| format!("5: after {CONVERGENCE_TIMEOUT} s, {why}"))
     }
 
     /// Lets the operator accept the wanted spec, then replaces it by an invalid one with other settings.
     pub fn reject_next_spec(&mut self) -> Verdict {
         self.apply();
-        self.harness.run_until(PATIENCE, |world| {
+        self.harness.run_until(CONVERGENCE_TIMEOUT, |world| {
             let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
             let generation = cluster["metadata"]["generation"].to_string();
             let record = world.store.get(&key(CONFIG_MAPS, &names::last_valid_spec(CLUSTER)));
@@ -58,7 +58,7 @@ impl Player {
 
     /// Waits for a whole resync period without a write.
     pub fn await_silence(&mut self) -> Verdict {
-        self.harness.run_until(PATIENCE + RESYNC_SECONDS, |world| {
+        self.harness.run_until(CONVERGENCE_TIMEOUT + RESYNC_SECONDS, |world| {
             let (at, what) = &world.last_write;
             ensure(world.now > at + RESYNC_SECONDS * 1000, format!("the operator still writes: {what}"))
         })?;

@@ -9,8 +9,8 @@ use crate::{
 use futures::future;
 use std::time::Duration;
 
-/// Brokers that serve know within moments. One that does not is not waited for any longer.
-const PATIENCE: Duration = Duration::from_secs(10);
+/// How long to wait for a change to reach all brokers. A healthy broker applies it within moments.
+const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(10);
 /// Between two questions.
 const AGAIN: Duration = Duration::from_millis(100);
 
@@ -69,7 +69,7 @@ pub async fn confirm(pass: &Pass<'_>, works: &[Work<'_>]) {
         }
     };
     let all = future::join(heard, future::join_all(admins.iter().map(|admin| news.reach(admin))));
-    if tokio::time::timeout(PATIENCE, all).await.is_err() {
+    if tokio::time::timeout(PROPAGATION_TIMEOUT, all).await.is_err() {
         tracing::warn!(
             cluster = pass.input.key.name,
             "timed out waiting for changed credentials or ACLs to reach all brokers; continuing, so a \

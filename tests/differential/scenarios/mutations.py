@@ -7,7 +7,7 @@ from typing import Any
 
 import codec
 from batches import batch
-from brokers import PATIENCE, UNKNOWN_ID, Broker
+from brokers import RESPONSE_TIMEOUT, UNKNOWN_ID, Broker
 from codec import NUMBERS, Field
 
 from .producer import FOREIGN
@@ -198,7 +198,7 @@ def _one_field_odd(api: str) -> Callable[[Broker], None]:
                     # One of the brokers may take it, and is in another state from then on.
                     last.append((version, odd, path))
                 else:
-                    broker.ask(api, version, odd, path, 1.0 if SILENT.search(path) else PATIENCE)
+                    broker.ask(api, version, odd, path, 1.0 if SILENT.search(path) else RESPONSE_TIMEOUT)
         for version, odd, path in last:
             broker.ask(api, version, odd, path)
 

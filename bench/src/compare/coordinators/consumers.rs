@@ -8,7 +8,7 @@ use ottla_wire::messages::ConsumerGroupHeartbeatRequest;
 use ottla_wire::messages::consumer_group_heartbeat_request::TopicPartitions;
 use ottla_wire::{Str, Uuid};
 
-use super::{Figures, PATIENCE, TOPIC, Target, create, insist};
+use super::{Figures, RETRY_TIMEOUT, TOPIC, Target, create, insist};
 use crate::connection::Connection;
 
 const WIDE: &str = "wide";
@@ -146,7 +146,7 @@ impl Members {
     }
 
     fn until_shared(&mut self) -> anyhow::Result<()> {
-        let (end, share) = (Instant::now() + 2 * PATIENCE, PARTITIONS / self.members.len().max(1));
+        let (end, share) = (Instant::now() + 2 * RETRY_TIMEOUT, PARTITIONS / self.members.len().max(1));
         while self.members.values().any(|member| member.partitions.len() != share) {
             anyhow::ensure!(Instant::now() < end, "the group did not become stable");
             self.run_for(Duration::from_millis(5))?;

@@ -27,8 +27,8 @@ use crate::connection::Connection;
 
 const TOPIC: &str = "load";
 const PARTITIONS: i32 = 16;
-/// How long a request is sent again that the broker cannot serve yet.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// How long to retry a request that the broker cannot serve yet.
+const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause before that: Java's, while a transaction ends.
 const PAUSE: Duration = Duration::from_millis(20);
 
@@ -166,7 +166,7 @@ fn start(options: &Options, kind: Kind, programs: &Programs) -> anyhow::Result<N
     ];
     let mut node = Node::format(kind, home, programs, Place::ALONE, &more)?;
     node.start(Some(BROKER_CPU))?;
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + RETRY_TIMEOUT;
     while Connection::open(node.address(), "coordinators").is_err() {
         anyhow::ensure!(Instant::now() < end, "process {} does not listen", node.pid()?);
         std::thread::sleep(PAUSE);
@@ -267,7 +267,7 @@ fn insist<R: Request>(
     version: i16,
     error: impl Fn(&R::Response) -> i16,
 ) -> anyhow::Result<R::Response> {
-    let end = Instant::now() + PATIENCE;
+    let end = Instant::now() + RETRY_TIMEOUT;
     loop {
         let response = connection.call(request, version)?;
         let code = ErrorCode::try_from(error(&response)).unwrap_or(ErrorCode::UnknownServerError);

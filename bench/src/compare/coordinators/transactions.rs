@@ -197,7 +197,7 @@ impl Reader {
         let mut reads = Vec::with_capacity(count);
         while reads.len() < count {
             anyhow::ensure!(
-                began.elapsed() < super::PATIENCE * 2,
+                began.elapsed() < super::RETRY_TIMEOUT * 2,
                 "{} of {count} batches were read",
                 reads.len()
             );

@@ -32,8 +32,8 @@ use tokio::time::{sleep, timeout};
 const ANSWER: Duration = Duration::from_secs(1);
 /// Between two attempts.
 const AGAIN: Duration = Duration::from_millis(100);
-/// For all attempts together. After that the pod is deleted all the same.
-const PATIENCE: Duration = Duration::from_secs(5);
+/// How long to wait for a Service to stop routing to a pod. After that, the pod is deleted anyway.
+const ENDPOINT_REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A pod that is still there so many seconds after it was told to stop is not about to end.
 const HELD_BACK_SECONDS: i64 = 10;
@@ -122,7 +122,7 @@ pub async fn until_refused(address: &str) {
             sleep(AGAIN).await;
         }
     };
-    if timeout(PATIENCE, refused).await.is_err() {
+    if timeout(ENDPOINT_REMOVAL_TIMEOUT, refused).await.is_err() {
         tracing::info!(
             address,
             "Service still routes to a pod that was removed from its endpoints; restarting the pod anyway"
@@ -153,7 +153,7 @@ mod tests {
         let mut refused = std::pin::pin!(until_refused(&address));
         assert!(timeout(AGAIN * 3, &mut refused).await.is_err(), "it is reached");
         drop(listener);
-        timeout(PATIENCE / 2, refused).await.expect("nobody listens any more");
+        timeout(ENDPOINT_REMOVAL_TIMEOUT / 2, refused).await.expect("nobody listens any more");
     }
 
     #[tokio::test]

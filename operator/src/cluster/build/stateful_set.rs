@@ -334,7 +334,7 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
     // that have no such key take no notice.
     let is_told = configuration::all(cluster, node).contains_key("ottla.stop.patience.ms");
     let patience = (node.is_broker() && !is_told).then(|| EnvVar {
-        name: names::STOP_PATIENCE.to_owned(),
+        name: names::SHUTDOWN_DELAY_TIMEOUT.to_owned(),
         value: Some((grace_seconds(node) * 500).to_string()),
         ..EnvVar::default()
     });

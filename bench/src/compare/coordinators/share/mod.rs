@@ -14,7 +14,7 @@ use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResour
 use ottla_wire::messages::{IncrementalAlterConfigsRequest, InitProducerIdRequest};
 
 use self::member::{Member, Offsets};
-use super::{Figures, PATIENCE, Target, create, insist, produce};
+use super::{Figures, RETRY_TIMEOUT, Target, create, insist, produce};
 use crate::compare::{GIB, usage};
 
 const VALUE_BYTES: usize = 1_024;
@@ -179,7 +179,7 @@ fn label(partition: i32, offset: i64) -> [u8; 16] {
 
 /// Sends heartbeats sooner than the broker asks for them, so that no round waits for its intervals.
 fn form(groups: &mut [Group]) -> anyhow::Result<()> {
-    let end = Instant::now() + 2 * PATIENCE;
+    let end = Instant::now() + 2 * RETRY_TIMEOUT;
     while let Some(group) = groups.iter().find(|group| !group.is_stable()) {
         anyhow::ensure!(Instant::now() < end, "group {} did not become stable", group.name);
         std::thread::sleep(JOIN_PACE);
@@ -198,7 +198,7 @@ fn drain(target: &Target, groups: &mut [Group]) -> anyhow::Result<(f64, f64)> {
     let consume = |member: &mut Member| {
         let mut last = Duration::ZERO;
         while left.load(Ordering::Relaxed) > 0 {
-            anyhow::ensure!(began.elapsed() < 2 * PATIENCE, "{left:?} records were not delivered");
+            anyhow::ensure!(began.elapsed() < 2 * RETRY_TIMEOUT, "{left:?} records were not delivered");
             let count = member.poll()?;
             if count > 0 {
                 last = began.elapsed();

@@ -8,8 +8,9 @@ use jiff::{SignedDuration, Timestamp};
 use ottla_quorum::MetadataImage;
 use ottla_wire::Str;
 
-/// What a broker has not got back this long after it serves, as it was not in sync before, is left to Kafka.
-const PATIENCE: SignedDuration = SignedDuration::from_mins(5);
+/// How long after a broker becomes ready the operator moves leadership back to it. Partitions that catch up
+/// later are left to Kafka's own leader rebalancing.
+const PREFERRED_LEADER_TIMEOUT: SignedDuration = SignedDuration::from_mins(5);
 
 /// Partitions that are to go back to their preferred leaders now. None where the user has told Kafka to let
 /// them be.
@@ -23,7 +24,7 @@ pub fn due(
         cluster.config.get("auto.leader.rebalance.enable").is_some_and(|value| value == "false");
     let is_back = |id: i32| {
         let view = views.iter().find(|v| v.node.id.0 == id);
-        view.is_some_and(|v| v.is_new(PATIENCE, now) && !v.is_settling(now))
+        view.is_some_and(|v| v.is_new(PREFERRED_LEADER_TIMEOUT, now) && !v.is_settling(now))
     };
     let Some(image) = image.filter(|_| !is_unwanted && views.iter().any(|v| is_back(v.node.id.0))) else {
         return Vec::new();

@@ -47,11 +47,11 @@ if ! current "$here/requirements.txt" "$cache/venv"; then
   mark "$here/requirements.txt" "$cache/venv"
 fi
 
-if ! current "$here/desk/programs/python/requirements.txt" "$cache/testcontainers"; then
+if ! current "$here/docker/programs/python/requirements.txt" "$cache/testcontainers"; then
   echo "tests: installing Testcontainers" >&2
   rm -rf "$cache/testcontainers"
-  retry "$cache/venv/bin/pip" install -q --only-binary :all: --target "$cache/testcontainers" -r "$here/desk/programs/python/requirements.txt" >&2
-  mark "$here/desk/programs/python/requirements.txt" "$cache/testcontainers"
+  retry "$cache/venv/bin/pip" install -q --only-binary :all: --target "$cache/testcontainers" -r "$here/docker/programs/python/requirements.txt" >&2
+  mark "$here/docker/programs/python/requirements.txt" "$cache/testcontainers"
 fi
 
 if ! current "$here/franz-go/go.mod" "$cache/franz-go"; then

@@ -39,7 +39,7 @@ docs_tool() { build --quiet && "$(tests/setup.sh)/venv/bin/python" "tools/docs/$
 python() { # also that pytest can load the tests, and that each has a tier
   local bin suite; bin=$(tests/setup.sh)/venv/bin || return
   "$bin/ruff" check --quiet --config tests/ruff.toml tests fuzz tools && "$bin/ruff" format --quiet --check --config tests/ruff.toml tests fuzz tools || return
-  for suite in docs blackbox differential cluster tools web_ui desk e2e install; do
+  for suite in docs blackbox differential cluster tools web_ui docker e2e install; do
     "$bin/python" -m pytest -c tests/pytest.ini --collect-only -qq "tests/$suite" >/dev/null || return
   done
 }

@@ -7,9 +7,9 @@ dir=$1 tools=$(dirname "$0")
 bash=$(command -v bash) busybox=$(command -v busybox) nc=$(command -v nc.openbsd)
 
 "$tools/stage-image.sh" "$dir" "$2" "$bash" "$busybox" "$nc"
-install -m 755 "$tools/../desk/ottla-desk.sh" "$dir/usr/bin/ottla-desk"
-install -D -m 644 "$tools/../desk/environment.sh" "$dir/usr/lib/ottla/environment.sh"
-install -D -m 644 "$tools/../desk/server.properties" "$dir/opt/kafka/config/server.properties"
+install -m 755 "$tools/../docker/ottla-desk.sh" "$dir/usr/bin/ottla-desk"
+install -D -m 644 "$tools/../docker/environment.sh" "$dir/usr/lib/ottla/environment.sh"
+install -D -m 644 "$tools/../docker/server.properties" "$dir/opt/kafka/config/server.properties"
 cd "$dir"
 
 ln -s usr/bin bin

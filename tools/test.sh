@@ -6,9 +6,10 @@ cd "$(dirname "$0")/.."
 . tools/checks.sh
 export CARGO_INCREMENTAL=0
 tier=$1; shift
-known=(lint docs rust blackbox differential cluster tools web_ui desk e2e install)
+known=(lint docs rust blackbox differential cluster tools web_ui docker e2e install)
 read -ra suites <<<"${*//,/ }"
 [ ${#suites[@]} != 0 ] || suites=("${known[@]}")
+suites=("${suites[@]/#desk/docker}") # the suite's former name
 for suite in "${suites[@]}"; do
   [[ " ${known[*]} " = *" $suite "* ]] || { echo "there is no suite '$suite'. Omit SUITE to run all, or choose from: ${known[*]}" >&2; exit 2; }
 done
@@ -55,13 +56,13 @@ images() { BUILT=1 OTTLA_PROFILE=release tools/images.sh "$CARGO_TARGET_DIR" "$V
 build_kind() { kind/tools.sh && xargs -n 1 tools/previous-release.sh <<<"${releases[*]}"; } >/dev/null
 
 prepare() { # everything is compiled before the first test starts
-  ! selected desk e2e install || check "docker engine" kind/engine.sh || return
+  ! selected docker e2e install || check "docker engine" kind/engine.sh || return
   # These download a lot, and use the CPU that cargo leaves idle while it waits for a single crate.
   begin peers fetch_peers
   ! selected e2e || begin kind build_kind
   check "build" build && check "clients and Apache Kafka" await peers || return
   ! selected e2e || check "kind and previous releases" await kind || can_run_kind=false
-  ! selected desk e2e || check "images" images || return
+  ! selected docker e2e || check "images" images || return
   OTTLA_PEERS=$(cat "$scratch/peers") OTTLA_BROKER=$(realpath "$CARGO_TARGET_DIR/release/ottla-broker")
   export OTTLA_PEERS OTTLA_BROKER OTTLA_VERSION=$VERSION
 }

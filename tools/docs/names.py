@@ -62,7 +62,7 @@ def check_annotations(repository: Repository) -> Iterator[str]:
 
 def check_environment(repository: Repository) -> Iterator[str]:
     rust = repository.rust("broker/", "crates/", "operator/")
-    scripts = {it: repository.read(it) for it in repository.files if it.startswith(("desk/", "charts/ottla/templates/"))}
+    scripts = {it: repository.read(it) for it in repository.files if it.startswith(("docker/", "charts/ottla/templates/"))}
     known = find(f'"({VARIABLE})"', rust) | find(rf"\b({VARIABLE})\b", scripts)
     documented = {it for it in pages.read(repository, ENVIRONMENT).table_keys() if re.fullmatch(VARIABLE, it)}
     used = find(VARIABLE_USE, rust) | find(rf"- name: ({VARIABLE})\n", scripts)

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Starts a node as the usual Kafka images do: docs/containers.md. The broker becomes this process, so signals reach it.
 set -u
-# shellcheck source=desk/environment.sh
+# shellcheck source=docker/environment.sh
 . /usr/lib/ottla/environment.sh
 
 reached() { # HOST:PORT, as this container reaches it

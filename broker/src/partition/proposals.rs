@@ -24,6 +24,13 @@ pub struct Proposal {
     pub grows: bool,
 }
 
+impl Proposal {
+    /// The node IDs of the proposed ISR.
+    pub(super) fn members(&self) -> Vec<i32> {
+        self.isr.iter().map(|(id, _)| *id).collect()
+    }
+}
+
 /// What the controller made of a proposal.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Answer {

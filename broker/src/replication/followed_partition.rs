@@ -72,8 +72,8 @@ impl FollowedPartition {
             _ => {
                 warn!(
                     %partition, %error,
-                    "the partition leader answered this follower's fetch with an error; retrying. If it \
-                     persists, check the leader's log"
+                    "this follower's fetch failed on the partition's leader; retrying. If it persists, check \
+                     that broker"
                 );
                 FetchState::Resting(now.plus(settings.backoff_ms))
             }

@@ -45,9 +45,11 @@ async fn keep_registered(
                     info!("registered this controller with the active controller");
                 }
                 Ok(response) => {
-                    debug!(code = response.error_code, "failed to register this controller; retrying");
+                    let code = response.error_code;
+                    let error = ErrorCode::try_from(code).map_or("unknown", ErrorCode::name);
+                    debug!(%error, code, "failed to register with the active controller; retrying");
                 }
-                Err(error) => debug!(%error, "failed to register this controller; retrying"),
+                Err(error) => debug!(%error, "failed to register with the active controller; retrying"),
             }
             channel.pause(AGAIN).await;
         } else if changes.changed().await.is_err() {

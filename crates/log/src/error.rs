@@ -26,7 +26,8 @@ pub enum LogError {
         source: io::Error,
     },
     /// An earlier write or fsync failed: the state of the files is unknown, the directory must be fenced.
-    #[error("log is unusable after an earlier I/O error: {0}")]
+    /// A deleted log also returns this.
+    #[error("log is no longer usable: {0}")]
     Poisoned(String),
     /// A file's content is not what it must be.
     #[error("{path}: {reason}")]

@@ -178,14 +178,14 @@ pub enum QuorumError {
     Upgrade(#[from] UpgradeError),
     /// More than one batch holds. Nothing was written.
     #[error(
-        "{records} metadata records of {bytes} bytes are too many for one batch: split the change into \
-         smaller requests"
+        "{records} metadata records do not fit in one batch (at most {max_records} records and {max_bytes} \
+         bytes): split the change into smaller requests",
+        max_records = MAX_RECORDS_PER_BATCH,
+        max_bytes = MAX_BATCH_BYTES
     )]
     TooLarge {
         /// Number of records.
         records: usize,
-        /// Their size.
-        bytes: usize,
     },
     /// Another node leads, or nobody does.
     #[error("the node that handled the request is not the active controller")]

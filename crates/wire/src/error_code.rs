@@ -247,7 +247,8 @@ error_codes! {
         "the group is full (group.max.size, or the limit for its group type)";
     82 FencedInstanceId FENCED_INSTANCE_ID fatal "another group member has taken this group.instance.id";
     83 EligibleLeadersNotAvailable ELIGIBLE_LEADERS_NOT_AVAILABLE retriable
-        "no eligible leader is available: start a broker that has an in-sync replica";
+        "no replica is available to lead the partition: start any broker that has a replica, then retry; \
+         an out-of-sync replica may lack records";
     84 ElectionNotNeeded ELECTION_NOT_NEEDED retriable "the partition needs no leader election";
     85 NoReassignmentInProgress NO_REASSIGNMENT_IN_PROGRESS fatal "no reassignment is in progress";
     86 GroupSubscribedToTopic GROUP_SUBSCRIBED_TO_TOPIC fatal

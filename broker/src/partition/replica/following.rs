@@ -158,8 +158,13 @@ impl Partition {
                 Some((_, ours)) => ours,
                 None => end,
             };
-            info!(partition = %self.name(), from = %log.end_offset(), %to, leader_epoch, "truncated");
-            log.truncate_to(to.min(log.end_offset()), now)
+            let old_end_offset = log.end_offset();
+            log.truncate_to(to.min(old_end_offset), now)?;
+            info!(
+                partition = %self.name(), %old_end_offset, new_end_offset = %log.end_offset(), leader_epoch,
+                "truncated this follower's log because it diverged from the leader's"
+            );
+            Ok(())
         })
     }
 

@@ -127,8 +127,13 @@ impl Partition {
             return false;
         };
         let asks_again = replicas.asks_again(fetch.replica);
-        if asks_again && let Some(proposal) = &proposal {
-            info!(partition = %self.name(), isr = ?replicas.isr(), proposed = ?proposal.isr, "proposing an ISR change: a follower keeps fetching the same offset");
+        if let Some(proposal) = proposal.as_ref().filter(|it| !it.grows) {
+            info!(
+                partition = %self.name(), follower = fetch.replica, isr = ?replicas.isr(),
+                proposed_isr = ?proposal.members(),
+                "proposing to remove a follower from the ISR: it is behind and its fetch offset is not \
+                 advancing; check its disk and its error messages"
+            );
         }
         self.propose(proposal);
         self.reconsider(role);
@@ -150,7 +155,7 @@ impl Partition {
         let (now, max_lag) = (self.context.now(), self.context.max_lag_ms);
         let proposal = replicas.shrink(end, now, max_lag);
         if let Some(proposal) = &proposal {
-            info!(partition = %self.name(), isr = ?replicas.isr(), proposed = ?proposal.isr, "shrinking the ISR: followers are lagging");
+            info!(partition = %self.name(), isr = ?replicas.isr(), proposed_isr = ?proposal.members(), "shrinking the ISR: followers are lagging");
         }
         self.propose(proposal);
         self.reconsider(role);

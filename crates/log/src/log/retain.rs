@@ -175,7 +175,7 @@ impl Log {
         let to = self.dir.with_file_name(format!("{kept}{suffix}"));
         self.rename(&to)?;
         self.deleted.clear();
-        self.poisoned = Some("log is deleted".into());
+        self.poisoned = Some("it was deleted".into());
         Ok(to)
     }
 

@@ -27,7 +27,7 @@ impl Quorum {
             return Ok(first);
         }
         if records.len() > MAX_RECORDS_PER_BATCH {
-            return Err(QuorumError::TooLarge { records: records.len(), bytes: 0 });
+            return Err(QuorumError::TooLarge { records: records.len() });
         }
         let (replay, batch) = self.prepare(records, now)?;
         self.append_batch(batch, now)?;
@@ -71,7 +71,7 @@ impl Quorum {
         let mut offset = self.next_offset();
         let batch = snapshot::data_batch(records, offset, epoch, now)?;
         if batch.len() > MAX_BATCH_BYTES {
-            return Err(QuorumError::TooLarge { records: records.len(), bytes: batch.len() });
+            return Err(QuorumError::TooLarge { records: records.len() });
         }
         let mut replay = self.tip.clone().ok_or(QuorumError::NotLeader)?;
         for record in records {

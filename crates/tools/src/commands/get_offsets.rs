@@ -84,7 +84,10 @@ impl Tool for GetOffsets {
         let mut wanted: Vec<_> = topics.iter().flat_map(|topic| topic.names()).collect();
         wanted.retain(|it| rules.iter().any(|rule| rule.covers(it)));
         wanted.retain(|it| self.partitions.is_empty() || self.partitions.contains(&it.partition));
-        ensure!(!wanted.is_empty(), "no partition matches: kafka-topics --list shows the topics");
+        ensure!(
+            !wanted.is_empty(),
+            "no topic or partition matches the given options; run `kafka-topics --list` to see the topics"
+        );
         let mut offsets = Vec::from_iter(client.offsets_at(&wanted, self.time, false).await?);
         // Kafka sorts them as text.
         offsets.sort_by_cached_key(|(it, _)| it.to_string());

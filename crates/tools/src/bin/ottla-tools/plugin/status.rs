@@ -12,7 +12,7 @@ const MOST: usize = 5;
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let findings = why::findings(cluster, &cluster.waiting_members(kubectl)?.0);
-    let state = if findings.is_empty() { "matches its spec" } else { "does not match its spec" };
+    let state = if findings.is_empty() { "matches its spec" } else { "has pending changes or problems" };
     say(format!(
         "KafkaCluster {} in namespace {} {state}.",
         cluster.metadata.name, cluster.metadata.namespace

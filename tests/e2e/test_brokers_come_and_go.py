@@ -75,7 +75,7 @@ def test_brokers_come_and_go_while_records_are_written(cluster, report):
         return found.get("reason") == "ScaleDownBlocked" and found["message"]
 
     told, _ = kube.until("the condition", blocked, 60)
-    assert re.search("node 2 cannot be removed: topic .* has 3 replicas, but only 2 eligible brokers", told), told
+    assert re.search("node 2 cannot be removed: topic .* has replication factor 3, but only 2 eligible brokers", told), told
 
     pods = uids("pods")
     kube.apply(wanted(5))

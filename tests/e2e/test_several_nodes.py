@@ -84,7 +84,7 @@ def test_one_node_becomes_three_and_a_broker_with_replicas_does_not_leave():
         return found.get("reason") == "ScaleDownBlocked" and found
 
     told, _ = kube.until("the condition", blocked, 60)
-    assert re.search(f"node 2 cannot be removed: topic (early|{topic}) has 3 replicas", told["message"]), told
+    assert re.search(f"node 2 cannot be removed: topic (early|{topic}) has replication factor 3", told["message"]), told
     why_names("growing", "ScaleDownBlocked", "node 2 cannot be removed")
     assert kube.condition(kube.get("kafkacluster", "growing"))["status"] == "True", "what runs goes on"
     until_whole("growing", topic)

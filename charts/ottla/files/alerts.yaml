@@ -35,8 +35,10 @@ groups:
             KafkaCluster {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.ottla_cluster }} has had {{ $labels.condition }}=False for
             15 minutes
           description: >-
-            A listener, volume or configuration change is not working. Run kubectl describe on the KafkaCluster and fix the problem that this
-            condition names.
+            {{ if eq $labels.condition "VolumesReady" }}A volume has a problem.{{ else if eq $labels.condition "ListenersReady" }}A listener has a
+            problem.{{ else }}A property, security setting or certificate is not in effect.{{ end }}
+            Run kubectl describe kafkacluster {{ $labels.ottla_cluster }} -n {{ or $labels.exported_namespace $labels.namespace }} and read the
+            condition {{ $labels.condition }}.
           runbook_url: docs/operations/alerts.md#ottlaclusterincomplete
       - alert: OttlaTopicsNotReplicated
         expr: max by (cluster, namespace, exported_namespace, ottla_cluster) (ottla_operator_condition{condition="TopicsReplicated"}) == 0

@@ -54,8 +54,9 @@ pub fn check(directories: &[impl AsRef<Path>]) -> anyhow::Result<()> {
                 fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
             if found != text {
                 bail!(
-                    "{} is out of date; run `ottla-operator crds` with the same directories",
-                    path.display()
+                    "{} is out of date; regenerate it with `ottla-operator crds {}` (without --check)",
+                    path.display(),
+                    directory.display()
                 );
             }
         }

@@ -69,7 +69,10 @@ pub fn plan(
     };
     for name in on_trial() {
         if let Some(why) = seen.against(name).or_else(|| unproven(cluster, reports, since, now)) {
-            status.waiting.push(format!("{name}: {why}"));
+            status.waiting.push(match name.rsplit_once('.') {
+                Some((listener, what)) => format!("{what} on listener {listener}: {why}"),
+                None => format!("{name}: {why}"),
+            });
         } else {
             status.protections.insert(name.clone(), Stage::Enforced);
             status.pending_nodes = cluster.nodes.iter().map(|node| node.id.0).collect();
@@ -88,7 +91,10 @@ fn unproven(
     let quiet = quiet_seconds(cluster);
     let have_watched = reports.all.iter().all(|it| it.watched_ms / 1000 >= quiet.unsigned_abs());
     if !reports.are_complete(cluster) {
-        Some("waiting for all nodes to apply the setting and report their clients")
+        Some(
+            "not enforced yet: waiting for all nodes to apply it in permissive mode and report the clients \
+             that it would reject",
+        )
     } else if !have_watched || since.is_none_or(|since| now < later(since, quiet)) {
         Some("waiting for the observation period (spec.security.quietSeconds) to pass on all nodes")
     } else if cluster.security.target != Some(Target::Closed) {

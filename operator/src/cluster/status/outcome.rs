@@ -105,7 +105,7 @@ fn scale_down_blocked(found: &Findings<'_>) -> Option<Outcome> {
     let pool = done.leaving.iter().find(|n| n.id == *id).map(|n| n.pool.as_str()).unwrap_or_default();
     let message = format!(
         "spec.nodePools[{pool}].replicas: node {id} {why}; lower the topic's replication factor, or \
-         restore the pool's previous replicas"
+         set the pool back to its previous number of nodes"
     );
     Some(Outcome::degraded("ScaleDownBlocked", message, true))
 }

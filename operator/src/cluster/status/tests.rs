@@ -297,7 +297,8 @@ fn a_broker_that_cannot_leave_is_told_by_the_field_and_goes_on() {
     let (status, outcome) = after(|done| {
         leaving(
             done,
-            "cannot be removed: topic orders has 4 replicas, but only 3 eligible brokers would remain",
+            "cannot be removed: topic orders has replication factor 4, but only 3 eligible brokers would \
+             remain",
         );
         done.scale_down.blocked.insert(NodeId(3));
     });

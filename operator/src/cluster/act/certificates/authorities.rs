@@ -174,7 +174,8 @@ impl Situation<'_> {
             return Ok(None);
         }
         Err(IssueError::UnusableAuthority(format!(
-            "{field}: Secret {name} {why}, and Secret {} has no valid CA to use instead. Put a valid CA into Secret {name}",
+            "{field}: Secret {name} {why}, and the operator's own Secret {} has no valid CA to fall back \
+             on. Put a valid CA into Secret {name}",
             role.secret
         )))
     }

@@ -226,7 +226,7 @@ fn misfit(situation: &Situation<'_>) -> Option<String> {
         1 => "only 1 eligible broker would remain".to_owned(),
         _ => format!("only {able} eligible brokers would remain"),
     };
-    Some(format!("topic {} has {replicas} replicas, but {brokers}", topic.name))
+    Some(format!("topic {} has replication factor {replicas}, but {brokers}", topic.name))
 }
 
 /// Of what the operator has moved: partitions in place that another than the preferred leader leads, though

@@ -54,7 +54,7 @@ fn replicas_that_would_not_fit_keep_every_broker_and_nothing_is_begun() {
     let plan = world.plan();
     assert_eq!(
         plan.refused.as_deref(),
-        Some("topic orders has 3 replicas, but only 2 eligible brokers would remain")
+        Some("topic orders has replication factor 3, but only 2 eligible brokers would remain")
     );
     assert!(!plan.has_requests() && !plan.is_under_way);
 }

@@ -118,7 +118,7 @@ impl<'a> Rest<'a> {
         let pod = names::pod(&other.node.name);
         if view.node.is_controller() && other.node.is_controller() {
             return Err(format!(
-                "eviction could break the quorum: controller pod {pod} is still unscheduled"
+                "another controller (pod {pod}) is still unscheduled, so the quorum could lose its majority"
             ));
         }
         if !view.node.is_broker() || !other.node.is_broker() {

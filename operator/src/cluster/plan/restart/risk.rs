@@ -21,7 +21,8 @@ pub fn at_risk(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) ->
     let partitions = answers.image.as_deref().and_then(|image| unprotected(cluster, image, node.id.0));
     let quorum = answers.quorum.as_ref().filter(|quorum| is_needed(quorum, node.id.0));
     let quorum = quorum.map(|_| {
-        "metadata changes stall: the controller quorum has no majority without this node".to_owned()
+        "metadata changes would stall while this node is down: the controller quorum would have no majority"
+            .to_owned()
     });
     let both: Vec<_> = partitions.into_iter().chain(quorum).collect();
     (!both.is_empty()).then(|| both.join("; "))

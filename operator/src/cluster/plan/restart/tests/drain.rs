@@ -60,10 +60,7 @@ fn of_emptied_machines_one_node_leaves_after_the_other() {
     world.strand(1);
     assert_eq!(world.evictable(), [0; 0]);
     let told = &world.plan().pending[&NodeId(0)];
-    assert!(
-        told.contains("could break the quorum: controller pod demo-main-1-0 is still unscheduled"),
-        "{told}"
-    );
+    assert!(told.contains("another controller (pod demo-main-1-0) is still unscheduled"), "{told}");
 }
 
 #[test]

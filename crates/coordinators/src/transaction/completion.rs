@@ -85,8 +85,8 @@ impl Transactions {
     ///
     /// In version 1, only a higher coordinator epoch keeps this coordinator's markers from ending the next
     /// transaction once it is replaced. Its successor must therefore send markers too. It would send none if
-    /// it still had an unreplicated Complete record from an earlier term. Replicating the Prepare record again
-    /// removes such a record from every replica that can lead.
+    /// it still had an unreplicated Complete record from an earlier term. Replicating the Prepare record
+    /// again removes such a record from every replica that can lead.
     pub(super) fn resume_completion(&mut self, id: &Str, turn: &mut WriteContext<Self>) {
         match self.by_id.get(id) {
             Some(decided) if decided.version == Version::One => self.write(id, decided.clone(), turn),

@@ -61,3 +61,18 @@ def test_a_broker_logs_why_it_does_not_trust_the_controller(tmp_path):
     for node in cluster.nodes.values():
         node.start(wait=False)
     cluster.until("the cause is logged", lambda: "invalid peer certificate" in cluster.nodes[11].tail(), 30)
+
+
+def test_a_broker_logs_that_the_controller_refuses_its_password(tmp_path):
+    module = "org.apache.kafka.common.security.plain.PlainLoginModule required"
+    settings = {
+        "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:SASL_PLAINTEXT",
+        "sasl.enabled.mechanisms": "PLAIN",
+        "sasl.mechanism.controller.protocol": "PLAIN",
+        "listener.name.controller.plain.sasl.jaas.config": f'{module} username="node" password="hunter2" user_node="other";',
+    }
+    cluster = Cluster(tmp_path, separate([Ottla], [Ottla]), settings, replication=1)
+    for node in cluster.nodes.values():
+        node.start(wait=False)
+    cluster.until("the cause is logged", lambda: "Invalid username or password" in cluster.nodes[11].tail(), 30)
+    assert "hunter2" not in cluster.nodes[11].log.read_text()

@@ -1,10 +1,13 @@
-"""Repeated pauses of leaders do not pile leadership on one broker, whose own pause would then stop all writes."""
+"""Repeated pauses and rolling restarts do not pile leadership on one broker, whose own pause would then stop all writes."""
 
 import time
 from collections import Counter
 from itertools import pairwise, product
 
+import faults
 import pytest
+from cluster import Cluster, combined
+from nodes import Ottla
 from probes import Librdkafka
 from test_failover import figures
 
@@ -58,3 +61,14 @@ def test_no_broker_leads_everything_after_repeated_pauses(cluster, tmp_path, rep
     if kind.startswith("ottla"):
         assert max(most_led) <= MOST_LED, most_led
         assert max(outages["default settings"]) < LONGEST_OUTAGE, outages
+
+
+def test_no_broker_leads_everything_after_rolling_restarts(tmp_path, report):
+    cluster = Cluster(tmp_path, combined(Ottla, Ottla, Ottla)).start()
+    cluster.create_spread("t", PARTITIONS)
+    most_led = []
+    for id in cluster.brokers + cluster.brokers[::-1]:
+        faults.restart_each(cluster, "t", [id])
+        most_led.append(max(Counter(cluster.leaders("t").values()).values()))
+    report(f"most partitions on one leader after each restart: {most_led}")
+    assert max(most_led) <= MOST_LED, most_led

@@ -3,7 +3,7 @@
 import pytest
 from both import ours
 from certificates import openssl
-from closed import Closed
+from closed import PASSWORD, SCRAM, USER, Closed
 
 pytestmark = pytest.mark.fast
 
@@ -29,6 +29,31 @@ def test_a_keystore_in_pkcs12(closed):
     assert tool(closed, "topics", closed.java("SSL") | store, "--create", "--topic", "a").stdout == "Created topic a.\n"
     wrong = tool(closed, "topics", closed.java("SSL") | store | {"ssl.keystore.password": "hunter2"}, "--list")
     assert "ssl.keystore cannot be read" in wrong.stdout and "hunter2" not in wrong.stdout
+
+
+def test_a_certificate_of_version_1(closed):
+    store = {"ssl.keystore.location": closed.authority.issue_without_san("grace", version=1)}
+    made = tool(closed, "delegation-tokens", closed.java("SSL") | store, "--create", "--max-life-time-period", "-1")
+    assert made.status == 0 and "User:CN=grace" in made.stdout.splitlines()[-1], made
+
+
+def test_a_login_from_the_jaas_file_in_kafka_opts(closed, tmp_path, monkeypatch):
+    file = tmp_path / "jaas.conf"
+    file.write_text(f"""
+        KafkaServer {{ {SCRAM} username="node" password="other"; }};
+        KafkaClient {{
+            {SCRAM}
+            username="{USER}"
+            password="{PASSWORD}";
+        }};
+    """)
+    monkeypatch.setenv("KAFKA_OPTS", f"-Xmx1g -Djava.security.auth.login.config={file}")
+    settings = {key: value for key, value in closed.java("SASL_SSL").items() if key != "sasl.jaas.config"}
+    listed = tool(closed, "topics", settings, "--list")
+    assert listed.status == 0, listed
+    # The property wins over the file.
+    wrong = tool(closed, "topics", closed.java("SASL_SSL", 'username="ada" password="no"'), "--list")
+    assert "authentication failed" in wrong.stdout
 
 
 def test_a_producer_logs_in_again_while_it_works(closed):

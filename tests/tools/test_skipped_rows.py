@@ -1,0 +1,18 @@
+"""A tool says which rows of a file it does not apply."""
+
+import groups
+import pytest
+from both import ours, said
+from nodes import first_node
+
+pytestmark = pytest.mark.fast
+
+
+def test_a_row_of_another_group_is_reported(tmp_path):
+    node = first_node(tmp_path / "node", {"offsets.topic.num.partitions": "1"}).start()
+    server, plan = f"--bootstrap-server={node.bootstrap}", tmp_path / "plan.csv"
+    said("topics", server, "--create", "--topic", "t", "--partitions", "2")
+    plan.write_text("g,t,0,0\n\nother,t,1,0\n")
+    reset = ours("consumer-groups", server, "--reset-offsets", "--group", "g", "--from-file", plan, "--execute")
+    assert reset.status == 0 and "line 3 of --from-file is skipped" in reset.stderr and "line 1" not in reset.stderr, reset
+    assert groups.offsets(node.bootstrap, "g") == {("t", 0): 0}

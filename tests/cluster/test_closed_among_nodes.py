@@ -48,6 +48,7 @@ def test_controllers_can_ask_for_passwords(tmp_path):
     assert "Created topic" in apache.topics(cluster.bootstrap, "--create", "--topic", "forwarded")
 
 
+@pytest.mark.alone  # Apache's broker has no AES intrinsics with our JVM flags, and cannot keep up on a shared core.
 @pytest.mark.parametrize("controllers", ["ottla-controllers", "apache-controllers"])
 def test_replication_and_the_quorum_work_among_nodes_that_ask_who_calls(controllers, tmp_path, report):
     common = settings(Authority(tmp_path / "certificates"))

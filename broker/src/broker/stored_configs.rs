@@ -1,14 +1,14 @@
 //! Logs which stored configs this release cannot read. They were valid when they were set, perhaps under
-//! another release.
+//! another release. Also logs those that protect something in Kafka and are ignored here.
 
 use std::sync::Arc;
 
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::resource_type;
-use tracing::error;
+use tracing::{error, warn};
 
 use crate::config::keys::Scope;
-use crate::config::unreadable;
+use crate::config::{Lookup, unreadable};
 
 /// Logs the unreadable configs that `old` did not have: those of topics, and those that apply to this broker.
 pub(crate) fn tell_unreadable(old: &MetadataImage, new: &MetadataImage, node_id: i32) {
@@ -26,6 +26,45 @@ pub(crate) fn tell_unreadable(old: &MetadataImage, new: &MetadataImage, node_id:
             for reason in unreadable(scope, &**configs) {
                 error!(resource = %resource.name, %reason, "a stored config value is invalid; any data deletion that depends on it is suspended until you correct it");
             }
+            for warning in ignored(&**configs) {
+                warn!(resource = %resource.name, "{warning}");
+            }
         }
+    }
+}
+
+/// An Apache Kafka controller may have stored these, so no request to this broker has warned of them.
+fn ignored(configs: &dyn Lookup) -> Vec<&'static str> {
+    let mut warnings = Vec::new();
+    if configs.lookup("remote.storage.enable").is_some_and(|it| it.trim().eq_ignore_ascii_case("true")) {
+        warnings.push(
+            "remote.storage.enable is not supported: do not give this node a replica of this topic. As its \
+             leader it would raise the log start offset, and Apache Kafka brokers would then delete the \
+             remote segments",
+        );
+    }
+    if configs.lookup("max.connection.creation.rate").is_some() {
+        warnings.push(
+            "max.connection.creation.rate has no effect: set the quota connection_creation_rate per IP \
+             address instead",
+        );
+    }
+    warnings
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use super::ignored;
+
+    #[test]
+    fn a_stored_config_that_protects_something_in_kafka_is_named() {
+        let warnings = |key: &str, value: &str| ignored(&BTreeMap::from([(key, value)]));
+        for (key, value) in [("remote.storage.enable", " TRUE"), ("max.connection.creation.rate", "10")] {
+            assert!(matches!(warnings(key, value)[..], [only] if only.starts_with(key)), "{key}");
+        }
+        assert!(warnings("remote.storage.enable", "false").is_empty());
+        assert!(warnings("retention.ms", "1").is_empty());
     }
 }

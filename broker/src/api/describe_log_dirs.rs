@@ -123,7 +123,7 @@ fn space(path: &Path) -> Option<(i64, i64)> {
     let stat = rustix::fs::statvfs(path)
         .inspect_err(|error| {
             warn!(directory = %path.display(), %error, "failed to query free disk space; \
-             DescribeLogDirs omits this directory's total and usable bytes")
+             DescribeLogDirs omits this directory's total and usable bytes");
         })
         .ok()?;
     let bytes = |blocks: u64| i64::try_from(blocks.saturating_mul(stat.f_frsize)).unwrap_or(i64::MAX);

@@ -41,7 +41,7 @@ fn subscriptions(configs: &ConfigsImage) -> Vec<Subscription> {
     let read = stored.filter_map(|(resource, configs)| {
         let tell = |error: &_| {
             tracing::warn!(name = %resource.name, %error,
-                "ignoring an invalid client metrics subscription; correct or delete it with kafka-configs")
+                "ignoring an invalid client metrics subscription; correct or delete it with kafka-configs");
         };
         Subscription::read(&**configs).inspect_err(tell).ok()
     });

@@ -136,7 +136,7 @@ fn tell(command: &Command, error: &FollowError) {
                 "failed to replicate partition from the leader: this follower could not update its own log, \
                  and may fall out of the ISR. If this persists, check both brokers for disk errors or \
                  damaged records (see docs/operations/disks.md)"
-            )
+            );
         }
     }
 }

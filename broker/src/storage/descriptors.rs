@@ -16,7 +16,7 @@ pub fn log_files() -> usize {
                 warn!(
                     %error,
                     "failed to raise the open file limit; continuing with the current limit (ulimit -n)"
-                )
+                );
             }
         }
     }

@@ -18,6 +18,9 @@ impl World {
             return self.stall_quorum();
         }
         self.next_fault = self.now + 50 + below(&mut self.rng, 2_500);
+        if self.settings.broken == Broken::NothingWhileCoordinatorMoves {
+            return Ok(());
+        }
         if self.rng.one_in(4) {
             // Another one at once.
             self.next_fault = self.now + below(&mut self.rng, 20);

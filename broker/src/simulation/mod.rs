@@ -72,13 +72,17 @@ pub(crate) enum Broken {
     NothingInLargeCluster,
     /// Nothing, in a cluster of 30 brokers whose only fault is that the standby controllers pause.
     NothingWhileQuorumStalls,
+    /// Nothing, in a world with transactions where no node fails, but the coordinator often misses a change
+    /// of leader.
+    NothingWhileCoordinatorMoves,
 }
 
 impl Broken {
     const OF_TRANSACTIONS: [Self; 3] = [Self::NoVerification, Self::LateEnd, Self::NoLeadershipCheck];
 
     fn needs_transactions(self) -> bool {
-        matches!(self, Self::NoTransactionRule | Self::NoSharingRule) || Self::OF_TRANSACTIONS.contains(&self)
+        matches!(self, Self::NoTransactionRule | Self::NoSharingRule | Self::NothingWhileCoordinatorMoves)
+            || Self::OF_TRANSACTIONS.contains(&self)
     }
 }
 
@@ -313,19 +317,36 @@ fn broken_rules_of_transactions_are_noticed() {
 
 #[test]
 fn a_late_marker_is_found_within_200_seeds() {
-    found_within_200_seeds(Invariant::FenceLateMarkers, &["has the offset", "shows"]);
+    found_within_200_seeds(
+        Invariant::FenceLateMarkers,
+        Broken::NoTransactionRule,
+        &["has the offset", "shows"],
+    );
 }
 
 #[test]
 fn a_stale_coordinator_epoch_is_found_within_200_seeds() {
-    found_within_200_seeds(Invariant::DoubtSkippedEpochs, &["current transaction coordinator is refused"]);
+    let symptoms = ["current transaction coordinator is refused"];
+    found_within_200_seeds(Invariant::DoubtSkippedEpochs, Broken::NothingWhileCoordinatorMoves, &symptoms);
+}
+
+#[test]
+fn transactions_survive_a_coordinator_that_moves_away_and_back() {
+    let (first, mut total) = (asked("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh), Counters::default());
+    for seed in from_environment("OTTLA_SIMULATION", first, SCHEDULES / 10) {
+        let _told = Told(SEED, seed);
+        let outcome = run(seed, Broken::NothingWhileCoordinatorMoves);
+        total.add(&outcome.unwrap_or_else(|violation| panic!("{SEED}={seed}: {violation}")));
+    }
+    println!("from seed {first} on: {total:?}");
+    assert!(total.schedules < 10 || total.handovers > 0);
 }
 
 /// The violation must have one of the `symptoms`, so that an unrelated bug does not count.
-fn found_within_200_seeds(rule: Invariant, symptoms: &[&str]) {
+fn found_within_200_seeds(rule: Invariant, world: Broken, symptoms: &[&str]) {
     let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or(0);
     let violation = |seed| {
-        let whole = || run(seed, Broken::NoTransactionRule);
+        let whole = || run(seed, world);
         breaking(rule, whole).err().filter(|_| whole().is_ok()).map(|violation| (seed, violation))
     };
     let found = (first..first + 200).find_map(violation);

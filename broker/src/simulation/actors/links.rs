@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::{To, Wire, handlers};
+use crate::simulation::Broken;
 use crate::simulation::books::{Violation, ensure};
 use crate::simulation::broker::Broker;
 use crate::simulation::senders::{EncodedRequest, Mailbox, Outgoing};
@@ -58,16 +59,24 @@ pub(super) async fn write_markers(
     WriteMarkers { id, marker, partitions }: WriteMarkers,
 ) {
     tracing::info!(at = wire.0.now.get(), %id, ?marker, ?partitions, "a coordinator sends markers");
-    let outcome =
-        match select(pin!(markers.write(marker, partitions)), pin!(wire.sleep(SLOW_MARKERS_MS))).await {
-            Either::Left((outcome, _)) => outcome,
-            Either::Right(((), writing)) => {
-                if let To::Node(at, _) = coordinator {
-                    wire.0.waits_for_markers.set(Some(at));
-                }
-                writing.await
+    // Only in version 2 can a successor send markers while this coordinator is paused and still in the ISR.
+    let may_be_slow =
+        wire.0.broken == Broken::NothingWhileCoordinatorMoves && marker.transaction_version >= 2;
+    let writing = async {
+        if may_be_slow && wire.fails(2) {
+            wire.sleep(3 * SLOW_MARKERS_MS).await;
+        }
+        markers.write(marker, partitions).await
+    };
+    let outcome = match select(pin!(writing), pin!(wire.sleep(SLOW_MARKERS_MS))).await {
+        Either::Left((outcome, _)) => outcome,
+        Either::Right(((), writing)) => {
+            if let To::Node(at, _) = coordinator {
+                wire.0.waits_for_markers.set(Some(at));
             }
-        };
+            writing.await
+        }
+    };
     let are_written = outcome.is_ok();
     tracing::info!(at = wire.0.now.get(), %id, ?marker, are_written, "a coordinator has sent its markers");
     loop {

@@ -113,6 +113,9 @@ struct Settings {
     further: Further,
     /// What transactions write to is compacted, and loses its markers soon.
     cleans_markers: bool,
+    /// The level of `transaction.version`. At level 0 the log does not record a transaction's version, and a
+    /// new coordinator assumes version 1.
+    transaction_version: i16,
     broken: Broken,
 }
 
@@ -218,17 +221,20 @@ fn a_cluster_loses_nothing_and_comes_together_again() {
     assert!(is_covered(&total), "something never happens: {total:?}");
 }
 
-#[test]
-fn share_groups_and_streams_groups_keep_their_promises() {
+/// Runs `schedules` seeds, unless the environment sets another number, and panics at the first violation.
+fn run_seeds(world: Broken, schedules: u64) -> Counters {
     let (first, mut total) = (asked("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh), Counters::default());
-    for seed in from_environment("OTTLA_SIMULATION", first, SCHEDULES / 3) {
+    for seed in from_environment("OTTLA_SIMULATION", first, schedules) {
         let _told = Told(SEED, seed);
-        total.add(
-            &run(seed, Broken::NoSharingRule)
-                .unwrap_or_else(|violation| panic!("{SEED}={seed}: {violation}")),
-        );
+        total.add(&run(seed, world).unwrap_or_else(|violation| panic!("{SEED}={seed}: {violation}")));
     }
     println!("from seed {first} on: {total:?}");
+    total
+}
+
+#[test]
+fn share_groups_and_streams_groups_keep_their_promises() {
+    let total = run_seeds(Broken::NoSharingRule, SCHEDULES / 3);
     assert!(
         total.schedules < 10 || ![total.taken_tasks, total.finished_records, total.redeliveries].contains(&0)
     );
@@ -332,13 +338,7 @@ fn a_stale_coordinator_epoch_is_found_within_200_seeds() {
 
 #[test]
 fn transactions_survive_a_coordinator_that_moves_away_and_back() {
-    let (first, mut total) = (asked("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh), Counters::default());
-    for seed in from_environment("OTTLA_SIMULATION", first, SCHEDULES / 10) {
-        let _told = Told(SEED, seed);
-        let outcome = run(seed, Broken::NothingWhileCoordinatorMoves);
-        total.add(&outcome.unwrap_or_else(|violation| panic!("{SEED}={seed}: {violation}")));
-    }
-    println!("from seed {first} on: {total:?}");
+    let total = run_seeds(Broken::NothingWhileCoordinatorMoves, SCHEDULES / 10);
     assert!(total.schedules < 10 || total.handovers > 0);
 }
 

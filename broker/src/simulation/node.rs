@@ -19,9 +19,9 @@ use ottla_testkit::{FaultyDisk, NodeClock};
 use ottla_wire::{Str, Uuid};
 use tokio::sync::Notify;
 
+use super::Settings;
 use super::broker::Broker;
 use super::parcel::{Call, Caller, Reply};
-use super::{Broken, Settings};
 use crate::broker::member::{Member, Wanted};
 use crate::config::Config;
 use crate::partition::LogDirectory;
@@ -161,9 +161,8 @@ impl Node {
         if settings.elr {
             records.records.push(bootstrap::feature_level(features::ELIGIBLE_LEADER_REPLICAS, 1));
         }
-        if settings.broken == Broken::NothingWhileCoordinatorMoves {
-            // Below level 1 the log does not record a transaction's version, and a successor assumes 1.
-            records.records.push(bootstrap::feature_level(features::TRANSACTION_VERSION, 2));
+        if let level @ 1.. = settings.transaction_version {
+            records.records.push(bootstrap::feature_level(features::TRANSACTION_VERSION, level));
         }
         bootstrap::write(&disk, &root, &records, 1).unwrap();
         if first && self.id <= settings.voters {

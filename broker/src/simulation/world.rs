@@ -80,6 +80,7 @@ impl World {
             _ => Further::Nothing,
         };
         let cleans_markers = further == Further::Transactions && rng.one_in(2);
+        let is_upgraded = broken == Broken::NothingWhileCoordinatorMoves || !seed.is_multiple_of(3);
         let settings = Settings {
             voters: 3,
             durable,
@@ -89,6 +90,7 @@ impl World {
             directories,
             further,
             cleans_markers,
+            transaction_version: if is_upgraded { 2 } else { 0 },
             broken,
         };
         count_names(true);

@@ -1,6 +1,6 @@
 //! `ottla-broker`: start a node, or prepare its storage. Under the name of one of Kafka's tools it is that
 //! tool.
-#![expect(clippy::disallowed_methods, reason = "a program is all rim")]
+#![expect(clippy::disallowed_methods, reason = "the binary is the I/O layer")]
 
 use std::io::IsTerminal as _;
 use std::process::ExitCode;
@@ -13,6 +13,7 @@ use ottla_broker::cli::{self, Action, Cli};
 use ottla_broker::config::{Config, Sources};
 use ottla_broker::signals::StopSignals;
 use ottla_broker::storage::FormatArgs;
+use ottla_broker::telemetry::initial_levels;
 use ottla_broker::telemetry::loggers::Loggers;
 use ottla_broker::{admin, node, storage};
 use ottla_common::clock;
@@ -20,7 +21,6 @@ use ottla_common::random_uuid;
 use ottla_log::disk::StdDisk;
 use tokio::runtime::Runtime;
 use tracing::{error, info, warn};
-use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, fmt, reload};
@@ -172,17 +172,19 @@ async fn start(config: Config, loggers: Arc<Loggers>) -> anyhow::Result<Node> {
 /// the syntax of `RUST_LOG`: a level, or `target=level`, separated by commas.
 fn start_logging() -> Arc<Loggers> {
     let directives = std::env::var("OTTLA_LOG").unwrap_or_default();
-    // An empty text would be parsed as the name of a target.
-    let parsed = if directives.is_empty() { Ok(Targets::new()) } else { directives.parse::<Targets>() };
-    let configured = parsed.as_ref().cloned().unwrap_or_default();
+    let (configured, ignored) = initial_levels::parse(&directives);
     let initial = Loggers::new(&configured, Box::new(|_| ())).targets();
     let (filter, handle) = reload::Layer::new(initial);
     let json = std::env::var("OTTLA_LOG_FORMAT").is_ok_and(|format| format == "json");
     let plain = fmt::layer().with_ansi(std::io::stdout().is_terminal());
     let lines = if json { fmt::layer().json().boxed() } else { plain.boxed() };
     tracing_subscriber::registry().with(filter).with(lines).init();
-    if let Err(error) = parsed {
-        warn!(%error, "ignoring invalid OTTLA_LOG");
+    for entry in ignored {
+        // Not a log line, which the remaining entries could suppress.
+        eprintln!(
+            "ottla-broker: ignoring {entry:?} in OTTLA_LOG: expected LEVEL or LOGGER=LEVEL, where LEVEL is \
+             trace, debug, info, warn, error or off"
+        );
     }
     let apply = move |targets| {
         if let Err(error) = handle.reload(targets) {

@@ -217,7 +217,14 @@ impl Directories {
     /// A file cannot be written.
     pub fn complete(&mut self, disk: &dyn Disk) -> Result<(), StorageError> {
         for directory in self.all.iter_mut().filter(|directory| directory.is_new) {
-            let mut meta = MetaProperties::read(disk, &directory.path)?.unwrap_or_default();
+            let mut meta = MetaProperties::read(disk, &directory.path)?.unwrap_or_else(|| {
+                tracing::warn!(
+                    directory = %directory.path.display(),
+                    "formatting a log directory as a new disk. If it had data before, its disk is not \
+                     mounted (see docs/operations/disks.md#a-disk-was-not-mounted)"
+                );
+                MetaProperties::default()
+            });
             meta.cluster_id = Some(self.cluster_id.to_string());
             meta.node_id = Some(self.node_id);
             meta.directory_id = Some(directory.id.to_string());

@@ -69,7 +69,8 @@ pub(super) fn check_metadata_place(
     Ok(())
 }
 
-/// Nobody could tell the only controller what its topics are: it would begin without them.
+/// Detects a controller that has records but has lost its metadata log. The only controller of a cluster must
+/// not start like that. Any other copies the log from the quorum.
 pub(super) fn check_metadata(
     config: &Config,
     disk: &dyn Disk,
@@ -82,13 +83,24 @@ pub(super) fn check_metadata(
     };
     let configured = &config.metadata_log_dir;
     let failed = |path: &Path, source| StorageError::Io { path: path.into(), source };
-    if !is_alone || !contents::is_without_metadata(disk, configured).map_err(|e| failed(configured, e))? {
+    if !config.roles.controller
+        || !contents::is_without_metadata(disk, configured).map_err(|e| failed(configured, e))?
+    {
         return Ok(());
     }
     for records in paths {
         if contents::has_records(disk, records).map_err(|error| failed(records, error))? {
-            let (records, configured) = (records.clone(), configured.clone());
-            return Err(StorageError::WithoutMetadata { records, configured });
+            if is_alone {
+                let (records, configured) = (records.clone(), configured.clone());
+                return Err(StorageError::WithoutMetadata { records, configured });
+            }
+            tracing::warn!(
+                directory = %configured.display(),
+                "this controller has records but no metadata log, and will copy it from the quorum. Change no \
+                 other controller until this one is a voter that has caught up (see \
+                 docs/operations/disks.md#move-the-metadata-log)"
+            );
+            break;
         }
     }
     Ok(())

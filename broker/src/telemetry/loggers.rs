@@ -230,7 +230,7 @@ fn renamed(module: &str) -> Option<String> {
 }
 
 /// The module of a logger.
-fn target(logger: &str) -> String {
+pub(super) fn target(logger: &str) -> String {
     logger.replace('.', "::")
 }
 

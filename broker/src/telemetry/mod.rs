@@ -4,6 +4,7 @@
 //! This module has the counters that the request path feeds, and the levels of loggers. `admin::metrics`
 //! reads the state of the broker (sizes, offsets, counts) at each scrape.
 
+pub mod initial_levels;
 pub mod loggers;
 mod network;
 #[expect(clippy::disallowed_methods, reason = "measures how long requests take")]

@@ -1,4 +1,5 @@
-//! `controller.quorum.auto.join.enable`: a controller that is not a voter adds itself (KIP-853).
+//! `controller.quorum.auto.join.enable`: a controller that is not a voter adds itself (KIP-853). Without that
+//! property, a controller that has lost its vote logs a warning.
 
 use std::time::Duration;
 
@@ -6,7 +7,7 @@ use ottla_quorum::features::KRaftVersion;
 use ottla_wire::messages::add_raft_voter_request::Listener;
 use ottla_wire::messages::{AddRaftVoterRequest, RemoveRaftVoterRequest};
 use ottla_wire::{ErrorCode, Uuid};
-use tracing::info;
+use tracing::{info, warn};
 
 use super::{ControllerChannel, ControllerHandle, ControllerSettings};
 
@@ -19,10 +20,11 @@ pub(super) async fn keep_voting(
     mut channel: ControllerChannel,
     settings: &ControllerSettings,
 ) {
+    if !settings.config.quorum.auto_join {
+        return warn_of_lost_vote(controller, channel, settings).await;
+    }
     let mut last = None;
-    while settings.config.quorum.auto_join
-        && let Ok(status) = controller.quorum_status().await
-    {
+    while let Ok(status) = controller.quorum_status().await {
         let voter =
             status.voters.iter().find(|it| it.id == settings.config.node_id).map(|it| it.directory_id);
         let can_join = status.kraft_version == KRaftVersion::Dynamic && controller.has_caught_up();
@@ -43,6 +45,30 @@ pub(super) async fn keep_voting(
             }
         }
         channel.pause(PAUSE).await;
+    }
+}
+
+/// A voter that starts with another metadata directory is only an observer, although it looks healthy.
+async fn warn_of_lost_vote(
+    controller: &ControllerHandle,
+    channel: ControllerChannel,
+    settings: &ControllerSettings,
+) {
+    while !controller.has_caught_up() {
+        channel.pause(PAUSE).await;
+    }
+    if let Ok(status) = controller.quorum_status().await
+        && status.kraft_version == KRaftVersion::Dynamic
+        && let Some(voter) = status.voters.iter().find(|it| it.id == settings.config.node_id)
+        && voter.directory_id != settings.identity.directory_id
+    {
+        warn!(
+            voter_directory_id = %voter.directory_id,
+            directory_id = %settings.identity.directory_id,
+            "this controller is not a voter, because its metadata directory has changed; the quorum \
+             tolerates one failure less. Restore the directory or replace the voter entry (see \
+             docs/operations/disks.md#move-the-metadata-log). On Kubernetes, the operator replaces it"
+        );
     }
 }
 

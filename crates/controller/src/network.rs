@@ -7,9 +7,10 @@ use std::sync::mpsc::Sender;
 use ottla_client::{CallError, Connection, Options, address};
 use ottla_quorum::{Correlation, Destination, Failure, Inbound, QuorumRequest, QuorumResponse};
 use ottla_security::connect_to_node;
+use ottla_wire::ErrorCode;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
-use tracing::debug;
+use tracing::{debug, warn};
 
 use super::task::{Message, NetworkChannel};
 
@@ -41,7 +42,7 @@ impl NetworkChannel for Network {
         let (runtime, options, messages) = (&self.runtime, &self.options, &self.messages);
         let node = self.nodes.entry(to.id).or_insert_with(|| {
             let (requests, waiting) = unbounded_channel();
-            let node = OtherNode { options: options.clone(), connection: None };
+            let node = OtherNode { options: options.clone(), connection: None, is_of_other_cluster: false };
             runtime.spawn(node.run(waiting, messages.clone()));
             requests
         });
@@ -63,6 +64,7 @@ impl NetworkChannel for Network {
 struct OtherNode {
     options: Options,
     connection: Option<(String, Connection)>,
+    is_of_other_cluster: bool,
 }
 
 impl OtherNode {
@@ -70,7 +72,10 @@ impl OtherNode {
         while let Some(PendingRequest { to, correlation, request }) = requests.recv().await {
             let from = to.id;
             let inbound = match self.ask(&to, &request).await {
-                Ok(response) => Inbound::Response { from, correlation, response },
+                Ok(response) => {
+                    self.check_cluster_id(&to, &response);
+                    Inbound::Response { from, correlation, response }
+                }
                 Err(error) => {
                     debug!(node = from, %error, "request to a quorum node failed");
                     Inbound::Failed { from, correlation, failure: failure(&error) }
@@ -80,6 +85,25 @@ impl OtherNode {
                 return;
             }
         }
+    }
+
+    /// The quorum retries without logging, so a node with the wrong cluster ID would wait silently.
+    fn check_cluster_id(&mut self, to: &Destination, response: &QuorumResponse) {
+        let code = match response {
+            QuorumResponse::Vote(it) => it.error_code,
+            QuorumResponse::BeginQuorumEpoch(it) => it.error_code,
+            QuorumResponse::Fetch(it) => it.error_code,
+            _ => return,
+        };
+        let is_of_other_cluster = code == ErrorCode::InconsistentClusterId.code();
+        if is_of_other_cluster && !self.is_of_other_cluster {
+            warn!(
+                controller = address(&to.host, to.port),
+                "a controller has another cluster ID than this node (INCONSISTENT_CLUSTER_ID): check the \
+                 controllers' addresses, and compare cluster.id in the meta.properties of both nodes"
+            );
+        }
+        self.is_of_other_cluster = is_of_other_cluster;
     }
 
     async fn ask(&mut self, to: &Destination, request: &QuorumRequest) -> Result<QuorumResponse, CallError> {

@@ -13,6 +13,7 @@ def listed(name):
     return f'topic "{name}"' in kube.inside(kube.bootstrap("demo"), "-L")
 
 
+@pytest.mark.full  # The operator's simulation adds partitions in the fast tier.
 def test_partitions_go_up_and_configs_follow_the_resource(demo):
     kube.apply(kube.topic("growing", "demo", partitions=1, config={"retention.ms": 3600000}))
     kube.until_ready("kafkatopic", "growing")

@@ -8,6 +8,7 @@
 
 mod api;
 mod comparison;
+mod connections;
 mod controllers;
 mod convergence;
 mod harness;
@@ -25,7 +26,7 @@ use crate::fault_injection::{self, Bug};
 use api::{Actor, USERS};
 use harness::Verdict;
 use history::{History, Step};
-use manifests::{DYNAMIC, key};
+use manifests::{DYNAMIC, TOPIC_NAMES, key};
 use ottla_testkit::seeds;
 use play::{Player, ensure};
 use serde_json::json;
@@ -83,6 +84,17 @@ fn a_new_cluster_becomes_ready_and_the_operator_stops_writing() {
 #[test]
 fn a_partial_restore_deletes_no_topic() {
     assert_passes(&[Step::RestoreWithoutTopic(2)]);
+}
+
+#[test]
+fn a_topic_with_the_delete_policy_is_deleted_with_its_resource() {
+    on_large_stack(|| {
+        let mut player = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
+        player.play(&[Step::DeleteTopic(0)]).unwrap();
+        let world = player.harness.world.lock();
+        let exists = TOPIC_NAMES.map(|name| world.kafka().unwrap().image.topics.by_name(name).is_some());
+        assert_eq!(exists, [false, true, true]);
+    });
 }
 
 #[test]

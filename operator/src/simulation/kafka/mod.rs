@@ -48,6 +48,10 @@ pub struct Kafka {
     /// The running processes.
     pub nodes: BTreeMap<i32, Node>,
     permits: permits::Permits,
+    /// Requests that arrived without TLS, including rejected ones.
+    pub plaintext_requests: usize,
+    /// Overrides the ID in DescribeCluster responses, as if a Service selected another cluster's brokers.
+    pub described_id: Option<&'static str>,
 }
 
 impl Kafka {
@@ -60,6 +64,8 @@ impl Kafka {
             leader: None,
             nodes: BTreeMap::new(),
             permits: permits::Permits::default(),
+            plaintext_requests: 0,
+            described_id: None,
         };
         kafka.append_control(ControlRecord::kraft_version(1));
         kafka.append(feature_level(MetadataVersion::FEATURE, MetadataVersion::LATEST.level()).record);

@@ -56,6 +56,7 @@ pub async fn serve(peer: &Peer, mut stream: Box<dyn Stream>, is_tls: bool) -> io
         let key = ApiKey::try_from(header.request_api_key).unwrap();
         let frame =
             Frame { version: header.request_api_version, correlation_id: header.correlation_id, body };
+        peer.with(|kafka| kafka.plaintext_requests += usize::from(!is_tls));
         if !is_tls && peer.with(|kafka| kafka.nodes[&peer.id].enforces("nodes")) {
             return Ok(());
         }
@@ -95,7 +96,8 @@ impl World {
                 message!(MetadataResponse { cluster_id: Some(kafka.image.cluster_id.clone()) })
             }),
             ApiKey::DescribeCluster => frame.answer(|_: DescribeClusterRequest| {
-                message!(DescribeClusterResponse { cluster_id: kafka.image.cluster_id.clone() })
+                let id = kafka.described_id.map_or_else(|| kafka.image.cluster_id.clone(), Into::into);
+                message!(DescribeClusterResponse { cluster_id: id })
             }),
             ApiKey::DescribeConfigs => frame.answer(|it| kafka.describe_configs(it)),
             ApiKey::DescribeLogDirs => frame.answer(log_directories),

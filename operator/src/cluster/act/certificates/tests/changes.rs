@@ -264,3 +264,30 @@ fn the_tools_in_a_pod_find_every_file_that_their_properties_name() {
     assert_eq!(files.len(), 2);
     assert!(files.iter().all(|(_, file)| world.text(NODE, file).contains("BEGIN CERTIFICATE")));
 }
+
+#[test]
+fn the_certificate_and_the_trusted_cas_of_a_listener_have_expiry_metrics() {
+    let oauth =
+        json!({"issuer": "https://localhost", "audience": "kafka", "jwksUrl": "https://localhost/keys"});
+    // Both expire before the clients CA, which shares the bundle of an mTLS listener and must not count.
+    let cas = [2027, 2028].map(|year| text(&mine(AUTHORITY, "ca", year), "tls.crt").unwrap().to_owned());
+    let bundle = cas.concat();
+    let trusted = json!({"metadata": {"name": "trusted"}, "data": {"ca.crt": bytes(&bundle)}});
+    let trusted: Secret = serde_json::from_value(trusted).unwrap();
+    let start_of = |year| Some(rcgen::date_time_ymd(year, 1, 1).unix_timestamp());
+    for authentication in [json!({"type": "tls"}), json!({"type": "oauth", "oauth": oauth})] {
+        let mut world = World::new();
+        world.cluster = cluster_with(2, |spec| {
+            let listener = &mut spec["listeners"][0];
+            listener["tls"] = json!(true);
+            listener["certificateSecret"] = json!("mine");
+            listener["authentication"] = authentication.clone();
+            listener["authentication"]["trustSecret"] = json!("trusted");
+        });
+        world.given = vec![mine(IsCa::NoCa, "*.shop.svc", 2040), trusted.clone()];
+        assert_eq!(world.pass().unusable, BTreeSet::new());
+        let all = expiry::of("demo", &world.secrets);
+        let found = ["listener", "trusted-ca"].map(|kind| all.get(&(kind, "internal".to_owned())).copied());
+        assert_eq!(found, [start_of(2040), start_of(2028)], "{authentication}");
+    }
+}

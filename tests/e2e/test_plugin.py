@@ -2,6 +2,7 @@
 
 import json
 import os
+import shlex
 import subprocess
 import time
 
@@ -42,8 +43,10 @@ def home(tmp_path_factory):
 
 @pytest.fixture(scope="module")
 def ottla(home):
-    def run(*arguments, stdin="", cluster=NAME):
-        where = ("--context", f"kind-{kube.CLUSTER}", "-n", kube.NAMESPACE, *(("-k", cluster) if cluster else ()))
+    def run(*arguments, stdin="", cluster=NAME, namespace=kube.NAMESPACE):
+        where = ["--context", f"kind-{kube.CLUSTER}"]
+        where += ["-n", namespace] if namespace else []
+        where += ["-k", cluster] if cluster else []
         variables = {"PATH": f"{home}:{os.environ['PATH']}", "TMPDIR": str(home)}
         try:
             return kube.run("kubectl", "ottla", *where, *arguments, stdin=stdin, seconds=400, **variables)
@@ -110,6 +113,27 @@ def test_records_go_in_and_come_out_and_a_group_is_moved(ottla):
     assert ["kitchen", "Empty", "0", "1", "orders"] in rows(ottla("groups"))
     status = ottla("status")
     assert "all are fully replicated" in status and ["0", f"{NAME}-main-0-0", "main", "yes"] in [row[:4] for row in rows(status)]
+
+
+def test_the_documented_command_runs_a_tool_in_a_secured_pod():
+    lines = (kube.ROOT / "docs/tools.md").read_text().splitlines()
+    (line,) = (it for it in lines if it.startswith("kubectl exec ") and "--command-config" in it)
+    kube.apply(kube.topic("described", NAME))
+    kube.until_ready("kafkatopic", "described")
+    arguments = shlex.split(line.replace("demo-main-", f"{NAME}-main-"))[1:]
+    kube.until("the broker describes the topic", lambda: "Topic: described" in kube.kubectl(*arguments), 60)
+
+
+def test_a_restart_in_another_namespace_needs_confirmation(ottla):
+    def state():
+        # Approval is manual here, so the pods alone would not show that a restart was requested.
+        return kube.get("kafkacluster", NAME)["metadata"].get("annotations", {}).get("ottla.dev/restart"), kube.uids(NAME)
+
+    before = state()
+    for answer in ("", "n\n"):
+        with pytest.raises(kube.Refused, match=f"(?s){NAME} is in another namespace, {kube.NAMESPACE}.*nothing was changed"):
+            ottla("restart", "--no-wait", stdin=answer, namespace=None)
+        assert state() == before
 
 
 def test_a_restart_is_held_until_it_is_approved(ottla):

@@ -39,6 +39,11 @@ const HISTORIES: u64 = 60;
 /// Lines of the trace that a failure prints.
 const TAIL: usize = 60;
 
+thread_local! {
+    /// The memory limit of the operator's container, in bytes.
+    pub(crate) static MEMORY_LIMIT: std::cell::Cell<Option<u64>> = const { std::cell::Cell::new(None) };
+}
+
 /// Plays a history. A failure has the violated invariant, the history and the end of the trace.
 fn run(seed: u64, history: &History, bug: Option<Bug>) -> Result<(), String> {
     let (verdict, trace) = play(seed, history, bug);
@@ -239,6 +244,20 @@ fn an_edit_is_noticed_soon_after_all_watches_have_expired() {
         let is_applied =
             |world: &World| ensure(world.kafka().unwrap().setting(DYNAMIC) == wanted, "it is old");
         player.harness.run_until(10, is_applied).unwrap();
+    });
+}
+
+#[test]
+fn a_cluster_over_the_memory_budget_is_reported() {
+    on_large_stack(|| {
+        let mut player = Player::new(0, &History { replicas: 1, is_secured: false, steps: Vec::new() });
+        player.converge().unwrap();
+        MEMORY_LIMIT.set(Some(3_000));
+        player.take(Step::Crash { after_writes: 0, down_seconds: 2 }).unwrap();
+        let is_reported = |world: &World| {
+            ensure(world.trace.iter().any(|it| it.contains("TopicsNotLookedAfter")), "there is no event")
+        };
+        player.harness.run_until(120, is_reported).unwrap();
     });
 }
 

@@ -28,7 +28,7 @@ impl Usage {
     pub fn now() -> Self {
         #[cfg(test)]
         if ottla_client::environment::simulated::current().is_some() {
-            return Self::default();
+            return Self { used: 0, limit: crate::simulation::MEMORY_LIMIT.get() };
         }
         let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
         let limit = LIMITS.iter().find_map(|path| fs::read_to_string(path).ok());

@@ -9,15 +9,15 @@ use futures::future::LocalBoxFuture;
 use futures::stream::FuturesUnordered;
 use futures::{FutureExt as _, StreamExt as _};
 use ottla_wire::ErrorCode;
-use ottla_wire::messages::fetch_request::{FetchPartition, FetchTopic};
 use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::messages::{FetchRequest, FetchResponse};
 use tokio::time::{Instant, sleep_until};
 
 use super::batches::{Consumed, Fetched};
+use super::session::ConsumerSession;
 use crate::client::{Client, EARLIEST, LATEST, Result, check};
 use crate::java;
-use crate::partition::{TopicPartition, by_topic};
+use crate::partition::TopicPartition;
 use crate::properties::{Properties, PropertyError};
 
 /// Where reading goes on.
@@ -31,7 +31,11 @@ pub enum Position {
     Reset,
 }
 
-type Answer = (Vec<TopicPartition>, Result<FetchResponse>);
+/// How long a consumer that ends tries to close its fetch sessions.
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// A leader and its response.
+type Answer = (i32, Result<FetchResponse>);
 
 pub struct Fetcher {
     client: Rc<Client>,
@@ -42,14 +46,15 @@ pub struct Fetcher {
     /// The time that [`Position::Reset`] stands for; `None` makes it an error.
     reset: Option<i64>,
     positions: BTreeMap<TopicPartition, Position>,
-    leaders: BTreeMap<TopicPartition, i32>,
+    /// By leader. Each partition is in one of these or in `unresolved`.
+    sessions: BTreeMap<i32, ConsumerSession>,
+    /// Partitions whose leader or offset must be looked up.
+    unresolved: BTreeSet<TopicPartition>,
     under_way: FuturesUnordered<LocalBoxFuture<'static, Answer>>,
-    asked: BTreeSet<TopicPartition>,
-    fetched: VecDeque<Fetched>,
+    /// Records that have arrived, with the leader that sent them.
+    fetched: VecDeque<(i32, Fetched)>,
     /// The leaders are not asked for again before this.
     patient_until: Instant,
-    /// Counts fetches, so that each partition comes first in some.
-    turn: usize,
 }
 
 impl Fetcher {
@@ -69,19 +74,30 @@ impl Fetcher {
             checks_crc: properties.get("check.crcs", true)?,
             reset: reset(properties)?,
             positions: BTreeMap::new(),
-            leaders: BTreeMap::new(),
+            sessions: BTreeMap::new(),
             under_way: FuturesUnordered::new(),
-            asked: BTreeSet::new(),
+            unresolved: BTreeSet::new(),
             fetched: VecDeque::new(),
             patient_until: Instant::now(),
-            turn: 0,
         })
     }
 
     /// Reads these partitions from now on, and no others.
     pub fn assign(&mut self, positions: BTreeMap<TopicPartition, Position>) {
-        (self.under_way, self.asked, self.fetched, self.leaders) = Default::default();
+        (self.under_way, self.fetched) = Default::default();
+        self.sessions.values_mut().for_each(|session| drop(session.clear()));
+        self.unresolved = positions.keys().cloned().collect();
         self.positions = positions;
+    }
+
+    /// Closes the fetch sessions. If that fails, brokers evict them when they need the slots.
+    pub async fn close(&self) {
+        let close = async |(leader, session): (&i32, &ConsumerSession)| {
+            let (address, request) = (self.client.address_of(*leader).ok()?, session.closing_request()?);
+            self.client.call(&address, &request, Duration::ZERO).await.ok()
+        };
+        let all = futures::future::join_all(self.sessions.iter().map(close));
+        drop(tokio::time::timeout(CLOSE_TIMEOUT, all).await);
     }
 
     /// The partitions that are read.
@@ -95,12 +111,12 @@ impl Fetcher {
             Position::Offset(offset) => Some((it.clone(), *offset)),
             _ => None,
         });
-        known.chain(self.fetched.iter().map(|it| (it.partition.clone(), it.position))).collect()
+        known.chain(self.fetched.iter().map(|(_, it)| (it.partition.clone(), it.position))).collect()
     }
 
     /// The next record that has arrived.
     pub fn next(&mut self) -> anyhow::Result<Option<Consumed>> {
-        while let Some(first) = self.fetched.front_mut() {
+        while let Some((leader, first)) = self.fetched.front_mut() {
             let next = first.next(self.checks_crc).with_context(|| {
                 format!("failed to read {} at offset {}", first.partition, first.position)
             })?;
@@ -108,6 +124,7 @@ impl Fetcher {
                 return Ok(next);
             }
             self.positions.insert(first.partition.clone(), Position::Offset(first.position));
+            self.sessions.entry(*leader).or_default().seek(&first.partition, first.position);
             self.fetched.pop_front();
         }
         Ok(None)
@@ -118,16 +135,13 @@ impl Fetcher {
         if !self.fetched.is_empty() {
             return Ok(());
         }
-        let is_lost = |(it, position): (_, &Position)| {
-            !self.leaders.contains_key(it) || !matches!(position, Position::Offset(_))
-        };
-        if self.positions.iter().any(is_lost) {
+        if !self.unresolved.is_empty() {
             self.find().await?;
             due = due.min(self.patient_until);
         }
         self.ask();
         tokio::select! {
-            Some((asked, answer)) = self.under_way.next() => self.take(&asked, answer),
+            Some((leader, answer)) = self.under_way.next() => self.take(leader, answer),
             () = sleep_until(due) => Ok(()),
         }
     }
@@ -139,7 +153,8 @@ impl Fetcher {
         }
         self.patient_until = Instant::now() + self.client.backoff;
         let mut by_time = BTreeMap::<i64, Vec<TopicPartition>>::new();
-        for (it, found) in self.client.partitions(self.positions.keys()).await? {
+        let mut leaders = Vec::new();
+        for (it, found) in self.client.partitions(self.unresolved.iter()).await? {
             let found = found
                 .map(Some)
                 .or_else(|refusal| if refusal.code.is_retriable() { Ok(None) } else { Err(refusal) })?;
@@ -155,7 +170,7 @@ impl Fetcher {
                 _ => None,
             };
             time.into_iter().for_each(|time| by_time.entry(time).or_default().push(it.clone()));
-            self.leaders.insert(it, leader);
+            leaders.push((it, leader));
         }
         for (time, partitions) in by_time {
             for (it, offset) in
@@ -166,89 +181,76 @@ impl Fetcher {
                     .insert(it, if offset < 0 { Position::Time(LATEST) } else { Position::Offset(offset) });
             }
         }
+        for (it, leader) in leaders {
+            if let Some(Position::Offset(offset)) = self.positions.get(&it)
+                && self.unresolved.remove(&it)
+            {
+                self.sessions.entry(leader).or_default().seek(&it, *offset);
+            }
+        }
         Ok(())
     }
 
     /// Sends a fetch to each leader that has none.
     fn ask(&mut self) {
-        let busy: BTreeSet<_> = self.asked.iter().filter_map(|it| self.leaders.get(it)).collect();
-        let mut by_leader = BTreeMap::<i32, Vec<(TopicPartition, i64)>>::new();
-        for (it, offset) in self.offsets().into_iter().filter(|(it, _)| !self.asked.contains(it)) {
-            if let Some(leader) = self.leaders.get(&it).filter(|leader| !busy.contains(leader)) {
-                by_leader.entry(*leader).or_default().push((it, offset));
-            }
-        }
-        for (leader, wanted) in by_leader {
-            let (request, client) = (self.request_for(&wanted), Rc::clone(&self.client));
-            let asked: Vec<_> = wanted.into_iter().map(|(it, _)| it).collect();
-            self.asked.extend(asked.iter().cloned());
+        for (&leader, session) in &mut self.sessions {
+            let Some(request) = session.request(&self.request, self.partition_max_bytes) else { continue };
+            let client = Rc::clone(&self.client);
             let wait = Duration::from_millis(request.max_wait_ms.unsigned_abs().into());
             let call = async move { client.call(&client.address_of(leader)?, &request, wait).await };
-            self.under_way.push(call.map(|answer| (asked, answer)).boxed_local());
+            self.under_way.push(call.map(move |answer| (leader, answer)).boxed_local());
         }
     }
 
-    /// A broker fills its answer in the order of the request, so that order changes.
-    fn request_for(&mut self, wanted: &[(TopicPartition, i64)]) -> FetchRequest {
-        self.turn += 1;
-        let partition_max_bytes = self.partition_max_bytes;
-        let entries = wanted.iter().cycle().skip(self.turn % wanted.len().max(1)).take(wanted.len()).map(
-            |(it, offset)| {
-                (
-                    it,
-                    FetchPartition {
-                        partition: it.partition,
-                        fetch_offset: *offset,
-                        partition_max_bytes,
-                        ..Default::default()
-                    },
-                )
-            },
-        );
-        let mut topics =
-            by_topic(entries, |topic, partitions| FetchTopic { topic, partitions, ..Default::default() });
-        let first = self.turn % topics.len().max(1);
-        topics.rotate_left(first);
-        FetchRequest { topics, ..self.request.clone() }
-    }
-
-    fn take(&mut self, asked: &[TopicPartition], answer: Result<FetchResponse>) -> anyhow::Result<()> {
-        self.asked.retain(|it| asked.binary_search(it).is_err());
-        let topics = match answer.and_then(|it| Ok(check(it.error_code, None).map(|()| it.responses)?)) {
-            Err(error) if error.may_pass() => {
+    fn take(&mut self, leader: i32, answer: Result<FetchResponse>) -> anyhow::Result<()> {
+        let session = self.sessions.entry(leader).or_default();
+        let lost = [ErrorCode::FetchSessionIdNotFound, ErrorCode::InvalidFetchSessionEpoch];
+        if answer.as_ref().is_ok_and(|it| lost.map(ErrorCode::code).contains(&it.error_code)) {
+            session.restart();
+            return Ok(());
+        }
+        let response = match answer.and_then(|it| Ok(check(it.error_code, None).map(|()| it)?)) {
+            Ok(response) => response,
+            Err(error) => {
+                self.unresolved.extend(session.clear());
+                if !error.may_pass() {
+                    return Err(error.into());
+                }
                 self.client.warn(&error);
-                self.leaders.retain(|it, _| asked.binary_search(it).is_err());
                 return Ok(());
             }
-            topics => topics?,
         };
-        for topic in topics {
+        session.advance(response.session_id);
+        for topic in response.responses {
             for data in topic.partitions {
                 let it = TopicPartition::new(&topic.topic, data.partition_index);
-                self.take_partition(&it, data).with_context(|| it.to_string())?;
+                self.take_partition(leader, &it, data).with_context(|| it.to_string())?;
             }
         }
         Ok(())
     }
 
-    fn take_partition(&mut self, it: &TopicPartition, data: PartitionData) -> anyhow::Result<()> {
-        let Some(Position::Offset(position)) = self.positions.get(it).copied() else { return Ok(()) };
-        match check(data.error_code, None) {
-            Err(refusal) if refusal.code == ErrorCode::OffsetOutOfRange => {
+    fn take_partition(
+        &mut self,
+        leader: i32,
+        it: &TopicPartition,
+        data: PartitionData,
+    ) -> anyhow::Result<()> {
+        let session = self.sessions.entry(leader).or_default();
+        let Some(position) = session.offset(it) else { return Ok(()) };
+        if let Err(refusal) = check(data.error_code, None) {
+            if refusal.code == ErrorCode::OffsetOutOfRange {
                 self.positions.insert(it.clone(), Position::Reset);
+            } else if !refusal.code.is_retriable() {
+                return Err(refusal.into());
             }
-            Err(refusal) if refusal.code.is_retriable() => drop(self.leaders.remove(it)),
-            Err(refusal) => return Err(refusal.into()),
-            Ok(()) => {
-                let bytes = data.records.unwrap_or_default().read()?;
-                self.fetched.push_back(Fetched::new(
-                    it.clone(),
-                    position,
-                    &bytes,
-                    data.aborted_transactions.unwrap_or_default(),
-                )?);
-            }
+            session.remove(it);
+            self.unresolved.insert(it.clone());
+            return Ok(());
         }
+        let bytes = data.records.unwrap_or_default().read()?;
+        let aborted = data.aborted_transactions.unwrap_or_default();
+        self.fetched.push_back((leader, Fetched::new(it.clone(), position, &bytes, aborted)?));
         Ok(())
     }
 }

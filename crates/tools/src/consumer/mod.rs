@@ -8,6 +8,7 @@ mod batches;
 mod fetcher;
 mod incremental;
 mod member;
+mod session;
 mod share;
 
 use std::collections::BTreeMap;
@@ -165,7 +166,9 @@ impl Consumer {
             }
             Ok(revoked)
         };
-        tokio::time::timeout(patience, closing).await.map_err(|_| {
+        let closed = tokio::time::timeout(patience, closing).await;
+        self.fetcher.close().await;
+        closed.map_err(|_| {
             anyhow::anyhow!(
                 "the group coordinator did not respond while the consumer was closing, so its last \
                  offsets may not be committed"

@@ -24,6 +24,8 @@ static GROUP_WORK: LazyLock<Semaphore> =
     LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))));
 /// Reads of the metrics that clients push.
 static PUSHED_METRICS: Semaphore = Semaphore::const_new(1);
+/// Reads and writes of the temporary files of slow requests.
+static SPOOL_IO: Semaphore = Semaphore::const_new(2);
 
 /// Runs a read that may have to wait for a disk.
 ///
@@ -75,6 +77,16 @@ pub async fn group_work<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'st
 /// The node is stopping, or it panicked.
 pub async fn pushed_metrics<R: Send + 'static>(read: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
     run(&PUSHED_METRICS, read).await
+}
+
+/// Reads or writes the temporary file of a slow request.
+///
+/// # Errors
+/// As [`disk_read`].
+pub async fn spool_io<R: Send + 'static>(
+    work: impl FnOnce() -> io::Result<R> + Send + 'static,
+) -> io::Result<R> {
+    run(&SPOOL_IO, work).await?
 }
 
 async fn run<R: Send + 'static>(

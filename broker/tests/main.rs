@@ -44,4 +44,5 @@ mod quotas;
 mod requests_in_pieces;
 mod restart;
 mod share_groups;
+mod slow_senders;
 mod transactions;

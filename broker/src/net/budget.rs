@@ -6,12 +6,15 @@ use std::time::Duration;
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
+use super::spool::{RequestSpool, SpoolDirectories, SpoolSpace};
+
 /// A frame asks for memory only after so many of its bytes were read. Smaller frames are not counted: the
 /// limit on connections bounds them.
 pub(super) const FREE: usize = 32 * 1024;
 /// The bytes that one permit stands for.
 const UNIT: usize = 4 * 1024;
-/// One part of so many is for ordinary frames alone, so that they never queue behind large ones.
+/// One part of so many is for ordinary frames alone, so that they never queue behind large ones. They can
+/// use the rest, too.
 const ORDINARY_PART: u32 = 4;
 /// A frame is ordinary if it needs at most this part of the memory for ordinary frames.
 const ORDINARY_FRAME_PART: u32 = 8;
@@ -30,6 +33,7 @@ pub struct MemoryBudget(Arc<Pools>);
 struct Pools {
     ordinary: Pool,
     large: Pool,
+    spool: Option<RequestSpool>,
     waiting: AtomicUsize,
     contended: Notify,
     responses: AtomicUsize,
@@ -60,12 +64,18 @@ pub(super) struct Unsent {
 impl MemoryBudget {
     /// A budget of `bytes` for requests, and at least of some units.
     pub fn new(bytes: usize) -> Self {
+        Self::with_spool(bytes, None)
+    }
+
+    /// A budget whose slow requests move to temporary files in `directories` when memory is short.
+    pub fn with_spool(bytes: usize, directories: Option<Arc<dyn SpoolDirectories>>) -> Self {
         let units = (bytes / UNIT).clamp(ORDINARY_PART as usize, Semaphore::MAX_PERMITS);
         let total = u32::try_from(units).unwrap_or(u32::MAX);
         let ordinary = total / ORDINARY_PART;
         Self(Arc::new(Pools {
             ordinary: Pool::new(ordinary),
             large: Pool::new(total - ordinary),
+            spool: directories.map(RequestSpool::new),
             waiting: AtomicUsize::new(0),
             contended: Notify::new(),
             responses: AtomicUsize::new(0),
@@ -80,14 +90,19 @@ impl MemoryBudget {
         let pools = Arc::clone(&self.0);
         let units = u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX);
         async move {
-            if units <= pools.ordinary.total / ORDINARY_FRAME_PART {
-                return MemoryPermit { _permits: [pools.take(&pools.ordinary, units).await, None] };
+            if pools.is_ordinary(bytes) {
+                return MemoryPermit { _permits: [pools.take_from_either(units).await, None] };
             }
             let large = pools.take(&pools.large, units.min(pools.large.total)).await;
             let beyond = units.saturating_sub(pools.large.total).min(pools.ordinary.total);
             let rest = if beyond > 0 { pools.take(&pools.ordinary, beyond).await } else { None };
             MemoryPermit { _permits: [large, rest] }
         }
+    }
+
+    /// Reserves disk space for a slow frame. Only ordinary frames get it.
+    pub(super) fn spool(&self, bytes: usize) -> Option<SpoolSpace> {
+        self.0.spool.as_ref().filter(|_| self.0.is_ordinary(bytes))?.reserve(bytes)
     }
 
     /// Returns as soon as a request waits for memory.
@@ -154,6 +169,22 @@ impl Pool {
 }
 
 impl Pools {
+    fn is_ordinary(&self, bytes: usize) -> bool {
+        bytes.div_ceil(UNIT) <= (self.ordinary.total / ORDINARY_FRAME_PART) as usize
+    }
+
+    async fn take_from_either(&self, units: u32) -> Option<OwnedSemaphorePermit> {
+        let at_once = |pool: &Pool| Arc::clone(&pool.units).try_acquire_many_owned(units).ok();
+        if let Some(permit) = at_once(&self.ordinary).or_else(|| at_once(&self.large)) {
+            return Some(permit);
+        }
+        tokio::select! {
+            biased;
+            permit = self.take(&self.ordinary, units) => permit,
+            permit = self.take(&self.large, units) => permit,
+        }
+    }
+
     async fn take(&self, pool: &Pool, units: u32) -> Option<OwnedSemaphorePermit> {
         if let Ok(permit) = Arc::clone(&pool.units).try_acquire_many_owned(units) {
             return Some(permit);
@@ -209,6 +240,13 @@ mod tests {
         assert_eq!(ordinary.len(), 32);
         assert!(budget.take(MIB).now_or_never().is_none(), "their part is bounded, too");
         assert_eq!(budget.used(), budget.size());
+    }
+
+    #[test]
+    fn ordinary_frames_can_use_the_whole_budget() {
+        let budget = MemoryBudget::new(128 * MIB);
+        let frames: Vec<_> = (0..200).filter_map(|_| budget.take(MIB).now_or_never()).collect();
+        assert_eq!(frames.len(), 128);
     }
 
     #[tokio::test]

@@ -16,6 +16,7 @@ mod low_water;
 mod read_ahead;
 mod service;
 mod slots;
+mod spool;
 mod stream;
 mod timed;
 mod writer;
@@ -32,6 +33,7 @@ pub use limits::{ConnectionLimits, UnknownHost};
 pub use listener::{BindError, Listener, Reserved};
 pub use service::{Handling, Resources, Service};
 pub use slots::ConnectionSlots;
+pub use spool::SpoolDirectories;
 pub use timed::timed;
 
 /// How long a client may be silent before it has said who it is.

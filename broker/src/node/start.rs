@@ -336,7 +336,7 @@ fn assemble(
     let client_id = Str::from(format!("broker-{}-forwarding", config.node_id));
     let forwarding = ControllerChannel::new(context.controller.clone(), client_id, FORWARDING_DEADLINE);
     let resources = Resources {
-        memory: memory(&current_config),
+        memory: memory(&current_config, &partitions),
         connections: ConnectionSlots::new(ConnectionLimits::of(&current_config.network)),
         quotas: Arc::clone(&context.quotas),
         metrics: Arc::clone(&context.metrics),
@@ -498,7 +498,7 @@ impl Node {
     }
 }
 
-fn memory(config: &Config) -> MemoryBudget {
+fn memory(config: &Config, partitions: &Arc<ReplicaManager>) -> MemoryBudget {
     let bytes = config.network.queued_max_bytes.and_then(|bytes| usize::try_from(bytes).ok());
-    MemoryBudget::new(bytes.unwrap_or(DEFAULT_BUDGET))
+    MemoryBudget::with_spool(bytes.unwrap_or(DEFAULT_BUDGET), Some(Arc::clone(partitions) as _))
 }

@@ -23,6 +23,11 @@ pub fn log_files() -> usize {
     share(limit.current)
 }
 
+/// How many temporary files slow requests may have open: a quarter of what the logs leave.
+pub fn spool_files() -> usize {
+    (share(getrlimit(Resource::Nofile).current) / 12).max(1)
+}
+
 fn share(limit: Option<u64>) -> usize {
     let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
     (limit / 4).saturating_mul(3)

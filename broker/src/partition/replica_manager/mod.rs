@@ -32,6 +32,7 @@ pub use placement::Placement;
 pub(super) use new_partitions::FEW;
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_wire::Str;
@@ -39,6 +40,8 @@ use parking_lot::RwLock;
 
 use super::{BrokerContext, LogDirectory, Partition, TopicPartition};
 use crate::config::Config;
+use crate::net::SpoolDirectories;
+use crate::storage::FileSystem;
 use alter_log_dirs::Moves;
 use checkpoints::CheckpointFiles;
 use deleted::DeletedLogs;
@@ -98,5 +101,12 @@ impl ReplicaManager {
         for partition in self.all().iter().filter(|partition| partition.directory().is_offline()) {
             partition.tell_changed();
         }
+    }
+}
+
+impl SpoolDirectories for ReplicaManager {
+    fn usable(&self) -> Vec<(PathBuf, Arc<FileSystem>)> {
+        let online = self.directories.iter().filter(|it| !it.is_offline());
+        online.map(|it| (it.path().to_owned(), Arc::clone(it.file_system()))).collect()
     }
 }

@@ -1,13 +1,13 @@
 //! Reads requests from the socket: a length of four bytes, then so many bytes.
 
+mod large;
+
 use std::io;
-use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::future::BoxFuture;
-use memmap2::MmapMut;
-use tokio::time::Instant;
 
+use self::large::LargeFrame;
 use super::budget::{FREE, MemoryBudget, MemoryPermit};
 use super::stream::Stream;
 
@@ -16,15 +16,6 @@ const SMALL: usize = 4 * 1024;
 const LENGTH: usize = 4;
 /// Frames of at least this size get pages of their own, which return to the system with the frame, in bytes.
 const MAPPED: usize = 1024 * 1024;
-/// The most that one frame reads before other connections get their turn, in bytes.
-const TURN: usize = 256 * 1024;
-/// While others wait for memory, [`PROGRESS`] bytes of a frame that holds some must arrive in each such
-/// window.
-const WINDOW: Duration = Duration::from_secs(5);
-/// 64 KiB a second.
-const PROGRESS: usize = 5 * 64 * 1024;
-/// If this node did not read the connection for a while, the frame gets at least so much time.
-const RESUMED: Duration = Duration::from_secs(1);
 
 /// Why no frame can be read.
 #[derive(Debug, thiserror::Error)]
@@ -53,6 +44,11 @@ pub enum FrameError {
         /// The length of the frame.
         length: usize,
     },
+    /// The temporary file of a slow request failed.
+    #[error(
+        "failed to buffer a slow request in a log directory: {0}. Check the disk's health and free space"
+    )]
+    Spool(io::Error),
     /// The socket failed, or the system has no memory.
     #[error(transparent)]
     Io(#[from] io::Error),
@@ -95,8 +91,9 @@ impl FrameReader {
     pub(super) async fn next(&mut self, stream: &mut Stream) -> Result<Option<Frame>, FrameError> {
         loop {
             if let Some(large) = &mut self.large {
-                large.fill(stream, &self.budget).await?;
-                return Ok(self.large.take().map(LargeFrame::freeze));
+                let frame = large.read(stream, &self.budget).await?;
+                self.large = None;
+                return Ok(Some(frame));
             }
             let read = match self.length()? {
                 None => self.read(stream, LENGTH, LENGTH).await?,
@@ -158,106 +155,5 @@ impl FrameReader {
             self.buffer = BytesMut::new();
         }
         Frame { bytes, arrived: std::time::Instant::now(), permit: None }
-    }
-}
-
-/// A large frame, of which a part has arrived. It has memory of its own.
-struct LargeFrame {
-    memory: Memory,
-    /// The length of the frame, without the four bytes before it.
-    length: usize,
-    permit: MemoryPermit,
-    /// By then [`PROGRESS`] bytes must have arrived.
-    deadline: Instant,
-    progress: usize,
-}
-
-enum Memory {
-    /// The frame, after the four bytes of its length.
-    Heap(BytesMut),
-    /// Pages, and how many of their bytes are filled.
-    Pages(MmapMut, usize),
-}
-
-impl LargeFrame {
-    /// Takes over the bytes that were read before, including the length. They must not be the whole frame.
-    fn new(beginning: BytesMut, length: usize, permit: MemoryPermit) -> io::Result<Self> {
-        let memory = if length < MAPPED {
-            Memory::Heap(beginning)
-        } else {
-            let mut pages = MmapMut::map_anon(length)?;
-            let read = beginning.get(LENGTH..).unwrap_or_default();
-            pages.get_mut(..read.len()).unwrap_or_default().copy_from_slice(read);
-            Memory::Pages(pages, read.len())
-        };
-        Ok(Self { memory, length, permit, deadline: Instant::now() + WINDOW, progress: 0 })
-    }
-
-    fn filled(&self) -> usize {
-        match &self.memory {
-            Memory::Heap(bytes) => bytes.len().saturating_sub(LENGTH),
-            Memory::Pages(_, filled) => *filled,
-        }
-    }
-
-    /// Reads the rest of the frame, and nothing beyond it.
-    async fn fill(&mut self, stream: &mut Stream, budget: &MemoryBudget) -> Result<(), FrameError> {
-        self.deadline = self.deadline.max(Instant::now() + RESUMED);
-        let mut turn = 0;
-        while self.filled() < self.length {
-            match self.try_read(stream) {
-                Ok(0) => return Err(FrameError::Half),
-                Ok(read) => {
-                    self.progress += read;
-                    turn += read;
-                    if turn >= TURN {
-                        turn = 0;
-                        tokio::task::yield_now().await;
-                    }
-                }
-                Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
-                    tokio::select! {
-                        ready = stream.readable(self.length - self.filled()) => ready?,
-                        () = self.stalled(budget) => {
-                            return Err(FrameError::Stalled { arrived: self.filled(), length: self.length });
-                        }
-                    }
-                }
-                Err(e) => return Err(e.into()),
-            }
-        }
-        Ok(())
-    }
-
-    fn try_read(&mut self, stream: &mut Stream) -> io::Result<usize> {
-        let missing = self.length - self.filled();
-        match &mut self.memory {
-            Memory::Heap(bytes) => stream.try_read(&mut bytes.limit(missing)),
-            Memory::Pages(pages, filled) => {
-                let read = stream.try_read(&mut pages.get_mut(*filled..).unwrap_or_default())?;
-                *filled += read;
-                Ok(read)
-            }
-        }
-    }
-
-    /// Returns when too little has arrived in a window and others wait for memory.
-    async fn stalled(&mut self, budget: &MemoryBudget) {
-        loop {
-            tokio::time::sleep_until(self.deadline).await;
-            if self.progress < PROGRESS {
-                return budget.contended().await;
-            }
-            self.deadline = Instant::now() + WINDOW;
-            self.progress = 0;
-        }
-    }
-
-    fn freeze(self) -> Frame {
-        let bytes = match self.memory {
-            Memory::Heap(bytes) => bytes.freeze().split_off(LENGTH),
-            Memory::Pages(pages, _) => Bytes::from_owner(pages),
-        };
-        Frame { bytes, arrived: std::time::Instant::now(), permit: Some(self.permit) }
     }
 }

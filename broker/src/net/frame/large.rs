@@ -1,0 +1,273 @@
+//! Frames that need memory from the budget. While others wait for that memory, a slow frame moves to a
+//! temporary file. One that cannot move must keep a minimum rate.
+
+use std::io;
+use std::sync::Once;
+use std::time::Duration;
+
+use bytes::{BufMut as _, Bytes, BytesMut};
+use memmap2::MmapMut;
+use tokio::time::Instant;
+use tokio_util::task::AbortOnDropHandle;
+
+use super::{Frame, FrameError, LENGTH, MAPPED};
+use crate::blocking;
+use crate::net::budget::{FREE, MemoryBudget, MemoryPermit};
+use crate::net::spool::{ArrivalRate, SpoolFile, SpoolSpace};
+use crate::net::stream::Stream;
+
+/// The most that one frame reads before other connections get their turn, in bytes.
+const TURN: usize = 256 * 1024;
+/// While others wait for memory, [`PROGRESS`] bytes of a frame that holds some must arrive in each such
+/// window.
+const WINDOW: Duration = Duration::from_secs(5);
+/// 64 KiB a second.
+const PROGRESS: usize = 5 * 64 * 1024;
+/// If this node did not read the connection for a while, the frame gets at least so much time.
+const RESUMED: Duration = Duration::from_secs(1);
+/// A frame in a file must receive [`FREE`] bytes in this time, so that dead clients free the disk space.
+const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A frame of which a part has arrived.
+pub(super) struct LargeFrame(Option<Stage>);
+
+enum Stage {
+    InMemory(BufferedFrame),
+    /// With up to [`FREE`] bytes that are not written yet.
+    Spooled(SpoolFile, Vec<u8>),
+    /// Waiting for the disk or for memory.
+    Moving(AbortOnDropHandle<io::Result<Stage>>),
+}
+
+impl Stage {
+    /// The step is a task, so that a connection that is busy with a response does not keep a turn at the disk.
+    fn moving(step: impl Future<Output = io::Result<Self>> + Send + 'static) -> Self {
+        Self::Moving(AbortOnDropHandle::new(tokio::spawn(step)))
+    }
+}
+
+impl LargeFrame {
+    /// Takes over the bytes that were read before, including the length. They must not be the whole frame.
+    pub(super) fn new(beginning: BytesMut, length: usize, permit: MemoryPermit) -> io::Result<Self> {
+        let memory = if length < MAPPED {
+            Memory::Heap(beginning)
+        } else {
+            let mut pages = MmapMut::map_anon(length)?;
+            let read = beginning.get(LENGTH..).unwrap_or_default();
+            pages.get_mut(..read.len()).unwrap_or_default().copy_from_slice(read);
+            Memory::Pages(pages, read.len())
+        };
+        Ok(Self(Some(Stage::InMemory(BufferedFrame::new(memory, length, permit)))))
+    }
+
+    /// Reads the rest of the frame, and nothing beyond it. Can be cancelled and called again.
+    pub(super) async fn read(
+        &mut self,
+        stream: &mut Stream,
+        budget: &MemoryBudget,
+    ) -> Result<Frame, FrameError> {
+        loop {
+            let mut space = None;
+            match self.0.as_mut().ok_or(FrameError::Half)? {
+                Stage::InMemory(frame) => space = frame.fill(stream, budget).await?,
+                Stage::Spooled(file, chunk) => {
+                    let (arrived, length) = (file.written, file.length);
+                    let filled = fill_chunk(stream, chunk, FREE.min(length - arrived));
+                    let filled = tokio::time::timeout(CHUNK_TIMEOUT, filled).await;
+                    filled.map_err(|_| FrameError::Stalled { arrived, length })??;
+                }
+                Stage::Moving(moving) => {
+                    self.0 = Some(moving.await.map_err(io::Error::other)?.map_err(FrameError::Spool)?);
+                    continue;
+                }
+            }
+            self.0 = match (self.0.take(), space) {
+                (Some(Stage::InMemory(frame)), None) => return Ok(frame.freeze()),
+                (Some(Stage::InMemory(frame)), Some(space)) => {
+                    Some(Stage::moving(blocking::spool_io(move || Ok(frame.spool(space)))))
+                }
+                (Some(Stage::Spooled(file, chunk)), _) => {
+                    Some(Stage::moving(write_chunk(file, chunk, budget.clone())))
+                }
+                (other, _) => other,
+            };
+        }
+    }
+}
+
+async fn fill_chunk(stream: &mut Stream, chunk: &mut Vec<u8>, length: usize) -> Result<(), FrameError> {
+    while let missing @ 1.. = length - chunk.len() {
+        stream.readable(missing).await?;
+        chunk.reserve(missing);
+        match stream.try_read(&mut (&mut *chunk).limit(missing)) {
+            Ok(0) => return Err(FrameError::Half),
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => return Err(error.into()),
+            _ => {}
+        }
+    }
+    Ok(())
+}
+
+/// Appends to the file. A frame that is complete then waits for memory and is read back.
+async fn write_chunk(mut file: SpoolFile, chunk: Vec<u8>, budget: MemoryBudget) -> io::Result<Stage> {
+    let file = blocking::spool_io(move || file.append(&chunk).map(|()| file)).await?;
+    let length = file.length;
+    if file.written < length {
+        return Ok(Stage::Spooled(file, Vec::new()));
+    }
+    let permit = budget.take(length).await;
+    let load = move || {
+        let mut pages = MmapMut::map_anon(length)?;
+        file.read(&mut pages)?;
+        Ok(Stage::InMemory(BufferedFrame::new(Memory::Pages(pages, length), length, permit)))
+    };
+    blocking::spool_io(load).await
+}
+
+/// A frame that has memory for its whole length.
+struct BufferedFrame {
+    memory: Memory,
+    /// The length of the frame, without the four bytes before it.
+    length: usize,
+    permit: MemoryPermit,
+    window: ProgressWindow,
+    /// `None` after the frame has failed to move to a file.
+    rate: Option<ArrivalRate>,
+}
+
+enum Memory {
+    /// The frame, after the four bytes of its length.
+    Heap(BytesMut),
+    /// Pages, and how many of their bytes are filled.
+    Pages(MmapMut, usize),
+}
+
+impl BufferedFrame {
+    fn new(memory: Memory, length: usize, permit: MemoryPermit) -> Self {
+        let (window, rate) = (ProgressWindow::new(), Some(ArrivalRate::default()));
+        Self { memory, length, permit, window, rate }
+    }
+
+    fn arrived(&self) -> &[u8] {
+        let arrived = match &self.memory {
+            Memory::Heap(bytes) => bytes.get(LENGTH..),
+            Memory::Pages(pages, filled) => pages.get(..*filled),
+        };
+        arrived.unwrap_or_default()
+    }
+
+    /// Reads the rest of the frame, or returns the space to which it must move.
+    async fn fill(
+        &mut self,
+        stream: &mut Stream,
+        budget: &MemoryBudget,
+    ) -> Result<Option<SpoolSpace>, FrameError> {
+        self.window.deadline = self.window.deadline.max(Instant::now() + RESUMED);
+        let mut turn = 0;
+        while self.arrived().len() < self.length {
+            match self.try_read(stream) {
+                Ok(0) => return Err(FrameError::Half),
+                Ok(read) => {
+                    self.window.progress += read;
+                    turn += read;
+                    if turn >= TURN {
+                        turn = 0;
+                        tokio::task::yield_now().await;
+                    }
+                }
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
+                    let (arrived, length) = (self.arrived().len(), self.length);
+                    tokio::select! {
+                        ready = stream.readable(length - arrived) => ready?,
+                        Some(space) = evicted(&mut self.rate, arrived, length, budget) => return Ok(Some(space)),
+                        () = self.window.stalled(budget) => {
+                            let space = self.rate.as_ref().and_then(|_| budget.spool(length));
+                            return space.map(Some).ok_or(FrameError::Stalled { arrived, length });
+                        }
+                    }
+                }
+                Err(e) => return Err(e.into()),
+            }
+        }
+        Ok(None)
+    }
+
+    fn try_read(&mut self, stream: &mut Stream) -> io::Result<usize> {
+        let missing = self.length - self.arrived().len();
+        match &mut self.memory {
+            Memory::Heap(bytes) => stream.try_read(&mut bytes.limit(missing)),
+            Memory::Pages(pages, filled) => {
+                let read = stream.try_read(&mut pages.get_mut(*filled..).unwrap_or_default())?;
+                *filled += read;
+                Ok(read)
+            }
+        }
+    }
+
+    /// Moves the frame to a file, which frees its memory. Blocks.
+    fn spool(self, space: SpoolSpace) -> Stage {
+        static WARNING: Once = Once::new();
+        match SpoolFile::create(space, self.arrived()) {
+            Ok(file) => Stage::Spooled(file, Vec::new()),
+            Err(error) => {
+                WARNING.call_once(|| {
+                    tracing::warn!(
+                        %error,
+                        "failed to create a temporary file in a log directory, so slow clients can delay other \
+                         clients' requests; raise queued.max.request.bytes"
+                    );
+                });
+                Stage::InMemory(Self { rate: None, ..self })
+            }
+        }
+    }
+
+    fn freeze(self) -> Frame {
+        let bytes = match self.memory {
+            Memory::Heap(bytes) => bytes.freeze().split_off(LENGTH),
+            Memory::Pages(pages, _) => Bytes::from_owner(pages),
+        };
+        Frame { bytes, arrived: std::time::Instant::now(), permit: Some(self.permit) }
+    }
+}
+
+/// Returns once a frame is slow, others wait for memory, and there is disk space for it.
+async fn evicted(
+    rate: &mut Option<ArrivalRate>,
+    arrived: usize,
+    length: usize,
+    budget: &MemoryBudget,
+) -> Option<SpoolSpace> {
+    let rate = rate.as_mut()?;
+    loop {
+        budget.contended().await;
+        if rate.is_slow(length - arrived).await
+            && let Some(space) = budget.spool(length)
+        {
+            return Some(space);
+        }
+    }
+}
+
+struct ProgressWindow {
+    /// By then [`PROGRESS`] bytes must have arrived.
+    deadline: Instant,
+    progress: usize,
+}
+
+impl ProgressWindow {
+    fn new() -> Self {
+        Self { deadline: Instant::now() + WINDOW, progress: 0 }
+    }
+
+    /// Returns when too little has arrived in a window and others wait for memory.
+    async fn stalled(&mut self, budget: &MemoryBudget) {
+        loop {
+            tokio::time::sleep_until(self.deadline).await;
+            if self.progress < PROGRESS {
+                return budget.contended().await;
+            }
+            *self = Self::new();
+        }
+    }
+}

@@ -1,0 +1,129 @@
+//! Temporary files for requests that arrive slowly while others wait for their memory (decision 33).
+//!
+//! The files have no name, so the kernel removes them when they are closed, also after a crash.
+
+use std::fs::File;
+use std::io::{self, Write as _};
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rustix::fs::{FallocateFlags, Mode, OFlags};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::Instant;
+
+use crate::storage::{FileSystem, descriptors};
+
+/// The most that all files hold together, in bytes.
+const CAPACITY: usize = 1 << 30;
+/// How long the rate of a request is measured.
+const SAMPLE: Duration = Duration::from_millis(50);
+/// A request is slow if its rest would take longer than this.
+const PROMPT: Duration = Duration::from_millis(250);
+
+/// Lists the directories that can take the files now.
+pub trait SpoolDirectories: std::fmt::Debug + Send + Sync {
+    /// Each usable directory with its file system, in order of preference.
+    fn usable(&self) -> Vec<(PathBuf, Arc<FileSystem>)>;
+}
+
+/// The disk space for slow requests.
+#[derive(Debug)]
+pub(super) struct RequestSpool {
+    directories: Arc<dyn SpoolDirectories>,
+    bytes: Arc<Semaphore>,
+    files: Arc<Semaphore>,
+}
+
+impl RequestSpool {
+    pub(super) fn new(directories: Arc<dyn SpoolDirectories>) -> Self {
+        let files = Arc::new(Semaphore::new(descriptors::spool_files().min(CAPACITY)));
+        Self { directories, bytes: Arc::new(Semaphore::new(CAPACITY)), files }
+    }
+
+    /// Reserves space for one request. All files together take at most half of what producers may still write.
+    pub(super) fn reserve(&self, length: usize) -> Option<SpoolSpace> {
+        let bytes = Arc::clone(&self.bytes).try_acquire_many_owned(u32::try_from(length).ok()?).ok()?;
+        let permits = [bytes, Arc::clone(&self.files).try_acquire_owned().ok()?];
+        let used = (CAPACITY - self.bytes.available_permits() + length) as u64;
+        let (directory, _) = self.directories.usable().into_iter().find(|(_, disk)| {
+            disk.has_room_for(used + disk.reserve().unsigned_abs() / 2) && !disk.is_low()
+        })?;
+        Some(SpoolSpace { directory, length, permits })
+    }
+}
+
+/// A reservation in the [`RequestSpool`].
+pub(super) struct SpoolSpace {
+    directory: PathBuf,
+    length: usize,
+    permits: [OwnedSemaphorePermit; 2],
+}
+
+/// The part of a request that has arrived. Its I/O blocks.
+pub(super) struct SpoolFile {
+    file: File,
+    pub(super) written: usize,
+    pub(super) length: usize,
+    _permits: [OwnedSemaphorePermit; 2],
+}
+
+impl SpoolFile {
+    pub(super) fn create(space: SpoolSpace, beginning: &[u8]) -> io::Result<Self> {
+        let SpoolSpace { directory, length, permits } = space;
+        let flags = OFlags::TMPFILE | OFlags::RDWR | OFlags::CLOEXEC;
+        let file = File::from(rustix::fs::open(directory, flags, Mode::RUSR | Mode::WUSR)?);
+        match rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, length as u64) {
+            Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
+            Err(error) => return Err(error.into()),
+        }
+        let mut spooled = Self { file, written: 0, length, _permits: permits };
+        spooled.append(beginning)?;
+        Ok(spooled)
+    }
+
+    pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        self.written += bytes.len();
+        self.file.write_all(bytes)
+    }
+
+    /// Fills `request`, which must have the request's length.
+    pub(super) fn read(self, request: &mut [u8]) -> io::Result<()> {
+        self.file.read_exact_at(request, 0)
+    }
+}
+
+/// Measures how fast a request arrives.
+#[derive(Debug, Default)]
+pub(super) struct ArrivalRate {
+    /// The start of the current sample, and the bytes that were missing then.
+    sample: Option<(Instant, usize)>,
+}
+
+impl ArrivalRate {
+    /// Waits for the end of a sample. Cancel this when bytes arrive, and call it again.
+    pub(super) async fn is_slow(&mut self, missing: usize) -> bool {
+        let (start, before) = *self.sample.get_or_insert_with(|| (Instant::now(), missing));
+        tokio::time::sleep_until(start + SAMPLE).await;
+        self.sample = None;
+        let arrived = before.saturating_sub(missing);
+        missing as u128 * start.elapsed().as_millis() > arrived as u128 * PROMPT.as_millis()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_request_is_slow_if_its_rest_would_take_long() {
+        for (missing, is_slow) in [(1_000_000, true), (900_000, true), (800_000, false), (1, false)] {
+            let mut rate = ArrivalRate::default();
+            assert_eq!(rate.is_slow(1_000_000).now_or_never(), None);
+            assert_eq!(rate.is_slow(missing).await, is_slow, "{missing}");
+        }
+    }
+}

@@ -1,6 +1,7 @@
 //! Fetch sessions over the wire (KIP-227).
 
 use crate::common::{TestNode, batch, fetch_request, values};
+use crate::metrics::scrape;
 use ottla_wire::messages::FetchRequest;
 use ottla_wire::messages::fetch_request::{FetchPartition, ForgottenTopic};
 use ottla_wire::{ErrorCode, Str};
@@ -57,5 +58,36 @@ async fn wrong_sessions_are_told_so() {
     assert_eq!(wrong_id.error_code, ErrorCode::FetchSessionIdNotFound.code());
     let other_kind = client.call(&next(id, 1), 13).await;
     assert_eq!(other_kind.error_code, ErrorCode::FetchSessionTopicIdError.code());
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_session_reads_only_changed_partitions_and_wakes_for_their_sum() {
+    const READS: &str = "kafka_server_brokertopicmetrics_totalfetchrequests_total";
+    let node = TestNode::start().await;
+    let (mut consumer, mut producer) = (node.client().await, node.client().await);
+    producer.create_topic("t", 100, &[]).await;
+    let at = |partition, offset| fetch_request("t", partition, offset).topics.remove(0);
+    let full = FetchRequest { topics: (0..100).map(|it| at(it, 0)).collect(), ..next(0, 0) };
+    let id = consumer.call(&full, 12).await.session_id;
+    consumer.call(&next(id, 1), 12).await;
+
+    let (before, records) = (scrape(&node).await[READS], batch(&["news"], None));
+    let (min_bytes, mut topics) = (2 * i32::try_from(records.len()).unwrap(), Vec::new());
+    for round in 0..50 {
+        consumer
+            .send(&FetchRequest { topics, min_bytes, max_wait_ms: i32::MAX, ..next(id, round + 2) }, 12)
+            .await;
+        for partition in [round, round + 50] {
+            producer.produce("t", partition, records.clone()).await;
+        }
+        let (_, response) = consumer.receive::<FetchRequest>(12).await;
+        let found = response.responses[0].partitions.iter().map(|it| (it.partition_index, values(it).len()));
+        assert_eq!(found.collect::<Vec<_>>(), [(round, 1), (round + 50, 1)]);
+        topics = vec![at(round, 1), at(round + 50, 1)];
+    }
+    // Four per request, and 100 every five seconds. Reading all partitions would make it 5,000.
+    let reads = scrape(&node).await[READS] - before;
+    assert!(reads < 1_000.0, "{reads}");
     node.stop().await;
 }

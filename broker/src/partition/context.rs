@@ -107,6 +107,11 @@ impl BrokerContext {
         !Arc::ptr_eq(&old, cluster)
     }
 
+    /// How often a fetch session reads its idle partitions too, in ms.
+    pub fn full_read_interval_ms(&self) -> i64 {
+        (self.max_lag_ms / 6).min(5_000)
+    }
+
     /// The time.
     pub fn now(&self) -> Millis {
         (self.clock)()

@@ -25,9 +25,9 @@ pub use directory::{Checkpoints, LogDirectory, Opening, flush_together};
 pub use error::{PartitionError, ProduceError};
 pub use proposals::{Answer, IsrChangeCounts, IsrChanges, IsrProposals, Proposal};
 pub use replica::{
-    FollowError, FollowerError, FollowerFetch, FollowerPosition, Isolation, LeaderBounds, LeaderEnd,
-    Leadership, NO_BROKER_EPOCH, Partition, Read, ReadableReplica, Replicas, RequiredAcks, Throttled, Waiter,
-    WakeupCount,
+    ChangeFeed, FollowError, FollowerError, FollowerFetch, FollowerPosition, Isolation, LeaderBounds,
+    LeaderEnd, Leadership, NO_BROKER_EPOCH, Partition, Read, ReadableReplica, Replicas, RequiredAcks,
+    Subscription, Throttled, Waiter, WakeupCount,
 };
 pub(crate) use replica_manager::{Assigner, BackgroundTask, topic_config};
 pub use replica_manager::{FutureReplica, MoveError, MoveMetrics, Placement, ReplicaManager};

@@ -18,21 +18,18 @@ use ottla_wire::{ErrorCode, Records, Str};
 use super::fetcher::{Action, Command};
 use super::follow::{LogWork, Positions, carry_out};
 use crate::api::fetch::reading::{self, Limits, Reading};
-use crate::api::fetch::{self, replica};
-use crate::fetch_session::{Context, PartitionKey, Sessions, Wanted};
+use crate::api::fetch::{self, pending::PendingFetch};
+use crate::fetch_session::{Context, FetchTarget, PartitionKey, Sessions};
 use crate::partition::{BrokerContext, Isolation, Partition, ReplicaManager};
 
-/// A follower's fetch at the leader.
-pub(crate) struct FollowerRequest {
+/// A fetch at the broker that serves it.
+pub(crate) struct ServedFetch {
     context: Arc<BrokerContext>,
-    session: Context,
-    wanted: Vec<Wanted>,
-    pub(crate) limits: Limits,
-    asked_again: Vec<(PartitionKey, Arc<Partition>)>,
+    pub(crate) pending: PendingFetch,
 }
 
-impl FollowerRequest {
-    /// Takes in a fetch, and notes how far the follower is.
+impl ServedFetch {
+    /// Takes in a fetch, and notes how far a follower is.
     pub(crate) fn begin(
         find: impl Fn(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
         sessions: &Sessions,
@@ -43,23 +40,49 @@ impl FollowerRequest {
         let limits = Limits::within(i32::MAX, version, &request);
         let session = (request.session_id, request.session_epoch);
         let (wanted, forgotten) = fetch::partitions(request);
-        let (session, wanted) = sessions
+        let begun = sessions
             .begin(session, true, wanted, &forgotten, Instant::now())
             .map_err(|error| FetchResponse { error_code: error.code(), ..Default::default() })?;
-        let asked_again = replica::note(find, &wanted, limits.replica.unwrap(), context.now());
-        Ok(Self { context: Arc::clone(context), session: session.of_replica(), wanted, limits, asked_again })
+        Ok(Self { context: Arc::clone(context), pending: PendingFetch::new(begun, limits, 0, context, find) })
     }
 
-    /// What the leader has for the follower now.
-    pub(crate) fn read(&self, find: impl Fn(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>) -> Reading {
-        reading::pass(&self.context, find, |_, _| None, &self.wanted, &self.limits, None)
+    /// What the broker has for the client now.
+    pub(crate) fn read(&self) -> Reading {
+        self.read_targets(&self.pending.targets)
+    }
+
+    fn read_targets(&self, targets: &[FetchTarget]) -> Reading {
+        reading::pass(&self.context, |_, _| None, targets, &self.pending.limits, None)
+    }
+
+    /// Whether the client has sent a later request in this session.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        matches!(&self.pending.session, Context::Incremental(session) if session.idle().is_none())
+    }
+
+    /// Reads the partitions that the session skips, and describes the first that has news.
+    pub(crate) fn missed_change(
+        &self,
+        find: impl Fn(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
+    ) -> Option<String> {
+        let Context::Incremental(session) = &self.pending.session else { return None };
+        session.idle()?.into_iter().find_map(|(wanted, log_start)| {
+            let (known, partition) = ((wanted.offset, log_start), find(&wanted.key));
+            let reading = self.read_targets(&[FetchTarget { wanted, partition }]);
+            let (key, data) = &reading.answers[0];
+            let is_missed = match ErrorCode::try_from(data.error_code).unwrap() {
+                ErrorCode::None => reading.bytes > 0 || (data.high_watermark, data.log_start_offset) != known,
+                // A failed directory is announced a moment later, and an outdated broker epoch not at all.
+                ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => false,
+                _ => true,
+            };
+            is_missed.then(|| format!("a fetch session skips {key:?} at {known:?}, which has {data:?}"))
+        })
     }
 
     /// The answer, with its records in memory.
     pub(crate) fn finish(self, sessions: &Sessions, reading: Reading) -> FetchResponse {
-        replica::note_sent(&self.asked_again, &reading, self.limits.replica.unwrap());
-        let (session_id, rows) =
-            sessions.finish(self.session, true, self.wanted, reading.answers, Instant::now());
+        let (session_id, rows) = self.pending.finish(sessions, reading, &self.context, Instant::now());
         let mut responses = Vec::new();
         for (key, mut data) in rows {
             data.records = data.records.map(|records| Records::Bytes(in_memory(records)));
@@ -77,9 +100,10 @@ pub(super) fn fetch(
     request: FetchRequest,
 ) -> FetchResponse {
     let find = |key: &PartitionKey| partitions.find("t", key.partition).ok_or(ErrorCode::UnknownTopicId);
-    match FollowerRequest::begin(find, sessions, request, partitions.context()) {
+    match ServedFetch::begin(find, sessions, request, partitions.context()) {
         Ok(asked) => {
-            let reading = asked.read(find);
+            assert_eq!(asked.missed_change(find), None);
+            let reading = asked.read();
             asked.finish(sessions, reading)
         }
         Err(refusal) => refusal,

@@ -5,7 +5,7 @@
 //! for that log; its caller carries the command out and says with [`Fetcher::done`] where the log ends then.
 //! An answer counts only for the epoch and offset that the fetcher asked with.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ottla_common::clock::Millis;
@@ -18,7 +18,7 @@ use tracing::debug;
 
 use super::followed_partition::{FetchState, FollowedPartition};
 use super::requests;
-use super::session::{Ask, FollowedKey, Session};
+use super::session::{FollowedKey, Session};
 use crate::partition::{FollowerPosition, LeaderBounds, TopicPartition};
 
 /// The first rest, in ms, after a failure that is likely over in a moment: the leader starts, or has not
@@ -136,6 +136,8 @@ pub struct Fetcher {
     /// Which start of this broker fetches.
     broker_epoch: i64,
     partitions: BTreeMap<FollowedKey, FollowedPartition>,
+    /// The partitions that have changed since the last fetch, or that it left out. A step looks only at these.
+    unsettled: BTreeSet<FollowedKey>,
     session: Session,
     resting_until: Millis,
     /// Requests in a row without an answer.
@@ -149,7 +151,16 @@ impl Fetcher {
     pub fn new(settings: FetchSettings) -> Self {
         let (partitions, session) = (BTreeMap::new(), Session::default());
         let resting_until = Millis::default();
-        Self { settings, broker_epoch: -1, partitions, session, resting_until, failures: 0, holds: false }
+        Self {
+            settings,
+            broker_epoch: -1,
+            partitions,
+            unsettled: BTreeSet::new(),
+            session,
+            resting_until,
+            failures: 0,
+            holds: false,
+        }
     }
 
     /// The epoch under which this broker is registered.
@@ -160,19 +171,22 @@ impl Fetcher {
     /// Fetches a partition from `position` on, or goes on under another epoch.
     pub fn follow(&mut self, key: FollowedKey, followed: Followed, position: FollowerPosition) {
         self.partitions.insert(key, FollowedPartition::new(followed, position));
+        self.unsettled.insert(key);
     }
 
     /// Fetches a partition no more.
     pub fn forget(&mut self, key: &FollowedKey) {
         self.partitions.remove(key);
+        self.unsettled.insert(*key);
     }
 
     /// Leaves out those partitions for now, unless they are in sync: their quota is used up (KIP-73).
     pub fn hold(&mut self, throttled: impl Fn(&TopicPartition) -> bool) {
         self.holds = false;
-        for progress in self.partitions.values_mut() {
+        for (key, progress) in &mut self.partitions {
             progress.held = !progress.is_in_sync() && throttled(&progress.followed.name);
             self.holds |= progress.held;
+            self.unsettled.extend(progress.held.then_some(*key));
         }
     }
 
@@ -189,7 +203,8 @@ impl Fetcher {
             return Step::Wait(Some(self.resting_until));
         }
         let mut wake = self.holds.then(|| now.plus(self.settings.backoff_ms));
-        for progress in self.partitions.values_mut() {
+        for key in &self.unsettled {
+            let Some(progress) = self.partitions.get_mut(key) else { continue };
             match progress.state {
                 FetchState::Resting(until) if until <= now => progress.state = FetchState::Fetching,
                 FetchState::Resting(until) => wake = Some(wake.map_or(until, |wake| wake.min(until))),
@@ -197,26 +212,21 @@ impl Fetcher {
             }
         }
         let is_lost = |partition: &&FollowedPartition| partition.state == FetchState::Lost;
-        let lost = self.partitions.values().filter(is_lost).map(|partition| &partition.followed);
+        let unsettled = || self.unsettled.iter().filter_map(|key| self.partitions.get(key));
+        let lost = unsettled().filter(is_lost).map(|partition| &partition.followed);
         if let Some((latest, earliest)) = requests::bounds(&self.settings, lost) {
             return Step::Bounds { latest, earliest };
         }
-        let fetching =
-            |progress: &FollowedPartition| progress.state == FetchState::Fetching && !progress.held;
-        let ask = |progress: &FollowedPartition| Ask {
-            leader_epoch: progress.followed.leader_epoch,
-            position: progress.position,
-        };
-        let wanted = self.partitions.iter().filter(|(_, progress)| fetching(progress));
-        let wanted: BTreeMap<_, _> = wanted.map(|(key, progress)| (*key, ask(progress))).collect();
-        if wanted.is_empty() {
+        if unsettled().filter(|it| it.next_ask().is_none()).count() == self.partitions.len() {
             return Step::Wait(wake);
         }
         // The request ends in time for the partitions that rest.
         let until = wake.map_or(i64::MAX, |wake| wake.since(now));
         let max_wait_ms = i32::try_from(until)
             .map_or(self.settings.max_wait_ms, |until| until.min(self.settings.max_wait_ms));
-        let turn = self.session.turn(wanted);
+        let next_ask = |key: &FollowedKey| self.partitions.get(key).map(FollowedPartition::next_ask);
+        let turn = self.session.turn(self.unsettled.iter().map(|key| (*key, next_ask(key).flatten())));
+        self.unsettled.retain(|key| next_ask(key) == Some(None));
         Step::Fetch(requests::fetch(&self.settings, self.broker_epoch, turn, max_wait_ms))
     }
 
@@ -265,6 +275,7 @@ impl Fetcher {
             self.session.unheard(key);
             return None;
         };
+        self.unsettled.insert(key);
         let error = ErrorCode::try_from(data.error_code).unwrap_or(ErrorCode::UnknownServerError);
         if error != ErrorCode::None {
             progress.refused(error, &self.settings, now);

@@ -41,6 +41,12 @@ impl FollowedPartition {
         Self { followed, position, told: None, state: FetchState::Fetching, refusals: 0, held: false }
     }
 
+    /// What the next fetch asks for, unless it leaves this partition out.
+    pub(super) fn next_ask(&self) -> Option<Ask> {
+        let ask = Ask { leader_epoch: self.followed.leader_epoch, position: self.position };
+        (self.state == FetchState::Fetching && !self.held).then_some(ask)
+    }
+
     /// Whether that is what it still waits for.
     pub(super) fn asks(&self, asked: Ask) -> bool {
         self.state == FetchState::Fetching

@@ -43,18 +43,26 @@ pub(super) struct SessionRequest {
 }
 
 impl Session {
-    /// The next request, for all of `wanted`.
-    pub(super) fn turn(&mut self, wanted: BTreeMap<FollowedKey, Ask>) -> SessionRequest {
-        if std::mem::take(&mut self.unheard).iter().any(|key| wanted.contains_key(key)) {
+    /// The next request. `changes` has, in order, the partitions that may have changed since the last one, with
+    /// `None` for those that are not to be fetched.
+    pub(super) fn turn(
+        &mut self,
+        changes: impl IntoIterator<Item = (FollowedKey, Option<Ask>)>,
+    ) -> SessionRequest {
+        let (mut asks, mut forgotten) = (Vec::new(), Vec::new());
+        for (key, ask) in changes {
+            match ask {
+                Some(ask) => asks.extend((self.asked.insert(key, ask) != Some(ask)).then_some((key, ask))),
+                None => forgotten.extend(self.asked.remove(&key).map(|_| key)),
+            }
+        }
+        if std::mem::take(&mut self.unheard).iter().any(|key| self.asked.contains_key(key)) {
             self.epoch = 0;
         }
-        let is_full = self.epoch == 0;
-        let is_new = |key: &FollowedKey, ask: &Ask| is_full || self.asked.get(key) != Some(ask);
-        let asks = wanted.iter().filter(|(key, ask)| is_new(key, ask)).map(|(key, ask)| (*key, *ask));
-        let asks = asks.collect();
-        let gone = self.asked.keys().filter(|key| !is_full && !wanted.contains_key(key));
-        let forgotten = gone.copied().collect();
-        self.asked = wanted;
+        if self.epoch == 0 {
+            asks = self.asked.iter().map(|(key, ask)| (*key, *ask)).collect();
+            forgotten.clear();
+        }
         SessionRequest { id: self.id, epoch: self.epoch, asks, forgotten }
     }
 
@@ -113,8 +121,9 @@ mod tests {
         Ask { leader_epoch: 3, position }
     }
 
-    fn wanted(all: &[(i32, i64)]) -> BTreeMap<FollowedKey, Ask> {
-        all.iter().map(|(partition, offset)| (key(*partition), ask(*offset))).collect()
+    /// Of partitions 0 to 2, only these are fetched.
+    fn wanted(all: &[(i32, i64)]) -> [(FollowedKey, Option<Ask>); 3] {
+        [0, 1, 2].map(|index| (key(index), all.iter().find(|it| it.0 == index).map(|it| ask(it.1))))
     }
 
     #[test]
@@ -170,6 +179,6 @@ mod tests {
     fn epochs_of_a_session_wrap_to_one() {
         let mut session = Session { id: 7, epoch: i32::MAX, ..Session::default() };
         session.answered(ErrorCode::None, 7);
-        assert_eq!(session.turn(BTreeMap::new()).epoch, 1);
+        assert_eq!(session.turn([]).epoch, 1);
     }
 }

@@ -33,7 +33,7 @@ use crate::partition::{
     BrokerContext, FutureReplica, LogDirectory, MoveError, Partition, ReplicaManager, TopicPartition, Waiter,
     Work,
 };
-use crate::replication::answers::FollowerRequest;
+use crate::replication::answers::ServedFetch;
 use crate::simulation::coordinator::SimulatedCoordinator;
 
 /// Bytes that a move copies at a time.
@@ -51,6 +51,8 @@ pub(super) struct Broker {
     pub(super) share_states: SimulatedCoordinator<ShareState>,
     pub(super) senders: Senders,
     parked: Vec<Parked>,
+    /// A change or a wakeup that a fetch has missed.
+    pub(super) fetch_violation: Option<String>,
     /// All in the node's monotonic ms.
     pub(super) apply_at: Option<i64>,
     work_at: Option<i64>,
@@ -65,7 +67,7 @@ pub(super) struct Broker {
 
 struct Parked {
     caller: Caller,
-    asked: FollowerRequest,
+    asked: ServedFetch,
     until: i64,
     waiter: Arc<Waiter>,
 }
@@ -119,6 +121,7 @@ impl Broker {
             groups: SimulatedCoordinator::new(id, groups.clone(), groups.runtime),
             transactions: SimulatedCoordinator::new(id, transactions, transactions.runtime),
             parked: Vec::new(),
+            fetch_violation: None,
             apply_at: None,
             work_at: None,
             cleaner,
@@ -244,30 +247,42 @@ impl Broker {
     /// A follower's fetch: the answer, unless it waits here.
     pub(super) fn serve(&mut self, caller: Caller, request: FetchRequest) -> Option<Reply> {
         let until = clock::monotonic_ms() + i64::from(request.max_wait_ms);
-        match FollowerRequest::begin(|key| self.find(key), &self.sessions, request, self.partitions.context())
-        {
+        match ServedFetch::begin(|key| self.find(key), &self.sessions, request, self.partitions.context()) {
             Ok(asked) => self.answer_or_park(caller, asked, until),
             Err(refusal) => Some(fetched(refusal)),
         }
     }
 
-    fn answer_or_park(&mut self, caller: Caller, asked: FollowerRequest, until: i64) -> Option<Reply> {
-        let reading = asked.read(|key| self.find(key));
-        if reading.is_enough(&asked.limits) || until <= clock::monotonic_ms() {
+    fn answer_or_park(&mut self, caller: Caller, asked: ServedFetch, until: i64) -> Option<Reply> {
+        if let Some(missed) = asked.missed_change(|key| self.find(key)) {
+            self.fetch_violation = Some(missed);
+        }
+        let reading = asked.read();
+        if asked.pending.is_complete(&reading) || until <= clock::monotonic_ms() {
             return Some(fetched(asked.finish(&self.sessions, reading)));
         }
-        let waiter = Arc::new(Waiter::new(1));
-        reading.watch(&waiter, &asked.limits);
+        let (waiter, _) = asked.pending.watch(&reading);
         self.parked.push(Parked { caller, asked, until, waiter });
         None
     }
 
     /// Reads again for the fetches that their partitions have woken, or whose time is over.
     fn answer_parked(&mut self, mono: i64) -> Vec<(Caller, Reply)> {
-        let is_due = |it: &mut Parked| it.until <= mono || it.waiter.woken().now_or_never().is_some();
-        let due: Vec<_> = self.parked.extract_if(.., is_due).collect();
-        let answer = |it: Parked| Some((it.caller, self.answer_or_park(it.caller, it.asked, it.until)?));
-        due.into_iter().filter_map(answer).collect()
+        let mut replies = Vec::new();
+        for mut it in std::mem::take(&mut self.parked) {
+            let is_woken = it.waiter.woken().now_or_never().is_some();
+            if !is_woken && it.until > mono {
+                self.parked.push(it);
+                continue;
+            }
+            it.asked.pending.refresh(|key| self.find(key));
+            if !is_woken && it.asked.read().bytes > 0 && !it.asked.is_abandoned() {
+                self.fetch_violation = Some("a fetch with records to read was not woken".to_owned());
+            }
+            replies
+                .extend(self.answer_or_park(it.caller, it.asked, it.until).map(|reply| (it.caller, reply)));
+        }
+        replies
     }
 
     fn find(&self, key: &PartitionKey) -> Result<Arc<Partition>, ErrorCode> {

@@ -337,6 +337,12 @@ fn a_stale_coordinator_epoch_is_found_within_200_seeds() {
 }
 
 #[test]
+fn a_fetch_session_that_misses_a_wakeup_or_a_change_is_found() {
+    found_within_200_seeds(Invariant::WakeFetchSessions, Broken::Nothing, &["was not woken"]);
+    found_within_200_seeds(Invariant::MarkFetchSessions, Broken::Nothing, &["a fetch session skips"]);
+}
+
+#[test]
 fn transactions_survive_a_coordinator_that_moves_away_and_back() {
     let total = run_seeds(Broken::NothingWhileCoordinatorMoves, SCHEDULES / 10);
     assert!(total.schedules < 10 || total.handovers > 0);

@@ -358,6 +358,7 @@ impl World {
         let Some(broker) = &mut up.broker else { return Ok(()) };
         let before = broker.image.offset();
         let out = broker.turn(&newest, slow);
+        broker.fetch_violation.take().map_or(Ok(()), |it| Err(format!("node {id}: {it}")))?;
         if let Some(failed) = broker.failed_directories() {
             ensure(ailing, || format!("node {id} fences a directory"))?;
             broker.partitions.directories_failed();

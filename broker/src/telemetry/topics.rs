@@ -68,16 +68,27 @@ impl TopicMetrics {
         }
     }
 
-    /// Counts one partition of a fetch request. `topic` is the name of an existing topic. As in Kafka, what
-    /// followers copy is not among the bytes out.
-    pub fn fetched(&self, topic: Option<&str>, data: &PartitionData, is_follower: bool) {
+    /// Counts the partitions of one topic that a fetch has read. `topic` is the name of an existing topic. As
+    /// in Kafka, what followers copy is not among the bytes out.
+    pub fn fetched<'a>(
+        &self,
+        topic: Option<&str>,
+        partitions: impl Iterator<Item = &'a PartitionData>,
+        is_follower: bool,
+    ) {
+        let (mut all, mut failed, mut bytes) = (0, 0, 0);
+        for data in partitions {
+            all += 1;
+            failed += u64::from(data.error_code != 0);
+            bytes += data.records.as_ref().map_or(0, Records::len);
+        }
         let one = topic.map(|topic| TopicLabel { topic: Some(topic.to_owned()) });
         for label in [Some(&TopicLabel::ALL), one.as_ref()].into_iter().flatten() {
-            self.fetch_requests.get_or_create(label).inc();
-            if data.error_code != 0 {
-                self.failed_fetch_requests.get_or_create(label).inc();
-            } else if !is_follower {
-                let bytes = data.records.as_ref().map_or(0, Records::len);
+            self.fetch_requests.get_or_create(label).inc_by(all);
+            if failed > 0 {
+                self.failed_fetch_requests.get_or_create(label).inc_by(failed);
+            }
+            if failed < all && !is_follower {
                 self.bytes_out.get_or_create(label).inc_by(bytes as u64);
             }
         }
@@ -117,7 +128,7 @@ impl TopicMetrics {
             ("bytesin", "Bytes appended for producers", &self.bytes_in),
             ("bytesout", "Bytes sent to consumers", &self.bytes_out),
             ("totalproducerequests", "Partitions in produce requests", &self.produce_requests),
-            ("totalfetchrequests", "Partitions in fetch requests", &self.fetch_requests),
+            ("totalfetchrequests", "Partitions read for fetch requests", &self.fetch_requests),
             (
                 "failedproducerequests",
                 "Produce failures, counted once per partition per request",

@@ -48,6 +48,10 @@ pub enum Invariant {
     LimitDeliveries,
     /// A share coordinator takes no state from a former leader.
     FenceShareLeader,
+    /// An append wakes the long poll of each fetch session that has the partition.
+    WakeFetchSessions,
+    /// A fetch session reads a partition again after any change of its offsets.
+    MarkFetchSessions,
 }
 
 #[cfg(feature = "testing")]

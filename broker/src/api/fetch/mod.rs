@@ -1,9 +1,10 @@
 //! Fetch (1): sends whole batches as regions of log files, in sessions and with long polls.
 
 mod gathering;
+pub(crate) mod pending;
 mod preferred;
 pub(crate) mod reading;
-pub(crate) mod replica;
+mod replica;
 
 use std::collections::HashMap;
 use std::pin::pin;
@@ -17,13 +18,13 @@ use ottla_wire::messages::{FetchRequest, FetchResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use self::gathering::Gathering;
+use self::pending::PendingFetch;
 use self::reading::{Limits, Reading};
 use super::RequestContext;
 use super::leader_hint::{HintedNode, LeaderHints};
 use crate::broker::Broker;
-use crate::fetch_session::{PartitionKey, Wanted};
+use crate::fetch_session::{FetchTarget, PartitionKey, Wanted};
 use crate::net::timed;
-use crate::partition::Waiter;
 use crate::quota::QuotaKind;
 
 /// About how many bytes a partition takes in a response besides its records.
@@ -40,7 +41,6 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
     if !matches!(request.isolation_level, 0 | 1) {
         return refused(context, request, ErrorCode::InvalidRequest);
     }
-    let by_id = context.api_version >= IDS_FROM;
     let limits = Limits::of(broker, context, &request);
     let deadline = limits.max_wait.map(|wait| tokio::time::Instant::now() + wait);
     let epoch = (request.session_id, request.session_epoch);
@@ -49,29 +49,22 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
         return replica::unauthorised(wanted);
     }
     let gathering = limits.replica.and_then(|_| Gathering::after(&wanted, tokio::time::Instant::now()));
-    let sessions = &broker.fetch_sessions;
-    let (session, wanted) = match sessions.begin(epoch, by_id, wanted, &forgotten, Instant::now()) {
+    let (sessions, partitions) = (&broker.fetch_sessions, broker.partitions.context());
+    let begun = match sessions.begin(epoch, limits.by_id, wanted, &forgotten, Instant::now()) {
         Ok(begun) => begun,
         Err(error) => return FetchResponse { error_code: error.code(), ..Default::default() },
     };
-    let (mut session, mut asked_again) = (session, Vec::new());
-    if let Some(replica) = &limits.replica {
-        session = session.of_replica();
-        let image = broker.image();
-        let find = |key: &PartitionKey| reading::find(broker, context, &image, key, true);
-        asked_again = replica::note(find, &wanted, *replica, broker.partitions.context().now());
-    }
-    let (reading, spent) = timed(pin!(poll(broker, context, &wanted, &limits, deadline, gathering))).await;
-    if let Some(throttle_time_ms) = throttle(broker, context, &limits, &reading, spent) {
+    // The address only has idle partitions checked early. Every read is authorized.
+    let acl_version = Arc::as_ptr(&broker.committed_image().security).addr();
+    let find = reading::finder(broker, context, limits.replica.is_some());
+    let mut fetch = PendingFetch::new(begun, limits, acl_version, partitions, find);
+    let (reading, spent) = timed(pin!(poll(broker, context, &mut fetch, deadline, gathering))).await;
+    if let Some(throttle_time_ms) = throttle(broker, context, &fetch.limits, &reading, spent) {
         // Nothing is sent, and the session stays as it was. The client asks again after the pause.
-        return FetchResponse { session_id: session.id(), throttle_time_ms, ..Default::default() };
+        return FetchResponse { session_id: fetch.session.id(), throttle_time_ms, ..Default::default() };
     }
-    count(broker, &reading, limits.replica.is_some());
-    if let Some(replica) = limits.replica {
-        replica::count(broker, &reading);
-        replica::note_sent(&asked_again, &reading, replica);
-    }
-    let (session_id, answers) = sessions.finish(session, by_id, wanted, reading.answers, Instant::now());
+    count(broker, &fetch, &reading);
+    let (session_id, answers) = fetch.finish(sessions, reading, partitions, Instant::now());
     respond(broker, context, session_id, answers)
 }
 
@@ -112,9 +105,21 @@ fn refused(context: &RequestContext, request: FetchRequest, error: ErrorCode) ->
     FetchResponse { responses: request.topics.into_iter().map(row).collect(), ..Default::default() }
 }
 
-fn count(broker: &Broker, reading: &Reading, is_follower: bool) {
-    for ((_, data), topic) in reading.answers.iter().zip(&reading.topics) {
-        broker.metrics.topics.fetched(topic.as_deref(), data, is_follower);
+fn count(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
+    fn topic(target: &FetchTarget) -> Option<&str> {
+        target.partition.as_ref().ok().map(|it| &*it.name().topic)
+    }
+    let is_follower = fetch.limits.replica.is_some();
+    let mut answers = reading.answers.iter().map(|(_, data)| data);
+    for run in fetch.targets.chunk_by(|one, next| topic(one) == topic(next)) {
+        broker.metrics.topics.fetched(
+            run.first().and_then(topic),
+            answers.by_ref().take(run.len()),
+            is_follower,
+        );
+    }
+    if is_follower {
+        replica::count(broker, &fetch.targets, reading);
     }
 }
 
@@ -123,36 +128,42 @@ fn count(broker: &Broker, reading: &Reading, is_follower: bool) {
 async fn poll(
     broker: &Arc<Broker>,
     context: &RequestContext,
-    wanted: &[Wanted],
-    limits: &Limits,
+    fetch: &mut PendingFetch,
     deadline: Option<tokio::time::Instant>,
     mut gathering: Option<Gathering>,
 ) -> Reading {
+    let mut reading = reading::read(broker, context, &fetch.targets, &fetch.limits).await;
+    let Some(deadline) = deadline else { return reading };
     loop {
-        let reading = reading::read(broker, context, wanted, limits).await;
         let gathers = |it: &Gathering| it.until(&reading, tokio::time::Instant::now());
-        if let Some(until) = deadline.and(gathering.as_ref()).and_then(gathers) {
+        if let Some(until) = gathering.as_ref().and_then(gathers) {
             tokio::time::sleep_until(until).await;
             gathering = None;
-            continue;
+            reading = read_again(broker, context, fetch).await;
         }
-        let Some(deadline) = deadline.filter(|_| !reading.is_enough(limits) && !wanted.is_empty()) else {
+        if fetch.is_complete(&reading) {
             return reading;
-        };
-        let waiter = Arc::new(Waiter::new(limits.min_bytes.saturating_sub(reading.bytes)));
-        if !reading.watch(&waiter, limits) {
-            let again = reading::read(broker, context, wanted, limits).await;
-            if again.is_enough(limits) {
-                return again;
-            }
         }
-        let stopping = broker.resources.stopping.cancelled();
+        let (waiter, is_current) = fetch.watch(&reading);
+        if !is_current {
+            let before = reading.bytes;
+            reading = read_again(broker, context, fetch).await;
+            if fetch.is_complete(&reading) {
+                return reading;
+            }
+            waiter.count(reading.bytes.saturating_sub(before));
+        }
         tokio::select! {
-            () = waiter.woken() => {}
-            () = stopping => return reading,
-            () = tokio::time::sleep_until(deadline) => return reading::read(broker, context, wanted, limits).await,
+            () = waiter.woken() => reading = read_again(broker, context, fetch).await,
+            () = broker.resources.stopping.cancelled() => return reading,
+            () = tokio::time::sleep_until(deadline) => return read_again(broker, context, fetch).await,
         }
     }
+}
+
+async fn read_again(broker: &Broker, context: &RequestContext, fetch: &mut PendingFetch) -> Reading {
+    fetch.refresh(reading::finder(broker, context, fetch.limits.replica.is_some()));
+    reading::read(broker, context, &fetch.targets, &fetch.limits).await
 }
 
 /// The requested partitions, each once, and those that the client removes from its session. If a partition is

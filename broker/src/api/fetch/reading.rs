@@ -4,19 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_log::{LeaderEpoch, Lookup, Offset};
-use ottla_quorum::image::MetadataImage;
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::FetchRequest;
 use ottla_wire::messages::fetch_response::{AbortedTransaction, EpochEndOffset, PartitionData};
-use ottla_wire::{ErrorCode, Records, Str};
+use ottla_wire::{ErrorCode, Records, Str, Uuid};
 
 use super::super::RequestContext;
 use super::preferred;
 use super::replica::{self, Replica};
 use crate::blocking;
 use crate::broker::Broker;
-use crate::fetch_session::{PartitionKey, Wanted};
-use crate::partition::{BrokerContext, Isolation, Partition, PartitionError, Waiter, WakeupCount};
+use crate::fetch_session::{FetchTarget, PartitionKey, SessionReader, Wanted};
+use crate::partition::{BrokerContext, Isolation, Partition, PartitionError, WakeupCount};
 use crate::quota::QuotaKind;
 
 /// From this version on, consumers may read from followers (KIP-392).
@@ -30,7 +29,9 @@ pub(crate) struct Limits {
     max_bytes: usize,
     /// Whether `max_bytes` is negative, which is an error.
     negative: bool,
-    isolation: Isolation,
+    pub(super) isolation: Isolation,
+    /// Whether topics are named by ID.
+    pub(super) by_id: bool,
     /// The follower that sent the request, if one did.
     pub(crate) replica: Option<Replica>,
     /// Whether the client is a consumer that may read from followers (KIP-392).
@@ -63,7 +64,13 @@ impl Limits {
             from_any: replica.is_none() && api_version >= FROM_ANY_FROM,
             replica,
             rack: request.rack_id.clone(),
+            by_id: api_version >= super::IDS_FROM,
         }
+    }
+
+    pub(super) fn reader(&self, acl_version: usize) -> SessionReader {
+        let follower = self.replica.map(|it| (it.id, it.broker_epoch));
+        SessionReader { isolation: self.isolation, follower, is_valid: !self.negative, acl_version }
     }
 }
 
@@ -77,12 +84,11 @@ fn quota(broker: &Broker, context: &RequestContext) -> Option<i32> {
 /// What was read.
 #[derive(Debug, Default)]
 pub(crate) struct Reading {
+    /// One for each target, in their order.
     pub(crate) answers: Vec<(PartitionKey, PartitionData)>,
-    /// For each answer, the topic's name if this broker hosts the partition.
-    pub(super) topics: Vec<Option<Str>>,
-    /// The partitions that were read, each with a mark of what had arrived before that.
-    partitions: Vec<(Arc<Partition>, WakeupCount)>,
-    pub(super) bytes: usize,
+    /// For each target that was found, its wakeups before it was read.
+    pub(super) wakeups: Vec<WakeupCount>,
+    pub(crate) bytes: usize,
     pub(super) urgent: bool,
 }
 
@@ -90,16 +96,6 @@ impl Reading {
     /// Whether the answer should go out now: enough bytes, or something that the client must know.
     pub(crate) fn is_enough(&self, limits: &Limits) -> bool {
         self.urgent || self.bytes >= limits.min_bytes
-    }
-
-    /// Lets all partitions wake `waiter` when something arrives. Returns false if something has arrived
-    /// already.
-    pub(crate) fn watch(&self, waiter: &Arc<Waiter>, limits: &Limits) -> bool {
-        let watch = |(partition, told): &(Arc<Partition>, WakeupCount)| {
-            partition.watch(Arc::downgrade(waiter), limits.isolation, *told)
-        };
-        // Every partition must know the waiter, even after one that already has something.
-        self.partitions.iter().filter(|partition| !watch(partition)).count() == 0
     }
 }
 
@@ -109,17 +105,15 @@ impl Reading {
 pub(super) async fn read(
     broker: &Broker,
     context: &RequestContext,
-    wanted: &[Wanted],
+    targets: &[FetchTarget],
     limits: &Limits,
 ) -> Reading {
     let pass = |lookups: Option<&mut Vec<(Lookup, usize)>>| {
-        let image = broker.image();
-        let find = |key: &PartitionKey| find(broker, context, &image, key, limits.replica.is_some());
         let preferred = |partition: &Partition, offset| {
             let choose = || preferred::replica(broker, context, partition, offset, &limits.rack);
             (limits.from_any && broker.config.replication.rack_aware).then(choose)?
         };
-        pass(broker.partitions.context(), find, preferred, wanted, limits, lookups)
+        pass(broker.partitions.context(), preferred, targets, limits, lookups)
     };
     let mut lookups = Vec::new();
     let reading = pass(Some(&mut lookups));
@@ -153,39 +147,36 @@ fn look_up(lookups: &[(Lookup, usize)], mut left: usize) {
 /// `preferred` names the replica from which a consumer should read an offset instead.
 pub(crate) fn pass(
     context: &BrokerContext,
-    find: impl Fn(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
     preferred: impl Fn(&Partition, i64) -> Option<i32>,
-    wanted: &[Wanted],
+    targets: &[FetchTarget],
     limits: &Limits,
     mut lookups: Option<&mut Vec<(Lookup, usize)>>,
 ) -> Reading {
-    let mut reading = Reading { answers: Vec::with_capacity(wanted.len()), ..Reading::default() };
-    for wanted in wanted {
-        let found = find(&wanted.key);
+    let mut reading = Reading { answers: Vec::with_capacity(targets.len()), ..Reading::default() };
+    for FetchTarget { wanted, partition: found } in targets {
         // First check whether the partition may be read here. A log that is being truncated to match a new
         // leader's is locked.
-        if let (Ok(partition), Some(lookups)) = (&found, &mut lookups)
+        if let (Ok(partition), Some(lookups)) = (found, &mut lookups)
+            && wanted.offset < partition.log_end_offset().0
             && check(partition, wanted, limits).is_ok()
             && let Some(lookup) = partition.lookup(Offset(wanted.offset))
         {
             lookups.push((lookup, usize::try_from(wanted.max_bytes).unwrap_or(0)));
             continue;
         }
-        reading.topics.push(found.as_ref().ok().map(|partition| partition.name().topic.clone()));
         let data = match found {
             Ok(partition) => {
                 let left = limits.max_bytes.saturating_sub(reading.bytes);
-                let told = partition.told(limits.isolation);
+                reading.wakeups.push(partition.told(limits.isolation));
                 let data = if limits.negative || wanted.max_bytes < 0 {
                     Err(ErrorCode::InvalidRequest)
                 } else {
-                    read_or_send(context, &preferred, &partition, wanted, limits, (left, reading.bytes == 0))
+                    read_or_send(context, &preferred, partition, wanted, limits, (left, reading.bytes == 0))
                 };
-                reading.partitions.push((partition, told));
                 data.unwrap_or_else(|error| failed(wanted.key.partition, error))
             }
-            Err(error @ ErrorCode::NotLeaderOrFollower) => failed(wanted.key.partition, error),
-            Err(error) => not_read(wanted.key.partition, error),
+            Err(error @ ErrorCode::NotLeaderOrFollower) => failed(wanted.key.partition, *error),
+            Err(error) => not_read(wanted.key.partition, *error),
         };
         reading.bytes += data.records.as_ref().map_or(0, Records::len);
         reading.urgent |=
@@ -195,23 +186,31 @@ pub(crate) fn pass(
     reading
 }
 
-pub(super) fn find(
-    broker: &Broker,
-    context: &RequestContext,
-    image: &MetadataImage,
-    key: &PartitionKey,
+/// Looks up partitions in the current metadata. Successive partitions of a topic share one authorization.
+pub(super) fn finder<'a>(
+    broker: &'a Broker,
+    context: &'a RequestContext,
     is_replica: bool,
-) -> Result<Arc<Partition>, ErrorCode> {
-    let topic: Str = if context.api_version < super::IDS_FROM {
-        key.topic.clone()
-    } else {
-        image.topics.by_id(&key.topic_id).map(|topic| topic.name.clone()).ok_or(ErrorCode::UnknownTopicId)?
+) -> impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode> + 'a {
+    let authorized_name = move |key: &PartitionKey| {
+        let topic = if context.api_version < super::IDS_FROM {
+            key.topic.clone()
+        } else {
+            broker.image().topics.by_id(&key.topic_id).ok_or(ErrorCode::UnknownTopicId)?.name.clone()
+        };
+        // Whether a replica is allowed was decided for the whole request.
+        let is_allowed = is_replica || broker.allows(context, Operation::Read, Resource::Topic(&topic));
+        is_allowed.then_some(topic).ok_or(ErrorCode::TopicAuthorizationFailed)
     };
-    // Whether a replica is allowed was decided for the whole request.
-    if !is_replica && !broker.allows(context, Operation::Read, Resource::Topic(&topic)) {
-        return Err(ErrorCode::TopicAuthorizationFailed);
+    let mut last: Option<(Uuid, Str, Result<Str, ErrorCode>)> = None;
+    move |key| {
+        last.take_if(|(id, name, _)| *id != key.topic_id || *name != key.topic);
+        let (.., topic) = last.get_or_insert_with(|| (key.topic_id, key.topic.clone(), authorized_name(key)));
+        let partition = broker.find_partition(topic.as_ref().map_err(|error| *error)?, key.partition)?;
+        // A topic that is created again has its new partitions before the image that names them is in effect.
+        let is_same_topic = key.topic_id.is_zero() || key.topic_id == partition.topic_id();
+        is_same_topic.then_some(partition).ok_or(ErrorCode::InconsistentTopicId)
     }
-    broker.find_partition(&topic, key.partition)
 }
 
 /// Reads the partition, unless the consumer should read from another replica.

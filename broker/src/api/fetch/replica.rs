@@ -10,7 +10,7 @@ use ottla_wire::{ErrorCode, Records};
 
 use super::reading::{self, Reading};
 use crate::broker::Broker;
-use crate::fetch_session::{PartitionKey, Wanted};
+use crate::fetch_session::{FetchTarget, PartitionKey, Wanted};
 use crate::partition::{BrokerContext, FollowerFetch, NO_BROKER_EPOCH, Partition};
 
 /// From this version on, followers send their broker epoch (KIP-903).
@@ -19,8 +19,8 @@ const BROKER_EPOCH_FROM: i16 = 15;
 /// The follower that sends a fetch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Replica {
-    id: i32,
-    broker_epoch: i64,
+    pub(super) id: i32,
+    pub(super) broker_epoch: i64,
 }
 
 impl Replica {
@@ -32,6 +32,12 @@ impl Replica {
             (request.replica_state.replica_id, request.replica_state.replica_epoch)
         };
         (id >= 0).then_some(Self { id, broker_epoch })
+    }
+
+    /// What this follower's request says about one partition.
+    pub(super) fn fetch(self, wanted: &Wanted, at: Millis) -> FollowerFetch {
+        let (offset, log_start) = (Offset(wanted.offset), Offset(wanted.log_start));
+        FollowerFetch { replica: self.id, broker_epoch: self.broker_epoch, offset, log_start, at }
     }
 
     /// Whether the follower may fetch from the partition.
@@ -49,16 +55,14 @@ pub(super) fn is_held(context: &BrokerContext, partition: &Partition, replica: R
 }
 
 /// Counts the bytes of throttled partitions that replicas are sent.
-pub(super) fn count(broker: &Broker, reading: &Reading) {
+pub(super) fn count(broker: &Broker, targets: &[FetchTarget], reading: &Reading) {
     let quota = &broker.partitions.context().quotas.leader;
     if !quota.is_limited() {
         return;
     }
-    for ((key, data), topic) in reading.answers.iter().zip(&reading.topics) {
+    for (target, (_, data)) in targets.iter().zip(&reading.answers) {
         let bytes = data.records.as_ref().map_or(0, Records::len);
-        let Some(topic) = topic.as_ref().filter(|_| bytes > 0) else { continue };
-        let Some(partition) = broker.partitions.find(topic, key.partition) else { continue };
-        if partition.leadership().throttled.leading {
+        if bytes > 0 && target.partition.as_ref().is_ok_and(|it| it.leadership().throttled.leading) {
             quota.record(bytes, broker.partitions.context().now());
         }
     }
@@ -67,24 +71,23 @@ pub(super) fn count(broker: &Broker, reading: &Reading) {
 /// Notes how far the follower is, once for each request: while a request waits, reading again says nothing
 /// new about the follower. Returns the partitions of which the follower asks for the same records again.
 /// There are nearly never any.
-pub(crate) fn note(
-    find: impl Fn(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
-    wanted: &[Wanted],
+pub(super) fn note(
+    targets: &[FetchTarget],
     replica: Replica,
     at: Millis,
 ) -> Vec<(PartitionKey, Arc<Partition>)> {
     let mut asked_again = Vec::new();
-    for wanted in wanted {
-        let Ok(partition) = find(&wanted.key) else { continue };
-        if note_one(&partition, wanted, replica, at) {
-            asked_again.push((wanted.key.clone(), partition));
+    for FetchTarget { wanted, partition } in targets {
+        let Ok(partition) = partition else { continue };
+        if note_one(partition, wanted, replica, at) {
+            asked_again.push((wanted.key.clone(), Arc::clone(partition)));
         }
     }
     asked_again
 }
 
 /// Notes which records are sent again. The leader stops waiting for a follower that never takes them.
-pub(crate) fn note_sent(asked_again: &[(PartitionKey, Arc<Partition>)], reading: &Reading, replica: Replica) {
+pub(super) fn note_sent(asked_again: &[(PartitionKey, Arc<Partition>)], reading: &Reading, replica: Replica) {
     for (key, partition) in asked_again {
         if reading.answers.iter().any(|(answered, data)| answered == key && has_records(data)) {
             partition.follower_sent_again(replica.id);
@@ -100,14 +103,7 @@ fn note_one(partition: &Arc<Partition>, wanted: &Wanted, replica: Replica, at: M
     let epoch = wanted.leader_epoch.max(-1);
     let is_answered = partition.check_leader(epoch).is_ok()
         && reading::diverging(partition, wanted).is_ok_and(|diverging| diverging.is_none());
-    let fetch = FollowerFetch {
-        replica: replica.id,
-        broker_epoch: replica.broker_epoch,
-        offset: Offset(wanted.offset),
-        log_start: Offset(wanted.log_start),
-        at,
-    };
-    is_answered && partition.follower_fetched(&fetch, epoch)
+    is_answered && partition.follower_fetched(&replica.fetch(wanted, at), epoch)
 }
 
 /// The answer to a client that calls itself a follower, but may not act for the cluster.

@@ -17,6 +17,8 @@ pub(super) struct Follower {
     /// When it last had all that the leader had; `None` is never.
     pub(super) caught_up: Option<Millis>,
     pub(super) asks_again: Option<AsksAgain>,
+    /// It has the whole log, and its session reports only an occasional fetch.
+    pub(super) is_idle: bool,
 }
 
 /// A follower fetches from the same offset again, although there was something for it the last time.
@@ -58,6 +60,15 @@ impl Follower {
         self.start = Some(fetch.log_start);
         self.broker_epoch = fetch.broker_epoch;
         self.last = Some((leader_end, fetch.at));
+        self.is_idle = false;
+    }
+
+    /// The leader has appended. An idle follower may have fetched unreported for up to `unreported_ms`, and
+    /// its lag must not count from before that.
+    pub(super) fn end_idleness(&mut self, now: Millis, unreported_ms: i64) {
+        if std::mem::take(&mut self.is_idle) {
+            self.caught_up = self.caught_up.map(|at| at.plus(unreported_ms).min(now));
+        }
     }
 
     /// The follower left the ISR: nobody waits for it until it has had everything once more. It is remembered

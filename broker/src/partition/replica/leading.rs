@@ -140,6 +140,14 @@ impl Partition {
         asks_again
     }
 
+    /// Whether the follower's session may skip this partition until it changes. See [`Replicas::try_idle`].
+    pub fn try_idle_follower(&self, fetch: &FollowerFetch) -> bool {
+        match &mut *self.role.lock() {
+            Role::Leading(replicas, _) => replicas.try_idle(fetch, self.log_end_offset()),
+            _ => false,
+        }
+    }
+
     /// The follower is sent again what it asked for again.
     pub fn follower_sent_again(&self, replica: i32) {
         if let Role::Leading(replicas, _) = &mut *self.role.lock() {
@@ -216,6 +224,9 @@ impl Partition {
             && let Some(arrivals) = role.arrivals()
         {
             arrivals.push(log.end_offset(), appended);
+            if let Role::Leading(replicas, _) = &mut *role {
+                replicas.appended(self.context.now(), self.context.full_read_interval_ms());
+            }
         }
         self.bounds.raise_high_watermark(log.start_offset());
         self.reconsider(role);

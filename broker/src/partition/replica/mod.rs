@@ -35,7 +35,7 @@ pub use leadership::{Leadership, Throttled};
 pub use leading::ReadableReplica;
 pub use reading::{Isolation, Read};
 pub use replicas::{FollowerError, FollowerFetch, LeaderEnd, NO_BROKER_EPOCH, Replicas};
-pub use waiters::{Waiter, WakeupCount};
+pub use waiters::{ChangeFeed, Subscription, Waiter, WakeupCount};
 
 pub(super) use flushing::FlushTurn;
 
@@ -298,6 +298,10 @@ impl Partition {
     fn advance(&self, log: &Log, appended: usize) {
         let leadership = self.leadership_state.leadership();
         self.bounds.set_transactions(log.first_open_offset(), log.last_marker());
+        if log.start_offset() != self.log_start_offset() || log.end_offset() < self.log_end_offset() {
+            // Sessions see the new offsets, because their reads wait for the log's lock.
+            self.waiters.mark_all();
+        }
         self.bounds.set_log(log.start_offset(), log.end_offset());
         let end = leadership.own_end(log);
         if !leadership.is_alone() || !leadership.here {
@@ -323,7 +327,7 @@ impl Partition {
         match self.bounds.stability_above(before) {
             Stability::Follows => self.waiters.committed.tell(readable),
             Stability::MayLeap => self.waiters.committed.tell(WakeUp::Changed),
-            Stability::IsHeld => {}
+            Stability::IsHeld => self.waiters.committed.mark(),
         }
     }
 

@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::ops::ControlFlow;
 use std::path::PathBuf;
-use std::sync::Weak;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, Weak};
 
 use ottla_log::{
     AbortedTxn, ActiveProducer, LeaderEpoch, Log, LogError, Lookup, Offset, ReadError, TimestampMs,
@@ -13,7 +13,7 @@ use ottla_log::{
 use ottla_wire::Records;
 
 use super::Partition;
-use super::waiters::{Waiter, WakeupCount};
+use super::waiters::{ChangeFeed, Subscription, Waiter, WakeupCount};
 use crate::partition::PartitionError;
 
 /// Up to where a reader sees.
@@ -155,6 +155,11 @@ impl Partition {
     /// it. `false` if there may be more to read already.
     pub fn watch(&self, waiter: Weak<Waiter>, isolation: Isolation, since: WakeupCount) -> bool {
         self.waiters.of(isolation).add(waiter, since)
+    }
+
+    /// Reports to `feed`, as `id`, every later change that a reader at the high watermark would see.
+    pub fn subscribe(&self, feed: &Arc<ChangeFeed>, id: u64, isolation: Isolation) -> Arc<Subscription> {
+        self.waiters.of(isolation).subscribe(feed, id)
     }
 
     /// First record at `at` or later. Lets go of the log after every segment: otherwise producers would wait

@@ -214,6 +214,23 @@ impl Replicas {
         Ok(Some(self.propose(isr, Some(fetch.replica))))
     }
 
+    /// Marks the follower as idle if repeating this fetch would change nothing but the time: it is in the
+    /// ISR, has the whole log, and the fetch is already recorded.
+    pub fn try_idle(&mut self, fetch: &FollowerFetch, leader_end: Offset) -> bool {
+        let Some(follower) = self.followers.get_mut(&fetch.replica) else { return false };
+        let is_idle = fetch.offset == leader_end
+            && self.isr.contains(&fetch.replica)
+            && (follower.end, follower.start) == (Some(fetch.offset), Some(fetch.log_start))
+            && follower.broker_epoch == fetch.broker_epoch;
+        follower.is_idle |= is_idle;
+        is_idle
+    }
+
+    /// The leader has appended. Sessions report an idle follower's fetch only every `unreported_ms`.
+    pub fn appended(&mut self, now: Millis, unreported_ms: i64) {
+        self.followers.values_mut().for_each(|follower| follower.end_idleness(now, unreported_ms));
+    }
+
     /// Whether the follower asked for what it had been sent before, as far as is known.
     pub fn asks_again(&self, replica: i32) -> bool {
         self.followers.get(&replica).is_some_and(|follower| follower.asks_again.is_some())

@@ -88,6 +88,13 @@ impl World {
         self.replicas.fetched(&fetch, self.end, self.high_watermark, &self.image.cluster)
     }
 
+    fn try_idle(&mut self, replica: i32, offset: i64) -> bool {
+        let (offset, log_start) = (Offset(offset), Offset(i64::from(replica)));
+        let broker_epoch = i64::from(replica) * 100;
+        let fetch = FollowerFetch { replica, broker_epoch, offset, log_start, at: self.now };
+        self.replicas.try_idle(&fetch, self.end)
+    }
+
     /// The high watermark, moved as far as it may.
     fn high_watermark(&mut self) -> i64 {
         let own = LeaderEnd { log: self.end, safe: self.end };
@@ -115,6 +122,33 @@ fn the_high_watermark_is_where_the_slowest_in_sync_is() {
     assert_eq!(world.high_watermark(), 104);
     world.fetch(3, 110).unwrap();
     assert_eq!(world.high_watermark(), 110);
+}
+
+#[test]
+fn only_a_recorded_fetch_of_an_in_sync_follower_at_the_log_end_is_idle() {
+    let mut world = World::new(&[1, 2], 1);
+    assert!(!world.try_idle(2, 110), "not recorded");
+    for (replica, offset, is_idle) in [(2, 105, false), (2, 110, true), (3, 110, false)] {
+        world.fetch(replica, offset).unwrap();
+        assert_eq!(world.try_idle(replica, offset), is_idle, "{replica} at {offset}");
+    }
+}
+
+#[test]
+fn the_lag_of_an_idle_follower_counts_from_its_latest_possible_fetch() {
+    const UNREPORTED: i64 = 500;
+    for (appended_at, lags_from) in [(400, 400), (900, UNREPORTED)] {
+        let mut world = World::new(&[1, 2], 1);
+        world.fetch(2, 110).unwrap();
+        assert!(world.try_idle(2, 110));
+        world.end = Offset(120);
+        world.replicas.appended(Millis(appended_at), UNREPORTED);
+        world.replicas.appended(Millis(appended_at + 50), UNREPORTED);
+        world.now = Millis(lags_from + LAG);
+        assert!(world.shrink().is_none());
+        world.now = world.now.plus(1);
+        assert_eq!(members(&world.shrink().unwrap()), [1]);
+    }
 }
 
 #[test]

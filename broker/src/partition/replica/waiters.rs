@@ -1,12 +1,17 @@
-//! Fetches that wait until `min_bytes` are available.
+//! Fetches that wait until `min_bytes` are available, and fetch sessions that subscribe to changes.
 
-use std::sync::Weak;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Weak};
 
+use ottla_common::fault_injection::{Invariant, is_enforced};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::Isolation;
+
+/// A subscription ends after this many changes that its session has not seen, so that an abandoned session
+/// does not slow down appends.
+const MAX_UNSEEN_CHANGES: usize = 1024;
 
 /// A long poll. Partitions add the bytes that become readable; it wakes up when there are enough, or at any
 /// event that may change the answer otherwise.
@@ -41,6 +46,11 @@ impl Waiter {
         self.wake.notify_one();
     }
 
+    /// Counts bytes that arrived before the waiter was registered.
+    pub fn count(&self, bytes: usize) {
+        self.tell(WakeUp::Bytes(bytes));
+    }
+
     /// Tells what happened; `false` when the waiter needs to hear no more.
     fn tell(&self, what: WakeUp) -> bool {
         let enough = match what {
@@ -61,6 +71,57 @@ impl Waiter {
 /// The number of notifications to waiters so far. Records are readable before they are announced.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct WakeupCount(u64);
+
+/// Collects the changes of one fetch session's partitions, and passes their wakeups on to its long poll.
+#[derive(Debug, Default)]
+pub struct ChangeFeed {
+    changed: Mutex<Vec<u64>>,
+    polls: WaitList,
+}
+
+impl ChangeFeed {
+    /// Takes the IDs of the subscriptions that have changed. The caller must [`Subscription::rearm`] each,
+    /// then read, and then pass the count to [`Self::watch`].
+    pub fn take(&self) -> (WakeupCount, Vec<u64>) {
+        let since = self.polls.told();
+        (since, std::mem::take(&mut *self.changed.lock()))
+    }
+
+    /// Registers a long poll. Returns false if it has missed a wakeup after `since`.
+    pub fn watch(&self, waiter: Weak<Waiter>, since: WakeupCount) -> bool {
+        self.polls.add(waiter, since)
+    }
+}
+
+/// Reports the changes of one partition to a [`ChangeFeed`], until it is dropped.
+#[derive(Debug)]
+pub struct Subscription {
+    id: u64,
+    feed: Arc<ChangeFeed>,
+    unseen: AtomicUsize,
+}
+
+impl Subscription {
+    /// Has the next change reported again. Returns false if the subscription has ended.
+    pub fn rearm(&self) -> bool {
+        self.unseen.swap(0, Ordering::AcqRel) <= MAX_UNSEEN_CHANGES
+    }
+
+    /// Returns whether the subscription continues.
+    fn report(&self, wakeup: Option<WakeUp>) -> bool {
+        let unseen = self.unseen.fetch_add(1, Ordering::AcqRel);
+        if unseen == 0 && is_enforced(Invariant::MarkFetchSessions) {
+            self.feed.changed.lock().push(self.id);
+        }
+        let continues = unseen < MAX_UNSEEN_CHANGES;
+        // A poll that still waits for its `min_bytes` must subscribe again.
+        let wakeup = if continues { wakeup } else { Some(WakeUp::Changed) };
+        if let Some(what) = wakeup.filter(|_| is_enforced(Invariant::WakeFetchSessions)) {
+            self.feed.polls.tell(what);
+        }
+        continues
+    }
+}
 
 /// Those who wait for a partition, by how far they may read.
 #[derive(Debug, Default)]
@@ -87,6 +148,12 @@ impl Waiters {
         self.committed.tell(what);
         self.followers.tell(what);
     }
+
+    pub(super) fn mark_all(&self) {
+        self.uncommitted.mark();
+        self.committed.mark();
+        self.followers.mark();
+    }
 }
 
 /// Waiters of one kind; those that gave up are forgotten along the way.
@@ -100,7 +167,22 @@ pub(super) struct WaitList {
 #[derive(Debug, Default)]
 struct Waiting {
     waiters: Vec<Weak<Waiter>>,
-    sweep_at: usize,
+    subscriptions: Vec<Weak<Subscription>>,
+}
+
+impl Waiting {
+    fn report(&mut self, wakeup: Option<WakeUp>) {
+        self.subscriptions.retain(|it| it.upgrade().is_some_and(|it| it.report(wakeup)));
+    }
+}
+
+/// Adds an entry. Dropped entries are removed when the list is full, in amortized constant time.
+fn push_weak<T>(list: &mut Vec<Weak<T>>, entry: Weak<T>) {
+    if list.len() == list.capacity() {
+        list.retain(|it| it.strong_count() > 0);
+        list.reserve(list.len());
+    }
+    list.push(entry);
 }
 
 impl WaitList {
@@ -113,16 +195,24 @@ impl WaitList {
     /// between.
     pub(super) fn add(&self, waiter: Weak<Waiter>, since: WakeupCount) -> bool {
         let mut list = self.list.lock();
-        if list.waiters.len() >= list.sweep_at {
-            list.waiters.retain(|waiter| waiter.strong_count() > 0);
-            list.sweep_at = (list.waiters.len() * 2).max(8);
-        }
-        list.waiters.push(waiter);
+        push_weak(&mut list.waiters, waiter);
         self.told() == since
+    }
+
+    pub(super) fn subscribe(&self, feed: &Arc<ChangeFeed>, id: u64) -> Arc<Subscription> {
+        let subscription = Arc::new(Subscription { id, feed: Arc::clone(feed), unseen: AtomicUsize::new(0) });
+        push_weak(&mut self.list.lock().subscriptions, Arc::downgrade(&subscription));
+        subscription
+    }
+
+    /// Reports a change that belongs in a session's next response, but does not end a long poll.
+    pub(super) fn mark(&self) {
+        self.list.lock().report(None);
     }
 
     pub(super) fn tell(&self, what: WakeUp) {
         let mut list = self.list.lock();
+        list.report(Some(what));
         self.told.fetch_add(1, Ordering::Release);
         if !list.waiters.is_empty() {
             list.waiters.retain(|waiter| waiter.upgrade().is_some_and(|waiter| waiter.tell(what)));
@@ -132,8 +222,6 @@ impl WaitList {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use futures::FutureExt as _;
 
     use super::*;
@@ -167,6 +255,19 @@ mod tests {
         assert!(waiter.woken().now_or_never().is_none());
         waiters.tell(WakeUp::Bytes(1));
         assert!(waiter.woken().now_or_never().is_some(), "it is among them nevertheless");
+    }
+
+    #[test]
+    fn an_abandoned_subscription_ends_and_wakes_its_poll() {
+        let (waiters, feed) = (WaitList::default(), Arc::<ChangeFeed>::default());
+        let (subscription, waiter) = (waiters.subscribe(&feed, 7), Arc::new(Waiter::new(usize::MAX)));
+        assert!(feed.watch(Arc::downgrade(&waiter), feed.take().0));
+        for (changes, continues) in [(MAX_UNSEEN_CHANGES, true), (MAX_UNSEEN_CHANGES + 1, false)] {
+            (0..changes).for_each(|_| waiters.tell(WakeUp::Bytes(1)));
+            assert_eq!((feed.take().1, subscription.rearm()), (vec![7], continues));
+            assert_eq!(waiter.woken().now_or_never().is_none(), continues);
+            assert_eq!(waiters.list.lock().subscriptions.len(), usize::from(continues));
+        }
     }
 
     #[test]

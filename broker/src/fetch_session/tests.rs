@@ -1,7 +1,19 @@
-use bytes::Bytes;
-use ottla_wire::Records;
+use std::time::{Duration, Instant};
 
+use bytes::Bytes;
+use ottla_wire::messages::fetch_response::PartitionData;
+use ottla_wire::{ErrorCode, Records, Str, Uuid};
+
+use super::cache::EVICTION;
 use super::*;
+use crate::partition::Isolation;
+
+/// What an incremental request reads.
+fn active(context: &Context) -> Vec<Wanted> {
+    let Context::Incremental(fetch) = context else { panic!("{context:?}") };
+    let (_, targets) = fetch.targets(Isolation::LogEnd, |_| Err(ErrorCode::UnknownTopicId)).unwrap();
+    targets.into_iter().map(|it| it.wanted).collect()
+}
 
 fn key(partition: i32) -> PartitionKey {
     PartitionKey { topic: Str::from("t"), topic_id: Uuid::ZERO, partition }
@@ -49,7 +61,7 @@ fn only_news_are_told() {
     let id = open(&sessions, now);
     assert!(id > 0);
     let (context, all) = sessions.begin((id, 1), false, vec![], &[], now).unwrap();
-    assert_eq!(all.len(), 2, "both are remembered");
+    assert_eq!(active(&context).len(), 2, "both are remembered");
     let (same, told) = sessions.finish(context, false, all, answers(&[(0, 5, b""), (1, 6, b"")]), now);
     assert_eq!((same, partitions(&told)), (id, vec![1]));
 }
@@ -73,16 +85,17 @@ fn what_had_data_goes_to_the_end() {
     let id = open(&sessions, now);
     let (context, all) = sessions.begin((id, 1), false, vec![], &[], now).unwrap();
     sessions.finish(context, false, all, answers(&[(0, 6, b"x"), (1, 5, b"")]), now);
-    let (_, all) = sessions.begin((id, 2), false, vec![], &[], now).unwrap();
-    assert_eq!(all.iter().map(|w| w.key.partition).collect::<Vec<_>>(), [1, 0]);
+    let (context, _) = sessions.begin((id, 2), false, vec![], &[], now).unwrap();
+    assert_eq!(active(&context).iter().map(|w| w.key.partition).collect::<Vec<_>>(), [1, 0]);
 }
 
 #[test]
 fn partitions_are_added_changed_and_forgotten() {
     let (sessions, now) = (Sessions::new(10, 7), Instant::now());
     let id = open(&sessions, now);
-    let (_, all) = sessions.begin((id, 1), false, vec![wanted(0, 9), wanted(2, 0)], &[key(1)], now).unwrap();
-    assert_eq!(all, [wanted(0, 9), wanted(2, 0)]);
+    let (context, _) =
+        sessions.begin((id, 1), false, vec![wanted(0, 9), wanted(2, 0)], &[key(1)], now).unwrap();
+    assert_eq!(active(&context), [wanted(0, 9), wanted(2, 0)]);
     let (context, all) = sessions.begin((id, 2), false, vec![], &[key(0), key(2)], now).unwrap();
     assert!(all.is_empty() && matches!(context, Context::Sessionless), "an empty session is closed");
     assert!(sessions.is_empty());
@@ -130,4 +143,16 @@ fn a_followers_session_takes_a_consumers_slot_and_not_the_other_way_round() {
     assert!(id > 0);
     assert_eq!(full(false), 0);
     assert!(sessions.begin((id, 1), false, vec![], &[], now).is_ok());
+}
+
+#[test]
+fn a_request_that_the_client_has_abandoned_lets_no_partition_idle() {
+    let (sessions, now) = (Sessions::new(10, 7), Instant::now());
+    let id = open(&sessions, now);
+    let requests = [1, 2].map(|epoch| sessions.begin((id, epoch), false, vec![], &[], now).unwrap().0);
+    for (request, left) in requests.iter().zip([2, 1]) {
+        let Context::Incremental(fetch) = request else { panic!("{request:?}") };
+        fetch.set_idle([key(0)].iter());
+        assert_eq!(active(&requests[1]).len(), left);
+    }
 }

@@ -1,0 +1,120 @@
+//! A fetch between its arrival and its response, in steps that neither wait nor read a clock. The handler and
+//! the simulations drive the same steps.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use ottla_wire::ErrorCode;
+use ottla_wire::messages::fetch_response::PartitionData;
+
+use super::reading::{Limits, Reading};
+use super::replica::{self, has_records};
+use crate::fetch_session::{Context, FetchTarget, PartitionKey, Sessions, Wanted};
+use crate::partition::{BrokerContext, Partition, Waiter, WakeupCount};
+
+#[doc(alias = "DelayedFetch")]
+pub(crate) struct PendingFetch {
+    pub(crate) limits: Limits,
+    pub(crate) session: Context,
+    /// The partitions to read: all of a full request, or the active ones of the session.
+    pub(crate) targets: Vec<FetchTarget>,
+    /// The session's wakeups before `targets` was computed. `None` unless the session tracks changes for this
+    /// request.
+    since: Option<WakeupCount>,
+    asked_again: Vec<(PartitionKey, Arc<Partition>)>,
+}
+
+impl PendingFetch {
+    /// Continues from [`Sessions::begin`]: finds the partitions to read, and records a follower's progress.
+    pub(crate) fn new(
+        (session, wanted): (Context, Vec<Wanted>),
+        limits: Limits,
+        acl_version: usize,
+        context: &BrokerContext,
+        mut find: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
+    ) -> Self {
+        let target = |wanted: Wanted| FetchTarget { partition: find(&wanted.key), wanted };
+        let targets = wanted.into_iter().map(target).collect();
+        let mut fetch = Self { limits, session, targets, since: None, asked_again: Vec::new() };
+        if let Context::Incremental(session) = &fetch.session {
+            session.set_reader(fetch.limits.reader(acl_version), context);
+            fetch.refresh(find);
+        }
+        if let Some(replica) = fetch.limits.replica {
+            fetch.session = fetch.session.of_replica();
+            fetch.asked_again = replica::note(&fetch.targets, replica, context.now());
+        }
+        fetch
+    }
+
+    /// Updates `targets`. Call this before each read but the first.
+    pub(crate) fn refresh(
+        &mut self,
+        mut find: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
+    ) {
+        if let Context::Incremental(session) = &self.session
+            && let Some((since, targets)) = session.targets(self.limits.isolation, &mut find)
+        {
+            (self.since, self.targets) = (Some(since), targets);
+        } else {
+            self.since = None;
+            self.targets.iter_mut().for_each(|it| it.partition = find(&it.wanted.key));
+        }
+    }
+
+    /// Whether to respond with `reading` before the deadline.
+    pub(crate) fn is_complete(&self, reading: &Reading) -> bool {
+        reading.is_enough(&self.limits) || (self.since.is_none() && self.targets.is_empty())
+    }
+
+    /// Returns a waiter for the bytes that `reading` lacks, and whether nothing has arrived since that read.
+    pub(crate) fn watch(&self, reading: &Reading) -> (Arc<Waiter>, bool) {
+        let waiter = Arc::new(Waiter::new(self.limits.min_bytes.saturating_sub(reading.bytes)));
+        let mut is_current = true;
+        if let (Context::Incremental(session), Some(since)) = (&self.session, self.since) {
+            is_current = session.feed.watch(Arc::downgrade(&waiter), since);
+        } else {
+            let found = self.targets.iter().filter_map(|it| it.partition.as_ref().ok());
+            for (partition, since) in found.zip(&reading.wakeups) {
+                is_current &= partition.watch(Arc::downgrade(&waiter), self.limits.isolation, *since);
+            }
+        }
+        (waiter, is_current)
+    }
+
+    /// Returns the session ID and the partitions of the response. `reading` must be of the current `targets`.
+    pub(crate) fn finish(
+        self,
+        sessions: &Sessions,
+        reading: Reading,
+        context: &BrokerContext,
+        now: Instant,
+    ) -> (i32, Vec<(PartitionKey, PartitionData)>) {
+        if let Some(replica) = self.limits.replica {
+            replica::note_sent(&self.asked_again, &reading, replica);
+        }
+        if let Context::Incremental(session) = &self.session {
+            let (rows, at) = (self.targets.iter().zip(&reading.answers), context.now());
+            let caught_up = rows.filter(|(it, (_, data))| is_caught_up(&it.wanted, data)).map(|(it, _)| it);
+            let may_idle = |it: &&FetchTarget| match (self.limits.replica, &it.partition) {
+                (Some(replica), Ok(partition)) => partition.try_idle_follower(&replica.fetch(&it.wanted, at)),
+                _ => true,
+            };
+            session.set_idle(caught_up.filter(may_idle).map(|it| &it.wanted.key));
+        }
+        let wanted = match self.session {
+            Context::Full { .. } => self.targets.into_iter().map(|it| it.wanted).collect(),
+            _ => Vec::new(),
+        };
+        sessions.finish(self.session, self.limits.by_id, wanted, reading.answers, now)
+    }
+}
+
+/// Whether the client is at the high watermark and has nothing to do for this partition.
+fn is_caught_up(wanted: &Wanted, data: &PartitionData) -> bool {
+    data.error_code == 0
+        && data.high_watermark == wanted.offset
+        && !has_records(data)
+        && data.diverging_epoch.end_offset < 0
+        && data.preferred_read_replica < 0
+}

@@ -1,0 +1,283 @@
+//! The fetch sessions of a broker. Every request raises its session's epoch by one, and IDs come from a seed.
+//!
+//! The cache holds at most `slots` sessions. When it is full, a new session takes the slot of one that was
+//! silent for two minutes, or of a smaller one that is older than that. A follower's session takes a
+//! consumer's slot at once.
+
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ottla_wire::ErrorCode;
+use ottla_wire::messages::fetch_response::PartitionData;
+use parking_lot::{Mutex, MutexGuard};
+
+use super::partitions::{FetchTarget, PartitionKey, SessionPartitions, SessionReader, Wanted};
+use crate::partition::{BrokerContext, ChangeFeed, Isolation, Partition, WakeupCount};
+
+/// A session may lose its slot when it was silent for so long, or is so old and smaller than a new one.
+pub(super) const EVICTION: Duration = Duration::from_secs(120);
+/// After a search for a session to evict has failed, it is not repeated for so long. Clients without a slot ask
+/// for one in every fetch.
+const SEARCH_BACKOFF: Duration = Duration::from_secs(1);
+/// The epoch of a request that opens a session.
+const INITIAL: i32 = 0;
+/// The epoch of a request without a session, which closes the one that it names.
+const FINAL: i32 = -1;
+
+/// One client's session.
+#[derive(Debug)]
+struct Session {
+    by_id: bool,
+    of_replica: bool,
+    epoch: i32,
+    partitions: SessionPartitions,
+    created: Instant,
+    used: Instant,
+}
+
+/// Whether a session is a follower's, and its number of partitions. A higher rank can evict a lower one.
+type Rank = (bool, usize);
+
+/// One request of an existing session.
+#[derive(Debug)]
+pub struct IncrementalFetch {
+    id: i32,
+    /// The session's epoch until its next request arrives.
+    epoch: i32,
+    slot: Arc<Slot>,
+    /// Wakes the long poll.
+    pub feed: Arc<ChangeFeed>,
+}
+
+impl IncrementalFetch {
+    /// Locks the session, unless a later request has arrived. Only one request at a time may track changes.
+    fn session(&self) -> Option<MutexGuard<'_, Session>> {
+        Some(self.slot.0.lock()).filter(|session| session.epoch == self.epoch)
+    }
+
+    /// Call this once, before [`Self::targets`].
+    pub fn set_reader(&self, reader: SessionReader, context: &BrokerContext) {
+        if let Some(mut session) = self.session() {
+            session.partitions.set_reader(reader, context.now(), context.full_read_interval_ms());
+        }
+    }
+
+    /// The partitions that may have news, in the order of reading, and the count for [`ChangeFeed::watch`].
+    /// `None` if the client has sent a later request.
+    pub fn targets(
+        &self,
+        isolation: Isolation,
+        find: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
+    ) -> Option<(WakeupCount, Vec<FetchTarget>)> {
+        Some(self.session()?.partitions.targets(isolation, find))
+    }
+
+    /// Skips these partitions until they change. They must have been read after the last [`Self::targets`].
+    pub fn set_idle<'a>(&self, keys: impl Iterator<Item = &'a PartitionKey>) {
+        if let Some(mut session) = self.session() {
+            keys.for_each(|key| session.partitions.set_idle(key));
+        }
+    }
+
+    /// See [`SessionPartitions::idle`]. `None` if the client has sent a later request.
+    #[cfg(test)]
+    pub(crate) fn idle(&self) -> Option<Vec<(Wanted, i64)>> {
+        Some(self.session()?.partitions.idle())
+    }
+}
+
+/// How a fetch belongs to a session.
+#[derive(Debug)]
+pub enum Context {
+    /// Without a session.
+    Sessionless,
+    /// A full request that may open a session.
+    Full {
+        /// Whether a follower sent it.
+        of_replica: bool,
+    },
+    /// The next request of a session.
+    Incremental(IncrementalFetch),
+}
+
+impl Context {
+    /// The session's id, 0 while there is none.
+    pub(crate) fn id(&self) -> i32 {
+        match self {
+            Self::Sessionless | Self::Full { .. } => 0,
+            Self::Incremental(fetch) => fetch.id,
+        }
+    }
+
+    /// The same context for a request that a follower sent.
+    pub(crate) fn of_replica(self) -> Self {
+        if matches!(self, Self::Full { .. }) { Self::Full { of_replica: true } } else { self }
+    }
+}
+
+/// A session in the cache.
+#[derive(Debug)]
+struct Slot(Mutex<Session>);
+
+/// All sessions of this broker.
+#[derive(Debug)]
+pub struct Sessions {
+    slots: usize,
+    cache: Mutex<Cache>,
+}
+
+#[derive(Debug)]
+struct Cache {
+    sessions: HashMap<i32, Arc<Slot>>,
+    seed: u64,
+    /// Until when no session of up to this rank evicts another.
+    backoff: Option<(Instant, Rank)>,
+}
+
+impl Sessions {
+    /// A cache of `slots` sessions (`max.incremental.fetch.session.cache.slots`). `seed` determines the ids.
+    pub fn new(slots: usize, seed: u64) -> Self {
+        Self { slots, cache: Mutex::new(Cache { sessions: HashMap::new(), seed, backoff: None }) }
+    }
+
+    /// Number of open sessions.
+    pub fn len(&self) -> usize {
+        self.cache.lock().sessions.len()
+    }
+
+    /// Whether there is none.
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Begins a fetch: returns how it belongs to a session, and the partitions of a full request. Those of an
+    /// incremental request come from [`IncrementalFetch::targets`].
+    ///
+    /// # Errors
+    /// The session is unknown, is at another epoch, or names topics the other way (by id or by name).
+    pub fn begin(
+        &self,
+        (id, epoch): (i32, i32),
+        by_id: bool,
+        wanted: Vec<Wanted>,
+        forgotten: &[PartitionKey],
+        now: Instant,
+    ) -> Result<(Context, Vec<Wanted>), ErrorCode> {
+        if epoch == INITIAL || epoch == FINAL {
+            if id != 0 {
+                self.cache.lock().sessions.remove(&id);
+            }
+            let context =
+                if epoch == FINAL { Context::Sessionless } else { Context::Full { of_replica: false } };
+            return Ok((context, wanted));
+        }
+        let slot = self.cache.lock().sessions.get(&id).cloned().ok_or(ErrorCode::FetchSessionIdNotFound)?;
+        let mut session = slot.0.lock();
+        if session.epoch != epoch {
+            return Err(ErrorCode::InvalidFetchSessionEpoch);
+        }
+        if session.by_id != by_id {
+            return Err(ErrorCode::FetchSessionTopicIdError);
+        }
+        session.partitions.update(wanted, forgotten);
+        if session.partitions.len() == 0 {
+            self.cache.lock().sessions.remove(&id);
+            return Ok((Context::Sessionless, Vec::new()));
+        }
+        session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
+        session.used = now;
+        let (epoch, feed) = (session.epoch, Arc::clone(&session.partitions.feed));
+        drop(session);
+        Ok((Context::Incremental(IncrementalFetch { id, epoch, slot, feed }), Vec::new()))
+    }
+
+    /// Ends a fetch: returns the session id for the response, and those `answers` that the response needs.
+    pub fn finish(
+        &self,
+        context: Context,
+        by_id: bool,
+        wanted: Vec<Wanted>,
+        mut answers: Vec<(PartitionKey, PartitionData)>,
+        now: Instant,
+    ) -> (i32, Vec<(PartitionKey, PartitionData)>) {
+        match context {
+            Context::Sessionless => (0, answers),
+            Context::Full { of_replica } => {
+                if !self.cache.lock().make_room(self.slots, (of_replica, wanted.len()), now) {
+                    return (0, answers);
+                }
+                let mut partitions = SessionPartitions::default();
+                partitions.update(wanted, &[]);
+                for (key, data) in &answers {
+                    partitions.note(key, data);
+                }
+                let session = Session { by_id, of_replica, epoch: 1, partitions, created: now, used: now };
+                (self.open(session, now), answers)
+            }
+            Context::Incremental(fetch) => {
+                if let Some(mut session) = fetch.session() {
+                    answers.retain(|(key, data)| session.partitions.note(key, data));
+                }
+                (fetch.id, answers)
+            }
+        }
+    }
+
+    /// Gives the session a slot and an id. Returns 0 if no slot is free for it.
+    fn open(&self, session: Session, now: Instant) -> i32 {
+        let mut cache = self.cache.lock();
+        let rank = (session.of_replica, session.partitions.len());
+        if !cache.make_room(self.slots, rank, now) {
+            return 0;
+        }
+        let id = cache.fresh_id();
+        cache.sessions.insert(id, Arc::new(Slot(Mutex::new(session))));
+        id
+    }
+}
+
+impl Cache {
+    /// Whether one of the `slots` is free for a new session, if necessary after an eviction.
+    fn make_room(&mut self, slots: usize, rank: Rank, now: Instant) -> bool {
+        if self.sessions.len() < slots {
+            return true;
+        }
+        if self.backoff.is_some_and(|(until, failed)| now < until && rank <= failed) {
+            return false;
+        }
+        self.backoff = (!self.evict(rank, now)).then(|| (now + SEARCH_BACKOFF, rank));
+        self.backoff.is_none()
+    }
+
+    /// Frees a slot for a new session, if an old one may lose it.
+    fn evict(&mut self, rank: Rank, now: Instant) -> bool {
+        let age = |since: Instant| now.saturating_duration_since(since) > EVICTION;
+        let rows = self.sessions.iter().filter_map(|(id, slot)| {
+            // A locked session is in use, so it is not silent.
+            let session = slot.0.try_lock()?;
+            let displaceable = age(session.created) || (rank.0 && !session.of_replica);
+            Some((*id, session.used, displaceable, (session.of_replica, session.partitions.len())))
+        });
+        let rows: Vec<_> = rows.collect();
+        let silent = rows.iter().filter(|row| age(row.1)).min_by_key(|row| row.1);
+        let smaller = rows.iter().filter(|row| row.2 && row.3 < rank).min_by_key(|row| row.3);
+        let Some((id, ..)) = silent.or(smaller) else { return false };
+        self.sessions.remove(id);
+        true
+    }
+
+    /// A positive id that is not in use. SplitMix64: ids need not be secret, only different.
+    fn fresh_id(&mut self) -> i32 {
+        loop {
+            self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
+            let mut z = self.seed;
+            z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+            z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
+            let id = i32::try_from((z ^ (z >> 31)) >> 33).unwrap_or(0);
+            if id > 0 && !self.sessions.contains_key(&id) {
+                return id;
+            }
+        }
+    }
+}

@@ -1,0 +1,13 @@
+//! Fetch sessions (KIP-227): the broker remembers which partitions a client fetches, from request to request.
+//! A request names only the partitions that the client has changed, and a response only those with news.
+//!
+//! `cache` has the sessions and their epochs, and `partitions` tracks which partitions of one session must be
+//! read. Neither reads a clock.
+
+mod cache;
+mod partitions;
+#[cfg(test)]
+mod tests;
+
+pub use cache::{Context, IncrementalFetch, Sessions};
+pub use partitions::{FetchTarget, PartitionKey, SessionReader, Wanted};

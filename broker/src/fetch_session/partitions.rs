@@ -1,0 +1,224 @@
+//! The partitions of one fetch session. A fetch reads only the *active* ones (decision 32).
+//!
+//! A partition becomes idle once its client has everything. It becomes active again when a request names it
+//! or its subscription reports a change. It is subscribed before the read that lets it idle, so no change is
+//! missed.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::{Arc, Weak};
+
+use ottla_common::clock::Millis;
+use ottla_wire::messages::fetch_response::PartitionData;
+use ottla_wire::{ErrorCode, Str, Uuid};
+
+use crate::partition::{ChangeFeed, Isolation, Partition, Subscription, WakeupCount};
+
+/// A partition as requests name it: by topic name up to version 12, by topic id from 13 on.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct PartitionKey {
+    /// Name; empty in requests by id.
+    pub topic: Str,
+    /// Id; zero in requests by name.
+    pub topic_id: Uuid,
+    /// Index.
+    pub partition: i32,
+}
+
+impl PartitionKey {
+    /// A copy that does not keep the request's buffer alive.
+    fn owned(&self) -> Self {
+        Self { topic: Str::from(&*self.topic), ..*self }
+    }
+}
+
+/// What a client wants of one partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Wanted {
+    /// Which one.
+    pub key: PartitionKey,
+    /// The leader epoch that the client knows, -1 for none.
+    pub leader_epoch: i32,
+    /// From this offset on.
+    pub offset: i64,
+    /// The epoch of the last record that the client has, -1 if it does not say.
+    pub last_fetched_epoch: i32,
+    /// Where the follower's log starts; -1 from consumers.
+    pub log_start: i64,
+    /// The most bytes that the client takes.
+    pub max_bytes: i32,
+}
+
+/// A partition to read, after its lookup and authorization.
+#[derive(Debug)]
+pub struct FetchTarget {
+    /// What the client wants of it.
+    pub wanted: Wanted,
+    /// The replica on this broker.
+    pub partition: Result<Arc<Partition>, ErrorCode>,
+}
+
+/// The parts of a request that affect the result for every partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct SessionReader {
+    /// Up to where it reads.
+    pub isolation: Isolation,
+    /// The node ID and broker epoch of a follower.
+    pub follower: Option<(i32, i64)>,
+    /// Whether the request's limits are valid.
+    pub is_valid: bool,
+    /// Changes with the ACLs.
+    pub acl_version: usize,
+}
+
+/// A partition of a session, and what its client was last told.
+#[derive(Debug)]
+struct CachedPartition {
+    wanted: Wanted,
+    /// Its position in the order of reading.
+    place: u64,
+    high_watermark: i64,
+    log_start_offset: i64,
+    subscription: Option<(Weak<Partition>, Arc<Subscription>)>,
+}
+
+impl CachedPartition {
+    fn new(wanted: Wanted, place: u64) -> Self {
+        Self { wanted, place, high_watermark: -1, log_start_offset: -1, subscription: None }
+    }
+
+    fn is_subscribed_to(&self, partition: &Arc<Partition>) -> bool {
+        self.subscription.as_ref().is_some_and(|(known, _)| known.as_ptr() == Arc::as_ptr(partition))
+    }
+
+    /// Whether `data` is news to the client. Remembers what `data` says.
+    fn is_news(&mut self, data: &PartitionData) -> bool {
+        let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
+        let moved =
+            self.high_watermark != data.high_watermark || self.log_start_offset != data.log_start_offset;
+        let failed = data.error_code != 0;
+        let diverges = data.diverging_epoch.end_offset >= 0;
+        // A client that gets an error or has to truncate ignores the high watermark: it is told again next
+        // time.
+        self.high_watermark = if failed || diverges { -1 } else { data.high_watermark };
+        self.log_start_offset = data.log_start_offset;
+        let elsewhere = data.preferred_read_replica >= 0;
+        has_records || moved || failed || elsewhere || diverges
+    }
+}
+
+/// Partitions are read in the order of their places. One that had records moves to the end, so that the others
+/// get their turn.
+#[derive(Debug, Default)]
+pub(super) struct SessionPartitions {
+    /// A partition's ID is its first place.
+    ids: HashMap<PartitionKey, u64>,
+    by_id: BTreeMap<u64, CachedPartition>,
+    /// The IDs of the active partitions, by place.
+    active: BTreeMap<u64, u64>,
+    next_place: u64,
+    pub(super) feed: Arc<ChangeFeed>,
+    reader: Option<SessionReader>,
+    next_full_read: Millis,
+}
+
+impl SessionPartitions {
+    pub(super) fn len(&self) -> usize {
+        self.ids.len()
+    }
+
+    /// Applies the changes of a request.
+    pub(super) fn update(&mut self, wanted: Vec<Wanted>, forgotten: &[PartitionKey]) {
+        for wanted in wanted {
+            if let Some((id, cached)) = self.get(&wanted.key) {
+                cached.wanted = Wanted { key: cached.wanted.key.clone(), ..wanted };
+                let place = cached.place;
+                self.active.insert(place, id);
+            } else {
+                let (id, wanted) = (self.next_place, Wanted { key: wanted.key.owned(), ..wanted });
+                self.ids.insert(wanted.key.clone(), id);
+                self.by_id.insert(id, CachedPartition::new(wanted, id));
+                self.active.insert(id, id);
+                self.next_place += 1;
+            }
+        }
+        for key in forgotten {
+            if let Some(cached) = self.ids.remove(key).and_then(|id| self.by_id.remove(&id)) {
+                self.active.remove(&cached.place);
+            }
+        }
+    }
+
+    /// Activates all partitions if the reader has changed, and otherwise every `interval_ms`. That tells
+    /// leaders that a follower still fetches, and applies what no partition reports, such as a new authorizer.
+    pub(super) fn set_reader(&mut self, reader: SessionReader, now: Millis, interval_ms: i64) {
+        let previous = self.reader.replace(reader);
+        if previous == Some(reader) && now < self.next_full_read {
+            return;
+        }
+        if previous.is_some_and(|it| it.isolation != reader.isolation) {
+            self.by_id.values_mut().for_each(|cached| cached.subscription = None);
+        }
+        self.active = self.by_id.iter().map(|(id, cached)| (cached.place, *id)).collect();
+        self.next_full_read = now.plus(interval_ms);
+    }
+
+    /// Activates the partitions that have changed, and returns all active ones, subscribed.
+    pub(super) fn targets(
+        &mut self,
+        isolation: Isolation,
+        mut find: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
+    ) -> (WakeupCount, Vec<FetchTarget>) {
+        let (since, changed) = self.feed.take();
+        for id in changed {
+            let Some(cached) = self.by_id.get_mut(&id) else { continue };
+            cached.subscription.take_if(|(_, subscription)| !subscription.rearm());
+            self.active.insert(cached.place, id);
+        }
+        let mut targets = Vec::with_capacity(self.active.len());
+        for id in self.active.values() {
+            let Some(cached) = self.by_id.get_mut(id) else { continue };
+            let partition = find(&cached.wanted.key);
+            if !partition.as_ref().is_ok_and(|it| cached.is_subscribed_to(it)) {
+                let subscribe =
+                    |it: &Arc<Partition>| (Arc::downgrade(it), it.subscribe(&self.feed, *id, isolation));
+                cached.subscription = partition.as_ref().ok().map(subscribe);
+            }
+            targets.push(FetchTarget { wanted: cached.wanted.clone(), partition });
+        }
+        (since, targets)
+    }
+
+    /// Skips the partition until it changes.
+    pub(super) fn set_idle(&mut self, key: &PartitionKey) {
+        if let Some(place) = self.get(key).map(|(_, cached)| cached.place) {
+            self.active.remove(&place);
+        }
+    }
+
+    /// Remembers what the client is told now, and returns whether that is news. A partition with records
+    /// moves to the end.
+    pub(super) fn note(&mut self, key: &PartitionKey, data: &PartitionData) -> bool {
+        let end = self.next_place;
+        let Some((id, cached)) = self.get(key) else { return true };
+        let news = cached.is_news(data);
+        if data.records.as_ref().is_some_and(|records| !records.is_empty()) {
+            let place = std::mem::replace(&mut cached.place, end);
+            self.active.remove(&place);
+            self.active.insert(end, id);
+            self.next_place += 1;
+        }
+        news
+    }
+
+    /// The idle partitions, each with the log start offset that its client knows.
+    #[cfg(test)]
+    pub(super) fn idle(&self) -> Vec<(Wanted, i64)> {
+        let idle = self.by_id.values().filter(|cached| !self.active.contains_key(&cached.place));
+        idle.map(|cached| (cached.wanted.clone(), cached.log_start_offset)).collect()
+    }
+
+    fn get(&mut self, key: &PartitionKey) -> Option<(u64, &mut CachedPartition)> {
+        let id = *self.ids.get(key)?;
+        Some((id, self.by_id.get_mut(&id)?))
+    }
+}

@@ -1,0 +1,128 @@
+//! Consumers' fetch sessions against random changes of a partition: an idle partition has no news, and new
+//! records wake the long poll. The cluster simulation checks the same for followers.
+
+use futures::FutureExt as _;
+use ottla_common::fault_injection::{Invariant, breaking};
+use ottla_common::transaction::Marker;
+use ottla_testkit::Rng;
+use ottla_wire::messages::FetchRequest;
+use ottla_wire::messages::fetch_request::{FetchPartition, FetchTopic};
+
+use super::*;
+use crate::fetch_session::{PartitionKey, Sessions};
+use crate::replication::answers::ServedFetch;
+
+const FOLLOWER: i32 = 2;
+
+struct Scenario {
+    fixture: Fixture,
+    partition: Arc<Partition>,
+    rng: Rng,
+    /// The transactional producer, which changes with each transaction, and its next sequence.
+    producer: (i64, i32),
+    sessions: Sessions,
+    request: FetchRequest,
+}
+
+impl Scenario {
+    fn new(seed: u64) -> Self {
+        let (mut fixture, mut rng) = (Fixture::new(1, &[]), Rng::new(seed));
+        let partition = fixture.create(0);
+        if rng.one_in(2) {
+            let both = Some(vec![NODE, FOLLOWER]);
+            fixture.change(PartitionChangeRecord { replicas: both.clone(), isr: both, ..Default::default() });
+        }
+        let request =
+            FetchRequest { min_bytes: 1, session_epoch: 0, topics: from(0, 0), ..Default::default() };
+        Self { fixture, partition, rng, producer: (0, 0), sessions: Sessions::new(1, seed), request }
+    }
+
+    fn change(&mut self) {
+        let (partition, now, (producer_id, sequence)) = (&self.partition, clock::now(), self.producer);
+        match self.rng.below(20) {
+            0 => drop(append(partition, 1).unwrap()),
+            1 => {
+                let mut batch = BatchBuilder::new(0).producer(producer_id, 0, sequence).transactional(true);
+                batch.push(Record { timestamp: now.0, ..Record::default() });
+                partition.append(batch.build(), Origin::Client, RequiredAcks::Leader, now).unwrap();
+                self.producer.1 += 1;
+            }
+            2..=4 if sequence > 0 => {
+                let (commit, transaction_version) = (self.rng.one_in(2), 1);
+                let marker = Marker {
+                    producer_id,
+                    producer_epoch: 0,
+                    coordinator_epoch: 0,
+                    commit,
+                    transaction_version,
+                };
+                partition.append_marker(marker, now).unwrap();
+                self.producer = (producer_id + 1, 0);
+            }
+            5 => drop(partition.delete_records(Some(partition.last_stable_offset())).unwrap()),
+            6..=9 => {
+                let (offset, log_start) = (partition.log_end_offset(), partition.log_start_offset());
+                let (replica, broker_epoch) = (FOLLOWER, NO_BROKER_EPOCH);
+                partition.follower_fetched(
+                    &FollowerFetch { replica, broker_epoch, offset, log_start, at: Millis(0) },
+                    -1,
+                );
+            }
+            10 if self.rng.one_in(4) => self.fixture.elect(NODE),
+            _ => {}
+        }
+    }
+
+    /// One request, with a change before it, one during its poll and one before its response.
+    fn fetch(&mut self) -> Result<(), String> {
+        self.change();
+        let partition = Arc::clone(&self.partition);
+        let find = |_: &PartitionKey| Ok(Arc::clone(&partition));
+        self.request.isolation_level ^= i8::from(self.rng.one_in(20));
+        let context = self.fixture.partitions.context();
+        let mut fetch = ServedFetch::begin(find, &self.sessions, self.request.clone(), context).unwrap();
+        let mut reading = fetch.read();
+        if !fetch.pending.is_complete(&reading) {
+            let (waiter, _) = fetch.pending.watch(&reading);
+            self.change();
+            fetch.pending.refresh(find);
+            reading = fetch.read();
+            if reading.bytes > 0 && waiter.woken().now_or_never().is_none() {
+                return Err("not woken".to_owned());
+            }
+        }
+        fetch.missed_change(find).map_or(Ok(()), Err)?;
+        let is_committed = self.request.isolation_level == 1;
+        let next = if is_committed { partition.last_stable_offset() } else { partition.high_watermark() };
+        let moves = fetch.pending.is_complete(&reading);
+        self.request.topics = if moves { from(next.0, partition.leadership().epoch) } else { Vec::new() };
+        self.change();
+        self.request.session_id = fetch.finish(&self.sessions, reading).session_id;
+        self.request.session_epoch += 1;
+        Ok(())
+    }
+}
+
+fn from(fetch_offset: i64, current_leader_epoch: i32) -> Vec<FetchTopic> {
+    let partition = FetchPartition {
+        fetch_offset,
+        current_leader_epoch,
+        partition_max_bytes: i32::MAX,
+        ..Default::default()
+    };
+    vec![FetchTopic { topic_id: TOPIC, partitions: vec![partition], ..Default::default() }]
+}
+
+fn run() -> Result<(), String> {
+    (0..10).try_for_each(|seed| {
+        let mut scenario = Scenario::new(seed);
+        (0..500).try_for_each(|_| scenario.fetch()).map_err(|error| format!("seed {seed}: {error}"))
+    })
+}
+
+#[test]
+fn a_consumers_session_misses_no_change_and_no_wakeup() {
+    assert_eq!(run(), Ok(()));
+    assert!(breaking(Invariant::WakeFetchSessions, run).unwrap_err().contains("not woken"));
+    assert!(breaking(Invariant::MarkFetchSessions, run).unwrap_err().contains("skips"));
+}

@@ -17,6 +17,8 @@ struct Cli {
 enum Command {
     /// Compare Apache Kafka and Ottla in alternating runs
     Run(compare::Options),
+    /// Measure three nodes with three replicas, mTLS and a consumer group
+    Production(compare::production::Options),
     /// Measure a cluster that syncs to disk before it acknowledges, with normal and delayed syncs
     Durable(compare::durable::Options),
     /// Measure the overhead of TLS, SCRAM and ACLs
@@ -38,6 +40,7 @@ enum Command {
 fn main() -> ExitCode {
     let done = match Cli::parse().command {
         Command::Run(options) => compare::run(options).map(|results| print!("{}", results.table())),
+        Command::Production(options) => compare::production::run(&options),
         Command::Durable(options) => compare::durable::run(&options).map(|table| print!("{table}")),
         Command::Closed(options) => compare::closed::run(&options).map(|table| print!("{table}")),
         Command::Coordinators(options) => compare::coordinators::run(&options).map(|table| print!("{table}")),

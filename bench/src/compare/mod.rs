@@ -8,6 +8,7 @@ mod first_ack;
 mod node;
 pub mod partitions;
 mod phase;
+pub mod production;
 mod results;
 pub mod usage;
 

@@ -52,7 +52,7 @@ pub struct Programs {
 }
 
 impl Programs {
-    fn ottla(&self) -> anyhow::Result<PathBuf> {
+    pub(super) fn ottla(&self) -> anyhow::Result<PathBuf> {
         match &self.ottla {
             Some(file) => Ok(file.clone()),
             None => Ok(std::env::current_exe()?.with_file_name("ottla-broker")),
@@ -160,13 +160,12 @@ impl Node {
         std::fs::write(home.join("server.properties"), properties(&home, place, programs.port, more))?;
         std::fs::write(home.join("log4j2.properties"), LOGGING)?;
         let command = programs.format(kind, &home, place)?;
-        let output = prepared(&command, None)?.output().context("format")?;
-        anyhow::ensure!(
-            output.status.success(),
-            "format: {}{}",
-            String::from_utf8_lossy(&output.stdout),
-            String::from_utf8_lossy(&output.stderr)
-        );
+        let path = home.join("format.log");
+        let log = File::create(&path)?;
+        let child =
+            prepared(&command, None)?.stdout(log.try_clone()?).stderr(log).spawn().context("format")?;
+        super::ended(child, super::READY)
+            .with_context(|| format!("format: {}", std::fs::read_to_string(&path).unwrap_or_default()))?;
         let (programs, wrapper) = (programs.clone(), Vec::new());
         Ok(Self { kind, home, programs, place, descriptors: None, wrapper, process: None })
     }
@@ -300,10 +299,12 @@ fn properties(home: &Path, place: Place, first: u16, more: &[(&str, &str)]) -> S
     let (id, replicas) = (place.index + 1, place.nodes.min(3));
     let port = place.port(first);
     let (controller, http, controllers) = (port + 1, port + 2, place.controllers(first));
+    let listener =
+        more.iter().find(|(key, _)| *key == "inter.broker.listener.name").map_or("PLAINTEXT", |it| it.1);
     let mut properties = format!(
         "process.roles=broker,controller\n\
          node.id={id}\n\
-         listeners=PLAINTEXT://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
+         listeners={listener}://127.0.0.1:{port},CONTROLLER://127.0.0.1:{controller}\n\
          controller.listener.names=CONTROLLER\n\
          controller.quorum.bootstrap.servers={controllers}\n\
          log.dirs={}\n\

@@ -319,7 +319,7 @@ pub(super) fn spread(median: f64, values: &[f64]) -> String {
 }
 
 /// Small ratios get one more decimal, to have two digits that are not 0.
-fn ratio_of(ratio: f64) -> String {
+pub(super) fn ratio_of(ratio: f64) -> String {
     if ratio < 0.095 { format!("{ratio:.3}") } else { format!("{ratio:.2}") }
 }
 

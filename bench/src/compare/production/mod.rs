@@ -1,0 +1,102 @@
+//! Measures a production-like cluster: three nodes, three replicas, mTLS and one consumer group.
+//!
+//! Every measurement has a new cluster, and every contender has the same client binary.
+
+mod deployment;
+mod load;
+mod measure;
+mod report;
+mod tool;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::value_parser;
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+
+use self::deployment::Deployment;
+use self::load::Load;
+use self::report::{Contender, Report};
+use super::{Kind, Programs};
+
+/// What to run.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Options {
+    /// Path of ottla-broker, which is also the client (default: in the same directory as this binary)
+    #[arg(long, value_name = "FILE")]
+    ottla: Option<PathBuf>,
+    /// Also measure Apache Kafka, from the directory printed by tests/setup.sh
+    #[arg(long, value_name = "DIR")]
+    peers: Option<PathBuf>,
+    /// Also measure this earlier ottla-broker
+    #[arg(long, value_name = "FILE")]
+    before: Option<PathBuf>,
+    /// Loads as PARTITIONSxRATE, where RATE is a number of MB/s, idle or peak
+    #[arg(long, value_delimiter = ',', default_value = "10x1,1000x1,10000x1,5000xidle,100x10,100xpeak")]
+    loads: Vec<Load>,
+    /// Number of alternating runs of each contender
+    #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
+    pairs: u16,
+    /// Seconds of warm-up before each fixed-rate or idle measurement
+    #[arg(long, default_value_t = 30, value_parser = value_parser!(u16).range(1..))]
+    warm_up: u16,
+    /// Seconds of each fixed-rate or idle measurement
+    #[arg(long, default_value_t = 15, value_parser = value_parser!(u16).range(1..))]
+    seconds: u16,
+    /// MB that a peak load writes, once as warm-up and once measured
+    #[arg(long, default_value_t = 400, value_parser = value_parser!(u16).range(1..))]
+    peak_mb: u16,
+    /// First of nine ports on 127.0.0.1
+    #[arg(long, default_value_t = 23_100, value_parser = value_parser!(u16).range(1..=65_527))]
+    port: u16,
+    /// Directory for the nodes' data
+    #[arg(long, default_value = "target/bench-data")]
+    disk: PathBuf,
+    /// Directory for production.md and production.json
+    #[arg(long, default_value = "target/bench-results")]
+    output: PathBuf,
+}
+
+/// Runs all pairs, writes the results after each, and prints the final table.
+///
+/// # Errors
+///
+/// A measurement failed, the CPU guard is exceeded, or a path is not usable.
+pub fn run(options: &Options) -> anyhow::Result<()> {
+    let programs = Programs { ottla: options.ottla.clone(), peers: PathBuf::new(), port: options.port };
+    let client = resolve(&programs.ottla()?)?;
+    let contenders = contenders(options, Programs { ottla: Some(client.clone()), ..programs })?;
+    let files = getrlimit(Resource::Nofile);
+    setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
+    std::fs::create_dir_all(&options.output)?;
+    let mut report = Report::default();
+    for pair in 1..=options.pairs {
+        for &load in &options.loads {
+            for (contender, kind, programs) in &contenders {
+                eprintln!("pair {pair} of {}: {load}, {}", options.pairs, contender.name());
+                let sample = Deployment::start(*kind, programs, &client, &options.disk)
+                    .and_then(|mut deployment| measure::run(&mut deployment, load, options));
+                report.add(pair, load, *contender, sample);
+            }
+            report.write(&options.output)?;
+        }
+    }
+    print!("{}", report.markdown());
+    report.check()
+}
+
+fn contenders(options: &Options, current: Programs) -> anyhow::Result<Vec<(Contender, Kind, Programs)>> {
+    let mut all = vec![(Contender::Ottla, Kind::Ottla, current.clone())];
+    if let Some(peers) = &options.peers {
+        all.push((Contender::Apache, Kind::Apache, Programs { peers: resolve(peers)?, ..current.clone() }));
+    }
+    if let Some(before) = &options.before {
+        all.push((Contender::Before, Kind::Ottla, Programs { ottla: Some(resolve(before)?), ..current }));
+    }
+    Ok(all)
+}
+
+/// Nodes run in their own directories, so they need absolute paths.
+fn resolve(path: &Path) -> anyhow::Result<PathBuf> {
+    path.canonicalize().with_context(|| path.display().to_string())
+}

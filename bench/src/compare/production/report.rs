@@ -1,0 +1,227 @@
+//! Medians, ratios and the guard on CPU cost by partition count.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Write as _;
+use std::path::Path;
+
+use anyhow::{Context as _, ensure};
+use serde::Serialize;
+use serde_json::json;
+
+use super::load::{Load, Rate};
+use crate::compare::results::{median, ratio_of, spread};
+
+/// The limit on Ottla's CPU at 1 MB/s with 1,000 partitions, relative to 10 partitions.
+const GUARD: f64 = 1.3;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Contender {
+    Ottla,
+    Apache,
+    Before,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Metric {
+    CpuSecondsPerGib,
+    Cores,
+    MbPerSecond,
+    P99Ms,
+    RssMb,
+}
+
+/// The result of one measurement.
+pub(super) struct Sample {
+    pub values: Vec<(Metric, f64)>,
+    pub warnings: Vec<String>,
+}
+
+#[derive(Default)]
+pub(super) struct Report {
+    rows: BTreeMap<(Load, Metric), Row>,
+    warnings: Vec<String>,
+    failures: Vec<String>,
+}
+
+type Row = BTreeMap<Contender, Vec<f64>>;
+
+impl Contender {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Ottla => "Ottla",
+            Self::Apache => "Apache Kafka",
+            Self::Before => "earlier build",
+        }
+    }
+}
+
+impl Metric {
+    fn title(self) -> &'static str {
+        match self {
+            Self::CpuSecondsPerGib => "CPU s/GiB",
+            Self::Cores => "CPU cores",
+            Self::MbPerSecond => "MB/s reached",
+            Self::P99Ms => "p99 ms",
+            Self::RssMb => "RSS MB",
+        }
+    }
+
+    fn cell(self, values: &[f64]) -> Option<String> {
+        let (median, (min, max)) = (median(values)?, range(values));
+        // An idle cluster uses only hundredths of a core.
+        Some(if self == Self::Cores {
+            format!("{median:.3} ({min:.3}–{max:.3})")
+        } else {
+            spread(median, values)
+        })
+    }
+}
+
+impl Report {
+    /// Records a result and prints it as progress.
+    pub fn add(&mut self, pair: u16, load: Load, contender: Contender, sample: anyhow::Result<Sample>) {
+        let note = |text: String| {
+            eprintln!("  {text}");
+            format!("{}, {load}, pair {pair}: {text}", contender.name())
+        };
+        match sample {
+            Ok(sample) => {
+                for (metric, value) in sample.values {
+                    eprintln!("  {}: {value:.3}", metric.title());
+                    self.rows.entry((load, metric)).or_default().entry(contender).or_default().push(value);
+                }
+                self.warnings.extend(sample.warnings.into_iter().map(note));
+            }
+            Err(error) => self.failures.push(note(format!("{error:#}"))),
+        }
+    }
+
+    /// Fails if the guard is exceeded or a measurement failed.
+    pub fn check(&self) -> anyhow::Result<()> {
+        if let Some(ratio) = self.scaling(Contender::Ottla).get(&1000) {
+            ensure!(
+                *ratio <= GUARD,
+                "CPU at 1 MB/s with 1,000 partitions is {ratio:.3} times that with 10; the limit is {GUARD}"
+            );
+        }
+        ensure!(self.failures.is_empty(), "{} of the measurements failed", self.failures.len());
+        Ok(())
+    }
+
+    pub fn write(&self, directory: &Path) -> anyhow::Result<()> {
+        for (file, text) in
+            [("production.md", self.markdown()), ("production.json", format!("{:#}\n", self.json()))]
+        {
+            std::fs::write(directory.join(file), text).context(file)?;
+        }
+        Ok(())
+    }
+
+    pub fn markdown(&self) -> String {
+        let contenders = self.contenders();
+        let others = || contenders.iter().filter(|it| **it != Contender::Ottla);
+        let mut header = vec!["load".to_owned(), "median (min–max)".to_owned()];
+        header.extend(contenders.iter().map(|it| it.name().to_owned()));
+        header.extend(others().map(|it| format!("Ottla / {}", it.name())));
+        let mut text = format!("| {} |\n|{}\n", header.join(" | "), "---|".repeat(header.len()));
+        for ((load, metric), row) in &self.rows {
+            let values = contenders.iter().map(|it| metric.cell(row.get(it)?));
+            let ratios = others().map(|it| ratio(row, *it).map(ratio_of));
+            let cells: Vec<_> = values.chain(ratios).map(Option::unwrap_or_default).collect();
+            let _ = writeln!(text, "| {load} | {} | {} |", metric.title(), cells.join(" | "));
+        }
+        text.push('\n');
+        for contender in contenders {
+            for (partitions, ratio) in self.scaling(contender) {
+                let name = contender.name();
+                let _ = write!(text, "- {name}, CPU at 1 MB/s, {partitions} partitions / 10: {ratio:.2}");
+                if (contender, partitions) == (Contender::Ottla, 1000) {
+                    let _ =
+                        write!(text, " (≤ {GUARD}: {})", if ratio <= GUARD { "met" } else { "**not met**" });
+                }
+                text.push('\n');
+            }
+        }
+        for (label, notes) in [("Warning", &self.warnings), ("Failed", &self.failures)] {
+            text.extend(notes.iter().map(|note| format!("- **{label}:** {}\n", note.replace('\n', " "))));
+        }
+        text
+    }
+
+    fn json(&self) -> serde_json::Value {
+        let mut results = Vec::new();
+        for ((load, metric), row) in &self.rows {
+            for (contender, values) in row {
+                let (min, max) = range(values);
+                results.push(json!({
+                    "load": load, "metric": metric, "contender": contender, "samples": values,
+                    "median": median(values), "min": min, "max": max, "ottla_ratio": ratio(row, *contender),
+                }));
+            }
+        }
+        let scaling: BTreeMap<_, _> =
+            self.contenders().into_iter().map(|it| (it, self.scaling(it))).collect();
+        json!({
+            "results": results, "cpu_relative_to_10_partitions": scaling,
+            "warnings": self.warnings, "failures": self.failures,
+        })
+    }
+
+    fn contenders(&self) -> BTreeSet<Contender> {
+        self.rows.values().flat_map(Row::keys).copied().collect()
+    }
+
+    /// The median CPU at 1 MB/s by partition count, relative to 10 partitions.
+    fn scaling(&self, contender: Contender) -> BTreeMap<u32, f64> {
+        let cpu = |partitions| {
+            let load = Load { partitions, rate: Rate::Fixed(1) };
+            median(self.rows.get(&(load, Metric::CpuSecondsPerGib))?.get(&contender)?)
+        };
+        let counts = self.rows.keys().map(|(load, _)| load.partitions).filter(|it| *it != 10);
+        counts.filter_map(|count| Some((count, cpu(count)? / cpu(10)?))).collect()
+    }
+}
+
+/// Ottla's median divided by that of `other`.
+fn ratio(row: &Row, other: Contender) -> Option<f64> {
+    Some(median(row.get(&Contender::Ottla)?)? / median(row.get(&other)?)?).filter(|it| it.is_finite())
+}
+
+fn range(values: &[f64]) -> (f64, f64) {
+    values.iter().fold((f64::INFINITY, f64::NEG_INFINITY), |(min, max), it| (min.min(*it), max.max(*it)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Contender::{Apache, Ottla};
+    use super::*;
+
+    fn report(samples: &[(Contender, &str, f64)]) -> Report {
+        let mut report = Report::default();
+        for &(contender, load, cpu) in samples {
+            let sample = Sample { values: vec![(Metric::CpuSecondsPerGib, cpu)], warnings: Vec::new() };
+            report.add(1, load.parse().unwrap(), contender, Ok(sample));
+        }
+        report
+    }
+
+    #[test]
+    fn the_guard_applies_to_ottla_when_both_loads_ran() {
+        let passes = |who, load, cpu| report(&[(who, load, 100.0), (who, "1000x1", cpu)]).check().is_ok();
+        assert!(passes(Ottla, "10x1", 130.0));
+        assert!(!passes(Ottla, "10x1", 131.0));
+        assert!(passes(Ottla, "10x10", 400.0));
+        assert!(passes(Apache, "10x1", 400.0));
+    }
+
+    #[test]
+    fn a_failure_fails_the_run_and_keeps_the_other_results() {
+        let mut report = report(&[(Ottla, "10x1", 100.0), (Ottla, "10x1", 300.0), (Apache, "10x1", 400.0)]);
+        report.add(2, "10x1".parse().unwrap(), Apache, Err(anyhow::anyhow!("timeout")));
+        assert!(report.check().is_err());
+        assert!(report.markdown().contains("| 200 (100–300) | 400 (400–400) | 0.50 |"));
+        assert_eq!(report.json()["results"][1]["ottla_ratio"], 0.5);
+    }
+}

@@ -26,6 +26,9 @@ const BEAT_MS: i64 = 500;
 const SHUTDOWN_TIMEOUT_MS: i64 = 20_000;
 /// For how long everything may take to come together when the faults are over, in ms.
 const HEALED_MS: i64 = 90_000;
+/// The default of `unclean.leader.election.interval.ms`. Only that periodic check elects a replica on a new
+/// disk whose broker reports the directory after it is unfenced.
+const UNCLEAN_ELECTION_MS: i64 = 300_000;
 /// For how long whoever runs a node looks on while another run has its place, in ms: one with the disk that
 /// was replaced.
 const REMOVED_MS: i64 = 10_000;
@@ -134,10 +137,14 @@ impl World {
             self.step()?;
         }
         self.heal();
-        let until = self.now + HEALED_MS;
+        let healed = self.now + HEALED_MS;
+        let mut until = healed;
         loop {
             for _ in 0..20 {
                 self.step()?;
+            }
+            if self.now >= healed && self.books.truth.partition(KEYED, 0).is_some_and(|it| it.leader < 0) {
+                until = healed + UNCLEAN_ELECTION_MS;
             }
             match self
                 .sharing_lack()

@@ -18,6 +18,8 @@ pytestmark = pytest.mark.full
 @pytest.fixture
 def expected_node(tmp_path_factory):
     overrides = {"num.partitions": "4", "group.min.session.timeout.ms": "1000"}
+    # TestShareGroupETL expects every record, although its consumers can release one five times, the default limit.
+    overrides["group.share.delivery.count.limit"] = "10"
     yield from running(tmp_path_factory.mktemp("shared-franz-go"), overrides)
 
 

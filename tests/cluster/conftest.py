@@ -46,7 +46,11 @@ def kind(request) -> str:
 @pytest.fixture
 def cluster(tmp_path, kind) -> Cluster:
     """One of three or more brokers that runs."""
-    return Cluster(tmp_path, CLUSTERS[kind](), elr=ELR, replication=4 if kind.endswith("-rf4") else 3).start()
+    return started(tmp_path, kind)
+
+
+def started(home, kind: str, overrides: dict[str, str] | None = None) -> Cluster:
+    return Cluster(home, CLUSTERS[kind](), overrides, elr=ELR, replication=4 if kind.endswith("-rf4") else 3).start()
 
 
 @pytest.fixture

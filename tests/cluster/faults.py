@@ -63,6 +63,10 @@ def at_its_own_cost(cluster: Cluster, topic: str, id: int):
     before, quorum = cluster.describe(topic), cluster.quorum()
     yield
     cluster.until_registered([id] if id in cluster.brokers else [])
+    # A node that was paused first responds with its old metadata, in which nothing has happened.
+    cluster.until(
+        "the brokers agree", lambda: all(cluster.describe(topic, it) == cluster.describe(topic) for it in cluster.brokers)
+    )
     cluster.until_whole(topic)
     after = cluster.describe(topic)
     for partition, state in before.items():

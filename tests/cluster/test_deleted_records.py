@@ -1,5 +1,7 @@
 """What a follower shows that lost the log start which its leader had told it of: as much, or as little, as Apache Kafka's."""
 
+import time
+
 import pytest
 from batches import batch, parse
 from cluster import Cluster, separate
@@ -41,6 +43,8 @@ def shown(cluster: Cluster) -> list[tuple[int, str]]:
     leads(cluster, SECOND)
     produce(cluster, SECOND, *(f"second-{n}" for n in range(3, 10)))
     cluster.kill(SECOND)
+    # The partition must be leaderless in both clusters, which takes an epoch. No broker is left to report that.
+    time.sleep(2 * int(SETTINGS["broker.session.timeout.ms"]) / 1000)
     cluster.restart(FIRST)
     leads(cluster, FIRST)
     produce(cluster, FIRST, *(f"first-{n}" for n in range(3, 10)))

@@ -8,6 +8,7 @@ import franz_go
 import groups
 import pytest
 import sharing
+from conftest import started
 from programs import Program
 from readers import Load
 from sharing import EARLIEST, Member
@@ -88,7 +89,10 @@ def test_the_console_prints_every_record_while_each_broker_is_killed(cluster, tm
 
 
 @pytest.mark.timeout(1800)
-def test_franz_go_s_chain_outlasts_each_broker_and_its_other_tests_pass_afterwards(cluster, tmp_path):
+def test_franz_go_s_chain_outlasts_each_broker_and_its_other_tests_pass_afterwards(kind, tmp_path):
+    # The chain expects every record, although its consumers can release one five times, which is the default limit.
+    cluster = started(tmp_path, kind, {"group.share.delivery.count.limit": "10"})
+
     def run(tests: str, records: int) -> set[str]:
         return franz_go.run(cluster.bootstrap, tmp_path, "-test.run", tests, replicas=cluster.replication, records=records)
 

@@ -17,8 +17,8 @@ use crate::partition::{BrokerContext, ChangeFeed, Isolation, Partition, WakeupCo
 
 /// A session may lose its slot when it was silent for so long, or is so old and smaller than a new one.
 pub(super) const EVICTION: Duration = Duration::from_secs(120);
-/// After a search for a session to evict has failed, it is not repeated for so long. Clients without a slot ask
-/// for one in every fetch.
+/// After a search for a session to evict has failed, it is not repeated for so long. Clients without a slot
+/// ask for one in every fetch.
 const SEARCH_BACKOFF: Duration = Duration::from_secs(1);
 /// The epoch of a request that opens a session.
 const INITIAL: i32 = 0;

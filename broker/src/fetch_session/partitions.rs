@@ -106,8 +106,8 @@ impl CachedPartition {
     }
 }
 
-/// Partitions are read in the order of their places. One that had records moves to the end, so that the others
-/// get their turn.
+/// Partitions are read in the order of their places. One that had records moves to the end, so that the
+/// others get their turn.
 #[derive(Debug, Default)]
 pub(super) struct SessionPartitions {
     /// A partition's ID is its first place.
@@ -149,7 +149,8 @@ impl SessionPartitions {
     }
 
     /// Activates all partitions if the reader has changed, and otherwise every `interval_ms`. That tells
-    /// leaders that a follower still fetches, and applies what no partition reports, such as a new authorizer.
+    /// leaders that a follower still fetches, and applies what no partition reports, such as a new
+    /// authorizer.
     pub(super) fn set_reader(&mut self, reader: SessionReader, now: Millis, interval_ms: i64) {
         let previous = self.reader.replace(reader);
         if previous == Some(reader) && now < self.next_full_read {

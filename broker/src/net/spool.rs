@@ -42,7 +42,8 @@ impl RequestSpool {
         Self { directories, bytes: Arc::new(Semaphore::new(CAPACITY)), files }
     }
 
-    /// Reserves space for one request. All files together take at most half of what producers may still write.
+    /// Reserves space for one request. All files together take at most half of what producers may still
+    /// write.
     pub(super) fn reserve(&self, length: usize) -> Option<SpoolSpace> {
         let bytes = Arc::clone(&self.bytes).try_acquire_many_owned(u32::try_from(length).ok()?).ok()?;
         let permits = [bytes, Arc::clone(&self.files).try_acquire_owned().ok()?];

@@ -136,7 +136,8 @@ pub struct Fetcher {
     /// Which start of this broker fetches.
     broker_epoch: i64,
     partitions: BTreeMap<FollowedKey, FollowedPartition>,
-    /// The partitions that have changed since the last fetch, or that it left out. A step looks only at these.
+    /// The partitions that have changed since the last fetch, or that it left out. A step looks only at
+    /// these.
     unsettled: BTreeSet<FollowedKey>,
     session: Session,
     resting_until: Millis,

@@ -43,8 +43,8 @@ pub(super) struct SessionRequest {
 }
 
 impl Session {
-    /// The next request. `changes` has, in order, the partitions that may have changed since the last one, with
-    /// `None` for those that are not to be fetched.
+    /// The next request. `changes` has, in order, the partitions that may have changed since the last one,
+    /// with `None` for those that are not to be fetched.
     pub(super) fn turn(
         &mut self,
         changes: impl IntoIterator<Item = (FollowedKey, Option<Ask>)>,

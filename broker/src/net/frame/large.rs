@@ -40,7 +40,8 @@ enum Stage {
 }
 
 impl Stage {
-    /// The step is a task, so that a connection that is busy with a response does not keep a turn at the disk.
+    /// The step is a task, so that a connection that is busy with a response does not keep a turn at the
+    /// disk.
     fn moving(step: impl Future<Output = io::Result<Self>> + Send + 'static) -> Self {
         Self::Moving(AbortOnDropHandle::new(tokio::spawn(step)))
     }

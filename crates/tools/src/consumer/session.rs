@@ -6,7 +6,7 @@ use std::mem::take;
 use ottla_wire::messages::FetchRequest;
 use ottla_wire::messages::fetch_request::{FetchPartition, FetchTopic, ForgottenTopic};
 
-use crate::partition::{TopicPartition, by_topic};
+use crate::partition::{TopicPartition, by_topic, numbers_by_topic};
 
 #[derive(Default)]
 pub struct ConsumerSession {
@@ -77,9 +77,12 @@ impl ConsumerSession {
             by_topic(entries, |topic, partitions| FetchTopic { topic, partitions, ..Default::default() });
         let first = self.full_requests % topics.len().max(1);
         topics.rotate_left(first);
-        let removed = named.iter().filter(|it| self.offset(it).is_none()).map(|it| (*it, it.partition));
-        let forgotten_topics_data =
-            by_topic(removed, |topic, partitions| ForgottenTopic { topic, partitions, ..Default::default() });
+        let removed = named.into_iter().filter(|it| self.offset(it).is_none());
+        let forgotten_topics_data = numbers_by_topic(removed, |topic, partitions| ForgottenTopic {
+            topic,
+            partitions,
+            ..Default::default()
+        });
         let (session_id, session_epoch) = (self.id, self.epoch);
         Some(FetchRequest { session_id, session_epoch, topics, forgotten_topics_data, ..template.clone() })
     }

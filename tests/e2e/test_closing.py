@@ -62,7 +62,7 @@ def close(before, inside):
     moved = inside()
     kube.until("Java is named", lambda: any('internal.tls: "producer-1"' in it for it in security().get("openClients", [])))
     until_all("Trial")
-    why_names(NAME, "Closing", "internal.tls")
+    why_names(NAME, "Closing", "tls on listener internal")
     before.judge()
     grant_what_is_proposed()
     until_all("Enforced")

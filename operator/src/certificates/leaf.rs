@@ -136,6 +136,6 @@ impl Wanted {
         };
         params.not_before = date(later(now, -BACKDATED));
         params.not_after = date(later(now, self.life).min(authority.current.facts.not_after));
-        Ok(params.signed_by(key, &authority.current.issuer()?)?.pem())
+        Ok(authority.current.sign(&params, None, key)?)
     }
 }

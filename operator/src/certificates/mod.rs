@@ -6,6 +6,7 @@
 
 pub mod authority;
 mod leaf;
+mod raw_names;
 pub mod revocation;
 mod signer;
 mod store;

@@ -1,13 +1,13 @@
 //! A certificate that signs others, with its key.
 
-use super::{BACKDATED, Facts, IssueError, authority::LIFE, date, later};
+use super::{BACKDATED, Facts, IssueError, authority::LIFE, date, later, pem, raw_names};
 use jiff::Timestamp;
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue, IsCa, Issuer, KeyIdMethod,
-    KeyPair, KeyUsagePurpose, PublicKeyData,
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, IsCa, KeyPair, KeyUsagePurpose,
+    PublicKeyData,
 };
 use std::fmt;
-use x509_parser::{asn1_rs::Tag, extensions::ParsedExtension, pem::parse_x509_pem, x509::X509Name};
+use x509_parser::pem::parse_x509_pem;
 
 /// A certificate that signs others, and its key; both PEM.
 #[derive(Clone, PartialEq, Eq)]
@@ -51,29 +51,33 @@ impl Signer {
         Ok(Self { certificate, key: key.serialize_pem(), facts })
     }
 
-    /// Signs with it.
+    /// Issues a certificate for `key`, as PEM. A `subject` in DER replaces the name in `params`.
     ///
     /// # Errors
-    /// It cannot be read.
-    pub fn issuer(&self) -> Result<Issuer<'static, KeyPair>, rcgen::Error> {
-        Issuer::from_ca_cert_pem(&self.certificate, KeyPair::from_pem(&self.key)?)
+    /// The CA's certificate or key cannot be read.
+    pub fn sign(
+        &self,
+        params: &CertificateParams,
+        subject: Option<&[u8]>,
+        key: &impl PublicKeyData,
+    ) -> Result<String, rcgen::Error> {
+        let own = parse_x509_pem(self.certificate.as_bytes()).ok();
+        let own = own
+            .as_ref()
+            .and_then(|(_, it)| it.parse_x509().ok())
+            .ok_or(rcgen::Error::CouldNotParseCertificate)?;
+        Ok(pem(&raw_names::sign((params, subject), key, (&own, &KeyPair::from_pem(&self.key)?))?))
     }
 
-    /// A cross-certificate: name and key of `next`, signed by this one. With it, clients that trust only this
-    /// one believe what the next one signs. `None` if the name cannot be written again byte for byte.
+    /// A cross-certificate: the name and key of `next`, signed by this CA. With it, clients that trust only
+    /// this CA accept the certificates of the next one.
     pub(super) fn vouch_for(&self, next: &Self, now: Timestamp) -> Option<String> {
         let (_, pem) = parse_x509_pem(next.certificate.as_bytes()).ok()?;
         let original = pem.parse_x509().ok()?;
-        let mut params = of_authority(name(original.subject())?, now, self.facts.not_after);
+        let mut params = of_authority(DistinguishedName::new(), now, self.facts.not_after);
         params.use_authority_key_identifier_extension = true;
-        for extension in original.extensions() {
-            if let ParsedExtension::SubjectKeyIdentifier(id) = extension.parsed_extension() {
-                params.key_identifier_method = KeyIdMethod::PreSpecified(id.0.to_vec());
-            }
-        }
-        let cross = params.signed_by(&KeyPair::from_pem(&next.key).ok()?, &self.issuer().ok()?).ok()?;
-        let (_, made) = x509_parser::parse_x509_certificate(cross.der()).ok()?;
-        (made.subject().as_raw() == original.subject().as_raw()).then(|| cross.pem())
+        params.key_identifier_method = raw_names::key_identifier(&original);
+        self.sign(&params, Some(original.subject().as_raw()), &KeyPair::from_pem(&next.key).ok()?).ok()
     }
 }
 
@@ -86,18 +90,4 @@ fn of_authority(name: DistinguishedName, now: Timestamp, end: Timestamp) -> Cert
     params.not_before = date(later(now, -BACKDATED));
     params.not_after = date(end);
     params
-}
-
-fn name(original: &X509Name<'_>) -> Option<DistinguishedName> {
-    let mut name = DistinguishedName::new();
-    for part in original.iter_attributes() {
-        let text = part.as_str().ok()?;
-        let value = match part.attr_value().tag() {
-            Tag::PrintableString => DnValue::PrintableString(text.try_into().ok()?),
-            Tag::Ia5String => DnValue::Ia5String(text.try_into().ok()?),
-            _ => DnValue::Utf8String(text.to_owned()),
-        };
-        name.push(DnType::from_oid(&part.attr_type().iter()?.collect::<Vec<_>>()), value);
-    }
-    Some(name)
 }

@@ -115,3 +115,39 @@ fn stores_for_java_hold_what_they_were_made_of() {
     let (alias, chain) = store.private_key_chain().unwrap();
     assert_eq!((alias, chain.certs().len()), ("ada", 1));
 }
+
+/// Runs a shell script in `directory`, and returns its output.
+fn shell(directory: &std::path::Path, script: &str) -> String {
+    let output =
+        std::process::Command::new("sh").args(["-ec", script]).current_dir(directory).output().unwrap();
+    assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[test]
+fn cas_from_openssl_sign_and_are_cross_signed_whatever_their_names_and_key_files() {
+    for (subject, key, key_file) in [
+        ("/DC=com/DC=example/OU=a/OU=b/CN=Kafka", "genrsa -traditional 2048", "cat key"),
+        ("/O=Example+OU=Data/CN=Zürich", "genpkey -algorithm ed25519", "cat ca key"),
+        ("/CN=Kafka", "ecparam -name secp384r1 -genkey", r"sed 's/$/\r/' key"),
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let run = |script: &str| shell(directory.path(), script);
+        run(&format!("openssl {key} >key; openssl req -x509 -utf8 -key key -subj {subject} -out ca"));
+        let data = [("tls.crt", "cat ca"), ("tls.key", key_file)]
+            .map(|(name, it)| (name.to_owned(), bytes(&run(it))));
+        let now = Facts::read(&run("cat ca")).unwrap().not_before;
+        let secret = Secret { data: Some(data.into()), ..Secret::default() };
+        let (ca, previous) =
+            (user_provided::authority(&secret, BTreeSet::new(), now).unwrap(), made(now).current);
+        for (name, pem) in [
+            ("leaf", user().sign(&ca, now, &fresh_key().unwrap()).unwrap()),
+            ("cross", previous.vouch_for(&ca.current, now).unwrap()),
+            ("previous", previous.certificate),
+        ] {
+            std::fs::write(directory.path().join(name), pem).unwrap();
+        }
+        assert_eq!(run("openssl verify -CAfile ca leaf"), "leaf: OK\n");
+        assert_eq!(run("openssl verify -CAfile previous -untrusted cross leaf"), "leaf: OK\n");
+    }
+}

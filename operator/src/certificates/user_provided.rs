@@ -92,7 +92,7 @@ pub fn authority(
 fn read(secret: &Secret, now: Timestamp) -> Result<(Signed, Facts, String), Unusable> {
     let chain: Vec<_> = each(part(secret, CERTIFICATE_FILE)?).collect();
     let (certificate, facts) = chain.first().cloned().ok_or(Unusable::Lacks(CERTIFICATE_FILE))?;
-    let key = format!("{}\n", part(secret, KEY_FILE)?);
+    let key = format!("{}\n", without_leading_blocks(part(secret, KEY_FILE)?));
     Identity::read(certificate.as_bytes(), key.as_bytes(), certificate.as_bytes())
         .map_err(|_| Unusable::Key)?;
     if !(facts.not_before..facts.not_after).contains(&now) {
@@ -101,4 +101,14 @@ fn read(secret: &Secret, now: Timestamp) -> Result<(Signed, Facts, String), Unus
     let roots = each(part(secret, AUTHORITIES_FILE).unwrap_or_default()).filter(|it| !chain.contains(it));
     let parents = chain.iter().skip(1).cloned().chain(roots).map(|(pem, _)| pem).collect();
     Ok((Signed { certificate, key }, facts, parents))
+}
+
+/// Drops the PEM blocks before a private key, such as the `EC PARAMETERS` that `openssl ecparam` writes.
+fn without_leading_blocks(text: &str) -> &str {
+    let blocks = text.match_indices("-----BEGIN ").filter_map(|(at, _)| text.get(at..));
+    let is_key = |block: &str| block.lines().next().is_some_and(|line| line.contains("PRIVATE KEY"));
+    match blocks.enumerate().find(|(_, block)| is_key(block)) {
+        Some((1.., key)) => key,
+        _ => text,
+    }
 }

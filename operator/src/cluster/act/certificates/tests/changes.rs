@@ -174,7 +174,7 @@ fn signed_by(parent: &Secret, is_ca: IsCa, host: &str) -> Secret {
         (CertificateParams::new([host.to_owned()]).unwrap(), KeyPair::generate().unwrap());
     params.is_ca = is_ca;
     params.distinguished_name.push(rcgen::DnType::CommonName, host);
-    let certificate = params.signed_by(&key, &parent.unwrap().current.issuer().unwrap()).unwrap().pem();
+    let certificate = parent.unwrap().current.sign(&params, None, &key).unwrap();
     let data = json!({"tls.crt": bytes(&certificate), "tls.key": bytes(&key.serialize_pem())});
     serde_json::from_value(json!({"metadata": {"name": "mine"}, "data": data})).unwrap()
 }

@@ -2,8 +2,8 @@
 
 use super::{
     deletion_plan::{self, Confirmed, Decision, SETTLE, Surroundings},
+    due::Situation,
     final_policies::FinalPolicies,
-    plan::Claims,
     reconcile::{Input, Memory, Pass, PassError},
     record::{Data, PARTS, Record},
     resource::Sighted,
@@ -54,7 +54,8 @@ struct Changes {
 }
 
 impl Changes {
-    fn of(record: &Record, claims: &Claims<'_>, deleted: &FinalPolicies, image: &MetadataImage) -> Self {
+    fn of(record: &Record, situation: Situation<'_, '_>, deleted: &FinalPolicies) -> Self {
+        let Situation { claims, image, .. } = situation;
         let retained = deleted.iter().filter(|(_, policy)| **policy == DeletionPolicy::Retain);
         let mut changes =
             Self { remove: retained.map(|(name, _)| name.clone()).collect(), ..Self::default() };
@@ -63,8 +64,11 @@ impl Changes {
             let recorded = record.topics.get(*name);
             found += usize::from(recorded.is_some());
             match (claim.owner.deletion_policy, image.topics.by_name(name)) {
-                // Taken up once its id is known.
-                (DeletionPolicy::Delete, Some(topic)) if recorded != Some(&topic.id) => {
+                // Deleting a resource that never took effect must not delete the topic that it failed to
+                // adopt.
+                (DeletionPolicy::Delete, Some(topic))
+                    if recorded != Some(&topic.id) && situation.is_applied(name, claim.owner) =>
+                {
                     changes.add.push(((*name).to_owned(), topic.id));
                 }
                 (DeletionPolicy::Retain, _) if recorded.is_some() => changes.remove.push((*name).to_owned()),
@@ -99,7 +103,8 @@ pub async fn keep_record(
         None => read(input, context).await?,
     };
     memory.final_policies.retain(|name, _| before.topics.contains_key(name));
-    let changes = Changes::of(&before, claims, &memory.final_policies, image);
+    let situation = Situation { claims, image, tried: &memory.tried, now: input.now };
+    let changes = Changes::of(&before, situation, &memory.final_policies);
     // A restored record gets this cluster's UID right away, so that later deletions count.
     let is_restored = !before.topics.is_empty() && before.cluster != cluster.metadata.uid;
     if changes.is_empty() && before.held.is_empty() && !is_restored {

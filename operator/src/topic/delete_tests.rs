@@ -92,6 +92,25 @@ impl Managed {
 }
 
 #[tokio::test]
+async fn a_rejected_resource_deletes_its_topic_only_if_it_has_taken_effect_before() {
+    let rejected = [("partitions", json!(1)), ("config", json!({"cleanup.policy": INVALID}))];
+    for ((field, value), was_ready) in rejected.iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut cluster = Managed::unreconciled(0).await;
+        lock(&cluster.scene.world).topic("t0", &[&[0], &[0]]);
+        let mut valid = resource("t0");
+        valid["spec"]["partitions"] = json!(2);
+        let mut invalid = valid.clone();
+        invalid["spec"][*field] = value.clone();
+        for object in was_ready.then_some(valid).into_iter().chain([invalid]) {
+            lock(&cluster.scene.topics).take(None, Event::Apply(serde_json::from_value(object).unwrap()));
+            assert_eq!(cluster.settle().await, 1);
+        }
+        cluster.delete(0..1);
+        assert_eq!(cluster.settle().await, usize::from(!was_ready), "{field}");
+    }
+}
+
+#[tokio::test]
 async fn a_partial_restore_deletes_nothing() {
     for is_old_record in [false, true] {
         let mut cluster = Managed::new(3).await;

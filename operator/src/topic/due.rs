@@ -8,7 +8,7 @@ use super::{
     resource::{Overrides, Topic},
     status_update::{InKafka, StatusUpdate},
 };
-use crate::crd::conditions::Outcome;
+use crate::crd::conditions::{Outcome, State};
 use jiff::Timestamp;
 use ottla_quorum::{MetadataImage, image::TopicImage};
 use std::{collections::BTreeMap, time::Duration};
@@ -176,6 +176,12 @@ impl<'a> Situation<'a, '_> {
             false => Overrides::default(),
         };
         StatusUpdate::new(it.topic, outcome, found, &adopted, at)
+    }
+
+    /// Whether the topic has the partitions and the configuration that its resource asks for.
+    pub fn is_applied(&self, name: &str, owner: &Topic) -> bool {
+        let (steps, outcome) = self.judge(name, owner);
+        steps.is_empty() && outcome.state != State::Degraded
     }
 
     /// Whether the next status of `it` completes the adoption of an existing topic.

@@ -218,8 +218,9 @@ async fn reconcile_users(
     let is_paused = cluster.is_hibernated();
     if is_paused || !(is_ready(cluster) || is_in_use) {
         let what = if is_paused { "is hibernated" } else { "is not ready yet" };
-        let known = memory.of(&input.users);
-        return tell_all(input, &waiting(&input.key, what), is_new, known, context).await.map(|()| None);
+        let outcome = waiting(&input.key, what);
+        status::tell_deleted(input, &outcome, memory.of(&input.users), context).await?;
+        return tell_all(input, &outcome, is_new, memory.of(&input.users), context).await.map(|()| None);
     }
     let service = names::bootstrap(&input.key.name, "replication");
     let admin = context.kafka.admin(&input.key, &names::replication_address(&service, &input.key.namespace));

@@ -174,6 +174,31 @@ pub async fn tell_all(
     told.into_iter().try_for_each(|it| it.map_err(PassError::from))
 }
 
+/// Tells the users that are being deleted what their deletion waits for.
+///
+/// # Errors
+/// The API server did not take a status.
+pub async fn tell_deleted(
+    input: &Input,
+    waiting: &Outcome,
+    mut known: HashMap<String, &mut Known>,
+    context: &Context,
+) -> Result<(), PassError> {
+    let message = format!(
+        "{}, so the user's credentials and ACLs cannot be deleted yet. The deletion completes when the cluster \
+         runs; do not remove the finalizer",
+        waiting.message
+    );
+    let (outcome, events) = (Outcome { message, ..waiting.clone() }, AtomicUsize::new(0));
+    for user in input.users.iter().filter(|it| it.metadata.deletion_timestamp.is_some()) {
+        if let Some(known) = known.remove(&user.name_any()).filter(|it| it.is_held && !it.is_removed) {
+            let status = about_the_rest(user, known, &outcome);
+            say(context, user, known, status, &outcome, &events).await?;
+        }
+    }
+    Ok(())
+}
+
 /// The status with another outcome, and all else as it is.
 fn about_the_rest(user: &KafkaUser, known: &Known, outcome: &Outcome) -> KafkaUserStatus {
     let generation = user.metadata.generation;

@@ -262,6 +262,49 @@ fn a_cluster_over_the_memory_budget_is_reported() {
 }
 
 #[test]
+fn a_user_that_is_deleted_during_hibernation_says_what_it_waits_for() {
+    on_large_stack(|| {
+        let mut player = Player::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
+        player.converge().unwrap();
+        let wait = || Step::Wait { seconds: 60 };
+        for step in [Step::ToggleHibernation, wait(), Step::DeleteUser(0), wait()] {
+            player.take(step).unwrap();
+            player.apply();
+        }
+        let ready = |player: &Player| {
+            player
+                .harness
+                .world
+                .lock()
+                .store
+                .get(&key(USERS, "ada"))
+                .map(|it| it.condition("Ready").to_string())
+        };
+        assert!(ready(&player).unwrap().contains("is hibernated, so the user's credentials"));
+        player.take(Step::ToggleHibernation).unwrap();
+        player.converge().unwrap();
+        player.take(wait()).unwrap();
+        assert_eq!(ready(&player), None);
+    });
+}
+
+#[test]
+fn a_cluster_that_is_re_created_with_fewer_brokers_moves_the_replicas_of_the_others() {
+    let hibernated = [Step::Scale(5), Step::Settle, Step::ToggleHibernation, Step::Wait { seconds: 60 }];
+    for re_creation in [Step::Reapply, Step::RestoreWithoutTopic(0)] {
+        assert_passes(&[&hibernated[..], &[Step::Scale(3), re_creation]].concat());
+    }
+}
+
+#[test]
+fn the_replication_defaults_follow_a_scale_up_across_a_restore() {
+    let wait = Step::Wait { seconds: 30 };
+    let steps = vec![Step::ToggleHibernation, wait, Step::Scale(3), Step::RestoreWithoutTopic(0), wait];
+    let history = History { replicas: 1, is_secured: false, steps };
+    run(0, &history, None).unwrap_or_else(|failure| panic!("{failure}"));
+}
+
+#[test]
 fn a_seed_replays_exactly() {
     for seed in seeds::from_environment("OTTLA_OPERATOR_REPLAY", 0, 4) {
         let [first, second] = [(); 2].map(|()| play(seed, &History::generate(seed), None).1);

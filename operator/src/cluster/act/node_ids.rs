@@ -1,4 +1,5 @@
-//! Keeps a scale-up from choosing a node ID whose Secret name a `KafkaUser` already has.
+//! Chooses the nodes of a reconciliation. It skips a node ID whose Secret name a `KafkaUser` already has, and
+//! adds the brokers that are [`spec::stranded`].
 
 use crate::{
     cluster::{
@@ -13,7 +14,7 @@ use crate::{
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Resource, ResourceExt, runtime::events::EventType};
 
-/// Validates the spec, and skips such IDs. The PVCs then record the choice.
+/// Validates the spec, and chooses the node IDs. The PVCs then record the choice.
 ///
 /// # Errors
 /// The API server does not respond; within that, the spec is invalid.
@@ -26,7 +27,9 @@ pub async fn validate(
     loop {
         let wanted = spec::validate(&resource, observed, &context.default_image, ids::random);
         let Ok(cluster) = &wanted else { return Ok(wanted) };
-        let Some(node) = first_taken(cluster, observed, context).await? else { return Ok(wanted) };
+        let Some(node) = first_taken(cluster, observed, context).await? else {
+            return Ok(with_stranded(resource, cluster, observed, context).map_or(wanted, Ok));
+        };
         let secret = names::node_secret(&node.name);
         let note = format!(
             "node ID {} is not used, because its Secret {secret} belongs to a KafkaUser; the new \
@@ -37,6 +40,26 @@ pub async fn validate(
         let pools = resource.spec.node_pools.iter_mut().filter(|pool| pool.name == node.pool);
         pools.for_each(|pool| pool.leaving.push(node.id.0));
     }
+}
+
+fn with_stranded(
+    mut resource: KafkaCluster,
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Option<ValidatedCluster> {
+    let image = context.metadata.image(&cluster.key()).filter(|_| !resource.is_hibernated())?;
+    let wanted: Vec<_> = cluster.nodes.iter().map(|node| node.id).collect();
+    let nodes = spec::stranded::include(&mut resource, &wanted, observed, &image);
+    if nodes.is_empty() {
+        return None;
+    }
+    tracing::info!(
+        cluster = cluster.name,
+        ?nodes,
+        "starting brokers that the spec no longer has, to move their replicas"
+    );
+    spec::validate(&resource, observed, &context.default_image, ids::random).ok()
 }
 
 async fn first_taken<'a>(

@@ -11,6 +11,7 @@ pub mod quantity;
 pub mod reassignment;
 mod request;
 pub mod security;
+pub mod stranded;
 pub mod unknown_fields;
 pub mod validate;
 mod warnings;

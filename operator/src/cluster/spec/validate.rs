@@ -65,7 +65,7 @@ pub fn validate(
         cluster_id: identity.cluster_id,
         first_voters: first_voters(cluster, &identity),
         reassignment: reassignment::Reassignment::of(cluster),
-        replication_defaults: replication_defaults(cluster, &nodes),
+        replication_defaults: replication_defaults(cluster, &nodes, &config, observed),
         rollout: cluster.spec.rollout.clone(),
         approved: approved(cluster),
         restart: wish_to_restart(cluster).cloned(),
@@ -91,11 +91,31 @@ pub fn validate(
 }
 
 /// A status of an earlier release has no size, so that upgrading the operator restarts no node.
-fn replication_defaults(cluster: &KafkaCluster, nodes: &[Node]) -> ReplicationDefaults {
-    let brokers = nodes.iter().filter(|node| node.is_broker()).take(3).map(|_| 1).sum();
+fn replication_defaults(
+    cluster: &KafkaCluster,
+    nodes: &[Node],
+    config: &BTreeMap<String, String>,
+    observed: &Observed,
+) -> ReplicationDefaults {
+    let brokers: i32 = nodes.iter().filter(|node| node.is_broker()).take(3).map(|_| 1).sum();
     let before = cluster.status.as_ref().and_then(|status| status.replication_defaults);
     let before = before.filter(|_| !Bug::DefaultsIgnoreScaling.is_injected());
-    ReplicationDefaults { brokers, pending: before.is_some_and(|it| it.pending || it.brokers != brokers) }
+    // A restore loses the status, but can bring back the ConfigMaps of another size.
+    let is_restored = cluster.status.as_ref().is_none_or(|it| it.nodes.is_empty());
+    let files = observed.config_maps.iter().filter_map(|it| it.data.as_ref()?.get(names::CONFIG_FILE));
+    let is_outdated = |(key, value): (&str, &str)| {
+        ["default.replication.factor", "offsets.topic.replication.factor"].contains(&key)
+            && !config.contains_key(key)
+            && value.parse() != Ok(brokers)
+    };
+    let pending = match before {
+        Some(before) => before.pending || before.brokers != brokers,
+        None => {
+            is_restored
+                && files.flat_map(|it| it.lines()).filter_map(|it| it.split_once('=')).any(is_outdated)
+        }
+    };
+    ReplicationDefaults { brokers, pending }
 }
 
 /// The image, with the tag of another release where one is asked for.

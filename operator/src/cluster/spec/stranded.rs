@@ -1,0 +1,51 @@
+//! Starts a broker again that the spec no longer has, but whose replicas have not moved yet. It can lose its
+//! StatefulSet during a scale-down, or when the cluster is re-created with fewer nodes.
+//!
+//! The broker counts as part of its pool until it has a StatefulSet. The usual scale-down then removes it.
+
+use crate::{cluster::observe::Observed, crd::KafkaCluster, ids::NodeId, names};
+use kube::ResourceExt;
+use ottla_quorum::MetadataImage;
+use std::collections::BTreeSet;
+
+/// Adds such brokers to `resource`, and returns them. `wanted` are the nodes that it has without them.
+pub fn include(
+    resource: &mut KafkaCluster,
+    wanted: &[NodeId],
+    observed: &Observed,
+    image: &MetadataImage,
+) -> Vec<NodeId> {
+    let mut added = Vec::new();
+    for (pool, id) in stopped_nodes(&resource.name_any(), wanted, observed) {
+        let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
+        if image.broker(id.0).is_some()
+            && partitions.any(|it| it.replicas.contains(&id.0))
+            && let Some(pool) = resource.spec.node_pools.iter_mut().find(|it| it.name == pool)
+        {
+            pool.replicas = pool.replicas.saturating_add(1);
+            pool.leaving.retain(|it| *it != id.0);
+            added.push(id);
+        }
+    }
+    if !added.is_empty() {
+        // Otherwise the pool could grow by another node that has retained PVCs.
+        resource.status.get_or_insert_default().node_ids =
+            wanted.iter().chain(&added).map(|id| id.0).collect();
+    }
+    added
+}
+
+/// The pools and IDs of the unwanted nodes that have no StatefulSet, and whose PVCs are all usable.
+fn stopped_nodes(cluster: &str, wanted: &[NodeId], observed: &Observed) -> BTreeSet<(String, NodeId)> {
+    let mut excluded: BTreeSet<_> = observed.stateful_sets.iter().filter_map(names::pool_and_id).collect();
+    let mut nodes = BTreeSet::new();
+    for claim in &observed.claims {
+        let node = names::claimed(cluster, &claim.name_any()).map(|(_, pool, id)| (pool, id));
+        let is_lost = claim.status.as_ref().is_some_and(|it| it.phase.as_deref() == Some("Lost"));
+        match is_lost || claim.metadata.deletion_timestamp.is_some() {
+            true => excluded.extend(node),
+            false => nodes.extend(node.filter(|(_, id)| !wanted.contains(id))),
+        }
+    }
+    &nodes - &excluded
+}

@@ -2,7 +2,7 @@
 
 import kube
 import pytest
-from plugin import why_names
+from plugin import ottla, why_names
 from proof import BESIDE, Load
 from replicated import SHAPES, consume, made, produce, status, until_whole
 
@@ -55,6 +55,8 @@ def test_what_changes_while_it_is_paused_is_there_at_the_next_start():
     kube.apply(kube.cluster("asleep", mode="paused"))
     kube.until("paused", lambda: kube.condition(kube.get("kafkacluster", "asleep")).get("reason") == "Paused")
     assert not kube.items("statefulsets", "ottla.dev/cluster=asleep"), "none is made for a cluster that is not to run"
+    with pytest.raises(kube.Refused, match="is hibernated"):
+        ottla("asleep", "restart", "--yes")
     kube.patch("asleep", mode="running")
     kube.until_served("asleep")
     kube.patch("asleep", mode="paused", config={"num.partitions": 7})

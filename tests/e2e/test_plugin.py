@@ -118,7 +118,8 @@ def test_records_go_in_and_come_out_and_a_group_is_moved(ottla):
 def test_the_documented_command_runs_a_tool_in_a_secured_pod():
     lines = (kube.ROOT / "docs/tools.md").read_text().splitlines()
     (line,) = (it for it in lines if it.startswith("kubectl exec ") and "--command-config" in it)
-    kube.apply(kube.topic("described", NAME))
+    # Deleted within seconds of the previous test's topic, it would trip the guard against mass deletions.
+    kube.apply(kube.topic("described", NAME, deletionPolicy="Retain"))
     kube.until_ready("kafkatopic", "described")
     arguments = shlex.split(line.replace("demo-main-", f"{NAME}-main-"))[1:]
     kube.until("the broker describes the topic", lambda: "Topic: described" in kube.kubectl(*arguments), 60)

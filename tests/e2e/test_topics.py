@@ -4,7 +4,7 @@ import re
 
 import kube
 import pytest
-from plugin import why_names
+from plugin import ottla, why_names
 
 pytestmark = pytest.mark.fast
 
@@ -67,6 +67,7 @@ def test_topics_whose_resources_vanish_all_at_once_stay_until_that_is_confirmed(
     kube.kubectl("delete", "kafkatopics", "--all")
     kube.until("the event", lambda: confirmations() != before)
     why_names("demo", "TopicDeletionHeld", "ottla.dev/delete-topics=")
+    assert "TopicDeletionHeld" in ottla("demo", "status")
 
     kube.apply(kube.topic("beside", "demo", partitions=1))
     kube.until_ready("kafkatopic", "beside")

@@ -37,6 +37,12 @@ struct Following {
 
 impl Restart {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+        if cluster.status.conditions.iter().any(|it| matches!(&*it.reason, "Paused" | "Pausing")) {
+            bail!(
+                "KafkaCluster {} is hibernated; to start it, set spec.mode to running",
+                cluster.metadata.name
+            );
+        }
         if cluster.is_in_other_namespace {
             let Metadata { name, namespace, .. } = &cluster.metadata;
             self.consent.ask(&format!("{name} is in another namespace, {namespace}. Restart it?"))?;

@@ -11,7 +11,8 @@ use super::why;
 const MOST: usize = 5;
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-    let findings = why::findings(cluster, &cluster.waiting_members(kubectl)?.0);
+    let mut findings = why::findings(cluster, &cluster.waiting_members(kubectl)?.0);
+    findings.extend(why::held_deletion(kubectl, cluster));
     let state = if findings.is_empty() { "matches its spec" } else { "has pending changes or problems" };
     say(format!(
         "KafkaCluster {} in namespace {} {state}.",

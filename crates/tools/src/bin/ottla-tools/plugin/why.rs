@@ -32,11 +32,15 @@ impl Finding {
     }
 }
 
+pub fn held_deletion(kubectl: &Kubectl, cluster: &Cluster) -> Option<Finding> {
+    held_topics::message(kubectl, cluster)
+        .map(|message| Finding::new(CLUSTER, held_topics::REASON, &message, None))
+}
+
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let (waiting, strays) = cluster.waiting_members(kubectl)?;
     let mut found = findings(cluster, &waiting);
-    let held = held_topics::message(kubectl, cluster);
-    found.extend(held.map(|message| Finding::new(CLUSTER, held_topics::REASON, &message, None)));
+    found.extend(held_deletion(kubectl, cluster));
     if found.is_empty() {
         say(format!("No problems found in KafkaCluster {}.", cluster.metadata.name));
     }

@@ -14,7 +14,7 @@ use super::leader_preference::ServingTimes;
 use super::tests::{cluster, directory, registration, topic, uuid};
 use super::upkeep::Upkeep;
 use super::view::View;
-use super::{ControllerError, heartbeat, registration as decisions};
+use super::{ControllerError, heartbeat, registration as decisions, stalled_directories};
 
 /// A controller without a log: an image, what it knows of brokers, and the time.
 pub(super) struct Controller {
@@ -491,6 +491,31 @@ fn what_lies_in_a_failed_directory_is_led_by_others() {
     assert_eq!(controller.state(1).0, 4, "a broker without any directory says nothing more");
     let kept = controller.image.broker(4).expect("registered").log_dirs.clone();
     assert_eq!(kept, [directory(4)]);
+}
+
+#[test]
+fn a_stalled_directory_leaves_only_the_isrs_that_have_another_replica() {
+    let mut controller = Controller::new(&[1, 2, 3], &[("unclean.leader.election.enable", "true")]);
+    controller.topic(1, &[1, 2]);
+    controller.topic(2, &[2, 1]);
+    controller.topic(3, &[1, 3]);
+    controller.fence(3);
+    controller.unfence(3);
+    let report = |controller: &mut Controller, id, stalled| {
+        let mut request = controller.beat_of(id);
+        request.unknown_tagged_fields = stalled_directories::encode(&[uuid(77), stalled]);
+        assert!(!controller.heartbeat(&request).expect("registered").is_fenced);
+        [1, 2, 3].map(|topic| controller.state(topic)).map(|(leader, isr, _)| (leader, isr))
+    };
+    let unchanged = [(1, vec![1, 2]), (2, vec![2, 1]), (1, vec![1])];
+    assert_eq!(report(&mut controller, 1, directory(2)), unchanged, "the directory is another broker's");
+    let moved = [(2, vec![2]), (2, vec![2]), (1, vec![1])];
+    assert_eq!(report(&mut controller, 1, directory(1)), moved);
+    let offset = controller.next_offset;
+    assert_eq!(report(&mut controller, 1, directory(1)), moved);
+    assert_eq!(report(&mut controller, 2, directory(2)), moved);
+    assert_eq!(controller.next_offset, offset);
+    assert_eq!(controller.image.broker(1).expect("registered").log_dirs, [directory(1)]);
 }
 
 #[test]

@@ -18,7 +18,7 @@ use ottla_wire::{ErrorCode, Uuid};
 use super::brokers::Brokers;
 use super::draft::Draft;
 use super::view::View;
-use super::{ControllerError, Decision, leadership, registration};
+use super::{ControllerError, Decision, leadership, registration, stalled_directories};
 use BrokerControlState::{ControlledShutdown, Fenced, ShutdownNow, Unfenced};
 
 /// What a broker is to the controller, by Kafka's names.
@@ -56,6 +56,7 @@ pub(crate) fn heartbeat(
     }
     brokers.heartbeat(id, epoch, request.current_metadata_offset, now);
     offline_directories(view, &mut draft, request);
+    leave_stalled_directories(view, &mut draft, request);
     cordoned_directories(view, &mut draft, request);
     let records = draft.into_records();
     match next {
@@ -147,6 +148,17 @@ fn offline_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeart
     let changes = leadership::leave_directories(&view.over(draft.image()), broker.id, &lost);
     draft.push(changes);
     draft.push([registration::change(broker.id, broker.epoch, |record| record.log_dirs = online)]);
+}
+
+/// Hands the partitions in stalled log directories to their other in-sync replicas.
+fn leave_stalled_directories(view: &View<'_>, draft: &mut Draft, request: &BrokerHeartbeatRequest) {
+    let Some(broker) = view.image.broker(request.broker_id) else { return };
+    let stalled: Vec<Uuid> =
+        broker.log_dirs.iter().copied().filter(|id| stalled_directories::contains(request, id)).collect();
+    if !stalled.is_empty() {
+        let changes = leadership::leave_stalled(&view.over(draft.image()), broker, &stalled);
+        draft.push(changes);
+    }
 }
 
 /// Notes which log directories get no new partitions, if `metadata.version` has a place for it.

@@ -3,7 +3,7 @@
 //! A list of records contains each partition at most once, so every record is valid for the original image.
 
 use ottla_quorum::MetadataRecord;
-use ottla_quorum::image::{NO_LEADER, PartitionImage};
+use ottla_quorum::image::{BrokerImage, NO_LEADER, PartitionImage};
 use ottla_wire::Uuid;
 use ottla_wire::records::metadata::PartitionChangeRecord;
 
@@ -21,6 +21,24 @@ pub(crate) fn leave_directories(view: &View<'_>, broker: i32, lost: &[Uuid]) -> 
         partition.directory_of(broker).is_some_and(|directory| lost.contains(&directory))
     };
     changes(view, there, |change| change.leaving(broker))
+}
+
+/// As [`leave_directories`], but only where another in-sync replica can lead. The disk may recover, so it
+/// must not cause an offline partition or an unclean election.
+pub(crate) fn leave_stalled(view: &View<'_>, broker: &BrokerImage, stalled: &[Uuid]) -> Vec<MetadataRecord> {
+    // This also covers replicas whose directory is not assigned yet.
+    let are_all_stalled = broker.log_dirs.iter().all(|directory| stalled.contains(directory));
+    let concerned = |partition: &PartitionImage| {
+        let can_lead = |id: &i32| {
+            let is_online =
+                |other: &BrokerImage| partition.directory_of(*id).is_none_or(|it| other.has_online(it));
+            *id != broker.id && view.image.active_broker(*id).is_some_and(|other| is_online(other))
+        };
+        partition.isr.contains(&broker.id)
+            && (are_all_stalled || partition.directory_of(broker.id).is_some_and(|it| stalled.contains(&it)))
+            && partition.isr.iter().any(can_lead)
+    };
+    changes(view, concerned, |change| change.leaving(broker.id))
 }
 
 /// As [`leave`], and the broker leaves all ELRs, too: it was not shut down cleanly (KIP-966).

@@ -54,6 +54,7 @@ mod replace_configs;
 mod settings;
 #[cfg(feature = "testing")]
 pub mod simulated;
+pub mod stalled_directories;
 mod state;
 #[expect(clippy::disallowed_methods, reason = "the controller's thread")]
 mod task;

@@ -2,39 +2,98 @@
 //! serve connections stay free. Each kind of work has a limit of its own, so that no kind keeps out the
 //! others.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::sync::LazyLock;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
 
+use parking_lot::Mutex;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
 
 /// Reads of records that may not be in the page cache.
-static DISK_READS: Semaphore = Semaphore::const_new(8);
+static DISK_READS: DevicePermits = DevicePermits::new();
 /// Reads for followers. Producers wait for followers, so these do not queue behind consumers' reads.
-static FOLLOWERS_READS: Semaphore = Semaphore::const_new(8);
-/// Appends of large requests. They copy bytes and compute checksums, so they get a quarter of the cores.
-static LARGE_APPENDS: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, |cores| cores.get().div_ceil(4))));
+static FOLLOWERS_READS: DevicePermits = DevicePermits::new();
+/// The worker threads that are in [`short_write`].
+static WRITING_WORKERS: AtomicUsize = AtomicUsize::new(0);
+/// Large produce requests that are being sorted by partition. They get a quarter of the cores.
+static LARGE_REQUESTS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores().div_ceil(4)));
 /// Replays of coordinators' partitions. A node that starts may lead all of them at once.
 static REPLAYS: Semaphore = Semaphore::const_new(8);
 /// Assignors and regular expressions of groups. They get half of the cores.
-static GROUP_WORK: LazyLock<Semaphore> =
-    LazyLock::new(|| Semaphore::new(available_parallelism().map_or(1, |cores| cores.get().div_ceil(2))));
+static GROUP_WORK: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores().div_ceil(2)));
 /// Reads of the metrics that clients push.
 static PUSHED_METRICS: Semaphore = Semaphore::const_new(1);
 /// Reads and writes of the temporary files of slow requests.
 static SPOOL_IO: Semaphore = Semaphore::const_new(2);
 
-/// Runs a read that may have to wait for a disk.
+/// A separate limit for each device, so that reads from a stalled disk delay no other disk.
+struct DevicePermits(Mutex<BTreeMap<u64, Arc<Semaphore>>>);
+
+impl DevicePermits {
+    const fn new() -> Self {
+        Self(Mutex::new(BTreeMap::new()))
+    }
+
+    fn of(&self, device: u64) -> Arc<Semaphore> {
+        Arc::clone(self.0.lock().entry(device).or_insert_with(|| Arc::new(Semaphore::new(8))))
+    }
+}
+
+/// The number of cores that the process may use, within its container's CPU limit.
+pub fn cores() -> usize {
+    static CORES: LazyLock<usize> = LazyLock::new(|| available_parallelism().map_or(1, usize::from));
+    *CORES
+}
+
+/// Runs `work` on this thread. If it is a worker thread, another thread takes over its other tasks first.
+pub fn in_place<R>(work: impl FnOnce() -> R) -> R {
+    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
+        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
+        _ => work(),
+    }
+}
+
+/// Runs a wait of less than a second: [`in_place`], unless many threads wait like that already.
+pub fn bounded_wait<R>(wait: impl FnOnce() -> R) -> R {
+    static WAITERS: Semaphore = Semaphore::const_new(64);
+    match WAITERS.try_acquire() {
+        Ok(_permit) => in_place(wait),
+        Err(_) => wait(),
+    }
+}
+
+/// Runs a write to the page cache, which takes microseconds unless the disk stalls. Up to half of the worker
+/// threads skip the cost of [`in_place`], so the other half keeps serving during a stall.
+pub fn short_write<R>(write: impl FnOnce() -> R) -> R {
+    struct Writing;
+    impl Drop for Writing {
+        fn drop(&mut self) {
+            WRITING_WORKERS.fetch_sub(1, Ordering::Relaxed);
+        }
+    }
+    let limit = Handle::try_current().map_or(0, |runtime| runtime.metrics().num_workers() / 2);
+    let add = |writing| (writing < limit).then_some(writing + 1);
+    if WRITING_WORKERS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
+        return in_place(write);
+    }
+    let _writing = Writing;
+    write()
+}
+
+/// Runs a read that may have to wait for the disk `device`.
 ///
 /// # Errors
 /// The read's own, or the node is stopping.
 pub async fn disk_read<R: Send + 'static>(
+    device: u64,
     read: impl FnOnce() -> io::Result<R> + Send + 'static,
 ) -> io::Result<R> {
-    run(&DISK_READS, read).await?
+    run(&DISK_READS.of(device), read).await?
 }
 
 /// Runs a read for a follower. It does not wait for consumers' reads.
@@ -42,17 +101,18 @@ pub async fn disk_read<R: Send + 'static>(
 /// # Errors
 /// As [`disk_read`].
 pub async fn followers_read<R: Send + 'static>(
+    device: u64,
     read: impl FnOnce() -> io::Result<R> + Send + 'static,
 ) -> io::Result<R> {
-    run(&FOLLOWERS_READS, read).await?
+    run(&FOLLOWERS_READS.of(device), read).await?
 }
 
-/// Runs the append of a large request.
+/// Runs work on a large request that needs no disk.
 ///
 /// # Errors
 /// The node is stopping.
-pub async fn large_append<R: Send + 'static>(append: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
-    run(&LARGE_APPENDS, append).await
+pub async fn large_request<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
+    run(&LARGE_REQUESTS, work).await
 }
 
 /// Runs the replay of a coordinator's partition.
@@ -94,6 +154,14 @@ async fn run<R: Send + 'static>(
     work: impl FnOnce() -> R + Send + 'static,
 ) -> io::Result<R> {
     let _turn = turns.acquire().await.map_err(io::Error::other)?;
+    permitted(work).await
+}
+
+/// Runs work for which the caller holds a permit.
+///
+/// # Errors
+/// The node is stopping, or it panicked.
+pub async fn permitted<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
 }
 

@@ -25,8 +25,9 @@ use tracing_subscriber::layer::SubscriberExt as _;
 use tracing_subscriber::util::SubscriberInitExt as _;
 use tracing_subscriber::{Layer as _, fmt, reload};
 
-/// The most threads that do file I/O for the tasks. Idle ones end by themselves.
-const BLOCKING_THREADS: usize = 32;
+/// The limit of the blocking pool. Each kind of work has a lower limit of its own, so the threads that wait
+/// for a stalled disk do not fill the pool. Threads start on demand and end when idle.
+const BLOCKING_THREADS: usize = 2048;
 /// Stack of a thread, in bytes. Handlers need little of it.
 const STACK: usize = 512 * 1024;
 /// Pause between two attempts to start on a full disk.
@@ -83,6 +84,7 @@ fn serve(sources: &Sources) -> anyhow::Result<()> {
     }
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .enable_all()
+        .worker_threads(workers())
         .thread_name("broker")
         .thread_stack_size(STACK)
         .max_blocking_threads(BLOCKING_THREADS)
@@ -91,6 +93,14 @@ fn serve(sources: &Sources) -> anyhow::Result<()> {
     let result = run(&runtime, loaded.config, loggers);
     runtime.shutdown_background();
     result
+}
+
+/// The number of worker threads. With at least two, one can append while the other stays free.
+fn workers() -> usize {
+    let configured = std::env::var("TOKIO_WORKER_THREADS").ok().and_then(|count| count.parse().ok());
+    configured
+        .filter(|count| *count > 0)
+        .unwrap_or_else(|| std::thread::available_parallelism().map_or(2, |cores| cores.get().max(2)))
 }
 
 /// Serves until a signal asks the process to stop, or until the node fails.

@@ -58,7 +58,7 @@ def assert_equal(cluster: Cluster, topic: str, seconds: float = 180) -> int:
     count = 0
     for partition, state in sorted(cluster.describe(topic).items()):
         start, end = cluster.offset(topic, partition, -2), cluster.offset(topic, partition, -1)
-        directories = {id: cluster.nodes[id].data / f"{topic}-{partition}" for id in state.replicas}
+        directories = {id: cluster.nodes[id].partition_directory(topic, partition) for id in state.replicas}
 
         def ends() -> dict[int, int]:
             lasts = {id: (batch.last + 1 for batch in batches(path, contents=False)) for id, path in directories.items()}
@@ -93,7 +93,7 @@ def know_all(cluster: Cluster, topic: str, producers: int) -> bool:
     """Whether every replica of every partition has something of as many producers."""
 
     def known(id: int, partition: int) -> set[int]:
-        log = batches(cluster.nodes[id].data / f"{topic}-{partition}", contents=False)
+        log = batches(cluster.nodes[id].partition_directory(topic, partition), contents=False)
         return {batch.producer for batch in log} - {NO_PRODUCER}
 
     states = cluster.describe(topic).items()
@@ -105,7 +105,7 @@ def assert_numbered(cluster: Cluster, topic: str) -> int:
     begun: set[tuple[int, int]] = set()
     for partition, state in sorted(cluster.describe(topic).items()):
         expected: dict[int, tuple[int, int]] = {}
-        for batch in batches(cluster.nodes[state.leader].data / f"{topic}-{partition}", contents=False):
+        for batch in batches(cluster.nodes[state.leader].partition_directory(topic, partition), contents=False):
             if batch.producer == NO_PRODUCER:
                 continue
             epoch, number = expected.get(batch.producer, (batch.producer_epoch, 0))

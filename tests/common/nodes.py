@@ -158,6 +158,12 @@ class Node:
     def tail(self, lines: int = 30) -> str:
         return "\n".join(self.log.read_text(errors="replace").splitlines()[-lines:])
 
+    def partition_directory(self, topic: str, partition: int) -> Path:
+        """The replica's directory, in whichever log directory has it."""
+        name = f"{topic}-{partition}"
+        candidates = (Path(it, name) for it in self.properties["log.dirs"].split(","))
+        return next((it for it in candidates if it.exists()), self.data / name)
+
     def stored_bytes(self, topic: str) -> int:
         directories = self.properties["log.dirs"].split(",")
         return sum(segment.stat().st_size for it in directories for segment in Path(it).glob(f"{topic}-*/*.log"))

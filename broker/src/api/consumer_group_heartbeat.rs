@@ -62,10 +62,10 @@ async fn beat(
     heartbeat.may_describe = Some(rights_of(broker, context));
     let id = owned(&request.group_id);
 
-    Ok(broker
+    let decided = broker
         .groups
-        .decide(&request.group_id, move |shard, turn| Ok(shard.consumer_heartbeat(&id, heartbeat, turn)))
-        .await??)
+        .decide(&request.group_id, move |shard, turn| Ok(shard.consumer_heartbeat(&id, heartbeat, turn)));
+    Ok(broker.groups.unless_stalled(&request.group_id, decided).await??)
 }
 
 fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), Refused> {

@@ -13,7 +13,7 @@ use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
 use crate::broker::Broker;
-use crate::partition::is_internal;
+use crate::partition::{Partition, is_internal};
 
 /// The offset that means the high watermark.
 const HIGH_WATERMARK: i64 = -1;
@@ -35,21 +35,21 @@ pub async fn handle(
         asked.entry(topic.name).or_default().extend(offsets);
     }
     let mut topics = Vec::with_capacity(asked.len());
-    let mut moved = false;
+    let mut moved = Vec::new();
     for (name, offsets) in asked {
         let refused = refusal(broker, context, &name);
         let mut partitions = Vec::with_capacity(offsets.len());
         for (index, offset) in offsets {
             let start = match refused {
                 Some(code) => Err(code),
-                None => delete(broker, &name, index, offset),
+                None => delete(broker, &name, index, offset).await,
             };
-            moved |= start.is_ok();
+            moved.extend(start.and_then(|_| broker.find_partition(&name, index)));
             partitions.push(row(index, start));
         }
         topics.push(DeleteRecordsTopicResult { name, partitions, ..Default::default() });
     }
-    if moved && !checkpoint(broker).await {
+    if !moved.is_empty() && !checkpoint(broker, moved).await {
         let rows = topics.iter_mut().flat_map(|topic| &mut topic.partitions);
         rows.filter(|row| row.error_code == 0)
             .for_each(|it| *it = row(it.partition_index, Err(ErrorCode::KafkaStorageError)));
@@ -76,13 +76,15 @@ fn refusal(broker: &Broker, context: &RequestContext, topic: &Str) -> Option<Err
     }
 }
 
-fn delete(broker: &Broker, topic: &Str, index: i32, offset: i64) -> Result<Offset, ErrorCode> {
+async fn delete(broker: &Broker, topic: &Str, index: i32, offset: i64) -> Result<Offset, ErrorCode> {
     if is_internal(topic) && broker.image().partition(topic, index).is_some() {
         return Err(ErrorCode::InvalidTopicException);
     }
     let partition = broker.find_partition(topic, index)?;
     let before = (offset != HIGH_WATERMARK).then_some(Offset(offset));
-    partition.delete_records(before).map_err(|error| error.code())
+    let directory = partition.directory();
+    let _permit = directory.write_permit(false, || true).await.ok_or(ErrorCode::KafkaStorageError)?;
+    partition.context().run_appends(|| partition.delete_records(before)).map_err(|error| error.code())
 }
 
 /// Waits until no live replica has records below `start`.
@@ -101,9 +103,9 @@ async fn replicated(
 }
 
 /// Writes the log start offsets to disk. Returns whether that worked.
-async fn checkpoint(broker: &Broker) -> bool {
+async fn checkpoint(broker: &Broker, moved: Vec<Arc<Partition>>) -> bool {
     let partitions = Arc::clone(&broker.partitions);
-    tokio::task::spawn_blocking(move || partitions.checkpoint_log_starts()).await.unwrap_or(false)
+    tokio::task::spawn_blocking(move || partitions.checkpoint_log_starts(&moved)).await.unwrap_or(false)
 }
 
 fn row(partition_index: i32, start: Result<Offset, ErrorCode>) -> DeleteRecordsPartitionResult {

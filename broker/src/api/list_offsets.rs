@@ -131,7 +131,7 @@ async fn look_up(
     }
     let known = asked.current_leader_epoch;
     let checked = if from_any { partition.check_replica(known) } else { partition.check_leader(known) };
-    checked.map_err(|error| error.code())?;
+    checked.and_then(|()| partition.reader().map(drop)).map_err(|error| error.code())?;
     let timestamp = asked.timestamp;
     let unsettled = unsettled(&partition, context, isolation);
     match timestamp {
@@ -143,8 +143,9 @@ async fn look_up(
         special::LATEST_TIERED | special::EARLIEST_PENDING_UPLOAD => Ok(NOTHING),
         _ => {
             // The search by timestamp may read index and log from disk.
+            let device = partition.device();
             let search = move || by_time(&partition, timestamp, isolation);
-            let found = blocking::disk_read(move || Ok(search())).await;
+            let found = blocking::disk_read(device, move || Ok(search())).await;
             let found = found.map_err(|_| ErrorCode::UnknownServerError)?.map_err(|error| error.code())?;
             // The offset may lie between this leader's high watermark and the former leader's.
             if found == NOTHING {

@@ -58,7 +58,8 @@ fn look_up(partition: &Partition, asked: &OffsetForLeaderPartition) -> Result<(i
     }
     partition.check_leader(asked.current_leader_epoch).map_err(|error| error.code())?;
     let known = Some(asked.leader_epoch).filter(|epoch| *epoch != UNDEFINED.0);
-    let end = known.and_then(|epoch| partition.end_offset_for_epoch(LeaderEpoch(epoch)));
+    let reader = partition.reader().map_err(|error| error.code())?;
+    let end = known.and_then(|epoch| reader.end_offset_for_epoch(LeaderEpoch(epoch)));
     Ok(end.map_or(UNDEFINED, |(epoch, offset)| (epoch.0, offset.0)))
 }
 

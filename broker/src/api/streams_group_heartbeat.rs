@@ -57,10 +57,10 @@ async fn beat(broker: &Broker, context: &RequestContext, request: &Request) -> R
         );
         return Err(Refusal(ErrorCode::StreamsInvalidTopology, why).into());
     }
-    Ok(broker
+    let decided = broker
         .groups
-        .decide(&request.group_id, move |shard, turn| Ok(shard.streams_heartbeat(&id, heartbeat, turn)))
-        .await??)
+        .decide(&request.group_id, move |shard, turn| Ok(shard.streams_heartbeat(&id, heartbeat, turn)));
+    Ok(broker.groups.unless_stalled(&request.group_id, decided).await??)
 }
 
 fn check(request: &Request) -> Result<(), Refused> {

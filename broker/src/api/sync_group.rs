@@ -42,6 +42,8 @@ pub async fn handle(
             assignment: synced.assignment,
             ..Default::default()
         },
+        // Clients treat this error as fatal in SyncGroup. Kafka also makes them rejoin instead.
+        Err(ErrorCode::CoordinatorLoadInProgress) => refusal(ErrorCode::RebalanceInProgress),
         Err(error) => refusal(error),
     }
 }

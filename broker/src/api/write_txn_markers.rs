@@ -165,8 +165,14 @@ async fn to_group_coordinator(
     }
 }
 
-async fn append(partition: &Arc<Partition>, marker: Marker, is_current: impl Fn(i32) -> bool) -> ErrorCode {
-    let appended = partition.append_marker_if(marker, &is_current, clock::now());
+async fn append(
+    partition: &Arc<Partition>,
+    marker: Marker,
+    is_current: impl Fn(i32) -> bool + Send + 'static,
+) -> ErrorCode {
+    let appended = partition
+        .append_unless_stalled(move |it| it.append_marker_if(marker, &is_current, clock::now()))
+        .await;
     let replicated = match appended {
         Ok(appended) => {
             partition.wait_committed_under(appended.leader_epoch, appended.last_offset.plus(1)).await

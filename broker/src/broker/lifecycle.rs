@@ -104,6 +104,13 @@ impl Lifecycle {
         self.0.wanted.send_modify(|wanted| wanted.offline.extend(lost));
     }
 
+    /// Reports these log directories, and no others, as stalled.
+    pub fn set_stalled_directories(&self, stalled: BTreeSet<Uuid>) {
+        self.0
+            .wanted
+            .send_if_modified(|wanted| std::mem::replace(&mut wanted.stalled, stalled) != wanted.stalled);
+    }
+
     /// Cordons these log directories and no others: they get no new partitions.
     pub fn cordon(&self, directories: BTreeSet<Uuid>) {
         self.0.wanted.send_if_modified(|wanted| {

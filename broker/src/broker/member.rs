@@ -7,6 +7,7 @@ use std::time::Duration;
 use ottla_common::clock::Millis;
 use ottla_common::peer::PeerError;
 use ottla_controller::BrokerRegistration;
+use ottla_controller::stalled_directories;
 use ottla_quorum::image::{BrokerImage, Endpoint, MetadataImage};
 use ottla_wire::messages::{
     BrokerHeartbeatRequest, BrokerHeartbeatResponse, BrokerRegistrationRequest, BrokerRegistrationResponse,
@@ -33,6 +34,7 @@ pub(crate) struct Wanted {
     /// It stops even if others cannot do without it.
     pub(crate) insists: bool,
     pub(crate) offline: BTreeSet<Uuid>,
+    pub(crate) stalled: BTreeSet<Uuid>,
     /// The cordoned log directories; `None` until they are known.
     pub(crate) cordoned: Option<BTreeSet<Uuid>>,
     /// The endpoints to advertise; `None` for those of the configuration.
@@ -119,7 +121,7 @@ impl Member {
             want_shut_down: wanted.stop,
             offline_log_dirs: wanted.offline.iter().copied().collect(),
             cordoned_log_dirs: wanted.cordoned.as_ref().map(|ids| ids.iter().copied().collect()),
-            ..Default::default()
+            unknown_tagged_fields: stalled_directories::encode(&wanted.stalled),
         }
     }
 

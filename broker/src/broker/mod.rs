@@ -201,11 +201,11 @@ impl Broker {
         current_config(&self.config, &self.image())
     }
 
-    /// Creates the partitions that there was no space for, and puts into effect what the metadata says about
-    /// them. Does file I/O, as [`Self::apply`].
-    pub(crate) fn create_missing(&self) {
+    /// Applies the metadata that a full or stalled disk delayed. Does file I/O, as [`Self::apply`].
+    pub(crate) fn apply_delayed(&self) {
         let image = self.image();
         self.partitions.create_missing(&image, clock::now());
+        self.partitions.apply_deferred(&image);
         self.replication.apply(&MetadataImage::empty(image.cluster_id.clone()), &image);
         self.groups.apply(&image, &self.partitions);
         self.transactions.apply(&image, &self.partitions);

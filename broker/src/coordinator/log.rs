@@ -32,7 +32,13 @@ impl PartitionLog {
     fn write(&self, append: impl FnOnce() -> Result<Appended, ProduceError>) -> Result<i64, ErrorCode> {
         // After another leader, the log may lack records on which the decision rests.
         self.committed().ok_or(ErrorCode::NotCoordinator)?;
-        Ok(append().map_err(|error| self.refused(&error))?.last_offset.0 + 1)
+        // A blocked write would hold up the heartbeats of all groups in this partition. The error is that of
+        // a full disk, for the same reason.
+        if self.partition.is_stalled() {
+            return Err(ErrorCode::CoordinatorLoadInProgress);
+        }
+        Ok(self.partition.context().run_appends(append).map_err(|error| self.refused(&error))?.last_offset.0
+            + 1)
     }
 
     fn refused(&self, error: &ProduceError) -> ErrorCode {
@@ -72,7 +78,11 @@ impl StateLog for PartitionLog {
     }
 
     fn delete_before(&self, offset: i64) {
-        if let Err(error) = self.partition.delete_records(Some(Offset(offset))) {
+        if self.partition.is_stalled() {
+            return;
+        }
+        let delete = || self.partition.delete_records(Some(Offset(offset)));
+        if let Err(error) = self.partition.context().run_appends(delete) {
             tracing::warn!(
                 partition = %self.partition.name(), %error,
                 "failed to delete old coordinator records; they keep using disk space until a later cleanup \

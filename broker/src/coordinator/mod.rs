@@ -8,6 +8,8 @@
 //!                            log
 //! ```
 
+#[expect(clippy::disallowed_methods, reason = "waits on behalf of request handlers")]
+mod heartbeat;
 #[expect(clippy::disallowed_methods, reason = "stamps what it appends")]
 pub(crate) mod log;
 mod routes;

@@ -56,6 +56,7 @@ impl<M: StateMachine> Coordinator<M> {
         for (index, state) in topic.partitions.iter().filter(|(_, state)| state.leader == self.node_id) {
             if !hosted.contains_key(index)
                 && let Some(partition) = partitions.find(M::TOPIC, *index)
+                && !partitions.is_deferred(partition.name())
             {
                 hosted.insert(*index, self.host(*index, topic.id, state.leader_epoch, partition));
             }
@@ -113,6 +114,9 @@ impl<M: StateMachine> Coordinator<M> {
     {
         let (reply, answer) = Reply::new();
         match self.hosted.lock().get(&index) {
+            Some(hosted) if hosted.log.partition.is_handed_over() => {
+                reply.send(Err(ErrorCode::NotCoordinator));
+            }
             Some(hosted) if hosted.loads() => reply.send(Err(ErrorCode::CoordinatorLoadInProgress)),
             Some(hosted) => drop(hosted.jobs.send(Box::new(|machine, turn| request(machine, turn, reply)))),
             None => drop(reply),

@@ -105,11 +105,16 @@ impl MemoryBudget {
         self.0.spool.as_ref().filter(|_| self.0.is_ordinary(bytes))?.reserve(bytes)
     }
 
+    /// Whether a request waits for memory.
+    pub fn is_contended(&self) -> bool {
+        self.0.waiting.load(Ordering::Acquire) > 0
+    }
+
     /// Returns as soon as a request waits for memory.
     pub(super) async fn contended(&self) {
         loop {
             let contended = self.0.contended.notified();
-            if self.0.waiting.load(Ordering::Acquire) > 0 {
+            if self.is_contended() {
                 return;
             }
             contended.await;

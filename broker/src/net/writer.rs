@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use ottla_wire::{FileRegion, Part, Parts};
+use rustix::fs::{AtFlags, StatxFlags, makedev, statx};
 use rustix::io::ReadWriteFlags;
 
 use super::budget::MemoryBudget;
@@ -167,7 +168,7 @@ async fn load(region: &FileRegion) -> io::Result<Bytes> {
         _ => {}
     }
     let region = region.clone();
-    blocking::disk_read(move || region.read()).await
+    blocking::disk_read(device(&region.file), move || region.read()).await
 }
 
 /// Brings `from..to` into the page cache, unless probes find it there.
@@ -177,7 +178,13 @@ async fn warm(file: &Arc<std::fs::File>, from: u64, to: u64) -> io::Result<()> {
         return Ok(());
     }
     let file = Arc::clone(file);
-    blocking::disk_read(move || blocking::touch(&file, from, to)).await
+    blocking::disk_read(device(&file), move || blocking::touch(&file, from, to)).await
+}
+
+/// The file's device number, or 0 if that is unknown. `fstat` could wait for a network file system.
+fn device(file: &std::fs::File) -> u64 {
+    let status = statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::empty());
+    status.map_or(0, |status| makedev(status.stx_dev_major, status.stx_dev_minor))
 }
 
 /// Whether the byte at `position` can be read without waiting. Assumes so if the file system cannot tell.

@@ -4,7 +4,8 @@
 mod control;
 mod controller_node;
 mod coordinators;
-pub(crate) mod monitor;
+pub(crate) mod disk_watchdog;
+mod monitor;
 mod shared_server;
 mod start;
 mod stop;

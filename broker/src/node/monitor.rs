@@ -29,7 +29,8 @@ pub(super) async fn follow_metadata(broker: Arc<Broker>) {
         }
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            () = broker.partitions.space_returned() => create_missing(&broker).await,
+            () = broker.partitions.space_returned() => apply_delayed(&broker).await,
+            () = broker.partitions.deferred_unblocked() => apply_delayed(&broker).await,
             () = broker.resources.stopping.cancelled() => return,
         }
     }
@@ -64,10 +65,10 @@ pub(super) async fn follow_placements(broker: Arc<Broker>) {
     }
 }
 
-/// Creates partitions that there was no space for. Only the task that applies metadata may create partitions.
-async fn create_missing(broker: &Arc<Broker>) {
+/// Applies the metadata that a full or stalled disk delayed. Only the task that applies metadata may do this.
+async fn apply_delayed(broker: &Arc<Broker>) {
     let creating = Arc::clone(broker);
-    if tokio::task::spawn_blocking(move || creating.create_missing()).await.is_err() {
+    if tokio::task::spawn_blocking(move || creating.apply_delayed()).await.is_err() {
         error!(
             "internal error: creating partitions panicked, so some replicas may be missing on this broker. \
              Restart it and report this bug"

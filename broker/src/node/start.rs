@@ -24,6 +24,7 @@ use tracing::info;
 
 use super::control::Control;
 use super::coordinators;
+use super::disk_watchdog::watch_disks;
 use super::monitor;
 use super::shared_server::{NodeStorage, SharedServer, StartError};
 use crate::admin;
@@ -462,6 +463,7 @@ impl Node {
         let broker = &self.broker;
         self.tasks.spawn(monitor::follow_metadata(Arc::clone(broker)));
         self.tasks.spawn(monitor::follow_placements(Arc::clone(broker)));
+        self.tasks.spawn_on(watch_disks(Arc::clone(broker), Handle::current()), &self.control.handle());
         let (health, failed) = (monitor::watch_health(Arc::clone(broker), failures), self.failed.clone());
         let stopping = broker.resources.stopping.clone();
         self.tasks.spawn(async move {

@@ -2,12 +2,14 @@
 
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use ottla_common::clock::{self, Millis};
 use ottla_quorum::image::ClusterImage;
 
 use super::proposals::{IsrChanges, IsrProposals};
+use crate::blocking;
 use crate::quota::ReplicationQuotas;
 
 /// Bytes that are copied at a time.
@@ -32,6 +34,7 @@ pub struct BrokerContext {
     pub(super) piece: usize,
     /// Whether logs are opened and flushed by the caller's thread alone.
     pub(super) is_one_thread: bool,
+    pub(super) has_several_disks: bool,
     clock: Box<dyn Fn() -> Millis + Send + Sync>,
     background: Box<dyn Fn(Work) + Send + Sync>,
 }
@@ -57,6 +60,7 @@ impl BrokerContext {
             cluster: ArcSwap::new(cluster),
             piece: PIECE,
             is_one_thread: false,
+            has_several_disks: false,
             clock: Box::new(clock::monotonic),
             background: Box::new(on_the_blocking_pool),
         }
@@ -94,6 +98,23 @@ impl BrokerContext {
     /// Does what waits for a disk, elsewhere.
     pub(super) fn spawn(&self, work: impl FnOnce() + Send + 'static) {
         (self.background)(Box::new(work));
+    }
+
+    /// Whether the log directories are on more than one file system.
+    pub fn has_several_disks(&self) -> bool {
+        self.has_several_disks
+    }
+
+    /// Runs appends on the calling task, so that other tasks go on if the disk stalls.
+    pub fn run_appends<R>(&self, appends: impl FnOnce() -> R) -> R {
+        // A blocked worker also holds up the task that it woke last, which may serve another disk.
+        if self.has_several_disks { blocking::in_place(appends) } else { blocking::short_write(appends) }
+    }
+
+    /// How long a write may take before its directory's replicas leave their ISRs. By default, the new
+    /// leaders are elected before the clients' blocked requests time out.
+    pub fn stall_timeout(&self) -> Duration {
+        Duration::from_millis(self.max_lag_ms.unsigned_abs() / 2).max(Duration::from_secs(5))
     }
 
     /// The brokers as the metadata has them.

@@ -24,6 +24,9 @@ pub enum PartitionError {
     /// The log directory is offline, or the log failed right now.
     #[error("storage error: {0}")]
     Storage(String),
+    /// The log is locked by a write that waits for the disk.
+    #[error("the partition's log is waiting for a stalled disk; retry the request")]
+    Stalled,
     /// The records on disk are damaged.
     #[error("{0}")]
     Corrupt(String),
@@ -39,7 +42,7 @@ impl PartitionError {
             Self::OffsetOutOfRange(_) => ErrorCode::OffsetOutOfRange,
             Self::Compacted => ErrorCode::PolicyViolation,
             Self::Corrupt(_) => ErrorCode::CorruptMessage,
-            Self::Storage(_) => ErrorCode::KafkaStorageError,
+            Self::Storage(_) | Self::Stalled => ErrorCode::KafkaStorageError,
         }
     }
 }
@@ -88,6 +91,9 @@ pub enum ProduceError {
     /// The log directory is offline.
     #[error("log directory is offline")]
     Offline,
+    /// The log directory's disk completes no writes.
+    #[error("the partition's disk is stalled, so the batch was not written; retry the request")]
+    Stalled,
     /// The disk is full up to what is kept back.
     #[error("disk is full: the last {reserve} bytes are reserved (ottla.disk.reserve.bytes)")]
     NoSpace {
@@ -103,7 +109,7 @@ impl ProduceError {
             Self::NotLeader => ErrorCode::NotLeaderOrFollower,
             Self::NotEnoughReplicas { .. } | Self::Unverified => ErrorCode::NotEnoughReplicas,
             Self::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
-            Self::Offline | Self::NoSpace { .. } => ErrorCode::KafkaStorageError,
+            Self::Offline | Self::Stalled | Self::NoSpace { .. } => ErrorCode::KafkaStorageError,
             Self::Append(error) => ErrorCode::try_from(error.code()).unwrap_or(ErrorCode::UnknownServerError),
         }
     }

@@ -21,13 +21,15 @@ mod replica_manager;
 mod tests;
 
 pub use context::{BrokerContext, Work};
-pub use directory::{Checkpoints, LogDirectory, Opening, flush_together};
+pub use directory::{
+    Checkpoints, DiskState, LogDirectory, Opening, STALL_TICK, StallDetector, flush_together,
+};
 pub use error::{PartitionError, ProduceError};
 pub use proposals::{Answer, IsrChangeCounts, IsrChanges, IsrProposals, Proposal};
 pub use replica::{
     ChangeFeed, FollowError, FollowerError, FollowerFetch, FollowerPosition, Isolation, LeaderBounds,
-    LeaderEnd, Leadership, NO_BROKER_EPOCH, Partition, Read, ReadableReplica, Replicas, RequiredAcks,
-    Subscription, Throttled, Waiter, WakeupCount,
+    LeaderEnd, Leadership, NO_BROKER_EPOCH, Partition, PartitionReader, Read, ReadableReplica, Replicas,
+    RequiredAcks, Subscription, Throttled, Waiter, WakeupCount,
 };
 pub(crate) use replica_manager::{Assigner, BackgroundTask, topic_config};
 pub use replica_manager::{FutureReplica, MoveError, MoveMetrics, Placement, ReplicaManager};

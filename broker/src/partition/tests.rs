@@ -2,6 +2,7 @@
 
 mod fetch_sessions;
 mod group_commit;
+mod stalls;
 mod transactions;
 mod truncation;
 
@@ -330,7 +331,7 @@ fn a_new_topic_of_an_old_name_does_not_take_up_the_old_ones_checkpoints() {
     let partition = fixture.create(0);
     append(&partition, 9).unwrap();
     partition.delete_records(Some(Offset(5))).unwrap();
-    assert!(fixture.partitions.checkpoint_log_starts());
+    assert!(fixture.partitions.checkpoint_log_starts(&fixture.partitions.all()));
     fixture.recreate();
     append(&fixture.partitions.find("t", 0).unwrap(), 3).unwrap();
     // Killed before the next checkpoints.

@@ -18,11 +18,13 @@ use tracing::{info, warn};
 use super::fetcher::{Action, Command, FetchSettings, Fetcher, Followed, Step};
 use super::follow::{LogWork, Positions};
 use super::session::FollowedKey;
-use crate::partition::{ReplicaManager, TopicPartition};
+use crate::partition::{LogDirectory, ReplicaManager, TopicPartition};
 
 /// How long a fetch may still take once there is another partition to fetch, in ms. A leader without new
 /// records answers late.
 const LAST_MOMENT_MS: i64 = 10;
+/// How often a paused fetcher checks whether its disk has recovered, in ms.
+const STALL_BACKOFF_MS: i64 = 100;
 
 /// What the supervisor tells a fetcher while it runs.
 #[derive(Debug, Default)]
@@ -80,6 +82,7 @@ pub(crate) struct FetchLoop {
     pub(crate) leader: i32,
     pub(crate) orders: Arc<Orders>,
     pub(crate) partitions: Arc<ReplicaManager>,
+    directory: Option<Arc<LogDirectory>>,
     fetcher: Fetcher,
     stage: Stage,
     deadline: Option<Millis>,
@@ -95,6 +98,7 @@ impl FetchLoop {
             leader,
             orders: Arc::default(),
             partitions,
+            directory: None,
             fetcher: Fetcher::new(settings),
             stage: Stage::TakeOrders,
             deadline: None,
@@ -103,9 +107,19 @@ impl FetchLoop {
         }
     }
 
+    /// Pauses the fetcher while `directory` is unresponsive. Otherwise its idle replicas would rejoin the
+    /// ISRs that the controller removes them from.
+    pub(super) fn writing_to(self, directory: Option<Arc<LogDirectory>>) -> Self {
+        Self { directory, ..self }
+    }
+
     /// The next thing to do. Leaders know by `broker_epoch` which start of this broker fetches.
     pub(crate) fn turn(&mut self, broker_epoch: i64, now: Millis) -> Output {
         self.deadline = None;
+        if self.directory.as_ref().is_some_and(|it| it.is_unresponsive()) {
+            self.deadline = Some(now.plus(STALL_BACKOFF_MS));
+            return Output::Wait;
+        }
         match take(&mut self.stage) {
             Stage::CarryOut(commands) if !commands.is_empty() => {
                 self.count_what_is_throttled(&commands, now);

@@ -97,6 +97,8 @@ pub struct Command {
     pub name: TopicPartition,
     /// The epoch under which the leader said so.
     pub leader_epoch: i32,
+    /// Where the log ended when the leader was asked.
+    pub fetch_offset: Offset,
     /// What.
     pub action: Action,
 }
@@ -289,7 +291,7 @@ impl Fetcher {
         }
         progress.state = FetchState::Busy;
         let Followed { name, leader_epoch } = progress.followed.clone();
-        Some(Command { key, name, leader_epoch, action })
+        Some(Command { key, name, leader_epoch, fetch_offset: progress.position.offset, action })
     }
 
     /// The answers to questions for bounds.
@@ -312,7 +314,13 @@ impl Fetcher {
                 (Some(start), Some(end)) => {
                     progress.state = FetchState::Busy;
                     let action = Action::Fit { start, end };
-                    commands.push(Command { key: *key, name, leader_epoch, action });
+                    commands.push(Command {
+                        key: *key,
+                        name,
+                        leader_epoch,
+                        fetch_offset: progress.position.offset,
+                        action,
+                    });
                 }
                 _ => progress.state = FetchState::Resting(until),
             }

@@ -85,7 +85,8 @@ pub fn carry_out(
         });
         outcomes.push((command, done));
     }
-    if cut && !partitions.note_cuts() {
+    let concerned = outcomes.iter().filter_map(|(command, _)| find(partitions, &command.key, &command.name));
+    if cut && !partitions.note_cuts_of(concerned) {
         warn!(
             "failed to checkpoint log truncations; replication of the truncated partitions is paused until \
              it succeeds. Check this broker's disk health and free space"
@@ -107,11 +108,16 @@ fn act(
             match append(*from) {
                 Err(FollowError::BeginsBefore(base)) => {
                     partition.begin_at(epoch, base, now)?;
-                    partitions.note_cuts();
+                    partitions.note_cuts_of([Arc::clone(partition)]);
                     append(base)
                 }
                 other => other,
             }
+        }
+        // Another fetcher has taken over while this one waited for its disk. The leader may count those
+        // records.
+        _ if partition.log_end_offset() != command.fetch_offset => {
+            Err(FollowError::Moved { asked: command.fetch_offset, end: partition.log_end_offset() })
         }
         Action::Truncate { epoch: known, end } => {
             partition.truncate_to_leader(epoch, (*known, *end), now).map(drop)

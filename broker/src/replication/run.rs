@@ -110,7 +110,7 @@ async fn change_logs(steps: &mut FetchLoop, work: LogWork) {
         let partitions = Arc::clone(&steps.partitions);
         tokio::task::spawn_blocking(move || work.run(&partitions, clock::now())).await
     } else {
-        Ok(work.run(&steps.partitions, clock::now()))
+        Ok(steps.partitions.context().run_appends(|| work.run(&steps.partitions, clock::now())))
     };
     match positions {
         Ok(positions) => steps.worked(positions, clock::monotonic()),

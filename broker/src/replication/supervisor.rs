@@ -5,15 +5,17 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use ottla_quorum::image::{MetadataImage, PartitionImage, TopicImage};
+use ottla_wire::Uuid;
 
 use super::fetch_loop::{FetchLoop, Orders};
 use super::fetcher::{FetchSettings, Followed};
 use super::session::FollowedKey;
 use crate::config::Config;
-use crate::partition::{ReplicaManager, TopicPartition};
+use crate::partition::{LogDirectory, ReplicaManager, TopicPartition};
 
-/// A leader, and which of the connections to it.
-type FetcherId = (i32, usize);
+/// A leader, which of the connections to it, and a local log directory. Directories share no fetcher, so a
+/// stalled disk delays no other.
+type FetcherId = (i32, usize, Uuid);
 
 /// Keeps the fetchers of a broker as the metadata wants them.
 #[derive(Debug)]
@@ -100,10 +102,19 @@ impl Supervisor {
     ) -> Option<(FetcherId, Followed)> {
         let (leader, followed) = Followed::by(self.settings.node_id, &topic.name, index, partition)?;
         let hosted = self.partitions.get(&followed.name).filter(|hosted| hosted.topic_id() == topic.id)?;
-        if hosted.directory().is_offline() {
+        if hosted.directory().is_offline() || self.partitions.is_deferred(&followed.name) {
             return None;
         }
-        Some(((leader, spread(&followed.name, self.fetchers_per_leader)), followed))
+        // The metadata names the target of a move just before the log is swapped, and does not change after
+        // it.
+        let assigned = partition.directory_of(self.settings.node_id);
+        let directory =
+            assigned.filter(|id| self.directory(*id).is_some()).unwrap_or(hosted.directory().id());
+        Some(((leader, spread(&followed.name, self.fetchers_per_leader), directory), followed))
+    }
+
+    fn directory(&self, id: Uuid) -> Option<Arc<LogDirectory>> {
+        self.partitions.directories().iter().find(|it| it.id() == id && !it.is_offline()).cloned()
     }
 
     /// Returns the fetcher if it is a new one.
@@ -115,8 +126,10 @@ impl Supervisor {
             Some((known, _)) if *known == id => {}
             _ => {
                 self.forget(key);
+                let directory = self.directory(id.2);
                 let start = || {
-                    let steps = FetchLoop::new(id.0, self.settings.clone(), Arc::clone(&self.partitions));
+                    let steps = FetchLoop::new(id.0, self.settings.clone(), Arc::clone(&self.partitions))
+                        .writing_to(directory);
                     RunningFetcher { orders: Arc::clone(&started.insert(steps).orders), partitions: 0 }
                 };
                 self.running.entry(id).or_insert_with(start).partitions += 1;

@@ -266,7 +266,7 @@ impl Hosted {
             OffsetReset::Latest => Ok(end),
             OffsetReset::ByDuration(ms) => {
                 let since = TimestampMs(clock::now().0.saturating_sub(ms).max(0));
-                let found = blocking::disk_read(move || {
+                let found = blocking::disk_read(partition.device(), move || {
                     partition.offset_for_timestamp(since).map_err(std::io::Error::other)
                 });
                 Ok(found

@@ -78,7 +78,7 @@ impl Hosted {
     fn next_readable(&self, limits: &Limits) -> Option<i64> {
         let next = self.with(limits, |records, _| records.next_offset(limits))??;
         let end = if limits.reads_committed {
-            self.partition.last_stable_offset()
+            self.partition.reader().ok()?.last_stable_offset()
         } else {
             self.partition.high_watermark()
         };
@@ -93,6 +93,7 @@ impl Hosted {
         (max_bytes, min_one): (usize, bool),
         take: impl FnOnce(Read) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
+        self.partition.reader().map(drop).map_err(|error| error.code())?;
         let (partition, isolation) = (Arc::clone(&self.partition), isolation(limits));
         let read = move || {
             // Finds damage, which the read reports.
@@ -103,7 +104,7 @@ impl Hosted {
                 Err(error) => Ok(Err(error.code())),
             }
         };
-        blocking::disk_read(read).await.unwrap_or(Err(ErrorCode::KafkaStorageError))
+        blocking::disk_read(self.partition.device(), read).await.unwrap_or(Err(ErrorCode::KafkaStorageError))
     }
 }
 

@@ -43,6 +43,7 @@ pub struct FileSystem {
     disk: Arc<dyn Disk>,
     /// A directory on it.
     dir: PathBuf,
+    device: u64,
     /// Bytes kept back, if that is set; 0 switches everything off.
     configured: Option<u64>,
     /// Bytes above the reserve; negative when it is being used.
@@ -66,6 +67,7 @@ impl FileSystem {
     /// The file system of `dir`, not looked at yet: everybody may write.
     pub fn new(disk: Arc<dyn Disk>, dir: &Path, configured: Option<u64>) -> Arc<Self> {
         Arc::new(Self {
+            device: disk.space(dir).map_or(0, |space| space.device),
             disk,
             dir: dir.to_owned(),
             configured,
@@ -76,6 +78,11 @@ impl FileSystem {
             refused: AtomicBool::new(false),
             held: Mutex::new(Held::Unknown),
         })
+    }
+
+    /// Its device number, or 0 if that is unknown.
+    pub fn device(&self) -> u64 {
+        self.device
     }
 
     /// One for each file system below `dirs`, in their order: directories on the same one share it.

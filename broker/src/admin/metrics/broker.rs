@@ -11,6 +11,7 @@ use prometheus_client::metrics::gauge::ConstGauge;
 
 use crate::broker::Broker;
 use crate::cleaner::Uncleanable;
+use crate::partition::LogDirectory;
 use crate::partition::MoveMetrics;
 use crate::storage::FileSystem;
 
@@ -37,7 +38,7 @@ impl Collector for BrokerState {
         isr_changes(&broker, &mut encoder)?;
         moves(&broker.partitions.move_metrics(), &mut encoder)?;
         uncleanable(&broker, &mut encoder)?;
-        cordons(&broker, &mut encoder)?;
+        directory_flags(&broker, &mut encoder)?;
         disks(&broker, &mut encoder)?;
         failed_reads(&broker, &mut encoder)?;
         logs(&broker, &mut encoder)
@@ -247,15 +248,25 @@ fn uncleanable(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(
 /// A metric of a log directory's file system: its name, its help text, and how to read it.
 type DiskMetric = (&'static str, &'static str, fn(&FileSystem) -> i64);
 
-fn cordons(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
-    let (name, help) = (
+/// A state of a log directory: its metric's name and help text, and how to read it.
+type DirectoryFlag = (&'static str, &'static str, fn(&LogDirectory) -> bool);
+
+const DIRECTORY_FLAGS: [DirectoryFlag; 2] = [
+    (
         "kafka_log_logmanager_logdirectorycordoned",
         "1 if the log directory is cordoned and receives no new partitions",
-    );
-    let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
-    for directory in broker.partitions.directories() {
-        let label = DirectoryLabel(directory.path().display().to_string());
-        ConstGauge::new(i64::from(directory.is_cordoned())).encode(family.encode_family(&label)?)?;
+        LogDirectory::is_cordoned,
+    ),
+    ("ottla_disk_stalled", "1 while the log directory's disk completes no writes", LogDirectory::is_stalled),
+];
+
+fn directory_flags(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
+    for (name, help, read) in DIRECTORY_FLAGS {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for directory in broker.partitions.directories() {
+            let label = DirectoryLabel(directory.path().display().to_string());
+            ConstGauge::new(i64::from(read(directory))).encode(family.encode_family(&label)?)?;
+        }
     }
     Ok(())
 }
@@ -324,6 +335,7 @@ const LEADER_METRICS: [LogMetric; 2] = [
 fn logs(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     let all = broker.partitions.all();
     let led: Vec<_> = all.iter().filter(|partition| partition.leadership().here).cloned().collect();
+    let all: Vec<_> = all.into_iter().filter(|partition| !partition.is_blocked()).collect();
     let metrics = LOG_METRICS.iter().map(|metric| (metric, &all));
     for ((name, help, read), partitions) in metrics.chain(LEADER_METRICS.iter().map(|metric| (metric, &led)))
     {

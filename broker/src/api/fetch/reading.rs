@@ -1,5 +1,6 @@
 //! Reads all requested partitions once.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,11 +16,14 @@ use super::replica::{self, Replica};
 use crate::blocking;
 use crate::broker::Broker;
 use crate::fetch_session::{FetchTarget, PartitionKey, SessionReader, Wanted};
-use crate::partition::{BrokerContext, Isolation, Partition, PartitionError, WakeupCount};
+use crate::partition::{BrokerContext, Isolation, Partition, PartitionError, PartitionReader, WakeupCount};
 use crate::quota::QuotaKind;
 
 /// From this version on, consumers may read from followers (KIP-392).
 const FROM_ANY_FROM: i16 = 11;
+
+/// The file searches that a fetch needs on each device, with the most bytes that each may read.
+type Lookups = BTreeMap<u64, Vec<(Lookup, usize)>>;
 
 /// What a request allows, within the limits of the broker and of the client's quota.
 #[derive(Debug)]
@@ -108,28 +112,30 @@ pub(super) async fn read(
     targets: &[FetchTarget],
     limits: &Limits,
 ) -> Reading {
-    let pass = |lookups: Option<&mut Vec<(Lookup, usize)>>| {
+    let pass = |lookups: Option<&mut Lookups>| {
         let preferred = |partition: &Partition, offset| {
             let choose = || preferred::replica(broker, context, partition, offset, &limits.rack);
             (limits.from_any && broker.config.replication.rack_aware).then(choose)?
         };
         pass(broker.partitions.context(), preferred, targets, limits, lookups)
     };
-    let mut lookups = Vec::new();
+    let mut lookups = Lookups::new();
     let reading = pass(Some(&mut lookups));
     if lookups.is_empty() {
         return reading;
     }
     let left = limits.max_bytes;
-    let look_up = move || {
-        look_up(&lookups, left);
-        Ok(())
-    };
-    // An error here occurs again when the partition is read, and is reported there.
-    let _ = match limits.replica {
-        Some(_) => blocking::followers_read(look_up).await,
-        None => blocking::disk_read(look_up).await,
-    };
+    for (device, lookups) in lookups {
+        let look_up = move || {
+            look_up(&lookups, left);
+            Ok(())
+        };
+        // An error here occurs again when the partition is read, and is reported there.
+        let _ = match limits.replica {
+            Some(_) => blocking::followers_read(device, look_up).await,
+            None => blocking::disk_read(device, look_up).await,
+        };
+    }
     pass(None)
 }
 
@@ -150,7 +156,7 @@ pub(crate) fn pass(
     preferred: impl Fn(&Partition, i64) -> Option<i32>,
     targets: &[FetchTarget],
     limits: &Limits,
-    mut lookups: Option<&mut Vec<(Lookup, usize)>>,
+    mut lookups: Option<&mut Lookups>,
 ) -> Reading {
     let mut reading = Reading { answers: Vec::with_capacity(targets.len()), ..Reading::default() };
     for FetchTarget { wanted, partition: found } in targets {
@@ -159,9 +165,13 @@ pub(crate) fn pass(
         if let (Ok(partition), Some(lookups)) = (found, &mut lookups)
             && wanted.offset < partition.log_end_offset().0
             && check(partition, wanted, limits).is_ok()
+            && !partition.is_stalled()
             && let Some(lookup) = partition.lookup(Offset(wanted.offset))
         {
-            lookups.push((lookup, usize::try_from(wanted.max_bytes).unwrap_or(0)));
+            lookups
+                .entry(partition.device())
+                .or_default()
+                .push((lookup, usize::try_from(wanted.max_bytes).unwrap_or(0)));
             continue;
         }
         let data = match found {
@@ -179,8 +189,12 @@ pub(crate) fn pass(
             Err(error) => not_read(wanted.key.partition, *error),
         };
         reading.bytes += data.records.as_ref().map_or(0, Records::len);
-        reading.urgent |=
-            data.error_code != 0 || data.diverging_epoch.end_offset >= 0 || data.preferred_read_replica >= 0;
+        // Clients would retry at once, and the disk may recover while the request waits.
+        let is_stalled = data.error_code == ErrorCode::KafkaStorageError.code()
+            && found.as_ref().is_ok_and(|it| !it.directory().is_offline() && it.is_stalled());
+        reading.urgent |= (data.error_code != 0 && !is_stalled)
+            || data.diverging_epoch.end_offset >= 0
+            || data.preferred_read_replica >= 0;
         reading.answers.push((wanted.key.clone(), data));
     }
     reading
@@ -223,10 +237,20 @@ fn read_or_send(
     (left, min_one): (usize, bool),
 ) -> Result<PartitionData, ErrorCode> {
     check(partition, wanted, limits)?;
-    if let Some(replica) = preferred(partition, wanted.offset) {
-        return Ok(PartitionData { preferred_read_replica: replica, ..bounds(partition, wanted) });
+    let preferred = preferred(partition, wanted.offset);
+    if preferred.is_none() && partition.is_stalled() && partition.lookup(Offset(wanted.offset)).is_some() {
+        return Err(ErrorCode::KafkaStorageError);
     }
-    let mut data = read_one(partition, wanted, limits.isolation, left, min_one)?;
+    let reader = partition.reader().map_err(|error| error.code())?;
+    if let Some(replica) = preferred {
+        return Ok(PartitionData { preferred_read_replica: replica, ..bounds(partition, &reader, wanted) });
+    }
+    if let Some((epoch, end)) = diverging(&reader, wanted)? {
+        let diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end.0, ..Default::default() };
+        return Ok(PartitionData { diverging_epoch, ..bounds(partition, &reader, wanted) });
+    }
+    let mut data = read_one(&reader, wanted, limits.isolation, left, min_one)?;
+    drop(reader);
     if limits.replica.is_some_and(|replica| replica::is_held(context, partition, replica)) {
         data.records = Some(Records::default());
     }
@@ -247,19 +271,14 @@ fn check(partition: &Partition, wanted: &Wanted, limits: &Limits) -> Result<(), 
 }
 
 fn read_one(
-    partition: &Partition,
+    reader: &PartitionReader<'_>,
     wanted: &Wanted,
     isolation: Isolation,
     left: usize,
     min_one: bool,
 ) -> Result<PartitionData, ErrorCode> {
-    if let Some(diverging) = diverging(partition, wanted)? {
-        let (epoch, end) = diverging;
-        let diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end.0, ..Default::default() };
-        return Ok(PartitionData { diverging_epoch, ..bounds(partition, wanted) });
-    }
     let max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0).min(left);
-    let read = partition.read(Offset(wanted.offset), max_bytes, isolation, min_one);
+    let read = reader.read(Offset(wanted.offset), max_bytes, isolation, min_one);
     let read = read.map_err(|error: PartitionError| error.code())?;
     let aborted = |txn: &ottla_log::AbortedTxn| AbortedTransaction {
         producer_id: txn.producer_id,
@@ -280,24 +299,24 @@ fn read_one(
 
 /// Where the reader's log diverges from this one, if it does (KIP-595).
 pub(super) fn diverging(
-    partition: &Partition,
+    reader: &PartitionReader<'_>,
     wanted: &Wanted,
 ) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
     if wanted.last_fetched_epoch < 0 {
         return Ok(None);
     }
-    let end = partition.end_offset_for_epoch(LeaderEpoch(wanted.last_fetched_epoch));
+    let end = reader.end_offset_for_epoch(LeaderEpoch(wanted.last_fetched_epoch));
     // This broker has not seen the epoch yet.
     let (epoch, end) = end.ok_or(ErrorCode::OffsetOutOfRange)?;
     Ok((epoch.0 < wanted.last_fetched_epoch || end.0 < wanted.offset).then_some((epoch, end)))
 }
 
 /// An answer with the offsets of the log, but without records.
-fn bounds(partition: &Partition, wanted: &Wanted) -> PartitionData {
+fn bounds(partition: &Partition, reader: &PartitionReader<'_>, wanted: &Wanted) -> PartitionData {
     PartitionData {
         partition_index: wanted.key.partition,
         high_watermark: partition.high_watermark().0,
-        last_stable_offset: partition.last_stable_offset().0,
+        last_stable_offset: reader.last_stable_offset().0,
         log_start_offset: partition.log_start_offset().0,
         aborted_transactions: None,
         records: Some(Records::default()),

@@ -102,7 +102,7 @@ pub(super) fn has_records(data: &PartitionData) -> bool {
 fn note_one(partition: &Arc<Partition>, wanted: &Wanted, replica: Replica, at: Millis) -> bool {
     let epoch = wanted.leader_epoch.max(-1);
     let is_answered = partition.check_leader(epoch).is_ok()
-        && reading::diverging(partition, wanted).is_ok_and(|diverging| diverging.is_none());
+        && partition.reader().is_ok_and(|reader| reading::diverging(&reader, wanted) == Ok(None));
     is_answered && partition.follower_fetched(&replica.fetch(wanted, at), epoch)
 }
 

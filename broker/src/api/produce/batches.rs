@@ -21,7 +21,7 @@ use super::IDS_FROM;
 use super::failure::Failure;
 use super::pending::{PartitionProduction, PendingProduce, TopicProduction};
 use crate::broker::Broker;
-use crate::partition::{Partition, RequiredAcks};
+use crate::partition::{LogDirectory, Partition, RequiredAcks};
 use crate::request::RequestContext;
 
 /// From this version on, zstd is allowed (KIP-110).
@@ -33,6 +33,8 @@ const ADMIN_CLIENT: &str = "__admin_client";
 pub(super) struct Batches {
     acks: Option<RequiredAcks>,
     timeout: Duration,
+    /// The end of the wait for a stalled disk.
+    pub(super) deadline: Instant,
     topics: Vec<TopicBatches>,
 }
 
@@ -54,6 +56,7 @@ pub(super) struct Due {
     pub(super) records: Bytes,
     pub(super) verification: Verification,
     acks: RequiredAcks,
+    appended: Option<Appended>,
 }
 
 /// What was found out about a batch's transaction.
@@ -93,7 +96,12 @@ impl Batches {
             TopicBatches { name, id: topic.topic_id, batches }
         };
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-        Self { acks, timeout, topics: without_repeats(request.topic_data).into_iter().map(sorted).collect() }
+        Self {
+            acks,
+            timeout,
+            deadline: Instant::now() + timeout,
+            topics: without_repeats(request.topic_data).into_iter().map(sorted).collect(),
+        }
     }
 
     /// All batches, of whatever topic.
@@ -101,11 +109,48 @@ impl Batches {
         self.topics.iter_mut().flat_map(|topic| &mut topic.batches)
     }
 
-    /// Appends those that are due. It is not `async`, because those of the connection's next request must
-    /// come after them.
-    pub(super) fn append(self, broker: &Broker) -> PendingProduce {
+    /// A log directory with batches to append. Stalled directories come last.
+    pub(super) fn next_directory(&self) -> Option<Arc<LogDirectory>> {
+        let mut unwritten = self.topics.iter().flat_map(|topic| &topic.batches).filter_map(Batch::unwritten);
+        let next = unwritten.clone().find(|due| !due.partition.is_stalled()).or_else(|| unwritten.next());
+        next.map(|due| due.partition.directory())
+    }
+
+    /// Appends the batches whose partitions are in `directory`.
+    pub(super) fn append_in(mut self, directory: &LogDirectory) -> Self {
+        self.complete_in(directory, Due::append);
+        self
+    }
+
+    /// Rejects the batches whose partitions are in the stalled `directory`.
+    pub(super) fn reject_in(&mut self, directory: &LogDirectory) {
+        self.complete_in(directory, |due| {
+            Err(due.partition.reject_stalled(&due.records, clock::now()).into())
+        });
+    }
+
+    fn complete_in(
+        &mut self,
+        directory: &LogDirectory,
+        outcome: impl Fn(&mut Due) -> Result<Appended, Failure>,
+    ) {
+        for batch in self.iter_mut() {
+            if let Ok(due) = &mut batch.due
+                && due.appended.is_none()
+                && due.partition.lies_in(directory)
+            {
+                match outcome(due) {
+                    Ok(appended) => due.appended = Some(appended),
+                    Err(failure) => batch.due = Err(failure),
+                }
+            }
+        }
+    }
+
+    /// Collects the outcomes, once there is no [`Self::next_directory`].
+    pub(super) fn into_pending(self, broker: &Broker) -> PendingProduce {
         let appended = |topic: TopicBatches| TopicProduction {
-            partitions: topic.batches.into_iter().map(|batch| batch.append(broker, &topic.name)).collect(),
+            partitions: topic.batches.into_iter().map(|batch| batch.finish(broker, &topic.name)).collect(),
             name: topic.name,
             id: topic.id,
         };
@@ -119,8 +164,12 @@ impl Batches {
 }
 
 impl Batch {
-    fn append(self, broker: &Broker, topic: &Str) -> PartitionProduction {
-        let (outcome, awaited) = match self.due.and_then(Due::append) {
+    fn unwritten(&self) -> Option<&Due> {
+        self.due.as_ref().ok().filter(|due| due.appended.is_none())
+    }
+
+    fn finish(self, broker: &Broker, topic: &Str) -> PartitionProduction {
+        let (outcome, awaited) = match self.due.and_then(Due::outcome) {
             Ok((appended, awaited)) => (Ok(appended), awaited),
             Err(failure) => {
                 debug!(%topic, partition = self.index, error = %failure.code, "rejected produce request");
@@ -148,19 +197,25 @@ impl Due {
         {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
-        Ok(Self { partition, records, verification: Verification::Skipped, acks })
+        Ok(Self { partition, records, verification: Verification::Skipped, acks, appended: None })
     }
 
-    /// Returns the partition, too, if its replicas must be waited for.
-    fn append(self) -> Result<(Appended, Option<Arc<Partition>>), Failure> {
-        let (Self { partition, records, verification, acks }, now) = (self, clock::now());
-        let appended = match verification {
+    fn append(&mut self) -> Result<Appended, Failure> {
+        let (partition, records, acks, now) =
+            (&self.partition, std::mem::take(&mut self.records), self.acks, clock::now());
+        let appended = match self.verification {
             Verification::Skipped => partition.append(records, Origin::Client, acks, now),
             Verification::Passed(guard) => {
                 partition.append_verified(records, Origin::Client, acks, guard, now)
             }
         };
-        let appended = appended.map_err(|error| Failure::of_append(&partition, error))?;
+        appended.map_err(|error| Failure::of_append(partition, error))
+    }
+
+    /// Returns the partition, too, if its replicas must be waited for.
+    fn outcome(self) -> Result<(Appended, Option<Arc<Partition>>), Failure> {
+        let Self { partition, acks, appended, .. } = self;
+        let appended = appended.ok_or(ErrorCode::UnknownServerError)?;
         let waits = acks == RequiredAcks::All && !partition.is_committed_alone(&appended);
         Ok((appended, waits.then_some(partition)))
     }

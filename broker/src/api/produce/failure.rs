@@ -41,7 +41,8 @@ impl From<ProduceError> for Failure {
             ..Default::default()
         };
         let records = error.record_errors().iter().map(row).collect();
-        let told = matches!(error, ProduceError::Append(_) | ProduceError::NoSpace { .. });
+        let told =
+            matches!(error, ProduceError::Append(_) | ProduceError::NoSpace { .. } | ProduceError::Stalled);
         let message = told.then(|| Str::from(error.to_string()));
         Self { code: error.code(), log_start_offset: -1, message, records }
     }

@@ -12,8 +12,8 @@ mod transaction;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ottla_wire::Decoder;
 use ottla_wire::messages::ProduceRequest;
+use ottla_wire::{Decoder, ErrorCode};
 
 use self::batches::Batches;
 use self::pending::PendingProduce;
@@ -29,27 +29,27 @@ use crate::quota::QuotaKind;
 const IDS_FROM: i16 = 13;
 /// Requests of at least this size are appended on the blocking pool, in bytes.
 const LARGE: usize = 2 * 1024 * 1024;
+/// A large request with this many topics and partitions is sorted there, too.
+const MANY_ENTRIES: usize = 1000;
 
-/// Decodes the request. The returned future appends when it is first polled, unless a coordinator must be
-/// asked before. If replication is to be waited for, its answer does that.
+/// Decodes the request. The returned future appends when it is first polled, unless it must wait for a
+/// coordinator or a disk. Its answer waits for replication, if that is required.
 pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Result<Handling, Refusal> {
     let request = call.decode::<ProduceRequest>(body)?;
     Ok(Box::pin(async move {
         let (context, size) = (&call.context, call.size());
-        let (mut pending, spent) = if transaction::is_in(&request) {
+        let (batches, sorting) = if transaction::is_in(&request) {
             // Boxed, so that requests without a transaction do not carry its state.
-            Box::pin(append_in_transaction(&broker, context, size, request)).await?
+            Box::pin(verified_batches(&broker, context, size, request)).await?
         } else {
-            let append = |broker: &Broker, context: &RequestContext| {
-                Batches::of(broker, context, request, None).append(broker)
-            };
-            work(&broker, context, size, append).await?
+            sort(&broker, context, size, request, None).await?
         };
+        let (mut pending, appending) = append(&broker, batches, size).await?;
         pending.throttle_time_ms = throttle(&broker, &call.context, call.size());
         if pending.acks == Some(RequiredAcks::None) {
             return pending.unacknowledged();
         }
-        let pause = call.context.throttle_time(&broker.quotas, spent);
+        let pause = call.context.throttle_time(&broker.quotas, sorting + appending);
         pending.throttle_time_ms = pending.throttle_time_ms.max(pause);
         if !pending.is_waiting() {
             let response = pending.response(&broker, &call.context);
@@ -67,41 +67,73 @@ pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Resul
     }))
 }
 
-async fn append_in_transaction(
+async fn verified_batches(
     broker: &Arc<Broker>,
     context: &RequestContext,
     size: usize,
     request: ProduceRequest,
-) -> Result<(PendingProduce, Duration), Refusal> {
+) -> Result<(Batches, Duration), Refusal> {
     let id = request.transactional_id.clone();
     let refused = transaction::refusal(broker, context, id.as_deref());
-    let sort =
-        move |broker: &Broker, context: &RequestContext| Batches::of(broker, context, request, refused);
-    let (mut batches, sorting) = work(broker, context, size, sort).await?;
+    let (mut batches, sorting) = sort(broker, context, size, request, refused).await?;
     if let Some(id) = id {
         transaction::verify(&broker.verifier, &id, context.api_version, &mut batches).await;
     }
-    let (pending, appending) = work(broker, context, size, |broker, _| batches.append(broker)).await?;
-    Ok((pending, sorting + appending))
+    Ok((batches, sorting))
 }
 
-/// Does a job for a request of `size` bytes: at once, or on the blocking pool if the request is large.
-/// Returns how long the job took, too.
-async fn work<T: Send + 'static>(
+/// Finds the partitions of a request of `size` bytes, on the blocking pool if it names very many.
+async fn sort(
     broker: &Arc<Broker>,
     context: &RequestContext,
     size: usize,
-    job: impl FnOnce(&Broker, &RequestContext) -> T + Send + 'static,
-) -> Result<(T, Duration), Refusal> {
-    let timed = |broker: &Broker, context: &RequestContext| {
-        let began = Instant::now();
-        (job(broker, context), began.elapsed())
-    };
-    if size < LARGE {
-        return Ok(timed(broker, context));
+    request: ProduceRequest,
+    refused: Option<ErrorCode>,
+) -> Result<(Batches, Duration), Refusal> {
+    let entries = || request.topic_data.iter().map(|topic| 1 + topic.partition_data.len()).sum::<usize>();
+    if size < LARGE || entries() < MANY_ENTRIES {
+        return Ok(timed(|| Batches::of(broker, context, request, refused)));
     }
     let (broker, context) = (Arc::clone(broker), context.clone());
-    blocking::large_append(move || timed(&broker, &context)).await.map_err(|_| Refusal::Stopping)
+    let sorted = blocking::large_request(move || timed(|| Batches::of(&broker, &context, request, refused)));
+    sorted.await.map_err(|_| Refusal::Stopping)
+}
+
+/// Appends the batches, one log directory at a time, and returns the time that it spent on them. The request
+/// waits for a stalled disk until its timeout, unless requests for other disks may need its memory.
+async fn append(
+    broker: &Broker,
+    mut batches: Batches,
+    size: usize,
+) -> Result<(PendingProduce, Duration), Refusal> {
+    let (deadline, is_large, mut spent) = (batches.deadline, size >= LARGE, Duration::ZERO);
+    let resources = &broker.resources;
+    let gives_up = || {
+        (resources.memory.is_contended() && broker.partitions.context().has_several_disks())
+            || resources.stopping.is_cancelled()
+            || deadline <= tokio::time::Instant::now()
+    };
+    while let Some(directory) = batches.next_directory() {
+        let Some(_permit) = directory.write_permit(is_large, gives_up).await else {
+            batches.reject_in(&directory);
+            continue;
+        };
+        let took;
+        (batches, took) = if is_large {
+            let directory = Arc::clone(&directory);
+            let appended = blocking::permitted(move || timed(|| batches.append_in(&directory)));
+            appended.await.map_err(|_| Refusal::Stopping)?
+        } else {
+            broker.partitions.context().run_appends(|| timed(|| batches.append_in(&directory)))
+        };
+        spent += took;
+    }
+    Ok((batches.into_pending(broker), spent))
+}
+
+fn timed<T>(job: impl FnOnce() -> T) -> (T, Duration) {
+    let began = Instant::now();
+    (job(), began.elapsed())
 }
 
 /// Counts the request's bytes. Returns how long a client above its quota is throttled, in ms.

@@ -10,6 +10,7 @@ use ottla_wire::{ErrorCode, Records, Str};
 use super::batches::{Batch, Batches, Verification};
 use super::failure::Failure;
 use crate::broker::Broker;
+use crate::partition::ProduceError;
 use crate::request::RequestContext;
 use crate::transaction_rpc::Verifier;
 
@@ -80,6 +81,10 @@ fn guard(batch: &mut Batch, adds: bool) -> Option<(Str, i32)> {
             due.verification = Verification::Passed(guard);
             let name = due.partition.name();
             guard.map(|_| (name.topic.clone(), name.partition))
+        }
+        Err(ProduceError::Stalled) => {
+            batch.due = Err(due.partition.reject_stalled(&due.records, clock::now()).into());
+            None
         }
         Err(error) => {
             batch.due = Err(error.into());

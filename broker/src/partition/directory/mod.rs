@@ -2,19 +2,24 @@
 //!
 //! `found` is what a start finds in it, `partition_dir` where in it a partition lies, `checkpoints` are
 //! Kafka's files beside the logs. Logs that somebody waits for are flushed by `group_commit`, all others by
-//! `write_back`.
+//! `write_back`. `stall` detects a disk that has stopped, and `write_queue` limits the threads that wait for
+//! it.
 
 pub(super) mod checkpoints;
 pub(super) mod found;
 #[expect(clippy::disallowed_methods, reason = "times the syncs that it waits for")]
 mod group_commit;
 pub(super) mod partition_dir;
+mod stall;
 mod sync_costs;
 #[expect(clippy::disallowed_methods, reason = "runs on the blocking pool")]
 mod write_back;
+#[expect(clippy::disallowed_methods, reason = "waits only while other threads write")]
+mod write_queue;
 
 pub use checkpoints::Checkpoints;
 pub use group_commit::flush_together;
+pub use stall::{DiskState, STALL_TICK, StallDetector};
 
 #[cfg(test)]
 pub(crate) use partition_dir::count_names;
@@ -35,6 +40,7 @@ use super::TopicPartition;
 use crate::storage::FileSystem;
 use group_commit::GroupCommit;
 use write_back::WriteBack;
+use write_queue::WriteQueue;
 
 /// One entry of `log.dirs`. Fenced for good at the first I/O error that is not a full disk.
 #[derive(Debug)]
@@ -53,6 +59,8 @@ pub struct LogDirectory {
     tree: Option<Arc<dyn DiskTree>>,
     commits: GroupCommit,
     write_back: WriteBack,
+    write_queue: WriteQueue,
+    stalls: StallDetector,
 }
 
 /// The opening of the logs in a directory when the node starts.
@@ -97,7 +105,7 @@ impl LogDirectory {
         failures: Arc<Notify>,
         offline: bool,
     ) -> Self {
-        let (cordoned, hosted, commits, write_back) = Default::default();
+        let (cordoned, hosted, commits, write_back, write_queue, stalls) = Default::default();
         let tree = disk.tree(&path).ok();
         let offline = offline.into();
         Self {
@@ -113,6 +121,8 @@ impl LogDirectory {
             tree,
             commits,
             write_back,
+            write_queue,
+            stalls,
         }
     }
 
@@ -196,6 +206,21 @@ impl LogDirectory {
     /// Whether it was fenced.
     pub fn is_offline(&self) -> bool {
         self.offline.load(Ordering::Acquire)
+    }
+
+    /// Tracks whether its disk completes writes.
+    pub fn stalls(&self) -> &StallDetector {
+        &self.stalls
+    }
+
+    /// Whether its disk is [`DiskState::Stalled`] or worse.
+    pub fn is_stalled(&self) -> bool {
+        self.stalls.state() >= DiskState::Stalled
+    }
+
+    /// Whether its disk is [`DiskState::Unresponsive`].
+    pub fn is_unresponsive(&self) -> bool {
+        self.stalls.state() == DiskState::Unresponsive
     }
 
     /// Decides what an error means: a full disk passes, everything else fences the directory.

@@ -8,6 +8,7 @@ use ottla_log::{AppendError, Appended, LeaderEpoch, Log, Offset, Origin, Standin
 use ottla_wire::batch::BatchHeader;
 
 use super::{Leadership, Partition};
+use crate::blocking;
 use crate::partition::{PartitionError, ProduceError};
 use crate::storage::Writer;
 
@@ -39,7 +40,7 @@ impl Partition {
     /// must never block. It verifies no transaction: see [`Partition::append_verified`].
     ///
     /// # Errors
-    /// Nothing was written then.
+    /// Nothing was written then, unless the broker lost the leadership during the write.
     pub fn append(
         self: &Arc<Self>,
         records: Bytes,
@@ -62,6 +63,8 @@ impl Partition {
             // Without the lock: a follower that cuts the log holds it for long.
             return Err(ProduceError::NotLeader);
         }
+        let directory = self.log.directory();
+        let _tracked = directory.stalls().track_append();
         let mut log = self.log.write();
         let header = BatchHeader::parse(&records).ok();
         let standing = self.standing(claim, header.as_ref())?;
@@ -83,7 +86,46 @@ impl Partition {
                 refusals.note(batch, &outcome, leader_epoch, now);
             }
         }
+        // The write may have blocked until another broker took over. Only acks=all would notice later.
+        if acks == RequiredAcks::Leader && (!self.leadership_state.leadership().here || self.is_handed_over())
+        {
+            return outcome.and(Err(ProduceError::NotLeader));
+        }
         outcome
+    }
+
+    /// Runs an append that the broker itself retries, so it fails instead of waiting for a stalled disk.
+    ///
+    /// # Errors
+    /// The append's own, or the disk is stalled.
+    pub async fn append_unless_stalled(
+        self: &Arc<Self>,
+        append: impl FnOnce(&Arc<Self>) -> Result<Appended, ProduceError> + Send + 'static,
+    ) -> Result<Appended, ProduceError> {
+        if self.is_stalled() {
+            return Err(if self.leadership().here { ProduceError::Stalled } else { ProduceError::NotLeader });
+        }
+        let directory = self.directory();
+        let _permit = directory.write_permit(false, || true).await.ok_or(ProduceError::Stalled)?;
+        if !self.context.has_several_disks() {
+            return self.context.run_appends(|| append(self));
+        }
+        // The calling task may be a coordinator whose own log is on another disk.
+        let partition = Arc::clone(self);
+        blocking::permitted(move || append(&partition)).await.unwrap_or(Err(ProduceError::NotLeader))
+    }
+
+    /// Rejects a client's batch because the disk is stalled. The producer's later batches are rejected too,
+    /// until it resends this one.
+    pub fn reject_stalled(&self, records: &Bytes, now: TimestampMs) -> ProduceError {
+        let leadership = self.leadership_state.leadership();
+        if !leadership.here {
+            return ProduceError::NotLeader;
+        }
+        if let Ok(batch) = BatchHeader::parse(records) {
+            self.refusals.lock().note(&batch, &Err::<(), _>(ProduceError::Stalled), leadership.epoch, now);
+        }
+        ProduceError::Stalled
     }
 
     fn standing(&self, claim: Claim, batch: Option<&BatchHeader>) -> Result<Standing, ProduceError> {
@@ -125,6 +167,7 @@ impl Partition {
             // The log has it, whoever appended it: it counts under this epoch.
             appended.leader_epoch = epoch;
         } else {
+            self.log.directory().stalls().record_progress();
             self.advance(log, appended.size);
             if log.should_flush(now) {
                 self.flush_soon();
@@ -177,6 +220,8 @@ impl Partition {
     /// This broker does not lead, the topic is only compacted, or the offset is not in `0..=` the high
     /// watermark.
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
+        let directory = self.log.directory();
+        let _tracked = directory.stalls().track_append();
         let mut guard = self.log.write();
         self.check_leader(-1)?;
         let log = guard.as_mut().ok_or(PartitionError::NotLeader)?;

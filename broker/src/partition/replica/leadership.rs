@@ -144,8 +144,15 @@ impl Partition {
             e if e > leadership.epoch => Err(PartitionError::UnknownLeaderEpoch(e)),
             // A reader would wait for the log, and with it all others on the same thread.
             _ if self.pending_truncation.is_under_way() => Err(PartitionError::NotLeader),
+            _ if self.is_handed_over() => Err(PartitionError::Stalled),
             _ => Ok(()),
         }
+    }
+
+    /// Whether the controller is asked to take this replica out of service because its disk is unresponsive.
+    /// The broker may not learn the outcome, as its metadata log can be on the same disk.
+    pub fn is_handed_over(&self) -> bool {
+        self.log.directory().is_unresponsive() && self.isr().iter().any(|id| *id != self.context.node_id)
     }
 }
 

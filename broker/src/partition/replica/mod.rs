@@ -33,20 +33,20 @@ pub use appending::RequiredAcks;
 pub use following::{FollowError, FollowerPosition, LeaderBounds};
 pub use leadership::{Leadership, Throttled};
 pub use leading::ReadableReplica;
-pub use reading::{Isolation, Read};
+pub use reading::{Isolation, PartitionReader, Read};
 pub use replicas::{FollowerError, FollowerFetch, LeaderEnd, NO_BROKER_EPOCH, Replicas};
 pub use waiters::{ChangeFeed, Subscription, Waiter, WakeupCount};
 
 pub(super) use flushing::FlushTurn;
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use ottla_log::{LeaderEpoch, Log, LogConfig, LogError, Offset, Purge, TimestampMs};
 use ottla_wire::Uuid;
 use parking_lot::Mutex;
 
-use super::{BrokerContext, LogDirectory, TopicPartition};
+use super::{BrokerContext, LogDirectory, PartitionError, TopicPartition};
 use bounds::{Bounds, Stability};
 use cleaning::CleaningGate;
 use commit::Commits;
@@ -79,6 +79,7 @@ pub struct Partition {
     guards: Mutex<Guards>,
     followed: Mutex<Followed>,
     failed_reads: AtomicU64,
+    last_known_size: AtomicU64,
 }
 
 impl Partition {
@@ -100,6 +101,7 @@ impl Partition {
             name,
             topic_id,
             context,
+            last_known_size: AtomicU64::new(log.size()),
             log: StoredLog::new(log, directory),
             commits: Commits::new(bounds.high_watermark(), leadership_state.epochs_led()),
             bounds,
@@ -136,13 +138,23 @@ impl Partition {
         arc_swap::Guard::into_inner(self.log.directory())
     }
 
+    /// The device number of its file system.
+    pub fn device(&self) -> u64 {
+        self.log.directory().file_system().device()
+    }
+
+    /// Whether its directory's disk has stalled, or a write has held its log for long.
+    pub fn is_stalled(&self) -> bool {
+        self.log.is_blocked() || self.log.directory().is_stalled()
+    }
+
     /// Whether it lies in `directory`.
-    pub(super) fn lies_in(&self, directory: &LogDirectory) -> bool {
+    pub fn lies_in(&self, directory: &LogDirectory) -> bool {
         std::ptr::eq(&raw const **self.log.directory(), directory)
     }
 
     /// What it shares with all partitions of the broker.
-    pub(super) fn context(&self) -> &Arc<BrokerContext> {
+    pub fn context(&self) -> &Arc<BrokerContext> {
         &self.context
     }
 
@@ -179,9 +191,19 @@ impl Partition {
         self.bounds.low_watermark()
     }
 
-    /// Bytes of all segments; 0 when closed.
+    /// Bytes of all segments; 0 when closed. While the log is blocked, this is the last known size.
     pub fn size(&self) -> u64 {
-        self.look(Log::size).unwrap_or(0)
+        if self.is_blocked() {
+            return self.last_known_size.load(Ordering::Relaxed);
+        }
+        let size = self.look(Log::size).unwrap_or(0);
+        self.last_known_size.store(size, Ordering::Relaxed);
+        size
+    }
+
+    /// Whether reading the log would wait for a stalled disk. Finding out may take a moment.
+    pub fn is_blocked(&self) -> bool {
+        matches!(self.log.try_read(), Err(PartitionError::Stalled))
     }
 
     /// Bytes that a cleaning writes before it removes any: one segment.
@@ -194,19 +216,23 @@ impl Partition {
         self.look(Log::segment_count).unwrap_or(0)
     }
 
-    /// Takes over what the metadata image says now; waiters look again if something changed.
-    pub fn set_leadership(self: &Arc<Self>, leadership: Leadership) {
+    /// Applies the leadership from a new metadata image, and wakes the waiters if it changed. Returns false
+    /// if the log is blocked: the caller must then try again later.
+    pub fn set_leadership(self: &Arc<Self>, leadership: Leadership) -> bool {
         if **self.leadership_state.leadership() == leadership {
-            // Without the lock: a follower that cuts the log holds it for long, and the news of all other
-            // partitions would wait.
-            return;
+            return true;
         }
-        let mut guard = self.log.write();
+        let Some(mut guard) = self.log.try_write() else {
+            if !leadership.here {
+                self.step_down();
+            }
+            return false;
+        };
         if !leadership.continues(&self.leadership_state.leadership()) {
             // Another leader may take the markers that would void them.
             self.guards.lock().clear();
         }
-        let Some(new) = self.leadership_state.set(leadership) else { return };
+        let Some(new) = self.leadership_state.set(leadership) else { return true };
         let mut unflushed = false;
         if let Some(log) = guard.as_mut() {
             self.enter(log);
@@ -218,6 +244,14 @@ impl Partition {
         if unflushed && new.flushed && new.here {
             self.flush_soon();
         }
+        true
+    }
+
+    /// Stops leading without the log's lock, so that waiting requests fail and find the new leader. An append
+    /// that is in progress counts as one from before the leader change, and is never committed here.
+    fn step_down(&self) {
+        self.leadership_state.end();
+        self.tell_changed();
     }
 
     /// Takes up what the leadership says. A leader's epoch begins where the log ends when it is elected,
@@ -234,6 +268,8 @@ impl Partition {
     /// partition is closed.
     pub(super) fn with_log<R>(&self, work: impl FnOnce(&mut Log) -> R) -> Option<R> {
         let mut guard = self.log.write();
+        let directory = self.log.directory();
+        let _tracked = directory.stalls().track_long_write();
         let log = guard.as_mut()?;
         let result = work(log);
         self.advance(log, 0);
@@ -250,9 +286,14 @@ impl Partition {
         self.with_log(|log| log.prepare_purge(now)).map_or(Ok(()), Purge::run)
     }
 
-    /// New topic settings.
-    pub(super) fn update_config(&self, config: LogConfig) {
-        self.with_log(|log| log.update_config(config));
+    /// Applies new topic settings. Returns false if the log is blocked, as [`Self::set_leadership`] does.
+    pub(super) fn update_config(&self, config: LogConfig) -> bool {
+        let Some(mut guard) = self.log.try_write() else { return false };
+        if let Some(log) = guard.as_mut() {
+            log.update_config(config);
+            self.advance(log, 0);
+        }
+        true
     }
 
     /// Puts `copy`, which lies in `target`, in the log's place if `prepare` says so. It is given the copy and

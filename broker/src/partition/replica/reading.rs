@@ -11,6 +11,7 @@ use ottla_log::{
     TimestampOffset,
 };
 use ottla_wire::Records;
+use parking_lot::MappedRwLockReadGuard;
 
 use super::Partition;
 use super::waiters::{ChangeFeed, Subscription, Waiter, WakeupCount};
@@ -42,9 +43,15 @@ pub struct Read {
     pub aborted: Vec<AbortedTxn>,
 }
 
-impl Partition {
-    /// Reads whole batches from the one with `offset` on, at most `max_bytes` unless `min_one` asks for the
-    /// first whatever its size.
+/// A partition whose log is locked for reading. Its holder must not lock the log again.
+#[derive(Debug)]
+pub struct PartitionReader<'a> {
+    partition: &'a Partition,
+    log: MappedRwLockReadGuard<'a, Log>,
+}
+
+impl PartitionReader<'_> {
+    /// As [`Partition::read`].
     ///
     /// # Errors
     /// Out of range, or the storage failed.
@@ -55,8 +62,8 @@ impl Partition {
         isolation: Isolation,
         min_one: bool,
     ) -> Result<Read, PartitionError> {
-        let log = self.log.read()?;
-        let readable = self.bounds.readable(&log);
+        let Self { partition, log } = self;
+        let readable = partition.bounds.readable(log);
         let log_start_offset = log.start_offset();
         if offset < log_start_offset || offset > log.end_offset() {
             return Err(PartitionError::OffsetOutOfRange(offset));
@@ -75,19 +82,54 @@ impl Partition {
         };
         if offset < up_to {
             let slice = log.read(offset, max_bytes, up_to, min_one).map_err(|error| match error {
-                ReadError::Log(error) => self.read_failed(error),
+                ReadError::Log(error) => partition.read_failed(error),
                 other => other.into(),
             })?;
             if let Some(missing) = &slice.missing {
-                self.count_failed_read(missing);
+                partition.count_failed_read(missing);
             }
             if isolation == Isolation::ReadCommitted {
                 let aborted = log.aborted_transactions(offset, slice.next_offset);
-                read.aborted = aborted.inspect_err(|error| self.judge(error))?;
+                read.aborted = aborted.inspect_err(|error| partition.judge(error))?;
             }
             read.records = slice.records;
         }
         Ok(read)
+    }
+
+    /// As [`Partition::last_stable_offset`].
+    pub fn last_stable_offset(&self) -> Offset {
+        self.partition.bounds.readable(&self.log).last_stable_offset
+    }
+
+    /// The largest epoch at or below `epoch`, and where it ends.
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        self.log.end_offset_for_epoch(epoch)
+    }
+}
+
+impl Partition {
+    /// Reads whole batches from the one with `offset` on, at most `max_bytes` unless `min_one` asks for the
+    /// first whatever its size.
+    ///
+    /// # Errors
+    /// Out of range, or the storage failed.
+    pub fn read(
+        &self,
+        offset: Offset,
+        max_bytes: usize,
+        isolation: Isolation,
+        min_one: bool,
+    ) -> Result<Read, PartitionError> {
+        PartitionReader { partition: self, log: self.log.read()? }.read(offset, max_bytes, isolation, min_one)
+    }
+
+    /// Locks the log for a request that must not wait for a stalled disk.
+    ///
+    /// # Errors
+    /// The log is blocked or closed, or its directory has failed.
+    pub fn reader(&self) -> Result<PartitionReader<'_>, PartitionError> {
+        Ok(PartitionReader { partition: self, log: self.log.try_read()? })
     }
 
     /// How many reads have met damaged or missing records or an I/O error.
@@ -142,7 +184,7 @@ impl Partition {
     /// What to read from files before [`Partition::read`] from `offset` on, away from the threads that serve
     /// connections. `None` where that reads nothing from files, or fails anyway.
     pub fn lookup(&self, offset: Offset) -> Option<Lookup> {
-        self.look(|log| log.lookup(offset).ok().flatten()).flatten()
+        self.log.try_read().ok()?.lookup(offset).ok().flatten()
     }
 
     /// How much those who read that far were told by now. To be remembered before the partition is read, for
@@ -210,6 +252,6 @@ impl Partition {
     /// # Errors
     /// The directory failed.
     pub fn active_producers(&self) -> Result<Vec<ActiveProducer>, PartitionError> {
-        Ok(self.log.read()?.active_producers())
+        Ok(self.log.try_read()?.active_producers())
     }
 }

@@ -1,5 +1,5 @@
 //! Batches of idempotent producers that were refused for a reason that passes: too few replicas in sync, a
-//! full disk, or a transaction coordinator that is away.
+//! full or stalled disk, or a transaction coordinator that is away.
 //!
 //! A producer has several batches on their way. If the first is refused and the reason is over before the
 //! second arrives, the second is out of order by no fault of its producer. Or it is taken for the producer's
@@ -37,6 +37,7 @@ struct Refused {
 enum Why {
     NotEnoughReplicas { isr: usize, min: usize },
     NoSpace { reserve: i64 },
+    Stalled,
     Unverified,
 }
 
@@ -47,6 +48,7 @@ impl Why {
                 Some(Self::NotEnoughReplicas { isr: *isr, min: *min })
             }
             ProduceError::NoSpace { reserve } => Some(Self::NoSpace { reserve: *reserve }),
+            ProduceError::Stalled => Some(Self::Stalled),
             ProduceError::Unverified => Some(Self::Unverified),
             error if error.is_no_space() => Some(Self::NoSpace { reserve: 0 }),
             _ => None,
@@ -57,6 +59,7 @@ impl Why {
         match self {
             Self::NotEnoughReplicas { isr, min } => ProduceError::NotEnoughReplicas { isr, min },
             Self::NoSpace { reserve } => ProduceError::NoSpace { reserve },
+            Self::Stalled => ProduceError::Stalled,
             Self::Unverified => ProduceError::Unverified,
         }
     }

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_common::transaction::{Guard, Marker};
-use ottla_log::{Appended, Log, Origin, Standing, TimestampMs};
+use ottla_log::{Appended, Origin, Standing, TimestampMs};
 use ottla_wire::batch::BatchHeader;
 
 use super::appending::Claim;
 use super::guards::FirstBatch;
 use super::{Partition, RequiredAcks};
-use crate::partition::ProduceError;
+use crate::partition::{PartitionError, ProduceError};
 
 impl Partition {
     /// Appends a marker as with acks=all; the caller waits with [`Partition::wait_committed_under`]. It may
@@ -46,7 +46,7 @@ impl Partition {
     /// open here already. `bumps_epoch` says that the request follows version 2 of transactions.
     ///
     /// # Errors
-    /// This broker does not lead, or the log knows a higher epoch of the producer.
+    /// This broker does not lead, the log is blocked, or it knows a higher epoch of the producer.
     pub fn begin_verification(
         &self,
         producer_id: i64,
@@ -57,16 +57,17 @@ impl Partition {
     ) -> Result<Option<Guard>, ProduceError> {
         // Before the lock, too: a follower that cuts the log holds it for long.
         self.check_may_append(&self.leadership_state.leadership(), RequiredAcks::Leader)?;
-        let begun = self.look(|log| {
-            let leadership = self.leadership_state.leadership();
-            self.check_may_append(&leadership, RequiredAcks::Leader)?;
-            if log.is_in_transaction(producer_id, producer_epoch).map_err(ProduceError::Append)? {
-                return Ok(None);
-            }
-            let batch = FirstBatch { producer_id, producer_epoch, sequence: first_sequence, bumps_epoch };
-            Ok(Some(self.guards.lock().issue(batch, leadership.epoch, now)))
-        });
-        begun.unwrap_or(Err(ProduceError::NotLeader))
+        let log = self.log.try_read().map_err(|error| match error {
+            PartitionError::Stalled => ProduceError::Stalled,
+            _ => ProduceError::NotLeader,
+        })?;
+        let leadership = self.leadership_state.leadership();
+        self.check_may_append(&leadership, RequiredAcks::Leader)?;
+        if log.is_in_transaction(producer_id, producer_epoch).map_err(ProduceError::Append)? {
+            return Ok(None);
+        }
+        let batch = FirstBatch { producer_id, producer_epoch, sequence: first_sequence, bumps_epoch };
+        Ok(Some(self.guards.lock().issue(batch, leadership.epoch, now)))
     }
 
     /// As [`Partition::append`], but a batch begins a transaction only with a guard that still holds.
@@ -92,8 +93,8 @@ impl Partition {
         self.refusals.lock().note(batch, &outcome, self.leadership_state.leadership().epoch, now);
     }
 
-    /// When the producer of the oldest open transaction last wrote.
+    /// When the producer of the oldest open transaction last wrote. `None` too while the log is blocked.
     pub fn oldest_transaction_time(&self) -> Option<TimestampMs> {
-        self.look(Log::oldest_transaction_time).flatten()
+        self.log.try_read().ok()?.oldest_transaction_time()
     }
 }

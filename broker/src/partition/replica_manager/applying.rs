@@ -67,10 +67,7 @@ impl ReplicaManager {
             let leadership = leadership(&self.config, (*index, state), &config);
             match hosted {
                 Some(partition) if here => {
-                    if reconfigured {
-                        partition.update_config(config.log.clone());
-                    }
-                    partition.set_leadership(leadership);
+                    self.update(&partition, reconfigured.then_some(&config.log), leadership);
                 }
                 Some(_) => self.delete(&name, &mut renamed, now),
                 None if here && (is_new(*index) || !self.may_lie_offline(&name, state)) => {
@@ -104,6 +101,11 @@ impl ReplicaManager {
             );
             return false;
         };
+        if directory.is_stalled() {
+            // Retried as on a full disk.
+            self.shortage.note();
+            return false;
+        }
         if !self.forget_older(&directory, &name) {
             return false;
         }

@@ -21,19 +21,24 @@ use crate::partition::{LogDirectory, Partition, TopicPartition};
 /// The checkpoints of all directories.
 #[derive(Debug)]
 pub(super) struct CheckpointFiles {
-    files: Mutex<Vec<(Arc<LogDirectory>, Checkpoints)>>,
+    /// Each directory has its own lock, which is held for as long as its disk stalls.
+    files: Vec<(Arc<LogDirectory>, Mutex<Checkpoints>)>,
     /// Some of them say more than the logs have, and could not be written.
     are_outdated: AtomicBool,
 }
 
 impl CheckpointFiles {
     pub(super) fn new(files: Vec<(Arc<LogDirectory>, Checkpoints)>) -> Self {
-        Self { files: Mutex::new(files), are_outdated: AtomicBool::new(false) }
+        let files = files.into_iter().map(|(directory, files)| (directory, Mutex::new(files))).collect();
+        Self { files, are_outdated: AtomicBool::new(false) }
     }
 
-    /// The files of each directory, for whoever writes them.
-    pub(super) fn lock(&self) -> MutexGuard<'_, Vec<(Arc<LogDirectory>, Checkpoints)>> {
-        self.files.lock()
+    /// Locks the files of a directory. One that was offline at the start may have none.
+    pub(super) fn lock(&self, directory: &LogDirectory) -> Option<MutexGuard<'_, Checkpoints>> {
+        self.files
+            .iter()
+            .find(|(of, _)| std::ptr::eq(&raw const **of, directory))
+            .map(|(_, files)| files.lock())
     }
 }
 
@@ -81,32 +86,47 @@ impl Kind {
 }
 
 impl ReplicaManager {
-    /// Writes the log starts down now; whether every directory in good health took them.
-    pub fn checkpoint_log_starts(&self) -> bool {
-        self.checkpoint(Kind::LogStart).is_ok()
+    /// Writes the log start offsets of these partitions now, and returns whether that worked.
+    pub fn checkpoint_log_starts(&self, partitions: &[Arc<Partition>]) -> bool {
+        // The moves come first, as in `checkpoint_in`.
+        let moves = self.moves.all();
+        let mut directories: Vec<_> = partitions.iter().map(|it| it.directory()).collect();
+        let moving = moves.iter().filter(|it| partitions.iter().any(|one| Arc::ptr_eq(one, it.partition())));
+        directories.extend(moving.map(|it| Arc::clone(it.target())));
+        let mut concerned =
+            self.directories.iter().filter(|it| directories.iter().any(|one| Arc::ptr_eq(one, it)));
+        concerned.all(|directory| self.checkpoint_in(directory, Kind::LogStart).is_ok())
     }
 
     /// Writes down what cuts have lowered, so that records can be appended again to these logs; whether it
     /// worked.
     pub fn note_cuts(&self) -> bool {
+        self.note_cuts_of(self.all())
+    }
+
+    /// As [`Self::note_cuts`], but waits only for the disks of these partitions.
+    pub fn note_cuts_of(&self, partitions: impl IntoIterator<Item = Arc<Partition>>) -> bool {
         let unnoted = |partition: Arc<Partition>| partition.unnoted_cuts().map(|cuts| (partition, cuts));
-        let cut: Vec<_> = self.all().into_iter().filter_map(unnoted).collect();
-        if cut.is_empty() {
-            return true;
+        let cut: Vec<_> = partitions.into_iter().filter_map(unnoted).collect();
+        let mut noted = true;
+        for directory in &self.directories {
+            let here: Vec<_> = cut.iter().filter(|(partition, _)| partition.lies_in(directory)).collect();
+            let is_outdated =
+                |kind: &Kind| here.iter().any(|(partition, _)| self.tells_too_much(*kind, partition));
+            let mut outdated = Kind::ALL.into_iter().filter(is_outdated);
+            if !directory.is_stalled() && outdated.all(|kind| self.checkpoint_in(directory, kind).is_ok()) {
+                here.iter().for_each(|(partition, cuts)| partition.cuts_are_noted(*cuts));
+            } else {
+                noted &= here.is_empty();
+            }
         }
-        let logs = || cut.iter().map(|(partition, _)| &**partition);
-        let mut noted = Kind::ALL.into_iter().filter(|kind| self.tells_too_much(*kind, logs()));
-        let noted = noted.try_for_each(|kind| self.checkpoint(kind)).is_ok();
-        if noted {
-            cut.iter().for_each(|(partition, cuts)| partition.cuts_are_noted(*cuts));
-        }
-        self.checkpoints.are_outdated.store(!noted, Ordering::Release);
+        self.checkpoints.are_outdated.fetch_or(!noted, Ordering::AcqRel);
         noted
     }
 
     /// Does that again if it did not work before: leaders of these partitions cannot append until then.
     pub(super) fn note_cuts_again(&self) {
-        if self.checkpoints.are_outdated.load(Ordering::Acquire) {
+        if self.checkpoints.are_outdated.swap(false, Ordering::AcqRel) {
             self.note_cuts();
         }
     }
@@ -115,7 +135,7 @@ impl ReplicaManager {
     pub(super) fn note_recoveries(&self) {
         let all = self.all();
         let is_cut = |partition: &&Arc<Partition>| {
-            Kind::ALL.into_iter().any(|kind| self.tells_too_much(kind, std::iter::once(&***partition)))
+            Kind::ALL.into_iter().any(|kind| self.tells_too_much(kind, partition))
         };
         let cut: Vec<_> = all.iter().filter(is_cut).collect();
         if !cut.is_empty() {
@@ -124,13 +144,10 @@ impl ReplicaManager {
         }
     }
 
-    /// Whether the file on disk says more of one of the partitions than its log has.
-    fn tells_too_much<'a>(&self, kind: Kind, mut partitions: impl Iterator<Item = &'a Partition>) -> bool {
-        let mut all = self.checkpoints.lock();
-        partitions.any(|partition| {
-            let mine = all.iter_mut().find(|(of, _)| partition.lies_in(of));
-            mine.is_some_and(|(_, files)| kind.file(files).get(partition.name()) > kind.of(partition))
-        })
+    /// Whether the file on disk says more of the partition than its log has.
+    fn tells_too_much(&self, kind: Kind, partition: &Partition) -> bool {
+        let files = self.checkpoints.lock(&partition.directory());
+        files.is_some_and(|mut files| kind.file(&mut files).get(partition.name()) > kind.of(partition))
     }
 
     /// Writes down how far each log was cleaned. Where that fails, more is cleaned again after a restart.
@@ -139,54 +156,57 @@ impl ReplicaManager {
     }
 
     /// Writes all checkpoints now.
+    #[cfg(test)]
     pub(crate) fn checkpoint_all(&self) -> Result<(), LogError> {
         let written = Kind::ALL.map(|kind| self.checkpoint(kind));
         written.into_iter().collect()
     }
 
-    /// Writes one of the files in every directory.
+    /// Writes one of the files in every directory that is not stalled.
     ///
     /// # Errors
-    /// Where the last of them that failed did.
+    /// The error of the first directory that failed.
     pub(super) fn checkpoint(&self, kind: Kind) -> Result<(), LogError> {
+        let responsive = self.directories.iter().filter(|directory| !directory.is_stalled());
+        let written: Vec<_> = responsive.map(|directory| self.checkpoint_in(directory, kind)).collect();
+        written.into_iter().collect()
+    }
+
+    /// Writes one of the files in one directory, unless that is offline.
+    pub(super) fn checkpoint_in(&self, directory: &Arc<LogDirectory>, kind: Kind) -> Result<(), LogError> {
+        if directory.is_offline() {
+            return Ok(());
+        }
+        let Some(mut files) = self.checkpoints.lock(directory) else { return Ok(()) };
         // The moves come first: one that ends in between is noted in both directories, never in none.
         let moves = self.moves.all();
         let all = self.all();
-        let mut written = Ok(());
-        for (directory, checkpoints) in self.checkpoints.lock().iter_mut() {
-            if directory.is_offline() {
-                continue;
-            }
-            let mine = all.iter().filter(|partition| partition.lies_in(directory));
-            let copies = moves.iter().filter(|moving| Arc::ptr_eq(moving.target(), directory));
-            let copies = copies.filter_map(|moving| Some((moving.partition(), kind.of_copy(moving)?)));
-            let mine = mine.filter_map(|partition| Some((partition, kind.of(partition)?)));
-            let offsets = copies.chain(mine).map(|(partition, offset)| {
-                let name = partition.name();
-                ((name.topic.to_string(), name.partition), offset)
-            });
-            if let Err(error) = kind.file(checkpoints).write(offsets.collect::<BTreeMap<_, _>>()) {
-                warn!(
-                    directory = %directory.path().display(), ?kind, %error,
-                    "failed to write checkpoint file; check the disk's health and free space"
-                );
-                written = Err(error);
-            }
-        }
-        written
+        let mine = all.iter().filter(|partition| partition.lies_in(directory));
+        let copies = moves.iter().filter(|moving| Arc::ptr_eq(moving.target(), directory));
+        let copies = copies.filter_map(|moving| Some((moving.partition(), kind.of_copy(moving)?)));
+        let mine = mine.filter_map(|partition| Some((partition, kind.of(partition)?)));
+        let offsets = copies.chain(mine).map(|(partition, offset)| {
+            let name = partition.name();
+            ((name.topic.to_string(), name.partition), offset)
+        });
+        kind.file(&mut files).write(offsets.collect::<BTreeMap<_, _>>()).inspect_err(|error| {
+            warn!(
+                directory = %directory.path().display(), ?kind, %error,
+                "failed to write checkpoint file; check the disk's health and free space"
+            );
+        })
     }
+
     /// Removes what the checkpoints say of an older topic's partition of the same name, before a new one is
     /// created. Otherwise the new records would seem to lie before the old log start after a crash. Returns
     /// false if the checkpoints cannot be written now.
     pub(super) fn forget_older(&self, directory: &Arc<LogDirectory>, name: &TopicPartition) -> bool {
-        let tell = || {
-            let all = self.checkpoints.lock();
-            all.iter().any(|(of, checkpoints)| Arc::ptr_eq(of, directory) && checkpoints.tell_of(name))
-        };
+        let tell = || self.checkpoints.lock(directory).is_some_and(|files| files.tell_of(name));
         if !tell() {
             return true;
         }
-        let written = self.checkpoint_all();
+        let written: Result<(), _> =
+            Kind::ALL.map(|kind| self.checkpoint_in(directory, kind)).into_iter().collect();
         if !tell() {
             return true;
         }

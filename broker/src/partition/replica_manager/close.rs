@@ -34,12 +34,13 @@ impl ReplicaManager {
         } else {
             in_parallel(all, threads, |partition| close_one(&partition, &unclean, now));
         }
-        for (directory, checkpoints) in self.checkpoints.lock().iter_mut() {
+        for directory in &self.directories {
             // What is not on disk must not be noted as if it were: the next start recovers it.
             if directory.is_offline() || unclean.has(directory) {
                 continue;
             }
-            if let Err(error) = offsets.write(directory, checkpoints, broker_epoch) {
+            let Some(mut checkpoints) = self.checkpoints.lock(directory) else { continue };
+            if let Err(error) = offsets.write(directory, &mut checkpoints, broker_epoch) {
                 warn!(
                     directory = %directory.path().display(), %error,
                     "failed to record a clean shutdown of the log directory; its logs will be recovered at \

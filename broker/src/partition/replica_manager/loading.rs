@@ -1,5 +1,6 @@
 //! Opening the logs when the node starts.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_log::{Log, LogError, TimestampMs};
@@ -60,8 +61,10 @@ impl ReplicaManager {
     ) -> Result<Arc<Self>, LogError> {
         let max_lag_ms = i64::try_from(config.replication.max_lag.as_millis()).unwrap_or(i64::MAX);
         let quotas = ReplicationQuotas::new(&config.replication);
-        let context = BrokerContext::new(config.node_id, max_lag_ms, Arc::clone(&image.cluster))
+        let mut context = BrokerContext::new(config.node_id, max_lag_ms, Arc::clone(&image.cluster))
             .with_replication_quotas(quotas);
+        let devices: BTreeSet<_> = directories.iter().map(|it| it.file_system().device()).collect();
+        context.has_several_disks = devices.len() > 1;
         Self::load_in(Arc::new(context), config, directories, image, now)
     }
 
@@ -118,6 +121,7 @@ impl ReplicaManager {
             directories,
             hosted: RwLock::default(),
             checkpoints: CheckpointFiles::new(checkpoints),
+            deferred: Default::default(),
             deleted: Default::default(),
             shortage: Default::default(),
             new: Default::default(),

@@ -13,6 +13,7 @@ mod assignment;
 mod background_task;
 mod checkpoints;
 mod close;
+mod deferred;
 mod deleted;
 mod loading;
 mod new_partitions;
@@ -44,6 +45,7 @@ use crate::net::SpoolDirectories;
 use crate::storage::FileSystem;
 use alter_log_dirs::Moves;
 use checkpoints::CheckpointFiles;
+use deferred::DeferredUpdates;
 use deleted::DeletedLogs;
 use new_partitions::NewPartitions;
 use placement::Misplaced;
@@ -57,6 +59,7 @@ pub struct ReplicaManager {
     directories: Vec<Arc<LogDirectory>>,
     hosted: RwLock<BTreeMap<Str, BTreeMap<i32, Arc<Partition>>>>,
     checkpoints: CheckpointFiles,
+    deferred: DeferredUpdates,
     deleted: DeletedLogs,
     shortage: Shortage,
     new: NewPartitions,
@@ -92,7 +95,8 @@ impl ReplicaManager {
 
     /// Lets leaders propose ISRs without replicas that lag too long.
     pub fn shrink_isrs(&self) {
-        self.all().iter().for_each(Partition::shrink_isr);
+        // Followers cannot read from a stalled leader, and they must stay in the ISR to replace it.
+        self.all().iter().filter(|it| !it.is_stalled()).for_each(Partition::shrink_isr);
     }
 
     /// Wakes up everybody who waits for partitions of fenced directories.
@@ -106,7 +110,7 @@ impl ReplicaManager {
 
 impl SpoolDirectories for ReplicaManager {
     fn usable(&self) -> Vec<(PathBuf, Arc<FileSystem>)> {
-        let online = self.directories.iter().filter(|it| !it.is_offline());
+        let online = self.directories.iter().filter(|it| !it.is_offline() && !it.is_stalled());
         online.map(|it| (it.path().to_owned(), Arc::clone(it.file_system()))).collect()
     }
 }

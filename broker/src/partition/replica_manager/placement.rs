@@ -37,13 +37,18 @@ impl ReplicaManager {
     }
 
     /// The directory that the image names if it is online. Otherwise the emptiest one: those that are not
-    /// cordoned come first, then those with room.
+    /// cordoned come first, then those that are not stalled, then those with room.
     pub(super) fn choose_directory(&self, state: &PartitionImage) -> Option<Arc<LogDirectory>> {
         let assigned = state.directory_of(self.config.node_id);
         let online = || self.directories.iter().filter(|directory| !directory.is_offline());
         let named = online().find(|directory| Some(directory.id()) == assigned);
         let order = |directory: &Arc<LogDirectory>| {
-            (directory.is_cordoned(), directory.file_system().is_low(), directory.hosted())
+            (
+                directory.is_cordoned(),
+                directory.is_stalled(),
+                directory.file_system().is_low(),
+                directory.hosted(),
+            )
         };
         named.or_else(|| online().min_by_key(|directory| order(directory))).cloned()
     }

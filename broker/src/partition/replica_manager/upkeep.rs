@@ -54,7 +54,7 @@ impl ReplicaManager {
     /// Runs `work` on every partition of a directory in good health; what fails fences the directory.
     fn each(&self, task: &str, work: impl Fn(&Arc<Partition>) -> Result<(), LogError>) {
         for partition in self.all() {
-            if partition.directory().is_offline() {
+            if partition.directory().is_offline() || partition.is_stalled() {
                 continue;
             }
             if let Err(error) = work(&partition) {

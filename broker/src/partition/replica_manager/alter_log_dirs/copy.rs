@@ -144,7 +144,8 @@ impl ReplicaManager {
             moving.metrics.note(copy);
         }
         if work.unnoted_cut {
-            let noted = [Kind::RecoveryPoint, Kind::HighWatermark].map(|kind| self.checkpoint(kind));
+            let noted = [Kind::RecoveryPoint, Kind::HighWatermark]
+                .map(|kind| self.checkpoint_in(&moving.target, kind));
             noted.into_iter().collect::<Result<(), _>>().map_err(|_| Fault::Unnoted)?;
             work.unnoted_cut = false;
         }

@@ -23,7 +23,7 @@ impl ReplicaManager {
         moving.metrics.note(copy);
         // Clients may have been told the log start: it must not be lost with the original's directory.
         if moving.partition.log_start_offset() > Offset::ZERO {
-            self.checkpoint(Kind::LogStart).map_err(|_| Fault::Unnoted)?;
+            self.checkpoint_in(&moving.target, Kind::LogStart).map_err(|_| Fault::Unnoted)?;
         }
         let source = moving.partition.directory();
         let piece = self.context().piece;

@@ -1,0 +1,49 @@
+//! Watches the log directories for stalls, and reports unresponsive ones to the controller (decision 34). It
+//! runs on the control runtime, which never waits for a log directory.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::runtime::Handle;
+use tracing::{error, info};
+
+use crate::broker::Broker;
+use crate::partition::{DiskState, LogDirectory, STALL_TICK};
+
+/// Runs until the broker stops. `workers` is the runtime that serves clients.
+pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle) {
+    let (directories, timeout) =
+        (broker.partitions.directories(), broker.partitions.context().stall_timeout());
+    let watch = async {
+        loop {
+            tokio::time::sleep(STALL_TICK).await;
+            directories.iter().for_each(|directory| tick(directory, timeout));
+            if directories.iter().any(|it| it.stalls().state() >= DiskState::Slow) {
+                // If the blocked worker was the last to poll the sockets, no other does until it is woken.
+                workers.spawn(async {});
+            }
+            let unresponsive = directories.iter().filter(|it| it.is_unresponsive());
+            broker.lifecycle.set_stalled_directories(unresponsive.map(|it| it.id()).collect());
+            broker.partitions.check_deferred();
+        }
+    };
+    broker.resources.stopping.run_until_cancelled(watch).await;
+}
+
+fn tick(directory: &LogDirectory, timeout: Duration) {
+    let was_unresponsive = directory.is_unresponsive();
+    directory.stalls().tick(timeout);
+    match (was_unresponsive, directory.is_unresponsive()) {
+        (false, true) => error!(
+            directory = %directory.path().display(), ?timeout,
+            "log directory is stalled: a write has not completed within the timeout. Asking the controller to \
+             move its partitions' leadership to other in-sync replicas. Check the disk (see \
+             docs/operations/failures.md#a-disk-stalls)"
+        ),
+        (true, false) => info!(
+            directory = %directory.path().display(),
+            "log directory is no longer stalled; its replicas rejoin their ISRs when they have caught up"
+        ),
+        _ => {}
+    }
+}

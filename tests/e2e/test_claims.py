@@ -2,6 +2,7 @@
 
 import kube
 import pytest
+import replicated
 
 pytestmark = pytest.mark.full
 
@@ -73,3 +74,30 @@ def test_claims_go_with_the_cluster_if_its_policy_says_so():
     remove("gone")
     kube.until("claims gone", lambda: not claims("gone"))
     kube.until("CA Secrets gone", lambda: not ca_secrets("gone"))
+
+
+@pytest.mark.warns("ClusterNotFound", "SingleReplica")
+def test_a_cluster_that_is_re_created_with_fewer_brokers_keeps_the_records_of_the_others():
+    def resource(extra):
+        pools = [kube.pool("main", ["broker", "controller"], 1, "Retain"), kube.pool("extra", ["broker"], extra, "Retain")]
+        return kube.cluster("shrunk", nodePools=pools)
+
+    def leaders():
+        return sorted(leader for leader, _, _ in replicated.described("shrunk", "ledger"))
+
+    kube.apply(resource(1))
+    kube.until_served("shrunk")
+    kube.apply(kube.topic("ledger", "shrunk", partitions=2, replicas=1, deletionPolicy="Retain"))
+    kube.until_ready("kafkatopic", "ledger")
+    kube.until("a partition on each broker", lambda: leaders() == [0, 1])
+    for partition in "01":
+        kube.inside(replicated.servers("shrunk"), "-P", "-E", "-t", "ledger", "-p", partition, stdin=f"entry-{partition}\n")
+    kube.delete("kafkacluster", "shrunk")
+    kube.until("pods gone", lambda: kube.killed("ottla.dev/cluster=shrunk"))
+
+    kube.apply(resource(0))
+    kube.until_served("shrunk")
+    kube.until("the broker is drained and removed", lambda: leaders() == [0, 0] and len(kube.uids("shrunk")) == 1, 180)
+    kube.until_settled("shrunk", 120)
+    assert replicated.consume("shrunk", "ledger") == ["entry-0", "entry-1"]
+    assert len(claims("shrunk")) == 2

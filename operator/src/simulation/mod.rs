@@ -297,6 +297,16 @@ fn a_cluster_that_is_re_created_with_fewer_brokers_moves_the_replicas_of_the_oth
 }
 
 #[test]
+fn brokers_whose_removal_a_re_creation_interrupts_are_removed() {
+    for seconds in [1, 3, 10] {
+        let deleted = [Step::ToggleHibernation, Step::Reapply];
+        assert_passes(
+            &[&[Step::Scale(5), Step::Settle, Step::Scale(3), Step::Wait { seconds }][..], &deleted].concat(),
+        );
+    }
+}
+
+#[test]
 fn the_replication_defaults_follow_a_scale_up_across_a_restore() {
     let wait = Step::Wait { seconds: 30 };
     let steps = vec![Step::ToggleHibernation, wait, Step::Scale(3), Step::RestoreWithoutTopic(0), wait];

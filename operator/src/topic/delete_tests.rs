@@ -93,7 +93,8 @@ impl Managed {
 
 #[tokio::test]
 async fn a_rejected_resource_deletes_its_topic_only_if_it_has_taken_effect_before() {
-    let rejected = [("partitions", json!(1)), ("config", json!({"cleanup.policy": INVALID}))];
+    let rejected =
+        [("partitions", json!(1)), ("replicas", json!(9)), ("config", json!({"cleanup.policy": INVALID}))];
     for ((field, value), was_ready) in rejected.iter().flat_map(|it| [(it, false), (it, true)]) {
         let mut cluster = Managed::unreconciled(0).await;
         lock(&cluster.scene.world).topic("t0", &[&[0], &[0]]);

@@ -178,10 +178,10 @@ impl<'a> Situation<'a, '_> {
         StatusUpdate::new(it.topic, outcome, found, &adopted, at)
     }
 
-    /// Whether the topic has the partitions and the configuration that its resource asks for.
+    /// Whether the topic matches its resource, apart from replicas that are still being moved.
     pub fn is_applied(&self, name: &str, owner: &Topic) -> bool {
         let (steps, outcome) = self.judge(name, owner);
-        steps.is_empty() && outcome.state != State::Degraded
+        steps.is_empty() && matches!(outcome.state, State::Ready | State::ReadyProgressing)
     }
 
     /// Whether the next status of `it` completes the adoption of an existing topic.

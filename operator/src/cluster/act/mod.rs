@@ -119,7 +119,10 @@ pub async fn carry_out(
     }
     let addresses = &applied.addresses;
     let mut workload = build::workload(cluster, observed, addresses);
-    let leaving = plan::scale_down::leaving(cluster, observed);
+    let mut leaving = plan::scale_down::leaving(cluster, observed);
+    if let Some(image) = context.metadata.image(&cluster.key()) {
+        leaving.extend(plan::scale_down::left_registered(cluster, observed, &leaving, &image));
+    }
     let is_due = plan::restart::is_due(cluster, &workload, observed);
     let wanted = addresses::wanted(cluster, observed, addresses);
     let (told, answers) = futures::join!(

@@ -59,7 +59,8 @@ fn with_stranded(
         ?nodes,
         "starting brokers that the spec no longer has, to move their replicas"
     );
-    spec::validate(&resource, observed, &context.default_image, ids::random).ok()
+    let enlarged = spec::validate(&resource, observed, &context.default_image, ids::random).ok()?;
+    Some(ValidatedCluster { nodes: enlarged.nodes, stranded: nodes, ..cluster.clone() })
 }
 
 async fn first_taken<'a>(

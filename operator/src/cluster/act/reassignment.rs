@@ -55,6 +55,13 @@ pub async fn carry_out(
             "the operator has not loaded the cluster's metadata yet",
         ));
     }
+    if !cluster.stranded.is_empty() {
+        // They would count as staying, which would cancel the moves away from them.
+        return Ok(Plan::waiting(
+            &situation.given.record,
+            "brokers that are being removed are started first",
+        ));
+    }
     if !are_topics_known {
         // An operator that has just started would take back what is under way for them.
         return Ok(Plan::waiting(

@@ -15,6 +15,7 @@ use crate::{
     names::{self, pool_and_id},
 };
 use kube::ResourceExt;
+use ottla_quorum::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A node on its way out.
@@ -78,6 +79,22 @@ pub fn leaving(cluster: &ValidatedCluster, observed: &Observed) -> Vec<LeavingNo
     let found: BTreeMap<NodeId, String> = sets.chain(maps).map(|(pool, id)| (id, pool)).collect();
     let gone = found.into_iter().filter(|(id, _)| !wanted.contains(id));
     gone.map(|(id, pool)| node(cluster, observed, id, pool)).collect()
+}
+
+/// The brokers that are still registered and not asked for, of which only PVCs are left. The cluster was
+/// deleted before they were removed.
+pub fn left_registered(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    leaving: &[LeavingNode],
+    image: &MetadataImage,
+) -> Vec<LeavingNode> {
+    let is_known =
+        |id: NodeId| cluster.nodes.iter().any(|it| it.id == id) || leaving.iter().any(|it| it.id == id);
+    let claimed = observed.claims.iter().filter_map(|it| names::claimed(&cluster.name, &it.name_any()));
+    let left = claimed.filter(|(.., id)| !is_known(*id) && image.broker(id.0).is_some_and(|it| it.fenced));
+    let left: BTreeMap<NodeId, String> = left.map(|(_, pool, id)| (id, pool)).collect();
+    left.into_iter().map(|(id, pool)| node(cluster, observed, id, pool)).collect()
 }
 
 fn node(cluster: &ValidatedCluster, observed: &Observed, id: NodeId, pool: String) -> LeavingNode {

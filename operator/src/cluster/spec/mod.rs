@@ -85,6 +85,8 @@ pub struct ValidatedCluster {
     pub reassignment: reassignment::Reassignment,
     /// The size that defaults derive from, and whether the user has changed it.
     pub replication_defaults: ReplicationDefaults,
+    /// Those of `nodes` that the spec does not have: see [`stranded`].
+    pub stranded: Vec<NodeId>,
     /// When nodes restart to take a changed spec.
     pub rollout: Rollout,
     /// Ids of the plans that may begin: of the one that somebody consents to now, and of one that is under

@@ -1,7 +1,8 @@
-//! Starts a broker again that the spec no longer has, but whose replicas have not moved yet. It can lose its
+//! Starts a broker again that the spec no longer has, if partitions cannot do without it. It can lose its
 //! StatefulSet during a scale-down, or when the cluster is re-created with fewer nodes.
 //!
-//! The broker counts as part of its pool until it has a StatefulSet. The usual scale-down then removes it.
+//! Its objects are rendered as if it were part of its pool, until it has a StatefulSet. The usual scale-down
+//! then moves its replicas and removes it.
 
 use crate::{cluster::observe::Observed, crd::KafkaCluster, ids::NodeId, names};
 use kube::ResourceExt;
@@ -19,7 +20,7 @@ pub fn include(
     for (pool, id) in stopped_nodes(&resource.name_any(), wanted, observed) {
         let mut partitions = image.topics.iter().flat_map(|topic| topic.partitions.values());
         if image.broker(id.0).is_some()
-            && partitions.any(|it| it.replicas.contains(&id.0))
+            && partitions.any(|it| it.replicas.contains(&id.0) && (it.leader < 0 || it.isr.len() < 2))
             && let Some(pool) = resource.spec.node_pools.iter_mut().find(|it| it.name == pool)
         {
             pool.replicas = pool.replicas.saturating_add(1);

@@ -66,6 +66,7 @@ pub fn validate(
         first_voters: first_voters(cluster, &identity),
         reassignment: reassignment::Reassignment::of(cluster),
         replication_defaults: replication_defaults(cluster, &nodes, &config, observed),
+        stranded: Vec::new(),
         rollout: cluster.spec.rollout.clone(),
         approved: approved(cluster),
         restart: wish_to_restart(cluster).cloned(),
@@ -106,6 +107,7 @@ fn replication_defaults(
     let is_outdated = |(key, value): (&str, &str)| {
         ["default.replication.factor", "offsets.topic.replication.factor"].contains(&key)
             && !config.contains_key(key)
+            && !nodes.iter().any(|node| node.config.contains_key(key))
             && value.parse() != Ok(brokers)
     };
     let pending = match before {

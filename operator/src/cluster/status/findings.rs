@@ -111,7 +111,12 @@ impl<'a> Findings<'a> {
             conditions: Vec::new(),
             operator: None,
             cluster_id: Some(cluster.cluster_id.to_string()),
-            node_ids: cluster.nodes.iter().map(|n| n.id.0).collect(),
+            node_ids: cluster
+                .nodes
+                .iter()
+                .filter(|n| !cluster.stranded.contains(&n.id))
+                .map(|n| n.id.0)
+                .collect(),
             nodes: self.nodes.clone(),
             voters: self.voters.clone(),
             reassignment: done.moves.record.clone(),

@@ -57,10 +57,14 @@ fn world(before: impl Fn(&mut Value), after: impl Fn(&mut Value)) -> World {
         observed.config_maps.push(node.config_map);
     }
     note(&old, &mut observed);
-    let new = cluster(|s| {
+    let mut new = cluster(|s| {
         before(s);
         after(s);
     });
+    // Every release lists the nodes of a running cluster. A cluster without them counts as restored.
+    let nodes =
+        old.nodes.iter().map(|it| json!({"id": it.id.0, "name": it.name, "pool": it.pool, "ready": true}));
+    new.status.get_or_insert_default().nodes = serde_json::from_value(nodes.collect()).unwrap();
     let cluster = validated(&new, &observed).unwrap();
     let workload = workload(&cluster, &observed, &Addresses::default());
     let voters: Vec<_> = cluster.controllers().map(|n| replica(n.id.0)).collect();

@@ -39,6 +39,9 @@ pub use timed::timed;
 /// How long a client may be silent before it has said who it is.
 const UNAUTHENTICATED_IDLE: Duration = Duration::from_secs(30);
 
+/// Kafka's default of 50 overflows when many clients connect at once, and each dropped one waits a second.
+const DEFAULT_BACKLOG: u32 = 4096;
+
 /// Socket and frame limits of one listener, in bytes unless said otherwise.
 #[derive(Debug, Clone)]
 pub struct SocketOptions {
@@ -66,7 +69,10 @@ impl SocketOptions {
             max_unauthenticated_bytes: config.sasl.max_receive_bytes,
             send_buffer_bytes: size(network.send_buffer_bytes),
             receive_buffer_bytes: size(network.receive_buffer_bytes),
-            backlog: u32::try_from(network.backlog).unwrap_or(50),
+            backlog: u32::try_from(network.backlog)
+                .ok()
+                .filter(|_| config.settings.is_set("socket.listen.backlog.size"))
+                .unwrap_or(DEFAULT_BACKLOG),
             max_idle: network.max_idle.unwrap_or(Duration::from_secs(365 * 24 * 3600)),
         }
     }

@@ -315,7 +315,8 @@ const LOG_METRICS: [LogMetric; 5] = [
         "Records between the last stable offset and the high watermark",
         |partition| {
             // The high watermark first: the other may pass it meanwhile, which is no lag.
-            (partition.high_watermark().0 - partition.last_stable_offset().0).max(0)
+            let high_watermark = partition.high_watermark();
+            partition.reader().map_or(0, |log| (high_watermark.0 - log.last_stable_offset().0).max(0))
         },
     ),
 ];
@@ -335,7 +336,6 @@ const LEADER_METRICS: [LogMetric; 2] = [
 fn logs(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
     let all = broker.partitions.all();
     let led: Vec<_> = all.iter().filter(|partition| partition.leadership().here).cloned().collect();
-    let all: Vec<_> = all.into_iter().filter(|partition| !partition.is_blocked()).collect();
     let metrics = LOG_METRICS.iter().map(|metric| (metric, &all));
     for ((name, help, read), partitions) in metrics.chain(LEADER_METRICS.iter().map(|metric| (metric, &led)))
     {

@@ -46,7 +46,7 @@ use ottla_log::{LeaderEpoch, Log, LogConfig, LogError, Offset, Purge, TimestampM
 use ottla_wire::Uuid;
 use parking_lot::Mutex;
 
-use super::{BrokerContext, LogDirectory, PartitionError, TopicPartition};
+use super::{BrokerContext, LogDirectory, TopicPartition};
 use bounds::{Bounds, Stability};
 use cleaning::CleaningGate;
 use commit::Commits;
@@ -193,17 +193,9 @@ impl Partition {
 
     /// Bytes of all segments; 0 when closed. While the log is blocked, this is the last known size.
     pub fn size(&self) -> u64 {
-        if self.is_blocked() {
-            return self.last_known_size.load(Ordering::Relaxed);
-        }
-        let size = self.look(Log::size).unwrap_or(0);
-        self.last_known_size.store(size, Ordering::Relaxed);
-        size
-    }
-
-    /// Whether reading the log would wait for a stalled disk. Finding out may take a moment.
-    pub fn is_blocked(&self) -> bool {
-        matches!(self.log.try_read(), Err(PartitionError::Stalled))
+        let known = &self.last_known_size;
+        self.log.try_look(|log| known.store(log.map_or(0, Log::size), Ordering::Relaxed));
+        known.load(Ordering::Relaxed)
     }
 
     /// Bytes that a cleaning writes before it removes any: one segment.
@@ -211,9 +203,9 @@ impl Partition {
         self.look(|log| log.size().min(u64::from(log.config().segment_bytes))).unwrap_or(0)
     }
 
-    /// Number of segments; 0 when closed.
+    /// Number of segments; 0 when closed or blocked.
     pub fn segment_count(&self) -> usize {
-        self.look(Log::segment_count).unwrap_or(0)
+        self.log.try_look(|log| log.map(Log::segment_count)).flatten().unwrap_or(0)
     }
 
     /// Applies the leadership from a new metadata image, and wakes the waiters if it changed. Returns false

@@ -107,6 +107,11 @@ impl StoredLog {
         self.lock_shared().as_ref().map(look)
     }
 
+    /// As [`Self::look`], unless the log is blocked. `look` gets `None` once the partition is closed.
+    pub(super) fn try_look<R>(&self, look: impl FnOnce(Option<&Log>) -> R) -> Option<R> {
+        self.try_lock_shared().map(|log| look(log.as_ref()))
+    }
+
     /// Locks the log for writing, whatever the state of its directory.
     pub(super) fn write(&self) -> RwLockWriteGuard<'_, Option<Log>> {
         let log = self.log.write();

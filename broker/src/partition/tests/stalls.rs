@@ -10,7 +10,7 @@ fn readers_give_up_on_a_blocked_log_until_it_is_released() {
     partition.with_log(|_| {
         assert!(matches!(partition.reader(), Err(PartitionError::Stalled)));
         assert!(partition.is_stalled());
-        assert_eq!(partition.size(), size);
+        assert_eq!((partition.size(), partition.segment_count()), (size, 0));
     });
     assert!(!partition.is_stalled());
     assert_eq!(partition.reader().unwrap().last_stable_offset(), Offset(3));

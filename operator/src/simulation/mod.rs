@@ -307,6 +307,12 @@ fn brokers_whose_removal_a_re_creation_interrupts_are_removed() {
 }
 
 #[test]
+fn the_restored_config_map_of_a_removed_node_is_deleted() {
+    let hibernated = [Step::Scale(4), Step::Settle, Step::ToggleHibernation, Step::Wait { seconds: 60 }];
+    assert_passes(&[&hibernated[..], &[Step::Scale(3), Step::RestoreWithoutTopic(0)]].concat());
+}
+
+#[test]
 fn the_replication_defaults_follow_a_scale_up_across_a_restore() {
     let wait = Step::Wait { seconds: 30 };
     let steps = vec![Step::ToggleHibernation, wait, Step::Scale(3), Step::RestoreWithoutTopic(0), wait];

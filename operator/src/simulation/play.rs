@@ -301,7 +301,11 @@ impl World {
         self.kill(node);
         // Otherwise a shutdown of all nodes could leave it as the last in-sync replica. The operator then
         // rightly waits for the user to accept a loss of data.
-        self.clusters.values_mut().for_each(|kafka| kafka.drop_from_isrs(i32::try_from(node).unwrap()));
+        let id = i32::try_from(node).unwrap();
+        for kafka in self.clusters.values_mut() {
+            kafka.drop_from_isrs(id);
+            kafka.lost_epochs.extend(kafka.image.broker(id).map(|it| it.epoch));
+        }
         self.volumes.insert(volume.clone(), Volume::Empty);
         self.ledger.lost_volumes.insert(volume);
         if !is_wiped {

@@ -8,7 +8,7 @@ use crate::{
         spec::ValidatedCluster,
     },
     context::Context,
-    names::pool_and_id,
+    names::{self, pool_and_id},
     write::WriteError,
 };
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
@@ -30,10 +30,13 @@ async fn services_and_config(
 
     let mut wanted: Vec<_> = cluster.nodes.iter().map(|n| n.name.clone()).collect();
     wanted.extend(held(&observed.config_maps, scale_down));
-    let gone =
-        observed.config_maps.iter().filter(|map| pool_and_id(*map).is_some()).map(ResourceExt::name_any);
-    for node in gone.filter(|name| !wanted.contains(name)) {
-        certificates::forget(cluster, &node, context).await?;
+    for map in observed.config_maps.iter().filter(|map| !wanted.contains(&map.name_any())) {
+        let (name, Some((pool, id))) = (map.name_any(), pool_and_id(map)) else { continue };
+        certificates::forget(cluster, &name, context).await?;
+        // A restored ConfigMap has no owner. If it stayed, its node would be removed again in every pass.
+        if map.owner_references().is_empty() && name == names::node(&cluster.name, &pool, id) {
+            writer.delete::<ConfigMap>(namespace, &name, map.uid().unwrap_or_default()).await?;
+        }
     }
     writer.prune::<ConfigMap>(namespace, owner, &observed.config_maps, &wanted).await
 }

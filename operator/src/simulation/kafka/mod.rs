@@ -47,6 +47,8 @@ pub struct Kafka {
     pub leader: Option<i32>,
     /// The running processes.
     pub nodes: BTreeMap<i32, Node>,
+    /// The epochs of registrations whose volume is lost. They join no new ISR: see `World::lose_volume`.
+    pub lost_epochs: Vec<i64>,
     permits: permits::Permits,
     /// Requests that arrived without TLS, including rejected ones.
     pub plaintext_requests: usize,
@@ -63,6 +65,7 @@ impl Kafka {
             voters: None,
             leader: None,
             nodes: BTreeMap::new(),
+            lost_epochs: Vec::new(),
             permits: permits::Permits::default(),
             plaintext_requests: 0,
             described_id: None,

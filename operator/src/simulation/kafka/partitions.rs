@@ -65,7 +65,8 @@ impl Kafka {
 
     /// Adds a partition. Fenced brokers are used only if there are too few others.
     pub(super) fn place(&mut self, topic_id: Uuid, partition_id: i32, count: usize, rng: &mut Rng) {
-        let is_active = |id: &i32| self.image.active_broker(*id).is_some();
+        let is_active =
+            |id: &i32| self.image.active_broker(*id).is_some_and(|it| !self.lost_epochs.contains(&it.epoch));
         let mut replicas: Vec<_> = self.image.cluster.brokers.keys().copied().collect();
         let first = rng.below(replicas.len());
         replicas.rotate_left(first);

@@ -5,17 +5,17 @@
 
 use libfuzzer_sys::fuzz_target;
 use ottla_fuzz::{Scratch, flags, piece, repair_checksums};
-use ottla_log::checkpoint::{CleanShutdown, OffsetCheckpoint, PartitionMetadata};
+use ottla_log::checkpoint::{CleanShutdown, OffsetCheckpoint, PartitionMetadata, RESUME_POINT};
 use ottla_log::disk::StdDisk;
 use ottla_log::{Log, LogConfig, LogError, Offset, Opening, TimestampMs};
-use ottla_wire::batch::batches;
+use ottla_wire::batch::{batches, crc32c};
 use std::path::Path;
 use std::sync::Arc;
 
 const CHECKPOINT: &str = "recovery-point-offset-checkpoint";
 const LOG: &str = "00000000000000000000.log";
 /// In this order in the input.
-const FILES: [&str; 9] = [
+const FILES: [&str; 10] = [
     LOG,
     "00000000000000000000.index",
     "00000000000000000000.timeindex",
@@ -25,6 +25,7 @@ const FILES: [&str; 9] = [
     "partition.metadata",
     ".kafka_cleanshutdown",
     CHECKPOINT,
+    RESUME_POINT,
 ];
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
@@ -36,6 +37,10 @@ fuzz_target!(|data: &[u8]| {
         let mut content = piece(&mut rest).to_vec();
         if name == LOG && flags & 2 != 0 {
             repair_checksums(&mut content);
+        }
+        if name == RESUME_POINT && flags & 2 != 0 && content.len() >= 6 {
+            let crc = crc32c(&content[6..]);
+            content[2..6].copy_from_slice(&crc.to_be_bytes());
         }
         if !content.is_empty() || name == LOG {
             std::fs::write(dir.join(name), content).expect("space in /dev/shm");

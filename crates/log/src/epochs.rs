@@ -1,7 +1,7 @@
 //! Where each leader epoch begins (KIP-101), kept in `leader-epoch-checkpoint`.
 //!
 //! Epochs and start offsets both rise strictly. The file always has every epoch that begins below the active
-//! segment. A recovery finds the epochs that begin in the active segment by reading its batches.
+//! segment. A recovery finds the epochs that begin in the active segment in its resume point and its batches.
 
 use crate::checkpoint;
 use crate::disk::Disk;
@@ -151,6 +151,13 @@ impl Epochs {
     /// Epoch of the batch at `offset`.
     pub(crate) fn at(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.entries.iter().rev().find(|entry| entry.start <= offset).map(|entry| entry.epoch)
+    }
+
+    /// The epochs of the offsets in `from..to`. None of them starts below `from`.
+    pub(crate) fn between(&self, from: Offset, to: Offset) -> Vec<EpochStart> {
+        let first = self.at(from).map(|epoch| EpochStart { epoch, start: from });
+        let later = self.entries.iter().filter(|entry| from < entry.start && entry.start < to);
+        first.into_iter().chain(later.copied()).collect()
     }
 
     /// Drops what begins at or after `end`.

@@ -34,9 +34,11 @@ pub const HIGH_WATERMARK: &str = "replication-offset-checkpoint";
 pub const CLEANER_OFFSET: &str = "cleaner-offset-checkpoint";
 /// `leader-epoch-checkpoint` in a partition's directory.
 pub const LEADER_EPOCH: &str = "leader-epoch-checkpoint";
+/// `ottla-resume-point` in a partition's directory: where a recovery starts within the active segment.
+pub const RESUME_POINT: &str = "ottla-resume-point";
 
 /// Largest file of these kinds that is read, in bytes; guards memory against a wrong file under the name.
-const MAX_LEN: u64 = 256 << 20;
+pub(crate) const MAX_LEN: u64 = 256 << 20;
 
 /// Replaces the file's content, durably.
 ///

@@ -184,16 +184,28 @@ impl<E: Entry> IndexFile<E> {
 
     /// Removes all entries, whatever the file holds.
     pub(crate) fn clear(&mut self) -> Result<(), LogError> {
+        self.keep_bytes(0)
+    }
+
+    /// Keeps the entries in the first `size` bytes of the file, whatever follows them.
+    pub(crate) fn keep_bytes(&mut self, size: u64) -> Result<(), LogError> {
         self.with(|state| {
-            // Cuts off everything, even half an entry.
+            // Cuts off the rest, even half an entry.
             state.stored = Some(usize::MAX);
-            self.truncate_to(state, 0)
+            self.truncate_to(state, usize::try_from(size).unwrap_or(usize::MAX) / E::SIZE)
         })
     }
 
-    /// Writes what waits in memory, without making it durable.
+    /// Writes what waits in memory, without making it durable. Frees the buffer, which a finished segment
+    /// would otherwise keep for its lifetime.
     pub(crate) fn write_out(&self) -> Result<(), LogError> {
-        self.with(|state| if state.tail.is_empty() { Ok(()) } else { self.spill(state) })
+        self.with(|state| {
+            if !state.tail.is_empty() {
+                self.spill(state)?;
+            }
+            state.tail = Vec::new();
+            Ok(())
+        })
     }
 
     /// Whether some entries are in memory only.
@@ -398,6 +410,16 @@ mod tests {
         index.truncate_where(|_| false).unwrap();
         let index = IndexFile::<OffsetEntry>::existing(Arc::new(disk), path);
         assert_eq!(index.last().unwrap(), None);
+    }
+
+    #[test]
+    fn a_written_index_holds_no_buffer() {
+        for count in [200, 256, 300] {
+            let mut index = IndexFile::create(Arc::new(FaultyDisk::in_memory()), "/i.index".into()).unwrap();
+            (0..count).for_each(|i| index.push(entry(i)).unwrap());
+            index.write_out().unwrap();
+            assert_eq!(index.state.lock().tail.capacity(), 0);
+        }
     }
 
     #[test]

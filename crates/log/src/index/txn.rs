@@ -3,7 +3,7 @@
 //! The file exists only if there was an aborted transaction. Its last entry is kept in memory, so that
 //! consumers at the end of the log read nothing from it. While the disk is full, new entries wait in memory.
 
-use crate::disk::{self, Disk, DiskFile, OpenMode};
+use crate::disk::{self, Disk, DiskFile, FileSlot, OpenMode};
 use crate::error::LogError;
 use crate::log::AbortedTxn;
 use crate::types::Offset;
@@ -22,8 +22,8 @@ const PIECE: usize = 120;
 pub(crate) struct TxnIndex {
     path: PathBuf,
     disk: Arc<dyn Disk>,
-    file: Option<Arc<dyn DiskFile>>,
-    dirty: bool,
+    /// The file, from a write until the next sync. It counts toward the limit on open files.
+    dirty: Option<Arc<FileSlot>>,
     /// Entries behind those of the file.
     waiting: Vec<AbortedTxn>,
     /// Read when it is first needed; `None` within if there are no entries.
@@ -39,7 +39,7 @@ struct Extent {
 
 impl TxnIndex {
     pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Self {
-        Self { path, disk, file: None, dirty: false, waiting: Vec::new(), extent: OnceLock::new() }
+        Self { path, disk, dirty: None, waiting: Vec::new(), extent: OnceLock::new() }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -59,14 +59,12 @@ impl TxnIndex {
     /// Writes what waits in memory, without making it durable.
     pub(crate) fn write_out(&mut self) -> Result<(), LogError> {
         let Some(last_marker) = self.waiting.last().map(|txn| txn.last_offset) else { return Ok(()) };
-        let file = self.file.clone().map_or_else(|| self.open(OpenMode::Create), Ok)?;
+        let file = self.writable()?;
         let at = file.len().map_err(|e| LogError::io("stat", &self.path, e))?;
         let raw: Vec<u8> = self.waiting.iter().flat_map(encode).collect();
         disk::append(&*file, &self.path, &[IoSlice::new(&raw)], at)?;
         let count = entries_in(at) + std::mem::take(&mut self.waiting).len();
         self.extent = Some(Extent { count, last_marker }).into();
-        self.file = Some(file);
-        self.dirty = true;
         Ok(())
     }
 
@@ -81,7 +79,7 @@ impl TxnIndex {
 
     /// Whether the file has changed since its last sync. It may be new then, and its name not durable.
     pub(crate) fn is_dirty(&self) -> bool {
-        self.dirty
+        self.dirty.is_some()
     }
 
     /// All of them.
@@ -150,7 +148,20 @@ impl TxnIndex {
     }
 
     fn readable(&self) -> Result<Arc<dyn DiskFile>, LogError> {
-        self.file.clone().map_or_else(|| self.open(OpenMode::Read), Ok)
+        match &self.dirty {
+            Some(slot) => slot.get(&*self.disk, &self.path),
+            None => self.open(OpenMode::Read),
+        }
+    }
+
+    /// Creates the file if necessary, and marks it as dirty.
+    fn writable(&mut self) -> Result<Arc<dyn DiskFile>, LogError> {
+        if let Some(slot) = &self.dirty {
+            return slot.get(&*self.disk, &self.path).inspect(|_| slot.set_unsynced());
+        }
+        let file = self.open(OpenMode::Create)?;
+        self.dirty = Some(FileSlot::made(&*self.disk, file.clone()));
+        Ok(file)
     }
 
     /// Up to `count` entries, from the one with the index `first` on.
@@ -181,14 +192,19 @@ impl TxnIndex {
 
     /// Forgets everything.
     pub(crate) fn clear(&mut self) -> Result<(), LogError> {
+        self.keep_bytes(0)
+    }
+
+    /// Keeps the entries in the first `size` bytes of the file, whatever follows them.
+    pub(crate) fn keep_bytes(&mut self, size: u64) -> Result<(), LogError> {
         self.waiting.clear();
-        self.set_entries(0)
+        self.set_entries(entries_in(size))
     }
 
     /// The file if it must be made durable.
     pub(crate) fn dirty_file(&mut self) -> Result<Option<Arc<dyn DiskFile>>, LogError> {
         self.write_out_if_room()?;
-        Ok(std::mem::take(&mut self.dirty).then(|| self.file.clone()).flatten())
+        self.dirty.take().map(|slot| slot.get(&*self.disk, &self.path)).transpose()
     }
 
     fn set_entries(&mut self, count: usize) -> Result<(), LogError> {
@@ -196,11 +212,9 @@ impl TxnIndex {
         if self.disk.len(&self.path).map_err(|e| LogError::io("stat", &self.path, e))?.is_none() {
             return Ok(());
         }
-        let file = self.open(OpenMode::Create)?;
+        let file = self.writable()?;
         let len = u64::try_from(count * ENTRY_LEN).unwrap_or_default();
         file.set_len(len).map_err(|e| LogError::io("truncate", &self.path, e))?;
-        self.file = Some(file);
-        self.dirty = true;
         Ok(())
     }
 
@@ -239,7 +253,7 @@ fn decode(raw: &[u8]) -> Option<AbortedTxn> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::disk::StdDisk;
+    use crate::disk::{BoundedDisk, StdDisk};
     use crate::testing::FaultyDisk;
 
     fn txn(i: i64) -> AbortedTxn {
@@ -289,6 +303,24 @@ mod tests {
         check(&TxnIndex::new(Arc::new(StdDisk), path), 500);
         index.truncate_to(Offset(3000)).unwrap();
         check(&index, 300);
+    }
+
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn written_indexes_obey_the_open_file_limit_and_close_when_synced() {
+        let dir = tempfile::tempdir().unwrap();
+        let root = dir.path().canonicalize().unwrap();
+        let open_files = || {
+            let descriptors = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+            descriptors.filter(|fd| fd.path().read_link().is_ok_and(|to| to.starts_with(&root))).count()
+        };
+        let disk = Arc::new(BoundedDisk::new(Arc::new(FaultyDisk::new(&root).unwrap()), 4));
+        let mut indexes: Vec<_> =
+            (0..20).map(|i| TxnIndex::new(disk.clone(), root.join(format!("{i}.txnindex")))).collect();
+        indexes.iter_mut().for_each(|index| index.push(&txn(1)).unwrap());
+        let written = open_files();
+        indexes.iter_mut().for_each(|index| index.dirty_file().unwrap().unwrap().sync().unwrap());
+        assert_eq!((written, open_files()), (4, 0));
     }
 
     #[test]

@@ -69,6 +69,36 @@ fn without_truncation_power_cuts_are_noticed() {
     assert!(noticed >= 15, "only {noticed} of 100 power cuts were noticed");
 }
 
+/// Returns how many recoveries started at a resume point. `World` compares each with a full recovery.
+fn power_cuts_with_resume_points(seed: u64) -> usize {
+    let mut rng = Rng::new(seed);
+    let segment_bytes = 10_000 + u32::try_from(rng.below(40_000)).unwrap();
+    let mut world = World::new(LogConfig { flush_bytes: 1, ..small(false, segment_bytes) });
+    for _ in 0..2 {
+        for _ in 0..10 + rng.below(50) {
+            world.step_with_resume_points(&mut rng);
+        }
+        world.lose_power(rng.next_u64());
+        world.check_after_crash();
+    }
+    world.resumed
+}
+
+#[test]
+fn resumed_recoveries_equal_full_recoveries() {
+    if let Ok(seed) = std::env::var("OTTLA_SEED") {
+        power_cuts_with_resume_points(seed.parse().expect("OTTLA_SEED is a number"));
+        return;
+    }
+    let run = |seed| {
+        catch_unwind(|| power_cuts_with_resume_points(seed))
+            .unwrap_or_else(|_| panic!("failed with OTTLA_SEED={seed}"))
+    };
+    let resumed: usize = (0..500).map(run).sum();
+    println!("{resumed} recoveries started at a resume point");
+    assert!(resumed >= 500);
+}
+
 fn op() -> impl Strategy<Value = Op> {
     any::<u64>().prop_map(|seed| Op::random(&mut Rng::new(seed)))
 }

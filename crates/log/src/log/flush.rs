@@ -1,6 +1,7 @@
 //! Making appended batches durable. fsync is tried once: after an error the log is poisoned.
 
 use super::Log;
+use super::resume::PendingResumePoint;
 use crate::checkpoint::PartitionMetadata;
 #[cfg(doc)]
 use crate::disk::DiskTree;
@@ -25,6 +26,7 @@ pub struct Flush {
     up_to: Offset,
     unindexed: Option<Offset>,
     truncations: u64,
+    resume_point: Option<Box<PendingResumePoint>>,
 }
 
 /// The names that must be durable so that the log is found after a power cut: those of its directory, of the
@@ -61,11 +63,18 @@ impl Flush {
         }
         // A snapshot may have been deleted with its segment meanwhile.
         self.snapshots.iter().try_for_each(|path| sync_if_there(&*self.disk, path))?;
+        if let Some(pending) = &self.resume_point {
+            pending.stage(&*self.disk, &self.dir)?;
+        }
         match &self.names {
             Some(names) => names.sync(),
             None if self.has_new_names() => sync_dir(&*self.disk, &self.dir),
             None => Ok(()),
         }
+    }
+
+    pub(super) fn with_resume_point(self, pending: PendingResumePoint) -> Self {
+        Self { resume_point: Some(Box::new(pending)), ..self }
     }
 
     fn has_new_names(&self) -> bool {
@@ -141,7 +150,7 @@ impl Log {
     }
 
     /// Leaves out the indexes of the active segment: they are synced when the segment is finished, and until
-    /// then a recovery rebuilds them.
+    /// then a recovery rebuilds them from the resume point on.
     fn gather(&mut self) -> Result<Flush, LogError> {
         let first = self.floor(self.recovery_checkpoint()).unwrap_or_default();
         let active = self.active()?.base();
@@ -167,6 +176,7 @@ impl Log {
             up_to: self.end,
             unindexed,
             truncations: self.truncations,
+            resume_point: None,
         })
     }
 
@@ -194,6 +204,9 @@ impl Log {
             self.unindexed = flush.unindexed;
             self.recovery_point = self.recovery_point.max(flush.up_to);
             self.last_flush = now;
+            if let Some(pending) = &flush.resume_point {
+                self.publish_resume_point(pending);
+            }
         }
         Ok(())
     }

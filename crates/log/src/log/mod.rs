@@ -12,6 +12,7 @@ mod places;
 mod producer_recovery;
 mod read;
 mod relocate;
+mod resume;
 mod retain;
 mod roll;
 mod swap;
@@ -189,6 +190,7 @@ pub struct Log {
     epochs: Epochs,
     producers: ProducerStates,
     snapshots: Snapshots,
+    resume: resume::ResumeState,
     tail: Tail,
     /// Replaced, not emptied, when batches move: a look-up that is still running may write into the old one.
     places: Arc<Places>,

@@ -1,10 +1,11 @@
 //! Opening a log: finds its files, decides which of them can be trusted, and repairs or removes the rest.
 //!
 //! After a clean stop only the newest batches are looked at. Otherwise every segment from the recovery point
-//! on is read in full. The log ends before the first damaged or incomplete batch, and everything behind is
-//! deleted.
+//! on is read in full, except for what a resume point covers. The log ends before the first damaged or
+//! incomplete batch, and everything behind is deleted.
 
 use super::append::marker_of;
+use super::resume::{ResumePoint, ResumeState};
 use super::roll::spread;
 use super::tail::Tail;
 use super::{Log, Opening};
@@ -14,7 +15,7 @@ use crate::epochs::Epochs;
 use crate::error::LogError;
 use crate::names;
 use crate::producer::{ProducerStates, Snapshots};
-use crate::segment::{Recovered, Scanned, Segment};
+use crate::segment::{Prefix, Recovered, Scanned, Segment};
 use crate::testing::{Rule, keeps};
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::batch::Batch;
@@ -56,6 +57,7 @@ impl Log {
             unnamed: None,
             truncations: 0,
             producers: ProducerStates::default(),
+            resume: ResumeState::default(),
             tail: Tail::default(),
             places: Arc::default(),
             deleted: VecDeque::new(),
@@ -91,10 +93,11 @@ impl Log {
     }
 
     fn load(&mut self, opening: Opening, now: TimestampMs) -> Result<(), LogError> {
+        let resume_point = self.load_resume_point(&opening)?;
         if self.segments.is_empty() {
             self.begin_at(opening, now)?;
         } else {
-            self.load_segments(opening, now)?;
+            self.load_segments(opening, resume_point, now)?;
         }
         if self.end < opening.log_start_offset {
             tracing::warn!(dir = %self.dir.display(), end = %self.end, start = %opening.log_start_offset,
@@ -123,15 +126,25 @@ impl Log {
         Ok(())
     }
 
-    fn load_segments(&mut self, opening: Opening, now: TimestampMs) -> Result<(), LogError> {
+    fn load_segments(
+        &mut self,
+        opening: Opening,
+        mut resume_point: Option<ResumePoint>,
+        now: TimestampMs,
+    ) -> Result<(), LogError> {
         if opening.clean {
             self.repair_indexes(Offset(i64::MAX))?;
             if self.resume_clean(now)? {
                 return Ok(());
             }
+            // The log is damaged, possibly below the resume point.
+            if resume_point.take().is_some() {
+                self.remove_resume_point_above(Offset::ZERO)?;
+                self.sync_dir()?;
+            }
         }
         self.names_synced = opening.names_synced;
-        self.recover(&opening, now)?;
+        self.recover(&opening, resume_point, now)?;
         // What was read may only be in the page cache: it is not durable before the next flush.
         self.recovery_point = opening.recovery_point.min(self.end);
         Ok(())
@@ -178,19 +191,27 @@ impl Log {
         Ok(true)
     }
 
-    /// Reads all segments from the one with the recovery point on.
-    fn recover(&mut self, opening: &Opening, now: TimestampMs) -> Result<(), LogError> {
+    /// Reads all segments from the one with the recovery point on. With a resume point, that is the last one.
+    fn recover(
+        &mut self,
+        opening: &Opening,
+        resume_point: Option<ResumePoint>,
+        now: TimestampMs,
+    ) -> Result<(), LogError> {
         let first = self.floor(opening.recovery_point).unwrap_or_default();
         let bases: Vec<_> = self.segments.range(first..).map(|(base, _)| *base).collect();
         self.repair_indexes(first)?;
-        self.producers = self.replay_producers(first, now)?;
-        let files = self.segments.len() + self.snapshots.len();
         self.epochs.truncate_from_end(first);
+        let skip = resume_point.map(|point| self.restore(point));
+        if skip.is_none() {
+            self.producers = self.replay_producers(first, now)?;
+        }
+        let files = self.segments.len() + self.snapshots.len();
         self.end = first;
         for base in bases {
             let recovered = match self.is_hole_before(base, opening) {
                 true => hole(self.end, base),
-                false => self.recover_segment(base)?,
+                false => self.recover_segment(base, skip.as_ref())?,
             };
             if let Some((bytes, reason)) = &recovered.cut {
                 tracing::warn!(dir = %self.dir.display(), segment = %base, end = %recovered.end, bytes, reason,
@@ -225,14 +246,13 @@ impl Log {
         is_gap && !was_cleaned && !was_flushed && !opening.keep_gaps && keeps(Rule::CutDamaged)
     }
 
-    fn recover_segment(&mut self, base: Offset) -> Result<Recovered, LogError> {
+    fn recover_segment(&mut self, base: Offset, skip: Option<&Prefix>) -> Result<Recovered, LogError> {
         let Some(segment) = self.segments.get_mut(&base) else {
             return Ok(Recovered { end: self.end, cut: None });
         };
         let (producers, epochs) = (&mut self.producers, &mut self.epochs);
         producers.set_end(base);
-        segment.txn_index_mut().clear()?;
-        segment.recover(&self.config, keeps(Rule::CutDamaged), |segment, batch| {
+        segment.recover(&self.config, skip, keeps(Rule::CutDamaged), |segment, batch| {
             epochs.note(LeaderEpoch(batch.header.partition_leader_epoch), Offset(batch.header.base_offset));
             take_in(producers, segment, batch)
         })

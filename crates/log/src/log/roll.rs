@@ -92,6 +92,7 @@ impl Log {
         if self.unnamed.is_some() || !self.names_synced {
             self.sync_dir()?;
         }
+        self.remove_resume_point_above(Offset::ZERO)?;
         let segment = match Segment::create(&self.disk, &self.dir, base, &self.config, now) {
             Ok(segment) => segment,
             Err(error) => {

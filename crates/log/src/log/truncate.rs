@@ -34,6 +34,7 @@ impl Log {
         self.abandon_swap()?;
         self.tail.clear();
         self.places = Arc::default();
+        self.remove_resume_point_above(offset)?;
         let cut = self.segments.split_off(&offset.plus(1));
         self.discard(cut.into_values(), now)?;
         let end = self.active_mut()?.truncate_to(offset, now)?;
@@ -86,6 +87,7 @@ impl Log {
         self.abandon_swap()?;
         self.tail.clear();
         self.places = Arc::default();
+        self.remove_resume_point_above(Offset::ZERO)?;
         let all = std::mem::take(&mut self.segments);
         self.discard(all.into_values(), now)?;
         self.snapshots.remove_above(Offset(-1))?;

@@ -62,7 +62,7 @@ impl ProducerEntry {
         self.batches().last().map_or(NO_SEQUENCE, |batch| batch.last_sequence)
     }
 
-    fn batches(&self) -> &[BatchMeta] {
+    pub(super) fn batches(&self) -> &[BatchMeta] {
         self.batches.get(..self.count).unwrap_or_default()
     }
 

@@ -3,6 +3,7 @@
 //! The state is a function of the log below [`ProducerStates::end`]. Snapshots only save reading it again.
 
 mod entry;
+mod lossless;
 mod rules;
 mod snapshot;
 mod snapshots;

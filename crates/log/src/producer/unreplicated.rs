@@ -20,6 +20,10 @@ impl Unreplicated {
         self.0.get(self.replicated(high_watermark)).map(|(first, _)| *first)
     }
 
+    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = &(Offset, Offset)> {
+        self.0.iter()
+    }
+
     pub(super) fn last_marker(&self) -> Option<Offset> {
         self.0.back().map(|(_, marker)| *marker)
     }

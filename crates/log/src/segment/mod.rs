@@ -2,10 +2,12 @@
 //!
 //! Invariants: `size` is the end of the last whole batch; index entries point at batch starts below it; both
 //! indexes rise strictly. The log file is opened when it is used and stays open as long as
-//! [`crate::disk::OpenFiles`] allows; the others are open only while they are used.
+//! [`crate::disk::OpenFiles`] allows. So does a transaction index until it is synced. The others are open
+//! only while they are used.
 
 mod files;
 mod order;
+mod prefix;
 mod recover;
 mod scan;
 mod search;
@@ -16,6 +18,7 @@ mod tests;
 
 pub(crate) use files::{DirtyFile, rename_to_deleted};
 pub(crate) use order::{Misplaced, OffsetOrder};
+pub(crate) use prefix::{Prefix, PrefixFiles};
 pub(crate) use recover::{Recovered, Scanned, info};
 pub(crate) use scan::{BatchAt, HeaderWalk};
 pub(crate) use view::{Damage, SegmentView};

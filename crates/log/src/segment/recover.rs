@@ -1,7 +1,7 @@
-//! Reading a whole segment after an unclean stop: every batch is checked, the indexes are built anew.
+//! Reading a segment after an unclean stop: every batch is checked, the indexes are built anew.
 
 use super::scan::BatchAt;
-use super::{BatchInfo, MaxTimestamp, Segment};
+use super::{BatchInfo, MaxTimestamp, Prefix, Segment};
 use crate::config::LogConfig;
 use crate::error::LogError;
 use crate::types::{Offset, TimestampMs};
@@ -37,20 +37,21 @@ pub(crate) struct Recovered {
 
 impl Segment {
     /// Checks all batches, cuts the file at the first bad one and rebuilds the indexes. `each` sees every
-    /// good batch.
+    /// good batch. The batches and index entries of `skip` are kept unread.
     ///
     /// # Errors
     /// I/O errors, and those of `each`.
     pub(crate) fn recover(
         &mut self,
         config: &LogConfig,
+        skip: Option<&Prefix>,
         truncate: bool,
         mut each: impl FnMut(&mut Self, &Scanned) -> Result<(), LogError>,
     ) -> Result<Recovered, LogError> {
         let file_len = self.file()?.len().map_err(|e| LogError::io("stat", &self.path, e))?;
-        self.reset_indexes()?;
-        let mut scan = Scan { position: 0, end: file_len, chunk: Vec::new(), chunk_at: 0 };
-        let mut last = self.base.plus(-1);
+        self.rewind_to(skip)?;
+        let mut scan = Scan { position: self.size, end: file_len, chunk: Vec::new(), chunk_at: 0 };
+        let mut last = skip.map_or(self.base, Prefix::end).plus(-1);
         let reason = loop {
             let batch = match scan.next(self, last)? {
                 Ok(Some(batch)) => batch,
@@ -101,7 +102,7 @@ impl Segment {
         }
     }
 
-    fn reset_indexes(&mut self) -> Result<(), LogError> {
+    pub(super) fn reset_indexes(&mut self) -> Result<(), LogError> {
         self.offset_index.clear()?;
         self.time_index.clear()?;
         self.size = 0;

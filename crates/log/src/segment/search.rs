@@ -36,7 +36,7 @@ impl Segment {
             .find(|batch| batch.header.max_timestamp >= at.0 && batch.header.last_offset() >= from.0)
     }
 
-    fn checked_position(&self, entry: Option<OffsetEntry>) -> Result<u64, LogError> {
+    pub(super) fn checked_position(&self, entry: Option<OffsetEntry>) -> Result<u64, LogError> {
         checked_position(entry, self.size, &self.path)
     }
 

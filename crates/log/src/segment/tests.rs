@@ -88,7 +88,7 @@ fn random_damage_never_panics_and_leaves_a_readable_segment() {
             let _ = segment.find_time(TimestampMs(offset), Offset(5));
         }
         let _ = (segment.last_batch(), segment.max_timestamp(), segment.txn_index().read());
-        let recovered = segment.recover(&config, true, |_, _| Ok(())).unwrap();
+        let recovered = segment.recover(&config, None, true, |_, _| Ok(())).unwrap();
         segment.check_indexes(&config);
         assert_eq!(
             segment.last_batch().unwrap().map_or(5, |last| last.header.next_offset()),

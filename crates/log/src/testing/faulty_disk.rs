@@ -35,6 +35,7 @@ struct DiskState {
     sync_fails: bool,
     syncs: Arc<RwLock<()>>,
     synced: u64,
+    bytes_read: u64,
     sync_time: Duration,
     broken: Option<PathBuf>,
     changes_left: Option<usize>,
@@ -76,6 +77,11 @@ impl FaultyDisk {
     /// How many syncs there have been, of files, of directories and of whole trees.
     pub fn syncs(&self) -> u64 {
         self.state.lock().synced
+    }
+
+    /// How many bytes all reads of files have asked for.
+    pub fn bytes_read(&self) -> u64 {
+        self.state.lock().bytes_read
     }
 
     /// Runs `act` while all syncs of files and trees are held up.

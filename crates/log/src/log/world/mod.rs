@@ -1,6 +1,7 @@
 //! A log and a simple model of it, a list of batches, which must agree. For the property and the crash tests.
 
 mod aborts;
+mod resume;
 
 use super::*;
 use crate::disk::BoundedDisk;
@@ -128,6 +129,8 @@ pub(super) struct World {
     begin: Offset,
     /// How many transactions were begun.
     transactions: i64,
+    /// How many recoveries started at a resume point.
+    pub resumed: usize,
 }
 
 impl World {
@@ -146,6 +149,7 @@ impl World {
             flushed: Offset::ZERO,
             begin: Offset::ZERO,
             transactions: 0,
+            resumed: 0,
         };
         world.open(false);
         world
@@ -171,22 +175,29 @@ impl World {
     }
 
     fn open(&mut self, clean: bool) {
+        let full = if clean { None } else { self.recover_copy_in_full() };
         let mut log = self.try_open(clean).unwrap();
         assert_eq!(log.take_lost_segments(), [""; 0], "a crash must not look like a lost segment");
         self.log = Some(log);
+        if let Some(full) = full {
+            self.compare_with_full_recovery(&full);
+        }
     }
 
-    fn try_open(&self, clean: bool) -> Result<Log, LogError> {
-        let opening = Opening {
+    fn opening(&self, clean: bool) -> Opening {
+        Opening {
             clean,
             recovery_point: self.checkpoints.recovery_point,
             log_start_offset: self.checkpoints.start,
             ..Opening::default()
-        };
+        }
+    }
+
+    fn try_open(&self, clean: bool) -> Result<Log, LogError> {
         // Some worlds close files whenever they can.
         let files = if self.config.segment_bytes.is_multiple_of(2) { 1 } else { usize::MAX };
         let disk = Arc::new(BoundedDisk::new(Arc::new(self.disk.clone()), files));
-        Log::open(self.path(), self.config.clone(), disk, opening, NOW)
+        Log::open(self.path(), self.config.clone(), disk, self.opening(clean), NOW)
     }
 
     fn end(&self) -> Offset {

@@ -219,7 +219,7 @@ impl DiskFile for FaultyFile {
     }
 
     fn read_at(&self, buffer: &mut [u8], offset: u64) -> io::Result<usize> {
-        drop(self.disk.at(&self.path)?);
+        self.disk.at(&self.path)?.bytes_read += buffer.len() as u64;
         if let Some(real) = &self.real {
             return real.read_at(buffer, offset);
         }

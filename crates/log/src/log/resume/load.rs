@@ -1,0 +1,62 @@
+//! Decides whether the resume point on disk still describes the log, and restores its state.
+
+use super::format::ResumePoint;
+use crate::checkpoint::{MAX_LEN, RESUME_POINT};
+use crate::error::LogError;
+use crate::log::{Log, Opening};
+use crate::segment::Prefix;
+
+impl Log {
+    /// Returns the resume point if it is valid. An invalid one is deleted durably, so that it cannot match
+    /// again after the log has changed.
+    pub(in crate::log) fn load_resume_point(
+        &mut self,
+        opening: &Opening,
+    ) -> Result<Option<ResumePoint>, LogError> {
+        let path = self.dir.join(RESUME_POINT);
+        let raw = match self.disk.len(&path).map_err(|e| LogError::io("stat", &path, e))? {
+            None => return Ok(None),
+            Some(..=MAX_LEN) => self.disk.read(&path).ok(),
+            Some(_) => None,
+        };
+        // If the disk is failing, the full recovery reports that.
+        let valid = raw
+            .and_then(|raw| ResumePoint::decode(&raw))
+            .filter(|(point, checksum)| self.is_described_by(point, *checksum, opening).unwrap_or(false));
+        let Some((point, _)) = valid else {
+            tracing::debug!(path = %path.display(), "deleting a resume point that does not match the log");
+            self.remove_resume_point()?;
+            return self.sync_dir().map(|()| None);
+        };
+        (self.resume.offset, self.resume.position) = (Some(point.prefix.end()), point.prefix.size());
+        Ok(Some(point))
+    }
+
+    fn is_described_by(
+        &self,
+        point: &ResumePoint,
+        checksum: u32,
+        opening: &Opening,
+    ) -> Result<bool, LogError> {
+        let (active, prefix) = (self.active()?, &point.prefix);
+        // Every broker lowers the recovery point when it truncates. Without this check, batches that were
+        // truncated and fetched again would match although they were never flushed.
+        let is_flushed = opening.clean || prefix.end() <= opening.recovery_point;
+        let was_cleaned = opening.cleaned_up_to > Some(prefix.base);
+        if !is_flushed || was_cleaned || !active.starts_with(prefix)? {
+            return Ok(false);
+        }
+        // DeleteRecords drops epochs, which are needed again if the new log start offset was not saved.
+        let first = active.first_offset()?.max(opening.log_start_offset);
+        let has_epochs = point.epochs.first().is_some_and(|epoch| epoch.start <= first);
+        // A clean start restores nothing from the file, so it need not read the indexes.
+        Ok(has_epochs && (opening.clean || active.prefix_files(prefix)?.checksum()? == checksum))
+    }
+
+    /// Restores the producers and epochs, and returns the part of the segment that the recovery skips.
+    pub(in crate::log) fn restore(&mut self, point: ResumePoint) -> Prefix {
+        self.producers = point.producers;
+        point.epochs.iter().for_each(|entry| self.epochs.note(entry.epoch, entry.start));
+        point.prefix
+    }
+}

@@ -1,0 +1,221 @@
+use super::*;
+use crate::disk::OpenMode;
+use crate::testing::FaultyDisk;
+use crate::{LogConfig, Opening, Origin, TimestampMs, names};
+use ottla_wire::batch::BatchBuilder;
+use std::io::IoSlice;
+use std::sync::Arc;
+
+const NOW: TimestampMs = TimestampMs(1_000_000);
+const DIR: &str = "/logs/topic-0";
+
+/// A log with the default settings.
+struct Fixture {
+    disk: FaultyDisk,
+    log: Log,
+}
+
+impl Fixture {
+    fn with_kib(kib: usize) -> Self {
+        let disk = FaultyDisk::in_memory();
+        disk.create_dir_all(Path::new("/logs")).unwrap();
+        disk.settle();
+        let mut fixture = Self { log: open(&disk, Opening::default()), disk };
+        fixture.append_kib(kib);
+        fixture
+    }
+
+    fn append_kib(&mut self, kib: usize) {
+        (0..kib).for_each(|_| self.append(BatchBuilder::new(0), &[7; 950], Origin::Client));
+    }
+
+    fn append(&mut self, mut batch: BatchBuilder, value: &[u8], origin: Origin) {
+        batch.push_at(0, NOW.0 + self.log.end.0, Some(&[0; 4]), Some(value), &[]);
+        let epoch = LeaderEpoch(i32::try_from(self.log.end.0 / 100).unwrap());
+        self.log.append_as_leader(batch.build(), epoch, origin, NOW).unwrap();
+    }
+
+    fn tick(&mut self) -> bool {
+        let flush = self.log.prepare_resume_point().unwrap();
+        flush.map(|flush| self.log.complete_flush(&flush, flush.run(), NOW).unwrap()).is_some()
+    }
+
+    fn idle(&mut self) -> bool {
+        self.tick() || self.tick()
+    }
+
+    fn checkpoints(&self) -> Opening {
+        Opening { recovery_point: self.log.recovery_checkpoint(), ..Opening::default() }
+    }
+
+    /// Opens the log as after `kill -9`, and returns the bytes read.
+    fn restart(&mut self, opening: Opening) -> u64 {
+        let (before, end) = (self.disk.bytes_read(), self.log.end);
+        self.log = open(&self.disk, opening);
+        let read = self.disk.bytes_read() - before;
+        assert_eq!(self.log.end, end);
+        self.log.active().unwrap().check_indexes(&self.log.config);
+        read
+    }
+
+    fn assert_resumes(&mut self) {
+        let (read, size) = (self.restart(self.checkpoints()), self.log.size());
+        println!("read {read} of {size} bytes");
+        assert!(read <= size / 20, "read {read} of {size} bytes");
+    }
+
+    fn assert_recovers_in_full(&mut self, opening: Opening) {
+        assert!(self.restart(opening) >= self.log.size());
+        assert!(!self.has_file());
+    }
+
+    fn has_file(&self) -> bool {
+        self.disk.len(&self.log.dir.join(RESUME_POINT)).unwrap().is_some()
+    }
+
+    fn overwrite(&self, name: &str, at: u64, bytes: &[u8]) {
+        let file = self.disk.open(&self.log.dir.join(name), OpenMode::Write).unwrap();
+        file.write_at(&[IoSlice::new(bytes)], at).unwrap();
+    }
+}
+
+fn open(disk: &FaultyDisk, opening: Opening) -> Log {
+    Log::open(DIR.into(), LogConfig::default(), Arc::new(disk.clone()), opening, NOW).unwrap()
+}
+
+fn first_segment(extension: &str) -> String {
+    names::file_name(Offset::ZERO, extension)
+}
+
+#[test]
+fn recovery_reads_at_most_five_percent_of_an_idle_log() {
+    let mut fixture = Fixture::with_kib(4096);
+    fixture.assert_recovers_in_full(fixture.checkpoints());
+    assert!(fixture.idle());
+    fixture.assert_resumes();
+    // The worst case: slightly too little for a new resume point.
+    fixture.append_kib(130);
+    assert!(!fixture.idle());
+    fixture.assert_resumes();
+    fixture.append_kib(5);
+    assert!(fixture.idle());
+    fixture.assert_resumes();
+}
+
+#[test]
+fn a_resume_point_survives_a_power_loss_and_a_clean_restart() {
+    for seed in 0..10 {
+        let mut fixture = Fixture::with_kib(100);
+        assert!(fixture.idle());
+        fixture.disk.sync_dir(Path::new(DIR)).unwrap();
+        fixture.disk.cut_power(seed).unwrap();
+        fixture.assert_resumes();
+        fixture.log.close_clean(NOW).unwrap();
+        fixture.log = open(&fixture.disk, Opening { clean: true, ..Opening::default() });
+        assert!(!fixture.log.wants_resume_point());
+        fixture.assert_resumes();
+    }
+}
+
+#[test]
+fn syncs_follow_the_data_and_not_the_time() {
+    let mut fixture = Fixture::with_kib(100);
+    assert!(fixture.idle());
+    let before = fixture.disk.syncs();
+    for _ in 0..60 {
+        fixture.append_kib(1);
+        fixture.idle();
+    }
+    for _ in 0..15 {
+        fixture.append_kib(1024);
+        fixture.tick();
+    }
+    assert_eq!(fixture.disk.syncs(), before);
+    fixture.append_kib(1100);
+    assert!(fixture.tick(), "a log that is never idle gets one too");
+    assert_eq!(fixture.disk.syncs(), before + 4);
+}
+
+#[test]
+fn producers_and_transactions_equal_those_of_a_full_recovery() {
+    let mut fixture = Fixture::with_kib(200);
+    let batch = |id, sequence| BatchBuilder::new(0).producer(id, 0, sequence).transactional(true);
+    for sequence in 0..7 {
+        (1..=3).for_each(|id| fixture.append(batch(id, sequence), b"data", Origin::Client));
+    }
+    // One transaction ends before the resume point, one after it, and one stays open.
+    fixture.append(batch(1, -1).control(true), &[0; 6], Origin::Coordinator);
+    assert!(fixture.idle());
+    let written = fixture.disk.read(&fixture.log.dir.join(RESUME_POINT)).unwrap();
+    let golden = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/fixtures/ottla-resume-point-v0");
+    assert_eq!(written, std::fs::read(golden).unwrap(), "a change of the format needs a new version");
+    fixture.append(batch(2, -1).control(true), &[0; 6], Origin::Coordinator);
+    let state = |log: &Log| {
+        let unstable: Vec<_> = (0..=log.end.0).map(|at| log.first_unstable_offset(Offset(at))).collect();
+        (log.producers.entries(), unstable, log.aborted_transactions(log.start, log.end).unwrap())
+    };
+    fixture.assert_resumes();
+    let resumed = state(&fixture.log);
+    fixture.overwrite(&first_segment(names::TXN_INDEX), 5, &[0xff]);
+    fixture.assert_recovers_in_full(fixture.checkpoints());
+    assert_eq!(resumed, state(&fixture.log));
+}
+
+#[test]
+fn a_changed_file_causes_a_full_recovery() {
+    let mut fixture = Fixture::with_kib(100);
+    let last_epoch = fixture.log.active().unwrap().last_batch().unwrap().unwrap().position + 15;
+    for (name, at) in [
+        (RESUME_POINT.to_owned(), 1),
+        (RESUME_POINT.to_owned(), 85),
+        (first_segment(names::INDEX), 50),
+        (first_segment(names::TIME_INDEX), 50),
+        (first_segment(names::LOG), last_epoch),
+    ] {
+        assert!(fixture.idle());
+        fixture.overwrite(&name, at, &[0x7f]);
+        fixture.assert_recovers_in_full(fixture.checkpoints());
+    }
+}
+
+#[test]
+fn checkpoints_that_disagree_cause_a_full_recovery() {
+    let mut fixture = Fixture::with_kib(200);
+    assert!(fixture.idle());
+    fixture.assert_recovers_in_full(Opening { recovery_point: Offset(199), ..Opening::default() });
+    assert!(fixture.idle());
+    fixture.assert_recovers_in_full(Opening { cleaned_up_to: Some(Offset(200)), ..fixture.checkpoints() });
+    fixture.log.advance_start_offset(Offset(150)).unwrap();
+    assert!(fixture.idle());
+    fixture.assert_recovers_in_full(fixture.checkpoints());
+    assert_eq!(fixture.log.epoch_at(Offset::ZERO), Some(LeaderEpoch(0)));
+}
+
+#[test]
+fn space_that_apache_kafka_preallocated_is_dropped() {
+    let mut fixture = Fixture::with_kib(200);
+    assert!(fixture.idle());
+    let size = fixture.log.size();
+    fixture.overwrite(&first_segment(names::LOG), size, &[0; 4096]);
+    fixture.overwrite(&first_segment(names::INDEX), 239_999, &[0]);
+    fixture.overwrite(&first_segment(names::TIME_INDEX), 239_999, &[0]);
+    fixture.assert_resumes();
+    assert_eq!(fixture.log.size(), size);
+}
+
+#[test]
+fn a_roll_or_a_truncation_below_it_deletes_the_resume_point() {
+    let mut fixture = Fixture::with_kib(100);
+    assert!(fixture.idle());
+    fixture.append_kib(20);
+    fixture.log.truncate_to(Offset(100), NOW).unwrap();
+    fixture.assert_resumes();
+    fixture.log.rename(Path::new("/logs/moved-0")).unwrap();
+    fixture.log.truncate_to(Offset(99), NOW).unwrap();
+    assert!(!fixture.has_file() && fixture.idle());
+    fixture.log.roll(NOW).unwrap();
+    fixture.append_kib(100);
+    assert!(!fixture.has_file() && fixture.idle());
+    fixture.log.truncate_fully_and_start_at(Offset(500), NOW).unwrap();
+    assert!(!fixture.has_file());
+}

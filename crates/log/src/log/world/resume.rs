@@ -1,0 +1,117 @@
+//! Operations on resume points, and the comparison of a resumed recovery with a full one.
+
+use super::{NOW, Op, World};
+use crate::checkpoint::{self, RESUME_POINT};
+use crate::disk::Disk;
+use crate::log::Log;
+use crate::names;
+use crate::testing::{FaultyDisk, Rng};
+use std::sync::Arc;
+
+impl World {
+    /// Applies a random operation, which often involves a resume point.
+    pub(in crate::log) fn step_with_resume_points(&mut self, rng: &mut Rng) {
+        let back = u16::try_from(rng.below(12)).unwrap();
+        match rng.below(30) {
+            0..=3 => self.write_resume_point(|_| ()),
+            4 => self.write_resume_point(|world| world.append(Some(0), 2, 400, back)),
+            5 if rng.one_in(3) => self.write_resume_point(|world| world.apply(&Op::Roll)),
+            5 => self.write_resume_point(|world| world.truncate(back)),
+            6 => {
+                self.disk.set_space_left(Some(rng.below(300)));
+                self.write_resume_point(|_| ());
+                self.disk.set_space_left(None);
+            }
+            7 => self.lose_power_during_resume_point(rng),
+            8 => self.as_older_release(|world| world.truncate_and_fetch_again(back)),
+            9 => self.as_older_release(|world| {
+                world.truncate(back);
+                (0..6).for_each(|_| world.apply(&Op::random(rng)));
+            }),
+            10 => self.apply(&Op::KillAndOpen),
+            _ => self.apply(&Op::random(rng)),
+        }
+    }
+
+    fn write_resume_point(&mut self, meanwhile: impl FnOnce(&mut Self)) {
+        let Some(flush) = self.log_mut().prepare_resume_point().unwrap() else { return };
+        meanwhile(self);
+        self.log_mut().complete_flush(&flush, flush.run(), NOW).unwrap();
+        self.note_flushed();
+        if self.flushed.0 % 5 != 0 {
+            self.checkpoints.recovery_point = self.log().recovery_checkpoint();
+        }
+    }
+
+    /// Fails at a random step of the write, and then at a random step of the recovery.
+    fn lose_power_during_resume_point(&mut self, rng: &mut Rng) {
+        let mut log = self.log.take().unwrap();
+        self.disk.set_changes_left(Some(rng.below(16)));
+        let flush = log.prepare_resume_point().ok().flatten();
+        drop(flush.map(|flush| log.complete_flush(&flush, flush.run(), NOW)));
+        drop(log);
+        self.disk.set_changes_left(Some(rng.below(12)));
+        drop(self.try_open(false));
+        self.disk.cut_power(rng.next_u64()).unwrap();
+        self.disk = FaultyDisk::new(self.dir.path()).unwrap();
+        self.open(false);
+        self.check_after_crash();
+    }
+
+    /// Apache Kafka and older releases keep the file, whatever they do to the log.
+    fn as_older_release(&mut self, act: impl FnOnce(&mut Self)) {
+        let path = self.path().join(RESUME_POINT);
+        let Ok(saved) = self.disk.read(&path) else { return };
+        act(self);
+        checkpoint::replace(&self.disk, &path, &saved).unwrap();
+        self.lose_power(self.end().0.unsigned_abs() * 4);
+        self.check_after_crash();
+    }
+
+    fn truncate_and_fetch_again(&mut self, back: u16) {
+        let history = self.history.clone();
+        self.truncate(back);
+        for raw in &history[self.history.len()..] {
+            self.log_mut().append_as_follower(raw.clone(), NOW).unwrap();
+        }
+        self.history = history;
+    }
+
+    /// If there is a resume point, recovers a copy of the log without it.
+    pub(super) fn recover_copy_in_full(&self) -> Option<Log> {
+        let (dir, copy) = (self.path(), FaultyDisk::in_memory());
+        self.disk.len(&dir.join(RESUME_POINT)).unwrap()?;
+        copy.create_dir_all(&dir).unwrap();
+        for name in self.disk.list(&dir).unwrap().iter().filter(|name| *name != RESUME_POINT) {
+            let path = dir.join(name);
+            checkpoint::replace(&copy, &path, &self.disk.read(&path).unwrap()).unwrap();
+        }
+        Some(Log::open(dir, self.config.clone(), Arc::new(copy), self.opening(false), NOW).unwrap())
+    }
+
+    pub(super) fn compare_with_full_recovery(&mut self, full: &Log) {
+        let log = self.log();
+        let bounds = |log: &Log| (log.start, log.end, log.recovery_point, log.size());
+        assert_eq!((bounds(log), log.epochs.entries()), (bounds(full), full.epochs.entries()));
+        if lacks_state_of_deleted_segments(full) {
+            // The resume point knows more than the full recovery then, so only the model can judge it.
+            return;
+        }
+        let aborted = |log: &Log| log.active().unwrap().txn_index().read().unwrap();
+        assert_eq!((aborted(log), log.first_open_offset()), (aborted(full), full.first_open_offset()));
+        assert_eq!(log.active_producers(), full.active_producers());
+        for (ours, theirs) in log.producers.entries().into_iter().zip(full.producers.entries()) {
+            // The earlier batches of a producer from a snapshot are looked up on demand.
+            let is_abridged = [log, full].iter().any(|log| log.producers.is_abridged(ours.producer_id));
+            assert_eq!(ours.last_batch(), theirs.last_batch());
+            assert!(is_abridged || ours == theirs, "{ours:?} differs from {theirs:?}");
+        }
+        self.resumed += usize::from(log.resume.offset.is_some());
+    }
+}
+
+/// Whether the first segment has no producer snapshot, as after a power loss that tore it.
+fn lacks_state_of_deleted_segments(log: &Log) -> bool {
+    let first = *log.segments.keys().next().unwrap();
+    first.0 > 0 && log.disk.len(&log.dir.join(names::file_name(first, names::SNAPSHOT))).unwrap().is_none()
+}

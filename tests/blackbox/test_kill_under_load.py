@@ -35,6 +35,8 @@ def test_nothing_acked_is_lost(tmp_path, report, seed):
             "log.initial.task.delay.ms": "200",
             "log.flush.scheduler.interval.ms": "300",
             "log.flush.interval.ms": str(chance.choice([200, 1 << 60])),
+            # Low enough, in every other run, for busy logs to get resume points.
+            "ottla.log.flush.bytes": str(4096 if seed % 2 else 1 << 20),
         },
     ).start()
     settings = ["--compression", chance.choice(["none", "lz4", "snappy"]), "--size", str(chance.choice([64, 1000]))]

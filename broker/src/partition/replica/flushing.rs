@@ -79,6 +79,18 @@ impl Partition {
         self.complete_flush(&turn, &flush, flush.run(), now)
     }
 
+    /// Flushes the log and writes its resume point, if one is due. Blocks like [`Self::flush`].
+    pub(in crate::partition) fn write_resume_point(&self, now: TimestampMs) -> Result<(), LogError> {
+        if self.look(Log::wants_resume_point) != Some(true) {
+            return Ok(());
+        }
+        let turn = self.flushing.turn();
+        let Some(flush) = self.with_log(Log::prepare_resume_point).unwrap_or(Ok(None))? else {
+            return Ok(());
+        };
+        self.complete_flush(&turn, &flush, flush.run(), now)
+    }
+
     /// The right to flush, unless somebody else flushes now.
     pub(in crate::partition) fn try_flush_turn(&self) -> Option<FlushTurn<'_>> {
         self.flushing.try_turn()

@@ -128,6 +128,7 @@ fn upkeep(
     let high_watermarks = log.high_watermark_checkpoint_interval;
     let half_lag = Duration::from_millis(partitions.context().max_lag_ms.unsigned_abs() / 2);
     let checkpoint = |kind| -> Task { Arc::new(move |partitions, _| drop(partitions.checkpoint(kind))) };
+    let recovery: Task = Arc::new(ReplicaManager::checkpoint_recovery);
     let look: Task = Arc::new(move |partitions, now| {
         file_systems.iter().for_each(|file_system| file_system.look());
         partitions.on_space(now);
@@ -138,7 +139,7 @@ fn upkeep(
         ("flush", delay, log.flush_check_interval, Arc::new(ReplicaManager::flush_due)),
         ("purge", PURGE, PURGE, Arc::new(ReplicaManager::purge_files)),
         ("producer expiry", producers, producers, Arc::new(ReplicaManager::expire_producers)),
-        ("recovery points", delay, log.recovery_checkpoint_interval, checkpoint(Kind::RecoveryPoint)),
+        ("recovery points", delay, log.recovery_checkpoint_interval, recovery),
         ("log starts", delay, log.start_checkpoint_interval, checkpoint(Kind::LogStart)),
         ("high watermarks", high_watermarks, high_watermarks, checkpoint(Kind::HighWatermark)),
         ("lagging replicas", half_lag, half_lag, Arc::new(|partitions, _| partitions.shrink_isrs())),

@@ -6,6 +6,7 @@ use ottla_log::{LogError, TimestampMs};
 use tracing::{info, warn};
 
 use super::ReplicaManager;
+use super::checkpoints::Kind;
 use crate::partition::Partition;
 
 impl ReplicaManager {
@@ -27,6 +28,12 @@ impl ReplicaManager {
             Some(true) => partition.flush(now),
             _ => Ok(()),
         });
+    }
+
+    /// Writes the resume points that are due, and then the recovery points, without which they do not count.
+    pub(super) fn checkpoint_recovery(&self, now: TimestampMs) {
+        self.each("resume point", |partition| partition.write_resume_point(now));
+        drop(self.checkpoint(Kind::RecoveryPoint));
     }
 
     pub(super) fn purge_files(&self, now: TimestampMs) {

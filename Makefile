@@ -7,7 +7,8 @@
 # make lint       the linters alone
 # make docs       the manual as a website with search, in target/docs
 # make reference  regenerates the pages of docs/reference from the CRDs, the chart, the source and the binaries
-# make bench      Apache Kafka and Ottla in turn, measured (BENCH=--quick: a smoke test)
+# make bench      three nodes with mTLS: Ottla, Apache Kafka and the floor (BENCH=--quick: a smoke test)
+#                 make bench-single compares single plaintext nodes
 # make images     the images, from the binaries that cargo builds
 # make release    the images as archives, with bills of materials and the manifest for krew (docs/releases.md)
 # make clean      removes what the above leave in this directory
@@ -18,7 +19,7 @@ MDBOOK  := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ottla/mdbook
 # Includes the toolchains that tools/prerequisites.sh installs.
 export PATH := $(shell bash -c '. tools/toolchains.sh && echo "$$PATH"')
 
-.PHONY: up down run test test-full conformance bench lint docs reference images release clean
+.PHONY: up down run test test-full conformance bench bench-single lint docs reference images release clean
 
 up:
 	tools/prerequisites.sh up
@@ -45,10 +46,12 @@ conformance:
 	cargo build --release --locked --bin ottla-broker
 	tests/conformance/run.sh $(TARGET)/release/ottla-broker $(TARGET)/conformance "$(SUITE)"
 
-bench:
+bench: BENCH_COMMAND = production --floor
+bench-single: BENCH_COMMAND = run
+bench bench-single:
 	tools/prerequisites.sh lint
 	cargo build --release --locked --bin ottla-broker --bin ottla-bench
-	$(TARGET)/release/ottla-bench run --peers "$$(tests/setup.sh)" --output $(TARGET)/bench-results --disk $(TARGET)/bench-data $(BENCH)
+	$(TARGET)/release/ottla-bench $(BENCH_COMMAND) --peers "$$(tests/setup.sh)" --output $(TARGET)/bench-results --disk $(TARGET)/bench-data $(BENCH)
 
 lint:
 	tools/prerequisites.sh lint

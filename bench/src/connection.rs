@@ -3,7 +3,7 @@
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
-use std::net::{SocketAddr, TcpStream};
+use std::net::{SocketAddr, TcpStream, ToSocketAddrs as _};
 use std::os::unix::fs::FileExt as _;
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,6 +13,8 @@ use bytes::Bytes;
 use ottla_wire::messages::ResponseHeader;
 use ottla_wire::{Decoder, Message as _, Request, Str, encode_request};
 use rustls::{ClientConfig, ClientConnection, Stream};
+
+use crate::client::Target;
 
 /// How long a read from or a write to the socket may block.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
@@ -36,10 +38,24 @@ impl Connection {
     ///
     /// Where nobody listens.
     pub fn open(address: SocketAddr, client_id: &str) -> anyhow::Result<Self> {
-        let socket = TcpStream::connect_timeout(&address, Duration::from_secs(10))?;
+        Self::open_within(address, client_id, REQUEST_TIMEOUT)
+    }
+
+    /// Connects to a target with one address, using its TLS settings. `timeout` limits each read and write.
+    ///
+    /// # Errors
+    ///
+    /// The address is not reachable, or the TLS settings are not usable.
+    pub fn to(target: &Target, timeout: Duration) -> anyhow::Result<Self> {
+        let address = target.bootstrap.to_socket_addrs()?.next().context("the host has no address")?;
+        Self::open_within(address, "bench", timeout)?.encrypted(target.tls()?.as_ref())
+    }
+
+    fn open_within(address: SocketAddr, client_id: &str, timeout: Duration) -> anyhow::Result<Self> {
+        let socket = TcpStream::connect_timeout(&address, timeout.min(Duration::from_secs(10)))?;
         socket.set_nodelay(true)?;
-        socket.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-        socket.set_write_timeout(Some(REQUEST_TIMEOUT))?;
+        socket.set_read_timeout(Some(timeout))?;
+        socket.set_write_timeout(Some(timeout))?;
         Ok(Self { socket, client_id: Str::from(client_id), tls: None, plain: Vec::new() })
     }
 

@@ -9,6 +9,7 @@ pub mod cgroup;
 pub mod client;
 pub mod compare;
 pub mod connection;
+pub mod floor;
 pub mod judge;
 pub mod load;
 pub mod plot;

@@ -1,4 +1,4 @@
-//! Charts as SVG: lines over time, one panel below the other.
+//! Charts as SVG: line charts, one panel below the other.
 
 use std::fmt::Write as _;
 
@@ -20,6 +20,8 @@ pub struct Panel {
     pub x: String,
     /// Whether the vertical axis is logarithmic; values of 0 and less are left out then.
     pub logarithmic: bool,
+    /// Whether the horizontal axis is logarithmic. Its values must be positive, and each point gets a marker.
+    pub logarithmic_x: bool,
     /// What it shows.
     pub lines: Vec<Line>,
 }
@@ -76,6 +78,7 @@ impl Panel {
 /// Maps values to places in a panel.
 struct Frame {
     logarithmic: bool,
+    logarithmic_x: bool,
     x: (f64, f64),
     y: (f64, f64),
 }
@@ -86,6 +89,7 @@ impl Frame {
         let (mut left, mut right) = (f64::INFINITY, f64::NEG_INFINITY);
         let (mut least, mut most) = (f64::INFINITY, f64::NEG_INFINITY);
         for (x, y) in points().filter(|(_, y)| !panel.logarithmic || *y > 0.0) {
+            let x = if panel.logarithmic_x { x.log10() } else { x };
             (left, right) = (left.min(x), right.max(x));
             (least, most) = (least.min(y), most.max(y));
         }
@@ -97,11 +101,20 @@ impl Frame {
         } else {
             (0.0, step(most.max(1e-9) / 4.0) * (most.max(1e-9) / step(most.max(1e-9) / 4.0)).ceil())
         };
-        Self { logarithmic: panel.logarithmic, x: (left, right.max(left + 1e-9)), y }
+        if panel.logarithmic_x {
+            (left, right) = (left.floor(), right.ceil());
+        }
+        Self {
+            logarithmic: panel.logarithmic,
+            logarithmic_x: panel.logarithmic_x,
+            x: (left, right.max(left + 1e-9)),
+            y,
+        }
     }
 
     fn at(&self, x: f64, y: f64) -> (f64, f64) {
         let y = if self.logarithmic { y.log10() } else { y };
+        let x = if self.logarithmic_x { x.log10() } else { x };
         let across = (x - self.x.0) / (self.x.1 - self.x.0);
         let up = (y - self.y.0) / (self.y.1 - self.y.0);
         (LEFT + across * (WIDTH - LEFT - RIGHT), PANEL - BOTTOM - up * (PANEL - TOP - BOTTOM))
@@ -119,7 +132,7 @@ impl Frame {
                 y + 4.0
             );
         }
-        let between = step((self.x.1 - self.x.0) / 8.0);
+        let between = if self.logarithmic_x { 1.0 } else { step((self.x.1 - self.x.0) / 8.0) };
         let mut value = (self.x.0 / between).ceil() * between;
         while value <= self.x.1 {
             let x = LEFT + (value - self.x.0) / (self.x.1 - self.x.0) * (WIDTH - LEFT - RIGHT);
@@ -127,14 +140,14 @@ impl Frame {
                 svg,
                 "<text x=\"{x:.1}\" y=\"{}\" text-anchor=\"middle\">{}</text>",
                 PANEL - 12.0,
-                short(value)
+                short(if self.logarithmic_x { 10f64.powf(value) } else { value })
             );
             value += between;
         }
         let _ = writeln!(
             svg,
             "<text x=\"{}\" y=\"{}\">{}</text>",
-            WIDTH - RIGHT + 12.0,
+            WIDTH - RIGHT + 24.0,
             PANEL - 12.0,
             escape(name)
         );
@@ -164,6 +177,9 @@ impl Frame {
         for (x, y) in line.points.iter().filter(|(_, y)| !self.logarithmic || *y > 0.0) {
             let (x, y) = self.at(*x, *y);
             let _ = write!(points, "{x:.1},{y:.1} ");
+            if self.logarithmic_x {
+                let _ = writeln!(svg, "<circle cx=\"{x:.1}\" cy=\"{y:.1}\" r=\"3\" fill=\"{colour}\"/>");
+            }
         }
         let _ = writeln!(
             svg,
@@ -206,7 +222,7 @@ mod tests {
 
     fn panel(logarithmic: bool, points: &[(f64, f64)]) -> Panel {
         let lines = vec![Line { name: "a<b".into(), points: points.to_vec() }];
-        Panel { title: "t".into(), x: "s".into(), logarithmic, lines }
+        Panel { title: "t".into(), x: "s".into(), logarithmic, logarithmic_x: false, lines }
     }
 
     #[test]
@@ -222,6 +238,15 @@ mod tests {
                     assert!((0.0..=WIDTH).contains(&place.parse::<f64>().unwrap()), "{line}");
                 }
             }
+        }
+    }
+
+    #[test]
+    fn a_logarithmic_x_axis_spaces_powers_of_ten_evenly() {
+        let points = [(10.0, 1.0), (100.0, 1.0), (1000.0, 1.0)];
+        let svg = page("", &[Panel { logarithmic_x: true, ..panel(false, &points) }]);
+        for expected in ["cx=\"80.0\"", "cx=\"445.0\"", "cx=\"810.0\"", ">100<", ">1k<"] {
+            assert!(svg.contains(expected), "{expected}: {svg}");
         }
     }
 

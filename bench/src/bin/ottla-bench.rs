@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use ottla_bench::{compare, load, strain};
+use ottla_bench::{compare, floor, load, strain};
 
 /// Benchmarks Apache Kafka and Ottla alternately on this machine and prints medians and ratios.
 #[derive(Debug, Parser)]
@@ -19,6 +19,10 @@ enum Command {
     Run(compare::Options),
     /// Measure three nodes with three replicas, mTLS and a consumer group
     Production(compare::production::Options),
+    /// Measure one node's peak throughput against the floor or any running broker
+    Peak(compare::peak::Options),
+    /// Run the floor: a minimal server that decrypts, checks, stores and forwards batches
+    Floor(floor::Options),
     /// Measure a cluster that syncs to disk before it acknowledges, with normal and delayed syncs
     Durable(compare::durable::Options),
     /// Measure the overhead of TLS, SCRAM and ACLs
@@ -41,6 +45,8 @@ fn main() -> ExitCode {
     let done = match Cli::parse().command {
         Command::Run(options) => compare::run(options).map(|results| print!("{}", results.table())),
         Command::Production(options) => compare::production::run(&options),
+        Command::Peak(options) => compare::peak::run(&options),
+        Command::Floor(options) => floor::run(options),
         Command::Durable(options) => compare::durable::run(&options).map(|table| print!("{table}")),
         Command::Closed(options) => compare::closed::run(&options).map(|table| print!("{table}")),
         Command::Coordinators(options) => compare::coordinators::run(&options).map(|table| print!("{table}")),

@@ -26,9 +26,22 @@ impl Cluster {
         nodes: u16,
         more: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
+        let cluster = Self::configure(kind, home, programs, nodes, more)?;
+        cluster.nodes.iter().try_for_each(Node::format_storage)?;
+        Ok(cluster)
+    }
+
+    /// Like [`Cluster::format`], but leaves the log directories to the caller.
+    pub(super) fn configure(
+        kind: Kind,
+        home: &Path,
+        programs: &Programs,
+        nodes: u16,
+        more: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
         let place = |index| Place { index, nodes };
         let home = |index: u16| home.with_extension(index.to_string());
-        let nodes = (0..nodes).map(|index| Node::format(kind, home(index), programs, place(index), more));
+        let nodes = (0..nodes).map(|index| Node::configure(kind, home(index), programs, place(index), more));
         Ok(Self { nodes: nodes.collect::<Result<_, _>>()? })
     }
 
@@ -92,5 +105,17 @@ impl Cluster {
     /// Where a node does not run.
     pub fn cpu_seconds(&mut self) -> anyhow::Result<f64> {
         self.nodes().map(|node| usage::cpu_seconds(node.pid()?)).sum()
+    }
+}
+
+impl Drop for Cluster {
+    fn drop(&mut self) {
+        // Deleting thousands of partitions takes seconds, which surviving nodes would spend on failover.
+        self.nodes().for_each(Node::kill);
+        std::thread::scope(|scope| {
+            for node in self.nodes.drain(..) {
+                scope.spawn(|| drop(node));
+            }
+        });
     }
 }

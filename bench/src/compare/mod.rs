@@ -5,11 +5,14 @@ mod cluster;
 pub mod coordinators;
 pub mod durable;
 mod first_ack;
+mod floor_process;
 mod node;
 pub mod partitions;
+pub mod peak;
 mod phase;
 pub mod production;
 mod results;
+pub(crate) mod scratch;
 pub mod usage;
 
 use std::path::{Path, PathBuf};

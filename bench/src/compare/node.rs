@@ -156,18 +156,34 @@ impl Node {
         place: Place,
         more: &[(&str, &str)],
     ) -> anyhow::Result<Self> {
+        let node = Self::configure(kind, home, programs, place, more)?;
+        node.format_storage()?;
+        Ok(node)
+    }
+
+    /// Writes its properties. Its log directory, `data`, does not exist yet.
+    pub(super) fn configure(
+        kind: Kind,
+        home: PathBuf,
+        programs: &Programs,
+        place: Place,
+        more: &[(&str, &str)],
+    ) -> anyhow::Result<Self> {
         std::fs::create_dir_all(&home).with_context(|| home.display().to_string())?;
         std::fs::write(home.join("server.properties"), properties(&home, place, programs.port, more))?;
         std::fs::write(home.join("log4j2.properties"), LOGGING)?;
-        let command = programs.format(kind, &home, place)?;
-        let path = home.join("format.log");
+        let (programs, wrapper) = (programs.clone(), Vec::new());
+        Ok(Self { kind, home, programs, place, descriptors: None, wrapper, process: None })
+    }
+
+    pub(super) fn format_storage(&self) -> anyhow::Result<()> {
+        let command = self.programs.format(self.kind, &self.home, self.place)?;
+        let path = self.home.join("format.log");
         let log = File::create(&path)?;
         let child =
             prepared(&command, None)?.stdout(log.try_clone()?).stderr(log).spawn().context("format")?;
         super::ended(child, super::READY)
-            .with_context(|| format!("format: {}", std::fs::read_to_string(&path).unwrap_or_default()))?;
-        let (programs, wrapper) = (programs.clone(), Vec::new());
-        Ok(Self { kind, home, programs, place, descriptors: None, wrapper, process: None })
+            .with_context(|| format!("format: {}", std::fs::read_to_string(&path).unwrap_or_default()))
     }
 
     /// Puts `wrapper` before the broker's command, from the next start on. The wrapper must end up as the

@@ -34,20 +34,34 @@ impl Phase {
         files: &Path,
         bound: f64,
     ) -> anyhow::Result<Self> {
+        let mut arguments = arguments.to_vec();
+        if !arguments.iter().any(|it| it.starts_with("--bootstrap")) {
+            arguments.extend(["--bootstrap".to_owned(), cluster.bootstrap()]);
+        }
+        let phase = Self::of_processes(&cluster.pids()?, &arguments, cpu, files, bound);
+        cluster.pids().and(phase)
+    }
+
+    /// Like [`Phase::of`], for any broker processes. `arguments` must include their address.
+    pub(super) fn of_processes(
+        pids: &[u32],
+        arguments: &[String],
+        cpu: Option<usize>,
+        files: &Path,
+        bound: f64,
+    ) -> anyhow::Result<Self> {
         let mut command = vec![std::env::current_exe()?.display().to_string()];
         command.extend_from_slice(arguments);
-        if !arguments.iter().any(|it| it.starts_with("--bootstrap")) {
-            command.extend(["--bootstrap".to_owned(), cluster.bootstrap()]);
-        }
-        let (memory, since) = (MemoryPeak::follow(cluster.pids()?), Instant::now());
-        let (brokers, machine) = (cluster.cpu_seconds()?, usage::machine_seconds()?);
+        let (memory, since) = (MemoryPeak::follow(pids.to_vec()), Instant::now());
+        let (brokers, machine) = (usage::total_cpu_seconds(pids)?, usage::machine_seconds()?);
 
         let answer = files.join(format!("load-{}.json", std::process::id()));
         let child = prepared(&command, cpu)?.stdout(File::create(&answer)?).spawn()?;
         let ended = ended(child, Duration::try_from_secs_f64(bound)?);
         let resident = memory.end();
         ended.with_context(|| command.join(" "))?;
-        let (brokers, machine) = (cluster.cpu_seconds()? - brokers, usage::machine_seconds()? - machine);
+        let (brokers, machine) =
+            (usage::total_cpu_seconds(pids)? - brokers, usage::machine_seconds()? - machine);
 
         let outcome: Outcome = serde_json::from_slice(&std::fs::read(&answer)?)?;
         let _ = std::fs::remove_file(&answer);

@@ -246,7 +246,7 @@ impl Results {
                 Line { name: name(kind).to_owned(), points }
             };
             let lines = vec![line(Kind::Apache), line(Kind::Ottla)];
-            panels.push(Panel { title: measure.title(), x: "run".to_owned(), logarithmic: false, lines });
+            panels.push(Panel { title: measure.title(), x: "run".to_owned(), lines, ..Panel::default() });
         }
         panels.push(self.by_second());
         plot::page("Apache Kafka and Ottla in alternating runs", &panels)
@@ -263,7 +263,7 @@ impl Results {
             lines.extend([line("p50", |row| row.p50_ms), line("p99", |row| row.p99_ms)]);
         }
         let title = "latency per second in the last fixed-rate load of the last pair, ms".to_owned();
-        Panel { title, x: "seconds".to_owned(), logarithmic: true, lines }
+        Panel { title, x: "seconds".to_owned(), logarithmic: true, lines, ..Panel::default() }
     }
 
     /// Writes results.json, results.md and results.svg.

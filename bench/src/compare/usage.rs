@@ -21,6 +21,11 @@ pub fn cpu_seconds(pid: u32) -> anyhow::Result<f64> {
     ticks_of(&stat).map(seconds).with_context(|| format!("/proc/{pid}/stat: {stat}"))
 }
 
+/// The sum of [`cpu_seconds`] over several processes.
+pub(super) fn total_cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
+    pids.iter().copied().map(cpu_seconds).sum()
+}
+
 /// CPU-seconds that were not idle, of the whole machine since it began.
 ///
 /// # Errors
@@ -39,10 +44,12 @@ pub fn machine_seconds() -> anyhow::Result<f64> {
 pub fn resident(pid: u32) -> anyhow::Result<u64> {
     let status =
         std::fs::read_to_string(format!("/proc/{pid}/status")).with_context(|| format!("process {pid}"))?;
-    let kib = status
-        .lines()
-        .find_map(|line| line.strip_prefix("VmRSS:")?.trim().strip_suffix(" kB")?.parse::<u64>().ok());
-    kib.map(|kib| kib * 1024).with_context(|| format!("/proc/{pid}/status: no VmRSS"))
+    bytes_of(&status, "VmRSS:").with_context(|| format!("/proc/{pid}/status: no VmRSS"))
+}
+
+/// The bytes of memory that the machine can provide without swapping.
+pub(super) fn available_memory() -> anyhow::Result<u64> {
+    bytes_of(&std::fs::read_to_string("/proc/meminfo")?, "MemAvailable:").context("/proc/meminfo")
 }
 
 /// A thread that looks for the most memory that some processes use together, until [`MemoryPeak::end`].
@@ -75,6 +82,11 @@ impl MemoryPeak {
         let _ = self.thread.join();
         self.peak.load(Ordering::Relaxed)
     }
+}
+
+fn bytes_of(text: &str, field: &str) -> Option<u64> {
+    let kib = text.lines().find_map(|line| line.strip_prefix(field)?.trim().strip_suffix(" kB"))?;
+    Some(kib.parse::<u64>().ok()? * 1024)
 }
 
 /// utime + stime: the 14th and 15th field; the 2nd, the name, may hold anything.

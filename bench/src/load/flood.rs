@@ -48,6 +48,9 @@ pub struct FloodOptions {
     /// Stop early after this many MB of values
     #[arg(long)]
     pub megabytes: Option<u64>,
+    /// Assume that the topic exists with --partitions partitions. The floor needs this
+    #[arg(long)]
+    pub topic_exists: bool,
 }
 
 /// Writes for as long as it is told to, to one node that leads all partitions.
@@ -57,12 +60,13 @@ pub struct FloodOptions {
 /// The node is not there, or refuses a batch.
 pub fn flood(options: &FloodOptions) -> anyhow::Result<Outcome> {
     let load = &options.load;
-    let partitions = load.target.topic(&Topic {
+    let topic = Topic {
         name: load.topic.clone(),
         partitions: load.partitions,
         replication: load.replication,
         configs: load.topic_configs.clone(),
-    })?;
+    };
+    let partitions = if options.topic_exists { load.partitions } else { load.target.topic(&topic)? };
     let address = load.target.bootstrap.to_socket_addrs()?.next().context("no address")?;
     let seconds = |count: f64| Duration::try_from_secs_f64(count).unwrap_or_default();
     let start = Instant::now();

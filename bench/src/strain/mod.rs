@@ -200,8 +200,13 @@ impl Bench<'_> {
             linger: 0.0,
             priority: Priority::Normal,
         };
-        let filling =
-            FloodOptions { load, batch: 65_536, connections: 1, megabytes: Some(self.options.cold) };
+        let filling = FloodOptions {
+            load,
+            batch: 65_536,
+            connections: 1,
+            megabytes: Some(self.options.cold),
+            topic_exists: false,
+        };
         let filled = flood(&filling)?;
         anyhow::ensure!(filled.bytes >= self.options.cold * 1_000_000, "only {} bytes in time", filled.bytes);
         Ok(())

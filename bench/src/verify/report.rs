@@ -73,6 +73,7 @@ impl Summary {
             title: title.to_owned(),
             x: "seconds".to_owned(),
             logarithmic,
+            logarithmic_x: false,
             lines,
         };
         let log = &self.verdict.log;

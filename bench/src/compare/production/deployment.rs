@@ -1,6 +1,7 @@
 //! A three-node cluster with mTLS, its topic and its client configuration.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::process::Command;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, ensure};
@@ -8,7 +9,9 @@ use ottla_wire::messages::MetadataRequest;
 
 use super::tool::Tool;
 use crate::client::Target;
-use crate::compare::{Cluster, Kind, Programs, home};
+use crate::compare::floor_process::FloorProcess;
+use crate::compare::scratch::{Identity, Scratch};
+use crate::compare::{Cluster, Kind, Programs};
 use crate::connection::Connection;
 
 /// The time limit of a step, in addition to its planned duration.
@@ -16,49 +19,82 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
 /// Apache Kafka rejects a request that creates 10,000 partitions.
 const PARTITIONS_PER_REQUEST: u32 = 5000;
 const NODES: u16 = 3;
-const SETTINGS: [(&str, &str); 6] = [
-    ("inter.broker.listener.name", "SSL"),
-    ("listener.security.protocol.map", "SSL:SSL,CONTROLLER:SSL"),
-    ("ssl.client.auth", "required"),
+pub(super) const TOPIC: &str = "load";
+const SETTINGS: [(&str, &str); 3] = [
     ("min.insync.replicas", "2"),
     ("offsets.topic.num.partitions", "3"),
     ("group.initial.rebalance.delay.ms", "0"),
 ];
 
-/// On drop, the nodes are killed and then all files are deleted.
-pub(super) struct Deployment {
-    pub cluster: Cluster,
-    target: Target,
-    directory: Directory,
+/// What a contender runs.
+pub(super) enum Server {
+    /// `formatted` keeps a copy of each node's newly formatted log directory.
+    Broker {
+        kind: Kind,
+        programs: Programs,
+        formatted: Scratch,
+    },
+    Floor {
+        port: u16,
+    },
 }
 
-struct Directory(PathBuf);
+/// On drop, the nodes are killed and then all files are deleted.
+pub(super) struct Deployment {
+    nodes: Nodes,
+    pub target: Target,
+    directory: Scratch,
+}
+
+enum Nodes {
+    Brokers(Cluster),
+    /// The reader takes the consumer's place, so its CPU and memory are not counted.
+    Floor {
+        nodes: Vec<FloorProcess>,
+        reader: FloorProcess,
+    },
+}
 
 impl Deployment {
-    /// Starts the nodes. Nodes and clients share one self-signed certificate.
-    pub fn start(kind: Kind, programs: &Programs, client: &Path, disk: &Path) -> anyhow::Result<Self> {
-        let directory = Directory(home(disk)?);
-        std::fs::create_dir(&directory.0)?;
+    /// Starts the nodes and creates the topic.
+    pub fn start(server: &Server, partitions: u32, client: &Path, disk: &Path) -> anyhow::Result<Self> {
+        let directory = Scratch::create(disk, "production")?;
         std::os::unix::fs::symlink(client, directory.file("ottla-tools"))?;
-        let (keystore, truststore) = (directory.file("keystore.pem"), directory.file("truststore.pem"));
-        let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
-        std::fs::write(&keystore, identity.signing_key.serialize_pem() + &identity.cert.pem())?;
-        std::fs::write(&truststore, identity.cert.pem())?;
-        let tls = [
-            ("ssl.keystore.type", "PEM"),
-            ("ssl.keystore.location", &keystore),
-            ("ssl.truststore.type", "PEM"),
-            ("ssl.truststore.location", &truststore),
-        ];
-        let lines = tls.map(|(key, value)| format!("{key}={value}\n")).concat();
+        let identity = Identity::create(&directory)?;
+        let lines = identity.stores().map(|(key, value)| format!("{key}={value}\n")).concat();
         std::fs::write(directory.file("client.properties"), format!("security.protocol=SSL\n{lines}"))?;
-        let properties = [&SETTINGS[..], &tls].concat();
-        let mut cluster = Cluster::format(kind, &directory.0.join("node"), programs, NODES, &properties)?;
-        cluster.start(None)?;
-        let settings = [("ca", &truststore), ("certificate", &truststore), ("key", &keystore)]
-            .map(|(name, file)| (format!("ssl.{name}.location"), file.clone()));
-        let target = Target { bootstrap: cluster.bootstrap(), settings: settings.into() };
-        Ok(Self { cluster, target, directory })
+        match server {
+            Server::Broker { kind, programs, formatted } => {
+                let properties = [&SETTINGS[..], &identity.broker_properties()].concat();
+                let home = directory.path().join("node");
+                let mut cluster = Cluster::configure(*kind, &home, programs, NODES, &properties)?;
+                format_once(&mut cluster, formatted)?;
+                cluster.start(None)?;
+                let target = identity.target(cluster.bootstrap());
+                let mut deployment = Self { nodes: Nodes::Brokers(cluster), target, directory };
+                deployment.create_topic(partitions)?;
+                Ok(deployment)
+            }
+            Server::Floor { port } => {
+                let nodes = start_floor(*port, partitions, &identity, &directory)?;
+                Ok(Self { nodes, target: identity.target(format!("127.0.0.1:{port}")), directory })
+            }
+        }
+    }
+
+    pub fn is_floor(&self) -> bool {
+        matches!(self.nodes, Nodes::Floor { .. })
+    }
+
+    /// The processes to measure. Fails if one has exited.
+    pub fn pids(&mut self) -> anyhow::Result<Vec<u32>> {
+        match &mut self.nodes {
+            Nodes::Brokers(cluster) => cluster.pids(),
+            Nodes::Floor { nodes, reader } => {
+                reader.pid()?;
+                nodes.iter_mut().map(FloorProcess::pid).collect()
+            }
+        }
     }
 
     /// Starts a tool on the topic. `arguments` are separated by spaces.
@@ -68,20 +104,20 @@ impl Deployment {
             name.to_owned(),
             format!("--bootstrap-server={}", self.target.bootstrap),
             format!("--command-config={}", self.directory.file("client.properties")),
-            "--topic=load".to_owned(),
+            format!("--topic={TOPIC}"),
         ];
         command.extend(arguments.split_whitespace().map(str::to_owned));
-        Tool::spawn(&command, &self.directory.0.join(format!("{name}.log")))
+        Tool::spawn(&command, &self.directory.path().join(format!("{name}.log")))
     }
 
     /// Creates the topic and waits until all ISRs are full.
-    pub fn create_topic(&mut self, partitions: u32) -> anyhow::Result<()> {
+    fn create_topic(&mut self, partitions: u32) -> anyhow::Result<()> {
         self.wait_for_isrs(0)?;
         let mut count = 0;
         while count < partitions {
             let action = if count == 0 { "--create --replication-factor=3" } else { "--alter" };
             count = partitions.min(count.saturating_add(PARTITIONS_PER_REQUEST));
-            let tool = self.tool("kafka-topics", &format!("{action} --partitions={count}"))?;
+            let mut tool = self.tool("kafka-topics", &format!("{action} --partitions={count}"))?;
             tool.finish(TIMEOUT).context("creating the topic")?;
             self.wait_for_isrs(count)?;
         }
@@ -92,16 +128,18 @@ impl Deployment {
     pub fn wait_for_isrs(&mut self, partitions: u32) -> anyhow::Result<()> {
         let deadline = Instant::now() + TIMEOUT;
         while let Err(error) = self.check_isrs(partitions) {
-            self.cluster.pids()?;
+            self.pids()?;
             ensure!(Instant::now() < deadline, "the cluster is not ready after {TIMEOUT:?}: {error:#}");
-            std::thread::sleep(Duration::from_millis(200));
+            // Frequent polls for thousands of partitions would slow the nodes down.
+            std::thread::sleep(Duration::from_millis(if partitions < 1000 { 50 } else { 200 }));
         }
         Ok(())
     }
 
     pub fn check_isrs(&mut self, partitions: u32) -> anyhow::Result<()> {
+        let Nodes::Brokers(cluster) = &mut self.nodes else { return Ok(()) };
         let (tls, nodes) = (self.target.tls()?, usize::from(NODES));
-        for node in self.cluster.nodes() {
+        for node in cluster.nodes() {
             let mut connection = Connection::open(node.address(), "bench")?.encrypted(tls.as_ref())?;
             let metadata = connection.call(&MetadataRequest { topics: None, ..Default::default() }, 9)?;
             ensure!(metadata.brokers.len() == nodes, "{} brokers are available", metadata.brokers.len());
@@ -113,14 +151,32 @@ impl Deployment {
     }
 }
 
-impl Directory {
-    fn file(&self, name: &str) -> String {
-        self.0.join(name).display().to_string()
+/// Formats a contender's first cluster and copies it afterwards, which saves Apache Kafka three JVM starts.
+fn format_once(cluster: &mut Cluster, formatted: &Scratch) -> anyhow::Result<()> {
+    for (index, node) in cluster.nodes().enumerate() {
+        let (saved, data) = (formatted.path().join(index.to_string()), node.home().join("data"));
+        if !saved.exists() {
+            node.format_storage()?;
+            std::fs::rename(&data, &saved)?;
+        }
+        let status = Command::new("cp").arg("-R").args([&saved, &data]).status().context("cp")?;
+        ensure!(status.success(), "cannot copy {}: {status}", saved.display());
     }
+    Ok(())
 }
 
-impl Drop for Directory {
-    fn drop(&mut self) {
-        let _ = std::fs::remove_dir_all(&self.0);
-    }
+/// The floor's default segment size and retention equal those of the brokers here.
+fn start_floor(first: u16, partitions: u32, identity: &Identity, home: &Scratch) -> anyhow::Result<Nodes> {
+    let ports = first..first + NODES;
+    let reader = FloorProcess::start(ports.end, identity, &[], None)?;
+    let nodes = ports.clone().map(|port| {
+        let mut arguments = vec![
+            format!("--directory={}", home.file(&port.to_string())),
+            format!("--partitions={partitions}"),
+            format!("--reader={}", ports.end),
+        ];
+        arguments.extend(ports.clone().filter(|it| *it != port).map(|it| format!("--copies={it}")));
+        FloorProcess::start(port, identity, &arguments, None)
+    });
+    Ok(Nodes::Floor { nodes: nodes.collect::<anyhow::Result<_>>()?, reader })
 }

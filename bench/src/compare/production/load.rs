@@ -3,15 +3,18 @@
 use std::fmt;
 use std::str::FromStr;
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct Load {
+    /// Whether the consumer is librdkafka, which has no fetch sessions.
+    #[serde(default)]
+    pub sessionless: bool,
     pub rate: Rate,
     pub partitions: u32,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Rate {
     /// In MB/s.
@@ -24,14 +27,15 @@ impl FromStr for Load {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let usage = "expected PARTITIONSxRATE with positive integers, such as 100x10, 5000xidle or 100xpeak";
+        let usage = "expected PARTITIONSxRATE, such as 100x10, 5000xidle, 100xpeak or 1000x1-sessionless";
+        let (text, sessionless) = text.strip_suffix("-sessionless").map_or((text, false), |it| (it, true));
         let (partitions, rate) = text.split_once('x').ok_or(usage)?;
         let rate = match rate {
-            "idle" => Rate::Idle,
+            "idle" if !sessionless => Rate::Idle,
             "peak" => Rate::Peak,
             number => Rate::Fixed(number.parse().ok().filter(|it| *it > 0).ok_or(usage)?),
         };
-        Ok(Self { rate, partitions: partitions.parse().ok().filter(|it| *it > 0).ok_or(usage)? })
+        Ok(Self { sessionless, rate, partitions: partitions.parse().ok().filter(|it| *it > 0).ok_or(usage)? })
     }
 }
 
@@ -42,7 +46,8 @@ impl fmt::Display for Load {
             Rate::Fixed(rate) => write!(f, "{rate} MB/s"),
             Rate::Peak => f.write_str("peak"),
             Rate::Idle => f.write_str("idle"),
-        }
+        }?;
+        f.write_str(if self.sessionless { ", no fetch sessions" } else { "" })
     }
 }
 
@@ -53,9 +58,13 @@ mod tests {
     #[test]
     fn a_load_needs_partitions_and_a_rate() {
         for (text, rate) in [("7x10", Rate::Fixed(10)), ("7xidle", Rate::Idle), ("7xpeak", Rate::Peak)] {
-            assert_eq!(text.parse(), Ok(Load { rate, partitions: 7 }));
+            assert_eq!(text.parse(), Ok(Load { sessionless: false, rate, partitions: 7 }));
         }
-        for text in ["", "7", "0x1", "7x0", "7x-1", "7xfast"] {
+        assert_eq!(
+            "7x1-sessionless".parse(),
+            Ok(Load { sessionless: true, rate: Rate::Fixed(1), partitions: 7 })
+        );
+        for text in ["", "7", "0x1", "7x0", "7x-1", "7xfast", "7xidle-sessionless"] {
             assert!(text.parse::<Load>().is_err(), "{text}");
         }
     }

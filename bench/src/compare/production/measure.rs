@@ -2,15 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context as _, ensure};
+use anyhow::Context as _;
 
 use super::Options;
+use super::consumer::Consumer;
 use super::deployment::{Deployment, TIMEOUT};
 use super::load::{Load, Rate};
 use super::report::{Metric, Sample};
-use super::tool::{Produced, Tool, check_consumed, consumed};
+use super::tool::Produced;
 use crate::compare::GIB;
-use crate::compare::usage::MemoryPeak;
+use crate::compare::usage::{MemoryPeak, total_cpu_seconds};
 use crate::load::MB;
 
 const RECORD_BYTES: u64 = 1024;
@@ -20,14 +21,13 @@ const MIN_RATE: f64 = 0.95;
 const MAX_LAG: Duration = Duration::from_secs(2);
 
 pub(super) fn run(deployment: &mut Deployment, load: Load, options: &Options) -> anyhow::Result<Sample> {
-    deployment.create_topic(load.partitions)?;
     let records = |mb: u16| (u64::from(mb) * 1_000_000).div_ceil(RECORD_BYTES);
     let mut sample = match load.rate {
         Rate::Idle => idle(deployment, load.partitions, options),
-        Rate::Peak => loaded(deployment, load.partitions, None, [records(options.peak_mb); 2]),
+        Rate::Peak => loaded(deployment, load, None, [records(options.peak_mb); 2]),
         Rate::Fixed(mb) => {
             let seconds = [u64::from(options.warm_up), u64::from(options.seconds) + 1];
-            loaded(deployment, load.partitions, Some(records(mb)), seconds.map(|it| it * records(mb)))
+            loaded(deployment, load, Some(records(mb)), seconds.map(|it| it * records(mb)))
         }
     }?;
     if let Err(error) = deployment.check_isrs(load.partitions) {
@@ -50,20 +50,20 @@ fn idle(deployment: &mut Deployment, partitions: u32, options: &Options) -> anyh
 /// `rate` is in records per second, and `warm_up` and `measured` are record counts.
 fn loaded(
     deployment: &mut Deployment,
-    partitions: u32,
+    load: Load,
     rate: Option<u64>,
     [warm_up, measured]: [u64; 2],
 ) -> anyhow::Result<Sample> {
-    prime(deployment, partitions)?;
-    let total = u64::from(partitions) + warm_up + measured;
-    let consumer = start_consumer(deployment, total)?;
+    prime(deployment, load.partitions)?;
+    let total = u64::from(load.partitions) + warm_up + measured;
+    let mut consumer = Consumer::start(deployment, load, total)?;
     produce(deployment, warm_up, rate, "").context("warm-up")?;
     let ((produced, lag), cpu, rss) = with_usage(deployment, |deployment| {
         // The first second includes the TLS handshakes, which would determine the p99 of a short run.
         let produced =
             produce(deployment, measured, rate, &format!("--warmup-records={}", rate.unwrap_or(0)))?;
         let end = Instant::now();
-        check_consumed(&consumer.finish(TIMEOUT).context("consumer")?, total)?;
+        consumer.finish(total)?;
         Ok((produced, end.elapsed()))
     })?;
     let reached = produced.records_per_second * RECORD_BYTES as f64 / MB;
@@ -97,23 +97,8 @@ fn produce(deployment: &Deployment, records: u64, rate: Option<u64>, more: &str)
         format!("--num-records={records} --record-size={RECORD_BYTES} --throughput={throughput} {more}");
     // Allows half of a fixed rate, or about 5 MB/s at peak.
     let timeout = TIMEOUT + Duration::from_secs(2 * records / rate.unwrap_or(10_000));
-    let producer = deployment.tool("kafka-producer-perf-test", &arguments)?;
+    let mut producer = deployment.tool("kafka-producer-perf-test", &arguments)?;
     Produced::parse(&producer.finish(timeout).context("producer")?, records)
-}
-
-/// Starts a consumer that exits after `records`, and waits until it is reading.
-fn start_consumer(deployment: &Deployment, records: u64) -> anyhow::Result<Tool> {
-    // The tool reports only when records arrive, so a longer interval could hide the first ones.
-    let progress = "--show-detailed-stats --reporting-interval=1";
-    let arguments = format!("--num-records={records} --timeout={} {progress}", TIMEOUT.as_millis());
-    let mut consumer = deployment.tool("kafka-consumer-perf-test", &arguments)?;
-    let deadline = Instant::now() + TIMEOUT;
-    while consumed(&consumer.output()?) == 0 {
-        let is_running = !consumer.has_finished().context("consumer")?;
-        ensure!(is_running && Instant::now() < deadline, "the group read nothing: {}", consumer.output()?);
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    Ok(consumer)
 }
 
 /// Returns the result of `step`, and the nodes' CPU seconds and peak RSS in MB during it.
@@ -121,10 +106,10 @@ fn with_usage<T>(
     deployment: &mut Deployment,
     step: impl FnOnce(&Deployment) -> anyhow::Result<T>,
 ) -> anyhow::Result<(T, f64, f64)> {
-    let before = deployment.cluster.cpu_seconds()?;
-    let memory = MemoryPeak::follow(deployment.cluster.pids()?);
+    let before = total_cpu_seconds(&deployment.pids()?)?;
+    let memory = MemoryPeak::follow(deployment.pids()?);
     let result = step(deployment);
-    let after = deployment.cluster.cpu_seconds();
+    let after = deployment.pids().and_then(|pids| total_cpu_seconds(&pids));
     let rss = memory.end() as f64 / MB;
     // A node's exit is reported first, because it explains a client's failure.
     let cpu = after? - before;

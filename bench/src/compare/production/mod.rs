@@ -2,6 +2,7 @@
 //!
 //! Every measurement has a new cluster, and every contender has the same client binary.
 
+mod consumer;
 mod deployment;
 mod load;
 mod measure;
@@ -9,15 +10,19 @@ mod report;
 mod tool;
 
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use anyhow::Context as _;
 use clap::value_parser;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-use self::deployment::Deployment;
-use self::load::Load;
+use self::deployment::{Deployment, Server};
+use self::load::{Load, Rate};
 use self::report::{Contender, Report};
+use super::scratch::Scratch;
 use super::{Kind, Programs};
+
+const LOADS: &str = "10x1,1000x1,10000x1,5000xidle,100x10,100xpeak,1000x1-sessionless";
 
 /// What to run.
 #[derive(Debug, Clone, clap::Args)]
@@ -31,20 +36,35 @@ pub struct Options {
     /// Also measure this earlier ottla-broker
     #[arg(long, value_name = "FILE")]
     before: Option<PathBuf>,
-    /// Loads as PARTITIONSxRATE, where RATE is a number of MB/s, idle or peak
-    #[arg(long, value_delimiter = ',', default_value = "10x1,1000x1,10000x1,5000xidle,100x10,100xpeak")]
+    /// Also measure the floor, except for idle and sessionless loads
+    #[arg(long)]
+    floor: bool,
+    /// Default to one short pair of small loads, as a smoke test
+    #[arg(long)]
+    quick: bool,
+    /// Measure nothing, and write one report from these production.json files
+    #[arg(long, value_name = "FILE", num_args = 1..)]
+    merge: Vec<PathBuf>,
+    /// Loads as PARTITIONSxRATE, where RATE is a number of MB/s, idle or peak. With the suffix -sessionless,
+    /// the consumer is librdkafka
+    #[arg(long, value_delimiter = ',', default_value = LOADS)]
+    #[arg(default_value_if("quick", "true", "10x1,100x1,100xpeak"))]
     loads: Vec<Load>,
     /// Number of alternating runs of each contender
     #[arg(long, default_value_t = 3, value_parser = value_parser!(u16).range(1..))]
+    #[arg(default_value_if("quick", "true", "1"))]
     pairs: u16,
     /// Seconds of warm-up before each fixed-rate or idle measurement
     #[arg(long, default_value_t = 30, value_parser = value_parser!(u16).range(1..))]
+    #[arg(default_value_if("quick", "true", "1"))]
     warm_up: u16,
     /// Seconds of each fixed-rate or idle measurement
     #[arg(long, default_value_t = 15, value_parser = value_parser!(u16).range(1..))]
+    #[arg(default_value_if("quick", "true", "2"))]
     seconds: u16,
     /// MB that a peak load writes, once as warm-up and once measured
     #[arg(long, default_value_t = 400, value_parser = value_parser!(u16).range(1..))]
+    #[arg(default_value_if("quick", "true", "20"))]
     peak_mb: u16,
     /// First of nine ports on 127.0.0.1
     #[arg(long, default_value_t = 23_100, value_parser = value_parser!(u16).range(1..=65_527))]
@@ -52,7 +72,7 @@ pub struct Options {
     /// Directory for the nodes' data
     #[arg(long, default_value = "target/bench-data")]
     disk: PathBuf,
-    /// Directory for production.md and production.json
+    /// Directory for production.md, production.json and production.svg
     #[arg(long, default_value = "target/bench-results")]
     output: PathBuf,
 }
@@ -63,36 +83,60 @@ pub struct Options {
 ///
 /// A measurement failed, the CPU guard is exceeded, or a path is not usable.
 pub fn run(options: &Options) -> anyhow::Result<()> {
+    std::fs::create_dir_all(&options.output)?;
+    let mut report = Report::default();
+    if options.merge.is_empty() {
+        measure_all(options, &mut report)?;
+    }
+    for file in &options.merge {
+        let name = || file.display().to_string();
+        report.merge(&std::fs::read_to_string(file).with_context(name)?).with_context(name)?;
+    }
+    report.write(&options.output)?;
+    print!("{}", report.markdown());
+    report.check()
+}
+
+fn measure_all(options: &Options, report: &mut Report) -> anyhow::Result<()> {
     let programs = Programs { ottla: options.ottla.clone(), peers: PathBuf::new(), port: options.port };
     let client = resolve(&programs.ottla()?)?;
     let contenders = contenders(options, Programs { ottla: Some(client.clone()), ..programs })?;
     let files = getrlimit(Resource::Nofile);
     setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?;
-    std::fs::create_dir_all(&options.output)?;
-    let mut report = Report::default();
     for pair in 1..=options.pairs {
         for &load in &options.loads {
-            for (contender, kind, programs) in &contenders {
+            for (contender, server) in &contenders {
+                if *contender == Contender::Floor && (load.rate == Rate::Idle || load.sessionless) {
+                    continue;
+                }
                 eprintln!("pair {pair} of {}: {load}, {}", options.pairs, contender.name());
-                let sample = Deployment::start(*kind, programs, &client, &options.disk)
+                let start = Instant::now();
+                let sample = Deployment::start(server, load.partitions, &client, &options.disk)
                     .and_then(|mut deployment| measure::run(&mut deployment, load, options));
                 report.add(pair, load, *contender, sample);
+                eprintln!("  took {:.1?}", start.elapsed());
             }
             report.write(&options.output)?;
         }
     }
-    print!("{}", report.markdown());
-    report.check()
+    Ok(())
 }
 
-fn contenders(options: &Options, current: Programs) -> anyhow::Result<Vec<(Contender, Kind, Programs)>> {
-    let mut all = vec![(Contender::Ottla, Kind::Ottla, current.clone())];
+fn contenders(options: &Options, current: Programs) -> anyhow::Result<Vec<(Contender, Server)>> {
+    let broker = |contender: Contender, kind, programs| {
+        let formatted = Scratch::create(&options.disk, &format!("{contender:?}"))?;
+        anyhow::Ok((contender, Server::Broker { kind, programs, formatted }))
+    };
+    let mut all = vec![broker(Contender::Ottla, Kind::Ottla, current.clone())?];
     if let Some(peers) = &options.peers {
-        all.push((Contender::Apache, Kind::Apache, Programs { peers: resolve(peers)?, ..current.clone() }));
+        let programs = Programs { peers: resolve(peers)?, ..current.clone() };
+        all.push(broker(Contender::Apache, Kind::Apache, programs)?);
     }
     if let Some(before) = &options.before {
-        all.push((Contender::Before, Kind::Ottla, Programs { ottla: Some(resolve(before)?), ..current }));
+        let programs = Programs { ottla: Some(resolve(before)?), ..current };
+        all.push(broker(Contender::Before, Kind::Ottla, programs)?);
     }
+    all.extend(options.floor.then_some((Contender::Floor, Server::Floor { port: options.port })));
     Ok(all)
 }
 

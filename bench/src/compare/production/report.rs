@@ -5,24 +5,26 @@ use std::fmt::Write as _;
 use std::path::Path;
 
 use anyhow::{Context as _, ensure};
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 use super::load::{Load, Rate};
 use crate::compare::results::{median, ratio_of, spread};
+use crate::plot::{self, Line, Panel};
 
 /// The limit on Ottla's CPU at 1 MB/s with 1,000 partitions, relative to 10 partitions.
 const GUARD: f64 = 1.3;
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Contender {
     Ottla,
     Apache,
     Before,
+    Floor,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Metric {
     CpuSecondsPerGib,
@@ -47,12 +49,29 @@ pub(super) struct Report {
 
 type Row = BTreeMap<Contender, Vec<f64>>;
 
+/// The parts of `production.json` from which the rest is derived.
+#[derive(Deserialize)]
+struct Saved {
+    results: Vec<SavedResult>,
+    warnings: Vec<String>,
+    failures: Vec<String>,
+}
+
+#[derive(Deserialize)]
+struct SavedResult {
+    load: Load,
+    metric: Metric,
+    contender: Contender,
+    samples: Vec<f64>,
+}
+
 impl Contender {
     pub fn name(self) -> &'static str {
         match self {
             Self::Ottla => "Ottla",
             Self::Apache => "Apache Kafka",
             Self::Before => "earlier build",
+            Self::Floor => "floor",
         }
     }
 }
@@ -98,6 +117,17 @@ impl Report {
         }
     }
 
+    /// Adds the contents of a `production.json`.
+    pub fn merge(&mut self, json: &str) -> anyhow::Result<()> {
+        let saved: Saved = serde_json::from_str(json)?;
+        for SavedResult { load, metric, contender, samples } in saved.results {
+            self.rows.entry((load, metric)).or_default().entry(contender).or_default().extend(samples);
+        }
+        self.warnings.extend(saved.warnings);
+        self.failures.extend(saved.failures);
+        Ok(())
+    }
+
     /// Fails if the guard is exceeded or a measurement failed.
     pub fn check(&self) -> anyhow::Result<()> {
         if let Some(ratio) = self.scaling(Contender::Ottla).get(&1000) {
@@ -111,9 +141,11 @@ impl Report {
     }
 
     pub fn write(&self, directory: &Path) -> anyhow::Result<()> {
-        for (file, text) in
-            [("production.md", self.markdown()), ("production.json", format!("{:#}\n", self.json()))]
-        {
+        for (file, text) in [
+            ("production.md", self.markdown()),
+            ("production.json", format!("{:#}\n", self.json())),
+            ("production.svg", self.svg()),
+        ] {
             std::fs::write(directory.join(file), text).context(file)?;
         }
         Ok(())
@@ -169,6 +201,26 @@ impl Report {
         })
     }
 
+    fn svg(&self) -> String {
+        let line = |it: Contender| Line { name: it.name().to_owned(), points: self.cpu_by_partitions(it) };
+        let panel = Panel {
+            title: "CPU seconds per GiB, sum of all nodes (median)".to_owned(),
+            x: "partitions".to_owned(),
+            logarithmic: false,
+            logarithmic_x: true,
+            lines: self.contenders().into_iter().map(line).filter(|it| !it.points.is_empty()).collect(),
+        };
+        plot::page("CPU cost at 1 MB/s: three nodes, three replicas, mTLS", &[panel])
+    }
+
+    fn cpu_by_partitions(&self, contender: Contender) -> Vec<(f64, f64)> {
+        let rows = self.rows.iter().filter(|((load, metric), _)| {
+            load.rate == Rate::Fixed(1) && !load.sessionless && *metric == Metric::CpuSecondsPerGib
+        });
+        rows.filter_map(|((load, _), row)| Some((load.partitions.into(), median(row.get(&contender)?)?)))
+            .collect()
+    }
+
     fn contenders(&self) -> BTreeSet<Contender> {
         self.rows.values().flat_map(Row::keys).copied().collect()
     }
@@ -176,7 +228,7 @@ impl Report {
     /// The median CPU at 1 MB/s by partition count, relative to 10 partitions.
     fn scaling(&self, contender: Contender) -> BTreeMap<u32, f64> {
         let cpu = |partitions| {
-            let load = Load { partitions, rate: Rate::Fixed(1) };
+            let load = Load { sessionless: false, partitions, rate: Rate::Fixed(1) };
             median(self.rows.get(&(load, Metric::CpuSecondsPerGib))?.get(&contender)?)
         };
         let counts = self.rows.keys().map(|(load, _)| load.partitions).filter(|it| *it != 10);
@@ -223,5 +275,14 @@ mod tests {
         assert!(report.check().is_err());
         assert!(report.markdown().contains("| 200 (100–300) | 400 (400–400) | 0.50 |"));
         assert_eq!(report.json()["results"][1]["ottla_ratio"], 0.5);
+    }
+
+    #[test]
+    fn merged_samples_are_pooled_and_only_comparable_loads_are_plotted() {
+        let mut merged = report(&[(Ottla, "1000x1", 90.0), (Ottla, "10x1", 100.0), (Ottla, "10x10", 5.0)]);
+        let other = report(&[(Ottla, "10x1", 300.0), (Ottla, "1000x1-sessionless", 900.0)]);
+        merged.merge(&other.json().to_string()).unwrap();
+        assert_eq!(merged.cpu_by_partitions(Ottla), [(10.0, 200.0), (1000.0, 90.0)]);
+        assert!(merged.check().is_ok());
     }
 }

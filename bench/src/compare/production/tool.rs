@@ -36,7 +36,7 @@ impl Tool {
     }
 
     /// Waits for a successful exit and returns the output.
-    pub fn finish(mut self, timeout: Duration) -> anyhow::Result<String> {
+    pub fn finish(&mut self, timeout: Duration) -> anyhow::Result<String> {
         let deadline = Instant::now() + timeout;
         while !self.has_finished()? {
             ensure!(Instant::now() < deadline, "not finished after {timeout:?}: {}", tail(&self.output()?));

@@ -1,0 +1,56 @@
+//! A node of the [floor](crate::floor) in a child process.
+
+use std::process::Child;
+use std::time::{Duration, Instant};
+
+use anyhow::{bail, ensure};
+use ottla_wire::messages::ApiVersionsRequest;
+
+use super::scratch::Identity;
+use super::{READY, prepared};
+use crate::connection::Connection;
+
+/// The process is killed on drop.
+pub(super) struct FloorProcess(Child);
+
+impl FloorProcess {
+    /// Starts `ottla-bench floor` with `more` arguments, and waits until it responds.
+    pub fn start(
+        port: u16,
+        identity: &Identity,
+        more: &[String],
+        cpu: Option<usize>,
+    ) -> anyhow::Result<Self> {
+        let command = [
+            std::env::current_exe()?.display().to_string(),
+            "floor".to_owned(),
+            format!("--port={port}"),
+            format!("--keystore={}", identity.keystore),
+        ];
+        let mut process = Self(prepared(&command, cpu)?.args(more).spawn()?);
+        let (target, deadline) = (identity.target(format!("127.0.0.1:{port}")), Instant::now() + READY);
+        let probe =
+            || Connection::to(&target, Duration::from_secs(5))?.call(&ApiVersionsRequest::default(), 0);
+        while let Err(error) = probe() {
+            process.pid()?;
+            ensure!(Instant::now() < deadline, "the floor is not ready after {READY:?}: {error:#}");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        Ok(process)
+    }
+
+    /// Fails if the process has exited.
+    pub fn pid(&mut self) -> anyhow::Result<u32> {
+        match self.0.try_wait()? {
+            None => Ok(self.0.id()),
+            Some(status) => bail!("the floor exited, {status}"),
+        }
+    }
+}
+
+impl Drop for FloorProcess {
+    fn drop(&mut self) {
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}

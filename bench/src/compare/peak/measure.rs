@@ -1,0 +1,159 @@
+//! One measurement: a new topic, a warm-up and a flood, each limited in time and in bytes.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, ensure};
+
+use super::report::{Load, Sample};
+use super::running::Running;
+use super::topic::{Topic, check_single_broker};
+use super::{Contender, Options};
+use crate::client::Target;
+use crate::compare::floor_process::FloorProcess;
+use crate::compare::phase::Phase;
+use crate::compare::scratch::{Identity, Scratch};
+use crate::compare::{BROKER_CPU, GENERATOR_CPU, Kind, Node, Place, Programs, READY, usage};
+use crate::load::MB;
+
+const SEGMENT_BYTES: &str = "33554432";
+const RETENTION_BYTES: &str = "67108864";
+/// The warm-up has the measurement's limits divided by this.
+const WARM_UP_DIVISOR: u32 = 4;
+/// Processes that use less than this fraction of the client's CPU time cannot be the ones serving it.
+const MIN_CPU_FRACTION: f64 = 0.05;
+/// How long to wait for a running broker to free a deleted topic's files.
+const DELETION_TIMEOUT: Duration = Duration::from_secs(5);
+
+struct Measurement<'a> {
+    options: &'a Options,
+    load: Load,
+    scratch: Scratch,
+}
+
+pub(super) fn run(contender: Contender<'_>, load: Load, options: &Options) -> anyhow::Result<Sample> {
+    let measurement = Measurement { options, load, scratch: Scratch::create(&options.tmpfs, "peak")? };
+    // A tmpfs can be larger than the free memory. The factor covers the warm-up and the record headers.
+    let free = measurement.free_bytes()?.min(usage::available_memory()?) / 1_000_000;
+    let (needed, tmpfs) = (2 * u64::from(options.megabytes), options.tmpfs.display());
+    ensure!(free >= needed, "{tmpfs} has room for {free} MB and needs {needed}; lower --megabytes");
+    let phase = match contender {
+        Contender::Ottla => measurement.ottla(),
+        Contender::Floor => measurement.floor(),
+        Contender::Running(running) => measurement.running(running),
+    }?;
+    let seconds = phase.outcome.bytes as f64 / MB / phase.outcome.rate;
+    Ok(Sample {
+        mb_per_second: phase.outcome.rate,
+        cpu_seconds_per_gib: phase.cpu_per_gib(),
+        broker_cores: phase.cpu / seconds,
+        client_cores: phase.outcome.cpu / seconds,
+        other_cores: phase.others,
+        rss_mb: phase.resident as f64 / MB,
+        seconds,
+    })
+}
+
+impl Measurement<'_> {
+    fn ottla(&self) -> anyhow::Result<Phase> {
+        let (options, identity) = (self.options, Identity::create(&self.scratch)?);
+        let ottla = options.broker.as_deref().map(std::path::absolute).transpose()?;
+        let programs = Programs { ottla, peers: Default::default(), port: options.port };
+        let mut target = identity.target(format!("127.0.0.1:{}", options.port));
+        let mut properties =
+            vec![("log.retention.check.interval.ms", "1000"), ("log.initial.task.delay.ms", "1000")];
+        if options.tls {
+            properties.extend(identity.broker_properties());
+        } else {
+            target.settings.clear();
+        }
+        properties.extend(options.broker_config.iter().map(|(key, value)| (key.as_str(), value.as_str())));
+        // Another broker on this port would be measured in Ottla's place.
+        std::net::TcpListener::bind(&target.bootstrap).with_context(|| format!("--port {}", options.port))?;
+        let home = self.scratch.path().join("node");
+        let mut node = Node::format(Kind::Ottla, home, &programs, Place::ALONE, &properties)?;
+        node.start(Some(BROKER_CPU))?;
+        let deadline = Instant::now() + READY;
+        while let Err(error) = check_single_broker(&target) {
+            node.pid()?;
+            ensure!(Instant::now() < deadline, "the broker is not ready after {READY:?}: {error:#}");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        let phase = self.broker(&target, &[node.pid()?]);
+        // The node's exit is reported first, because it explains the client's failure.
+        node.pid().and(phase)
+    }
+
+    fn floor(&self) -> anyhow::Result<Phase> {
+        let (port, identity) = (self.options.port, Identity::create(&self.scratch)?);
+        let mut arguments = vec![
+            format!("--directory={}", self.scratch.file("node")),
+            format!("--partitions={}", self.load.partitions),
+            format!("--segment-bytes={SEGMENT_BYTES}"),
+        ];
+        arguments.extend(self.retention().map(|bytes| format!("--retention-bytes={bytes}")));
+        let mut process = FloorProcess::start(port, &identity, &arguments, Some(BROKER_CPU))?;
+        let (target, pids) = (identity.target(format!("127.0.0.1:{port}")), [process.pid()?]);
+        self.flood(&target, &pids, "load", WARM_UP_DIVISOR).context("warm-up")?;
+        self.flood(&target, &pids, "load", 1)
+    }
+
+    fn running(&self, running: &Running) -> anyhow::Result<Phase> {
+        let free = self.free_bytes()?;
+        let phase = self.broker(&running.target(self.options), &running.pids)?;
+        ensure!(
+            phase.cpu > phase.outcome.cpu * MIN_CPU_FRACTION,
+            "processes {:?} were idle during the load; pass the broker's own process IDs",
+            running.pids
+        );
+        // Deletion in the background would take CPU time from the next contender.
+        let deadline = Instant::now() + DELETION_TIMEOUT;
+        while free.saturating_sub(self.free_bytes()?) > phase.outcome.bytes / 50 {
+            if Instant::now() > deadline {
+                eprintln!("  the topic's files still exist {DELETION_TIMEOUT:?} after its deletion");
+                break;
+            }
+            std::thread::sleep(Duration::from_millis(50));
+        }
+        Ok(phase)
+    }
+
+    fn broker(&self, target: &Target, pids: &[u32]) -> anyhow::Result<Phase> {
+        let configs = [
+            ("segment.bytes", SEGMENT_BYTES),
+            ("retention.bytes", self.retention().unwrap_or("-1")),
+            ("file.delete.delay.ms", "1000"),
+        ];
+        let topic = Topic::create(target, self.load.partitions.into(), &configs)?;
+        let warm_up = self.flood(target, pids, &topic.name, WARM_UP_DIVISOR).context("warm-up")?;
+        let phase = self.flood(target, pids, &topic.name, 1)?;
+        // A broker that drops batches as duplicates would look fast.
+        let (acknowledged, stored) = (warm_up.outcome.records + phase.outcome.records, topic.records()?);
+        ensure!(stored == acknowledged, "{acknowledged} records were acknowledged, but {stored} appended");
+        Ok(phase)
+    }
+
+    fn flood(&self, target: &Target, pids: &[u32], topic: &str, divisor: u32) -> anyhow::Result<Phase> {
+        let seconds = f64::from(self.options.seconds) / f64::from(divisor);
+        let mut arguments: Vec<_> = ["flood", "--topic-exists", "--ramp=0"].map(str::to_owned).into();
+        arguments.extend([
+            format!("--bootstrap={}", target.bootstrap),
+            format!("--topic={topic}"),
+            format!("--partitions={}", self.load.partitions),
+            format!("--size={}", self.load.size),
+            format!("--batch={}", self.options.batch),
+            format!("--seconds={seconds}"),
+            format!("--megabytes={}", self.options.megabytes / divisor),
+        ]);
+        arguments.extend(target.settings.iter().map(|(key, value)| format!("--client={key}={value}")));
+        Phase::of_processes(pids, &arguments, Some(GENERATOR_CPU), self.scratch.path(), seconds + 30.0)
+    }
+
+    fn retention(&self) -> Option<&'static str> {
+        (!self.options.no_retention).then_some(RETENTION_BYTES)
+    }
+
+    fn free_bytes(&self) -> anyhow::Result<u64> {
+        let stats = rustix::fs::statvfs(self.scratch.path())?;
+        Ok(stats.f_bavail.saturating_mul(stats.f_frsize))
+    }
+}

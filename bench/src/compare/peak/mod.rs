@@ -1,0 +1,116 @@
+//! Measures one node's peak produce throughput: Ottla, the floor, and brokers that are already running.
+
+mod measure;
+mod report;
+mod running;
+mod topic;
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use clap::value_parser;
+
+use self::report::{Load, Report};
+use self::running::Running;
+use crate::client::pair;
+
+/// What to run.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Options {
+    /// Path of ottla-broker (default: in the same directory as this binary)
+    #[arg(long, alias = "ottla", value_name = "FILE")]
+    broker: Option<PathBuf>,
+    /// Additional property of Ottla's node
+    #[arg(long, value_name = "KEY=VALUE", value_parser = pair)]
+    broker_config: Vec<(String, String)>,
+    /// Use mTLS, and also measure the floor
+    #[arg(long)]
+    tls: bool,
+    /// Also measure this running single-node broker. Can be repeated
+    #[arg(long, value_name = "NAME=HOST:PORT,PID[,PID]")]
+    running: Vec<Running>,
+    /// PEM files for running brokers: ssl.ca.location, ssl.certificate.location and ssl.key.location
+    #[arg(long, value_name = "KEY=VALUE", value_parser = pair, requires = "tls")]
+    client: Vec<(String, String)>,
+    /// Record sizes in bytes
+    #[arg(long, value_delimiter = ',', default_value = "100,1024")]
+    #[arg(value_parser = value_parser!(u32).range(24..))]
+    sizes: Vec<u32>,
+    /// Partition counts
+    #[arg(long, value_delimiter = ',', default_value = "1,16", value_parser = value_parser!(u16).range(1..))]
+    partitions: Vec<u16>,
+    /// Approximate batch size in bytes
+    #[arg(long, default_value_t = 131_072)]
+    batch: u32,
+    /// Number of alternating runs of each contender
+    #[arg(long, default_value_t = 5, value_parser = value_parser!(u16).range(1..))]
+    pairs: u16,
+    /// Seconds of each measurement. The warm-up adds a quarter
+    #[arg(long, default_value_t = 4, value_parser = value_parser!(u16).range(1..))]
+    seconds: u16,
+    /// End a measurement early after this many MB of values. The warm-up adds a quarter
+    #[arg(long, default_value_t = 4000, value_parser = value_parser!(u32).range(100..))]
+    megabytes: u32,
+    /// Delete no segments during a measurement, so that a broker with late retention has no advantage
+    #[arg(long)]
+    no_retention: bool,
+    /// First of three ports on 127.0.0.1
+    #[arg(long, default_value_t = 23_100, value_parser = value_parser!(u16).range(1..=65_533))]
+    port: u16,
+    /// Directory on a tmpfs. Running brokers should keep their logs on the same file system
+    #[arg(long, default_value = "/dev/shm")]
+    tmpfs: PathBuf,
+    /// Directory for peak.md and peak.json
+    #[arg(long, default_value = "target/bench-results")]
+    output: PathBuf,
+}
+
+#[derive(Clone, Copy)]
+enum Contender<'a> {
+    Ottla,
+    Floor,
+    Running(&'a Running),
+}
+
+/// Runs all pairs, writes the results after each measurement, and prints the final table.
+///
+/// # Errors
+///
+/// A running broker is not usable, or a measurement failed.
+pub fn run(options: &Options) -> anyhow::Result<()> {
+    let mut contenders = vec![Contender::Ottla];
+    contenders.extend(options.tls.then_some(Contender::Floor));
+    contenders.extend(options.running.iter().map(Contender::Running));
+    let names: Vec<_> = contenders.iter().map(|it| it.name().to_owned()).collect();
+    ensure!(BTreeSet::from_iter(&names).len() == names.len(), "names must differ: {}", names.join(", "));
+    let mut report = Report::new(names);
+    for running in &options.running {
+        running.check(options).with_context(|| format!("--running {}", running.name))?;
+        running.affinity_warnings().for_each(|warning| report.warn(warning));
+    }
+    std::fs::create_dir_all(&options.output)?;
+    let loads = |&size| options.partitions.iter().map(move |&partitions| Load { size, partitions });
+    for pair in 1..=options.pairs {
+        for load in options.sizes.iter().flat_map(loads) {
+            for contender in &contenders {
+                let step = format!("pair {pair} of {}: {load}, {}", options.pairs, contender.name());
+                eprintln!("{step}");
+                report.add(load, contender.name(), measure::run(*contender, load, options).context(step)?);
+                report.write(&options.output)?;
+            }
+        }
+    }
+    print!("{}", report.markdown());
+    Ok(())
+}
+
+impl Contender<'_> {
+    fn name(&self) -> &str {
+        match self {
+            Self::Ottla => "Ottla",
+            Self::Floor => "floor",
+            Self::Running(running) => &running.name,
+        }
+    }
+}

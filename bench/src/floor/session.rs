@@ -1,0 +1,141 @@
+//! One connection, on its own thread. Any error closes it, so a response always means success.
+
+use std::net::TcpStream;
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use ottla_wire::batch::batches;
+use ottla_wire::messages::produce_response::{PartitionProduceResponse, TopicProduceResponse};
+use ottla_wire::messages::{MetadataRequest, ProduceRequest, ProduceResponse};
+use ottla_wire::{ApiKey, Message as _, Records, decode_request_header, encode_response};
+
+use super::link::Link;
+use super::{Node, canned};
+
+/// An idempotent producer has at most this many requests in flight.
+const MAX_GROUP: usize = 5;
+
+struct Session<'a> {
+    node: &'a Node,
+    client: Link,
+    copies: Vec<Peer>,
+    reader: Option<Peer>,
+}
+
+/// A node that receives requests unchanged. Followers forward nothing, so it is connected on first use.
+struct Peer {
+    port: u16,
+    link: Option<Link>,
+    queued: usize,
+    in_flight: usize,
+}
+
+pub(super) fn serve(node: &Node, socket: TcpStream) -> anyhow::Result<()> {
+    let peer = |&port| Peer { port, link: None, queued: 0, in_flight: 0 };
+    let mut session = Session {
+        node,
+        client: node.tls.accept(socket)?,
+        copies: node.options.copies.iter().map(peer).collect(),
+        reader: node.options.reader.as_ref().map(peer),
+    };
+    let mut group = 0;
+    while let Some(frame) = session.client.receive()? {
+        session.handle(&frame)?;
+        group += 1;
+        // Requests that arrive together share a round trip to the copies, as they share a follower's fetch.
+        if session.copies.is_empty() || group == MAX_GROUP || !session.client.has_input()? {
+            session.commit()?;
+            group = 0;
+        }
+    }
+    session.reader.iter_mut().try_for_each(Peer::wait)
+}
+
+impl Session<'_> {
+    fn handle(&mut self, frame: &Bytes) -> anyhow::Result<()> {
+        let (header, mut body) = decode_request_header(frame.clone())?;
+        let key = ApiKey::try_from(header.request_api_key)?;
+        let (version, id) = (header.request_api_version, header.correlation_id);
+        let response = match key {
+            ApiKey::Produce => {
+                let request = ProduceRequest::decode(&mut body, version)?;
+                encode_response(&self.produce(request, frame)?, key, version, id)
+            }
+            ApiKey::Metadata => {
+                let request = MetadataRequest::decode(&mut body, version)?;
+                encode_response(&canned::metadata(self.node, request), key, version, id)
+            }
+            ApiKey::ApiVersions => encode_response(&canned::api_versions(), key, version, id),
+            ApiKey::InitProducerId => encode_response(&canned::producer_id(), key, version, id),
+            _ => bail!("{} is not supported", key.name()),
+        }?;
+        self.client.queue(&response.into_bytes().context("the response is not in memory")?)
+    }
+
+    fn produce(&mut self, request: ProduceRequest, frame: &[u8]) -> anyhow::Result<ProduceResponse> {
+        // Deciding by one partition means that only one node forwards a request, so it cannot circulate.
+        let first = request.topic_data.first().and_then(|topic| topic.partition_data.first());
+        let is_leader = first.and_then(|it| self.node.leader(it.index)) == Some(self.node.options.port);
+        let mut responses = Vec::new();
+        for topic in request.topic_data {
+            let mut partition_responses = Vec::new();
+            for data in topic.partition_data {
+                let records = data.records.as_ref().and_then(Records::as_bytes).context("no records")?;
+                batches(records).try_for_each(|batch| batch?.verify_crc())?;
+                if let Some(store) = &self.node.store {
+                    store.append(data.index, records)?;
+                }
+                partition_responses
+                    .push(PartitionProduceResponse { index: data.index, ..Default::default() });
+            }
+            responses.push(TopicProduceResponse {
+                name: topic.name,
+                partition_responses,
+                ..Default::default()
+            });
+        }
+        if is_leader {
+            self.copies
+                .iter_mut()
+                .chain(&mut self.reader)
+                .try_for_each(|peer| peer.queue(self.node, frame))?;
+        }
+        Ok(ProduceResponse { responses, ..Default::default() })
+    }
+
+    fn commit(&mut self) -> anyhow::Result<()> {
+        self.copies.iter_mut().try_for_each(Peer::send)?;
+        self.copies.iter_mut().try_for_each(Peer::wait)?;
+        self.client.flush()?;
+        if let Some(reader) = &mut self.reader {
+            // The response to the previous push takes the place of a consumer's next Fetch request.
+            reader.wait()?;
+            reader.send()?;
+        }
+        Ok(())
+    }
+}
+
+impl Peer {
+    fn queue(&mut self, node: &Node, frame: &[u8]) -> anyhow::Result<()> {
+        let link = match &mut self.link {
+            Some(link) => link,
+            None => self.link.insert(node.tls.connect(self.port)?),
+        };
+        self.queued += 1;
+        link.queue(frame)
+    }
+
+    fn send(&mut self) -> std::io::Result<()> {
+        self.in_flight += std::mem::take(&mut self.queued);
+        self.link.iter_mut().try_for_each(Link::flush)
+    }
+
+    fn wait(&mut self) -> anyhow::Result<()> {
+        let Some(link) = &mut self.link else { return Ok(()) };
+        for _ in 0..std::mem::take(&mut self.in_flight) {
+            link.receive()?.with_context(|| format!("the node on port {} did not acknowledge", self.port))?;
+        }
+        Ok(())
+    }
+}

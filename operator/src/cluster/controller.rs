@@ -249,7 +249,7 @@ async fn current_spec(
     observed: &Observed,
     context: &Context,
 ) -> Result<ValidatedCluster, Interruption> {
-    let wanted = checked(cluster, observed, context).await?;
+    let wanted = checked(cluster, SpecSource::Current, observed, context).await?;
     spec_record::write(cluster, &wanted, observed, context).await?;
     Ok(wanted)
 }
@@ -266,7 +266,7 @@ async fn last_valid_spec(
     }
     let (reason, message) = why.rejection()?;
     let last = spec_record::read(cluster, observed, context).await.ok()??;
-    let wanted = checked(&last, observed, context).await.ok()?;
+    let wanted = checked(&last, SpecSource::LastValid, observed, context).await.ok()?;
     Some((wanted, Rejection { reason, message, last_valid: last.metadata.generation }))
 }
 
@@ -278,15 +278,26 @@ fn check_policy(cluster: &KafkaCluster, context: &Context) -> Result<(), Invalid
     }
 }
 
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum SpecSource {
+    Current,
+    LastValid,
+}
+
 /// Validates a spec, and checks that its nodes would start.
 async fn checked(
     cluster: &KafkaCluster,
+    source: SpecSource,
     observed: &Observed,
     context: &Context,
 ) -> Result<ValidatedCluster, Interruption> {
     check_policy(cluster, context)?;
     let mut wanted = act::node_ids::validate(cluster, observed, context).await??;
-    check_configuration(cluster, &wanted, observed, context).await?;
+    match check_configuration(cluster, &wanted, observed, context).await {
+        // It has passed this check before, and applying it may be what makes the broker reachable again.
+        Err(Interruption::Unchecked(_)) if source == SpecSource::LastValid => {}
+        result => result?,
+    }
     let addresses = Addresses::of(&observed.services, observed.kube_nodes.clone());
     let workload = build::workload(&wanted, observed, &addresses);
     let missing = check::references::check(&wanted, &workload, observed, context.writer.client()).await??;

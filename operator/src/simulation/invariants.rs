@@ -123,6 +123,12 @@ impl World {
         else {
             return;
         };
+        // While the whole cluster starts, there is no majority that replacing a new pod could break.
+        let is_starting = kafka.nodes.values().all(|it| self.now < it.started + VIEW);
+        if is_starting && 2 * kafka.live_voters().len() <= kafka.voter_count() && kafka.serving().count() == 0
+        {
+            return;
+        }
         let stays = |other: &i32| {
             let name = names::node(CLUSTER, "main", crate::ids::NodeId(*other));
             let pod = self.store.get(&key(PODS, &names::pod(&name)));

@@ -321,6 +321,14 @@ fn the_replication_defaults_follow_a_scale_up_across_a_restore() {
 }
 
 #[test]
+fn a_recorded_change_is_applied_although_the_broker_that_checked_it_has_lost_its_service() {
+    for after_writes in 2..6 {
+        let (crash, wait) = (Step::Crash { after_writes, down_seconds: 10 }, Step::Wait { seconds: 3 });
+        assert_passes(&[crash, Step::EditStatic, wait, Step::DeleteOfNode("services", 0)]);
+    }
+}
+
+#[test]
 fn a_seed_replays_exactly() {
     for seed in seeds::from_environment("OTTLA_OPERATOR_REPLAY", 0, 4) {
         let [first, second] = [(); 2].map(|()| play(seed, &History::generate(seed), None).1);

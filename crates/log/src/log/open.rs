@@ -139,12 +139,19 @@ impl Log {
             }
             // The log is damaged, possibly below the resume point.
             if resume_point.take().is_some() {
-                self.remove_resume_point_above(Offset::ZERO)?;
-                self.sync_dir()?;
+                self.discard_resume_point()?;
             }
         }
         self.names_synced = opening.names_synced;
-        self.recover(&opening, resume_point, now)?;
+        let is_resumed = resume_point.is_some();
+        match self.recover(&opening, resume_point, now) {
+            // An index was already damaged when the resume point was written.
+            Err(LogError::Corrupt { .. }) if is_resumed => {
+                self.discard_resume_point()?;
+                self.recover(&opening, None, now)?;
+            }
+            recovered => recovered?,
+        }
         // What was read may only be in the page cache: it is not durable before the next flush.
         self.recovery_point = opening.recovery_point.min(self.end);
         Ok(())

@@ -159,6 +159,12 @@ impl Log {
         }
     }
 
+    /// Whether deleted files wait for [`Log::prepare_purge`].
+    #[must_use]
+    pub fn has_files_to_purge(&self) -> bool {
+        !self.deleted.is_empty()
+    }
+
     /// Renames the directory to `<topic>-<partition>.<unique>-delete`, so that the topic can be made again at
     /// once.
     ///

@@ -26,6 +26,10 @@ impl Log {
             return self.truncate_fully_and_start_at(offset, now);
         }
         let truncated = self.try_truncate_to(offset, now);
+        if let Err(LogError::Corrupt { .. }) = truncated {
+            // The next recovery must find the damage, which may lie below the resume point.
+            drop(self.discard_resume_point());
+        }
         self.poison_on_error(truncated)
     }
 

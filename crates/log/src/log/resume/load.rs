@@ -25,8 +25,7 @@ impl Log {
             .filter(|(point, checksum)| self.is_described_by(point, *checksum, opening).unwrap_or(false));
         let Some((point, _)) = valid else {
             tracing::debug!(path = %path.display(), "deleting a resume point that does not match the log");
-            self.remove_resume_point()?;
-            return self.sync_dir().map(|()| None);
+            return self.discard_resume_point().map(|()| None);
         };
         (self.resume.offset, self.resume.position) = (Some(point.prefix.end()), point.prefix.size());
         Ok(Some(point))

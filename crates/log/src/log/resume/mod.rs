@@ -140,6 +140,12 @@ impl Log {
         if self.resume.offset > Some(offset) { self.remove_resume_point() } else { Ok(()) }
     }
 
+    /// Deletes the resume point durably.
+    pub(super) fn discard_resume_point(&mut self) -> Result<(), LogError> {
+        self.remove_resume_point()?;
+        self.sync_dir()
+    }
+
     fn remove_resume_point(&mut self) -> Result<(), LogError> {
         let path = self.dir.join(RESUME_POINT);
         self.disk.remove_file(&path).map_err(|e| LogError::io("remove", &path, e))?;
@@ -149,5 +155,9 @@ impl Log {
 }
 
 fn log_skipped(error: &LogError) {
-    tracing::debug!(%error, "failed to write a resume point; a recovery would read more of the log");
+    // A full disk is reported once for its directory.
+    if !error.is_no_space() {
+        tracing::warn!(%error, "failed to write a resume point, so a recovery after a crash would take longer; \
+            check the disk's health");
+    }
 }

@@ -219,3 +219,27 @@ fn a_roll_or_a_truncation_below_it_deletes_the_resume_point() {
     fixture.log.truncate_fully_and_start_at(Offset(500), NOW).unwrap();
     assert!(!fixture.has_file());
 }
+
+#[test]
+fn an_index_that_was_damaged_before_the_resume_point_causes_a_full_recovery() {
+    let mut fixture = Fixture::with_kib(100);
+    assert!(!fixture.tick());
+    let flush = fixture.log.prepare_resume_point().unwrap().unwrap();
+    let index = first_segment(names::INDEX);
+    let size = fixture.disk.len(&fixture.log.dir.join(&index)).unwrap().unwrap();
+    fixture.overwrite(&index, size - 4, &[0x7f]);
+    fixture.log.complete_flush(&flush, flush.run(), NOW).unwrap();
+    assert!(fixture.has_file());
+    fixture.assert_recovers_in_full(fixture.checkpoints());
+}
+
+#[test]
+fn damage_that_fails_a_truncation_is_removed_by_the_next_recovery() {
+    let mut fixture = Fixture::with_kib(100);
+    assert!(fixture.idle());
+    fixture.append_kib(5);
+    let (checkpoints, (_, position)) = (fixture.checkpoints(), fixture.log.position_of(Offset(50)).unwrap());
+    fixture.overwrite(&first_segment(names::LOG), position, &[0xff; 20]);
+    assert!(fixture.log.truncate_to(Offset(102), NOW).is_err());
+    assert_eq!(open(&fixture.disk, checkpoints).end, Offset(50));
+}

@@ -31,6 +31,8 @@ enum Command {
     Coordinators(compare::coordinators::Options),
     /// Measure a node with many partitions
     Partitions(compare::partitions::Options),
+    /// Measure the CPU time of an ISR change with few and with many topics
+    Metadata(compare::metadata::Options),
     /// Run one producer load and print JSON
     Pour(load::Options),
     /// Run one consumer load and print JSON
@@ -51,6 +53,7 @@ fn main() -> ExitCode {
         Command::Closed(options) => compare::closed::run(&options).map(|table| print!("{table}")),
         Command::Coordinators(options) => compare::coordinators::run(&options).map(|table| print!("{table}")),
         Command::Partitions(options) => compare::partitions::run(&options).map(|figures| print!("{figures}")),
+        Command::Metadata(options) => compare::metadata::run(&options).map(|table| print!("{table}")),
         Command::Pour(options) => load::pour(&options).and_then(|outcome| print(&outcome)),
         Command::Drain(options) => load::drain(&options).and_then(|outcome| print(&outcome)),
         Command::Flood(options) => load::flood::flood(&options).and_then(|outcome| print(&outcome)),

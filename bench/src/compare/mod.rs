@@ -6,6 +6,7 @@ pub mod coordinators;
 pub mod durable;
 mod first_ack;
 mod floor_process;
+pub mod metadata;
 mod node;
 pub mod partitions;
 pub mod peak;

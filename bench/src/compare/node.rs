@@ -27,6 +27,8 @@ const STOCK_FLAGS: [&str; 9] = [
     "-Djava.awt.headless=true",
 ];
 
+pub(super) const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
+
 /// Which broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize)]
 #[serde(rename_all = "lowercase")]
@@ -90,7 +92,7 @@ impl Programs {
             }
         };
         let properties = home.join("server.properties").display().to_string();
-        command.extend(["format", "-t", "4L6g3nShT-eMCtK--X86sw", "-c", &properties].map(str::to_owned));
+        command.extend(["format", "-t", CLUSTER_ID, "-c", &properties].map(str::to_owned));
         command.extend(["--initial-controllers".to_owned(), place.voters(self.port)]);
         Ok(command)
     }

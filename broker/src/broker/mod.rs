@@ -139,6 +139,13 @@ impl Broker {
         self.controller.image()
     }
 
+    /// Changes with the ACLs and the authorizer, nearly always. It only has sessions check their idle
+    /// partitions early: every read is authorized.
+    pub fn acl_version(&self) -> usize {
+        let authorizer = self.access.authorizer().as_ref().map_or(0, |it| Arc::as_ptr(it).addr());
+        Arc::as_ptr(&self.committed_image().security).addr() ^ authorizer.rotate_left(32)
+    }
+
     /// Waits until all metadata that is committed now is in effect here.
     pub async fn catch_up(&self) {
         let target = self.controller.image().offset();
@@ -241,14 +248,12 @@ impl Broker {
             self.sharing.close_all();
         }
         let deleted: Arc<[_]> = deleted_topics(&old, &new).into();
+        for (name, _) in deleted.iter().filter(|(name, _)| new.topics.by_name(name).is_none()) {
+            self.metrics.topics.forget(name);
+        }
         if !deleted.is_empty() {
             self.share_states().tell_all(ShareState::forget_deleted_topics);
             self.groups.tell_all(move |shard, turn| shard.on_topics_deleted(&deleted, turn));
-        }
-        for topic in old.topics.iter() {
-            if new.topics.by_name(&topic.name).is_none() {
-                self.metrics.topics.forget(&topic.name);
-            }
         }
         let offset = new.offset();
         self.departed.apply(&old, &new, Instant::now());

@@ -64,16 +64,12 @@ impl Supervisor {
     /// Follows what `new` says, where it differs from `old`. Returns the fetchers to start.
     pub(crate) fn apply(&mut self, old: &MetadataImage, new: &MetadataImage) -> Vec<FetchLoop> {
         let mut started = Vec::new();
-        for topic in old.topics.iter().filter(|topic| new.topics.by_id(&topic.id).is_none()) {
+        for topic in new.topics.deleted_since(&old.topics) {
             for index in topic.partitions.keys() {
                 self.forget(FollowedKey { topic_id: topic.id, partition: *index });
             }
         }
-        for topic in new.topics.iter() {
-            let before = old.topics.by_id(&topic.id);
-            if before.is_some_and(|before| Arc::ptr_eq(before, topic)) {
-                continue;
-            }
+        for topic in new.topics.changed_since(&old.topics) {
             for (index, partition) in &topic.partitions {
                 let key = FollowedKey { topic_id: topic.id, partition: *index };
                 match self.wanted(topic, *index, partition) {

@@ -7,6 +7,7 @@ use ottla_wire::Str;
 use ottla_wire::records::metadata::ConfigRecord;
 
 use super::owned;
+use super::shared_map::{SharedMap, changes};
 use crate::record::MetadataRecord;
 
 /// Numbers of the kinds of resources that have configs.
@@ -52,7 +53,7 @@ impl ConfigResource {
 /// Dynamic configs; a resource without any is not listed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConfigsImage {
-    resources: BTreeMap<ConfigResource, Arc<BTreeMap<Str, Str>>>,
+    resources: SharedMap<ConfigResource, Arc<BTreeMap<Str, Str>>>,
 }
 
 impl ConfigsImage {
@@ -78,7 +79,13 @@ impl ConfigsImage {
 
     /// All resources with configs.
     pub fn iter(&self) -> impl Iterator<Item = (&ConfigResource, &Arc<BTreeMap<Str, Str>>)> {
-        self.resources.iter()
+        self.resources.into_iter()
+    }
+
+    /// The resources whose configs differ from those in `old`.
+    pub fn changed_since<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = &'a ConfigResource> {
+        let changes = changes(&old.resources, &self.resources).into_iter();
+        changes.filter_map(|(resource, before, after)| (before != after).then_some(resource))
     }
 
     fn get_or_empty(&self, resource: &ConfigResource) -> Arc<BTreeMap<Str, Str>> {
@@ -90,7 +97,7 @@ impl ConfigsImage {
             ConfigResource { resource_type: record.resource_type, name: owned(&record.resource_name) };
         match &record.value {
             Some(value) => {
-                let configs = self.resources.entry(resource).or_default();
+                let configs = self.resources.get_or_default_cow(resource);
                 Arc::make_mut(configs).insert(owned(&record.name), owned(value));
             }
             None => self.unset(&resource, &record.name),
@@ -98,16 +105,16 @@ impl ConfigsImage {
     }
 
     fn unset(&mut self, resource: &ConfigResource, name: &str) {
-        if let Some(configs) = self.resources.get_mut(resource) {
+        if let Some(configs) = self.resources.get_mut_cow(resource) {
             Arc::make_mut(configs).remove(name);
             if configs.is_empty() {
-                self.resources.remove(resource);
+                self.resources.remove_cow(resource);
             }
         }
     }
 
     pub(super) fn remove(&mut self, resource: &ConfigResource) {
-        self.resources.remove(resource);
+        self.resources.remove_cow(resource);
     }
 
     pub(super) fn write(&self, records: &mut Vec<MetadataRecord>) {

@@ -9,6 +9,7 @@ mod cluster;
 mod configs;
 mod features;
 mod security;
+mod shared_map;
 mod topics;
 
 #[cfg(test)]

@@ -369,3 +369,22 @@ proptest! {
         prop_assert_eq!(copy.to_records(), image.to_records());
     }
 }
+
+#[test]
+fn images_report_the_topics_and_configs_that_changed() {
+    let mut old = at_latest();
+    for record in [topic(1), topic(2), topic(3), topic(4), config(2, "topic-1", "a", Some("1"))] {
+        old.apply(&record).unwrap();
+    }
+    let removal = |n| RemoveTopicRecord { topic_id: id(n), ..Default::default() }.into();
+    let recreation = TopicRecord { name: name(3), topic_id: id(9), ..Default::default() }.into();
+    let configs = [config(2, "topic-1", "a", Some("1")), config(2, "topic-2", "a", Some("1"))];
+    let mut new = old.clone();
+    for record in [partition(2, 0, &[1]), removal(3), recreation, removal(4), topic(5)].iter().chain(&configs)
+    {
+        new.apply(record).unwrap();
+    }
+    assert_eq!(Vec::from_iter(new.topics.changed_since(&old.topics).map(|it| it.id)), [2, 9, 5].map(id));
+    assert_eq!(Vec::from_iter(new.topics.deleted_since(&old.topics).map(|it| it.id)), [3, 4].map(id));
+    assert_eq!(Vec::from_iter(new.configs.changed_since(&old.configs)), [&ConfigResource::topic(name(2))]);
+}

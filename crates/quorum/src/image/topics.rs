@@ -8,6 +8,7 @@ use ottla_wire::records::metadata::{
 };
 use ottla_wire::{Str, Uuid};
 
+use super::shared_map::{SharedMap, changes};
 use super::{ApplyError, owned};
 use crate::metadata_version::MetadataVersion;
 use crate::record::MetadataRecord;
@@ -216,8 +217,8 @@ pub struct TopicImage {
 /// All topics.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicsImage {
-    by_name: BTreeMap<Str, Arc<TopicImage>>,
-    names: BTreeMap<Uuid, Str>,
+    by_name: SharedMap<Str, Arc<TopicImage>>,
+    names: SharedMap<Uuid, Str>,
 }
 
 impl TopicsImage {
@@ -233,13 +234,23 @@ impl TopicsImage {
 
     /// All topics in the order of their names.
     pub fn iter(&self) -> impl Iterator<Item = &Arc<TopicImage>> {
-        self.by_name.values()
+        self.by_name.into_iter().map(|(_, topic)| topic)
+    }
+
+    /// The topics that are new since `old` or may have changed, in the order of their names.
+    pub fn changed_since<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        changes(&old.by_name, &self.by_name).into_iter().filter_map(|(_, _, after)| after)
+    }
+
+    /// The topics of `old` that are gone, even if a new topic has their name.
+    pub fn deleted_since<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        let changed = changes(&old.by_name, &self.by_name).into_iter().filter_map(|(_, before, _)| before);
+        changed.filter(|before| self.by_name(&before.name).is_none_or(|now| now.id != before.id))
     }
 
     /// Topics whose names are not before `name`, in order.
     pub fn from_name(&self, name: &str) -> impl Iterator<Item = &Arc<TopicImage>> {
-        let bounds = (std::ops::Bound::Included(name), std::ops::Bound::Unbounded);
-        self.by_name.range::<str, _>(bounds).map(|(_, topic)| topic)
+        self.by_name.range(Str::from(name)..).map(|(_, topic)| topic)
     }
 
     /// Number of topics.
@@ -249,17 +260,17 @@ impl TopicsImage {
 
     /// Whether there are no topics.
     pub fn is_empty(&self) -> bool {
-        self.by_name.is_empty()
+        self.len() == 0
     }
 
     pub(super) fn add(&mut self, record: &TopicRecord) -> Result<(), ApplyError> {
-        if self.by_name.contains_key(&record.name) || self.names.contains_key(&record.topic_id) {
+        if self.by_name(&record.name).is_some() || self.by_id(&record.topic_id).is_some() {
             return Err(ApplyError::DuplicateTopic(record.name.clone()));
         }
         let topic =
             TopicImage { id: record.topic_id, name: owned(&record.name), partitions: BTreeMap::new() };
-        self.names.insert(topic.id, topic.name.clone());
-        self.by_name.insert(topic.name.clone(), Arc::new(topic));
+        self.names.insert_cow(topic.id, topic.name.clone());
+        self.by_name.insert_cow(topic.name.clone(), Arc::new(topic));
         Ok(())
     }
 
@@ -283,16 +294,20 @@ impl TopicsImage {
     }
 
     pub(super) fn remove(&mut self, record: &RemoveTopicRecord) -> Result<Str, ApplyError> {
-        let name = self.names.remove(&record.topic_id).ok_or(ApplyError::UnknownTopic(record.topic_id))?;
-        self.by_name.remove(&name);
+        let name =
+            self.names.remove_cow(&record.topic_id).ok_or(ApplyError::UnknownTopic(record.topic_id))?;
+        self.by_name.remove_cow(&name);
         Ok(name)
     }
 
     /// An empty name means every topic.
     pub(super) fn clear_elr(&mut self, record: &ClearElrRecord) {
-        let all = record.topic_name.is_empty();
-        for (name, topic) in &mut self.by_name {
-            if all || *name == record.topic_name {
+        let names = match record.topic_name.is_empty() {
+            true => self.iter().map(|topic| topic.name.clone()).collect(),
+            false => vec![record.topic_name.clone()],
+        };
+        for name in names {
+            if let Some(topic) = self.by_name.get_mut_cow(&name) {
                 clear_topic_elr(topic);
             }
         }
@@ -300,12 +315,12 @@ impl TopicsImage {
 
     fn topic_mut(&mut self, id: &Uuid) -> Result<&mut TopicImage, ApplyError> {
         let name = self.names.get(id).ok_or(ApplyError::UnknownTopic(*id))?;
-        let topic = self.by_name.get_mut(name).ok_or(ApplyError::UnknownTopic(*id))?;
+        let topic = self.by_name.get_mut_cow(name).ok_or(ApplyError::UnknownTopic(*id))?;
         Ok(Arc::make_mut(topic))
     }
 
     pub(super) fn write(&self, level: MetadataVersion, records: &mut Vec<MetadataRecord>) {
-        for topic in self.by_name.values() {
+        for topic in self.iter() {
             records.push(MetadataRecord::Topic(TopicRecord {
                 name: topic.name.clone(),
                 topic_id: topic.id,

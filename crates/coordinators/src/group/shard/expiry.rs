@@ -1,7 +1,5 @@
 //! Removes expired offsets, those of deleted topics, and groups that have nothing left.
 
-use std::sync::Arc;
-
 use ottla_common::clock::Now;
 use ottla_quorum::MetadataImage;
 use ottla_wire::Uuid;
@@ -17,11 +15,7 @@ use crate::runtime::WriteContext;
 
 /// The topics that `old` has and `new` has not.
 pub fn deleted_topics(old: &MetadataImage, new: &MetadataImage) -> Vec<(Str, Uuid)> {
-    if Arc::ptr_eq(&old.topics, &new.topics) {
-        return Vec::new();
-    }
-    let gone = old.topics.iter().filter(|topic| new.topics.by_id(&topic.id).is_none());
-    gone.map(|topic| (topic.name.clone(), topic.id)).collect()
+    new.topics.deleted_since(&old.topics).map(|topic| (topic.name.clone(), topic.id)).collect()
 }
 
 impl Shard {

@@ -140,6 +140,8 @@ tests:
       - {series: 'kafka_server_replicamanager_underreplicatedpartitions{namespace="a",cluster="b",ottla_cluster="b",pod="b-0"}', values: 1x400}
       - {series: 'kafka_log_logmanager_offlinelogdirectorycount{namespace="a",cluster="b",ottla_cluster="b",pod="b-0"}', values: 1x400}
       - {series: 'ottla_log_failed_reads_total{namespace="a",cluster="b",ottla_cluster="b",pod="b-0",topic="t",partition="0"}', values: 1x400}
+      - {series: 'ottla_disk_stalled{namespace="a",cluster="b",ottla_cluster="b",pod="b-0",logDirectory="/full"}', values: 1x400}
+      - {series: 'ottla_disk_stalled{namespace="a",cluster="b",ottla_cluster="b",pod="b-0",logDirectory="/d"}', values: 0x400}
       - {series: 'ottla_disk_full{namespace="a",cluster="b",ottla_cluster="b",pod="b-0",logDirectory="/full"}', values: 1x400}
       - {series: 'ottla_disk_full{namespace="a",cluster="b",ottla_cluster="b",pod="b-0",logDirectory="/d"}', values: 0x400}
       - {series: 'ottla_disk_available_bytes{namespace="a",cluster="b",ottla_cluster="b",pod="b-0",logDirectory="/d"}', values: 9e9-1e7x400}
@@ -152,6 +154,7 @@ tests:
           - {labels: '{alertname="OttlaClusterIncomplete"}', value: 1}
           - {labels: '{alertname="OttlaDiskFilling"}', value: 1}
           - {labels: '{alertname="OttlaDiskFull"}', value: 1}
+          - {labels: '{alertname="OttlaDiskStalled"}', value: 1}
           - {labels: '{alertname="OttlaLogDirectoryOffline"}', value: 1}
           - {labels: '{alertname="OttlaLogUnreadable"}', value: 1}
           - {labels: '{alertname="OttlaNoActiveController"}', value: 1}

@@ -188,6 +188,16 @@ groups:
             Consumers stop at corrupt records and skip missing ones. Restore this replica from an intact one before you restart or move the other
             replicas.
           runbook_url: docs/operations/alerts.md#ottlalogunreadable
+      - alert: OttlaDiskStalled
+        expr: max by (cluster, namespace, ottla_cluster, pod, logDirectory) (ottla_disk_stalled) == 1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The volume {{ $labels.logDirectory }} of Kafka pod {{ $labels.namespace }}/{{ $labels.pod }} completes no writes
+          description: >-
+            Its partitions move to other in-sync replicas, and those without one cannot be written. Check the volume and its storage system.
+          runbook_url: docs/operations/alerts.md#ottladiskstalled
       - alert: OttlaDiskFull
         expr: max by (cluster, namespace, ottla_cluster, pod, logDirectory) (ottla_disk_full) == 1
         for: 1m

@@ -17,8 +17,13 @@ const AVAILABLE: &str = "kafka_network_socketserver_memorypoolavailable";
 const UNSENT: &str = "ottla_network_unsentresponsebytes";
 pub const OPEN: &str = "kafka_server_socket_server_metrics_connection_count{listener=\"PLAINTEXT\"}";
 const MIB: usize = 1 << 20;
-/// `queued.max.request.bytes` when it is not set.
+/// `queued.max.request.bytes`.
 const BUDGET: usize = 128 * MIB;
+
+/// The default would follow the memory limit of the machine that runs the tests.
+async fn node_with_budget() -> TestNode {
+    TestNode::start_with(&[("queued.max.request.bytes", &BUDGET.to_string())]).await
+}
 
 /// One number of the metrics.
 async fn gauge(node: &TestNode, name: &str) -> usize {
@@ -60,7 +65,7 @@ fn many_descriptors() -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_announced_and_not_sent_costs_nothing() {
-    let node = TestNode::start().await;
+    let node = node_with_budget().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("max.message.bytes", "104857600")]).await;
     let mut announced = Vec::new();
@@ -79,7 +84,7 @@ async fn what_is_announced_and_not_sent_costs_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn ordinary_requests_do_not_wait_for_large_ones() {
-    let node = TestNode::start().await;
+    let node = node_with_budget().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     let first = begun(&node, 90 * MIB, MIB).await;
@@ -97,7 +102,7 @@ async fn ordinary_requests_do_not_wait_for_large_ones() {
 /// Each sender of a large frame that stops in its middle is ended when the next one waits for its memory.
 #[tokio::test(flavor = "multi_thread")]
 async fn who_stops_in_the_middle_does_not_lock_out_others() {
-    let node = TestNode::start().await;
+    let node = node_with_budget().await;
     let mut client = node.client().await;
     client.create_topic("t", 1, &[("max.message.bytes", "104857600")]).await;
     let mut alone = begun(&node, 90 * MIB, 50_000).await;
@@ -119,7 +124,7 @@ async fn who_stops_in_the_middle_does_not_lock_out_others() {
 async fn large_requests_are_served_in_turn_within_the_budget() {
     const SENDERS: usize = 6;
     const SIZE: usize = 60 * MIB;
-    let node = TestNode::start().await;
+    let node = node_with_budget().await;
     let mut client = node.client().await;
     let topic = [("max.message.bytes", "104857600"), ("segment.bytes", "1073741824")];
     client.create_topic("t", 1, &topic).await;

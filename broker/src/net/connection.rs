@@ -199,8 +199,8 @@ impl<S: Service> Connection<S> {
     }
 
     async fn run(&mut self) -> Result<(), End> {
-        let stopping = self.service.resources().stopping.clone();
-        // Made once: all connections wait in one list for it.
+        // Each look at a token takes its lock, so connections do not share one.
+        let stopping = self.service.resources().stopping.child_token();
         let mut stopped = pin!(stopping.cancelled());
         let mut idle = pin!(tokio::time::sleep(self.options.patience(&self.peer)));
         loop {

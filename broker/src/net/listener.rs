@@ -6,6 +6,8 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use nix::sys::socket::setsockopt;
+use nix::{libc, setsockopt_impl, sockopt_impl};
 use ottla_security::Policy;
 use ottla_security::tls::InForce;
 use rustix::net::sockopt;
@@ -21,6 +23,11 @@ use crate::config::ListenerName;
 
 /// How long to wait after a failed accept: the process is usually out of file descriptors.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
+/// The most bytes that wait in a send buffer that the kernel sizes, not counting those in flight. Otherwise a
+/// client that does not read would hold megabytes of the container's memory.
+const MAX_UNSENT: usize = 128 * 1024;
+
+sockopt_impl!(UnsentLowWater, SetOnly, libc::IPPROTO_TCP, libc::TCP_NOTSENT_LOWAT, usize);
 
 /// The address of a listener cannot be bound.
 #[derive(Debug, thiserror::Error)]
@@ -244,8 +251,10 @@ fn reserve(address: SocketAddr, options: &SocketOptions) -> io::Result<TcpSocket
 fn tune(socket: &TcpStream, options: &SocketOptions) -> io::Result<()> {
     socket.set_nodelay(true)?;
     sockopt::set_socket_keepalive(socket, true)?;
-    if let Some(bytes) = options.send_buffer_bytes {
-        sockopt::set_socket_send_buffer_size(socket, bytes)?;
+    match options.send_buffer_bytes {
+        Some(bytes) => sockopt::set_socket_send_buffer_size(socket, bytes)?,
+        // Sandboxed kernels may lack the option.
+        None => drop(setsockopt(socket, UnsentLowWater, &MAX_UNSENT)),
     }
     Ok(())
 }
@@ -253,6 +262,30 @@ fn tune(socket: &TcpStream, options: &SocketOptions) -> io::Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_configured_buffer_sizes_turn_off_autotuning() {
+        let buffers = |overrides| {
+            let options = SocketOptions::of(&crate::config::Config::from_overrides(overrides).unwrap());
+            (options.send_buffer_bytes, options.receive_buffer_bytes)
+        };
+        let receive = crate::net::memory_limit::is_small().then_some(102_400);
+        assert_eq!(buffers(&[]), (None, receive));
+        assert_eq!(buffers(&[("socket.send.buffer.bytes", "102400")]), (Some(102_400), receive));
+    }
+
+    #[tokio::test]
+    async fn a_client_that_does_not_read_holds_little_kernel_memory() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpSocket::new_v4().unwrap();
+        client.set_recv_buffer_size(4096).unwrap();
+        let _client = client.connect(listener.local_addr().unwrap()).await.unwrap();
+        let (socket, _) = listener.accept().await.unwrap();
+        tune(&socket, &SocketOptions::of(&crate::config::Config::from_overrides(&[]).unwrap())).unwrap();
+        socket.writable().await.unwrap();
+        let taken: usize = std::iter::from_fn(|| socket.try_write(&[0; 8192]).ok()).sum();
+        assert!((8192..2 * MAX_UNSENT).contains(&taken), "{taken}");
+    }
 
     #[tokio::test]
     async fn clients_are_refused_until_the_node_serves() {

@@ -13,6 +13,7 @@ mod frame;
 mod limits;
 mod listener;
 mod low_water;
+mod memory_limit;
 mod read_ahead;
 mod service;
 mod slots;
@@ -31,6 +32,7 @@ pub use context::ConnectionContext;
 pub use frame::{Frame, FrameError};
 pub use limits::{ConnectionLimits, UnknownHost};
 pub use listener::{BindError, Listener, Reserved};
+pub use memory_limit::default_request_budget;
 pub use service::{Handling, Resources, Service};
 pub use slots::ConnectionSlots;
 pub use spool::SpoolDirectories;
@@ -64,11 +66,14 @@ impl SocketOptions {
     pub fn of(config: &Config) -> Self {
         let network = &config.network;
         let size = |bytes: Option<i32>| bytes.and_then(|bytes| usize::try_from(bytes).ok());
+        // Kafka's default of 100 KiB would limit a connection to about that much per round trip.
+        let fixes_send = config.settings.is_set("socket.send.buffer.bytes");
+        let fixes_receive = config.settings.is_set("socket.receive.buffer.bytes") || memory_limit::is_small();
         Self {
             max_request_bytes: size(Some(network.max_request_bytes)).unwrap_or(0),
             max_unauthenticated_bytes: config.sasl.max_receive_bytes,
-            send_buffer_bytes: size(network.send_buffer_bytes),
-            receive_buffer_bytes: size(network.receive_buffer_bytes),
+            send_buffer_bytes: size(network.send_buffer_bytes).filter(|_| fixes_send),
+            receive_buffer_bytes: size(network.receive_buffer_bytes).filter(|_| fixes_receive),
             backlog: u32::try_from(network.backlog)
                 .ok()
                 .filter(|_| config.settings.is_set("socket.listen.backlog.size"))

@@ -7,16 +7,12 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 
 use bytes::BufMut;
-use rustix::buffer::spare_capacity;
 use rustix::net::{SendAncillaryBuffer, SendFlags};
 use tokio::io::{AsyncBufRead as _, AsyncWriteExt as _, Interest};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 
 use super::read_ahead::ReadAhead;
-
-/// The most that is read of a file and encrypted at once, in bytes: a few records of TLS.
-const ENCRYPTED: usize = 64 * 1024;
 
 /// A client's connection.
 #[derive(Debug)]
@@ -36,6 +32,10 @@ impl Stream {
     /// A connection after its handshake.
     pub(super) fn encrypted(stream: TlsStream<ReadAhead>) -> Self {
         Self::Tls(Box::new(stream))
+    }
+
+    pub(super) fn is_encrypted(&self) -> bool {
+        matches!(self, Self::Tls(_))
     }
 
     /// Returns when [`Self::try_read`] may have something. The reader can do nothing before `missing` bytes
@@ -97,24 +97,14 @@ impl Stream {
     }
 
     /// Sends a beginning of `length` bytes of a file, once the client takes something; 0 if the file ends
-    /// before.
+    /// before. Only for a connection without TLS.
     pub(super) async fn send_file(&mut self, file: &File, position: u64, length: usize) -> io::Result<usize> {
-        match self {
-            Self::Plain(socket) => {
-                let send = || {
-                    let mut position = position;
-                    Ok(rustix::fs::sendfile(&*socket, file, Some(&mut position), length)?)
-                };
-                socket.async_io(Interest::WRITABLE, send).await
-            }
-            Self::Tls(stream) => {
-                let mut plain = Vec::with_capacity(length.min(ENCRYPTED));
-                rustix::io::pread(file, spare_capacity(&mut plain), position)?;
-                stream.write_all(&plain).await?;
-                stream.flush().await?;
-                Ok(plain.len())
-            }
-        }
+        let Self::Plain(socket) = self else { return Err(io::ErrorKind::Unsupported.into()) };
+        let send = || {
+            let mut position = position;
+            Ok(rustix::fs::sendfile(&*socket, file, Some(&mut position), length)?)
+        };
+        socket.async_io(Interest::WRITABLE, send).await
     }
 }
 

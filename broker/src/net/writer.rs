@@ -1,8 +1,8 @@
 //! Writes responses to the socket: bytes by vectored writes, regions of logs by `sendfile`.
 //!
-//! Small regions are copied behind the header, which saves a packet and two system calls. Large ones go from
-//! the page cache to the socket in limited steps. What is not in the page cache is first read on the blocking
-//! pool, so that a slow disk never blocks a thread that serves connections.
+//! Small regions, and all under TLS, are copied behind the header, which saves packets and system calls.
+//! Large ones go from the page cache to the socket in limited steps. What is not in the page cache is first
+//! read on the blocking pool, so that a slow disk never blocks a thread that serves connections.
 
 use std::collections::VecDeque;
 use std::io::{self, IoSlice, IoSliceMut};
@@ -68,9 +68,8 @@ impl ResponseWriter {
         for part in parts {
             match part {
                 Part::Bytes(bytes) => self.gather(bytes),
-                Part::Region(region) if region.len <= COPY => {
-                    self.copied += region.len;
-                    self.gather(load(&region).await?);
+                Part::Region(region) if region.len <= COPY || stream.is_encrypted() => {
+                    self.copy_region(stream, region).await?;
                 }
                 Part::Region(region) => {
                     self.flush(stream, true).await?;
@@ -90,6 +89,22 @@ impl ResponseWriter {
             self.size += bytes.len();
             self.gathered.push_back(bytes);
         }
+    }
+
+    /// Gathers a region in pieces, and sends all but the last.
+    async fn copy_region(&mut self, stream: &mut Stream, mut region: FileRegion) -> io::Result<()> {
+        let (mut left, is_large) = (region.len, region.len > COPY);
+        while left > 0 {
+            if self.size >= GATHER {
+                self.flush(stream, true).await?;
+            }
+            region.len = left.min(GATHER - self.size);
+            self.gather(load(&region, left.min(CHUNK), is_large).await?);
+            self.copied += region.len;
+            region.position += region.len as u64;
+            left -= region.len;
+        }
+        Ok(())
     }
 
     async fn flush(&mut self, stream: &mut Stream, more: bool) -> io::Result<()> {
@@ -159,16 +174,28 @@ impl ResponseWriter {
     }
 }
 
-/// Reads a small region.
-async fn load(region: &FileRegion) -> io::Result<Bytes> {
+/// Reads a piece of a region. If that waits for the disk, it brings `ahead` bytes into the page cache.
+async fn load(region: &FileRegion, ahead: usize, is_large: bool) -> io::Result<Bytes> {
     let mut bytes = BytesMut::zeroed(region.len);
     let nowait = ReadWriteFlags::NOWAIT;
     match rustix::io::preadv2(&*region.file, &mut [IoSliceMut::new(&mut bytes)], region.position, nowait) {
         Ok(read) if read == region.len => return Ok(bytes.freeze()),
+        // The file system cannot tell. Large regions are assumed to be cached, as for `sendfile`.
+        Err(rustix::io::Errno::OPNOTSUPP) if is_large || is_on_tmpfs(&region.file) => return region.read(),
         _ => {}
     }
     let region = region.clone();
-    blocking::disk_read(device(&region.file), move || region.read()).await
+    let (device, from) = (device(&region.file), region.position);
+    let read = move || {
+        let bytes = region.read()?;
+        blocking::touch(&region.file, from + region.len as u64, from + ahead as u64).map(|()| bytes)
+    };
+    blocking::disk_read(device, read).await
+}
+
+/// Only files in memory have seals. `fstatfs` could wait for a network file system.
+fn is_on_tmpfs(file: &std::fs::File) -> bool {
+    rustix::fs::fcntl_get_seals(file).is_ok()
 }
 
 /// Brings `from..to` into the page cache, unless probes find it there.

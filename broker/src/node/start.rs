@@ -48,10 +48,6 @@ use crate::storage::{Directories, FileSystem};
 use crate::telemetry::loggers::Loggers;
 use crate::transaction_rpc::{FreshMetadata, LeadershipCheck, Markers, Verifier};
 
-/// `queued.max.request.bytes` when it is not set, in bytes. It has room for one of the largest requests of
-/// stock clients and brokers, and for others beside it. It fits a container of 256 MiB.
-const DEFAULT_BUDGET: usize = 128 << 20;
-
 /// How long a broker waits for an answer from the active controller.
 pub(super) const CONTROLLER_DEADLINE: Duration = Duration::from_secs(10);
 /// How long it waits for the answer to a client's request, as Kafka's `controller.socket.timeout.ms`.
@@ -502,5 +498,6 @@ impl Node {
 
 fn memory(config: &Config, partitions: &Arc<ReplicaManager>) -> MemoryBudget {
     let bytes = config.network.queued_max_bytes.and_then(|bytes| usize::try_from(bytes).ok());
-    MemoryBudget::with_spool(bytes.unwrap_or(DEFAULT_BUDGET), Some(Arc::clone(partitions) as _))
+    let bytes = bytes.unwrap_or_else(crate::net::default_request_budget);
+    MemoryBudget::with_spool(bytes, Some(Arc::clone(partitions) as _))
 }

@@ -9,7 +9,7 @@ use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResour
 use ottla_wire::messages::{
     IncrementalAlterConfigsRequest, MetadataRequest, MetadataResponse, ResponseHeader,
 };
-use ottla_wire::{Decoder, Message as _, Request as _};
+use ottla_wire::{Decoder, Message as _, Request};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -19,7 +19,7 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use crate::common::{TEST_TIMEOUT, TestNode};
+use crate::common::{TEST_TIMEOUT, TestNode, batch, fetch_request, values};
 
 /// An authority, and what it has signed: each a certificate and its key in PEM.
 pub struct Authority(pub CertifiedIssuer<'static, KeyPair>);
@@ -123,8 +123,11 @@ impl Keys {
 
 /// What a request for metadata comes to: an error where the node has sent the client away.
 pub async fn asked(stream: &mut TlsStream<TcpStream>) -> io::Result<MetadataResponse> {
-    let request = MetadataRequest { topics: None, ..Default::default() };
-    let parts = ottla_wire::encode_request(&request, 9, 1, None).unwrap();
+    call(stream, &MetadataRequest { topics: None, ..Default::default() }).await
+}
+
+async fn call<R: Request>(stream: &mut TlsStream<TcpStream>, request: &R) -> io::Result<R::Response> {
+    let parts = ottla_wire::encode_request(request, 9, 1, None).unwrap();
     let frame = parts.into_bytes().unwrap();
     let answered = async {
         stream.write_all(&[&i32::try_from(frame.len()).unwrap().to_be_bytes()[..], &frame].concat()).await?;
@@ -134,8 +137,8 @@ pub async fn asked(stream: &mut TlsStream<TcpStream>) -> io::Result<MetadataResp
     };
     let answer: io::Result<Vec<u8>> = tokio::time::timeout(TEST_TIMEOUT, answered).await.unwrap();
     let mut decoder = Decoder::new(answer?.into());
-    ResponseHeader::decode(&mut decoder, MetadataRequest::KEY.response_header_version(9)).unwrap();
-    Ok(MetadataResponse::decode(&mut decoder, 9).unwrap())
+    ResponseHeader::decode(&mut decoder, R::KEY.response_header_version(9)).unwrap();
+    Ok(R::Response::decode(&mut decoder, 9).unwrap())
 }
 
 pub async fn is_served(keys: &Keys, node: &TestNode, shown: Option<(String, String)>) -> bool {
@@ -289,5 +292,23 @@ async fn a_request_changes_the_keystore_of_a_running_listener() {
 
     let node = keys.node(&[("ssl.allow.dn.changes", "true"), ("ssl.allow.san.changes", "true")]).await;
     assert_eq!(replace(&keys, &node, "next.pem", sign("other", "elsewhere")).await, "");
+    node.stop().await;
+}
+
+#[tokio::test]
+async fn records_of_all_sizes_arrive_intact_in_one_response() {
+    let keys = Keys::new();
+    let node = keys.node(&[]).await;
+    let (mut client, mut request) = (node.client().await, fetch_request("t", 0, 0));
+    let text =
+        |length| (0..).flat_map(|n: u32| n.to_string().into_bytes()).take(length).map(char::from).collect();
+    let sent: [String; 7] = [1, 16_400, 65_400, 65_536, 3, 900_000, 49_000].map(text);
+    client.create_topic("t", 7, &[]).await;
+    for (partition, value) in (0..).zip(&sent) {
+        client.produce("t", partition, batch(&[value], None)).await;
+        request.topics.extend(fetch_request("t", partition, 0).topics);
+    }
+    let response = call(&mut keys.connect(&node, None).await.unwrap(), &request).await.unwrap();
+    assert!(response.responses[0].partitions.iter().flat_map(values).map(|it| it.1).eq(sent));
     node.stop().await;
 }

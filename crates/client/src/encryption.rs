@@ -7,9 +7,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use rustls::pki_types::ServerName;
 use rustls::{CertificateError, ClientConfig};
+use tokio::io::BufReader;
 use tokio_rustls::TlsConnector;
 
 use crate::environment::Stream;
+
+/// The read buffer of a connection, in bytes. rustls would otherwise make a system call for every 4 KiB.
+const READ_BUFFER: usize = 32 * 1024;
 
 /// Returns the settings for a new connection; `None` while there is no certificate.
 type Settings = dyn Fn() -> Option<Arc<ClientConfig>> + Send + Sync;
@@ -72,6 +76,7 @@ impl Encryption {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
         let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
         let name = ServerName::try_from(host).map_err(io::Error::other)?;
+        let socket = BufReader::with_capacity(READ_BUFFER, socket);
         Ok(Box::new(TlsConnector::from(settings).connect(name, socket).await?))
     }
 }

@@ -1,0 +1,83 @@
+//! Sizes the memory for requests from the memory limit of the process's cgroup.
+
+use std::path::Path;
+
+/// The smallest budget, in bytes. It has room for the largest request of stock clients and for others beside
+/// it, and fits a container of 256 MiB.
+const SMALLEST: usize = 128 << 20;
+const LARGEST: usize = 1 << 30;
+/// cgroup v1 reports the absence of a limit as a number above this.
+const UNLIMITED: u64 = 1 << 60;
+
+/// `queued.max.request.bytes` when it is not set.
+pub fn default_request_budget() -> usize {
+    request_budget(read_file)
+}
+
+/// Whether the limit is too low for receive buffers that the kernel sizes. They count toward it, and each can
+/// fill with megabytes while the broker does not read.
+pub(super) fn is_small() -> bool {
+    memory_limit(read_file).is_some_and(|limit| limit < 2 << 30)
+}
+
+fn read_file(path: &Path) -> Option<String> {
+    std::fs::read_to_string(path).ok()
+}
+
+fn request_budget(read: impl Fn(&Path) -> Option<String>) -> usize {
+    let quarter = |limit: u64| usize::try_from(limit / 4).unwrap_or(LARGEST).clamp(SMALLEST, LARGEST);
+    memory_limit(read).map_or(SMALLEST, quarter)
+}
+
+/// The lowest limit of this process's cgroup and its ancestors, in bytes.
+fn memory_limit(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let limit = |line: &str| {
+        let (controllers, group) = line.split_once(':')?.1.split_once(':')?;
+        let (root, file) = match controllers {
+            "" => ("/sys/fs/cgroup", "memory.max"),
+            "memory" => ("/sys/fs/cgroup/memory", "memory.limit_in_bytes"),
+            _ => return None,
+        };
+        // The root is included: in a container, it is the container's own cgroup.
+        let groups = Path::new(group.trim_start_matches('/')).ancestors();
+        groups.filter_map(|group| read(&Path::new(root).join(group).join(file))?.trim().parse().ok()).min()
+    };
+    read(Path::new("/proc/self/cgroup"))?.lines().filter_map(limit).filter(|bytes| *bytes < UNLIMITED).min()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn budget_mib(membership: &str, files: &[(&str, &str)]) -> usize {
+        let read = |path: &Path| match path.strip_prefix("/sys/fs/cgroup") {
+            Ok(name) => files.iter().find(|it| Path::new(it.0) == name).map(|it| format!("{}\n", it.1)),
+            Err(_) => Some(membership.to_owned()),
+        };
+        request_budget(read) >> 20
+    }
+
+    #[test]
+    fn the_budget_is_a_quarter_of_the_limit_within_bounds() {
+        for (limit, mib) in
+            [("max", 128), ("268435456", 128), ("2147483648", 512), ("68719476736", 1024), ("", 128)]
+        {
+            assert_eq!(budget_mib("0::/\n", &[("memory.max", limit)]), mib, "{limit}");
+        }
+        assert_eq!(request_budget(|_| None), SMALLEST);
+    }
+
+    #[test]
+    fn the_lowest_limit_of_all_ancestors_counts() {
+        let files = [("a.slice/memory.max", "1073741824"), ("a.slice/b:c/memory.max", "2147483648")];
+        assert_eq!(budget_mib("0::/a.slice/b:c\n", &files), 256);
+    }
+
+    #[test]
+    fn cgroup_v1_is_read_without_a_cgroup_namespace() {
+        let membership = "5:cpu,cpuacct:/docker/1f\n4:memory:/docker/1f\n0::/\n";
+        for (limit, mib) in [("1073741824", 256), ("9223372036854771712", 128)] {
+            assert_eq!(budget_mib(membership, &[("memory/memory.limit_in_bytes", limit)]), mib);
+        }
+    }
+}

@@ -84,3 +84,23 @@ async fn the_end_of_the_broker_ends_the_wait() {
     assert!(client.is_closed().await);
     stopping.await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_full_fetch_that_waits_returns_every_partition_in_its_place() {
+    let node = TestNode::start().await;
+    let (mut consumer, mut producer, value) = (node.client().await, node.client().await, "x".repeat(1000));
+    producer.create_topic("t", 6, &[]).await;
+    producer.produce("t", 1, batch(&[&value], None)).await;
+    let topics =
+        [5, 1, 0, 4, 3, 2].into_iter().flat_map(|index| fetch_request("t", index, 0).topics).collect();
+    let request = FetchRequest { topics, min_bytes: 4000, max_wait_ms: 600_000, ..fetch_request("t", 0, 0) };
+    consumer.send(&request, 12).await;
+    for index in [4, 2, 4] {
+        tokio::time::sleep(Duration::from_millis(50)).await;
+        producer.produce("t", index, batch(&[&value], None)).await;
+    }
+    let (_, response) = consumer.receive::<FetchRequest>(12).await;
+    let rows = response.responses[0].partitions.iter().map(|it| (it.partition_index, values(it).len()));
+    assert_eq!(Vec::from_iter(rows), [(5, 0), (1, 1), (0, 0), (4, 2), (3, 0), (2, 1)]);
+    node.stop().await;
+}

@@ -6,8 +6,8 @@ use ottla_wire::batch::batches;
 use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ottla_wire::messages::share_fetch_request::{AcknowledgementBatch, FetchPartition, FetchTopic};
 use ottla_wire::messages::{
-    DeleteGroupsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest, ShareFetchRequest,
-    ShareFetchResponse, ShareGroupHeartbeatRequest,
+    DeleteGroupsRequest, DeleteTopicsRequest, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
+    ShareFetchRequest, ShareFetchResponse, ShareGroupHeartbeatRequest,
 };
 use ottla_wire::{ErrorCode, Uuid};
 
@@ -252,5 +252,38 @@ async fn states_are_compressed_as_configured() {
     let stored = Member::join(&node, "only").await.client.fetch("__share_group_state", 0, 0).await;
     let first = batches(&stored.records.unwrap().read().unwrap()).next().unwrap().unwrap();
     assert_eq!(first.header.compression().unwrap().name(), "zstd");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_drained_partition_is_skipped_until_it_has_records_or_is_deleted() {
+    let node = node(&[], &[EARLIEST]).await;
+    let (mut member, mut client) = (Member::join(&node, "member").await, node.client().await);
+    let is_skipped = || {
+        let session = node.node.broker().sharing.sessions.resume(&"g".into(), &"member".into(), -1);
+        session.unwrap().partitions.lock().has_idle()
+    };
+    assert_eq!(member.fetch(&[], true).await, [(0, 2, 1)]);
+    let (began, mut held) = (Instant::now(), (0, 2, ACCEPT));
+    for offset in 3..6 {
+        assert!(!is_skipped(), "a lock may end");
+        assert_eq!(member.fetch(&[held], false).await, []);
+        assert_eq!(member.fetch(&[], false).await, []);
+        assert!(is_skipped());
+        if offset < 5 {
+            // The first record races with the request, and the second finds it waiting.
+            let produce = async {
+                tokio::time::sleep(Duration::from_millis(if offset == 3 { 0 } else { 200 })).await;
+                client.produce("t", 0, batch(&["more"], None)).await
+            };
+            assert_eq!(tokio::join!(member.fetch(&[], true), produce).0, [(offset, offset, 1)]);
+            held = (offset, offset, ACCEPT);
+        }
+    }
+    let delete =
+        DeleteTopicsRequest { topic_names: vec!["t".into()], timeout_ms: 30_000, ..Default::default() };
+    let (response, _) = tokio::join!(member.ask(&[], 60_000), client.call(&delete, 4));
+    assert_ne!(response.responses[0].partitions[0].error_code, 0);
+    assert!(began.elapsed() < Duration::from_secs(50), "a request was not woken");
     node.stop().await;
 }

@@ -51,7 +51,8 @@ impl LogCleaner {
         let mut look = LastLook::new(now);
         let mut candidates = Vec::new();
         for partition in self.partitions.all() {
-            let skipped = partition.directory().is_offline()
+            let skipped = !partition.is_compacted()
+                || partition.directory().is_offline()
                 || partition.is_cleaning_paused()
                 || partition.is_uncleanable()
                 || !partition.directory().file_system().has_room_for(partition.cleaning_bytes())

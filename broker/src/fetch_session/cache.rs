@@ -13,7 +13,7 @@ use ottla_wire::messages::fetch_response::PartitionData;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::partitions::{FetchTarget, PartitionKey, SessionPartitions, SessionReader, Wanted};
-use crate::partition::{BrokerContext, ChangeFeed, Isolation, Partition, WakeupCount};
+use crate::partition::{BrokerContext, ChangeFeed, Isolation, LastFetchTime, Partition, WakeupCount};
 
 /// A session may lose its slot when it was silent for so long, or is so old and smaller than a new one.
 pub(super) const EVICTION: Duration = Duration::from_secs(120);
@@ -59,7 +59,7 @@ impl IncrementalFetch {
     /// Call this once, before [`Self::targets`].
     pub fn set_reader(&self, reader: SessionReader, context: &BrokerContext) {
         if let Some(mut session) = self.session() {
-            session.partitions.set_reader(reader, context.now(), context.full_read_interval_ms());
+            session.partitions.set_reader(reader, context.now(), context.recheck_interval_ms());
         }
     }
 
@@ -73,10 +73,18 @@ impl IncrementalFetch {
         Some(self.session()?.partitions.targets(isolation, find))
     }
 
-    /// Skips these partitions until they change. They must have been read after the last [`Self::targets`].
-    pub fn set_idle<'a>(&self, keys: impl Iterator<Item = &'a PartitionKey>) {
-        if let Some(mut session) = self.session() {
-            keys.for_each(|key| session.partitions.set_idle(key));
+    /// Skips those `targets` that `may_idle` until they change. They must have been read after the last
+    /// [`Self::targets`].
+    pub fn set_idle<'a>(
+        &self,
+        targets: impl Iterator<Item = &'a FetchTarget>,
+        may_idle: impl Fn(&FetchTarget, &LastFetchTime) -> bool,
+    ) {
+        let Some(mut session) = self.session() else { return };
+        for target in targets {
+            if may_idle(target, &session.partitions.last_fetch) {
+                session.partitions.set_idle(&target.wanted.key);
+            }
         }
     }
 

@@ -10,4 +10,4 @@ mod partitions;
 mod tests;
 
 pub use cache::{Context, IncrementalFetch, Sessions};
-pub use partitions::{FetchTarget, PartitionKey, SessionReader, Wanted};
+pub use partitions::{FetchTarget, PartitionKey, SessionReader, Wanted, has_records};

@@ -11,7 +11,10 @@ use ottla_common::clock::Millis;
 use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-use crate::partition::{ChangeFeed, Isolation, Partition, Subscription, WakeupCount};
+use crate::partition::{ChangeFeed, Isolation, LastFetchTime, Partition, Subscription, WakeupCount};
+
+/// How many partitions a session reads in each interval without a reported change.
+pub(super) const RECHECKED: usize = 128;
 
 /// A partition as requests name it: by topic name up to version 12, by topic id from 13 on.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -92,7 +95,6 @@ impl CachedPartition {
 
     /// Whether `data` is news to the client. Remembers what `data` says.
     fn is_news(&mut self, data: &PartitionData) -> bool {
-        let has_records = data.records.as_ref().is_some_and(|records| !records.is_empty());
         let moved =
             self.high_watermark != data.high_watermark || self.log_start_offset != data.log_start_offset;
         let failed = data.error_code != 0;
@@ -102,7 +104,7 @@ impl CachedPartition {
         self.high_watermark = if failed || diverges { -1 } else { data.high_watermark };
         self.log_start_offset = data.log_start_offset;
         let elsewhere = data.preferred_read_replica >= 0;
-        has_records || moved || failed || elsewhere || diverges
+        has_records(data) || moved || failed || elsewhere || diverges
     }
 }
 
@@ -118,7 +120,10 @@ pub(super) struct SessionPartitions {
     next_place: u64,
     pub(super) feed: Arc<ChangeFeed>,
     reader: Option<SessionReader>,
-    next_full_read: Millis,
+    pub(super) last_fetch: LastFetchTime,
+    next_recheck: Millis,
+    /// The ID at which the next recheck begins.
+    recheck_from: u64,
 }
 
 impl SessionPartitions {
@@ -144,23 +149,34 @@ impl SessionPartitions {
         for key in forgotten {
             if let Some(cached) = self.ids.remove(key).and_then(|id| self.by_id.remove(&id)) {
                 self.active.remove(&cached.place);
+                if let Some(partition) = cached.subscription.and_then(|(partition, _)| partition.upgrade()) {
+                    partition.forgotten_by(&self.last_fetch);
+                }
             }
         }
     }
 
-    /// Activates all partitions if the reader has changed, and otherwise every `interval_ms`. That tells
-    /// leaders that a follower still fetches, and applies what no partition reports, such as a new
-    /// authorizer.
+    /// Begins a request. Activates all partitions if the reader has changed, and otherwise a few every
+    /// `interval_ms`. That applies what no partition reports, such as a better replica to read from.
     pub(super) fn set_reader(&mut self, reader: SessionReader, now: Millis, interval_ms: i64) {
+        self.last_fetch.set(now);
         let previous = self.reader.replace(reader);
-        if previous == Some(reader) && now < self.next_full_read {
+        if previous == Some(reader) && now < self.next_recheck {
+            return;
+        }
+        self.next_recheck = now.plus(interval_ms);
+        if previous == Some(reader) {
+            let in_turn = self.by_id.range(self.recheck_from..).chain(self.by_id.range(..self.recheck_from));
+            for (id, cached) in in_turn.take(RECHECKED) {
+                self.active.insert(cached.place, *id);
+                self.recheck_from = id + 1;
+            }
             return;
         }
         if previous.is_some_and(|it| it.isolation != reader.isolation) {
             self.by_id.values_mut().for_each(|cached| cached.subscription = None);
         }
         self.active = self.by_id.iter().map(|(id, cached)| (cached.place, *id)).collect();
-        self.next_full_read = now.plus(interval_ms);
     }
 
     /// Activates the partitions that have changed, and returns all active ones, subscribed.
@@ -202,7 +218,7 @@ impl SessionPartitions {
         let end = self.next_place;
         let Some((id, cached)) = self.get(key) else { return true };
         let news = cached.is_news(data);
-        if data.records.as_ref().is_some_and(|records| !records.is_empty()) {
+        if has_records(data) {
             let place = std::mem::replace(&mut cached.place, end);
             self.active.remove(&place);
             self.active.insert(end, id);
@@ -222,4 +238,9 @@ impl SessionPartitions {
         let id = *self.ids.get(key)?;
         Some((id, self.by_id.get_mut(&id)?))
     }
+}
+
+/// Whether a partition's response has any records.
+pub fn has_records(data: &PartitionData) -> bool {
+    data.records.as_ref().is_some_and(|records| !records.is_empty())
 }

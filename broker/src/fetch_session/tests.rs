@@ -1,10 +1,12 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use ottla_common::clock::Millis;
 use ottla_wire::messages::fetch_response::PartitionData;
 use ottla_wire::{ErrorCode, Records, Str, Uuid};
 
 use super::cache::EVICTION;
+use super::partitions::{RECHECKED, SessionPartitions};
 use super::*;
 use crate::partition::Isolation;
 
@@ -152,7 +154,27 @@ fn a_request_that_the_client_has_abandoned_lets_no_partition_idle() {
     let requests = [1, 2].map(|epoch| sessions.begin((id, epoch), false, vec![], &[], now).unwrap().0);
     for (request, left) in requests.iter().zip([2, 1]) {
         let Context::Incremental(fetch) = request else { panic!("{request:?}") };
-        fetch.set_idle([key(0)].iter());
+        let target = FetchTarget { wanted: wanted(0, 0), partition: Err(ErrorCode::UnknownTopicId) };
+        fetch.set_idle([target].iter(), |_, _| true);
         assert_eq!(active(&requests[1]).len(), left);
     }
+}
+
+#[test]
+fn idle_partitions_are_rechecked_a_few_at_a_time_and_all_in_turn() {
+    let mut session = SessionPartitions::default();
+    session.update((0..300).map(|index| wanted(index, 0)).collect(), &[]);
+    let mut read_at = |now, acl_version| {
+        let reader =
+            SessionReader { isolation: Isolation::LogEnd, follower: None, is_valid: true, acl_version };
+        session.set_reader(reader, Millis(now), 10);
+        let (_, targets) = session.targets(Isolation::LogEnd, |_| Err(ErrorCode::UnknownTopicId));
+        targets.iter().for_each(|it| session.set_idle(&it.wanted.key));
+        Vec::from_iter(targets.iter().map(|it| it.wanted.key.partition))
+    };
+    assert_eq!((read_at(0, 0).len(), read_at(9, 0).len()), (300, 0));
+    let rechecks = [10, 20, 30].map(|now| read_at(now, 0));
+    assert!(rechecks.iter().all(|it| it.len() == RECHECKED));
+    assert!((0..300).all(|index| rechecks.concat().contains(&index)));
+    assert_eq!(read_at(31, 1).len(), 300, "the ACLs have changed");
 }

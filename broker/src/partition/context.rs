@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use ottla_common::clock::{self, Millis};
 use ottla_quorum::image::ClusterImage;
 
+use super::due::DueWork;
 use super::proposals::{IsrChanges, IsrProposals};
 use crate::blocking;
 use crate::quota::ReplicationQuotas;
@@ -29,6 +30,7 @@ pub struct BrokerContext {
     pub proposals: IsrProposals,
     /// What has become of that.
     pub isr_changes: IsrChanges,
+    pub(super) due: DueWork,
     cluster: ArcSwap<ClusterImage>,
     /// Bytes of a log that are copied at a time where it moves to another directory.
     pub(super) piece: usize,
@@ -57,6 +59,7 @@ impl BrokerContext {
             quotas: ReplicationQuotas::unlimited(),
             proposals: IsrProposals::default(),
             isr_changes: IsrChanges::default(),
+            due: DueWork::default(),
             cluster: ArcSwap::new(cluster),
             piece: PIECE,
             is_one_thread: false,
@@ -128,8 +131,8 @@ impl BrokerContext {
         !Arc::ptr_eq(&old, cluster)
     }
 
-    /// How often a fetch session reads its idle partitions too, in ms.
-    pub fn full_read_interval_ms(&self) -> i64 {
+    /// How often a fetch session reads some of its idle partitions, in ms.
+    pub fn recheck_interval_ms(&self) -> i64 {
         (self.max_lag_ms / 6).min(5_000)
     }
 

@@ -9,6 +9,7 @@
 #[expect(clippy::disallowed_methods, reason = "the clock and the pool that simulations replace")]
 mod context;
 mod directory;
+mod due;
 mod error;
 #[expect(clippy::disallowed_methods, reason = "simulations ask for one thread")]
 mod in_parallel;
@@ -27,9 +28,9 @@ pub use directory::{
 pub use error::{PartitionError, ProduceError};
 pub use proposals::{Answer, IsrChangeCounts, IsrChanges, IsrProposals, Proposal};
 pub use replica::{
-    ChangeFeed, FollowError, FollowerError, FollowerFetch, FollowerPosition, Isolation, LeaderBounds,
-    LeaderEnd, Leadership, NO_BROKER_EPOCH, Partition, PartitionReader, Read, ReadableReplica, Replicas,
-    RequiredAcks, Subscription, Throttled, Waiter, WakeupCount,
+    ChangeFeed, FollowError, FollowerError, FollowerFetch, FollowerPosition, Isolation, LastFetchTime,
+    LeaderBounds, LeaderEnd, Leadership, NO_BROKER_EPOCH, Partition, PartitionReader, Read, ReadableReplica,
+    Replicas, RequiredAcks, Subscription, Throttled, Waiter, WakeupCount,
 };
 pub(crate) use replica_manager::{Assigner, BackgroundTask, topic_config};
 pub use replica_manager::{FutureReplica, MoveError, MoveMetrics, Placement, ReplicaManager};

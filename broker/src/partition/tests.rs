@@ -1,5 +1,6 @@
 //! Partitions over disks that fail: several log directories, durability, leader epochs.
 
+mod due;
 mod fetch_sessions;
 mod group_commit;
 mod stalls;

@@ -139,6 +139,16 @@ impl Hosted {
         deadline
     }
 
+    /// Whether the group has finished with every readable record, and all of that is stored.
+    pub(super) fn is_drained(&self, limits: &Limits) -> bool {
+        let inner = self.inner.lock();
+        let Phase::Ready(records, _) = &inner.phase else { return false };
+        let is_settled = records.next_deadline().is_none() && !inner.is_unsettled();
+        let next = records.next_offset(limits).filter(|_| is_settled);
+        drop(inner);
+        next.is_some_and(|next| self.readable_end(limits).is_some_and(|end| next >= end)) && self.is_valid()
+    }
+
     pub(super) fn is_held_by(&self, member: &Str) -> bool {
         self.look(|records, _| records.is_held_by(member)).unwrap_or(false)
     }
@@ -287,8 +297,13 @@ impl Hosted {
 
     fn enter(&self, phase: Phase) {
         let mut inner = self.inner.lock();
-        inner.phase = phase;
+        let was_ready = matches!(std::mem::replace(&mut inner.phase, phase), Phase::Ready(..));
         inner.wake();
+        drop(inner);
+        if was_ready {
+            // Sessions in which the partition is idle watch only the log.
+            self.partition.tell_changed();
+        }
     }
 
     /// What members are told of a coordinator's error.

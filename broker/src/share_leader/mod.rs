@@ -16,6 +16,7 @@ mod key_locks;
 mod persister;
 mod reading;
 mod requests;
+mod session_partitions;
 mod sessions;
 
 use std::collections::HashMap;
@@ -34,6 +35,7 @@ pub use hosted::Hosted;
 pub use persister::Persister;
 pub use reading::Fetched;
 pub use requests::{StateRequest, decide};
+pub use session_partitions::{ActivePartitions, ShareSessionPartitions};
 pub use sessions::{CLOSING_EPOCH, OPENING_EPOCH, Session, Sessions};
 
 use crate::config::Config;

@@ -77,12 +77,17 @@ impl Hosted {
     /// The first offset that is free, if the log has it.
     fn next_readable(&self, limits: &Limits) -> Option<i64> {
         let next = self.with(limits, |records, _| records.next_offset(limits))??;
+        (next < self.readable_end(limits)?).then_some(next)
+    }
+
+    /// The offset below which the group may read. `None` while the log is blocked.
+    pub(super) fn readable_end(&self, limits: &Limits) -> Option<i64> {
         let end = if limits.reads_committed {
             self.partition.reader().ok()?.last_stable_offset()
         } else {
             self.partition.high_watermark()
         };
-        (next < end.0).then_some(next)
+        Some(end.0)
     }
 
     /// Reads the log on the blocking pool. What the log has deleted meanwhile gives the default.

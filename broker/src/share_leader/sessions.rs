@@ -1,18 +1,18 @@
 //! Share sessions: which partitions a member fetches from here, and in which it holds records. A session ends
 //! when the member closes it or loses its connection. Its records are released then.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_common::clock::{self, Millis};
-use ottla_coordinators::group::modern::TopicPartition;
 use ottla_wire::{ErrorCode, Str};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::{Hosted, Sharing};
+use super::Sharing;
+use super::session_partitions::ShareSessionPartitions;
 use crate::request::Lifetime;
 use crate::timer::left_until;
 
@@ -43,16 +43,8 @@ pub struct Session {
     pub ended: CancellationToken,
     /// The epoch of the next request.
     epoch: Mutex<i32>,
-    slots: Mutex<BTreeMap<TopicPartition, Slot>>,
-}
-
-#[derive(Debug, Default)]
-struct Slot {
-    hosted: Option<Arc<Hosted>>,
-    /// A partition that the member has forgotten stays while it holds records there.
-    is_fetched: bool,
-    /// The error code of the last answer that had this partition.
-    told: Option<ErrorCode>,
+    /// The partitions that the member fetches or holds records of.
+    pub partitions: Mutex<ShareSessionPartitions>,
 }
 
 impl Sessions {
@@ -101,19 +93,16 @@ impl Sharing {
         member: Str,
         connection: Arc<Lifetime>,
     ) -> Result<Arc<Session>, ErrorCode> {
-        let (key, (ended, slots)) = ((group.clone(), member.clone()), Default::default());
-        let session = Arc::new(Session { group, member, ended, epoch: Mutex::new(1), slots });
+        let (key, (ended, partitions)) = ((group.clone(), member.clone()), Default::default());
+        let session = Arc::new(Session { group, member, ended, epoch: Mutex::new(1), partitions });
         let mut all = self.sessions.all.lock();
         if all.len() >= self.sessions.most && !all.contains_key(&key) {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
         if let Some(former) = all.insert(key, Arc::clone(&session)) {
             former.ended.cancel();
-            let held = std::mem::take(&mut *former.slots.lock()).into_iter();
-            session
-                .slots
-                .lock()
-                .extend(held.map(|(at, slot)| (at, Slot { hosted: slot.hosted, ..Slot::default() })));
+            let held = former.partitions.lock().take_all();
+            session.partitions.lock().inherit(held);
         }
         let (home, watched) = (Arc::clone(self), Arc::clone(&session));
         tokio::spawn(async move {
@@ -130,7 +119,7 @@ impl Sharing {
     async fn end_locks(&self, session: &Session) {
         loop {
             let limits = self.limits(&session.group);
-            let all: Vec<_> = session.slots.lock().values().filter_map(|slot| slot.hosted.clone()).collect();
+            let all = session.partitions.lock().with_locks();
             // No lock that begins now ends sooner, whatever the group's configs become.
             let latest =
                 clock::monotonic_ms() + i64::from(self.config.group.share.lock_ms.1.0.min(limits.lock_ms));
@@ -154,60 +143,7 @@ impl Sharing {
         }
         drop(all);
         session.ended.cancel();
-        let (slots, limits) = (std::mem::take(&mut *session.slots.lock()), self.limits(&session.group));
-        slots
-            .into_values()
-            .filter_map(|slot| slot.hosted)
-            .filter(|it| it.is_valid())
-            .for_each(|it| it.release(&session.member, &limits));
-    }
-}
-
-impl Session {
-    /// Adds partitions, and forgets others. Returns how many of those that are fetched are not `known`.
-    pub fn change(
-        &self,
-        added: &[TopicPartition],
-        forgotten: &[TopicPartition],
-        known: impl Fn(&TopicPartition) -> bool,
-    ) -> usize {
-        let mut slots = self.slots.lock();
-        added.iter().for_each(|at| slots.entry(*at).or_default().is_fetched = true);
-        for at in forgotten {
-            if let Some(slot) = slots.get_mut(at) {
-                (slot.is_fetched, slot.told) = (false, None);
-            }
-        }
-        slots.retain(|_, slot| {
-            slot.is_fetched || slot.hosted.as_ref().is_some_and(|it| it.is_held_by(&self.member))
-        });
-        slots.iter().filter(|(at, slot)| slot.hosted.is_none() && !known(at)).count()
-    }
-
-    /// The partitions that are fetched. `find` gets the one that the session has, if that is still valid.
-    pub fn partitions(
-        &self,
-        mut find: impl FnMut(TopicPartition, Option<Arc<Hosted>>) -> Result<Arc<Hosted>, ErrorCode>,
-    ) -> Vec<(TopicPartition, Result<Arc<Hosted>, ErrorCode>)> {
-        let resolve = |(at, slot): (&TopicPartition, &mut Slot)| {
-            let refusal = slot.hosted.take_if(|it| !it.is_valid()).and_then(|it| it.refusal());
-            let found = refusal.map_or_else(|| find(*at, slot.hosted.clone()), Err);
-            // A member that may not read for a moment keeps its records.
-            slot.hosted = found.as_ref().ok().cloned().or(slot.hosted.take());
-            (*at, found)
-        };
-        self.slots.lock().iter_mut().filter(|(_, slot)| slot.is_fetched).map(resolve).collect()
-    }
-
-    /// Whether the last answer about a partition had another error code than this.
-    pub fn is_news(&self, at: &TopicPartition, error: ErrorCode) -> bool {
-        self.slots.lock().get(at).is_some_and(|slot| slot.told != Some(error))
-    }
-
-    /// Notes an answer about a partition.
-    pub fn tell(&self, at: &TopicPartition, error: ErrorCode) {
-        if let Some(slot) = self.slots.lock().get_mut(at) {
-            slot.told = Some(error);
-        }
+        let (held, limits) = (session.partitions.lock().take_all(), self.limits(&session.group));
+        held.iter().filter(|(_, it)| it.is_valid()).for_each(|(_, it)| it.release(&session.member, &limits));
     }
 }

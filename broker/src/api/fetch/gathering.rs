@@ -11,8 +11,7 @@ use ottla_wire::messages::fetch_response::PartitionData;
 use tokio::time::Instant;
 
 use super::reading::Reading;
-use super::replica::has_records;
-use crate::fetch_session::{PartitionKey, Wanted};
+use crate::fetch_session::{PartitionKey, Wanted, has_records};
 
 /// How long an answer is held back, more or less: timers are exact to a millisecond.
 const MOMENT: Duration = Duration::from_millis(1);

@@ -54,10 +54,8 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
         Ok(begun) => begun,
         Err(error) => return FetchResponse { error_code: error.code(), ..Default::default() },
     };
-    // The address only has idle partitions checked early. Every read is authorized.
-    let acl_version = Arc::as_ptr(&broker.committed_image().security).addr();
     let find = reading::finder(broker, context, limits.replica.is_some());
-    let mut fetch = PendingFetch::new(begun, limits, acl_version, partitions, find);
+    let mut fetch = PendingFetch::new(begun, limits, broker.acl_version(), partitions, find);
     let (reading, spent) = timed(pin!(poll(broker, context, &mut fetch, deadline, gathering))).await;
     if let Some(throttle_time_ms) = throttle(broker, context, &fetch.limits, &reading, spent) {
         // Nothing is sent, and the session stays as it was. The client asks again after the pause.
@@ -139,7 +137,7 @@ async fn poll(
         if let Some(until) = gathering.as_ref().and_then(gathers) {
             tokio::time::sleep_until(until).await;
             gathering = None;
-            reading = read_again(broker, context, fetch).await;
+            reading = read_again(broker, context, fetch, reading).await;
         }
         if fetch.is_complete(&reading) {
             return reading;
@@ -147,46 +145,54 @@ async fn poll(
         let (waiter, is_current) = fetch.watch(&reading);
         if !is_current {
             let before = reading.bytes;
-            reading = read_again(broker, context, fetch).await;
+            reading = read_again(broker, context, fetch, reading).await;
             if fetch.is_complete(&reading) {
                 return reading;
             }
             waiter.count(reading.bytes.saturating_sub(before));
         }
         tokio::select! {
-            () = waiter.woken() => reading = read_again(broker, context, fetch).await,
+            () = waiter.woken() => reading = read_again(broker, context, fetch, reading).await,
             () = broker.resources.stopping.cancelled() => return reading,
-            () = tokio::time::sleep_until(deadline) => return read_again(broker, context, fetch).await,
+            () = tokio::time::sleep_until(deadline) => return read_again(broker, context, fetch, reading).await,
         }
     }
 }
 
-async fn read_again(broker: &Broker, context: &RequestContext, fetch: &mut PendingFetch) -> Reading {
-    fetch.refresh(reading::finder(broker, context, fetch.limits.replica.is_some()));
-    reading::read(broker, context, &fetch.targets, &fetch.limits).await
+async fn read_again(
+    broker: &Broker,
+    context: &RequestContext,
+    fetch: &mut PendingFetch,
+    mut last: Reading,
+) -> Reading {
+    let mut find = reading::finder(broker, context, fetch.limits.replica.is_some());
+    let Some(outdated) = fetch.outdated(&last, &mut find) else {
+        fetch.refresh(find);
+        return reading::read(broker, context, &fetch.targets, &fetch.limits).await;
+    };
+    let newer = reading::read(broker, context, &outdated.1, &fetch.limits).await;
+    fetch.merge(&mut last, outdated, newer);
+    last
 }
 
 /// The requested partitions, each once, and those that the client removes from its session. If a partition is
 /// repeated, its last entry counts, in the place of the first.
 pub(crate) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKey>) {
-    let mut wanted: Vec<Wanted> = Vec::new();
+    let has_repeats = has_repeats(&request.topics);
+    let mut wanted = Vec::with_capacity(request.topics.iter().map(|topic| topic.partitions.len()).sum());
     let mut places: HashMap<PartitionKey, usize> = HashMap::new();
-    for topic in request.topics {
-        for partition in topic.partitions {
-            let key = PartitionKey {
-                topic: topic.topic.clone(),
-                topic_id: topic.topic_id,
-                partition: partition.partition,
-            };
+    for FetchTopic { topic, topic_id, partitions, .. } in request.topics {
+        for partition in partitions {
             let one = Wanted {
-                key: key.clone(),
+                key: PartitionKey { topic: topic.clone(), topic_id, partition: partition.partition },
                 leader_epoch: partition.current_leader_epoch,
                 offset: partition.fetch_offset,
                 last_fetched_epoch: partition.last_fetched_epoch,
                 log_start: partition.log_start_offset,
                 max_bytes: partition.partition_max_bytes,
             };
-            let place = *places.entry(key).or_insert(wanted.len());
+            let end = wanted.len();
+            let place = if has_repeats { *places.entry(one.key.clone()).or_insert(end) } else { end };
             match wanted.get_mut(place) {
                 Some(repeated) => *repeated = one,
                 None => wanted.push(one),
@@ -200,6 +206,19 @@ pub(crate) fn partitions(request: FetchRequest) -> (Vec<Wanted>, Vec<PartitionKe
         }
     }
     (wanted, forgotten)
+}
+
+/// Whether a partition is named twice. Requests are mostly in order, so sorting is cheaper than hashing.
+fn has_repeats(topics: &[FetchTopic]) -> bool {
+    let keys = topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|partition| (partition.partition, &topic.topic_id, &topic.topic))
+    });
+    if keys.clone().is_sorted_by(|one, next| one < next) {
+        return false;
+    }
+    let mut keys: Vec<_> = keys.collect();
+    keys.sort();
+    !keys.is_sorted_by(|one, next| one < next)
 }
 
 /// Groups successive answers of the same topic. Adds the leaders of partitions that are led elsewhere.

@@ -8,8 +8,8 @@ use ottla_wire::ErrorCode;
 use ottla_wire::messages::fetch_response::PartitionData;
 
 use super::reading::{Limits, Reading};
-use super::replica::{self, has_records};
-use crate::fetch_session::{Context, FetchTarget, PartitionKey, Sessions, Wanted};
+use super::replica;
+use crate::fetch_session::{Context, FetchTarget, PartitionKey, Sessions, Wanted, has_records};
 use crate::partition::{BrokerContext, Partition, Waiter, WakeupCount};
 
 #[doc(alias = "DelayedFetch")]
@@ -62,6 +62,42 @@ impl PendingFetch {
         }
     }
 
+    /// For a consumer's full request, in place of [`Self::refresh`]: the targets whose rows of `reading` must
+    /// be read again, and their positions. The other rows are empty and still true.
+    pub(super) fn outdated(
+        &self,
+        reading: &Reading,
+        mut find: impl FnMut(&PartitionKey) -> Result<Arc<Partition>, ErrorCode>,
+    ) -> Option<(Vec<usize>, Vec<FetchTarget>)> {
+        let rows = self.targets.iter().zip(&reading.answers).zip(&reading.wakeups).enumerate();
+        let outdated = rows.filter_map(|(index, ((FetchTarget { wanted, partition }, (_, data)), since))| {
+            // These offsets can change without a wakeup.
+            let is_unchanged = |it: &Arc<Partition>| {
+                (it.high_watermark().0, it.log_start_offset().0)
+                    == (data.high_watermark, data.log_start_offset)
+                    && Some(it.told(self.limits.isolation)) == *since
+            };
+            let is_current = is_caught_up(wanted, data) && partition.as_ref().is_ok_and(is_unchanged);
+            (!is_current)
+                .then(|| (index, FetchTarget { wanted: wanted.clone(), partition: find(&wanted.key) }))
+        });
+        let is_full = !matches!(self.session, Context::Incremental(_));
+        (is_full && self.limits.replica.is_none()).then(|| outdated.unzip())
+    }
+
+    /// Replaces the [outdated](Self::outdated) rows of `reading` with `newer`.
+    pub(super) fn merge(
+        &mut self,
+        reading: &mut Reading,
+        (positions, targets): (Vec<usize>, Vec<FetchTarget>),
+        newer: Reading,
+    ) {
+        (reading.bytes, reading.urgent) = (newer.bytes, newer.urgent);
+        replace_at(&mut self.targets, &positions, targets);
+        replace_at(&mut reading.answers, &positions, newer.answers);
+        replace_at(&mut reading.wakeups, &positions, newer.wakeups);
+    }
+
     /// Whether to respond with `reading` before the deadline.
     pub(crate) fn is_complete(&self, reading: &Reading) -> bool {
         reading.is_enough(&self.limits) || (self.since.is_none() && self.targets.is_empty())
@@ -74,9 +110,10 @@ impl PendingFetch {
         if let (Context::Incremental(session), Some(since)) = (&self.session, self.since) {
             is_current = session.feed.watch(Arc::downgrade(&waiter), since);
         } else {
-            let found = self.targets.iter().filter_map(|it| it.partition.as_ref().ok());
-            for (partition, since) in found.zip(&reading.wakeups) {
-                is_current &= partition.watch(Arc::downgrade(&waiter), self.limits.isolation, *since);
+            for (target, since) in self.targets.iter().zip(&reading.wakeups) {
+                if let (Ok(partition), Some(since)) = (&target.partition, since) {
+                    is_current &= partition.watch(Arc::downgrade(&waiter), self.limits.isolation, *since);
+                }
             }
         }
         (waiter, is_current)
@@ -96,11 +133,12 @@ impl PendingFetch {
         if let Context::Incremental(session) = &self.session {
             let (rows, at) = (self.targets.iter().zip(&reading.answers), context.now());
             let caught_up = rows.filter(|(it, (_, data))| is_caught_up(&it.wanted, data)).map(|(it, _)| it);
-            let may_idle = |it: &&FetchTarget| match (self.limits.replica, &it.partition) {
-                (Some(replica), Ok(partition)) => partition.try_idle_follower(&replica.fetch(&it.wanted, at)),
+            session.set_idle(caught_up, |it, last_fetch| match (self.limits.replica, &it.partition) {
+                (Some(replica), Ok(partition)) => {
+                    partition.try_idle_follower(&replica.fetch(&it.wanted, at), last_fetch)
+                }
                 _ => true,
-            };
-            session.set_idle(caught_up.filter(may_idle).map(|it| &it.wanted.key));
+            });
         }
         let wanted = match self.session {
             Context::Full { .. } => self.targets.into_iter().map(|it| it.wanted).collect(),
@@ -117,4 +155,12 @@ fn is_caught_up(wanted: &Wanted, data: &PartitionData) -> bool {
         && !has_records(data)
         && data.diverging_epoch.end_offset < 0
         && data.preferred_read_replica < 0
+}
+
+fn replace_at<T>(rows: &mut [T], positions: &[usize], values: Vec<T>) {
+    for (position, value) in positions.iter().zip(values) {
+        if let Some(row) = rows.get_mut(*position) {
+            *row = value;
+        }
+    }
 }

@@ -90,8 +90,8 @@ fn quota(broker: &Broker, context: &RequestContext) -> Option<i32> {
 pub(crate) struct Reading {
     /// One for each target, in their order.
     pub(crate) answers: Vec<(PartitionKey, PartitionData)>,
-    /// For each target that was found, its wakeups before it was read.
-    pub(super) wakeups: Vec<WakeupCount>,
+    /// For each target, its wakeups before it was read. `None` if it was not found.
+    pub(super) wakeups: Vec<Option<WakeupCount>>,
     pub(crate) bytes: usize,
     pub(super) urgent: bool,
 }
@@ -158,7 +158,8 @@ pub(crate) fn pass(
     limits: &Limits,
     mut lookups: Option<&mut Lookups>,
 ) -> Reading {
-    let mut reading = Reading { answers: Vec::with_capacity(targets.len()), ..Reading::default() };
+    let (answers, wakeups) = (Vec::with_capacity(targets.len()), Vec::with_capacity(targets.len()));
+    let mut reading = Reading { answers, wakeups, ..Reading::default() };
     for FetchTarget { wanted, partition: found } in targets {
         // First check whether the partition may be read here. A log that is being truncated to match a new
         // leader's is locked.
@@ -174,10 +175,10 @@ pub(crate) fn pass(
                 .push((lookup, usize::try_from(wanted.max_bytes).unwrap_or(0)));
             continue;
         }
+        reading.wakeups.push(found.as_ref().ok().map(|partition| partition.told(limits.isolation)));
         let data = match found {
             Ok(partition) => {
                 let left = limits.max_bytes.saturating_sub(reading.bytes);
-                reading.wakeups.push(partition.told(limits.isolation));
                 let data = if limits.negative || wanted.max_bytes < 0 {
                     Err(ErrorCode::InvalidRequest)
                 } else {

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use ottla_common::clock::Millis;
 use ottla_log::Offset;
-use ottla_wire::messages::fetch_response::{FetchableTopicResponse, PartitionData};
+use ottla_wire::messages::fetch_response::FetchableTopicResponse;
 use ottla_wire::messages::{FetchRequest, FetchResponse};
 use ottla_wire::{ErrorCode, Records};
 
 use super::reading::{self, Reading};
 use crate::broker::Broker;
-use crate::fetch_session::{FetchTarget, PartitionKey, Wanted};
+use crate::fetch_session::{FetchTarget, PartitionKey, Wanted, has_records};
 use crate::partition::{BrokerContext, FollowerFetch, NO_BROKER_EPOCH, Partition};
 
 /// From this version on, followers send their broker epoch (KIP-903).
@@ -93,10 +93,6 @@ pub(super) fn note_sent(asked_again: &[(PartitionKey, Arc<Partition>)], reading:
             partition.follower_sent_again(replica.id);
         }
     }
-}
-
-pub(super) fn has_records(data: &PartitionData) -> bool {
-    data.records.as_ref().is_some_and(|records| !records.is_empty())
 }
 
 fn note_one(partition: &Arc<Partition>, wanted: &Wanted, replica: Replica, at: Millis) -> bool {

@@ -113,7 +113,9 @@ fn change(
     let exists = |(id, index): &TopicPartition| {
         image.topics.by_id(id).is_some_and(|it| it.partitions.contains_key(index))
     };
-    if session.change(named, &Vec::from_iter(forgotten), exists) > MOST_UNKNOWN {
+    let unknown =
+        session.partitions.lock().change(&session.member, named, &Vec::from_iter(forgotten), exists);
+    if unknown > MOST_UNKNOWN {
         broker.sharing.close(session);
         return Err(ErrorCode::ShareSessionNotFound);
     }

@@ -1,9 +1,8 @@
-//! The long poll of a ShareFetch: it goes through the session's partitions until it has acquired something.
+//! The long poll of a ShareFetch: it tries the session's active partitions until it has acquired something.
 
 use std::sync::Arc;
 
 use ottla_common::clock::Millis;
-use ottla_coordinators::group::modern::TopicPartition;
 use ottla_coordinators::share_state::{AcquireRequest, Key, Limits, Span};
 use ottla_wire::ErrorCode;
 use tokio::time::Instant;
@@ -14,14 +13,12 @@ use crate::api::share_sessions::Topics;
 use crate::broker::Broker;
 use crate::partition::Waiter;
 use crate::quota::QuotaKind;
-use crate::share_leader::{Hosted, Session};
+use crate::share_leader::{ActivePartitions, Hosted, Session};
 use crate::timer::left_until;
 
 /// The acquire modes (KIP-1206).
 pub(super) const WHOLE_BATCHES: i8 = 0;
 pub(super) const EXACTLY: i8 = 1;
-
-type Found = Vec<(TopicPartition, Result<Arc<Hosted>, ErrorCode>)>;
 
 pub(super) struct Poll<'a> {
     broker: &'a Broker,
@@ -72,7 +69,7 @@ impl<'a> Poll<'a> {
     pub(super) async fn run(&self) -> Rows {
         let (mut waiter, stopping) = (None, &self.broker.resources.stopping);
         loop {
-            let found = self.find();
+            let found = self.find(waiter.as_ref());
             // Before the partitions are looked at, so that nothing comes unnoticed.
             let lock_ends = waiter
                 .as_ref()
@@ -99,9 +96,11 @@ impl<'a> Poll<'a> {
         }
     }
 
-    fn find(&self) -> Found {
+    fn find(&self, waiter: Option<&Arc<Waiter>>) -> ActivePartitions {
         let mut topics = Topics::new(self.broker, self.context);
-        let mut found = self.session.partitions(|at, known| {
+        let mut partitions = self.session.partitions.lock();
+        partitions.refresh(self.limits, self.broker.acl_version(), waiter);
+        let mut found = partitions.active(|at, known| {
             topics.name(at.0)?;
             let key = || Key { group: self.session.group.clone(), topic_id: at.0, partition: at.1 };
             known.map_or_else(|| Ok(self.broker.sharing.host(key(), topics.led(at)?)), Ok)
@@ -112,13 +111,15 @@ impl<'a> Poll<'a> {
     }
 
     /// Whether waiting would gain nothing, or keep an error from the member.
-    fn is_urgent(&self, found: &Found) -> bool {
+    fn is_urgent(&self, found: &ActivePartitions) -> bool {
+        let partitions = self.session.partitions.lock();
+        let is_empty = hosted(found).next().is_none() && !partitions.has_idle();
         let has_news =
-            found.iter().any(|(at, it)| it.as_ref().is_err_and(|error| self.session.is_news(at, *error)));
-        has_news || hosted(found).next().is_none() || self.wish.records <= 0 || self.min_bytes == 0
+            found.iter().any(|(at, it)| it.as_ref().is_err_and(|error| partitions.is_news(at, *error)));
+        has_news || is_empty || self.wish.records <= 0 || self.min_bytes == 0
     }
 
-    async fn has_min_bytes(&self, found: &Found) -> bool {
+    async fn has_min_bytes(&self, found: &ActivePartitions) -> bool {
         let mut missing = if self.min_bytes > 1 { self.min_bytes } else { 0 };
         for partition in hosted(found) {
             if missing > 0 {
@@ -128,7 +129,7 @@ impl<'a> Poll<'a> {
         missing == 0
     }
 
-    async fn acquire(&self, found: &Found) -> Rows {
+    async fn acquire(&self, found: &ActivePartitions) -> Rows {
         let (mut rows, mut wish, mut bytes) = (Rows::new(), self.wish.clone(), 0);
         for (at, partition) in found {
             let Some(partition) =
@@ -150,18 +151,20 @@ impl<'a> Poll<'a> {
         rows
     }
 
-    fn complete(&self, mut rows: Rows, found: Found) -> Rows {
+    fn complete(&self, mut rows: Rows, found: ActivePartitions) -> Rows {
+        let mut partitions = self.session.partitions.lock();
         for (at, partition) in found {
             let error = partition.err().or(rows.get(&at).map(|row| row.error)).unwrap_or(ErrorCode::None);
-            if error.is_error() || self.session.is_news(&at, error) {
-                self.session.tell(&at, error);
+            if error.is_error() || partitions.is_news(&at, error) {
+                partitions.tell(&at, error);
                 rows.entry(at).or_default().error = error;
             }
+            partitions.try_idle(at, self.limits);
         }
         rows
     }
 }
 
-fn hosted(found: &Found) -> impl Iterator<Item = &Arc<Hosted>> {
+fn hosted(found: &ActivePartitions) -> impl Iterator<Item = &Arc<Hosted>> {
     found.iter().filter_map(|(_, partition)| partition.as_ref().ok())
 }

@@ -42,6 +42,11 @@ impl Partition {
         self.look(Log::cleaned_up_to).flatten()
     }
 
+    /// Whether its topic is compacted. False while the log is blocked or closed.
+    pub fn is_compacted(&self) -> bool {
+        self.log.try_look(|log| log.is_some_and(|log| log.config().compact)).unwrap_or(false)
+    }
+
     /// Whether a cleaning found the log to be damaged.
     pub fn is_uncleanable(&self) -> bool {
         self.cleaning.is_damaged.load(Ordering::Acquire)

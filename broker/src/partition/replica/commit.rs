@@ -108,6 +108,7 @@ impl Partition {
     /// thread could read it, another could move it and tell of it, and the first would then tell of the old
     /// one last.
     pub(super) fn tell_committed(&self) {
+        self.context.due.mark_high_watermarks();
         self.commits.0.send_modify(|committed| {
             *committed = Committed {
                 high_watermark: self.high_watermark(),

@@ -81,9 +81,6 @@ impl Partition {
 
     /// Flushes the log and writes its resume point, if one is due. Blocks like [`Self::flush`].
     pub(in crate::partition) fn write_resume_point(&self, now: TimestampMs) -> Result<(), LogError> {
-        if self.look(Log::wants_resume_point) != Some(true) {
-            return Ok(());
-        }
         let turn = self.flushing.turn();
         let Some(flush) = self.with_log(Log::prepare_resume_point).unwrap_or(Ok(None))? else {
             return Ok(());

@@ -11,7 +11,8 @@ use super::arrivals::Arrivals;
 use super::replicas::{FollowerError, FollowerFetch, LeaderEnd, Replicas};
 use super::role::Role;
 use super::waiters::WakeUp;
-use super::{Leadership, Partition};
+use super::{LastFetchTime, Leadership, Partition};
+use crate::partition::due::PeriodicTask;
 use crate::partition::{Answer, PartitionError, Proposal};
 
 /// A replica that a consumer may read from.
@@ -141,10 +142,17 @@ impl Partition {
     }
 
     /// Whether the follower's session may skip this partition until it changes. See [`Replicas::try_idle`].
-    pub fn try_idle_follower(&self, fetch: &FollowerFetch) -> bool {
+    pub fn try_idle_follower(&self, fetch: &FollowerFetch, session: &LastFetchTime) -> bool {
         match &mut *self.role.lock() {
-            Role::Leading(replicas, _) => replicas.try_idle(fetch, self.log_end_offset()),
+            Role::Leading(replicas, _) => replicas.try_idle(fetch, session, self.log_end_offset()),
             _ => false,
+        }
+    }
+
+    /// A session no longer has this partition, so its requests stop counting for an idle follower.
+    pub fn forgotten_by(&self, session: &LastFetchTime) {
+        if let Role::Leading(replicas, _) = &mut *self.role.lock() {
+            replicas.forgotten_by(session);
         }
     }
 
@@ -200,6 +208,9 @@ impl Partition {
         let cluster = self.context.cluster();
         let own = LeaderEnd { log: self.log_end_offset(), safe: self.bounds.own_end() };
         let (now, max_lag) = (self.context.now(), self.context.max_lag_ms);
+        if replicas.has_follower_behind(own.log) {
+            self.mark_due(PeriodicTask::IsrCheck);
+        }
         let low = replicas.low_watermark(self.log_start_offset(), &cluster);
         let low_moved = self.bounds.set_low_watermark(low);
         let (before, mut readable) = (self.high_watermark(), None);
@@ -225,10 +236,12 @@ impl Partition {
         {
             arrivals.push(log.end_offset(), appended);
             if let Role::Leading(replicas, _) = &mut *role {
-                replicas.appended(self.context.now(), self.context.full_read_interval_ms());
+                replicas.appended();
             }
         }
-        self.bounds.raise_high_watermark(log.start_offset());
+        if self.bounds.raise_high_watermark(log.start_offset()) {
+            self.context.due.mark_high_watermarks();
+        }
         self.reconsider(role);
         if appended > 0 {
             self.waiters.followers.tell(WakeUp::Bytes(appended));
@@ -258,6 +271,7 @@ impl Partition {
         let was_above = self.bounds.cut(log.start_offset(), log.end_offset());
         drop(role);
         if let Some(before) = was_above {
+            self.context.due.mark_high_watermarks();
             let now = log.end_offset();
             warn!(partition = %self.name(), %before, %now, "log truncation lowered the high watermark: \
                  this replica dropped committed records that the leader does not have, as after an \

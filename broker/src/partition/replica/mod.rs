@@ -30,6 +30,7 @@ mod transactions;
 mod waiters;
 
 pub use appending::RequiredAcks;
+pub use follower::LastFetchTime;
 pub use following::{FollowError, FollowerPosition, LeaderBounds};
 pub use leadership::{Leadership, Throttled};
 pub use leading::ReadableReplica;
@@ -46,6 +47,7 @@ use ottla_log::{LeaderEpoch, Log, LogConfig, LogError, Offset, Purge, TimestampM
 use ottla_wire::Uuid;
 use parking_lot::Mutex;
 
+use super::due::{DueMarks, PeriodicTask};
 use super::{BrokerContext, LogDirectory, TopicPartition};
 use bounds::{Bounds, Stability};
 use cleaning::CleaningGate;
@@ -78,6 +80,7 @@ pub struct Partition {
     refusals: Mutex<Refusals>,
     guards: Mutex<Guards>,
     followed: Mutex<Followed>,
+    pub(super) due: DueMarks,
     failed_reads: AtomicU64,
     last_known_size: AtomicU64,
 }
@@ -97,7 +100,8 @@ impl Partition {
         let bounds = Bounds::new(log.start_offset(), log.end_offset(), checkpointed);
         let leadership_state = LeadershipState::new(leadership);
         let lost_segments = log.take_lost_segments();
-        let partition = Arc::new(Self {
+        let partition = Arc::new_cyclic(|partition| Self {
+            due: DueMarks::new(partition),
             name,
             topic_id,
             context,
@@ -321,7 +325,7 @@ impl Partition {
     }
 
     /// Wakes everybody up: leadership, the directory's health or the partition's existence changed.
-    pub(super) fn tell_changed(&self) {
+    pub fn tell_changed(&self) {
         self.tell_committed();
         self.waiters.tell_all(WakeUp::Changed);
     }
@@ -334,6 +338,12 @@ impl Partition {
         if log.start_offset() != self.log_start_offset() || log.end_offset() < self.log_end_offset() {
             // Sessions see the new offsets, because their reads wait for the log's lock.
             self.waiters.mark_all();
+        }
+        if log.has_files_to_purge() {
+            self.mark_due(PeriodicTask::Purge);
+        }
+        if log.wants_resume_point() {
+            self.mark_due(PeriodicTask::ResumePoint);
         }
         self.bounds.set_log(log.start_offset(), log.end_offset());
         let end = leadership.own_end(log);

@@ -20,7 +20,7 @@ use ottla_log::Offset;
 use ottla_quorum::image::ClusterImage;
 
 use super::Leadership;
-use super::follower::Follower;
+use super::follower::{Follower, LastFetchTime};
 use crate::partition::{Answer, Proposal};
 
 /// The broker epoch of a replica that has not said its own.
@@ -216,19 +216,31 @@ impl Replicas {
 
     /// Marks the follower as idle if repeating this fetch would change nothing but the time: it is in the
     /// ISR, has the whole log, and the fetch is already recorded.
-    pub fn try_idle(&mut self, fetch: &FollowerFetch, leader_end: Offset) -> bool {
+    pub fn try_idle(&mut self, fetch: &FollowerFetch, session: &LastFetchTime, leader_end: Offset) -> bool {
         let Some(follower) = self.followers.get_mut(&fetch.replica) else { return false };
         let is_idle = fetch.offset == leader_end
             && self.isr.contains(&fetch.replica)
             && (follower.end, follower.start) == (Some(fetch.offset), Some(fetch.log_start))
             && follower.broker_epoch == fetch.broker_epoch;
-        follower.is_idle |= is_idle;
+        if is_idle {
+            follower.idle_in = Some(session.clone());
+        }
         is_idle
     }
 
-    /// The leader has appended. Sessions report an idle follower's fetch only every `unreported_ms`.
-    pub fn appended(&mut self, now: Millis, unreported_ms: i64) {
-        self.followers.values_mut().for_each(|follower| follower.end_idleness(now, unreported_ms));
+    /// The leader has appended, so no follower is idle any more.
+    pub fn appended(&mut self) {
+        self.followers.values_mut().for_each(Follower::end_idleness);
+    }
+
+    /// Later requests of `session` are no fetches of this partition.
+    pub fn forgotten_by(&mut self, session: &LastFetchTime) {
+        self.followers.values_mut().filter(|it| it.is_idle_in(session)).for_each(Follower::end_idleness);
+    }
+
+    /// Whether a follower lacks records. If none does, time changes neither the ISR nor the high watermark.
+    pub fn has_follower_behind(&self, leader_end: Offset) -> bool {
+        self.followers.values().any(|follower| follower.end != Some(leader_end))
     }
 
     /// Whether the follower asked for what it had been sent before, as far as is known.
@@ -344,7 +356,7 @@ impl Replicas {
         let has = |(id, follower): (&i32, &Follower)| {
             let (end, start) = (follower.end?, follower.start?);
             let has = self.isr.contains(id) && start <= offset && offset <= end;
-            let behind = follower.caught_up.map_or(i64::MAX, |at| now.since(at));
+            let behind = follower.last_caught_up().map_or(i64::MAX, |at| now.since(at));
             has.then_some((*id, end, behind))
         };
         self.followers.iter().filter_map(has).collect()

@@ -88,11 +88,11 @@ impl World {
         self.replicas.fetched(&fetch, self.end, self.high_watermark, &self.image.cluster)
     }
 
-    fn try_idle(&mut self, replica: i32, offset: i64) -> bool {
+    fn try_idle(&mut self, replica: i32, offset: i64, session: &LastFetchTime) -> bool {
         let (offset, log_start) = (Offset(offset), Offset(i64::from(replica)));
         let broker_epoch = i64::from(replica) * 100;
         let fetch = FollowerFetch { replica, broker_epoch, offset, log_start, at: self.now };
-        self.replicas.try_idle(&fetch, self.end)
+        self.replicas.try_idle(&fetch, session, self.end)
     }
 
     /// The high watermark, moved as far as it may.
@@ -127,23 +127,29 @@ fn the_high_watermark_is_where_the_slowest_in_sync_is() {
 #[test]
 fn only_a_recorded_fetch_of_an_in_sync_follower_at_the_log_end_is_idle() {
     let mut world = World::new(&[1, 2], 1);
-    assert!(!world.try_idle(2, 110), "not recorded");
+    assert!(!world.try_idle(2, 110, &LastFetchTime::default()), "not recorded");
     for (replica, offset, is_idle) in [(2, 105, false), (2, 110, true), (3, 110, false)] {
         world.fetch(replica, offset).unwrap();
-        assert_eq!(world.try_idle(replica, offset), is_idle, "{replica} at {offset}");
+        assert_eq!(
+            world.try_idle(replica, offset, &LastFetchTime::default()),
+            is_idle,
+            "{replica} at {offset}"
+        );
     }
 }
 
 #[test]
-fn the_lag_of_an_idle_follower_counts_from_its_latest_possible_fetch() {
-    const UNREPORTED: i64 = 500;
-    for (appended_at, lags_from) in [(400, 400), (900, UNREPORTED)] {
-        let mut world = World::new(&[1, 2], 1);
+fn the_lag_of_an_idle_follower_counts_from_its_sessions_last_request_before_the_append() {
+    for lags_from in [0, 400, 10 * LAG] {
+        let (mut world, session) = (World::new(&[1, 2], 1), LastFetchTime::default());
         world.fetch(2, 110).unwrap();
-        assert!(world.try_idle(2, 110));
-        world.end = Offset(120);
-        world.replicas.appended(Millis(appended_at), UNREPORTED);
-        world.replicas.appended(Millis(appended_at + 50), UNREPORTED);
+        assert!(world.try_idle(2, 110, &session));
+        session.set(Millis(lags_from));
+        (world.end, world.now) = (Offset(120), Millis(lags_from));
+        assert!(world.shrink().is_none(), "between the write and its announcement");
+        world.replicas.appended();
+        session.set(Millis(lags_from + 50));
+        world.replicas.appended();
         world.now = Millis(lags_from + LAG);
         assert!(world.shrink().is_none());
         world.now = world.now.plus(1);
@@ -452,4 +458,18 @@ fn a_cluster_of_others_is_no_reason_to_wait() {
     world.image.cluster = Arc::default();
     world.fetch(2, 108).unwrap();
     assert_eq!(world.high_watermark(), 108, "members of the ISR count in any case");
+}
+
+#[test]
+fn a_session_that_has_forgotten_the_partition_keeps_no_follower_in_sync() {
+    let (mut world, sessions) = (World::new(&[1, 2, 3], 1), [2, 3].map(|id| (id, LastFetchTime::default())));
+    for (replica, session) in &sessions {
+        world.fetch(*replica, 110).unwrap();
+        assert!(world.try_idle(*replica, 110, session));
+    }
+    world.replicas.forgotten_by(&sessions[0].1);
+    (world.end, world.now) = (Offset(120), Millis(2 * LAG));
+    sessions.iter().for_each(|(_, session)| session.set(world.now));
+    world.replicas.appended();
+    assert_eq!(members(&world.shrink().unwrap()), [1, 3]);
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ottla_log::{Offset, TimestampMs};
-use ottla_quorum::image::{MetadataImage, PartitionImage, TopicImage};
+use ottla_quorum::image::{MetadataImage, PartitionImage, TopicImage, resource_type};
 use ottla_wire::Uuid;
 use tracing::{debug, error, info};
 
@@ -25,23 +25,18 @@ impl ReplicaManager {
             cordon(&self.directories, &current_config(&self.config, new));
         }
         let mut renamed = Vec::new();
-        for topic in old.topics.iter() {
-            let kept = new.topics.by_name(&topic.name).is_some_and(|now| now.id == topic.id);
-            if !kept {
-                self.delete_topic(topic, &mut renamed, now);
-            }
+        for topic in new.topics.deleted_since(&old.topics) {
+            self.delete_topic(topic, &mut renamed, now);
         }
         // Otherwise a start after a power cut could find deleted partitions beside new ones of the same name.
         renamed.iter().for_each(|directory| directory.sync_entries());
-        for topic in new.topics.iter() {
+        let topics = if layers_changed { new.topics.iter().collect() } else { changed_topics(old, new) };
+        for topic in topics {
             let before = old.topics.by_name(&topic.name).filter(|before| before.id == topic.id);
-            let moved = before.is_none_or(|before| !Arc::ptr_eq(before, topic));
             let reconfigured =
                 layers_changed || old.configs.topic(&topic.name) != new.configs.topic(&topic.name);
-            if moved || reconfigured {
-                let is_new = |index: i32| before.is_none_or(|before| !before.partitions.contains_key(&index));
-                self.apply_topic(new, topic, &is_new, reconfigured, now);
-            }
+            let is_new = |index: i32| before.is_none_or(|before| !before.partitions.contains_key(&index));
+            self.apply_topic(new, topic, &is_new, reconfigured, now);
         }
         self.moves.note_places(new, self.config.node_id);
         if brokers_changed {
@@ -144,6 +139,7 @@ impl ReplicaManager {
         let name = partition.name().clone();
         let hosted = Arc::clone(&partition);
         self.hosted.write().entry(name.topic).or_default().insert(name.partition, hosted);
+        self.context.due.mark_high_watermarks();
         self.note_place(&partition, state);
     }
 
@@ -173,4 +169,15 @@ impl ReplicaManager {
             renamed.push(directory);
         }
     }
+}
+
+/// The topics of `new` whose partitions or configs may differ from `old`, in the order of their names.
+fn changed_topics<'a>(old: &'a MetadataImage, new: &'a MetadataImage) -> Vec<&'a Arc<TopicImage>> {
+    let resources =
+        new.configs.changed_since(&old.configs).filter(|it| it.resource_type == resource_type::TOPIC);
+    let mut topics: Vec<_> = resources.filter_map(|resource| new.topics.by_name(&resource.name)).collect();
+    topics.extend(new.topics.changed_since(&old.topics));
+    topics.sort_by_key(|topic| &topic.name);
+    topics.dedup_by_key(|topic| topic.id);
+    topics
 }

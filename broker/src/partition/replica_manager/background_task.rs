@@ -141,7 +141,12 @@ fn upkeep(
         ("producer expiry", producers, producers, Arc::new(ReplicaManager::expire_producers)),
         ("recovery points", delay, log.recovery_checkpoint_interval, recovery),
         ("log starts", delay, log.start_checkpoint_interval, checkpoint(Kind::LogStart)),
-        ("high watermarks", high_watermarks, high_watermarks, checkpoint(Kind::HighWatermark)),
+        (
+            "high watermarks",
+            high_watermarks,
+            high_watermarks,
+            Arc::new(|it, _| it.checkpoint_high_watermarks()),
+        ),
         ("lagging replicas", half_lag, half_lag, Arc::new(|partitions, _| partitions.shrink_isrs())),
     ]
 }

@@ -25,12 +25,14 @@ pub(super) struct CheckpointFiles {
     files: Vec<(Arc<LogDirectory>, Mutex<Checkpoints>)>,
     /// Some of them say more than the logs have, and could not be written.
     are_outdated: AtomicBool,
+    /// The logs are being closed, so only the shutdown still knows their offsets.
+    pub(super) is_closing: AtomicBool,
 }
 
 impl CheckpointFiles {
     pub(super) fn new(files: Vec<(Arc<LogDirectory>, Checkpoints)>) -> Self {
         let files = files.into_iter().map(|(directory, files)| (directory, Mutex::new(files))).collect();
-        Self { files, are_outdated: AtomicBool::new(false) }
+        Self { files, are_outdated: AtomicBool::new(false), is_closing: AtomicBool::new(false) }
     }
 
     /// Locks the files of a directory. One that was offline at the start may have none.
@@ -155,6 +157,20 @@ impl ReplicaManager {
         drop(self.checkpoint(Kind::Cleaner));
     }
 
+    /// Writes the high watermarks, unless none has changed.
+    pub(in crate::partition) fn checkpoint_high_watermarks(&self) {
+        // A copy that is being moved does not report its changes.
+        let is_moving = !self.moves.all().is_empty();
+        if self.context.due.take_high_watermarks() || is_moving {
+            let write = |it: &Arc<LogDirectory>| {
+                !it.is_stalled() && self.checkpoint_in(it, Kind::HighWatermark).is_ok()
+            };
+            if self.directories.iter().filter(|it| !write(it)).count() > 0 || is_moving {
+                self.context.due.mark_high_watermarks();
+            }
+        }
+    }
+
     /// Writes all checkpoints now.
     #[cfg(test)]
     pub(crate) fn checkpoint_all(&self) -> Result<(), LogError> {
@@ -189,7 +205,14 @@ impl ReplicaManager {
             let name = partition.name();
             ((name.topic.to_string(), name.partition), offset)
         });
-        kind.file(&mut files).write(offsets.collect::<BTreeMap<_, _>>()).inspect_err(|error| {
+        let offsets: BTreeMap<_, _> = offsets.collect();
+        if self.checkpoints.is_closing.load(Ordering::SeqCst)
+            && matches!(kind, Kind::RecoveryPoint | Kind::Cleaner)
+        {
+            let source = std::io::Error::other("the broker is shutting down");
+            return Err(LogError::Io { action: "checkpoint", path: directory.path().to_owned(), source });
+        }
+        kind.file(&mut files).write(offsets).inspect_err(|error| {
             warn!(
                 directory = %directory.path().display(), ?kind, %error,
                 "failed to write checkpoint file; check the disk's health and free space"

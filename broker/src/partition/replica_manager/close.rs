@@ -1,6 +1,7 @@
 //! Closing all partitions when the node stops, so that the next start has nothing to recover.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ottla_log::checkpoint::CleanShutdown;
@@ -24,6 +25,7 @@ impl ReplicaManager {
     /// Closes everything for good: flush, producer snapshots, checkpoints, and the mark of a clean shutdown
     /// where all of it worked. `threads` logs at a time.
     pub fn close(&self, broker_epoch: i64, threads: usize, now: TimestampMs) {
+        self.checkpoints.is_closing.store(true, Ordering::SeqCst);
         let all = self.all();
         let mut offsets = Closed::before(&all);
         let unclean = Unclean::default();

@@ -39,6 +39,7 @@ use std::sync::Arc;
 use ottla_wire::Str;
 use parking_lot::RwLock;
 
+use super::due::PeriodicTask;
 use super::{BrokerContext, LogDirectory, Partition, TopicPartition};
 use crate::config::Config;
 use crate::net::SpoolDirectories;
@@ -95,8 +96,8 @@ impl ReplicaManager {
 
     /// Lets leaders propose ISRs without replicas that lag too long.
     pub fn shrink_isrs(&self) {
-        // Followers cannot read from a stalled leader, and they must stay in the ISR to replace it.
-        self.all().iter().filter(|it| !it.is_stalled()).for_each(Partition::shrink_isr);
+        // This skips stalled leaders: their followers cannot read, and must stay in the ISR to take over.
+        self.context.due.take(PeriodicTask::IsrCheck).for_each(|partition| partition.shrink_isr());
     }
 
     /// Wakes up everybody who waits for partitions of fenced directories.

@@ -8,6 +8,10 @@ use tracing::{info, warn};
 use super::ReplicaManager;
 use super::checkpoints::Kind;
 use crate::partition::Partition;
+use crate::partition::due::PeriodicTask;
+
+/// A new resume point replaces a usable one, so a long pass must not leave many waiting for the checkpoint.
+const RESUME_POINTS_PER_CHECKPOINT: usize = 128;
 
 impl ReplicaManager {
     /// Deletes segments that are too old, too much, or below the log start.
@@ -31,13 +35,19 @@ impl ReplicaManager {
     }
 
     /// Writes the resume points that are due, and then the recovery points, without which they do not count.
-    pub(super) fn checkpoint_recovery(&self, now: TimestampMs) {
-        self.each("resume point", |partition| partition.write_resume_point(now));
+    pub(in crate::partition) fn checkpoint_recovery(&self, now: TimestampMs) {
+        let due: Vec<_> = self.context.due.take(PeriodicTask::ResumePoint).collect();
+        for (index, batch) in due.chunks(RESUME_POINTS_PER_CHECKPOINT).enumerate() {
+            if index > 0 {
+                drop(self.checkpoint(Kind::RecoveryPoint));
+            }
+            visit(batch.iter().cloned(), "resume point", |partition| partition.write_resume_point(now));
+        }
         drop(self.checkpoint(Kind::RecoveryPoint));
     }
 
-    pub(super) fn purge_files(&self, now: TimestampMs) {
-        self.each("purge", |partition| partition.purge_files(now));
+    pub(in crate::partition) fn purge_files(&self, now: TimestampMs) {
+        visit(self.context.due.take(PeriodicTask::Purge), "purge", |partition| partition.purge_files(now));
         self.remove_deleted(now);
     }
 
@@ -58,17 +68,25 @@ impl ReplicaManager {
         });
     }
 
-    /// Runs `work` on every partition of a directory in good health; what fails fences the directory.
     fn each(&self, task: &str, work: impl Fn(&Arc<Partition>) -> Result<(), LogError>) {
-        for partition in self.all() {
-            if partition.directory().is_offline() || partition.is_stalled() {
-                continue;
-            }
-            if let Err(error) = work(&partition) {
-                warn!(partition = %partition.name(), task, %error, "background task failed on the \
-                    partition's log; check the disk's health and free space");
-                partition.judge(&error);
-            }
+        visit(self.all(), task, work);
+    }
+}
+
+/// Runs `work` on those partitions whose directory is healthy. A failure takes the directory offline.
+fn visit(
+    partitions: impl IntoIterator<Item = Arc<Partition>>,
+    task: &str,
+    work: impl Fn(&Arc<Partition>) -> Result<(), LogError>,
+) {
+    for partition in partitions {
+        if partition.directory().is_offline() || partition.is_stalled() {
+            continue;
+        }
+        if let Err(error) = work(&partition) {
+            warn!(partition = %partition.name(), task, %error, "background task failed on the \
+                partition's log; check the disk's health and free space");
+            partition.judge(&error);
         }
     }
 }

@@ -1,0 +1,96 @@
+//! The partitions that each frequent background task must visit, so that idle partitions cost it nothing.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
+
+use parking_lot::Mutex;
+
+use super::Partition;
+
+/// A task that visits only the partitions that have asked for it since its last visit.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum PeriodicTask {
+    /// Removes lagging followers from the ISR.
+    IsrCheck,
+    /// Removes the files of deleted segments.
+    Purge,
+    /// Writes a resume point.
+    ResumePoint,
+}
+
+#[derive(Debug, Default)]
+struct PerTask<T> {
+    isr_check: T,
+    purge: T,
+    resume_point: T,
+}
+
+impl<T> PerTask<T> {
+    fn of(&self, task: PeriodicTask) -> &T {
+        match task {
+            PeriodicTask::IsrCheck => &self.isr_check,
+            PeriodicTask::Purge => &self.purge,
+            PeriodicTask::ResumePoint => &self.resume_point,
+        }
+    }
+}
+
+/// The pending background work of a broker.
+#[derive(Debug, Default)]
+pub(super) struct DueWork {
+    queues: PerTask<Mutex<Vec<Weak<Partition>>>>,
+    high_watermarks: AtomicBool,
+}
+
+impl DueWork {
+    /// Takes the partitions that are due for `task`, and must be consumed. A partition stays due if its disk
+    /// is stalled when its turn comes.
+    pub(super) fn take(&self, task: PeriodicTask) -> impl Iterator<Item = Arc<Partition>> {
+        let queued = std::mem::take(&mut *self.queues.of(task).lock());
+        queued.into_iter().filter_map(|partition| partition.upgrade()).filter(move |partition| {
+            partition.due.is_queued.of(task).store(false, Ordering::SeqCst);
+            let is_stalled = partition.is_stalled();
+            if is_stalled {
+                partition.mark_due(task);
+            }
+            !is_stalled
+        })
+    }
+
+    /// Call this after a change to anything that the high watermark checkpoints hold.
+    pub(super) fn mark_high_watermarks(&self) {
+        raise(&self.high_watermarks);
+    }
+
+    /// Whether the high watermark checkpoints may have become outdated since the last call.
+    pub(super) fn take_high_watermarks(&self) -> bool {
+        self.high_watermarks.swap(false, Ordering::SeqCst)
+    }
+}
+
+/// The queues of [`DueWork`] that one partition is in.
+#[derive(Debug)]
+pub(super) struct DueMarks {
+    partition: Weak<Partition>,
+    is_queued: PerTask<AtomicBool>,
+}
+
+impl DueMarks {
+    pub(super) fn new(partition: &Weak<Partition>) -> Self {
+        Self { partition: Weak::clone(partition), is_queued: PerTask::default() }
+    }
+}
+
+impl Partition {
+    /// Has `task` visit this partition once. A visit that leaves work undone calls this again.
+    pub(super) fn mark_due(&self, task: PeriodicTask) {
+        if raise(self.due.is_queued.of(task)) {
+            self.context().due.queues.of(task).lock().push(Weak::clone(&self.due.partition));
+        }
+    }
+}
+
+/// Sets the flag, and returns whether it was clear. Reading it first keeps cores from contending for it.
+fn raise(flag: &AtomicBool) -> bool {
+    !flag.load(Ordering::SeqCst) && !flag.swap(true, Ordering::SeqCst)
+}

@@ -1,0 +1,85 @@
+//! Frequent background tasks skip idle partitions, and miss no others.
+
+use ottla_log::TimestampMs;
+use ottla_log::checkpoint::{HIGH_WATERMARK, RECOVERY_POINT};
+
+use super::*;
+use crate::partition::due::PeriodicTask;
+
+/// The partitions that `task` would visit now.
+fn due(fixture: &Fixture, task: PeriodicTask) -> Vec<i32> {
+    let due: Vec<_> = fixture.partitions.context().due.take(task).collect();
+    due.iter().for_each(|partition| partition.mark_due(task));
+    due.iter().map(|partition| partition.name().partition).collect()
+}
+
+#[test]
+fn the_isr_is_checked_for_as_long_as_a_follower_is_behind() {
+    let mut fixture = Fixture::new(1, &[]);
+    let (partition, _idle) = (fixture.create(0), fixture.create(1));
+    let both = Some(vec![NODE, 2]);
+    fixture.change(PartitionChangeRecord { replicas: both.clone(), isr: both, ..Default::default() });
+    for end in [0, 1] {
+        fixture.partitions.shrink_isrs();
+        assert_eq!(due(&fixture, PeriodicTask::IsrCheck), [0]);
+        let (offset, log_start, at) = (Offset(end), Offset(0), clock::monotonic());
+        partition.follower_fetched(&FollowerFetch { replica: 2, broker_epoch: 1, offset, log_start, at }, -1);
+        fixture.partitions.shrink_isrs();
+        assert!(due(&fixture, PeriodicTask::IsrCheck).is_empty());
+        append(&partition, 1).unwrap();
+    }
+}
+
+#[test]
+fn a_partition_is_purged_until_its_deleted_files_are_gone() {
+    let (mut fixture, now) = (Fixture::new(1, &[]), clock::now());
+    let (partition, _idle) = (fixture.create(0), fixture.create(1));
+    append(&partition, 3).unwrap();
+    partition.with_log(|log| log.roll(now)).unwrap().unwrap();
+    partition.delete_records(None).unwrap();
+    fixture.partitions.retain(now);
+    for (delay, is_left) in [(0, true), (3_600_000, false)] {
+        fixture.partitions.purge_files(TimestampMs(now.0 + delay));
+        let files = StdDisk.list(&fixture.dir.path().join("d0/t-0")).unwrap();
+        assert_eq!(files.iter().any(|name| name.contains(".deleted")), is_left, "{files:?}");
+        assert_eq!(due(&fixture, PeriodicTask::Purge), Vec::from_iter(is_left.then_some(0)));
+    }
+}
+
+#[test]
+fn high_watermarks_are_checkpointed_after_every_change_and_only_then() {
+    let checkpoint = |fixture: &Fixture| {
+        fixture.partitions.checkpoint_high_watermarks();
+        assert!(!fixture.partitions.context().due.take_high_watermarks());
+        std::fs::read_to_string(fixture.dir.path().join("d0").join(HIGH_WATERMARK)).unwrap()
+    };
+    let mut fixture = Fixture::new(1, &[]);
+    let partition = fixture.create(0);
+    assert_eq!(checkpoint(&fixture), "0\n1\nt 0 0\n");
+    append(&partition, 3).unwrap();
+    assert_eq!(checkpoint(&fixture), "0\n1\nt 0 3\n");
+    let other = Some(vec![2]);
+    fixture.change(PartitionChangeRecord {
+        leader: 2,
+        replicas: other.clone(),
+        isr: other,
+        ..Default::default()
+    });
+    assert_eq!(checkpoint(&fixture), "0\n0\n");
+}
+
+#[test]
+fn an_idle_log_is_flushed_once_and_a_pass_after_the_shutdown_keeps_its_recovery_point() {
+    let mut fixture = Fixture::new(1, &[]);
+    append(&fixture.create(0), 10_000).unwrap();
+    let checkpoint = || {
+        fixture.partitions.checkpoint_recovery(clock::now());
+        std::fs::read_to_string(fixture.dir.path().join("d0").join(RECOVERY_POINT)).unwrap()
+    };
+    for recovery_point in [0, 10_000, 10_000] {
+        assert_eq!(checkpoint(), format!("0\n1\nt 0 {recovery_point}\n"));
+    }
+    assert!(due(&fixture, PeriodicTask::ResumePoint).is_empty());
+    fixture.partitions.close(1, 1, clock::now());
+    assert_eq!(checkpoint(), "0\n1\nt 0 10000\n");
+}

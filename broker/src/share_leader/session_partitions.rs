@@ -1,0 +1,161 @@
+//! The partitions of one share session. A fetch looks only at the *active* ones (decision 32).
+//!
+//! A partition is idle while the group has finished with all its records. Only a change of the log or of the
+//! leadership can end that, and a subscription reports both.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use ottla_coordinators::group::modern::TopicPartition;
+use ottla_coordinators::share_state::Limits;
+use ottla_wire::{ErrorCode, Str};
+
+use super::hosted::{Hosted, isolation};
+use crate::partition::{ChangeFeed, Isolation, Subscription, Waiter};
+
+/// The partitions that may have news, each with its state or the reason why it cannot be read.
+pub type ActivePartitions = Vec<(TopicPartition, Result<Arc<Hosted>, ErrorCode>)>;
+
+/// See the module's documentation.
+#[derive(Debug, Default)]
+pub struct ShareSessionPartitions {
+    active: BTreeMap<TopicPartition, Slot>,
+    /// Each with the ID of its subscription.
+    idle: BTreeMap<TopicPartition, (u64, Slot)>,
+    subscriptions: BTreeMap<u64, (TopicPartition, Arc<Subscription>)>,
+    next_id: u64,
+    feed: Arc<ChangeFeed>,
+    /// The isolation level and the ACL version under which partitions became idle.
+    reader: Option<(Isolation, usize)>,
+}
+
+#[derive(Debug, Default)]
+struct Slot {
+    hosted: Option<Arc<Hosted>>,
+    /// A partition that the member has forgotten stays while it holds records there.
+    is_fetched: bool,
+    /// The error code of the last response that had this partition.
+    told: Option<ErrorCode>,
+}
+
+impl ShareSessionPartitions {
+    /// Adds partitions, and forgets others. Returns how many of those that are fetched are not `known`.
+    pub fn change(
+        &mut self,
+        member: &Str,
+        added: &[TopicPartition],
+        forgotten: &[TopicPartition],
+        known: impl Fn(&TopicPartition) -> bool,
+    ) -> usize {
+        for at in added.iter().filter(|at| !self.idle.contains_key(at)) {
+            self.active.entry(*at).or_default().is_fetched = true;
+        }
+        for at in forgotten {
+            self.activate(*at);
+            if let Some(slot) = self.active.get_mut(at) {
+                (slot.is_fetched, slot.told) = (false, None);
+            }
+        }
+        self.active.retain(|_, slot| {
+            slot.is_fetched || slot.hosted.as_ref().is_some_and(|it| it.is_held_by(member))
+        });
+        self.active.iter().filter(|(at, slot)| slot.hosted.is_none() && !known(at)).count()
+    }
+
+    /// Activates the partitions that have changed, and has `waiter` woken when another one does.
+    pub fn refresh(&mut self, limits: &Limits, acl_version: usize, waiter: Option<&Arc<Waiter>>) {
+        let reader = (isolation(limits), acl_version);
+        if self.reader.replace(reader) != Some(reader) {
+            self.activate_all();
+        }
+        let (since, changed) = self.feed.take();
+        for id in changed {
+            if let Some((at, _)) = self.subscriptions.get(&id) {
+                self.activate(*at);
+            }
+        }
+        if let Some(waiter) = waiter.filter(|it| !self.feed.watch(Arc::downgrade(it), since)) {
+            waiter.wake();
+        }
+    }
+
+    /// The active partitions that are fetched. `find` gets the state that the session has, if that is valid.
+    pub fn active(
+        &mut self,
+        mut find: impl FnMut(TopicPartition, Option<Arc<Hosted>>) -> Result<Arc<Hosted>, ErrorCode>,
+    ) -> ActivePartitions {
+        let resolve = |(at, slot): (&TopicPartition, &mut Slot)| {
+            let refusal = slot.hosted.take_if(|it| !it.is_valid()).and_then(|it| it.refusal());
+            let found = refusal.map_or_else(|| find(*at, slot.hosted.clone()), Err);
+            // A member that may not read for a moment keeps its records.
+            slot.hosted = found.as_ref().ok().cloned().or(slot.hosted.take());
+            (*at, found)
+        };
+        self.active.iter_mut().filter(|(_, slot)| slot.is_fetched).map(resolve).collect()
+    }
+
+    /// Whether the session fetches partitions that [`Self::active`] leaves out.
+    pub fn has_idle(&self) -> bool {
+        !self.idle.is_empty()
+    }
+
+    /// Whether the last response about a partition had another error code than this.
+    pub fn is_news(&self, at: &TopicPartition, error: ErrorCode) -> bool {
+        self.active.get(at).is_some_and(|slot| slot.told != Some(error))
+    }
+
+    /// Records a response about a partition.
+    pub fn tell(&mut self, at: &TopicPartition, error: ErrorCode) {
+        self.activate(*at);
+        if let Some(slot) = self.active.get_mut(at) {
+            slot.told = Some(error);
+        }
+    }
+
+    /// Skips the partition until it changes, if the group has finished with all its records.
+    pub fn try_idle(&mut self, at: TopicPartition, limits: &Limits) {
+        let slot = self.active.get(&at).filter(|it| it.is_fetched && it.told == Some(ErrorCode::None));
+        let Some(hosted) = slot.and_then(|it| it.hosted.as_ref()).filter(|it| it.is_drained(limits)) else {
+            return;
+        };
+        self.next_id += 1;
+        let subscription = hosted.partition.subscribe(&self.feed, self.next_id, isolation(limits));
+        // Checked again, because a change just before the subscription is not reported.
+        if self.reader.is_some_and(|(current, _)| current == isolation(limits)) && hosted.is_drained(limits) {
+            self.subscriptions.insert(self.next_id, (at, subscription));
+            self.idle.extend(self.active.remove(&at).map(|slot| (at, (self.next_id, slot))));
+        }
+    }
+
+    /// The partitions in which the member may hold records.
+    pub(super) fn with_locks(&self) -> Vec<Arc<Hosted>> {
+        self.active.values().filter_map(|slot| slot.hosted.clone()).collect()
+    }
+
+    /// Empties the session.
+    pub(super) fn take_all(&mut self) -> Vec<(TopicPartition, Arc<Hosted>)> {
+        self.activate_all();
+        std::mem::take(&mut self.active)
+            .into_iter()
+            .filter_map(|(at, slot)| Some((at, slot.hosted?)))
+            .collect()
+    }
+
+    /// Takes over the partitions of the member's former session, without fetching them.
+    pub(super) fn inherit(&mut self, held: Vec<(TopicPartition, Arc<Hosted>)>) {
+        let slot = |(at, hosted)| (at, Slot { hosted: Some(hosted), ..Slot::default() });
+        self.active.extend(held.into_iter().map(slot));
+    }
+
+    fn activate(&mut self, at: TopicPartition) {
+        if let Some((id, slot)) = self.idle.remove(&at) {
+            self.subscriptions.remove(&id);
+            self.active.insert(at, slot);
+        }
+    }
+
+    fn activate_all(&mut self) {
+        self.subscriptions.clear();
+        self.active.extend(std::mem::take(&mut self.idle).into_iter().map(|(at, (_, slot))| (at, slot)));
+    }
+}

@@ -4,7 +4,8 @@
 //! than all else that a request needs.
 //!
 //! Linux may not acknowledge small packets before they are read, and a client may wait for that. So the sleep
-//! is short, and a connection that oversleeps is woken by every packet for a while.
+//! is short, and a connection that oversleeps is woken by every packet for a while. Waiting for more than
+//! 8 KiB would save CPU, but raise the latency several times.
 
 use std::io;
 use std::pin::Pin;

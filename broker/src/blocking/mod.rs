@@ -6,20 +6,24 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt as _;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, LazyLock};
 use std::thread::available_parallelism;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::Semaphore;
+
+use self::write_slots::WriteSlots;
+
+mod write_slots;
 
 /// Reads of records that may not be in the page cache.
 static DISK_READS: DevicePermits = DevicePermits::new();
 /// Reads for followers. Producers wait for followers, so these do not queue behind consumers' reads.
 static FOLLOWERS_READS: DevicePermits = DevicePermits::new();
 /// The worker threads that are in [`short_write`].
-static WRITING_WORKERS: AtomicUsize = AtomicUsize::new(0);
+static WRITING_WORKERS: WriteSlots = WriteSlots::new(Duration::from_millis(50));
 /// Large produce requests that are being sorted by partition. They get a quarter of the cores.
 static LARGE_REQUESTS: LazyLock<Semaphore> = LazyLock::new(|| Semaphore::new(cores().div_ceil(4)));
 /// Replays of coordinators' partitions. A node that starts may lead all of them at once.
@@ -70,19 +74,11 @@ pub fn bounded_wait<R>(wait: impl FnOnce() -> R) -> R {
 /// Runs a write to the page cache, which takes microseconds unless the disk stalls. Up to half of the worker
 /// threads skip the cost of [`in_place`], so the other half keeps serving during a stall.
 pub fn short_write<R>(write: impl FnOnce() -> R) -> R {
-    struct Writing;
-    impl Drop for Writing {
-        fn drop(&mut self) {
-            WRITING_WORKERS.fetch_sub(1, Ordering::Relaxed);
-        }
-    }
     let limit = Handle::try_current().map_or(0, |runtime| runtime.metrics().num_workers() / 2);
-    let add = |writing| (writing < limit).then_some(writing + 1);
-    if WRITING_WORKERS.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).is_err() {
-        return in_place(write);
+    match WRITING_WORKERS.enter(limit) {
+        Some(_slot) => write(),
+        None => in_place(write),
     }
-    let _writing = Writing;
-    write()
 }
 
 /// Runs a read that may have to wait for the disk `device`.

@@ -153,7 +153,11 @@ impl Run<'_> {
     fn note(&self, response: &ProduceResponse) -> anyhow::Result<()> {
         let partition = response.responses.first().and_then(|topic| topic.partition_responses.first());
         let code = partition.context("an answer without a partition")?.error_code;
-        anyhow::ensure!(code == 0, "error code {code}");
+        match ErrorCode::try_from(code)? {
+            ErrorCode::None => {}
+            ErrorCode::MessageTooLarge => anyhow::bail!("the batch exceeds the broker's message.max.bytes"),
+            error => anyhow::bail!("the broker rejected a batch: {error}"),
+        }
         let records = records_of(self.options);
         self.acked.fetch_add(records, Ordering::Relaxed);
         if (self.from..self.until).contains(&Instant::now()) {

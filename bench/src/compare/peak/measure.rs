@@ -70,7 +70,14 @@ impl Measurement<'_> {
         // Another broker on this port would be measured in Ottla's place.
         std::net::TcpListener::bind(&target.bootstrap).with_context(|| format!("--port {}", options.port))?;
         let home = self.scratch.path().join("node");
-        let mut node = Node::format(Kind::Ottla, home, &programs, Place::ALONE, &properties)?;
+        let mut node = Node::format(Kind::Ottla, home.clone(), &programs, Place::ALONE, &properties)?;
+        let output = std::fs::read_to_string(home.join("format.log"))?;
+        for warning in output.lines().filter_map(|line| line.strip_prefix("ottla-broker: ")) {
+            ensure!(
+                !options.broker_config.iter().any(|(key, _)| warning.contains(key)),
+                "--broker-config: {warning}"
+            );
+        }
         node.start(Some(BROKER_CPU))?;
         let deadline = Instant::now() + READY;
         while let Err(error) = check_single_broker(&target) {

@@ -49,7 +49,7 @@ pub struct Options {
     /// Seconds of each measurement. The warm-up adds a quarter
     #[arg(long, default_value_t = 4, value_parser = value_parser!(u16).range(1..))]
     seconds: u16,
-    /// End a measurement early after this many MB of values. The warm-up adds a quarter
+    /// End a measurement early after this many MB of values (at least 100). The warm-up adds a quarter
     #[arg(long, default_value_t = 4000, value_parser = value_parser!(u32).range(100..))]
     megabytes: u32,
     /// Delete no segments during a measurement, so that a broker with late retention has no advantage

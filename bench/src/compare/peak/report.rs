@@ -11,6 +11,8 @@ use crate::compare::results::{median, ratio_of, spread};
 
 /// A client that uses this much of its core may be the bottleneck.
 const SATURATED: f64 = 0.9;
+/// Other processes that use this many cores make a result unreliable.
+const BUSY_MACHINE: f64 = 0.25;
 const METRICS: [(&str, Metric); 6] = [
     ("MB/s", |it| it.mb_per_second),
     ("broker CPU s/GiB", |it| it.cpu_seconds_per_gib),
@@ -90,6 +92,9 @@ impl Report {
                 let _ = writeln!(text, "| {load} | {title} | {} |", self.cells(load, metric).join(" | "));
             }
             for name in &self.contenders {
+                if median(&self.values(load, name, |it| it.other_cores)) >= Some(BUSY_MACHINE) {
+                    warnings.push(format!("{name}, {load}: other processes were busy; measure again"));
+                }
                 if median(&self.values(load, name, |it| it.client_cores)) >= Some(SATURATED) {
                     warnings
                         .push(format!("{name}, {load}: the client saturated its core; compare CPU s/GiB"));
@@ -144,5 +149,11 @@ mod tests {
         assert!(text.contains("| MB/s | 200 (100–300) | 400 (400–400) | 0.50 |"), "{text}");
         assert!(text.contains("floor, 100 B, 1 partition: the client saturated"), "{text}");
         assert!(!text.contains("Ottla, 100 B") && !text.contains("NaN"), "{text}");
+        report.add(
+            Load { size: 9, partitions: 1 },
+            "Ottla",
+            Sample { other_cores: 1.0, ..Sample::default() },
+        );
+        assert!(report.markdown().contains("Ottla, 9 B, 1 partition: other processes were busy"));
     }
 }

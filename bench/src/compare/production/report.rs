@@ -119,7 +119,7 @@ impl Report {
 
     /// Adds the contents of a `production.json`.
     pub fn merge(&mut self, json: &str) -> anyhow::Result<()> {
-        let saved: Saved = serde_json::from_str(json)?;
+        let saved: Saved = serde_json::from_str(json).context("not a production.json file")?;
         for SavedResult { load, metric, contender, samples } in saved.results {
             self.rows.entry((load, metric)).or_default().entry(contender).or_default().extend(samples);
         }

@@ -26,7 +26,7 @@ AUTHORIZER = {
 
 def start(stack: ExitStack, file: Path, main: str, properties: str) -> None:
     file.write_text(properties)
-    command = ["java", "-Xmx512M", "-XX:TieredStopAtLevel=1", "-cp", f"{older_apache.jars(VERSION)}/*", main, file]
+    command = [*older_apache.jvm(VERSION), main, file]
     with file.with_suffix(".log").open("w") as log:
         stack.callback(stack.enter_context(subprocess.Popen(command, stdout=log, stderr=log)).kill)
 

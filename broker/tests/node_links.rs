@@ -68,6 +68,28 @@ async fn plain_text_is_let_in_as_long_as_configured() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_certificate_replaces_sasl_if_configured() {
+    let (ours, other) = (Authority::new("ours"), Authority::new("other"));
+    let mounted = Mounted::new(&ours.peer("127.0.0.1"), &ours.pem());
+    let module = r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="x" user_a="x";"#;
+    for skips in [false, true] {
+        let sasl = [
+            ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT"),
+            ("sasl.enabled.mechanisms", "PLAIN"),
+            ("sasl.mechanism.inter.broker.protocol", "PLAIN"),
+            ("listener.name.plaintext.plain.sasl.jaas.config", module),
+            ("ottla.nodes.tls.skip.sasl", &skips.to_string()),
+        ];
+        let (node, request) = (start(&mounted, &sasl).await, DescribeClusterRequest::default());
+        let peer = ask(&node, Some(settings(&ours.peer("demo-1"), &ours)), &request).await;
+        assert_eq!(peer.is_ok(), skips, "{peer:?}");
+        assert!(ask(&node, Some(settings(&other.peer("demo-1"), &ours)), &request).await.is_err());
+        assert!(ask(&node, None, &request).await.is_err());
+        node.stop().await;
+    }
+}
+
 /// What two nodes need to call each other by Kafka's keys: controllers by TLS, brokers by TLS and a password.
 fn closed(dir: &std::path::Path, made: &Made, ours: &Authority) -> Vec<(&'static str, String)> {
     let file = |name: &str, text: String| {

@@ -36,7 +36,10 @@ pub(super) async fn accept(
     let Ok(Ok(1)) = tokio::time::timeout(patience, socket.peek(&mut first)).await else { return Ok(None) };
     match first {
         // Boxed, so that a connection in plain text does not carry the memory of a handshake.
-        [HANDSHAKE] => Box::pin(shake_hands(handshake, socket, client)).await.map(Some),
+        [HANDSHAKE] => {
+            client.authentication.take_if(|_| policy.tls_skips_sasl);
+            Box::pin(shake_hands(handshake, socket, client)).await.map(Some)
+        }
         _ if demand == Demand::Enforced => {
             Err(io::Error::other("the client used plaintext on a listener that requires TLS"))
         }

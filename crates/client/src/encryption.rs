@@ -24,6 +24,7 @@ pub struct Encryption {
     settings: Arc<Settings>,
     is_needed: Arc<AtomicBool>,
     is_strict: bool,
+    pub(crate) replaces_login: bool,
 }
 
 impl Encryption {
@@ -33,13 +34,24 @@ impl Encryption {
         settings: impl Fn() -> Option<Arc<ClientConfig>> + Send + Sync + 'static,
         is_needed: bool,
     ) -> Self {
-        Self { settings: Arc::new(settings), is_needed: Arc::new(is_needed.into()), is_strict: false }
+        Self {
+            settings: Arc::new(settings),
+            is_needed: Arc::new(is_needed.into()),
+            is_strict: false,
+            replaces_login: false,
+        }
     }
 
     /// Falls back to plaintext only if the node speaks no TLS, and never after a certificate error.
     #[must_use]
     pub fn strict(self) -> Self {
         Self { is_strict: true, ..self }
+    }
+
+    /// Sets whether the certificate authenticates the caller, so that only plaintext connections use SASL.
+    #[must_use]
+    pub fn replacing_login(self, replaces_login: bool) -> Self {
+        Self { replaces_login, ..self }
     }
 
     /// Whether plaintext may be tried after TLS has failed with `error`.

@@ -159,7 +159,9 @@ impl Connection {
         };
         let encrypted = async {
             let stream = in_time(address, &options, encryption.begin(address, socket)).await?;
-            Ok(Self { is_encrypted: true, ..Self::greet(stream, address, options.clone()).await? })
+            let mut options = options.clone();
+            options.security.login.take_if(|_| encryption.replaces_login);
+            Ok(Self { is_encrypted: true, ..Self::greet(stream, address, options).await? })
         };
         match encrypted.await {
             Err(CallError::Io { source, .. }) if encryption.may_fall_back(&source) => {

@@ -157,6 +157,8 @@ pub struct Config {
     pub admin: AdminPort,
     /// `ottla.nodes.plaintext.enable`: whether nodes with a certificate speak plain text, too.
     pub takes_plain_text_from_nodes: bool,
+    /// `ottla.nodes.tls.skip.sasl`: whether a node certificate replaces the SASL login between nodes.
+    pub node_tls_skips_sasl: bool,
     /// `ottla.stop.patience.ms`: how long a broker that is to stop goes on serving if others cannot do
     /// without it.
     pub stop_patience: Duration,

@@ -20,7 +20,9 @@ impl Config {
         }
         let config = typed::config(&settings, &self.host_name)?;
         let calls = |config: &Config| {
-            [&config.to_brokers, &config.to_controllers].map(|it| (it.tls.is_some(), it.login.clone()))
+            [&config.to_brokers, &config.to_controllers].map(|it| {
+                (it.tls.is_some(), it.login.clone().filter(|_| !self.node_tls_skips_sasl || it.tls.is_some()))
+            })
         };
         if calls(&config) != calls(self) {
             let reason = "the protocol and credentials for connections between nodes cannot change without a restart: set them in server.properties";
@@ -41,7 +43,8 @@ impl Config {
         file.add_text(self.security_file.as_deref().unwrap_or("security.properties".as_ref()), text)?;
         let mut settings = self.settings.clone();
         for (key, setting) in file.iter() {
-            if !belongs_in_file(key) {
+            let is_login = self.node_tls_skips_sasl && key.starts_with("sasl.mechanism.");
+            if !belongs_in_file(key) && !is_login {
                 let origin = &setting.origin;
                 let reason = format!(
                     "{origin}{key} is not a security property that can be reloaded without a restart: \

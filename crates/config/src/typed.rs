@@ -123,6 +123,7 @@ fn assemble(read: &Reader<'_>, node: Node, network: Network) -> Config {
         default_ports: DefaultPorts::default(),
         admin: AdminPort::default(),
         takes_plain_text_from_nodes: read.flag("ottla.nodes.plaintext.enable"),
+        node_tls_skips_sasl: read.flag("ottla.nodes.tls.skip.sasl"),
         stop_patience: read.millis("ottla.stop.patience.ms"),
         cluster_id: None,
         format_if_empty: false,

@@ -44,7 +44,8 @@ impl NodeLinks {
             followed.push(Box::new(files));
             links.certificate = Some(Arc::clone(&in_force));
             let settings = move || Some(Arc::clone(&in_force.load().as_ref()?.client));
-            links.by_certificate = Some(Encryption::new(settings, true));
+            links.by_certificate =
+                Some(Encryption::new(settings, true).replacing_login(config.node_tls_skips_sasl));
         }
         let mut security = |calls: fn(&Config) -> &Calls| -> Result<Security, TlsError> {
             let mut encryption = links.by_certificate.clone();
@@ -55,7 +56,11 @@ impl NodeLinks {
                 followed.push(Box::new(files));
                 encryption = Some(Encryption::new(move || in_force.load_full(), true));
             }
-            Ok(Security { encryption, login: calls(config).login.as_ref().map(login) })
+            let with_file = current.load_full();
+            Ok(Security {
+                encryption,
+                login: calls(with_file.as_deref().unwrap_or(config)).login.as_ref().map(login),
+            })
         };
         let (to_brokers, to_controllers) =
             (security(|it| &it.to_brokers)?, security(|it| &it.to_controllers)?);

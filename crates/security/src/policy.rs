@@ -39,6 +39,8 @@ pub struct Policy {
     pub sasl: Option<Arc<ListenerSasl>>,
     /// Judges the tokens of OAUTHBEARER.
     pub validator: Option<Arc<Validator>>,
+    /// Whether a node certificate replaces the SASL login.
+    pub tls_skips_sasl: bool,
     encryption: Demand,
     authentication: Demand,
 }
@@ -159,6 +161,7 @@ pub(super) struct ListenerContents {
     tls: Option<TlsContents>,
     sasl: Option<ListenerSasl>,
     refuses_plain_nodes: bool,
+    node_tls_skips_sasl: bool,
 }
 
 impl Files for ListenerFiles {
@@ -180,6 +183,7 @@ impl Files for ListenerFiles {
             tls: tls.transpose()?,
             sasl: config.sasl.listeners.get(&self.listener).cloned(),
             refuses_plain_nodes: self.among_nodes.is_some() && !config.takes_plain_text_from_nodes,
+            node_tls_skips_sasl: self.among_nodes.is_some() && config.node_tls_skips_sasl,
         })
     }
 
@@ -193,6 +197,7 @@ impl Files for ListenerFiles {
             handshake: self.among_nodes.clone().map(|own| Handshake(Peers::Nodes(own))),
             sasl: None,
             validator: None,
+            tls_skips_sasl: contents.node_tls_skips_sasl && contents.tls.is_none(),
             encryption: if contents.refuses_plain_nodes { Demand::Enforced } else { Demand::None },
             authentication: Demand::None,
         };

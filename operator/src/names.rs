@@ -73,6 +73,10 @@ pub const STORE_LOCATION: &str = "ottla.dev/store-location";
 pub const RESTORE_TARGET: &str = "ottla.dev/restore-target";
 /// Annotation of a `KafkaCluster`: digest of the Secrets' versions that the kubectl plugin has exported.
 pub const SECRETS_EXPORTED: &str = "ottla.dev/secrets-exported";
+/// Annotation of an adopted PVC: the name that the operator would have given it.
+pub const ADOPTED_AS: &str = "ottla.dev/adopted-as";
+/// Annotation of a Service or Secret of an old cluster: the `KafkaCluster` that may maintain it.
+pub const ADOPTED_BY: &str = "ottla.dev/adopted-by";
 /// Label of a drill's Job and pod: the name of the cluster.
 pub const DRILL_OF: &str = "ottla.dev/drill-of";
 /// Label of a drill's Job and pod: digest of the location that it reads.
@@ -204,6 +208,19 @@ pub fn claimed(cluster: &str, claim: &str) -> Option<(i32, String, NodeId)> {
     let (volume, node) = claim.strip_prefix("data-")?.split_once('-')?;
     let (pool, id) = node.strip_prefix(cluster)?.strip_prefix('-')?.rsplit_once('-')?;
     Some((volume.parse().ok()?, pool.to_owned(), NodeId(id.parse().ok()?)))
+}
+
+/// A PVC's name for [`claimed`].
+pub fn standard_name(claim: &impl kube::ResourceExt) -> String {
+    claim.annotations().get(ADOPTED_AS).cloned().unwrap_or_else(|| claim.name_any())
+}
+
+/// The name of a listener's container port, which can have at most 15 characters.
+pub fn container_port(listener: &str) -> String {
+    match listener.rsplit_once('-') {
+        Some((name, port)) => format!("{name:.9}-{port}"),
+        None => listener.to_owned(),
+    }
 }
 
 /// Pool and id that the labels of a node's object say.

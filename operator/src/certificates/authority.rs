@@ -27,6 +27,8 @@ pub const AT_TIMES: [&str; 8] =
     ["next.crt", "next.key", "old.crt", "cross.crt", "parents.crt", "origin", "asked-at", "revoked"];
 /// The origin of an authority that is the user's.
 const GIVEN: &str = "given";
+/// The origin of a CA from Strimzi. It cannot cross-sign a successor, so it is renewed with its own key.
+const ADOPTED: &str = "adopted";
 
 /// The contents of a CA's Secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,7 +74,10 @@ impl DesiredCa {
         let newest = authority.next.as_ref().unwrap_or(&authority.current);
         match &self.given {
             Some(given) => given.current.certificate != newest.certificate,
-            None => self.spec.secret_name.is_none() && authority.origin != self.origin(),
+            None => {
+                self.spec.secret_name.is_none()
+                    && authority.origin.trim_start_matches(ADOPTED) != self.origin()
+            }
         }
     }
 
@@ -166,6 +171,10 @@ pub fn take(
     let after = match (step(before.as_ref(), desired, now), before) {
         (_, None) | (Step::Make(_), _) => new()?,
         (Step::Keep, Some(authority)) => authority,
+        (Step::AddNext, Some(authority)) if authority.origin == ADOPTED && !desired.replaces(&authority) => {
+            let next = authority.current.renewed(now).ok_or(rcgen::Error::CouldNotParseCertificate)?;
+            CertificateAuthority { next: Some(next), origin: String::new(), asked_at: Some(now), ..authority }
+        }
         (Step::AddNext, Some(authority)) => {
             let (new, asked_at) = (new()?, desired.replaces(&authority).then_some(now));
             let parents = unexpired(&(authority.parents.clone() + &new.parents), now);

@@ -12,6 +12,8 @@ use std::{collections::BTreeSet, fmt, mem::discriminant, time::Duration};
 pub struct Wanted {
     /// Whose it is: its common name.
     pub subject: String,
+    /// The organization in its subject.
+    pub organization: Option<&'static str>,
     /// The DNS names and addresses that it is for.
     pub names: BTreeSet<String>,
     /// To answer, to ask, or both.
@@ -125,6 +127,9 @@ impl Wanted {
     ) -> Result<String, IssueError> {
         let mut params = CertificateParams::new(self.names.iter().cloned().collect::<Vec<_>>())?;
         params.distinguished_name = rcgen::DistinguishedName::new();
+        if let Some(organization) = self.organization {
+            params.distinguished_name.push(DnType::OrganizationName, organization);
+        }
         params.distinguished_name.push(DnType::CommonName, self.subject.as_str());
         params.is_ca = IsCa::ExplicitNoCa;
         params.use_authority_key_identifier_extension = true;

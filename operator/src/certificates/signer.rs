@@ -72,9 +72,18 @@ impl Signer {
     /// A cross-certificate: the name and key of `next`, signed by this CA. With it, clients that trust only
     /// this CA accept the certificates of the next one.
     pub(super) fn vouch_for(&self, next: &Self, now: Timestamp) -> Option<String> {
+        self.sign_authority(next, now, self.facts.not_after)
+    }
+
+    /// The same name and key with a new lifetime, so that all certificates and truststores stay valid.
+    pub(super) fn renewed(&self, now: Timestamp) -> Option<Self> {
+        Self::read(&self.sign_authority(self, now, later(now, LIFE))?, &self.key)
+    }
+
+    fn sign_authority(&self, next: &Self, now: Timestamp, end: Timestamp) -> Option<String> {
         let (_, pem) = parse_x509_pem(next.certificate.as_bytes()).ok()?;
         let original = pem.parse_x509().ok()?;
-        let mut params = of_authority(DistinguishedName::new(), now, self.facts.not_after);
+        let mut params = of_authority(DistinguishedName::new(), now, end);
         params.use_authority_key_identifier_extension = true;
         params.key_identifier_method = raw_names::key_identifier(&original);
         self.sign(&params, Some(original.subject().as_raw()), &KeyPair::from_pem(&next.key).ok()?).ok()

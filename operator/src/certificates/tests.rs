@@ -21,6 +21,7 @@ fn user() -> Wanted {
         names: BTreeSet::new(),
         purpose: Purpose::Client,
         life: 365 * DAY,
+        organization: None,
         renewal: Some(30 * DAY),
     }
 }

@@ -79,8 +79,14 @@ pub fn authority(
         CertificateAuthority::given(Signer::read(&own.certificate, &own.key).ok_or(Unusable::Key)?, parents);
     // The sample is thrown away, so any key will do.
     let key = KeyPair::from_pem(&own.key).map_err(|_| Unusable::Key)?;
-    let wanted =
-        Wanted { subject: "sample".to_owned(), names, purpose: Purpose::Both, life: DAY, renewal: None };
+    let wanted = Wanted {
+        subject: "sample".to_owned(),
+        names,
+        purpose: Purpose::Both,
+        life: DAY,
+        organization: None,
+        renewal: None,
+    };
     let sample = wanted.issue(&authority, now, &key).map_err(|error| Unusable::Signs(error.to_string()))?;
     match wanted.due(Some((&sample.certificate, &own.key)), &authority, now) {
         Some(why) => Err(Unusable::Signs(why.to_string())),

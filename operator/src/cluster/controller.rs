@@ -14,7 +14,10 @@ use super::{
 };
 use crate::{
     context::{Context, RECONCILE_DEADLINE, report},
-    crd::{Guarded, KafkaCluster, cluster::Mode},
+    crd::{
+        Guarded, KafkaCluster,
+        cluster::{AdoptionPhase, Mode},
+    },
     fault_injection::Bug,
     ids,
     lease::HOLD,
@@ -216,6 +219,9 @@ async fn pass(
 ) -> Result<Duration, Interruption> {
     act::kubectl::respond(cluster, context).await;
     *observed = observe::observe(cluster, context).await?;
+    if let Some(it) = cluster.spec.adoption.as_ref().filter(|it| it.phase == AdoptionPhase::Migrating) {
+        return Box::pin(super::adoption::reconcile(cluster, it, observed, context)).await;
+    }
     act::keep_serving(cluster, observed, context).await?;
     act::resume::carry_out(cluster, observed, context).await?;
     let volumes = volumes::look_after(cluster, observed, context).await;

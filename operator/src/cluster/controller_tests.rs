@@ -59,7 +59,14 @@ async fn due_for_renewal() -> SecretStore {
     let store = SecretStore::default();
     after_restart(&store, fixtures::cluster(|_| {})).await;
     let (names, purpose) = (node_certificate(&store).names, ottla_client::admin::Purpose::Both);
-    let wanted = Wanted { subject: "demo-main-0".to_owned(), names, purpose, life: 90 * DAY, renewal: None };
+    let wanted = Wanted {
+        subject: "demo-main-0".to_owned(),
+        names,
+        purpose,
+        life: 90 * DAY,
+        organization: None,
+        renewal: None,
+    };
     let (ca, key) = (
         CertificateAuthority::read(&store.get("demo-admin-ca")).unwrap(),
         rcgen::KeyPair::generate().unwrap(),

@@ -13,6 +13,7 @@
 //! | [`status`] | tells users what a pass came to |
 
 pub mod act;
+mod adoption;
 pub mod build;
 pub mod check;
 pub mod controller;

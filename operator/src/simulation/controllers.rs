@@ -70,6 +70,10 @@ impl World {
     }
 
     fn control_set(&mut self, set: &Object) {
+        // The StatefulSet of a cluster to adopt has its own model.
+        if set["spec"]["template"].is_null() {
+            return;
+        }
         let generation = &set["metadata"]["generation"];
         if set["status"]["observedGeneration"] != *generation {
             let status =

@@ -132,9 +132,14 @@ impl World {
             return;
         }
         let stays = |other: &i32| {
-            let name = names::node(CLUSTER, "main", crate::ids::NodeId(*other));
-            let pod = self.store.get(&key(PODS, &names::pod(&name)));
-            pod.is_some_and(|it| !it.is_terminating()) && self.store.get(&key(SETS, &name)).is_some()
+            let sandbox =
+                self.sandboxes.values().find(|it| it.node.as_ref().is_some_and(|it| it.1 == *other));
+            let has_set =
+                |owner: &serde_json::Value| self.store.get(&key(SETS, text(&owner["name"]))).is_some();
+            let pod = sandbox.and_then(|it| self.store.get(&it.pod.key));
+            pod.is_some_and(|it| {
+                !it.is_terminating() && items(&it["metadata"]["ownerReferences"]).iter().all(has_set)
+            })
         };
         let remaining: Vec<_> = kafka.nodes.keys().copied().filter(|it| *it != id && stays(it)).collect();
         if let Some(harm) = harm_of_stop(kafka, id, &remaining) {

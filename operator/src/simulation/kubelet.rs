@@ -47,7 +47,7 @@ impl World {
         if pod["spec"]["nodeName"].is_string() || !has_claims {
             return;
         }
-        let machine = text(&pod["metadata"]["labels"][names::NODE]).parse::<usize>().unwrap() % MACHINES;
+        let machine = text(&pod["metadata"]["labels"][names::NODE]).parse::<usize>().unwrap_or(0) % MACHINES;
         let number = self.store.changes.len();
         let patch = json!({"spec": {"nodeName": format!("machine-{machine}")}, "status": {
             "hostIP": format!("192.0.2.{}", machine + 1), "startTime": timestamp(0),

@@ -8,7 +8,7 @@ use super::{
 };
 use ottla_testkit::Rng;
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard},
 };
 
@@ -20,6 +20,8 @@ pub type Ms = u64;
 pub struct Faults {
     /// The operator crashes after this many more writes, before it gets the response.
     pub crash_after_writes: Option<usize>,
+    /// If set, the operator crashes after each write that is not in here yet.
+    pub crashed_after: Option<BTreeSet<String>>,
     pub is_operator_down: bool,
     /// Until then, some API requests are slow and some writes fail.
     pub api_fails_until: Ms,
@@ -118,6 +120,9 @@ impl World {
     /// Called after each write of the operator, to Kubernetes or to Kafka. Each is a crash point.
     pub fn operator_wrote(&mut self, what: String) {
         self.log(format!("operator: {what}"));
+        if self.faults.crashed_after.as_mut().is_some_and(|it| it.insert(what.clone())) {
+            self.faults.crash_after_writes = Some(0);
+        }
         self.last_write = (self.now, what);
         self.check_changes();
         self.faults.crash_after_writes = match self.faults.crash_after_writes {

@@ -44,6 +44,7 @@ pub fn wanted(name: &str, authentication: &Authentication) -> Wanted {
         names: BTreeSet::new(),
         purpose: Purpose::Client,
         life: days(authentication.validity_days.unwrap_or(VALIDITY)),
+        organization: None,
         renewal: Some(days(authentication.renewal_days.unwrap_or(RENEWAL))),
     }
 }

@@ -9,10 +9,7 @@ use crate::{
     certificates::Facts,
     clock,
     cluster::{
-        build::{
-            address::{Addresses, When},
-            properties::REPLICATION,
-        },
+        build::address::{Addresses, When},
         observe::{Observed, pod},
         spec::{Node, ValidatedCluster},
     },
@@ -70,7 +67,7 @@ pub fn wanted(
             name: node.name.clone(),
             is_ready: pod::is_ready(pod),
             addresses: match node.is_broker() {
-                true => told.chain([(REPLICATION.to_owned(), own)]).collect(),
+                true => told.chain([(cluster.replication_listener().to_owned(), own)]).collect(),
                 false => BTreeMap::new(),
             },
             with_tls: with_tls.clone().map(|listener| names::kafka_listener(&listener.name)).collect(),

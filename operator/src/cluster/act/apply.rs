@@ -61,7 +61,8 @@ pub async fn foundation(
     let (services, policies) = (claims.and(services)?, policies?);
     // For the addresses that the Services have by now.
     let addresses = Addresses::of(&services, observed.kube_nodes.clone());
-    let certificates = certificates::carry_out(cluster, observed, &addresses, security, context).await?;
+    let mut certificates = certificates::carry_out(cluster, observed, &addresses, security, context).await?;
+    certificates.warnings.extend(super::inherited::carry_out(cluster, &addresses, context).await?);
     Ok(Foundation { services, policies, addresses, certificates })
 }
 

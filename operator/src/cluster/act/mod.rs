@@ -9,6 +9,7 @@ mod certificates;
 pub mod dynamic_config;
 pub mod endpoints;
 pub mod finalization;
+mod inherited;
 pub mod node_ids;
 pub mod object_store;
 mod permit;

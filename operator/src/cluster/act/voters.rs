@@ -3,7 +3,6 @@
 use super::brokers;
 use crate::{
     cluster::{
-        build,
         observe::{KafkaState, Observed},
         plan::{quorum, roles, scale_down},
         spec::ValidatedCluster,
@@ -56,7 +55,7 @@ async fn take_step(
         quorum::Step::Add { id, directory } => {
             let Some(node) = cluster.nodes.iter().find(|n| n.id.0 == id) else { return Ok(()) };
             let endpoint = Endpoint {
-                listener: build::properties::CONTROLLER.to_owned(),
+                listener: cluster.controller_listener().to_owned(),
                 host: names::service_host(&node.name, &cluster.namespace),
                 port: u16::try_from(names::CONTROLLER_PORT).unwrap_or_default(),
             };

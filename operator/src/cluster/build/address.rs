@@ -75,7 +75,8 @@ impl Addresses {
         self.services.get(service)?.node_port
     }
 
-    pub(super) fn cluster_ip(&self, service: &str) -> Option<String> {
+    /// The cluster IP of a Service.
+    pub fn cluster_ip(&self, service: &str) -> Option<String> {
         self.services.get(service)?.cluster_ip.clone()
     }
 

@@ -34,7 +34,11 @@ pub fn of(
     let with_tls = cluster.listeners.iter().filter(|listener| listener.tls && node.is_broker());
     let of_listeners =
         with_tls.flat_map(|listener| of_listener(cluster, listener, node, addresses, observed));
-    own.into_iter().chain(all).chain(of_listeners).collect()
+    own.into_iter()
+        .chain(all)
+        .chain(of_listeners)
+        .chain(super::adoption::certificate_names(cluster, node))
+        .collect()
 }
 
 fn names_of_service(service: &str, namespace: &str) -> [String; 3] {

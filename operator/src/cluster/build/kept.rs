@@ -142,8 +142,8 @@ pub fn to_format(template: &PodTemplateSpec, node: &Node) -> Option<String> {
     let volumes = template.spec.iter().flat_map(|spec| spec.volumes.iter().flatten());
     let claims: Vec<_> =
         volumes.filter_map(|it| Some(&it.persistent_volume_claim.as_ref()?.claim_name)).collect();
-    let is_mounted = |id: i32| claims.contains(&&names::claim(&node.name, id));
-    let due = node.volumes.iter().filter(|volume| !volume.directory.formatted && is_mounted(volume.id));
+    let due =
+        node.volumes.iter().filter(|volume| !volume.directory.formatted && claims.contains(&&volume.claim));
     let ids: Vec<_> = due.map(|volume| volume.directory.id.to_string()).collect();
     (!ids.is_empty()).then(|| ids.join(","))
 }

@@ -3,6 +3,7 @@
 //! ConfigMap that its pod mounts.
 
 pub mod address;
+pub mod adoption;
 pub mod certificate_names;
 pub mod drill;
 pub mod kept;

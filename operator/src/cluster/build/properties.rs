@@ -12,10 +12,6 @@ use crate::{
 use k8s_openapi::api::core::v1::Pod;
 use ottla_client::admin::Address;
 
-/// The listener of the controllers.
-pub const CONTROLLER: &str = "CONTROLLER";
-/// The listener of the brokers among themselves.
-pub const REPLICATION: &str = "REPLICATION";
 const OFFSETS_REPLICAS: &str = "offsets.topic.replication.factor";
 const TRANSACTIONS_REPLICAS: &str = "transaction.state.log.replication.factor";
 const SHARE_STATE_REPLICAS: &str = "share.coordinator.state.topic.replication.factor";
@@ -38,11 +34,11 @@ fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
         ("node.id", node.id.to_string()),
         ("listeners", join(listeners(cluster, node).map(|(name, port)| format!("{name}://:{port}")))),
         ("listener.security.protocol.map", join(protocols(cluster, node))),
-        ("inter.broker.listener.name", REPLICATION.to_owned()),
-        ("controller.listener.names", CONTROLLER.to_owned()),
+        ("inter.broker.listener.name", cluster.replication_listener().to_owned()),
+        ("controller.listener.names", cluster.controller_listener().to_owned()),
         (
             "controller.quorum.bootstrap.servers",
-            join(cluster.controllers().map(|n| names::voter_address(&n.name, &cluster.namespace))),
+            join(cluster.controllers().map(|n| cluster.voter_address(n))),
         ),
         ("log.dirs", join(node.volumes.iter().map(|v| names::log_directory(v.id)))),
         ("metadata.log.dir", node.volumes.first().map(|v| names::log_directory(v.id)).unwrap_or_default()),
@@ -57,7 +53,10 @@ fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
         ("ottla.admin.tls.key.path", security::path(names::KEY_FILE)),
         ("ottla.admin.tls.ca.path", security::path(names::AUTHORITIES_FILE)),
     ];
-    let own = own.iter().map(|(key, value)| line(key, value));
+    let own = own
+        .into_iter()
+        .chain(super::adoption::properties(cluster, node))
+        .map(|(key, value)| line(key, &value));
     let asked = configuration::fixed(cluster, node);
     let latch = security::LATCH.into_iter().filter(|_| cluster.is_protected()).map(str::to_owned);
     let defaults = defaults(brokers).into_iter().filter(|(key, _)| !asked.contains_key(*key));
@@ -145,15 +144,18 @@ fn defaults(brokers: usize) -> [(&'static str, usize); 3] {
 /// Name and port of every listener that the node binds, the operator's own last.
 fn listeners<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> impl Iterator<Item = (String, i32)> + 'a {
     let asked = cluster.listeners.iter().map(|l| (names::kafka_listener(&l.name), l.port));
-    let broker =
-        asked.chain([(REPLICATION.to_owned(), names::REPLICATION_PORT)]).filter(|_| node.is_broker());
-    broker.chain(node.is_controller().then(|| (CONTROLLER.to_owned(), names::CONTROLLER_PORT)))
+    let broker = asked
+        .chain([(cluster.replication_listener().to_owned(), names::REPLICATION_PORT)])
+        .filter(|_| node.is_broker());
+    broker.chain(
+        node.is_controller().then(|| (cluster.controller_listener().to_owned(), names::CONTROLLER_PORT)),
+    )
 }
 
 /// Every listener that the node binds or connects to. The [`security`] file has the protocols that count.
 fn protocols(cluster: &ValidatedCluster, node: &Node) -> impl Iterator<Item = String> {
     let bound: Vec<_> = listeners(cluster, node).map(|(name, _)| name).collect();
-    let peers = [REPLICATION, CONTROLLER].map(str::to_owned);
+    let peers = [cluster.replication_listener(), cluster.controller_listener()].map(str::to_owned);
     let peers: Vec<_> = peers.into_iter().filter(|name| !bound.contains(name)).collect();
     bound.into_iter().chain(peers).map(|name| format!("{name}:PLAINTEXT"))
 }
@@ -171,9 +173,11 @@ pub fn advertised_listeners(
         Some(format!("{}://{address}", names::kafka_listener(&listener.name)))
     });
     let replication = || names::replication_address(&node.name, &cluster.namespace);
-    let replication = node.is_broker().then(|| format!("{REPLICATION}://{}", replication()));
-    let controller = || names::voter_address(&node.name, &cluster.namespace);
-    let controller = node.is_controller().then(|| format!("{CONTROLLER}://{}", controller()));
+    let replication =
+        node.is_broker().then(|| format!("{}://{}", cluster.replication_listener(), replication()));
+    let controller = || cluster.voter_address(node);
+    let controller =
+        node.is_controller().then(|| format!("{}://{}", cluster.controller_listener(), controller()));
     join(asked.chain(replication).chain(controller))
 }
 

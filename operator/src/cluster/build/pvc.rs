@@ -29,6 +29,9 @@ fn claim(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Persis
         (names::DIRECTORY_ID.to_owned(), volume.directory.id.to_string()),
         (names::VOLUME.to_owned(), volume.id.to_string()),
     ]);
+    if volume.sub_path.is_some() {
+        annotations.insert(names::ADOPTED_AS.to_owned(), names::claim(&node.name, volume.id));
+    }
     if volume.directory.formatted {
         annotations.insert(names::FORMATTED.to_owned(), "true".to_owned());
     }
@@ -50,7 +53,7 @@ fn claim(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> Persis
     };
     PersistentVolumeClaim {
         metadata: ObjectMeta {
-            name: Some(names::claim(&node.name, volume.id)),
+            name: Some(volume.claim.clone()),
             namespace: Some(cluster.namespace.clone()),
             labels: Some(labels),
             annotations: Some(annotations),

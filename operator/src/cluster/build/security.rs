@@ -31,7 +31,8 @@ impl SecurityFile {
     /// What follows from the spec alone. What the user sets in `spec.config` is left out, and so holds.
     pub fn of(cluster: &ValidatedCluster, node: &Node) -> Self {
         let mut file = Self::default();
-        let own = [properties::REPLICATION, properties::CONTROLLER].map(|name| format!("{name}:PLAINTEXT"));
+        let own = [cluster.replication_listener(), cluster.controller_listener()]
+            .map(|name| format!("{name}:PLAINTEXT"));
         let mut protocols = Vec::from(own);
         for listener in cluster.listeners.iter().filter(|_| node.is_broker()) {
             protocols.push(format!(
@@ -98,6 +99,27 @@ impl SecurityFile {
             }
         }
         self.set(PROTOCOLS, &protocols);
+    }
+
+    /// Takes over the SASL settings that an adopted node shares with the old nodes, which use no TLS.
+    pub fn inherit_sasl(&mut self, old: &Self) {
+        let inherited = || old.value(PROTOCOLS).unwrap_or_default().split(',');
+        let own = self.value(PROTOCOLS).unwrap_or_default().split(',');
+        let pairs = own.map(|pair| {
+            inherited().find(|it| it.split(':').next() == pair.split(':').next()).unwrap_or(pair)
+        });
+        let protocols = Vec::from_iter(pairs).join(",");
+        self.set(PROTOCOLS, &protocols);
+        let prefixes: Vec<_> =
+            self.listeners().map(|it| key_of(&it, "")).chain(["sasl.mechanism.".to_owned()]).collect();
+        let lines = old
+            .0
+            .iter()
+            .filter(|(key, _)| key.contains("sasl.") && prefixes.iter().any(|it| key.starts_with(it)));
+        self.0.extend(lines.map(|(key, line)| (key.clone(), line.clone())));
+        if old.0.is_empty() || old.value(names::PLAINTEXT_BETWEEN_NODES).is_some() {
+            self.set(names::PLAINTEXT_BETWEEN_NODES, "false");
+        }
     }
 
     fn set(&mut self, key: &str, value: &str) {

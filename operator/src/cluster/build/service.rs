@@ -6,6 +6,7 @@
 //! who serve ([`crate::cluster::act::bootstrap`]). One that stops has left them all before
 //! ([`crate::cluster::act::endpoints`]).
 
+use super::adoption;
 use super::names;
 use crate::{
     cluster::{
@@ -25,15 +26,22 @@ pub fn build(cluster: &ValidatedCluster, observed: &Observed) -> Vec<Service> {
     let nodes = cluster.nodes.iter().map(|node| node_service(cluster, node));
     // For one broker alone it makes no difference, and would be written at each of its starts.
     let leads_to_all = cluster.brokers().count() == 1 || !is_served(&observed.pods);
-    let bootstraps = cluster.listeners.iter().map(|listener| bootstrap(cluster, listener));
+    let is_inherited =
+        |it: &Listener| cluster.brokers().any(|node| adoption::has_load_balancer(cluster, it, node));
+    let bootstraps =
+        cluster.listeners.iter().filter(|it| !is_inherited(it)).map(|listener| bootstrap(cluster, listener));
     let bootstraps = [replication(cluster)].into_iter().chain(bootstraps).map(|mut service| {
         service.spec.get_or_insert_default().publish_not_ready_addresses = Some(leads_to_all);
         service
     });
     let has_own = |l: &&Listener| l.type_.has_node_services();
     let own = cluster.listeners.iter().filter(has_own);
-    let own =
-        own.flat_map(|listener| cluster.brokers().map(move |node| node_listener(cluster, node, listener)));
+    let own = own.flat_map(|listener| {
+        cluster
+            .brokers()
+            .filter(|node| !adoption::has_load_balancer(cluster, listener, node))
+            .map(move |node| node_listener(cluster, node, listener))
+    });
     nodes.chain(bootstraps).chain(own).collect()
 }
 
@@ -48,6 +56,11 @@ fn node_service(cluster: &ValidatedCluster, node: &Node) -> Service {
     // it.
     ports.push(port("controller", names::CONTROLLER_PORT, None));
     ports.push(port(names::ADMIN, names::ADMIN_PORT, None));
+    if let Some(old) =
+        adoption::old_controller_port(cluster, node).filter(|old| ports.iter().all(|it| it.port != *old))
+    {
+        ports.push(ServicePort { port: old, ..port("old-controller", names::CONTROLLER_PORT, None) });
+    }
     service(super::node_metadata(cluster, node), node_selector(cluster, node), "ClusterIP", ports)
 }
 

@@ -363,7 +363,7 @@ fn container_ports(cluster: &ValidatedCluster, node: &Node) -> Vec<ContainerPort
         .chain(controller)
         .chain([("http", names::HTTP_PORT), (names::ADMIN, names::ADMIN_PORT)])
         .map(|(name, port)| ContainerPort {
-            name: Some(name.to_owned()),
+            name: Some(names::container_port(name)),
             container_port: port,
             protocol: Some("TCP".to_owned()),
             ..ContainerPort::default()
@@ -388,7 +388,12 @@ fn probe(path: &str, period: i32, failures: i32) -> Probe {
 fn mounts(node: &Node) -> Vec<VolumeMount> {
     let data = node.volumes.iter().map(|volume| VolumeMount {
         name: format!("data-{}", volume.id),
-        mount_path: names::mount_path(volume.id),
+        mount_path: if volume.sub_path.is_some() {
+            names::log_directory(volume.id)
+        } else {
+            names::mount_path(volume.id)
+        },
+        sub_path: volume.sub_path.clone(),
         ..VolumeMount::default()
     });
     let config = VolumeMount {
@@ -414,7 +419,7 @@ fn volumes(node: &Node, ids: PodIds) -> Vec<Volume> {
     let data = node.volumes.iter().map(|volume| Volume {
         name: format!("data-{}", volume.id),
         persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
-            claim_name: names::claim(&node.name, volume.id),
+            claim_name: volume.claim.clone(),
             read_only: None,
         }),
         ..Volume::default()

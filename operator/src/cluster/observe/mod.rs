@@ -99,7 +99,7 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
     // Of several that fail it is always the same one that is told of.
     let (claims, services, config_maps) = (claims?, services?, config_maps?);
     let (stateful_sets, budgets, policies, pods) = (stateful_sets?, budgets?, policies?, pods?);
-    let is_own = |claim: &PersistentVolumeClaim| names::claimed(name, &claim.name_any()).is_some();
+    let is_own = |claim: &PersistentVolumeClaim| is_claim_of(cluster, claim);
     let (claims, foreign): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_own);
     let foreign_claims = foreign.iter().map(ResourceExt::name_any).collect();
     let unbound = |claim: &PersistentVolumeClaim| {
@@ -137,7 +137,17 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
     })
 }
 
-async fn list<K>(client: &Client, namespace: &str, cluster: &str) -> Result<Vec<K>, kube::Error>
+/// A clone of an adopted PVC has its annotations, so the spec must confirm the name.
+fn is_claim_of(cluster: &KafkaCluster, claim: &PersistentVolumeClaim) -> bool {
+    let name = names::standard_name(claim);
+    let Some((volume, pool, id)) = names::claimed(&cluster.name_any(), &name) else { return false };
+    cluster.spec.adoption.as_ref().is_none_or(|adoption| {
+        let adopted = adoption.node(&pool, id.0).and_then(|it| it.volume(volume));
+        *adopted.map_or(&name, |it| &it.claim) == claim.name_any()
+    })
+}
+
+pub(super) async fn list<K>(client: &Client, namespace: &str, cluster: &str) -> Result<Vec<K>, kube::Error>
 where
     K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Lookup + Clone + Debug + DeserializeOwned,
 {

@@ -21,7 +21,9 @@ pub fn of_gone_nodes<'a>(
 ) -> impl Iterator<Item = &'a PersistentVolumeClaim> {
     let has_left = move |claim: &&PersistentVolumeClaim| {
         // By its name: labels may have been changed by hand.
-        let Some((_, _, id)) = names::claimed(&cluster.name, &claim.name_any()) else { return false };
+        let Some((_, _, id)) = names::claimed(&cluster.name, &names::standard_name(*claim)) else {
+            return false;
+        };
         let is_here = cluster.nodes.iter().any(|node| node.id == id) || scale_down.held.contains_key(&id);
         !is_here && is_unknown(cluster, answers, id.0)
     };

@@ -91,7 +91,8 @@ pub fn left_registered(
 ) -> Vec<LeavingNode> {
     let is_known =
         |id: NodeId| cluster.nodes.iter().any(|it| it.id == id) || leaving.iter().any(|it| it.id == id);
-    let claimed = observed.claims.iter().filter_map(|it| names::claimed(&cluster.name, &it.name_any()));
+    let claimed =
+        observed.claims.iter().filter_map(|it| names::claimed(&cluster.name, &names::standard_name(it)));
     let left = claimed.filter(|(.., id)| !is_known(*id) && image.broker(id.0).is_some_and(|it| it.fenced));
     let left: BTreeMap<NodeId, String> = left.map(|(_, pool, id)| (id, pool)).collect();
     left.into_iter().map(|(id, pool)| node(cluster, observed, id, pool)).collect()

@@ -70,7 +70,8 @@ pub fn warnings(cluster: &KafkaCluster, nodes: &[Node]) -> Vec<String> {
 /// What a node is started with, as far as the spec says it.
 pub fn fixed<'a>(cluster: &'a ValidatedCluster, node: &'a Node) -> BTreeMap<&'a str, &'a str> {
     let mut all = all(cluster, node);
-    all.retain(|key, value| !is_live(key, value));
+    // An adopted cluster has its retention only in the files, until the commit has set it in the metadata.
+    all.retain(|key, value| cluster.pending_adoption().is_some() || !is_live(key, value));
     all
 }
 

@@ -116,9 +116,11 @@ fn objection(spec: &KafkaClusterSpec, key: &str, value: Option<&str>) -> Option<
     let is_secured =
         spec.authorization.is_some() || spec.listeners.iter().any(|it| it.authentication.is_some());
     let is_permissive = spec.security.as_ref().is_some_and(|it| it.target == Some(Target::Open));
-    let internal = ["listener.name.controller.", "listener.name.replication."];
+    let inherited = spec.adoption.iter().flat_map(|it| [&*it.controller_listener, &it.replication_listener]);
+    let mut internal =
+        inherited.chain(["controller", "replication"]).map(|it| format!("listener.name.{}.", normalized(it)));
     let opens_nodes = key == names::PLAINTEXT_BETWEEN_NODES
-        || internal.iter().any(|it| matches!(key.strip_prefix(it), Some(ANONYMOUS | PLAINTEXT)));
+        || internal.any(|it| matches!(key.strip_prefix(&it), Some(ANONYMOUS | PLAINTEXT)));
     if is_secured && opens_nodes && !is(value, "false") {
         return Some(
             "would let unauthenticated clients act as nodes of a secured cluster: remove it".to_owned(),

@@ -284,7 +284,7 @@ fn read(cluster: &str, claim: &PersistentVolumeClaim) -> Result<Recorded, Identi
     };
     let says = |key: &str| claim.annotations().get(key).is_some_and(|v| v == "true");
     let (volume, pool, node) =
-        names::claimed(cluster, &claim.name_any()).ok_or_else(|| unreadable(names::VOLUME))?;
+        names::claimed(cluster, &names::standard_name(claim)).ok_or_else(|| unreadable(names::VOLUME))?;
     Ok(Recorded {
         claim: claim.name_any(),
         node,

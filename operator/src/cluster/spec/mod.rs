@@ -1,5 +1,6 @@
 //! What a `KafkaCluster` asks for, resolved once: a [`ValidatedCluster`], or what is wrong with it.
 
+mod adoption;
 pub mod backup;
 pub mod configuration;
 mod enforcement;
@@ -23,7 +24,7 @@ use crate::{
     crd::{
         DeletionPolicy,
         cluster::{
-            Advertised, Authorization, Listener, Mode, ReplicationDefaults, Role, Security, Stage,
+            Adoption, Advertised, Authorization, Listener, Mode, ReplicationDefaults, Role, Security, Stage,
             TopologyKey,
         },
         network::NetworkPolicies,
@@ -105,6 +106,8 @@ pub struct ValidatedCluster {
     pub backup: backup::AppliedBackup,
     /// Why a store is the last accepted one, and not the requested one.
     pub store_problem: Option<StoreProblem>,
+    /// What it has inherited from Strimzi or Bitnami.
+    pub adoption: Option<Adoption>,
     /// What works and is not advisable.
     pub warnings: Vec<String>,
 }
@@ -154,6 +157,10 @@ pub struct NodeVolume {
     pub size: Quantity,
     /// As with the size.
     pub class: Option<String>,
+    /// The name of its PVC.
+    pub claim: String,
+    /// Where an adopted PVC has the log directory.
+    pub sub_path: Option<String>,
     /// Its directory.
     pub directory: Directory,
 }

@@ -37,6 +37,7 @@ pub fn digest_of(cluster: &KafkaCluster, pool: &NodePool, own: &Entries, volumes
     asked.extend(spec.rack.as_ref().map(|rack| serde_json::json!(rack)));
     asked.extend(spec.version.as_ref().map(|version| serde_json::json!({ "version": version })));
     asked.extend(spec.authorization.as_ref().map(|it| serde_json::json!({ "authorization": it })));
+    asked.extend(spec.adoption.as_ref().map(|it| serde_json::json!({ "adopting": it.is_pending() })));
     asked.extend((!pods.is_empty()).then(|| serde_json::json!({ "pods": pods })));
     let own: BTreeMap<_, _> = own.iter().map(|(key, entry)| (key, &entry.value)).collect();
     let own: BTreeMap<_, _> =

@@ -35,6 +35,9 @@ pub fn require_authentication(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
 /// he is, or what he may do. Nodes of an earlier release know no others, so it begins when all have the image
 /// that is asked for, and stays from then on.
 pub fn closes_nodes(cluster: &KafkaCluster, image: &str, nodes: &[Node], observed: &Observed) -> bool {
+    if let Some(adoption) = &cluster.spec.adoption {
+        return !adoption.is_pending() || adoption.sasl_secret.is_none();
+    }
     let line = format!("{}=false", names::PLAINTEXT_BETWEEN_NODES);
     let is_closed = |map: &ConfigMap| {
         let text = map.data.as_ref().and_then(|data| data.get(names::CONFIG_FILE));

@@ -9,7 +9,7 @@ use crate::{
     cluster::observe::Observed,
     crd::{
         ConfigMapping, KafkaCluster, OPERATOR_OWNED_KEYS,
-        cluster::{Listener, NodePool, ReplicationDefaults, Volume},
+        cluster::{AdoptedNode, Listener, NodePool, ReplicationDefaults, Volume},
         pods::Resources,
     },
     fault_injection::Bug,
@@ -50,6 +50,7 @@ pub fn validate(
     }
     identity.note_formatted(&observed.pods);
     let nodes = nodes(cluster, &identity, observed)?;
+    super::adoption::check(cluster, &nodes, observed)?;
     let security_overrides = enforcement::check(&cluster.spec, &config, &nodes)?;
     let image = cluster.spec.image.clone();
     let image = image.unwrap_or_else(|| of_release(default_image, cluster.spec.version.as_deref()));
@@ -66,6 +67,7 @@ pub fn validate(
         first_voters: first_voters(cluster, &identity),
         reassignment: reassignment::Reassignment::of(cluster),
         replication_defaults: replication_defaults(cluster, &nodes, &config, observed),
+        adoption: cluster.spec.adoption.clone(),
         stranded: Vec::new(),
         store: None,
         backup: super::backup::AppliedBackup::default(),
@@ -203,7 +205,8 @@ fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Re
     pools
         .map(|(id, node, pool)| {
             let name = names::node(&cluster.name_any(), &pool.name, id);
-            let volumes = volumes(pool, &name, &node.directories, &observed.claims)?;
+            let adopted = cluster.spec.adoption.as_ref().and_then(|it| it.node(&pool.name, id.0));
+            let volumes = volumes(pool, (&name, adopted), &node.directories, &observed.claims)?;
             let claim_metadata = pool.storage.metadata.clone();
             for map in [&claim_metadata.labels, &claim_metadata.annotations] {
                 pods::keys(&format!("spec.nodePools[{}].storage.metadata", pool.name), map)?;
@@ -236,14 +239,16 @@ fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Re
 /// [`crate::cluster::volumes`] has it grow.
 fn volumes(
     pool: &NodePool,
-    node: &str,
+    (node, adopted): (&str, Option<&AdoptedNode>),
     directories: &BTreeMap<i32, Directory>,
     claims: &[PersistentVolumeClaim],
 ) -> Result<Vec<NodeVolume>, Invalid> {
     let asked = |id: i32| pool.storage.volumes.iter().find(|v| v.id == id);
     let first = pool.storage.volumes.first().map(|v| v.id);
     let volume = |(id, directory): (&i32, &Directory)| {
-        let claim = claims.iter().find(|c| c.name_any() == names::claim(node, *id));
+        let adopted = adopted.and_then(|it| it.volume(*id));
+        let name = adopted.map_or_else(|| names::claim(node, *id), |it| it.claim.clone());
+        let claim = claims.iter().find(|c| c.name_any() == name);
         let has = claim.and_then(|c| c.spec.as_ref());
         let size = asked(*id).map(|v| size(pool, v)).transpose()?;
         let present = has.and_then(|s| s.resources.as_ref()?.requests.as_ref()?.get("storage")).cloned();
@@ -256,6 +261,8 @@ fn volumes(
                 Some(has) => has.storage_class_name.clone(),
                 None => asked(*id).and_then(|v| v.class.clone()),
             },
+            claim: name,
+            sub_path: adopted.map(|it| it.path.clone()),
             directory: *directory,
         })
     };

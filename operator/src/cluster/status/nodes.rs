@@ -43,7 +43,7 @@ fn claim_problem(
 ) -> Option<Outcome> {
     let classes = classes?;
     node.volumes.iter().find_map(|volume| {
-        let name = names::claim(&node.name, volume.id);
+        let name = volume.claim.clone();
         let claim = claims.iter().find(|c| c.name_any() == name);
         let phase = claim.and_then(|c| c.status.as_ref()?.phase.as_deref());
         if phase == Some("Bound") {
@@ -190,7 +190,7 @@ fn waiting(node: &Node, claims: &[PersistentVolumeClaim]) -> Option<String> {
     let is_waiting = |claim: &PersistentVolumeClaim| {
         claim.status.as_ref().and_then(|it| it.phase.as_deref()).unwrap_or("Pending") == "Pending"
     };
-    let mut names = node.volumes.iter().map(|volume| names::claim(&node.name, volume.id));
+    let mut names = node.volumes.iter().map(|volume| volume.claim.clone());
     let name = names.find(|name| claims.iter().any(|it| it.name_any() == *name && is_waiting(it)))?;
     Some(format!(
         "PVC {name} is not bound yet; for the provisioner's events, run kubectl describe pvc {name}"

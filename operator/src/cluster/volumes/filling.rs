@@ -102,7 +102,7 @@ async fn look(context: &Context, cluster: &KafkaCluster, pool: &NodePool, node: 
     for directory in &directories {
         let volume = pool.storage.volumes.iter().find(|v| names::volume_of(&directory.path) == Some(v.id));
         let Some(volume) = volume else { continue };
-        let claim = names::claim(&node.name, volume.id);
+        let claim = volume.claim.clone();
         if context.full_volumes.note(&key, &claim, is_full(directory, reserve)) {
             context.metadata.call(&key);
         }

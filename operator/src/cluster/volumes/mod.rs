@@ -122,7 +122,7 @@ pub async fn look_after(cluster: &mut KafkaCluster, observed: &mut Observed, con
 /// [`super::spec::identity`] names them.
 pub fn present<'a>(cluster: &'a KafkaCluster, observed: &'a Observed) -> Vec<PresentVolume<'a>> {
     let of = |claim: &'a PersistentVolumeClaim| {
-        let (id, pool, node) = names::claimed(&cluster.name_any(), &claim.name_any())?;
+        let (id, pool, node) = names::claimed(&cluster.name_any(), &names::standard_name(claim))?;
         let pool = cluster.spec.node_pools.iter().find(|p| p.name == pool)?;
         let name = names::node(&cluster.name_any(), &pool.name, node);
         observed.stateful_sets.iter().find(|s| s.name_any() == name)?;

@@ -37,8 +37,8 @@ use std::collections::BTreeMap;
 )]
 pub struct Listener {
     /// Listener name, unique in the cluster. Kafka uses it in upper case. `controller`, `replication`, `http`
-    /// and `admin` are reserved.
-    #[schemars(regex(pattern = r"^[a-z][a-z0-9]{0,11}$"), length(max = 12))]
+    /// and `admin` are reserved. It can end with `-PORT`, as in a cluster that was adopted from Strimzi.
+    #[schemars(regex(pattern = r"^[a-z][a-z0-9]{0,11}(-[0-9]{4,5})?$"), length(max = 18))]
     pub name: String,
 
     /// Port on the pods and Services. 9090, 9091, 9404 and 9405 are reserved.

@@ -1,5 +1,6 @@
 //! `KafkaCluster`: the top level of the spec. Node pools, listeners and the status have their own files.
 
+mod adoption;
 mod authentication;
 mod backup;
 mod listener;
@@ -8,6 +9,7 @@ mod security;
 mod status;
 mod tiered_storage;
 
+pub use adoption::{AdoptedNode, AdoptedNodeState, Adoption, AdoptionPhase};
 pub use authentication::{Authentication, AuthenticationType, OAuth};
 pub use backup::{BackupSpec, CLUSTER_ID, ClusterBackupStatus, DrillSpec, RestoreSpec, RestoreStatus};
 pub use listener::{AddressType, Advertised, ExternalTrafficPolicy, Listener, ListenerType, Protocol};
@@ -64,6 +66,8 @@ use std::collections::BTreeMap;
         .message("spec.listeners[].port: two listeners have the same port"),
     validation = Rule::new("!has(self.version) || !has(self.image)")
         .message("spec.version and spec.image are mutually exclusive; set only one of them"),
+    validation = Rule::new("has(self.adoption) == has(oldSelf.adoption)")
+        .message("spec.adoption cannot be added or removed; keep it in your manifest as kubectl ottla adopt wrote it"),
 )]
 #[serde(rename_all = "camelCase")]
 pub struct KafkaClusterSpec {
@@ -170,6 +174,11 @@ pub struct KafkaClusterSpec {
     /// Safeguard against deleting many topics by accident.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub topic_deletion: Option<TopicDeletion>,
+
+    /// Written by `kubectl ottla adopt`: the PVCs and names that the cluster has inherited. Keep it in your
+    /// manifest, and do not edit it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub adoption: Option<Adoption>,
 }
 
 impl KafkaCluster {

@@ -95,8 +95,14 @@ async fn write_responses(
 
 fn sign(request: &Request<'_>, ca: &CertificateAuthority, cluster: &str) -> Result<String, WriteError> {
     let subject = "kubectl-ottla".to_owned();
-    let wanted =
-        Wanted { subject, names: BTreeSet::new(), purpose: Purpose::Client, life: LIFETIME, renewal: None };
+    let wanted = Wanted {
+        subject,
+        names: BTreeSet::new(),
+        purpose: Purpose::Client,
+        life: LIFETIME,
+        organization: None,
+        renewal: None,
+    };
     let certificate = wanted.sign(ca, request.at.min(clock::now()), &request.key);
     let certificate = certificate.map_err(|error| WriteError::Certificate(error.to_string()))?;
     tracing::info!(cluster, request = request.id, "issued a certificate for kubectl ottla");

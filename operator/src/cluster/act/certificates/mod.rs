@@ -176,7 +176,8 @@ fn is_followed(cluster: &ValidatedCluster, before: Option<&SecurityStatus>, rene
 fn named(cluster: &ValidatedCluster) -> BTreeSet<String> {
     let authorities = [&cluster.security.cluster_ca, &cluster.security.clients_ca].into_iter().flatten();
     let of_listeners = cluster.listeners.iter().flat_map(Taken::by).map(|(_, secret)| secret);
-    authorities.flat_map(|it| &it.secret_name).chain(of_listeners).cloned().collect()
+    let of_adoption = cluster.pending_adoption().and_then(|it| it.sasl_secret.as_ref());
+    authorities.flat_map(|it| &it.secret_name).chain(of_listeners).chain(of_adoption).cloned().collect()
 }
 
 /// Has machines bring certificates into pods that have others: where nobody can do without them, a minute is

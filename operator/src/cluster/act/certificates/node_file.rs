@@ -71,6 +71,11 @@ impl Situation<'_> {
         let before = SecurityFile::read(before.unwrap_or_default());
         let mut file = SecurityFile::of(self.cluster, node);
         file.keep_leaving(&before, |listener| self.may_bind(node, listener));
+        if let Some(secret) = self.cluster.pending_adoption().and_then(|it| it.sasl_secret.as_ref()) {
+            let text = self.given(secret).and_then(|it| user_provided::part(it, names::SECURITY_FILE));
+            let text = text.inspect_err(|why| renewal.refuse("spec.adoption.saslSecret", secret, why));
+            file.inherit_sasl(&text.map_or_else(|_| before.clone(), SecurityFile::read));
+        }
         for listener in self.cluster.listeners.iter().filter(|_| node.is_broker()) {
             for (taken, secret) in Taken::by(listener) {
                 let (field, prefix) = taken.places();
@@ -146,7 +151,7 @@ impl Situation<'_> {
     fn may_bind(&self, node: &Node, listener: &str) -> bool {
         self.pod(node).filter(|it| pod::is_ready(it)).and_then(|it| it.spec.as_ref()).is_none_or(|spec| {
             let mut ports = spec.containers.iter().flat_map(|it| it.ports.iter().flatten());
-            ports.any(|port| port.name.as_deref() == Some(listener))
+            ports.any(|port| port.name == Some(names::container_port(listener)))
         })
     }
 

@@ -131,7 +131,17 @@ impl Situation<'_> {
     /// What a node's certificate is to be.
     pub(super) fn wanted(&self, node: &Node) -> Wanted {
         let names = certificate_names::of(self.cluster, node, self.addresses, self.observed);
-        Wanted { subject: node.name.clone(), names, purpose: Purpose::Both, life: LIFE, renewal: None }
+        // Strimzi's nodes authorize each other by this subject.
+        let strimzi = self.cluster.pending_adoption().and_then(|it| it.strimzi_cluster.as_ref());
+        let subject = strimzi.map_or_else(|| node.name.clone(), |it| format!("{it}-kafka"));
+        Wanted {
+            subject,
+            names,
+            purpose: Purpose::Both,
+            life: LIFE,
+            organization: strimzi.map(|_| STRIMZI),
+            renewal: None,
+        }
     }
 
     /// The certificate that is there while it holds, else a new one.
@@ -220,12 +230,21 @@ impl Situation<'_> {
     }
 }
 
+/// The organization in the certificates of Strimzi's nodes.
+pub(super) const STRIMZI: &str = "io.strimzi";
 const TLS: &str = "kubernetes.io/tls";
 
 /// What the operator's certificate is to be.
 pub(super) fn operators() -> Wanted {
     let names = BTreeSet::from([OPERATOR.to_owned()]);
-    Wanted { subject: OPERATOR.to_owned(), names, purpose: Purpose::Client, life: LIFE, renewal: None }
+    Wanted {
+        subject: OPERATOR.to_owned(),
+        names,
+        purpose: Purpose::Client,
+        life: LIFE,
+        organization: None,
+        renewal: None,
+    }
 }
 
 /// What a node's Secret holds, and the fingerprint of its security file. That file begins with a digest of

@@ -2,7 +2,7 @@
 
 use super::{
     expiry,
-    renewal::{Data, LIFE, common_secrets, of_node, operators, shown},
+    renewal::{Data, LIFE, STRIMZI, common_secrets, of_node, operators, shown},
     revocation,
 };
 use crate::{
@@ -93,8 +93,16 @@ fn renewed(secret: &Secret, all: &[Secret], cluster: &str, now: Timestamp) -> Op
     let wanted = match names::pool_and_id(secret) {
         None => operators(),
         Some((pool, id)) => {
-            let subject = names::node(cluster, &pool, id);
-            Wanted { subject, names: facts.names, purpose: Purpose::Both, life: LIFE, renewal: None }
+            let strimzi = facts.subject.strip_prefix(&format!("O={STRIMZI}, CN="));
+            let subject = strimzi.map_or_else(|| names::node(cluster, &pool, id), str::to_owned);
+            Wanted {
+                subject,
+                names: facts.names,
+                purpose: Purpose::Both,
+                life: LIFE,
+                organization: strimzi.map(|_| STRIMZI),
+                renewal: None,
+            }
         }
     };
     let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).ok()?;

@@ -288,7 +288,14 @@ fn a_certificate_that_is_for_answering_alone_is_made_anew() {
     let mut world = World::new();
     let names = Facts::read(&world.text(NODE, names::CERTIFICATE_FILE)).unwrap().names;
     let subject = "demo-main-0".to_owned();
-    let before = Wanted { subject, names, purpose: Purpose::Server, life: 90 * DAY, renewal: None };
+    let before = Wanted {
+        subject,
+        names,
+        purpose: Purpose::Server,
+        life: 90 * DAY,
+        organization: None,
+        renewal: None,
+    };
     let key = KeyPair::generate().unwrap();
     let signed = before.issue(&world.authority(), world.now, &key).unwrap();
     let data = world.secret(NODE).data.as_mut().unwrap();

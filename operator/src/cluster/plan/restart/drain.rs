@@ -149,7 +149,7 @@ fn emptied<'a>(pod: &'a Pod, observed: &Observed) -> Option<&'a str> {
 /// The machine that a node's volume was made for.
 fn home<'a>(view: &View<'_>, observed: &'a Observed) -> Option<&'a str> {
     const SELECTED: &str = "volume.kubernetes.io/selected-node";
-    let mut volumes = view.node.volumes.iter().map(|volume| names::claim(&view.node.name, volume.id));
+    let mut volumes = view.node.volumes.iter().map(|volume| volume.claim.clone());
     let claim = volumes.find_map(|name| observed.claims.iter().find(|claim| claim.name_any() == name))?;
     claim.annotations().get(SELECTED).map(String::as_str)
 }

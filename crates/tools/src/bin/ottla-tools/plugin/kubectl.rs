@@ -50,7 +50,12 @@ impl Kubectl {
 
     /// Creates an object, and returns its name.
     pub fn create(&self, object: &serde_json::Value) -> anyhow::Result<String> {
-        let mut command = self.command(&["create", "--filename=-", "--output=jsonpath={.metadata.name}"]);
+        self.run_with_input(&["create", "--filename=-", "--output=jsonpath={.metadata.name}"], object)
+    }
+
+    /// As [`Self::run`], with an object on standard input.
+    pub fn run_with_input(&self, arguments: &[&str], object: &serde_json::Value) -> anyhow::Result<String> {
+        let mut command = self.command(arguments);
         let mut child =
             command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
         let written =

@@ -1,5 +1,6 @@
 //! `kubectl ottla`. It asks Kubernetes through `kubectl`, and brokers through Kafka's tools and a `tunnel`.
 
+mod adopt;
 mod backup;
 mod bundle;
 mod cluster;
@@ -69,6 +70,8 @@ enum Command {
     /// Restore from the backup into the running cluster
     #[command(subcommand)]
     Restore(backup::RestoreCommand),
+    /// Take over a running Strimzi or Bitnami cluster, or give it back
+    Adopt(adopt::Adopt),
 }
 
 /// Does what the command line asks for.
@@ -83,11 +86,15 @@ pub fn run() -> ExitCode {
 }
 
 fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
+    if let Command::Adopt(it) = command {
+        return it.run(&kubectl, kafka.as_deref());
+    }
     let cluster = Cluster::find(&mut kubectl, kafka.as_deref())?;
     if cluster.is_in_other_namespace {
         eprintln!("using KafkaCluster {} in namespace {}", cluster.metadata.name, cluster.metadata.namespace);
     }
     match command {
+        Command::Adopt(_) => Ok(()),
         Command::Status => status::show(&kubectl, &cluster),
         Command::Why => why::show(&kubectl, &cluster),
         Command::Topics => topics::list(&kubectl, &cluster),

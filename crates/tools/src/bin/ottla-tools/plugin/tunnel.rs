@@ -93,7 +93,13 @@ impl Tunnel {
         Ok(tunnel)
     }
 
-    fn closed() -> anyhow::Result<Self> {
+    /// Ends the processes of [`Self::spawn`].
+    pub fn stop_processes(&self) {
+        self.traces.remove();
+    }
+
+    /// One without any forwarded port yet.
+    pub fn closed() -> anyhow::Result<Self> {
         let mut random = [0; 8];
         aws_lc_rs::rand::fill(&mut random).map_err(|_| anyhow!("failed to generate random bytes"))?;
         let file = std::env::temp_dir().join(format!("kubectl-ottla-{:x}", u64::from_be_bytes(random)));
@@ -128,7 +134,7 @@ impl Tunnel {
 }
 
 /// Reads `Forwarding from 127.0.0.1:40123 -> 9091`.
-fn local_address(mut said: BufReader<ChildStdout>) -> Option<String> {
+pub fn local_address(mut said: BufReader<ChildStdout>) -> Option<String> {
     let mut line = String::new();
     said.read_line(&mut line).ok()?;
     // kubectl tells of each connection, and ends if nobody reads that.

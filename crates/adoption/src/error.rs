@@ -1,0 +1,26 @@
+//! Why an adoption stops.
+
+/// A failure of preflight or of a step. Every step can be repeated.
+#[derive(Debug, thiserror::Error)]
+pub enum AdoptionError {
+    /// A request to Kubernetes or Kafka failed.
+    #[error("{0}")]
+    Request(String),
+    /// The cluster is not in a state that allows the command.
+    #[error("{0}")]
+    Refused(String),
+    /// A wait did not end in time.
+    #[error("timed out waiting until {goal}: {obstacle}")]
+    Timeout {
+        /// What was waited for.
+        goal: String,
+        /// What prevented it last.
+        obstacle: String,
+    },
+}
+
+pub(crate) type Result<T, E = AdoptionError> = std::result::Result<T, E>;
+
+pub(crate) fn refuse<T>(message: impl Into<String>) -> Result<T> {
+    Err(AdoptionError::Refused(message.into()))
+}

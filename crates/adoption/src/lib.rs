@@ -1,0 +1,19 @@
+//! Takes over a running Strimzi or Bitnami cluster node by node (`docs/decisions/0040`).
+//!
+//! [`preflight`] reads the cluster and makes an [`AdoptionPlan`]. A [`Procedure`] carries it out, rolls it
+//! back or commits it. All I/O goes through [`Platform`], which `kubectl ottla` and the operator's simulation
+//! implement.
+
+mod error;
+mod health;
+mod json;
+pub mod kinds;
+mod plan;
+pub mod platform;
+pub mod preflight;
+mod procedure;
+
+pub use error::AdoptionError;
+pub use plan::{AdoptionPlan, SourceCluster, SourceKind};
+pub use platform::Platform;
+pub use procedure::{Procedure, Timing};

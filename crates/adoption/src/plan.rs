@@ -1,0 +1,225 @@
+//! The plan of an adoption. It is stored in a Secret before anything changes, and has all that a rollback
+//! needs.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::str::FromStr;
+
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+
+use crate::error::{AdoptionError, Result, refuse};
+use crate::json::{self, Fields};
+use crate::kinds::SECRETS;
+use crate::platform::{NodeCredentials, Platform};
+
+/// Label of the plan's Secret, and annotation of old objects that the operator may use: the KafkaCluster.
+pub(crate) const ADOPTED_BY: &str = "ottla.dev/adopted-by";
+pub(crate) const CLUSTER_LABEL: &str = "ottla.dev/cluster";
+pub(crate) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+pub(crate) const PAUSE: &str = "strimzi.io/pause-reconciliation";
+pub(crate) const CONTROLLER_PORT: u16 = 9090;
+pub(crate) const REPLICATION_PORT: u16 = 9091;
+/// A plan with other fields needs another key.
+const PLAN_KEY: &str = "plan-v1.json";
+
+/// What manages the cluster today.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum SourceKind {
+    /// The Strimzi operator.
+    Strimzi,
+    /// The Bitnami Helm chart.
+    Bitnami,
+}
+
+/// A cluster to adopt, written as `strimzi/KAFKA` or `bitnami/RELEASE`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SourceCluster {
+    /// What manages it.
+    pub kind: SourceKind,
+    /// The name of the Kafka resource or of the Helm release.
+    pub name: String,
+}
+
+impl SourceCluster {
+    /// The default name of the KafkaCluster. The source's own name would collide with its objects.
+    pub fn default_cluster_name(&self) -> String {
+        let stem: String = self.name.replace('.', "-").chars().take(22).collect();
+        format!("{}-ottla", stem.trim_end_matches('-'))
+    }
+
+    /// Selects all objects of the source.
+    pub(crate) fn selector(&self) -> String {
+        match self.kind {
+            SourceKind::Strimzi => format!("strimzi.io/cluster={},strimzi.io/kind=Kafka", self.name),
+            SourceKind::Bitnami => format!("app.kubernetes.io/instance={}", self.name),
+        }
+    }
+
+    /// A label that all of its Kafka pods have, and none of Ottla's.
+    pub(crate) fn pod_label(&self) -> (&'static str, String) {
+        match self.kind {
+            SourceKind::Strimzi => ("strimzi.io/name", format!("{}-kafka", self.name)),
+            SourceKind::Bitnami => ("app.kubernetes.io/instance", self.name.clone()),
+        }
+    }
+}
+
+impl FromStr for SourceCluster {
+    type Err = AdoptionError;
+
+    fn from_str(text: &str) -> Result<Self> {
+        let is_name = |name: &str| {
+            name.starts_with(char::is_alphanumeric)
+                && name.bytes().all(|it| matches!(it, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'.'))
+        };
+        match text.split_once('/').filter(|(_, name)| is_name(name)) {
+            Some(("strimzi", name)) => Ok(Self { kind: SourceKind::Strimzi, name: name.to_owned() }),
+            Some(("bitnami", name)) => Ok(Self { kind: SourceKind::Bitnami, name: name.to_owned() }),
+            _ => refuse("use strimzi/NAME for a Kafka resource, or bitnami/NAME for a Helm release"),
+        }
+    }
+}
+
+impl fmt::Display for SourceCluster {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = if self.kind == SourceKind::Strimzi { "strimzi" } else { "bitnami" };
+        write!(f, "{kind}/{}", self.name)
+    }
+}
+
+/// Everything that an adoption creates and changes. It contains credentials.
+#[derive(Clone, Serialize, Deserialize)]
+pub struct AdoptionPlan {
+    /// The old cluster.
+    pub source: SourceCluster,
+    /// The KafkaCluster to create.
+    pub cluster: Value,
+    /// In the order of their adoption. A rollback uses the reverse order.
+    pub(crate) nodes: Vec<PlannedNode>,
+    pub(crate) controller: InterNodeListener,
+    pub(crate) replication: InterNodeListener,
+    /// They keep the source from interfering.
+    pub(crate) pauses: Vec<ReversibleChange>,
+    /// They let the operator use old objects.
+    pub(crate) handovers: Vec<ReversibleChange>,
+    pub(crate) bootstrap_services: Vec<ReversibleChange>,
+    /// Whether NetworkPolicies restrict the traffic to the old pods.
+    pub(crate) has_network_policy: bool,
+    /// To create before the KafkaCluster.
+    pub(crate) secrets: Vec<Value>,
+    /// SASL/PLAIN passwords that exist only in the brokers' files, by user.
+    pub(crate) plain_users: BTreeMap<String, String>,
+    /// Kinds and names of the objects that others must not change until the commit.
+    pub(crate) guarded: Vec<(String, String)>,
+    /// Kinds and names of the objects that the commit deletes, in order.
+    pub(crate) retired: Vec<(String, String)>,
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct PlannedNode {
+    pub(crate) id: i32,
+    pub(crate) is_broker: bool,
+    pub(crate) is_controller: bool,
+    pub(crate) old_pod: String,
+    /// When preflight read it.
+    pub(crate) old_pod_uid: String,
+    pub(crate) old_host: String,
+    /// The name of Ottla's StatefulSet and Service.
+    pub(crate) name: String,
+    pub(crate) claims: Vec<String>,
+    /// The StrimziPodSet or StatefulSet.
+    pub(crate) workload: String,
+    /// The pod's entry in a StrimziPodSet.
+    pub(crate) manifest: Value,
+    pub(crate) services: Vec<ReversibleChange>,
+}
+
+impl PlannedNode {
+    pub(crate) fn new_pod(&self) -> String {
+        format!("{}-0", self.name)
+    }
+}
+
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct InterNodeListener {
+    pub(crate) name: String,
+    /// On the old pods.
+    pub(crate) port: u16,
+    pub(crate) credentials: NodeCredentials,
+}
+
+/// A merge patch, and the one that undoes it.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct ReversibleChange {
+    pub(crate) kind: String,
+    pub(crate) name: String,
+    pub(crate) apply: Value,
+    pub(crate) undo: Value,
+}
+
+impl ReversibleChange {
+    pub(crate) fn new(kind: &str, object: &Value, apply: Value) -> Self {
+        Self {
+            kind: kind.to_owned(),
+            name: object.name().to_owned(),
+            undo: json::inverse(object, &apply),
+            apply,
+        }
+    }
+}
+
+impl AdoptionPlan {
+    /// The plans of the adoptions in progress.
+    ///
+    /// # Errors
+    /// They cannot be read.
+    pub fn stored(platform: &dyn Platform) -> Result<Vec<Self>> {
+        let read = |secret: &Value| match secret.decoded(PLAN_KEY).map(|it| serde_json::from_str(&it)) {
+            Some(Ok(plan)) => Ok(plan),
+            _ => refuse(format!(
+                "Secret {} has no readable adoption plan: use the plugin version that started the adoption",
+                secret.name()
+            )),
+        };
+        platform.list(SECRETS, ADOPTED_BY)?.iter().map(read).collect()
+    }
+
+    /// The name of the KafkaCluster.
+    pub fn name(&self) -> &str {
+        self.cluster.name()
+    }
+
+    /// For each node in order: its ID, old pod, new pod and PVCs.
+    pub fn steps(&self) -> impl Iterator<Item = [String; 4]> {
+        self.nodes.iter().map(|it| [it.id.to_string(), it.old_pod.clone(), it.new_pod(), it.claims.join(",")])
+    }
+
+    pub(crate) fn namespace(&self) -> &str {
+        self.cluster.text("/metadata/namespace")
+    }
+
+    pub(crate) fn secret_name(&self) -> String {
+        format!("{}.adoption", self.name())
+    }
+
+    pub(crate) fn to_secret(&self) -> Value {
+        json::secret(
+            &self.secret_name(),
+            &json!({ADOPTED_BY: self.name()}),
+            &[(PLAN_KEY, &json!(self).to_string())],
+        )
+    }
+}
+
+/// The labels by which Services select Ottla's brokers, or one node.
+pub(crate) fn pod_selector(cluster: &str, node: Option<i32>) -> Value {
+    let (key, value) =
+        node.map_or(("ottla.dev/broker", "true".to_owned()), |id| ("ottla.dev/node-id", id.to_string()));
+    json!({CLUSTER_LABEL: cluster, "ottla.dev/reached": "true", key: value})
+}
+
+/// The labels that make an object the operator's.
+pub(crate) fn operator_labels(cluster: &str) -> Value {
+    json!({CLUSTER_LABEL: cluster, MANAGED_BY: "ottla-operator", "app.kubernetes.io/name": "ottla"})
+}

@@ -1,0 +1,116 @@
+//! The I/O of an adoption: one Kubernetes namespace, the Kafka nodes in it, time and progress messages.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::error::Result;
+
+/// Kafka properties by name.
+pub type KafkaProperties = BTreeMap<String, String>;
+
+/// A `kind` is one of [`crate::kinds`]. A kind that the API server does not have has no objects.
+pub trait Platform {
+    /// Reads an object.
+    fn get(&self, kind: &str, name: &str) -> Result<Option<Value>>;
+    /// Lists the objects that match a label selector, which may be empty.
+    fn list(&self, kind: &str, selector: &str) -> Result<Vec<Value>>;
+    /// Creates an object, and fails if it exists.
+    fn create(&self, kind: &str, object: &Value) -> Result<()>;
+    /// Sends an object through validation and admission without storing it.
+    fn dry_run(&self, object: &Value) -> Result<()>;
+    /// Applies a merge patch.
+    fn patch(&self, kind: &str, name: &str, patch: &Value) -> Result<()>;
+    /// Starts to delete an object, if it exists.
+    fn delete(&self, kind: &str, name: &str, dependents: Dependents) -> Result<()>;
+    /// Whether the user has a permission.
+    fn is_allowed(&self, verb: &str, kind: &str) -> Result<bool>;
+    /// Runs a command in a pod's `kafka` container, and returns its output.
+    fn exec(&self, pod: &str, command: &[&str]) -> Result<String>;
+
+    /// The voters, and whether each has caught up. Fails unless this is the active controller.
+    fn voters(&self, controller: &NodeEndpoint) -> Result<BTreeMap<i32, bool>>;
+    /// The brokers and partitions that a broker knows.
+    fn metadata(&self, broker: &NodeEndpoint) -> Result<ClusterMetadata>;
+    /// A broker's configuration, without passwords.
+    fn broker_config(&self, broker: &NodeEndpoint, id: i32) -> Result<EffectiveConfig>;
+    /// The configuration of topics.
+    fn topic_configs(
+        &self,
+        broker: &NodeEndpoint,
+        topics: &[String],
+    ) -> Result<BTreeMap<String, EffectiveConfig>>;
+    /// The finalized feature levels.
+    fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>>;
+    /// Raises a feature level.
+    fn upgrade_feature(&self, controller: &NodeEndpoint, feature: &str, level: i16) -> Result<()>;
+
+    /// Seconds since the Unix epoch.
+    fn now(&self) -> i64;
+    /// Waits.
+    fn sleep(&self, seconds: u32);
+    /// Reports progress.
+    fn say(&self, line: &str);
+}
+
+/// What happens to the objects that a deleted object owns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dependents {
+    /// They are deleted too.
+    Delete,
+    /// They lose their owner reference.
+    Orphan,
+}
+
+/// A listener between nodes, on one pod.
+#[derive(Clone)]
+pub struct NodeEndpoint {
+    /// The pod's name.
+    pub pod: String,
+    /// The container port.
+    pub port: u16,
+    /// What the listener requires.
+    pub credentials: NodeCredentials,
+}
+
+/// Credentials that both the old nodes and the adopted ones accept.
+#[derive(Clone, Serialize, Deserialize)]
+#[allow(missing_docs, reason = "the fields are named as in Kafka")]
+pub enum NodeCredentials {
+    /// `PLAINTEXT`.
+    Anonymous,
+    /// `SASL_PLAINTEXT`.
+    Sasl { mechanism: String, username: String, password: String },
+    /// `SSL`, with PEM stores.
+    Tls { keystore: String, truststore: String },
+}
+
+/// A Metadata response.
+#[derive(Clone, Debug, Default)]
+pub struct ClusterMetadata {
+    /// The brokers that are not fenced.
+    pub brokers: Vec<i32>,
+    /// The partitions of each topic, by index.
+    pub topics: BTreeMap<String, BTreeMap<i32, PartitionReplicas>>,
+}
+
+/// Where a partition is.
+#[derive(Clone, Debug, Default)]
+pub struct PartitionReplicas {
+    /// Negative if the partition is offline.
+    pub leader: i32,
+    /// All replicas.
+    pub replicas: Vec<i32>,
+    /// The in-sync replicas.
+    pub isr: Vec<i32>,
+}
+
+/// A DescribeConfigs result.
+#[derive(Clone, Debug, Default)]
+pub struct EffectiveConfig {
+    /// The values in effect, defaults included.
+    pub all: KafkaProperties,
+    /// Those that a broker's file sets, or a topic's overrides.
+    pub own: KafkaProperties,
+}

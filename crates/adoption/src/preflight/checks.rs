@@ -1,0 +1,169 @@
+//! The checks that apply to every source.
+
+use std::collections::BTreeSet;
+
+use ottla_quorum::MetadataVersion;
+use serde_json::{Value, json};
+
+use super::node::{SourceNode, USE_MIRRORMAKER};
+use super::survey::{Findings, Survey};
+use crate::error::{Result, refuse};
+use crate::health;
+use crate::json::Fields;
+use crate::kinds::{
+    ADMISSION_BINDINGS, ADMISSION_POLICIES, CLUSTERS, HPAS, NETWORK_POLICIES, PODS, PVCS, SECRETS, VPAS,
+};
+use crate::plan::{AdoptionPlan, CLUSTER_LABEL};
+use crate::platform::Platform;
+
+/// 3.9-IV0: the oldest that is tested in a mixed cluster, and the first that allows a dynamic quorum.
+const OLDEST_METADATA_VERSION: i16 = 21;
+/// Set by the user on a resource whose GitOps tool no longer syncs it.
+const SYNC_SUSPENDED: &str = "ottla.dev/sync-suspended";
+const GITOPS_MARKS: [&str; 4] = [
+    "argocd.argoproj.io/instance",
+    "argocd.argoproj.io/tracking-id",
+    "helm.toolkit.fluxcd.io/name",
+    "kustomize.toolkit.fluxcd.io/name",
+];
+
+pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Findings) -> Result<()> {
+    let mut controllers = survey.nodes.iter().filter(|it| it.is_controller());
+    let expected: BTreeSet<_> = controllers.clone().map(|it| it.id).collect();
+    let Some(voters) = controllers.find_map(|it| platform.voters(&it.endpoint(&survey.controller)).ok())
+    else {
+        return refuse("no active controller responds: adopt the cluster when it is healthy");
+    };
+    let broker = survey.broker.endpoint(&survey.replication);
+    let (metadata, brokers) = (platform.metadata(&broker)?, Vec::from_iter(survey.brokers().map(|it| it.id)));
+    let problem = health::problem(&voters, &metadata, &brokers, None);
+    findings
+        .refusals
+        .extend(problem.map(|it| format!("{it}: wait until the cluster is healthy and no partition moves")));
+    if !voters.keys().eq(&expected) || metadata.brokers.iter().any(|id| !brokers.contains(id)) {
+        findings
+            .refusals
+            .insert("Kafka's voters or brokers are not exactly the pods: finish scaling first".to_owned());
+    }
+    if voters.len() < 3 {
+        findings.downtime.insert(format!("the quorum of {} has no spare controller", voters.len()));
+    }
+    let configs = platform.topic_configs(&broker, &Vec::from_iter(metadata.topics.keys().cloned()))?;
+    let min_isr = |topic| configs.get(topic)?.all.get("min.insync.replicas")?.parse().ok();
+    let mut tight = metadata.topics.iter().filter(|(topic, partitions)| {
+        partitions.values().any(|it| it.replicas.len() <= min_isr(*topic).unwrap_or(1))
+    });
+    if let Some((topic, _)) = tight.next() {
+        let count = tight.count() + 1;
+        findings.downtime.insert(format!(
+            "{count} topic(s), such as {topic}, have no more replicas than min.insync.replicas"
+        ));
+    }
+    findings.refusals.extend(version_problem(survey));
+    Ok(())
+}
+
+fn version_problem(survey: &Survey) -> Option<String> {
+    match survey.features.get(MetadataVersion::FEATURE).copied().unwrap_or_default() {
+        ..OLDEST_METADATA_VERSION => {
+            Some("metadata.version is older than 3.9: upgrade Kafka and that feature first".to_owned())
+        }
+        level if level > MetadataVersion::LATEST.level() => {
+            Some(format!("metadata.version is newer than {}: upgrade Ottla", MetadataVersion::LATEST))
+        }
+        _ => None,
+    }
+}
+
+pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mut Findings) -> Result<()> {
+    let mut seen = BTreeSet::new();
+    for claim in survey.nodes.iter().flat_map(|it| &it.volumes).map(|it| &it.claim) {
+        let name = claim.name();
+        if !seen.insert(name) || *claim.at("/spec/accessModes") != json!(["ReadWriteOnce"]) {
+            findings
+                .refusals
+                .insert(format!("PVC {name} is shared, or is not ReadWriteOnce: {USE_MIRRORMAKER}"));
+        }
+    }
+    for (kind, field) in [(HPAS, "/spec/scaleTargetRef/name"), (VPAS, "/spec/targetRef/name")] {
+        let is_target = |name: &str| survey.nodes.iter().any(|it| it.workload == name || it.pool == name);
+        for scaler in platform.list(kind, "")?.iter().filter(|it| is_target(it.text(field))) {
+            findings
+                .refusals
+                .insert(format!("{kind}/{} would restart or scale the nodes: delete it", scaler.name()));
+        }
+    }
+    findings.refusals.extend(survey.nodes.iter().filter_map(|it| network_problem(survey, it)));
+    let managed =
+        if survey.kafka.is_null() { &survey.workloads } else { std::slice::from_ref(&survey.kafka) };
+    findings.refusals.extend(managed.iter().filter_map(gitops_problem));
+    for kind in [PVCS, SECRETS] {
+        if let Some(object) = platform.list(kind, &format!("{CLUSTER_LABEL}={}", survey.name))?.first() {
+            findings.refusals.insert(format!(
+                "{kind}/{} belongs to an earlier KafkaCluster {}: choose another name with --kafka",
+                object.name(),
+                survey.name
+            ));
+        }
+    }
+    Ok(())
+}
+
+fn network_problem(survey: &Survey, node: &SourceNode) -> Option<String> {
+    let is_isolated = |node| survey.policies_of(node, "Ingress").next().is_some();
+    if is_isolated(node) != is_isolated(&survey.broker) {
+        return Some(
+            "NetworkPolicies select only some of the nodes: make them select all or none".to_owned(),
+        );
+    }
+    let policy = survey.policies_of(node, "Egress").next()?.name();
+    let mut rules = survey.policies_of(node, "Egress").flat_map(|it| it.items("/spec/egress"));
+    (!rules.any(|it| it.items("/to").is_empty() && it.items("/ports").is_empty())).then(|| {
+        format!(
+            "NetworkPolicy {policy} restricts the nodes' egress: allow all egress of old and new pods first"
+        )
+    })
+}
+
+fn gitops_problem(object: &Value) -> Option<String> {
+    let mark = GITOPS_MARKS.into_iter().find(|it| object.label(it).or(object.annotation(it)).is_some())?;
+    (object.annotation(SYNC_SUSPENDED) != Some("true")).then(|| {
+        format!(
+            "{} {} has {mark}, so Argo CD or Flux would undo the adoption: suspend its sync, and then annotate \
+             it with {SYNC_SUSPENDED}=true",
+            object.text("/kind"),
+            object.name()
+        )
+    })
+}
+
+/// Checks that the user may carry out the plan, and that the API server accepts the KafkaCluster.
+pub(super) fn admission(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut Findings) -> Result<()> {
+    let own = [ADMISSION_POLICIES, ADMISSION_BINDINGS, CLUSTERS, NETWORK_POLICIES, SECRETS];
+    let mut needed = BTreeSet::from([("create", PODS), ("patch", PODS)]);
+    needed.extend(own.into_iter().flat_map(|kind| ["create", "patch", "delete"].map(|verb| (verb, kind))));
+    needed.extend(plan.guarded.iter().map(|(kind, _)| ("patch", kind.as_str())));
+    needed.extend(plan.retired.iter().map(|(kind, _)| ("delete", kind.as_str())));
+    if !platform.is_allowed("*", "*")? {
+        for (verb, kind) in needed {
+            if !platform.is_allowed(verb, kind)? {
+                findings.refusals.insert(format!("you may not {verb} {kind}: ask a cluster administrator"));
+            }
+        }
+    }
+    for secret in &plan.secrets {
+        if platform.get(SECRETS, secret.name())?.is_some() {
+            findings
+                .refusals
+                .insert(format!("Secret {} exists: choose another name with --kafka", secret.name()));
+        }
+    }
+    if findings.refusals.is_empty()
+        && let Err(error) = platform.dry_run(&plan.cluster)
+    {
+        findings.refusals.insert(format!(
+            "the KafkaCluster is rejected; check that the operator of this version is installed: {error}"
+        ));
+    }
+    Ok(())
+}

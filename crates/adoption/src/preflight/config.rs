@@ -1,0 +1,176 @@
+//! Translates the nodes' effective properties into `spec.config`, `spec.nodeConfig` and `spec.authorization`.
+
+use std::collections::BTreeSet;
+
+use ottla_config::keys::{self, Status, UpdateMode};
+use serde_json::{Value, json};
+
+use super::node::SourceNode;
+use super::survey::{Findings, Survey};
+use crate::platform::KafkaProperties;
+
+const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+/// Their defaults differ between Kafka versions, or the operator derives them from the cluster's size.
+const ALWAYS_PINNED: [&str; 6] = [
+    "default.replication.factor",
+    "log.message.timestamp.after.max.ms",
+    "min.insync.replicas",
+    "offsets.topic.replication.factor",
+    "transaction.state.log.min.isr",
+    "transaction.state.log.replication.factor",
+];
+
+/// Other fields of the KafkaCluster express these. A final dot makes a prefix.
+const STRUCTURAL: [&str; 25] = [
+    "advertised.listeners",
+    "broker.id",
+    "broker.rack",
+    "config.providers",
+    "config.providers.",
+    "controller.listener.names",
+    "controller.quorum.bootstrap.servers",
+    "controller.quorum.voters",
+    "inter.broker.listener.name",
+    "listener.security.protocol.map",
+    "listeners",
+    "log.dir",
+    "log.dirs",
+    "metadata.log.dir",
+    "node.id",
+    "process.roles",
+    "sasl.enabled.mechanisms",
+    "sasl.jaas.config",
+    "sasl.mechanism.",
+    "ssl.client.auth",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.key.password",
+    "ssl.keystore.",
+    "ssl.truststore.",
+    "super.users",
+];
+
+#[derive(Debug, PartialEq, Eq)]
+enum Treatment {
+    Keep,
+    Omit,
+    Drop,
+    Refuse(&'static str),
+}
+
+fn treatment(key: &str, value: &str) -> Treatment {
+    const PLUGIN: Treatment = Treatment::Refuse("Ottla cannot load Java plugins");
+    let known = keys::broker(key).or_else(|| keys::of_listener_override(key));
+    let name = known.map_or(key, |it| it.name);
+    let is_structural = |it: &&str| name == *it || (it.ends_with('.') && name.starts_with(it));
+    let is_default = value.is_empty() || known.is_some_and(|it| it.default_text() == Some(value));
+    let is_class = name.ends_with(".class") || name.ends_with(".class.name");
+    match name {
+        _ if STRUCTURAL.iter().any(is_structural) || (is_class && is_default) => Treatment::Omit,
+        "authorizer.class.name" if value == STANDARD_AUTHORIZER => Treatment::Omit,
+        "replica.selector.class" if value.ends_with(".RackAwareReplicaSelector") => Treatment::Keep,
+        "remote.log.storage.system.enable" if value.eq_ignore_ascii_case("true") => {
+            Treatment::Refuse("a cluster with tiered storage cannot be adopted")
+        }
+        "cordoned.log.dirs" if !is_default => Treatment::Refuse("the paths of log directories change"),
+        "allow.everyone.if.no.acl.found" => Treatment::Keep,
+        "controller.quorum.auto.join.enable" => Treatment::Drop,
+        _ if is_class && known.is_some() => PLUGIN,
+        _ if known.is_none_or(|it| it.status == Status::NoEffect) => Treatment::Drop,
+        _ if value.contains("${") || known.is_some_and(keys::Key::is_sensitive) => {
+            Treatment::Refuse("its value is secret, and cannot be copied into a KafkaCluster")
+        }
+        _ => Treatment::Keep,
+    }
+}
+
+fn kept(node: &SourceNode, findings: &mut Findings) -> KafkaProperties {
+    let pinned = ALWAYS_PINNED.into_iter().filter(|key| !node.get(key).is_empty());
+    let set = node.file.keys().chain(node.effective.own.keys()).map(String::as_str);
+    let mut kept = KafkaProperties::new();
+    for key in set.chain(pinned) {
+        match treatment(key, node.get(key)) {
+            Treatment::Keep => drop(kept.insert(key.to_owned(), node.get(key).to_owned())),
+            Treatment::Omit => {}
+            Treatment::Drop => {
+                drop(findings.notes.insert(format!("{key} is dropped: it has no effect in Ottla")))
+            }
+            Treatment::Refuse(why) => {
+                drop(findings.refusals.insert(format!("{key} is set, but {why}: remove it first")))
+            }
+        }
+    }
+    kept
+}
+
+pub(super) fn spec(survey: &Survey, findings: &mut Findings) -> Value {
+    let all: Vec<_> = survey.nodes.iter().map(|node| (node, kept(node, findings))).collect();
+    let mut common = kept(&survey.broker, findings);
+    common.retain(|key, value| {
+        let is_shared = all.iter().all(|(node, own)| !node.is_broker() || own.get(key) == Some(value));
+        // A dedicated controller has no client listeners.
+        is_shared && (!key.starts_with("listener.name.") || survey.nodes.iter().all(SourceNode::is_broker))
+    });
+    let mut overrides = Vec::new();
+    for (node, mut own) in all {
+        own.retain(|key, value| common.get(key) != Some(value));
+        let is_for_brokers = |key: &str| {
+            keys::broker(key)
+                .is_some_and(|it| ottla_config::is_dynamic(it) && it.mode == UpdateMode::ClusterWide)
+        };
+        for key in own.keys().filter(|key| !node.is_broker() && is_for_brokers(key)) {
+            findings
+                .refusals
+                .insert(format!("{key} differs between controllers and brokers: give it one value"));
+        }
+        overrides.extend((!own.is_empty()).then(|| json!({"node": node.id, "config": own})));
+    }
+    json!({
+        "config": common,
+        "nodeConfig": (!overrides.is_empty()).then_some(overrides),
+        "authorization": authorization(survey, findings),
+    })
+}
+
+fn authorization(survey: &Survey, findings: &mut Findings) -> Option<Value> {
+    let is_enabled = |node: &SourceNode| !node.get("authorizer.class.name").is_empty();
+    if survey.nodes.iter().any(|node| is_enabled(node) != is_enabled(&survey.broker)) {
+        findings.refusals.insert("only some nodes have an authorizer: set it on all of them".to_owned());
+    }
+    let principals = survey.nodes.iter().flat_map(|node| node.get("super.users").split(';'));
+    let users: BTreeSet<_> = principals.filter_map(|it| it.trim().strip_prefix("User:")).collect();
+    is_enabled(&survey.broker).then(|| json!({"type": "simple", "superUsers": users}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn retention_and_security_settings_are_kept_or_refused() {
+        for key in [
+            "log.retention.ms",
+            "log.retention.hours",
+            "log.cleanup.policy",
+            "allow.everyone.if.no.acl.found",
+            "ssl.enabled.protocols",
+            "ssl.principal.mapping.rules",
+            "listener.name.plain-9092.max.connections",
+        ] {
+            assert_eq!(treatment(key, "1"), Treatment::Keep, "{key}");
+        }
+        for key in [
+            "authorizer.class.name",
+            "principal.builder.class",
+            "client.quota.callback.class",
+            "create.topic.policy.class.name",
+            "listener.name.tls-9093.oauthbearer.sasl.server.callback.handler.class",
+            "delegation.token.secret.key",
+        ] {
+            assert!(matches!(treatment(key, "org.example.Custom"), Treatment::Refuse(_)), "{key}");
+        }
+        assert_eq!(treatment("config.providers.strimzienv.class", "org.example.Env"), Treatment::Omit);
+        assert_eq!(treatment("listener.name.tls-9093.ssl.keystore.key", "${a:b}"), Treatment::Omit);
+        assert_eq!(treatment("inter.broker.protocol.version", "3.9"), Treatment::Drop);
+    }
+}

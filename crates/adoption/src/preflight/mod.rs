@@ -1,0 +1,124 @@
+//! Reads the live objects and the running cluster, and makes a plan. It changes nothing.
+//!
+//! The KafkaCluster follows from each node's effective configuration, not from the user's manifests, so
+//! Strimzi and Bitnami share most of the translation.
+
+mod bitnami;
+mod checks;
+mod config;
+mod listeners;
+mod node;
+mod pools;
+mod sasl;
+mod services;
+mod strimzi;
+mod survey;
+
+use serde_json::{Value, json};
+
+use crate::error::{Result, refuse};
+use crate::json::{Fields, merged, without_nulls};
+use crate::kinds::{CLUSTERS, CONFIG_MAPS, NETWORK_POLICIES, PDBS, PVCS, SERVICES};
+use crate::plan::{AdoptionPlan, PlannedNode, SourceCluster, SourceKind};
+use crate::platform::Platform;
+pub use survey::Findings;
+use survey::Survey;
+
+/// The clusters in the namespace that could be adopted.
+///
+/// # Errors
+/// They cannot be listed.
+pub fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
+    Ok([strimzi::sources(platform)?, bitnami::sources(platform)?].concat())
+}
+
+/// Plans the adoption of `source` as the KafkaCluster `name`. The plan is usable only without refusals.
+///
+/// # Errors
+/// The cluster cannot be read, or is too different to plan for.
+pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Result<(AdoptionPlan, Findings)> {
+    if name == source.name || platform.get(CLUSTERS, name)?.is_some() {
+        return refuse(format!(
+            "the name {name} is in use: choose another for the KafkaCluster with --kafka"
+        ));
+    }
+    let mut findings = Findings::default();
+    let survey = match source.kind {
+        SourceKind::Strimzi => strimzi::survey(platform, source, name)?,
+        SourceKind::Bitnami => bitnami::survey(platform, source, name)?,
+    };
+    checks::kafka(platform, &survey, &mut findings)?;
+    checks::kubernetes(platform, &survey, &mut findings)?;
+    let mut plan = common_plan(source, &survey, &mut findings);
+    match source.kind {
+        SourceKind::Strimzi => strimzi::complete(platform, &survey, &mut plan, &mut findings)?,
+        SourceKind::Bitnami => bitnami::complete(platform, &survey, &mut plan, &mut findings)?,
+    }
+    for kind in [CONFIG_MAPS, NETWORK_POLICIES, PDBS] {
+        for object in platform.list(kind, &source.selector())? {
+            let list = if kind == CONFIG_MAPS { &mut plan.guarded } else { &mut plan.retired };
+            list.push((kind.to_owned(), object.name().to_owned()));
+        }
+    }
+    checks::admission(platform, &plan, &mut findings)?;
+    Ok((plan, findings))
+}
+
+fn common_plan(source: &SourceCluster, survey: &Survey, findings: &mut Findings) -> AdoptionPlan {
+    let planned = |node: &node::SourceNode| PlannedNode {
+        id: node.id,
+        is_broker: node.is_broker(),
+        is_controller: node.is_controller(),
+        old_pod: node.pod.name().to_owned(),
+        old_pod_uid: node.pod.text("/metadata/uid").to_owned(),
+        old_host: node.host(),
+        name: node.new_name(&survey.name),
+        claims: node.volumes.iter().map(|it| it.claim.name().to_owned()).collect(),
+        workload: node.workload.clone(),
+        manifest: Value::Null,
+        services: services::of_node(survey, node)
+            .map(|it| services::redirect(survey, it, Some(node)))
+            .collect(),
+    };
+    let nodes: Vec<_> = survey.nodes.iter().map(planned).collect();
+    let claims = nodes.iter().flat_map(|it| &it.claims).map(|name| (PVCS.to_owned(), name.clone()));
+    let all_services = survey.services.iter().map(|it| (SERVICES.to_owned(), it.name().to_owned()));
+    AdoptionPlan {
+        source: source.clone(),
+        cluster: cluster(survey, findings),
+        controller: survey.controller.clone(),
+        replication: survey.replication.clone(),
+        pauses: Vec::new(),
+        handovers: [pools::claim_handovers(survey), services::dns_handovers(survey, findings)].concat(),
+        bootstrap_services: services::shared(survey).map(|it| services::redirect(survey, it, None)).collect(),
+        has_network_policy: survey.policies_of(&survey.broker, "Ingress").next().is_some(),
+        secrets: Vec::new(),
+        plain_users: Default::default(),
+        guarded: claims.chain(all_services).collect(),
+        retired: Vec::new(),
+        nodes,
+    }
+}
+
+fn cluster(survey: &Survey, findings: &mut Findings) -> Value {
+    let spec = json!({
+        "nodePools": pools::node_pools(survey, findings),
+        "listeners": listeners::all(survey, findings),
+        // Either would close the way back, or move data during the adoption. The commit removes them.
+        "rollout": {"finalizeAfter": "never"},
+        "reassignment": {"rebalance": "never"},
+        "adoption": {
+            "phase": "migrating",
+            "controllerListener": survey.controller.name,
+            "replicationListener": survey.replication.name,
+            "staticQuorum": survey.has_static_quorum(),
+            "nodes": pools::adopted_nodes(survey, findings),
+        },
+    });
+    without_nulls(&json!({
+        "apiVersion": "ottla.dev/v1alpha1",
+        "kind": "KafkaCluster",
+        "metadata": {"name": survey.name, "namespace": survey.broker.pod.at("/metadata/namespace")},
+        "spec": merged(&spec, &config::spec(survey, findings)),
+    }))
+}

@@ -1,0 +1,187 @@
+//! One node of the old cluster: its pod, its configuration file and its volumes.
+
+use serde_json::Value;
+
+use crate::error::{AdoptionError, Result, refuse};
+use crate::json::Fields;
+use crate::kinds::{NODES, PODS, PVCS};
+use crate::plan::InterNodeListener;
+use crate::platform::{EffectiveConfig, KafkaProperties, NodeEndpoint, Platform};
+
+pub(super) const USE_MIRRORMAKER: &str = "move the data with MirrorMaker 2 (docs/operations/mirrormaker.md)";
+
+#[derive(Clone, Default)]
+pub(super) struct SourceNode {
+    pub id: i32,
+    pub pod: Value,
+    pub workload: String,
+    pub pool: String,
+    pub file: KafkaProperties,
+    /// Empty for a dedicated controller.
+    pub effective: EffectiveConfig,
+    /// The one with the metadata log comes first.
+    pub volumes: Vec<SourceVolume>,
+    /// The UID and GID of the process.
+    pub user: (i64, i64),
+    /// The Kubernetes node.
+    pub machine: Value,
+    /// The subject alternative names of its certificate.
+    pub certificate_names: Vec<String>,
+}
+
+#[derive(Clone)]
+pub(super) struct SourceVolume {
+    pub id: usize,
+    pub claim: Value,
+    /// The log directory, relative to the volume's root.
+    pub path: String,
+    pub meta: KafkaProperties,
+}
+
+impl SourceNode {
+    pub fn read(platform: &dyn Platform, name: &str, config_path: &str) -> Result<Self> {
+        let Some(pod) = platform.get(PODS, name)?.filter(|it| it.is("Ready") && !it.is_terminating()) else {
+            return refuse(format!(
+                "pod {name} is not ready: adopt the cluster when all its nodes are healthy"
+            ));
+        };
+        let file = read_properties(platform, name, config_path)?;
+        if file.contains_key("zookeeper.connect") || !file.contains_key("process.roles") {
+            return refuse(format!(
+                "pod {name} uses ZooKeeper: migrate to KRaft first, or {USE_MIRRORMAKER}"
+            ));
+        }
+        let id = |flag| number(name, "user ID", &platform.exec(name, &["id", flag])?);
+        let machine = platform.get(NODES, pod.text("/spec/nodeName"))?.unwrap_or_default();
+        let mut node = Self { pod, file, user: (id("-u")?, id("-g")?), machine, ..Self::default() };
+        let directories = node.log_directories()?.into_iter().enumerate();
+        node.volumes = directories.map(|(id, it)| node.volume(platform, id, it)).collect::<Result<_>>()?;
+        let stored = node.volumes.first().and_then(|it| it.meta.get("node.id"));
+        node.id = number(name, "node.id", stored.map_or("", String::as_str))?;
+        Ok(node)
+    }
+
+    /// A value in effect, or "". Kafka has resolved the placeholders of config providers in it.
+    pub fn get(&self, key: &str) -> &str {
+        self.effective.all.get(key).or(self.file.get(key)).map_or("", |it| it.trim())
+    }
+
+    pub fn list(&self, key: &str) -> impl Iterator<Item = &str> + use<'_> {
+        self.get(key).split(',').map(str::trim).filter(|it| !it.is_empty())
+    }
+
+    /// The key that sets a property for one listener: its own, or else the common one.
+    pub fn listener_key(&self, listener: &str, key: &str) -> String {
+        let own = format!("listener.name.{}.{key}", listener.to_lowercase());
+        if self.file.contains_key(&own) { own } else { key.to_owned() }
+    }
+
+    /// The names, hosts and ports in `listeners` or `advertised.listeners`.
+    pub fn addresses(&self, key: &str) -> impl Iterator<Item = (String, &str, u16)> + use<'_> {
+        self.list(key).filter_map(|it| {
+            let (name, address) = it.split_once("://")?;
+            let (host, port) = address.rsplit_once(':')?;
+            Some((name.to_uppercase(), host, port.parse().ok()?))
+        })
+    }
+
+    pub fn protocol(&self, listener: &str) -> String {
+        let mut pairs = self.list("listener.security.protocol.map").filter_map(|it| it.split_once(':'));
+        pairs
+            .find(|(name, _)| name.eq_ignore_ascii_case(listener))
+            .map_or(listener, |it| it.1)
+            .trim()
+            .to_uppercase()
+    }
+
+    pub fn is_broker(&self) -> bool {
+        self.list("process.roles").any(|it| it == "broker")
+    }
+
+    pub fn is_controller(&self) -> bool {
+        self.list("process.roles").any(|it| it == "controller")
+    }
+
+    /// The pod's DNS name, without the cluster domain.
+    pub fn host(&self) -> String {
+        let pod = &self.pod;
+        format!("{}.{}.{}.svc", pod.name(), pod.text("/spec/subdomain"), pod.text("/metadata/namespace"))
+    }
+
+    pub fn new_name(&self, cluster: &str) -> String {
+        format!("{cluster}-{}-{}", self.pool, self.id)
+    }
+
+    pub fn container(&self) -> &Value {
+        self.pod.items("/spec/containers").iter().find(|it| it.at("/name") == "kafka").unwrap_or(&Value::Null)
+    }
+
+    /// The number of a port that a Service or NetworkPolicy gives by name or by number.
+    pub fn port_number(&self, port: &Value) -> Option<u16> {
+        let named =
+            self.container().items("/ports").iter().find(|it| port.is_string() && it.at("/name") == port);
+        named.map_or(port, |it| it.at("/containerPort")).as_u64()?.try_into().ok()
+    }
+
+    pub fn endpoint(&self, listener: &InterNodeListener) -> NodeEndpoint {
+        NodeEndpoint {
+            pod: self.pod.name().to_owned(),
+            port: listener.port,
+            credentials: listener.credentials.clone(),
+        }
+    }
+
+    fn log_directories(&self) -> Result<Vec<&str>> {
+        let key = if self.file.contains_key("log.dirs") { "log.dirs" } else { "log.dir" };
+        let mut all: Vec<_> = self.list(key).map(|it| it.trim_end_matches('/')).collect();
+        let metadata = self.get("metadata.log.dir").trim_end_matches('/');
+        if !metadata.is_empty() && !all.contains(&metadata) {
+            let pod = self.pod.name();
+            return refuse(format!("pod {pod}: metadata.log.dir is not one of log.dirs: {USE_MIRRORMAKER}"));
+        }
+        all.sort_by_key(|it| *it != metadata);
+        Ok(all)
+    }
+
+    fn volume(&self, platform: &dyn Platform, id: usize, directory: &str) -> Result<SourceVolume> {
+        let pod = self.pod.name();
+        let Some((claim, path)) = self.location(directory) else {
+            return refuse(format!("pod {pod}: {directory} is not a directory on a PVC: {USE_MIRRORMAKER}"));
+        };
+        let Some(claim) = platform.get(PVCS, claim)?.filter(|it| !it.is_terminating()) else {
+            return refuse(format!("PVC {claim} is being deleted: let Kafka rebuild pod {pod} first"));
+        };
+        let meta = read_properties(platform, pod, &format!("{directory}/meta.properties"))?;
+        if !meta.contains_key("directory.id") {
+            return refuse(format!("pod {pod}: {directory} has no directory ID: upgrade Kafka to 3.9 first"));
+        }
+        Ok(SourceVolume { id, claim, path, meta })
+    }
+
+    /// The PVC of a directory, and its path there.
+    fn location(&self, directory: &str) -> Option<(&str, String)> {
+        let below = |mount| {
+            Some((
+                mount,
+                std::path::Path::new(directory).strip_prefix(Value::text(mount, "/mountPath")).ok()?,
+            ))
+        };
+        let mounts = self.container().items("/volumeMounts").iter().filter_map(below);
+        let (mount, rest) = mounts.min_by_key(|(_, rest)| rest.as_os_str().len())?;
+        let volume = self.pod.items("/spec/volumes").iter().find(|it| it.at("/name") == mount.at("/name"))?;
+        let path = format!("{}/{}", mount.text("/subPath"), rest.display()).trim_matches('/').to_owned();
+        let is_usable = !path.is_empty() && mount.at("/subPathExpr").is_null();
+        Some((volume.at("/persistentVolumeClaim/claimName").as_str()?, path)).filter(|_| is_usable)
+    }
+}
+
+fn read_properties(platform: &dyn Platform, pod: &str, path: &str) -> Result<KafkaProperties> {
+    let properties = ottla_log::properties::parse(platform.exec(pod, &["cat", path])?.as_bytes());
+    let properties =
+        properties.map_err(|error| AdoptionError::Request(format!("pod {pod}: {path}: {error}")))?;
+    Ok(properties.into_iter().map(|it| (it.key, it.value)).collect())
+}
+
+fn number<T: std::str::FromStr>(pod: &str, what: &str, text: &str) -> Result<T> {
+    text.trim().parse().map_err(|_| AdoptionError::Request(format!("pod {pod}: cannot read its {what}")))
+}

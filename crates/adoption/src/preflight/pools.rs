@@ -1,0 +1,160 @@
+//! Translates pods and PVCs into node pools, and into the identity of each node.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::{Value, json};
+
+use super::node::{SourceNode, SourceVolume};
+use super::survey::{Findings, Survey, matches};
+use crate::json::{Fields, merged, without_nulls};
+use crate::kinds::PVCS;
+use crate::plan::{CLUSTER_LABEL, ReversibleChange, operator_labels};
+
+const SCHEDULING: [&str; 6] = [
+    "affinity",
+    "imagePullSecrets",
+    "nodeSelector",
+    "priorityClassName",
+    "tolerations",
+    "topologySpreadConstraints",
+];
+
+pub(super) fn node_pools(survey: &Survey, findings: &mut Findings) -> Vec<Value> {
+    let mut pools = BTreeMap::new();
+    for node in &survey.nodes {
+        let (first, replicas) = pools.entry(&node.pool).or_insert((node, 0));
+        *replicas += 1;
+        let shape =
+            |it: &SourceNode| (it.workload.clone(), it.is_broker(), it.is_controller(), it.volumes.len());
+        if shape(first) != shape(node) {
+            findings.refusals.insert(format!(
+                "the nodes of pool {} differ in roles or volumes: finish that change",
+                node.pool
+            ));
+        }
+        for sidecar in node.pod.items("/spec/containers").iter().filter(|it| *it != node.container()) {
+            findings.notes.insert(format!("the sidecar {} is dropped", sidecar.text("/name")));
+        }
+    }
+    let volume = |it: &SourceVolume| {
+        let class = Some(it.claim.text("/spec/storageClassName")).filter(|it| !it.is_empty());
+        without_nulls(
+            &json!({"id": it.id, "size": it.claim.at("/spec/resources/requests/storage"), "class": class}),
+        )
+    };
+    let pool = |(node, replicas): (&SourceNode, i32)| {
+        without_nulls(&json!({
+            "name": node.pool,
+            "roles": Vec::from_iter(node.list("process.roles")),
+            "replicas": replicas,
+            "storage": {"deletionPolicy": "Retain", "volumes": Vec::from_iter(node.volumes.iter().map(volume))},
+            "resources": Some(node.container().entries("/resources")).filter(|it| !it.is_empty()),
+            "podOverrides": {"spec": pod_spec(&survey.name, node)},
+        }))
+    };
+    pools.into_values().map(pool).collect()
+}
+
+/// The old scheduling rules, and the IDs that own the files.
+fn pod_spec(cluster: &str, node: &SourceNode) -> Value {
+    let mut fields = node.pod.entries("/spec");
+    fields.retain(|key, _| SCHEDULING.contains(&key.as_str()));
+    let mut spec = Value::from(fields);
+    retarget(
+        &mut spec,
+        &node.pod,
+        &json!({"matchLabels": {CLUSTER_LABEL: cluster, "ottla.dev/pool": node.pool}}),
+    );
+    let ((user, group), context) = (node.user, node.pod.at("/spec/securityContext"));
+    let ids = json!({
+        "runAsUser": user,
+        "runAsGroup": group,
+        "runAsNonRoot": user != 0,
+        "fsGroup": context.at("/fsGroup").as_i64().unwrap_or(group),
+        "supplementalGroups": context.at("/supplementalGroups"),
+    });
+    merged(&spec, &json!({"securityContext": ids}))
+}
+
+/// Rules that keep the old pods apart must select the new ones.
+fn retarget(value: &mut Value, pod: &Value, selector: &Value) {
+    match value {
+        Value::Array(items) => items.iter_mut().for_each(|it| retarget(it, pod, selector)),
+        Value::Object(fields) => {
+            for (key, field) in fields {
+                match key == "labelSelector" && matches(field, pod) {
+                    true => field.clone_from(selector),
+                    false => retarget(field, pod, selector),
+                }
+            }
+        }
+        _ => {}
+    }
+}
+
+/// `spec.adoption.nodes`.
+pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<Value> {
+    let adopted = |node: &SourceNode| {
+        let controller = node.is_controller().then(|| controller_host(survey, node));
+        if let Some(host) = controller.as_ref().filter(|it| !it.starts_with(&format!("{}.", node.pod.name())))
+        {
+            findings
+                .refusals
+                .insert(format!("controller {} is reached as {host}: use its pod's DNS name", node.id));
+        }
+        let rack = Some(node.get("broker.rack")).filter(|it| !it.is_empty());
+        findings.notes.extend(
+            rack.map(|_| "brokers keep their racks: set spec.rack before you add brokers".to_owned()),
+        );
+        let names: BTreeSet<_> = node.certificate_names.iter().chain(&controller).cloned().collect();
+        let volume = |it: &SourceVolume| json!({"id": it.id, "claim": it.claim.name(), "path": it.path});
+        without_nulls(&json!({
+            "id": node.id,
+            "pool": node.pool,
+            "state": "source",
+            "hostname": node.pod.name(),
+            "subdomain": node.pod.at("/spec/subdomain"),
+            "controllerAddress": controller.map(|host| format!("{host}:{}", survey.controller.port)),
+            "rack": rack,
+            "certificateNames": names,
+            "volumes": Vec::from_iter(node.volumes.iter().map(volume)),
+        }))
+    };
+    survey.nodes.iter().map(adopted).collect()
+}
+
+fn controller_host(survey: &Survey, node: &SourceNode) -> String {
+    let (id, pod) = (format!("{}@", node.id), format!("{}.", node.pod.name()));
+    let voter = node.list("controller.quorum.voters").find_map(|it| it.strip_prefix(&id));
+    let listed =
+        voter.or_else(|| node.list("controller.quorum.bootstrap.servers").find(|it| it.starts_with(&pod)));
+    let advertised = node.addresses("advertised.listeners").find(|it| it.0 == survey.controller.name);
+    let host = listed.and_then(|it| Some(it.rsplit_once(':')?.0)).or(advertised.map(|it| it.1));
+    host.map_or_else(|| node.host(), str::to_owned)
+}
+
+/// Marks each PVC as the operator would, so that it is never formatted, and so that a rollback removes all
+/// marks.
+pub(super) fn claim_handovers(survey: &Survey) -> Vec<ReversibleChange> {
+    let handover = |node: &SourceNode, volume: &SourceVolume| {
+        let labels = json!({"ottla.dev/pool": node.pool, "ottla.dev/node-id": node.id.to_string()});
+        let metadata = json!({
+            "ownerReferences": null,
+            "labels": merged(&operator_labels(&survey.name), &labels),
+            "annotations": {
+                "ottla.dev/adopted-as": format!("data-{}-{}", volume.id, node.new_name(&survey.name)),
+                "ottla.dev/cluster-id": volume.meta.get("cluster.id"),
+                "ottla.dev/directory-id": volume.meta.get("directory.id"),
+                "ottla.dev/first-voter": "false",
+                "ottla.dev/formatted": "true",
+                "ottla.dev/volume-id": volume.id.to_string(),
+                "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
+                "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
+                "helm.sh/resource-policy": "keep",
+                "kustomize.toolkit.fluxcd.io/prune": "disabled",
+            },
+        });
+        ReversibleChange::new(PVCS, &volume.claim, json!({"metadata": metadata}))
+    };
+    survey.nodes.iter().flat_map(|node| node.volumes.iter().map(|it| handover(node, it))).collect()
+}

@@ -1,0 +1,85 @@
+//! The SASL logins and PLAIN users that exist only in the JAAS entries of the old nodes.
+
+use std::collections::BTreeMap;
+
+use ottla_config::jaas;
+
+use super::node::{SourceNode, USE_MIRRORMAKER};
+use super::survey::{Findings, Survey};
+use crate::error::{Result, refuse};
+use crate::json::Fields;
+use crate::platform::{KafkaProperties, NodeCredentials};
+
+fn options(node: &SourceNode, listener: &str, mechanism: &str) -> Option<BTreeMap<String, String>> {
+    let key = format!("listener.name.{listener}.{mechanism}.sasl.jaas.config").to_lowercase();
+    Some(jaas::parse(node.file.get(&key).filter(|it| !it.contains("${"))?).ok()?.options)
+}
+
+/// How a node logs in to the others.
+pub(super) fn credentials(node: &SourceNode, listener: &str, mechanism_key: &str) -> Result<NodeCredentials> {
+    let (pod, mechanism) = (node.pod.name(), node.get(mechanism_key).to_uppercase());
+    if node.addresses("listeners").any(|it| node.protocol(&it.0).ends_with("SSL")) {
+        return refuse(format!(
+            "pod {pod} uses TLS, and the chart keeps no CA key to renew it with: {USE_MIRRORMAKER}"
+        ));
+    }
+    if node.protocol(listener) == "PLAINTEXT" {
+        return Ok(NodeCredentials::Anonymous);
+    }
+    let mut options = options(node, listener, &mechanism).unwrap_or_default();
+    match (options.remove("username"), options.remove("password")) {
+        (Some(username), Some(password)) => Ok(NodeCredentials::Sasl { mechanism, username, password }),
+        _ => refuse(format!(
+            "pod {pod} has no PLAIN or SCRAM login for listener {listener}: set {mechanism_key}=PLAIN"
+        )),
+    }
+}
+
+/// The lines that the operator adds to each node's security file until the commit.
+pub(super) fn security_properties(survey: &Survey, findings: &mut Findings) -> String {
+    let between_nodes = [&survey.controller.name, &survey.replication.name];
+    let mut all = KafkaProperties::new();
+    for node in &survey.nodes {
+        let is_login = |key: &str| key.ends_with(".sasl.jaas.config") || key.starts_with("sasl.mechanism.");
+        for (key, value) in node.file.iter().filter(|(key, _)| is_login(key)) {
+            if all.insert(key.clone(), value.clone()).is_some_and(|other| other != *value) {
+                findings.refusals.insert(format!("{key} differs between nodes: restart them with one value"));
+            }
+        }
+        for (name, ..) in node.addresses("listeners").filter(|it| between_nodes.contains(&&it.0)) {
+            if node.protocol(&name) != "PLAINTEXT" {
+                let mechanisms = node.get(&node.listener_key(&name, "sasl.enabled.mechanisms"));
+                all.insert(
+                    format!("listener.name.{}.sasl.enabled.mechanisms", name.to_lowercase()),
+                    mechanisms.to_owned(),
+                );
+            }
+        }
+    }
+    let protocols = between_nodes.map(|name| format!("{name}:{}", survey.broker.protocol(name)));
+    all.insert("listener.security.protocol.map".to_owned(), protocols.join(","));
+    let escaped = |value: &str| value.replace('\\', "\\\\").replace('\n', "\\n").replace('\r', "\\r");
+    all.iter().map(|(key, value)| format!("{key}={}\n", escaped(value))).collect()
+}
+
+/// The passwords by user. After the commit, every SASL listener accepts all of them.
+pub(super) fn plain_users(survey: &Survey, findings: &mut Findings) -> BTreeMap<String, String> {
+    let (node, mut found) = (&survey.broker, None);
+    for (name, _) in survey.client_listeners(node) {
+        let has_plain =
+            node.list(&node.listener_key(&name, "sasl.enabled.mechanisms")).any(|it| it == "PLAIN");
+        if !has_plain || node.protocol(&name) == "PLAINTEXT" {
+            continue;
+        }
+        let user =
+            |(key, password): (String, String)| Some((key.strip_prefix("user_")?.to_owned(), password));
+        let users =
+            options(node, &name, "plain").map(|it| BTreeMap::from_iter(it.into_iter().filter_map(user)));
+        if users.is_none() || *found.get_or_insert_with(|| users.clone()) != users {
+            findings
+                .refusals
+                .insert(format!("listener {name} has its own PLAIN users: list all in sasl.client.users"));
+        }
+    }
+    found.flatten().unwrap_or_default()
+}

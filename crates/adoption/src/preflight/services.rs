@@ -1,0 +1,73 @@
+//! The old Services. They stay, with their cluster IPs, node ports and load balancers, and get new selectors.
+
+use serde_json::{Value, json};
+
+use super::node::SourceNode;
+use super::survey::{Findings, Survey, selects};
+use crate::json::{Fields, merged};
+use crate::kinds::SERVICES;
+use crate::plan::{ADOPTED_BY, CONTROLLER_PORT, REPLICATION_PORT, ReversibleChange, pod_selector};
+
+const POD_LABELS: [&str; 3] =
+    ["strimzi.io/pod-name", "statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index"];
+
+fn is_for_one_pod(service: &Value) -> bool {
+    POD_LABELS.iter().any(|it| service.at("/spec/selector").get(it).is_some())
+}
+
+fn names_pods(survey: &Survey, service: &Value) -> bool {
+    survey.nodes.iter().any(|it| it.pod.text("/spec/subdomain") == service.name())
+}
+
+/// The port of a Service that leads to a listener's port.
+pub(super) fn port_to<'a>(service: &'a Value, node: &SourceNode, port: u16) -> Option<&'a Value> {
+    service.items("/spec/ports").iter().find(|it| node.port_number(it.at("/targetPort")) == Some(port))
+}
+
+pub(super) fn of_node<'a>(survey: &'a Survey, node: &'a SourceNode) -> impl Iterator<Item = &'a Value> {
+    survey.services.iter().filter(|it| is_for_one_pod(it) && selects(it, node))
+}
+
+/// The bootstrap Services.
+pub(super) fn shared(survey: &Survey) -> impl Iterator<Item = &Value> {
+    let has_kafka_port = |service: &Value| {
+        let mut selected = survey.brokers().filter(|node| selects(service, node));
+        selected.any(|node| node.addresses("listeners").any(|it| port_to(service, node, it.2).is_some()))
+    };
+    survey
+        .services
+        .iter()
+        .filter(move |it| !is_for_one_pod(it) && !names_pods(survey, it) && has_kafka_port(it))
+}
+
+/// Points a Service at Ottla's brokers, or at one node. Their ports have other names.
+pub(super) fn redirect(survey: &Survey, service: &Value, node: Option<&SourceNode>) -> ReversibleChange {
+    let mut selector = service.entries("/spec/selector");
+    selector.values_mut().for_each(|it| *it = Value::Null);
+    selector.extend(pod_selector(&survey.name, node.map(|it| it.id)).entries(""));
+    let port = |port: &Value| {
+        let number = survey.nodes.iter().find_map(|it| it.port_number(port.at("/targetPort")));
+        let target = match number {
+            Some(old) if old == survey.controller.port => CONTROLLER_PORT,
+            Some(old) if old == survey.replication.port => REPLICATION_PORT,
+            Some(same) => same,
+            None => return port.clone(),
+        };
+        merged(port, &json!({"targetPort": target}))
+    };
+    let ports: Vec<_> = service.items("/spec/ports").iter().map(port).collect();
+    ReversibleChange::new(SERVICES, service, json!({"spec": {"selector": selector, "ports": ports}}))
+}
+
+/// Lets the operator add the old pods' DNS names to their headless Services.
+pub(super) fn dns_handovers(survey: &Survey, findings: &mut Findings) -> Vec<ReversibleChange> {
+    for node in &survey.nodes {
+        if !survey.services.iter().any(|it| it.name() == node.pod.text("/spec/subdomain")) {
+            findings.refusals.insert(format!("pod {} has no headless Service: restore it", node.pod.name()));
+        }
+    }
+    let mark = |it| {
+        ReversibleChange::new(SERVICES, it, json!({"metadata": {"annotations": {ADOPTED_BY: survey.name}}}))
+    };
+    survey.services.iter().filter(|it| names_pods(survey, it)).map(mark).collect()
+}

@@ -1,0 +1,207 @@
+//! What is specific to a Strimzi cluster: pod sets, CAs and the entity operator.
+
+use std::net::IpAddr;
+
+use serde_json::{Value, json};
+use x509_parser::extensions::GeneralName;
+use x509_parser::pem::parse_x509_pem;
+
+use super::node::{SourceNode, USE_MIRRORMAKER};
+use super::survey::{Findings, Survey};
+use crate::error::{Result, refuse};
+use crate::json::{self, Fields, merged};
+use crate::kinds::{
+    DEPLOYMENTS, SECRETS, STRIMZI_KAFKAS, STRIMZI_POD_SETS, STRIMZI_POOLS, STRIMZI_TOPICS, STRIMZI_USERS,
+};
+use crate::plan::{
+    ADOPTED_BY, AdoptionPlan, PAUSE, ReversibleChange, SourceCluster, SourceKind, operator_labels,
+};
+use crate::platform::{NodeCredentials, Platform};
+
+const CONFIG_FILE: &str = "/tmp/strimzi.properties";
+/// Strimzi renews nothing while it is paused.
+const MIN_VALIDITY_DAYS: i64 = 30;
+/// Of a cluster's name and a pool's, so that the names of per-broker Services fit.
+const MAX_NAMES_LENGTH: usize = 37;
+
+pub(super) fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
+    let source = |it: &Value| SourceCluster { kind: SourceKind::Strimzi, name: it.name().to_owned() };
+    Ok(platform.list(STRIMZI_KAFKAS, "")?.iter().map(source).collect())
+}
+
+pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Result<Survey> {
+    let cluster = &source.name;
+    let Some(kafka) = platform.get(STRIMZI_KAFKAS, cluster)? else {
+        return refuse(format!("{STRIMZI_KAFKAS}/{cluster} does not exist: check the name and --namespace"));
+    };
+    if !matches!(kafka.text("/status/kafkaMetadataState"), "" | "KRaft") {
+        return refuse(format!(
+            "Kafka {cluster} uses ZooKeeper: migrate to KRaft first, or {USE_MIRRORMAKER}"
+        ));
+    }
+    if !kafka.is("Ready") || !kafka.is_observed() {
+        return refuse(format!(
+            "Kafka {cluster} is not Ready: unpause it, and wait until Strimzi has reconciled it"
+        ));
+    }
+    let sets =
+        platform.list(STRIMZI_POD_SETS, &format!("{},strimzi.io/name={cluster}-kafka", source.selector()))?;
+    let mut nodes = Vec::new();
+    for set in &sets {
+        let pool = set.label("strimzi.io/pool-name").unwrap_or("kafka");
+        let pool: String = pool.chars().take(MAX_NAMES_LENGTH.saturating_sub(name.len())).collect();
+        for manifest in set.items("/spec/pods") {
+            let node = read_node(platform, cluster, manifest)?;
+            nodes.push(SourceNode {
+                workload: set.name().to_owned(),
+                pool: pool.trim_end_matches('-').to_owned(),
+                ..node
+            });
+        }
+    }
+    let part = |suffix: &str, key| value(platform, &format!("{cluster}-{suffix}"), key);
+    let keystore = [
+        part("cluster-operator-certs", "cluster-operator.key")?,
+        part("cluster-operator-certs", "cluster-operator.crt")?,
+    ];
+    let tls = NodeCredentials::Tls {
+        keystore: keystore.join("\n"),
+        truststore: part("cluster-ca-cert", "ca.crt")?,
+    };
+    let credentials = |node: &SourceNode, listener: &str, _: &str| match node.protocol(listener) == "SSL" {
+        true => Ok(tls.clone()),
+        false => {
+            refuse(format!("listener {listener} does not use mTLS: restore Strimzi's default between nodes"))
+        }
+    };
+    Ok(Survey { kafka, ..Survey::read(platform, name, (sets, nodes), &credentials)? })
+}
+
+fn read_node(platform: &dyn Platform, cluster: &str, manifest: &Value) -> Result<SourceNode> {
+    let (pod, revision) = (manifest.name(), "strimzi.io/revision");
+    let node = SourceNode::read(platform, pod, CONFIG_FILE)?;
+    if node.pod.annotation(revision) != manifest.annotation(revision) {
+        return refuse(format!("pod {pod} has an outdated template: wait for Strimzi's rolling restart"));
+    }
+    // Before Strimzi 0.46, all nodes shared one Secret.
+    let key = format!("{pod}.crt");
+    let pem =
+        value(platform, pod, &key).or_else(|_| value(platform, &format!("{cluster}-kafka-brokers"), &key))?;
+    Ok(SourceNode { certificate_names: lasting_certificate(platform, &format!("pod {pod}"), &pem)?, ..node })
+}
+
+pub(super) fn complete(
+    platform: &dyn Platform,
+    survey: &Survey,
+    plan: &mut AdoptionPlan,
+    findings: &mut Findings,
+) -> Result<()> {
+    let (cluster, kafka) = (plan.source.name.clone(), &survey.kafka);
+    plan.cluster = merged(&plan.cluster, &json!({"spec": {"adoption": {"strimziCluster": cluster}}}));
+    let manifests: Vec<_> = survey.workloads.iter().flat_map(|it| it.items("/spec/pods")).collect();
+    for node in &mut plan.nodes {
+        node.manifest = json!(manifests.iter().find(|it| it.name() == node.old_pod));
+    }
+    plan.pauses.push(ReversibleChange::new(
+        STRIMZI_KAFKAS,
+        kafka,
+        json!({"metadata": {"annotations": {PAUSE: "true"}}}),
+    ));
+    let members = format!("strimzi.io/cluster={cluster}");
+    let deployments = platform.list(DEPLOYMENTS, &plan.source.selector())?;
+    for deployment in &deployments {
+        plan.handovers.push(ReversibleChange::new(DEPLOYMENTS, deployment, json!({"spec": {"replicas": 0}})));
+        findings
+            .notes
+            .insert(format!("Deployment {} is stopped, and the commit deletes it", deployment.name()));
+    }
+    for (kind, objects) in [
+        (DEPLOYMENTS, deployments),
+        (STRIMZI_KAFKAS, vec![kafka.clone()]),
+        (STRIMZI_POOLS, platform.list(STRIMZI_POOLS, &members)?),
+        (STRIMZI_POD_SETS, survey.workloads.clone()),
+    ] {
+        plan.retired.extend(objects.iter().map(|it| (kind.to_owned(), it.name().to_owned())));
+    }
+    plan.guarded.extend(plan.retired.clone());
+    for (kind, field) in [(STRIMZI_TOPICS, "topicOperator"), (STRIMZI_USERS, "userOperator")] {
+        let operator = kafka.at(&format!("/spec/entityOperator/{field}"));
+        let is_standalone =
+            operator.is_null() && platform.list(kind, &members)?.iter().any(|it| it.is("Ready"));
+        if is_standalone || !["", plan.namespace()].contains(&operator.text("/watchedNamespace")) {
+            findings.refusals.insert(format!(
+                "{kind} must be in this namespace and managed by spec.entityOperator.{field}: move them first"
+            ));
+        }
+    }
+    import_authorities(platform, kafka, plan, findings)
+}
+
+/// Copies both CAs into the Secrets in which the operator keeps its own.
+fn import_authorities(
+    platform: &dyn Platform,
+    kafka: &Value,
+    plan: &mut AdoptionPlan,
+    findings: &mut Findings,
+) -> Result<()> {
+    let (name, labels) = (plan.name().to_owned(), operator_labels(plan.name()));
+    for (field, old, new) in
+        [("clusterCa", "cluster-ca", "admin-ca"), ("clientsCa", "clients-ca", "clients-ca")]
+    {
+        if kafka.at(&format!("/spec/{field}/generateCertificateAuthority")) == false {
+            findings
+                .refusals
+                .insert(format!("spec.{field} is your own CA, which cannot be adopted: {USE_MIRRORMAKER}"));
+            continue;
+        }
+        let (private, public) = (format!("{}-{old}", kafka.name()), format!("{}-{old}-cert", kafka.name()));
+        let (key, certificate) = (value(platform, &private, "ca.key")?, value(platform, &public, "ca.crt")?);
+        lasting_certificate(platform, &format!("Secret {public}"), &certificate)?;
+        let secret = platform.get(SECRETS, &public)?.unwrap_or_default();
+        let files = secret.entries("/data");
+        let previous = files.keys().filter(|it| it.ends_with(".crt") && *it != "ca.crt");
+        let previous: String = previous.filter_map(|it| secret.decoded(it)).collect();
+        let mut data = vec![("ca.crt", &*certificate), ("ca.key", &key), ("origin", "adopted")];
+        data.extend((!previous.is_empty()).then_some(("old.crt", &*previous)));
+        plan.secrets.push(json::secret(&format!("{name}-{new}"), &labels, &data));
+        if field == "clusterCa" {
+            plan.handovers.push(ReversibleChange::new(
+                SECRETS,
+                &secret,
+                json!({"metadata": {"annotations": {ADOPTED_BY: name}}}),
+            ));
+        }
+        plan.guarded.extend([private, public].map(|it| (SECRETS.to_owned(), it)));
+    }
+    Ok(())
+}
+
+fn value(platform: &dyn Platform, secret: &str, key: &str) -> Result<String> {
+    match platform.get(SECRETS, secret)?.and_then(|it| it.decoded(key)) {
+        Some(value) => Ok(value),
+        None => refuse(format!("Secret {secret} has no {key}: adoption supports Strimzi 0.45 to 1.2")),
+    }
+}
+
+/// The subject alternative names of a certificate that is valid for long enough.
+fn lasting_certificate(platform: &dyn Platform, owner: &str, pem: &str) -> Result<Vec<String>> {
+    let pem = parse_x509_pem(pem.as_bytes()).ok();
+    let certificate = pem.as_ref().and_then(|(_, it)| it.parse_x509().ok());
+    let needed_until = platform.now() + MIN_VALIDITY_DAYS * 86_400;
+    let Some(certificate) = certificate.filter(|it| it.validity().not_after.timestamp() > needed_until)
+    else {
+        return refuse(format!(
+            "the certificate of {owner} is not valid for {MIN_VALIDITY_DAYS} more days: let Strimzi renew it"
+        ));
+    };
+    let name = |name: &GeneralName<'_>| match *name {
+        GeneralName::DNSName(name) => Some(name.to_owned()),
+        GeneralName::IPAddress(bytes) => {
+            let v4 = <[u8; 4]>::try_from(bytes).map(IpAddr::from);
+            Some(v4.or_else(|_| <[u8; 16]>::try_from(bytes).map(IpAddr::from)).ok()?.to_string())
+        }
+        _ => None,
+    };
+    let names = certificate.subject_alternative_name().ok().flatten();
+    Ok(names.iter().flat_map(|it| &it.value.general_names).filter_map(name).collect())
+}

@@ -1,0 +1,141 @@
+//! What preflight has read, and what it reports.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::node::SourceNode;
+use crate::error::{Result, refuse};
+use crate::json::Fields;
+use crate::kinds::{NETWORK_POLICIES, SERVICES};
+use crate::plan::InterNodeListener;
+use crate::platform::{NodeCredentials, Platform};
+
+/// The result of the checks.
+#[derive(Debug, Default)]
+pub struct Findings {
+    /// What prevents the adoption, each with what to change.
+    pub refusals: BTreeSet<String>,
+    /// Why clients would notice the restart of a node.
+    pub downtime: BTreeSet<String>,
+    /// What is dropped or changes.
+    pub notes: BTreeSet<String>,
+}
+
+pub(super) struct Survey {
+    /// Of the KafkaCluster.
+    pub name: String,
+    /// Strimzi's Kafka resource, or null.
+    pub kafka: Value,
+    /// StrimziPodSets or StatefulSets.
+    pub workloads: Vec<Value>,
+    /// In the order of their adoption.
+    pub nodes: Vec<SourceNode>,
+    /// Any of them with the broker role.
+    pub broker: SourceNode,
+    pub controller: InterNodeListener,
+    pub replication: InterNodeListener,
+    pub features: BTreeMap<String, i16>,
+    /// Those that select a node, whoever created them.
+    pub services: Vec<Value>,
+    /// All of the namespace.
+    pub network_policies: Vec<Value>,
+}
+
+impl Survey {
+    /// `credentials` gets a node, one of its listeners, and the property with that listener's SASL mechanism.
+    pub fn read(
+        platform: &dyn Platform,
+        name: &str,
+        (workloads, mut nodes): (Vec<Value>, Vec<SourceNode>),
+        credentials: &dyn Fn(&SourceNode, &str, &str) -> Result<NodeCredentials>,
+    ) -> Result<Self> {
+        let listener = |has_role: fn(&SourceNode) -> bool, key: &str, mechanism: &str| {
+            let found = nodes.iter().find(|it| has_role(it)).and_then(|node| {
+                Some((node, node.addresses("listeners").find(|it| it.0.eq_ignore_ascii_case(node.get(key)))?))
+            });
+            let Some((node, (name, _, port))) = found else {
+                return refuse(format!("no running node has exactly one listener in {key}: set it first"));
+            };
+            Ok(InterNodeListener { credentials: credentials(node, &name, mechanism)?, name, port })
+        };
+        let controller = listener(
+            SourceNode::is_controller,
+            "controller.listener.names",
+            "sasl.mechanism.controller.protocol",
+        )?;
+        let replication = listener(
+            SourceNode::is_broker,
+            "inter.broker.listener.name",
+            "sasl.mechanism.inter.broker.protocol",
+        )?;
+        for node in nodes.iter_mut().filter(|it| it.is_broker()) {
+            node.effective = platform.broker_config(&node.endpoint(&replication), node.id)?;
+        }
+        // A StatefulSet can only give up its highest ordinal.
+        let ordinal = |node: &SourceNode| node.pod.name().rsplit('-').next()?.parse::<u32>().ok();
+        nodes.sort_by_key(|it| (it.is_controller(), it.workload.clone(), Reverse(ordinal(it))));
+        let broker = nodes.iter().find(|it| it.is_broker()).cloned().unwrap_or_default();
+        let mut services = platform.list(SERVICES, "")?;
+        services.retain(|service| nodes.iter().any(|node| selects(service, node)));
+        Ok(Self {
+            name: name.to_owned(),
+            kafka: Value::Null,
+            features: platform.features(&broker.endpoint(&replication))?,
+            network_policies: platform.list(NETWORK_POLICIES, "")?,
+            workloads,
+            nodes,
+            broker,
+            controller,
+            replication,
+            services,
+        })
+    }
+
+    pub fn brokers(&self) -> impl Iterator<Item = &SourceNode> {
+        self.nodes.iter().filter(|it| it.is_broker())
+    }
+
+    /// The NetworkPolicies that restrict a node's `Ingress` or `Egress`.
+    pub fn policies_of(&self, node: &SourceNode, direction: &str) -> impl Iterator<Item = &Value> {
+        self.network_policies.iter().filter(move |it| {
+            it.items("/spec/policyTypes").iter().any(|it| it == direction)
+                && matches(it.at("/spec/podSelector"), &node.pod)
+        })
+    }
+
+    /// A voter list also works on a quorum that has been upgraded, so the file decides.
+    pub fn has_static_quorum(&self) -> bool {
+        self.nodes.iter().any(|it| !it.get("controller.quorum.voters").is_empty())
+    }
+
+    /// The names and ports of a broker's listeners for clients.
+    pub fn client_listeners(&self, node: &SourceNode) -> Vec<(String, u16)> {
+        let is_for_clients = |name: &String| *name != self.controller.name && *name != self.replication.name;
+        node.addresses("listeners")
+            .filter(|it| is_for_clients(&it.0))
+            .map(|(name, _, port)| (name, port))
+            .collect()
+    }
+}
+
+pub(super) fn selects(service: &Value, node: &SourceNode) -> bool {
+    let selector = service.entries("/spec/selector");
+    !selector.is_empty() && node.pod.has_labels(&selector)
+}
+
+/// Whether a `LabelSelector` matches a pod.
+pub(super) fn matches(selector: &Value, pod: &Value) -> bool {
+    let holds = |term: &Value| {
+        let value = pod.label(term.text("/key"));
+        let is_listed = value.is_some_and(|value| term.items("/values").iter().any(|it| it == value));
+        match term.text("/operator") {
+            "In" => is_listed,
+            "NotIn" => !is_listed,
+            "Exists" => value.is_some(),
+            _ => value.is_none(),
+        }
+    };
+    pod.has_labels(&selector.entries("/matchLabels")) && selector.items("/matchExpressions").iter().all(holds)
+}

@@ -1,0 +1,153 @@
+//! The admission policy that protects an adoption.
+//!
+//! It fences each PVC against the pods of the other side, because `ReadWriteOnce` still allows two pods on one
+//! Kubernetes node. Until the commit it also rejects changes to the old objects, such as an unpause or a
+//! `helm upgrade`.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::Procedure;
+use crate::error::Result;
+use crate::kinds::{ADMISSION_BINDINGS, ADMISSION_POLICIES, CLUSTERS, SECRETS};
+use crate::plan::{AdoptionPlan, CLUSTER_LABEL, PAUSE, PlannedNode};
+use crate::platform::Dependents;
+
+/// An update that gives this annotation a new value passes. It prevents accidents, and is no access control.
+pub(super) const WRITE_MARK: &str = "ottla.dev/adoption-write";
+const API_VERSION: &str = "admissionregistration.k8s.io/v1";
+
+impl Procedure<'_> {
+    pub(super) fn create_guard(&self) -> Result<()> {
+        let name = name(self.plan);
+        let object = |kind, spec| json!({"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": name}, "spec": spec});
+        self.create_if_missing(
+            ADMISSION_POLICIES,
+            &object("ValidatingAdmissionPolicy", spec(self.plan, 0, true)),
+        )?;
+        let binding = json!({"policyName": name, "validationActions": ["Deny"]});
+        self.create_if_missing(ADMISSION_BINDINGS, &object("ValidatingAdmissionPolicyBinding", binding))
+    }
+
+    /// Gives the PVCs of the first `taken` nodes to Ottla, and waits until that is in effect for `node`.
+    pub(super) fn fence(&self, node: &PlannedNode, taken: usize) -> Result<()> {
+        let name = name(self.plan);
+        self.platform.patch(ADMISSION_POLICIES, &name, &json!({"spec": spec(self.plan, taken, true)}))?;
+        let (key, value) = match self.plan.nodes.iter().take(taken).any(|it| it.id == node.id) {
+            true => self.plan.source.pod_label(),
+            false => (CLUSTER_LABEL, self.plan.name().to_owned()),
+        };
+        let intruder = probe_pod(node, &json!({key: value}));
+        self.until("the admission policy protects the PVCs", || match self.platform.dry_run(&intruder) {
+            Err(error) if error.to_string().contains(&name) => Ok(None),
+            result => result.map(|()| Some("a second pod could still mount them".to_owned())),
+        })
+    }
+
+    /// Keeps only the fence, in case the old manifests are applied again.
+    pub(super) fn release_old_objects(&self) -> Result<()> {
+        self.platform.patch(
+            ADMISSION_POLICIES,
+            &name(self.plan),
+            &json!({"spec": spec(self.plan, usize::MAX, false)}),
+        )
+    }
+
+    pub(super) fn delete_guard(&self) -> Result<()> {
+        let delete = |kind| self.platform.delete(kind, &name(self.plan), Dependents::Delete);
+        [ADMISSION_BINDINGS, ADMISSION_POLICIES].into_iter().try_for_each(delete)
+    }
+
+    /// Retries, because a change of the policy takes a moment.
+    pub(super) fn delete_released(&self, kind: &str, name: &str, dependents: Dependents) -> Result<()> {
+        self.until(&format!("{kind}/{name} is deleted"), || {
+            self.platform.delete(kind, name, dependents).map(|()| None)
+        })?;
+        self.until_gone(kind, name)
+    }
+}
+
+fn name(plan: &AdoptionPlan) -> String {
+    format!("ottla-adoption.{}.{}", plan.namespace(), plan.name())
+}
+
+fn spec(plan: &AdoptionPlan, taken: usize, guards_objects: bool) -> Value {
+    let mut guarded = plan.guarded.clone();
+    guarded.extend([(CLUSTERS.to_owned(), plan.name().to_owned()), (SECRETS.to_owned(), plan.secret_name())]);
+    guarded.retain(|_| guards_objects);
+    let kinds: BTreeSet<_> = guarded.iter().map(|(kind, _)| kind.as_str()).collect();
+    let rule = |kind: &str| {
+        let (plural, group) = kind.split_once('.').unwrap_or((kind, ""));
+        let may_change = kind == CLUSTERS || kind == crate::kinds::PVCS;
+        json!({
+            "apiGroups": [group], "apiVersions": ["*"], "resources": [plural, format!("{plural}/scale")],
+            "operations": if may_change { json!(["DELETE"]) } else { json!(["UPDATE", "DELETE"]) },
+            "resourceNames": Vec::from_iter(guarded.iter().filter(|it| it.0 == kind).map(|it| &it.1)),
+        })
+    };
+    let pods =
+        json!({"apiGroups": [""], "apiVersions": ["v1"], "resources": ["pods"], "operations": ["CREATE"]});
+    let claims =
+        |nodes: &[PlannedNode]| json!(Vec::from_iter(nodes.iter().flat_map(|it| &it.claims))).to_string();
+    let (adopted, old) = plan.nodes.split_at(taken.min(plan.nodes.len()));
+    json!({
+        "failurePolicy": "Fail",
+        "matchConstraints": {
+            "namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": plan.namespace()}},
+            "resourceRules": Vec::from_iter(kinds.into_iter().map(rule).chain([pods])),
+        },
+        "variables": [{"name": "adopted", "expression": claims(adopted)}, {"name": "old", "expression": claims(old)}],
+        "validations": validations(plan),
+    })
+}
+
+fn validations(plan: &AdoptionPlan) -> Value {
+    let excludes = |(key, value): (&str, String), claims| {
+        format!(
+            "request.operation != 'CREATE' || object.metadata.?labels[?'{key}'].orValue('') != {} || \
+             !object.spec.?volumes.orValue([]).exists(v, has(v.persistentVolumeClaim) && \
+             v.persistentVolumeClaim.claimName in variables.{claims})",
+            json!(value)
+        )
+    };
+    let annotation = |object, key| format!("{object}.metadata.?annotations[?'{key}'].orValue('')");
+    let [mark, old_mark] = ["object", "oldObject"].map(|it| annotation(it, WRITE_MARK));
+    let [pause, old_pause] = ["object", "oldObject"].map(|it| annotation(it, PAUSE));
+    let unchanged = format!(
+        "request.operation == 'CREATE' || namespaceObject.status.phase == 'Terminating' || \
+         (request.operation == 'UPDATE' && (!({mark} in ['', {old_mark}]) || ({pause} == {old_pause} && \
+         dyn(object).?spec == dyn(oldObject).?spec && dyn(object).?data == dyn(oldObject).?data)))"
+    );
+    let (cluster, source) = (plan.name(), &plan.source);
+    json!([
+        {
+            "expression": excludes(source.pod_label(), "adopted"),
+            "message": format!("KafkaCluster {cluster} has adopted this PVC. Delete this policy only if that cluster is gone"),
+        },
+        {
+            "expression": excludes((CLUSTER_LABEL, cluster.to_owned()), "old"),
+            "message": format!("this PVC still belongs to {source}"),
+        },
+        {
+            "expression": unchanged,
+            "message": format!("{source} is being adopted. First run kubectl ottla adopt with --commit or --rollback"),
+        },
+    ])
+}
+
+/// A pod for a dry run. It meets the restricted Pod Security Standard, which is checked first.
+fn probe_pod(node: &PlannedNode, labels: &Value) -> Value {
+    let security = json!({
+        "allowPrivilegeEscalation": false, "capabilities": {"drop": ["ALL"]}, "runAsNonRoot": true,
+        "seccompProfile": {"type": "RuntimeDefault"},
+    });
+    json!({
+        "apiVersion": "v1", "kind": "Pod",
+        "metadata": {"name": format!("{}-fence-check", node.name), "labels": labels},
+        "spec": {
+            "containers": [{"name": "check", "image": "unused", "securityContext": security}],
+            "volumes": [{"name": "data", "persistentVolumeClaim": {"claimName": node.claims.first()}}],
+        },
+    })
+}

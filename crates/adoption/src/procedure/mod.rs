@@ -1,0 +1,136 @@
+//! The three commands. The state is in `spec.adoption`, and every step is idempotent, so a command resumes
+//! when it is run again.
+
+mod commit;
+mod guard;
+mod members;
+mod nodes;
+mod prepare;
+mod probe;
+mod state;
+
+use serde_json::{Value, json};
+
+use crate::error::{AdoptionError, Result, refuse};
+use crate::json::{Fields, merged};
+use crate::plan::{AdoptionPlan, ReversibleChange};
+use crate::platform::Platform;
+use state::NodeState;
+
+const POLL_SECONDS: u32 = 2;
+/// A long wait reports its obstacle this often.
+const PROGRESS_SECONDS: i64 = 20;
+
+/// How long a [`Procedure`] waits, in seconds.
+#[derive(Clone, Copy, Debug)]
+pub struct Timing {
+    /// For each step.
+    pub timeout: u32,
+    /// After each node, until clients and nodes have dropped its old address from their DNS caches.
+    pub settle: u32,
+}
+
+/// Carries out a plan.
+pub struct Procedure<'a> {
+    /// The I/O.
+    pub platform: &'a dyn Platform,
+    /// A stored plan, or a new one from preflight.
+    pub plan: &'a AdoptionPlan,
+    /// The waits.
+    pub timing: Timing,
+}
+
+/// What still prevents the end of a wait.
+type Obstacle = Result<Option<String>>;
+
+impl Procedure<'_> {
+    /// Adopts up to `limit` more nodes, and returns how many are left.
+    ///
+    /// # Errors
+    /// A step failed. A node that does not recover is given back first.
+    pub fn adopt(&self, limit: usize) -> Result<usize> {
+        self.prepare()?;
+        let progress = self.progress()?;
+        let left: Vec<_> =
+            self.plan.nodes.iter().filter(|it| progress.state(it) != NodeState::Adopted).collect();
+        for node in left.iter().take(limit) {
+            if progress.state(node) == NodeState::Returning {
+                self.give_back(node)?;
+            }
+            self.take(node)?;
+        }
+        Ok(left.len().saturating_sub(limit))
+    }
+
+    /// Gives all nodes back, and restores the old objects.
+    ///
+    /// # Errors
+    /// A step failed, or the commit has begun.
+    pub fn roll_back(&self) -> Result<()> {
+        if let Some(progress) = self.progress_if_created()? {
+            progress.require_migrating()?;
+            let taken = self.plan.nodes.iter().rev().filter(|it| progress.state(it) != NodeState::Source);
+            taken.into_iter().try_for_each(|node| self.give_back(node))?;
+        }
+        self.restore()
+    }
+
+    /// Polls until there is no obstacle. A failed request is an obstacle too.
+    fn until(&self, goal: &str, check: impl Fn() -> Obstacle) -> Result<()> {
+        let start = self.platform.now();
+        let mut reported = start;
+        loop {
+            let obstacle = match check() {
+                Ok(None) => return Ok(()),
+                Ok(Some(obstacle)) | Err(AdoptionError::Request(obstacle)) => obstacle,
+                Err(error) => return Err(error),
+            };
+            let now = self.platform.now();
+            if now - start >= self.timing.timeout.into() {
+                return Err(AdoptionError::Timeout { goal: goal.to_owned(), obstacle });
+            }
+            if now - reported >= PROGRESS_SECONDS {
+                self.platform.say(&format!("  waiting until {goal}: {obstacle}"));
+                reported = now;
+            }
+            self.platform.sleep(POLL_SECONDS);
+        }
+    }
+
+    fn until_gone(&self, kind: &str, name: &str) -> Result<()> {
+        let check = || Ok(self.platform.get(kind, name)?.map(|_| "it still exists".to_owned()));
+        self.until(&format!("{kind}/{name} is deleted"), check)
+    }
+
+    fn create_if_missing(&self, kind: &str, object: &Value) -> Result<()> {
+        match self.platform.get(kind, object.name())? {
+            Some(_) => Ok(()),
+            None => self.platform.create(kind, object),
+        }
+    }
+
+    /// Patches an old object past the guard, unless that changes nothing. Returns whether it exists.
+    fn amend(&self, kind: &str, name: &str, patch: &Value) -> Result<bool> {
+        let Some(object) = self.platform.get(kind, name)? else { return Ok(false) };
+        if merged(&object, patch) != object {
+            let (mut fields, mut metadata) = (patch.entries(""), patch.entries("/metadata"));
+            let mut annotations = patch.entries("/metadata/annotations");
+            annotations.insert(guard::WRITE_MARK.to_owned(), object.at("/metadata/resourceVersion").clone());
+            metadata.insert("annotations".to_owned(), annotations.into());
+            fields.insert("metadata".to_owned(), metadata.into());
+            self.platform.patch(kind, name, &json!(fields))?;
+        }
+        Ok(true)
+    }
+
+    fn apply(&self, changes: &[ReversibleChange]) -> Result<()> {
+        changes.iter().try_for_each(|it| match self.amend(&it.kind, &it.name, &it.apply)? {
+            true => Ok(()),
+            false => refuse(format!("{}/{} was deleted: restore it, or roll back", it.kind, it.name)),
+        })
+    }
+
+    fn undo(&self, changes: &[ReversibleChange]) -> Result<()> {
+        changes.iter().rev().try_for_each(|it| self.amend(&it.kind, &it.name, &it.undo).map(drop))
+    }
+}

@@ -1,0 +1,156 @@
+//! Moves one node to Ottla, or back. Its volumes are never mounted by two pods, and no other node is down.
+
+use serde_json::{Value, json};
+
+use super::state::NodeState::{Adopted, Adopting, Preparing, Returning, Source};
+use super::{Obstacle, Procedure};
+use crate::error::{AdoptionError, Result, refuse};
+use crate::json::{Fields, inverse, merged};
+use crate::kinds::{PODS, PVCS, SERVICES, STATEFUL_SETS, STRIMZI_POD_SETS};
+use crate::plan::{CLUSTER_LABEL, PlannedNode, SourceKind, pod_selector};
+
+impl Procedure<'_> {
+    pub(super) fn take(&self, node: &PlannedNode) -> Result<()> {
+        let (taken, count) = (self.position(node) + 1, self.plan.nodes.len());
+        self.platform.say(&format!(
+            "[{taken}/{count}] node {}: replacing pod {} with {}",
+            node.id,
+            node.old_pod,
+            node.new_pod()
+        ));
+        if self.progress()?.state(node) != Adopting {
+            self.until("the operator accepts the KafkaCluster", || Ok(self.progress()?.operator_obstacle()))?;
+            self.advance(node, Source, Preparing)?;
+            // An interrupted run may have left the old pod unable to restart.
+            if !self.is_ready(&node.old_pod)? {
+                self.fence(node, taken - 1)?;
+            }
+        }
+        match self.replace(node, taken) {
+            Ok(()) => self.advance(node, Adopting, Adopted),
+            Err(error @ AdoptionError::Timeout { .. }) => {
+                self.platform.say(&format!("node {}: {error}", node.id));
+                self.give_back(node)?;
+                refuse(format!(
+                    "node {} was given back: {error}. Fix that and run the command again, or use --rollback",
+                    node.id
+                ))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    fn replace(&self, node: &PlannedNode, taken: usize) -> Result<()> {
+        if self.progress()?.state(node) == Preparing {
+            // With these labels, a Service can select the node whichever pod runs it.
+            self.until("the old DNS name leads to the new Service", || {
+                self.amend(PODS, &node.old_pod, &self.bridge_labels(node))?;
+                self.dns_obstacle(node)
+            })?;
+            self.until("the cluster is healthy", || self.health_problem(None))?;
+            self.apply(&node.services)?;
+            self.route_bootstrap(taken)?;
+            self.fence(node, taken)?;
+            self.advance(node, Preparing, Adopting)?;
+        }
+        self.until("the other nodes are healthy", || match self.is_ready(&node.old_pod)? {
+            true => self.health_problem_with_old_pod(node),
+            false => Ok(None),
+        })?;
+        self.resize_workload(node, taken)?;
+        self.until_recovered(node)
+    }
+
+    pub(super) fn give_back(&self, node: &PlannedNode) -> Result<()> {
+        let (kept, state) = (self.position(node), self.progress()?.state(node));
+        self.platform.say(&format!("node {}: giving it back to pod {}", node.id, node.old_pod));
+        self.until("the other nodes are healthy", || match state {
+            _ if !self.is_ready(&node.new_pod())? => Ok(None),
+            Adopted => self.health_problem(Some(node.id)),
+            // This node may be why the others are not in sync.
+            _ => self.unready_pod(&self.progress()?, Some(node.id)),
+        })?;
+        self.advance(node, state, Returning)?;
+        self.until("the operator has stopped the node", || {
+            Ok((!self.progress()?.0.is_observed()).then(|| "check that the operator runs".to_owned()))
+        })?;
+        self.until_gone(STATEFUL_SETS, &node.name)?;
+        self.until_gone(PODS, &node.new_pod())?;
+        self.undo(&node.services)?;
+        self.fence(node, kept)?;
+        self.resize_workload(node, kept)?;
+        if self.plan.nodes.iter().take(kept).all(|it| !it.is_broker) {
+            self.route_bootstrap(kept)?;
+        }
+        self.amend(PODS, &node.old_pod, &inverse(&Value::Null, &self.bridge_labels(node)))?;
+        self.until_recovered(node)?;
+        self.route_bootstrap(kept)?;
+        self.advance(node, Returning, Source)
+    }
+
+    /// Gives back the nodes of a KafkaCluster that was deleted, as when its CRD is uninstalled.
+    pub(super) fn restart_old_pods(&self) -> Result<()> {
+        for node in &self.plan.nodes {
+            self.until_gone(STATEFUL_SETS, &node.name)?;
+            self.until_gone(PODS, &node.new_pod())?;
+        }
+        self.delete_guard()?;
+        for node in &self.plan.nodes {
+            self.undo(&node.services)?;
+            // Before the handover, the workload is the user's, and may have changed.
+            let claim = self.platform.get(PVCS, node.claims.first().map_or("", String::as_str))?;
+            if claim.is_some_and(|it| it.label(CLUSTER_LABEL).is_some()) {
+                self.resize_workload(node, 0)?;
+            }
+        }
+        self.route_bootstrap(0)
+    }
+
+    fn position(&self, node: &PlannedNode) -> usize {
+        self.plan.nodes.iter().take_while(|it| it.id != node.id).count()
+    }
+
+    fn bridge_labels(&self, node: &PlannedNode) -> Value {
+        let labels = pod_selector(self.plan.name(), Some(node.id));
+        let role = if node.is_broker { pod_selector(self.plan.name(), None) } else { json!({}) };
+        json!({"metadata": {"labels": merged(&labels, &role)}})
+    }
+
+    /// Proves that the cluster's DNS server supports the alias, while the old pod still runs.
+    fn dns_obstacle(&self, node: &PlannedNode) -> Obstacle {
+        let service = self.platform.get(SERVICES, &node.name)?.unwrap_or_default();
+        let (address, host) = (service.text("/spec/clusterIP"), &node.old_host);
+        let answer = self.platform.exec(&node.old_pod, &["getent", "ahosts", host])?;
+        Ok((!answer.split_whitespace().any(|it| it == address))
+            .then(|| format!("{host} does not resolve to {address} yet")))
+    }
+
+    /// The bootstrap Services select the side with more brokers, so one of them always runs.
+    fn route_bootstrap(&self, taken: usize) -> Result<()> {
+        let brokers = |count| self.plan.nodes.iter().take(count).filter(|it| it.is_broker).count();
+        match 2 * brokers(taken) > brokers(usize::MAX) {
+            true => self.apply(&self.plan.bootstrap_services),
+            false => self.undo(&self.plan.bootstrap_services),
+        }
+    }
+
+    /// Leaves the node's old workload with the pods that are not among the first `taken` nodes.
+    fn resize_workload(&self, node: &PlannedNode, taken: usize) -> Result<()> {
+        let left = self.plan.nodes.iter().skip(taken).filter(|it| it.workload == node.workload);
+        let (kind, spec) = match self.plan.source.kind {
+            SourceKind::Strimzi => {
+                (STRIMZI_POD_SETS, json!({"pods": Vec::from_iter(left.rev().map(|it| &it.manifest))}))
+            }
+            SourceKind::Bitnami => (STATEFUL_SETS, json!({"replicas": left.count()})),
+        };
+        self.amend(kind, &node.workload, &json!({"spec": spec})).map(drop)
+    }
+
+    fn until_recovered(&self, node: &PlannedNode) -> Result<()> {
+        self.until(&format!("node {} is in sync", node.id), || self.health_problem(None))?;
+        self.platform
+            .say(&format!("node {}: in sync; waiting {} s for DNS caches", node.id, self.timing.settle));
+        self.platform.sleep(self.timing.settle);
+        self.until(&format!("node {} is in sync", node.id), || self.health_problem(None))
+    }
+}

@@ -1,0 +1,134 @@
+//! The steps before the first node and after the last one is given back. They restart nothing.
+
+use serde_json::{Value, json};
+
+use super::Procedure;
+use super::guard::WRITE_MARK;
+use crate::error::{Result, refuse};
+use crate::json::Fields;
+use crate::kinds::{
+    CLUSTERS, NETWORK_POLICIES, PODS, SECRETS, STATEFUL_SETS, STRIMZI_KAFKAS, STRIMZI_POD_SETS,
+};
+use crate::plan::{CLUSTER_LABEL, CONTROLLER_PORT, REPLICATION_PORT, SourceKind};
+use crate::platform::Dependents;
+
+/// Annotation of the plan's Secret: the old objects are being restored, so the plan is out of date.
+const ROLLING_BACK: &str = "ottla.dev/rolling-back";
+
+impl Procedure<'_> {
+    /// The KafkaCluster is created last, so that its existence proves the other steps.
+    pub(super) fn prepare(&self) -> Result<()> {
+        let plan = self.plan;
+        if self.is_rolling_back()? {
+            return refuse("a rollback was interrupted: finish it with --rollback");
+        }
+        if let Some(progress) = self.progress_if_created()? {
+            return progress.require_migrating();
+        }
+        self.platform.say(&format!("pausing {} and creating KafkaCluster {}", plan.source, plan.name()));
+        self.create_if_missing(SECRETS, &plan.to_secret())?;
+        self.apply(&plan.pauses)?;
+        if plan.source.kind == SourceKind::Strimzi {
+            self.until("Strimzi has paused the cluster", || {
+                let kafka = self.platform.get(STRIMZI_KAFKAS, &plan.source.name)?.unwrap_or_default();
+                Ok((!kafka.is("ReconciliationPaused")).then(|| "check that its operator runs".to_owned()))
+            })?;
+        }
+        self.create_guard()?;
+        self.require_unchanged()?;
+        self.apply(&plan.handovers)?;
+        plan.secrets.iter().try_for_each(|it| self.create_if_missing(SECRETS, it))?;
+        self.bridge_policies().iter().try_for_each(|it| self.create_if_missing(NETWORK_POLICIES, it))?;
+        self.platform.create(CLUSTERS, &plan.cluster)
+    }
+
+    /// The old cluster may have changed between preflight and the pause.
+    fn require_unchanged(&self) -> Result<()> {
+        for node in &self.plan.nodes {
+            let peers = self.plan.nodes.iter().filter(|it| it.workload == node.workload).count();
+            let workload = |kind| self.platform.get(kind, &node.workload).map(Option::unwrap_or_default);
+            let pod = self.platform.get(PODS, &node.old_pod)?.unwrap_or_default();
+            let is_same = match self.plan.source.kind {
+                SourceKind::Strimzi => {
+                    let set = workload(STRIMZI_POD_SETS)?;
+                    set.items("/spec/pods").len() == peers && set.items("/spec/pods").contains(&node.manifest)
+                }
+                SourceKind::Bitnami => {
+                    let set = workload(STATEFUL_SETS)?;
+                    set.at("/spec/replicas") == peers
+                        && pod.label("controller-revision-hash") == set.at("/status/updateRevision").as_str()
+                }
+            };
+            if !is_same || pod.text("/metadata/uid") != node.old_pod_uid {
+                return refuse(format!(
+                    "pod {} has changed since preflight: use --rollback, and start again",
+                    node.old_pod
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets old and new nodes reach each other. They select only pods that other policies already isolate.
+    pub(super) fn bridge_policies(&self) -> Vec<Value> {
+        let (plan, (key, value)) = (self.plan, self.plan.source.pod_label());
+        let (old, new) =
+            (json!({"matchLabels": {key: value}}), json!({"matchLabels": {CLUSTER_LABEL: plan.name()}}));
+        let ports = [CONTROLLER_PORT, REPLICATION_PORT, plan.controller.port, plan.replication.port];
+        let ports = ports.map(|port| json!({"port": port, "protocol": "TCP"}));
+        let policy = |(side, pods): (&str, &Value)| {
+            json!({
+                "apiVersion": "networking.k8s.io/v1", "kind": "NetworkPolicy",
+                "metadata": {"name": format!("{}-adoption-{side}", plan.name())},
+                "spec": {
+                    "podSelector": pods, "policyTypes": ["Ingress"],
+                    "ingress": [{"from": [{"podSelector": old}, {"podSelector": new}], "ports": ports}],
+                },
+            })
+        };
+        [("new", &new)]
+            .into_iter()
+            .chain(plan.has_network_policy.then_some(("old", &old)))
+            .map(policy)
+            .collect()
+    }
+
+    pub(super) fn restore(&self) -> Result<()> {
+        let plan = self.plan;
+        if self.progress_if_created()?.is_none() && !self.is_rolling_back()? {
+            self.restart_old_pods()?;
+        }
+        self.platform.say(&format!("deleting KafkaCluster {} and resuming {}", plan.name(), plan.source));
+        self.amend(
+            SECRETS,
+            &plan.secret_name(),
+            &json!({"metadata": {"annotations": {ROLLING_BACK: "true"}}}),
+        )?;
+        self.delete_guard()?;
+        self.delete_released(CLUSTERS, plan.name(), Dependents::Delete)?;
+        self.undo(&plan.handovers)?;
+        self.undo(&plan.pauses)?;
+        for secret in self.platform.list(SECRETS, &format!("{CLUSTER_LABEL}={}", plan.name()))? {
+            self.platform.delete(SECRETS, secret.name(), Dependents::Delete)?;
+        }
+        self.clean_up()
+    }
+
+    /// Removes what only the procedure needs. The plan goes last.
+    pub(super) fn clean_up(&self) -> Result<()> {
+        for policy in self.bridge_policies() {
+            self.platform.delete(NETWORK_POLICIES, policy.name(), Dependents::Delete)?;
+        }
+        for (kind, name) in &self.plan.guarded {
+            if self.platform.get(kind, name)?.is_some_and(|it| it.annotation(WRITE_MARK).is_some()) {
+                self.platform.patch(kind, name, &json!({"metadata": {"annotations": {WRITE_MARK: null}}}))?;
+            }
+        }
+        self.delete_released(SECRETS, &self.plan.secret_name(), Dependents::Delete)
+    }
+
+    fn is_rolling_back(&self) -> Result<bool> {
+        let stored = self.platform.get(SECRETS, &self.plan.secret_name())?;
+        Ok(stored.is_some_and(|it| it.annotation(ROLLING_BACK).is_some()))
+    }
+}

@@ -1,0 +1,107 @@
+//! Reads the health of a cluster whose nodes are partly old and partly Ottla's.
+
+use std::collections::BTreeMap;
+
+use serde_json::json;
+
+use super::state::{CONCURRENT_RUN, NodeState, Progress};
+use super::{Obstacle, Procedure};
+use crate::error::{AdoptionError, Result, refuse};
+use crate::health;
+use crate::json::{Fields, merged};
+use crate::kinds::PODS;
+use crate::plan::{CONTROLLER_PORT, InterNodeListener, PlannedNode, REPLICATION_PORT};
+use crate::platform::NodeEndpoint;
+
+fn pod(progress: &Progress, node: &PlannedNode) -> String {
+    if progress.is_on_ottla(node) { node.new_pod() } else { node.old_pod.clone() }
+}
+
+fn endpoint(
+    progress: &Progress,
+    node: &PlannedNode,
+    listener: &InterNodeListener,
+    new_port: u16,
+) -> NodeEndpoint {
+    let port = if progress.is_on_ottla(node) { new_port } else { listener.port };
+    NodeEndpoint { pod: pod(progress, node), port, credentials: listener.credentials.clone() }
+}
+
+impl Procedure<'_> {
+    pub(super) fn is_ready(&self, pod: &str) -> Result<bool> {
+        Ok(self.platform.get(PODS, pod)?.is_some_and(|it| it.is("Ready") && !it.is_terminating()))
+    }
+
+    pub(super) fn unready_pod(&self, progress: &Progress, ignored: Option<i32>) -> Obstacle {
+        let pods = self.platform.list(PODS, "")?;
+        let problem = |name: String| match pods.iter().find(|it| it.name() == name) {
+            None => Some(format!("pod {name} does not exist")),
+            Some(pod) if pod.is("Ready") && !pod.is_terminating() => None,
+            Some(pod) => Some(
+                format!(
+                    "pod {name} is not ready {}",
+                    pod.text("/status/containerStatuses/0/state/waiting/reason")
+                )
+                .trim_end()
+                .to_owned(),
+            ),
+        };
+        Ok(self
+            .plan
+            .nodes
+            .iter()
+            .filter(|it| Some(it.id) != ignored)
+            .find_map(|it| problem(pod(progress, it))))
+    }
+
+    pub(super) fn health_problem(&self, ignored: Option<i32>) -> Obstacle {
+        self.problem_of(self.progress()?, ignored)
+    }
+
+    /// For a node that is being adopted, but whose old pod may still be the active controller.
+    pub(super) fn health_problem_with_old_pod(&self, node: &PlannedNode) -> Obstacle {
+        let progress = self.progress()?;
+        if progress.state(node) != NodeState::Adopting {
+            return refuse(CONCURRENT_RUN);
+        }
+        let before = merged(&progress.0, &json!({"spec": progress.with_state(node, NodeState::Preparing)}));
+        self.problem_of(Progress(before), Some(node.id))
+    }
+
+    /// Every broker is asked, because one that is cut off from the others reports stale metadata.
+    fn problem_of(&self, progress: Progress, ignored: Option<i32>) -> Obstacle {
+        if let Some(problem) = self.unready_pod(&progress, ignored)? {
+            return Ok(Some(problem));
+        }
+        let (_, voters) = self.active_controller(&progress)?;
+        let brokers = self.plan.nodes.iter().filter(|it| it.is_broker);
+        let ids: Vec<_> = brokers.clone().map(|it| it.id).collect();
+        let mut problem = health::problem(&voters, &Default::default(), &[], ignored);
+        for node in brokers.filter(|it| Some(it.id) != ignored) {
+            if problem.is_none() {
+                let metadata = self.platform.metadata(&self.broker_endpoint(&progress, node))?;
+                problem = health::problem(&voters, &metadata, &ids, ignored);
+            }
+        }
+        Ok(problem)
+    }
+
+    pub(super) fn broker_endpoint(&self, progress: &Progress, node: &PlannedNode) -> NodeEndpoint {
+        endpoint(progress, node, &self.plan.replication, REPLICATION_PORT)
+    }
+
+    pub(super) fn active_controller(
+        &self,
+        progress: &Progress,
+    ) -> Result<(NodeEndpoint, BTreeMap<i32, bool>)> {
+        let mut errors = Vec::new();
+        for node in self.plan.nodes.iter().filter(|it| it.is_controller) {
+            let endpoint = endpoint(progress, node, &self.plan.controller, CONTROLLER_PORT);
+            match self.platform.voters(&endpoint) {
+                Ok(voters) => return Ok((endpoint, voters)),
+                Err(error) => errors.push(error.to_string()),
+            }
+        }
+        Err(AdoptionError::Request(format!("no active controller responds ({})", errors.join("; "))))
+    }
+}

@@ -1,0 +1,128 @@
+//! Maintains what the clients of an adopted cluster still use: the old DNS names and the old CA Secret.
+//! It touches only objects that carry the cluster's name in [`names::ADOPTED_BY`].
+
+use crate::{
+    certificates::{bytes, text, trust_store},
+    cluster::{
+        build::{address::Addresses, adoption::dns_alias},
+        observe,
+        spec::{Node, ValidatedCluster},
+    },
+    context::Context,
+    crd::cluster::{AdoptedNodeState, Adoption},
+    names,
+    write::{WriteError, failed},
+};
+use k8s_openapi::{
+    ByteString,
+    api::{
+        core::v1::{Secret, Service},
+        discovery::v1::EndpointSlice,
+    },
+};
+use kube::{Api, ResourceExt};
+use serde_json::json;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Returns warnings for the status. Makes no request for a cluster that was not adopted.
+pub(super) async fn carry_out(
+    cluster: &ValidatedCluster,
+    addresses: &Addresses,
+    context: &Context,
+) -> Result<Vec<String>, WriteError> {
+    let Some(adoption) = &cluster.adoption else { return Ok(Vec::new()) };
+    let warnings = Box::pin(apply_aliases(cluster, addresses, context)).await?;
+    Box::pin(update_trust(cluster, adoption, context)).await?;
+    Ok(warnings)
+}
+
+fn is_handed_over(object: &impl ResourceExt, cluster: &ValidatedCluster) -> bool {
+    object.annotations().get(names::ADOPTED_BY) == Some(&cluster.name)
+}
+
+async fn apply_aliases(
+    cluster: &ValidatedCluster,
+    addresses: &Addresses,
+    context: &Context,
+) -> Result<Vec<String>, WriteError> {
+    let (client, namespace) = (context.writer.client(), &cluster.namespace);
+    let mut missing = BTreeSet::new();
+    for name in
+        BTreeSet::from_iter(cluster.nodes.iter().filter_map(|it| Some(&cluster.adopted(it)?.subdomain)))
+    {
+        let service = Api::<Service>::namespaced(client.clone(), namespace).get_metadata_opt(name).await;
+        if !service
+            .map_err(|error| failed::<Service>(name, error))?
+            .is_some_and(|it| is_handed_over(&it, cluster))
+        {
+            missing.insert(name);
+        }
+    }
+    let adopted = |node| {
+        cluster
+            .adopted(node)
+            .filter(|it| !matches!(it.state, AdoptedNodeState::Source | AdoptedNodeState::Returning))
+    };
+    let alias = |node| {
+        let (node, adopted): (&Node, _) =
+            (node, adopted(node).filter(|it| !missing.contains(&it.subdomain))?);
+        Some(dns_alias(cluster, node, adopted, addresses.cluster_ip(&node.name)?.parse().ok()?))
+    };
+    let present = observe::list::<EndpointSlice>(client, namespace, &cluster.name).await;
+    let present = present.map_err(|error| failed::<EndpointSlice>(&cluster.name, error))?;
+    context
+        .writer
+        .apply(namespace, &Vec::from_iter(cluster.nodes.iter().filter_map(alias)), &present)
+        .await?;
+    // A node that is being removed keeps its name for as long as it has its Service.
+    let mut kept = Vec::new();
+    for slice in
+        present.iter().filter(|it| it.owner_references().iter().any(|it| it.uid == cluster.owner.uid))
+    {
+        let name = slice.name_any();
+        let is_used = match cluster.nodes.iter().find(|it| it.name == name) {
+            Some(node) => adopted(node).is_some(),
+            None => {
+                let service =
+                    Api::<Service>::namespaced(client.clone(), namespace).get_metadata_opt(&name).await;
+                service.map_err(|error| failed::<Service>(&name, error))?.is_some()
+            }
+        };
+        kept.extend(is_used.then_some(name));
+    }
+    context.writer.prune(namespace, &cluster.owner.uid, &present, &kept).await?;
+    let (key, name) = (names::ADOPTED_BY, &cluster.name);
+    let warning = |it| {
+        format!(
+            "spec.adoption: the old broker names need the headless Service {it} with the annotation {key}={name}; restore it"
+        )
+    };
+    Ok(missing.into_iter().map(warning).collect())
+}
+
+/// Copies the cluster CA's certificates into Strimzi's Secret, under its old truststore password.
+async fn update_trust(
+    cluster: &ValidatedCluster,
+    adoption: &Adoption,
+    context: &Context,
+) -> Result<(), WriteError> {
+    let Some(strimzi) = adoption.strimzi_cluster.as_ref().filter(|_| !adoption.is_pending()) else {
+        return Ok(());
+    };
+    let api = Api::<Secret>::namespaced(context.writer.client().clone(), &cluster.namespace);
+    let read = async |name: String| api.get_opt(&name).await.map_err(|error| failed::<Secret>(&name, error));
+    let old = read(names::trust_secret(strimzi)).await?.filter(|it| is_handed_over(it, cluster));
+    let Some((old, own)) = old.zip(read(names::trust_secret(&cluster.name)).await?) else { return Ok(()) };
+    let trusted = text(&own, names::AUTHORITIES_FILE);
+    let Some(trusted) = trusted.filter(|_| trusted != text(&old, names::AUTHORITIES_FILE)) else {
+        return Ok(());
+    };
+    let (mut data, [store, password]) =
+        (BTreeMap::from([(names::AUTHORITIES_FILE, bytes(trusted))]), names::TRUST_STORE_FILES);
+    if let Some(password) = text(&old, password) {
+        let file =
+            trust_store(trusted, password).map_err(|error| WriteError::Certificate(error.to_string()))?;
+        data.insert(store, ByteString(file));
+    }
+    context.writer.amend_if_there::<Secret>(&cluster.namespace, &old.name_any(), &json!({"data": data})).await
+}

@@ -1,0 +1,134 @@
+//! The reconciliation of a cluster that can still be given back (docs/decisions/0040).
+//!
+//! `kubectl ottla adopt` decides when a node moves. The operator only starts and stops nodes as
+//! `spec.adoption` requires, and renews their certificates. It changes nothing in Kafka.
+
+use super::{
+    act::{addresses, apply, endpoints},
+    build::{self, address::Addresses},
+    check,
+    observe::{Observed, last_served::named, pod},
+    spec::{self, Node, ValidatedCluster},
+    status::reporting::{self, Interruption},
+};
+use crate::{
+    context::Context,
+    crd::{
+        KafkaCluster, KafkaClusterStatus,
+        cluster::{
+            AdoptedNodeState::{Adopted, Adopting, Returning},
+            Adoption,
+        },
+        conditions::{Outcome, State},
+    },
+    ids, names,
+};
+use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
+use kube::{Api, ResourceExt, api::ListParams};
+use std::{collections::BTreeSet, time::Duration};
+
+/// No watch reports the end of an old pod.
+const WHILE_ADOPTING: Duration = Duration::from_secs(1);
+
+/// Returns when to reconcile again.
+pub(super) async fn reconcile(
+    resource: &KafkaCluster,
+    adoption: &Adoption,
+    observed: &Observed,
+    context: &Context,
+) -> Result<Duration, Interruption> {
+    // First, because a rollback must work with an invalid spec.
+    stop_returning_node(adoption, observed, context).await?;
+    endpoints::update(observed, None, &context.writer).await?;
+    if context.requires_authentication {
+        spec::security::require_authentication(&resource.spec)?;
+    }
+    let cluster = spec::validate(resource, observed, &context.default_image, ids::random)?;
+    check::configuration::judge(&cluster)?;
+    let applied = apply::foundation(&cluster, observed, None, context).await?;
+    apply::budgets(&cluster, observed, &BTreeSet::new(), context).await?;
+    let is_waiting = start_nodes(&cluster, observed, &applied.addresses, context).await?;
+    // An address of the Kubernetes node is known only once the pod runs.
+    let wanted = addresses::wanted(&cluster, observed, &applied.addresses);
+    addresses::tell(&cluster, &wanted, applied.certificates.operator.as_ref()).await;
+    let outcome = match applied.certificates.unusable.first() {
+        Some(problem) => Outcome::degraded("SecretUnusable", problem.clone(), false),
+        None => outcome(&cluster, observed),
+    };
+    let status = KafkaClusterStatus {
+        cluster_id: Some(cluster.cluster_id.to_string()),
+        warnings: applied.certificates.warnings.into_iter().collect(),
+        ..KafkaClusterStatus::default()
+    };
+    reporting::write(resource, status, &outcome, Vec::new(), context).await?;
+    Ok(if is_waiting { WHILE_ADOPTING } else { reporting::UNDER_WAY })
+}
+
+/// `source` stops nothing: an outdated manifest has it for all nodes.
+async fn stop_returning_node(
+    adoption: &Adoption,
+    observed: &Observed,
+    context: &Context,
+) -> Result<(), Interruption> {
+    for set in &observed.stateful_sets {
+        let node = names::pool_and_id(set).and_then(|(pool, id)| adoption.node(&pool, id.0));
+        if node.is_some_and(|it| it.state == Returning) {
+            let (namespace, uid) = (set.namespace().unwrap_or_default(), set.uid().unwrap_or_default());
+            context.writer.delete::<StatefulSet>(&namespace, &set.name_any(), uid).await?;
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a node waits for its PVCs.
+async fn start_nodes(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    addresses: &Addresses,
+    context: &Context,
+) -> Result<bool, Interruption> {
+    let (writer, namespace, mut is_waiting) = (&context.writer, &cluster.namespace, false);
+    for (node, rendered) in cluster.nodes.iter().zip(build::workload(cluster, observed, addresses).nodes) {
+        if !cluster.adopted(node).is_some_and(|it| matches!(it.state, Adopting | Adopted)) {
+            continue;
+        }
+        if named(&observed.stateful_sets, &node.name).is_none() {
+            let pods = Api::<Pod>::namespaced(writer.client().clone(), namespace)
+                .list(&ListParams::default())
+                .await?;
+            if pods.iter().any(|pod| pod.name_any() != names::pod(&node.name) && mounts(pod, node)) {
+                is_waiting = true;
+                continue;
+            }
+        }
+        let sent = rendered.sent();
+        writer.apply(namespace, &[rendered.config_map], &observed.config_maps).await?;
+        writer
+            .apply_as(namespace, &[rendered.stateful_set], &observed.stateful_sets, |_| sent.clone())
+            .await?;
+    }
+    Ok(is_waiting)
+}
+
+fn mounts(pod: &Pod, node: &Node) -> bool {
+    let volumes = pod.spec.iter().flat_map(|it| it.volumes.iter().flatten());
+    let mut claims = volumes.filter_map(|it| it.persistent_volume_claim.as_ref());
+    claims.any(|claim| node.volumes.iter().any(|it| it.claim == claim.claim_name))
+}
+
+fn outcome(cluster: &ValidatedCluster, observed: &Observed) -> Outcome {
+    let runs = |node: &&Node| {
+        let is_ready = named(&observed.pods, &names::pod(&node.name)).is_some_and(pod::is_ready);
+        is_ready && cluster.adopted(node).is_some_and(|it| it.state == Adopted)
+    };
+    let (running, all) = (cluster.nodes.iter().filter(runs).count(), cluster.nodes.len());
+    if running < all {
+        let failure = observed.pod_failures.values().next().map(|it| format!("; {it}")).unwrap_or_default();
+        return Outcome::progressing(
+            "Adopting",
+            format!("{running} of {all} nodes are adopted and ready{failure}"),
+        );
+    }
+    let message = "all nodes are adopted; run kubectl ottla adopt with --commit or --rollback".to_owned();
+    Outcome { reason: "AwaitingCommit", message, state: State::ReadyProgressing }
+}

@@ -1,0 +1,85 @@
+//! What an adopted cluster renders in addition (docs/decisions/0040).
+
+use crate::{
+    cluster::spec::{Node, ValidatedCluster},
+    crd::cluster::{AdoptedNode, Listener, ListenerType},
+    names,
+};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
+use std::net::IpAddr;
+
+/// Lines of `server.properties`.
+pub(super) fn properties(cluster: &ValidatedCluster, node: &Node) -> Vec<(&'static str, String)> {
+    let pending = cluster.pending_adoption();
+    // A static quorum elects no leader from bootstrap servers alone.
+    let voters = pending.filter(|it| it.static_quorum).map(|_| {
+        let voters = cluster.controllers().map(|it| format!("{}@{}", it.id, cluster.voter_address(it)));
+        Vec::from_iter(voters).join(",")
+    });
+    let lines = [
+        ("broker.rack", cluster.adopted(node).and_then(|it| it.rack.clone())),
+        ("controller.quorum.voters", voters),
+        (
+            "ottla.nodes.tls.skip.sasl",
+            pending.and_then(|it| it.sasl_secret.as_ref()).map(|_| "true".to_owned()),
+        ),
+    ];
+    lines.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+}
+
+/// The old controller port, which the node's Service forwards to the new one.
+pub(super) fn old_controller_port(cluster: &ValidatedCluster, node: &Node) -> Option<i32> {
+    cluster.adopted(node)?.controller_address.as_ref()?.rsplit_once(':')?.1.parse().ok()
+}
+
+/// Whether an old load balancer serves this broker, so that it needs no second one.
+pub(super) fn has_load_balancer(cluster: &ValidatedCluster, listener: &Listener, node: &Node) -> bool {
+    let is_pinned = ValidatedCluster::advertised(listener, node.id).is_some_and(|it| it.host.is_some());
+    listener.type_ == ListenerType::Loadbalancer && is_pinned && cluster.adopted(node).is_some()
+}
+
+/// A new broker also answers on the old bootstrap addresses.
+pub(super) fn certificate_names(cluster: &ValidatedCluster, node: &Node) -> Vec<String> {
+    if let Some(adopted) = cluster.adopted(node) {
+        return adopted.certificate_names.clone();
+    }
+    let all = || cluster.adoption.iter().flat_map(|it| &it.nodes);
+    let is_for_one_pod = |name: &String| all().any(|it| name.starts_with(&format!("{}.", it.hostname)));
+    all()
+        .flat_map(|it| &it.certificate_names)
+        .filter(|it| node.is_broker() && !is_for_one_pod(it))
+        .cloned()
+        .collect()
+}
+
+/// Adds the old pod's name to its headless Service. It resolves to the node's Service, so it stays valid when
+/// the pod restarts.
+pub fn dns_alias(
+    cluster: &ValidatedCluster,
+    node: &Node,
+    adopted: &AdoptedNode,
+    address: IpAddr,
+) -> EndpointSlice {
+    let mut metadata = super::node_metadata(cluster, node);
+    metadata.labels.get_or_insert_default().extend([
+        ("kubernetes.io/service-name".to_owned(), adopted.subdomain.clone()),
+        ("endpointslice.kubernetes.io/managed-by".to_owned(), names::FIELD_MANAGER.to_owned()),
+    ]);
+    let endpoint = Endpoint {
+        addresses: vec![address.to_string()],
+        hostname: Some(adopted.hostname.clone()),
+        conditions: Some(EndpointConditions { ready: Some(true), ..EndpointConditions::default() }),
+        ..Endpoint::default()
+    };
+    let port = EndpointPort {
+        name: Some(names::ADMIN.to_owned()),
+        port: Some(names::ADMIN_PORT),
+        ..EndpointPort::default()
+    };
+    EndpointSlice {
+        metadata,
+        address_type: if address.is_ipv4() { "IPv4" } else { "IPv6" }.to_owned(),
+        endpoints: vec![endpoint],
+        ports: Some(vec![port]),
+    }
+}

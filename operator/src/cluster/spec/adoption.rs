@@ -1,0 +1,71 @@
+//! Checks `spec.adoption` against the PVCs, and resolves what an adopted cluster has inherited.
+
+use super::{Invalid, Node, ValidatedCluster};
+use crate::{
+    cluster::observe::Observed,
+    crd::{
+        KafkaCluster,
+        cluster::{AdoptedNode, Adoption, AdoptionPhase, Mode},
+    },
+    names,
+};
+use kube::ResourceExt;
+
+/// The operator must never take an adopted PVC for missing, or start an empty node in place of an old one.
+pub(super) fn check(cluster: &KafkaCluster, nodes: &[Node], observed: &Observed) -> Result<(), Invalid> {
+    let invalid = |reason| Err(Invalid::Spec { field: "spec.adoption".to_owned(), reason });
+    let Some(adoption) = &cluster.spec.adoption else {
+        return match observed.claims.iter().find(|it| it.annotations().contains_key(names::ADOPTED_AS)) {
+            None => Ok(()),
+            Some(claim) => invalid(format!(
+                "is missing, but PVC {} was adopted: create the KafkaCluster from the manifest that you \
+                 exported after the commit",
+                claim.name_any()
+            )),
+        };
+    };
+    let is_inherited = |node: &Node| {
+        let has_data = node.volumes.iter().all(|it| it.directory.formatted && it.sub_path.is_some());
+        has_data
+            && adoption
+                .node(&node.pool, node.id.0)
+                .is_some_and(|it| it.controller_address.is_some() == node.is_controller())
+    };
+    let is_same = nodes.len() == adoption.nodes.len() && nodes.iter().all(is_inherited);
+    if adoption.phase == AdoptionPhase::Migrating && !(is_same && cluster.spec.mode == Mode::Running) {
+        return invalid(
+            "nodes, roles, PVCs and spec.mode must stay as they are until the commit: undo the change"
+                .to_owned(),
+        );
+    }
+    Ok(())
+}
+
+impl ValidatedCluster {
+    /// The adoption, until it is committed.
+    pub fn pending_adoption(&self) -> Option<&Adoption> {
+        self.adoption.as_ref().filter(|it| it.is_pending())
+    }
+
+    /// What a node has inherited.
+    pub fn adopted(&self, node: &Node) -> Option<&AdoptedNode> {
+        self.adoption.as_ref()?.node(&node.pool, node.id.0)
+    }
+
+    /// Kafka's name of the controller listener.
+    pub fn controller_listener(&self) -> &str {
+        self.adoption.as_ref().map_or("CONTROLLER", |it| &it.controller_listener)
+    }
+
+    /// Kafka's name of the inter-broker listener.
+    pub fn replication_listener(&self) -> &str {
+        self.adoption.as_ref().map_or("REPLICATION", |it| &it.replication_listener)
+    }
+
+    /// The address under which other nodes know a controller.
+    pub fn voter_address(&self, node: &Node) -> String {
+        let old =
+            self.pending_adoption().and(self.adopted(node)).and_then(|it| it.controller_address.clone());
+        old.unwrap_or_else(|| names::voter_address(&node.name, &self.namespace))
+    }
+}

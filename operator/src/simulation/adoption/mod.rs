@@ -1,0 +1,280 @@
+//! The shipped procedure of `kubectl ottla adopt` and the shipped operator take over a modeled cluster.
+
+mod platform;
+mod source;
+
+use super::{
+    TAIL,
+    api::{Actor, CLUSTERS, PODS, SECRETS, SERVICES, TOPICS, USERS},
+    controllers::claims_of,
+    harness::{Harness, Verdict},
+    kubelet::MISSING_IMAGE,
+    manifests::{CLUSTER, NAMESPACE, key},
+    on_large_stack,
+    world::{Shared, World},
+};
+use crate::certificates::{self, Facts};
+use ottla_adoption::{
+    AdoptionError, AdoptionPlan, Platform, Procedure, SourceCluster, SourceKind, Timing, preflight,
+};
+use ottla_testkit::Rng;
+use serde_json::{Value, json};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+};
+
+const KINDS: [SourceKind; 2] = [SourceKind::Strimzi, SourceKind::Bitnami];
+
+struct AdoptionRun {
+    kind: SourceKind,
+    harness: RefCell<Harness>,
+    world: Shared,
+    /// Until the plugin crashes.
+    writes_left: Cell<usize>,
+    /// The operator crashes after the first occurrence of each of its writes.
+    crashes_operator: Cell<bool>,
+    is_installed: Cell<bool>,
+    kraft_version: Cell<i16>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Command {
+    Adopt,
+    RollBack,
+    Commit,
+}
+
+impl AdoptionRun {
+    fn new(kind: SourceKind, seed: u64) -> Self {
+        let harness = Harness::new(seed);
+        harness.create_namespace(NAMESPACE);
+        let (world, (writes_left, crashes_operator, is_installed, kraft_version)) =
+            (harness.world.clone(), Default::default());
+        world.lock().install_source(kind);
+        let run = Self {
+            kind,
+            harness: harness.into(),
+            world,
+            writes_left,
+            crashes_operator,
+            is_installed,
+            kraft_version,
+        };
+        run.sleep(40);
+        run.world
+            .lock()
+            .clusters
+            .get_mut(source::CLUSTER_ID)
+            .unwrap()
+            .create_topic("orders", 3, None, &mut Rng::new(seed))
+            .unwrap();
+        run.is_installed.set(true);
+        run
+    }
+
+    fn tick(&self) {
+        self.world.lock().control_source(self.kind);
+        let verdict = self.harness.borrow_mut().run_for(1);
+        let verdict = verdict
+            .and_then(|()| if self.is_installed.get() { self.check(&self.world.lock()) } else { Ok(()) });
+        verdict.unwrap_or_else(|violation| self.fail(&violation));
+    }
+
+    fn fail(&self, message: &str) -> ! {
+        let trace = std::mem::take(&mut self.world.lock().trace);
+        panic!("{:?}: {message}\n{}", self.kind, trace[trace.len().saturating_sub(TAIL)..].join("\n"))
+    }
+
+    /// The invariants of an adoption, in addition to the usual ones.
+    fn check(&self, world: &World) -> Verdict {
+        let (kafka, pods) = (world.kafka().unwrap(), world.store.list(PODS, NAMESPACE));
+        let require = |holds: bool, violation: &str| if holds { Ok(()) } else { Err(violation.to_owned()) };
+        let claims: Vec<_> = pods.iter().flat_map(|it| claims_of(it)).collect();
+        require(BTreeSet::from_iter(&claims).len() == claims.len(), "two pods have the same PVC")?;
+        require(kafka.nodes.values().filter(|it| it.is_ready).count() >= 2, "two nodes are down")?;
+        require(
+            kafka.partitions().all(|(_, _, it)| it.isr.len() >= 2),
+            "a partition is below its minimum ISR",
+        )?;
+        let is_dynamic =
+            kafka.image.configs.default_broker().get("log.retention.ms").is_some_and(|it| &**it == "-1");
+        for config in kafka.nodes.values().map(|it| &it.config) {
+            let is_in_file =
+                config.settings.iter().any(|(key, it)| key == "log.retention.ms" && it.value == "-1");
+            require(is_dynamic || is_in_file, "a node runs with the default retention")?;
+            require(
+                self.kraft_version.get() > 0 || config.quorum.voters.len() == 3,
+                "a node lacks the static voters",
+            )?;
+            let has_sasl = config.sasl.listeners.contains_key(&config.inter_broker_listener_name);
+            let is_old = config.admin.listener.is_none();
+            require(
+                is_old || has_sasl || !config.takes_plain_text_from_nodes,
+                "a node admits anonymous nodes",
+            )?;
+        }
+        let bootstrap = world.store.get(&key(SERVICES, "old-bootstrap")).unwrap();
+        let selector = bootstrap["spec"]["selector"].as_object().unwrap();
+        let serves = pods.iter().any(|pod| {
+            pod.is_ready() && selector.iter().all(|(key, it)| pod["metadata"]["labels"][key] == *it)
+        });
+        require(serves, "the old bootstrap Service selects no ready pod")
+    }
+
+    /// One run of the plugin, which crashes after `writes` writes.
+    fn attempt(&self, command: Command, writes: usize) -> Result<(), AdoptionError> {
+        self.writes_left.set(writes);
+        let plan = match AdoptionPlan::stored(self)?.pop() {
+            Some(plan) => plan,
+            None if command != Command::Adopt => return Ok(()),
+            None => {
+                let (plan, findings) = preflight::run(
+                    self,
+                    &SourceCluster { kind: self.kind, name: "old".to_owned() },
+                    CLUSTER,
+                )?;
+                assert!(findings.refusals.is_empty() && findings.downtime.is_empty(), "{findings:?}");
+                plan
+            }
+        };
+        let procedure = Procedure { platform: self, plan: &plan, timing: Timing { timeout: 300, settle: 0 } };
+        match command {
+            Command::Adopt => procedure.adopt(usize::MAX).map(drop),
+            Command::RollBack => procedure.roll_back(),
+            Command::Commit => procedure.commit(),
+        }
+    }
+
+    /// Runs the command again after each crash, and returns their number.
+    fn complete(&self, command: Command, writes: usize) -> usize {
+        if self.crashes_operator.get() {
+            self.world.lock().faults.crashed_after = Some(BTreeSet::new());
+        }
+        for crashes in 0..200 {
+            let result = self.attempt(command, writes);
+            self.sleep(3);
+            match result {
+                Ok(()) => return crashes,
+                Err(error) if error.to_string() == platform::CRASH => {}
+                Err(error) => self.fail(&format!("{command:?}: {error}")),
+            }
+        }
+        self.fail(&format!("{command:?} makes no progress"))
+    }
+
+    /// All that a rollback must restore.
+    fn objects(&self) -> Vec<(String, Value)> {
+        let world = self.world.lock();
+        let all = world.store.all().filter(|it| it.key.namespace == NAMESPACE);
+        let fields = |it: &Value| it.as_object().cloned().unwrap_or_default();
+        all.map(|it| {
+            let spec = (it.key.kind != PODS).then(|| &it["spec"]);
+            (
+                it.key.to_string(),
+                json!([
+                    fields(&it["metadata"]["labels"]),
+                    fields(&it["metadata"]["annotations"]),
+                    spec,
+                    it["data"]
+                ]),
+            )
+        })
+        .collect()
+    }
+
+    fn assert_restored(&self, before: &[(String, Value)]) {
+        let after = self.objects();
+        if let Some(changed) =
+            after.iter().chain(before).find(|it| !before.contains(it) || !after.contains(it))
+        {
+            self.fail(&format!("the rollback has left a difference: {changed:?}"));
+        }
+    }
+
+    fn edit(&self, change: impl FnOnce(&mut Value)) {
+        self.world
+            .lock()
+            .store
+            .update(&key(CLUSTERS, CLUSTER), Actor::User, |it| change(&mut it["spec"]))
+            .unwrap();
+    }
+
+    fn secret_value(&self, name: &str, file: &str) -> String {
+        certificates::text(&self.world.lock().store.get(&key(SECRETS, name)).unwrap().secret(), file)
+            .unwrap()
+            .to_owned()
+    }
+}
+
+#[test]
+fn adoption_rollback_and_commit_survive_a_crash_after_every_write() {
+    for kind in KINDS {
+        on_large_stack(|| {
+            let run = AdoptionRun::new(kind, 1);
+            run.crashes_operator.set(true);
+            let before = run.objects();
+            assert!(run.complete(Command::Adopt, 1) > 25);
+            assert!(run.complete(Command::RollBack, 1) > 20);
+            run.assert_restored(&before);
+            run.complete(Command::Adopt, usize::MAX);
+            assert!(run.complete(Command::Commit, 1) > 5);
+            assert!(
+                run.world.lock().kafka().unwrap().nodes.values().all(|it| it.config.quorum.voters.is_empty())
+            );
+        });
+    }
+}
+
+#[test]
+fn an_interrupted_adoption_can_be_rolled_back() {
+    let step = if std::env::var("OTTLA_OPERATOR_SEEDS").is_ok() { 1 } else { 8 };
+    for (kind, writes) in KINDS.into_iter().flat_map(|kind| (1..36).step_by(step).map(move |it| (kind, it))) {
+        on_large_stack(|| {
+            let run = AdoptionRun::new(kind, writes as u64);
+            let before = run.objects();
+            drop(run.attempt(Command::Adopt, writes));
+            run.complete(Command::RollBack, usize::MAX);
+            run.assert_restored(&before);
+        });
+    }
+}
+
+#[test]
+fn a_node_that_does_not_start_is_given_back() {
+    on_large_stack(|| {
+        let run = AdoptionRun::new(SourceKind::Bitnami, 2);
+        while run.world.lock().store.get(&key(CLUSTERS, CLUSTER)).is_none() {
+            run.attempt(Command::Adopt, 1).unwrap_err();
+        }
+        run.edit(|spec| spec["image"] = json!(MISSING_IMAGE));
+        let error = run.attempt(Command::Adopt, usize::MAX).unwrap_err().to_string();
+        assert!(error.starts_with("node 2 was given back") && error.contains("ImagePullBackOff"), "{error}");
+        assert_eq!(run.world.lock().kafka().unwrap().serving().count(), 3);
+    });
+}
+
+#[test]
+fn an_adopted_cluster_keeps_its_users_scales_and_renews_its_ca_with_the_same_key() {
+    on_large_stack(|| {
+        let run = AdoptionRun::new(SourceKind::Strimzi, 3);
+        let ca = || Facts::read(&run.secret_value("old-cluster-ca-cert", "ca.crt")).unwrap();
+        let before = ca();
+        run.complete(Command::Adopt, usize::MAX);
+        run.complete(Command::Commit, usize::MAX);
+        assert_eq!(run.secret_value("ada", "password"), source::PASSWORD);
+        run.edit(|spec| spec["nodePools"][0]["replicas"] = json!(4));
+        for _ in 0..15 {
+            run.sleep(330);
+            run.harness.borrow().skip_days(25);
+            run.world.lock().check_certificates();
+        }
+        run.sleep(1);
+        assert!(ca().public_key == before.public_key && ca().not_after > crate::clock::now());
+        let world = run.world.lock();
+        assert_eq!(world.kafka().unwrap().live_voters(), [0, 1, 2, 3]);
+        for (kind, name) in [(CLUSTERS, CLUSTER), (TOPICS, "orders"), (USERS, "ada")] {
+            assert!(world.store.get(&key(kind, name)).unwrap().is_ready(), "{name}");
+        }
+    });
+}

@@ -1,0 +1,220 @@
+//! A Strimzi or Bitnami cluster of three nodes: its objects, and the controller that runs its pods.
+//! That controller ignores the admission policy, so the order of the steps alone must protect the volumes.
+
+use crate::{
+    certificates::{CertificateAuthority, DAY, Wanted, authority::Signer, bytes},
+    clock, ids,
+    simulation::{
+        api::{Actor, CLAIMS, CONFIG_MAPS, PODS, SECRETS, SERVICES, SETS, USERS, items, text},
+        kafka::Kafka,
+        kubelet::Volume,
+        manifests::{NAMESPACE, key},
+        world::World,
+    },
+};
+use ottla_adoption::SourceKind;
+use ottla_client::admin::Purpose;
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
+use serde_json::{Value, json};
+
+pub const CLUSTER_ID: &str = "c2hvcC1leGFtcGxlLTAwMQ";
+pub const PASSWORD: &str = "her-old-password";
+const POD_SETS: &str = "strimzipodsets";
+
+fn labels(kind: SourceKind) -> Value {
+    match kind {
+        SourceKind::Strimzi => {
+            json!({"strimzi.io/cluster": "old", "strimzi.io/kind": "Kafka", "strimzi.io/name": "old-kafka", "strimzi.io/pool-name": "main"})
+        }
+        SourceKind::Bitnami => {
+            json!({"app.kubernetes.io/instance": "old", "app.kubernetes.io/part-of": "kafka"})
+        }
+    }
+}
+
+fn host(id: i32) -> String {
+    format!("old-main-{id}.old-headless.{NAMESPACE}.svc")
+}
+
+/// The node's configuration file. Its retention is set nowhere else.
+pub fn properties(kind: SourceKind, id: i32) -> String {
+    let (client, replication, controller, port, protocol) = match kind {
+        SourceKind::Strimzi => ("PLAIN-9092", "REPLICATION-9091", "CONTROLPLANE-9090", 9090, "SSL"),
+        SourceKind::Bitnami => ("CLIENT", "INTERNAL", "CONTROLLER", 9093, "SASL_PLAINTEXT"),
+    };
+    let (own, next) = (host(id), port + 1);
+    let voters = [0, 1, 2].map(|id| format!("{id}@{}:{port}", host(id))).join(",");
+    let login = r#"plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="n" password="p" user_n="p";"#;
+    let mut lines = vec![
+        format!(
+            "node.id={id}\nprocess.roles=broker,controller\nlog.dirs=/disk/log-{id}\nlog.retention.ms=-1"
+        ),
+        format!("controller.quorum.voters={voters}\ndefault.replication.factor=3\nmin.insync.replicas=2"),
+        format!("listeners={client}://:9092,{replication}://:{next},{controller}://:{port}"),
+        format!("advertised.listeners={client}://{own}:9092,{replication}://{own}:{next}"),
+        format!(
+            "listener.security.protocol.map={client}:SASL_PLAINTEXT,{replication}:{protocol},{controller}:{protocol}"
+        ),
+        format!("inter.broker.listener.name={replication}\ncontroller.listener.names={controller}"),
+        format!("listener.name.{}.sasl.enabled.mechanisms=SCRAM-SHA-512", client.to_lowercase()),
+    ];
+    if kind == SourceKind::Bitnami {
+        lines.extend(
+            ["enabled.mechanisms", "mechanism.controller.protocol", "mechanism.inter.broker.protocol"]
+                .map(|it| format!("sasl.{it}=PLAIN")),
+        );
+        lines.extend(["internal", "controller"].map(|it| format!("listener.name.{it}.{login}")));
+    }
+    lines.join("\n")
+}
+
+fn pod(kind: SourceKind, id: i32) -> Value {
+    let (name, mut labels) = (format!("old-main-{id}"), labels(kind));
+    labels["statefulset.kubernetes.io/pod-name"] = json!(name);
+    let container = json!({"name": "kafka", "env": [{"name": "OTTLA_CLUSTER_ID", "value": CLUSTER_ID}],
+        "ports": [{"name": "client", "containerPort": 9092}],
+        "volumeMounts": [{"name": "data", "mountPath": "/disk"}]});
+    let volumes = json!([{"name": "data", "persistentVolumeClaim": {"claimName": format!("data-{name}")}},
+        {"name": "config", "configMap": {"name": name}}, {"name": "keys", "secret": {"secretName": name}}]);
+    json!({"metadata": {"name": name, "labels": labels}, "status": {"phase": "Pending"},
+        "spec": {"subdomain": "old-headless", "containers": [container], "volumes": volumes}})
+}
+
+/// As Strimzi's: valid for a year, and unable to sign a successor.
+fn authority(name: &str) -> CertificateAuthority {
+    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    [params.not_before, params.not_after] = [-1, 365].map(|days| {
+        time::OffsetDateTime::from_unix_timestamp(clock::now().as_second() + days * DAY).unwrap()
+    });
+    CertificateAuthority::lone(
+        Signer::read(&params.self_signed(&key).unwrap().pem(), &key.serialize_pem()).unwrap(),
+    )
+}
+
+impl World {
+    fn add(&mut self, kind: &str, name: &str, object: Value) {
+        self.store.create(&key(kind, name), object, Actor::User).unwrap();
+    }
+
+    fn add_secret(&mut self, name: &str, data: &[(&str, &str)]) {
+        let data: Value = data.iter().map(|(key, value)| (*key, json!(bytes(value)))).collect();
+        self.add(
+            SECRETS,
+            name,
+            json!({"metadata": {"labels": {"strimzi.io/kind": "KafkaUser"}}, "data": data}),
+        );
+    }
+
+    fn add_service(&mut self, name: &str, selector: &Value) {
+        let ports = json!([{"port": 9092, "targetPort": "client"}]);
+        self.add(
+            SERVICES,
+            name,
+            json!({"spec": {"type": "ClusterIP", "selector": selector, "ports": ports}}),
+        );
+    }
+
+    pub(super) fn install_source(&mut self, kind: SourceKind) {
+        let (mut kafka, ca) = (Kafka::new(CLUSTER_ID), authority("cluster-ca"));
+        let voters = [0, 1, 2].map(|id| format!("{id}@{}:9090:{}", host(id), ids::random())).join(",");
+        for id in 0..3 {
+            let (name, directory) = (format!("old-main-{id}"), kafka.bootstrap(&voters, id));
+            self.volumes
+                .insert(name.clone(), Volume::Formatted { cluster: CLUSTER_ID.to_owned(), directory });
+            let spec = json!({"volumeName": name, "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "5Gi"}}});
+            self.add(
+                CLAIMS,
+                &format!("data-{name}"),
+                json!({"metadata": {"labels": labels(kind)}, "spec": spec}),
+            );
+            // The model has no traffic between nodes, and so needs no keystores.
+            let file = properties(kind, id).replace(":SSL", ":PLAINTEXT");
+            self.add(CONFIG_MAPS, &name, json!({"data": {"server.properties": file}}));
+            let wanted = Wanted {
+                subject: name.clone(),
+                organization: None,
+                names: [host(id)].into(),
+                purpose: Purpose::Both,
+                life: 365 * DAY,
+                renewal: None,
+            };
+            let signed = wanted.issue(&ca, clock::now(), &KeyPair::generate().unwrap()).unwrap();
+            self.add_secret(&name, &[(&format!("{name}.crt"), &signed.certificate)]);
+            self.add_service(&name, &pod(kind, id)["metadata"]["labels"]);
+        }
+        self.clusters.insert(CLUSTER_ID.to_owned(), kafka);
+        ["old-headless", "old-bootstrap"].into_iter().for_each(|it| self.add_service(it, &labels(kind)));
+        let metadata = json!({"labels": labels(kind)});
+        if kind == SourceKind::Bitnami {
+            let spec =
+                json!({"replicas": 3, "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}});
+            return self.add(SETS, "old-main", json!({"metadata": metadata, "spec": spec}));
+        }
+        for (name, ca) in [("old-cluster-ca", ca), ("old-clients-ca", authority("clients-ca"))] {
+            self.add_secret(name, &[("ca.key", &ca.current.key)]);
+            self.add_secret(&format!("{name}-cert"), &[("ca.crt", &ca.current.certificate)]);
+        }
+        self.add_secret(
+            "old-cluster-operator-certs",
+            &[("cluster-operator.crt", ""), ("cluster-operator.key", "")],
+        );
+        self.add_secret("ada", &[("password", PASSWORD)]);
+        self.add(
+            &format!("strimzi-{USERS}"),
+            "ada",
+            json!({"metadata": metadata, "spec": {"authentication": {"type": "scram-sha-512"}}}),
+        );
+        self.add(
+            "strimzi-kafkatopics",
+            "orders",
+            json!({"metadata": {"labels": labels(kind), "finalizers": ["strimzi.io/topic-operator"]}}),
+        );
+        self.add("strimzi-kafkas", "old", json!({"spec": {}}));
+        self.add(
+            POD_SETS,
+            "old-main",
+            json!({"metadata": metadata, "spec": {"pods": Vec::from_iter((0..3).map(|id| pod(kind, id)))}}),
+        );
+    }
+
+    pub(super) fn control_source(&mut self, kind: SourceKind) {
+        if let Some(kafka) = self.store.get(&key("strimzi-kafkas", "old")) {
+            let is_paused = kafka["metadata"]["annotations"]["strimzi.io/pause-reconciliation"] == "true";
+            let condition =
+                json!({"type": if is_paused { "ReconciliationPaused" } else { "Ready" }, "status": "True"});
+            self.store
+                .patch(
+                    &kafka.key,
+                    Actor::Kubernetes,
+                    &json!({"status": {"observedGeneration": 1, "conditions": [condition]}}),
+                )
+                .unwrap();
+        }
+        let workload = [SETS, POD_SETS].into_iter().find_map(|it| self.store.get(&key(it, "old-main")));
+        let spec = workload.map(|it| it["spec"].clone()).unwrap_or_default();
+        for id in 0..3 {
+            let name = format!("old-main-{id}");
+            let is_listed = items(&spec["pods"]).iter().any(|it| it["metadata"]["name"] == name);
+            match (
+                is_listed || spec["replicas"].as_i64() > Some(id.into()),
+                self.store.get(&key(PODS, &name)),
+            ) {
+                (true, None) => self.add(PODS, &name, pod(kind, id)),
+                (false, Some(pod)) => drop(self.store.delete(&pod.key, Actor::Kubernetes)),
+                (false, None) if spec["persistentVolumeClaimRetentionPolicy"]["whenScaled"] == "Delete" => {
+                    drop(self.store.delete(&key(CLAIMS, &format!("data-{name}")), Actor::Kubernetes));
+                }
+                _ => {}
+            }
+        }
+        for service in
+            self.store.list(SERVICES, NAMESPACE).iter().filter(|it| text(&it["spec"]["clusterIP"]).is_empty())
+        {
+            let number = self.store.changes.len();
+            let address = json!({"spec": {"clusterIP": format!("10.96.{}.{}", number >> 8, number & 255)}});
+            self.store.patch(&service.key, Actor::Kubernetes, &address).unwrap();
+        }
+    }
+}

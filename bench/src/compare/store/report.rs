@@ -82,7 +82,8 @@ impl Report {
         };
         let [value, baseline] = [column(|it| Some(it.value)), column(|it| it.baseline)]
             .map(|values| median(&values).map(|it| spread(it, &values)).unwrap_or_default());
-        let ratio = ratio_spread(column(|it| Some(it.value / it.baseline?))).unwrap_or_default();
+        let ratio = ratio_spread(column(|it| Some(it.value / it.baseline?).filter(|it| it.is_finite())))
+            .unwrap_or_default();
         format!("| {title} | {value} | {baseline} | {ratio} |\n")
     }
 }

@@ -203,6 +203,10 @@ pub trait DiskFile: Send + Sync + std::fmt::Debug {
         Ok(self.len()? == 0)
     }
 
+    /// Starts to write the content to the disk, and drops from the page cache what is written already.
+    /// It makes nothing durable, and [`DiskFile::sync`] still reports every failure.
+    fn start_write_back(&self) {}
+
     /// Makes the content (and length) durable.
     ///
     /// # Errors

@@ -121,6 +121,11 @@ struct StdFile {
 }
 
 impl DiskFile for StdFile {
+    #[cfg(target_os = "linux")]
+    fn start_write_back(&self) {
+        let _ = rustix::fs::fadvise(self.file(), 0, None, rustix::fs::Advice::DontNeed);
+    }
+
     fn file(&self) -> &Arc<File> {
         &self.file
     }

@@ -21,6 +21,8 @@ use crate::segment::Segment;
 use crate::types::{Offset, TimestampMs};
 
 pub(super) const DIRECTORY: &str = "restore";
+/// After this many bytes the disk starts to write, so that it works during the download.
+const WRITE_BACK_BYTES: usize = 4 << 20;
 
 /// The records below a log's local start offset, while they are written.
 #[derive(Debug)]
@@ -28,6 +30,8 @@ pub struct RestoredPrefix {
     log: Log,
     end: Offset,
     began: TimestampMs,
+    /// Since the last write-back.
+    dirty_bytes: usize,
 }
 
 /// A complete and durable [`RestoredPrefix`].
@@ -70,6 +74,11 @@ impl RestoredPrefix {
         }
         self.log.append_as_follower(records.slice(wanted), self.began)?;
         self.log.forget_replicated(self.log.end);
+        self.dirty_bytes += records.len();
+        if self.dirty_bytes >= WRITE_BACK_BYTES {
+            self.dirty_bytes = 0;
+            self.log.active()?.file()?.start_write_back();
+        }
         Ok(())
     }
 
@@ -104,7 +113,7 @@ impl Log {
         let config = LogConfig { preallocate: false, ..self.config.clone() };
         let opening = Opening { log_start_offset: self.start, ..Opening::default() };
         let log = Self::open(dir, config, Arc::clone(&self.disk), opening, now)?;
-        Ok(Some(RestoredPrefix { log, end: self.local_start, began: now }))
+        Ok(Some(RestoredPrefix { log, end: self.local_start, began: now, dirty_bytes: 0 }))
     }
 
     /// Makes the records part of this log, unless they were deleted meanwhile.

@@ -14,7 +14,8 @@ pub(crate) fn read_entries<T>(
     path: &Path,
     parse: impl Fn(&[&str]) -> Option<T>,
 ) -> Result<Option<Vec<T>>, LogError> {
-    let Some(text) = super::read_text(disk, path)? else { return Ok(None) };
+    // Kafka creates the file empty, and writes it only when there is an entry.
+    let Some(text) = super::read_text(disk, path)?.filter(|it| !it.is_empty()) else { return Ok(None) };
     decode(&text, parse).map(Some).map_err(|reason| corrupt(path, reason))
 }
 

@@ -11,6 +11,8 @@ fn offsets_are_lines_of_topic_partition_offset() {
     let path = dir.path().join(RECOVERY_POINT);
     let checkpoint = OffsetCheckpoint::new(Arc::new(StdDisk), path.clone());
     assert!(checkpoint.read().unwrap().is_empty());
+    std::fs::write(&path, "").unwrap();
+    assert!(checkpoint.read().unwrap().is_empty(), "as Kafka creates it");
     let offsets =
         BTreeMap::from([(("a".to_owned(), 3), Offset(7)), (("b-c".to_owned(), 0), Offset(1 << 40))]);
     checkpoint.write(&offsets).unwrap();

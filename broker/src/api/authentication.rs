@@ -188,6 +188,10 @@ impl Credentials for Known<'_> {
         self.listener?.users.get(user).map(String::as_str)
     }
 
+    fn plain_uses_scram(&self) -> bool {
+        self.listener.is_some_and(|it| it.plain_uses_scram)
+    }
+
     fn scram(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential> {
         let image = self.node.controller.image();
         let stored = image.security.scram.get(&(scram_code(mechanism), user.into()))?;

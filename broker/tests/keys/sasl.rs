@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
+use ottla_client::ScramHash;
+use ottla_wire::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use ottla_wire::messages::{
-    ApiVersionsRequest, MetadataRequest, SaslAuthenticateRequest, SaslAuthenticateResponse,
-    SaslHandshakeRequest,
+    AlterUserScramCredentialsRequest, ApiVersionsRequest, MetadataRequest, SaslAuthenticateRequest,
+    SaslAuthenticateResponse, SaslHandshakeRequest,
 };
 use tokio::io::AsyncWriteExt as _;
 
@@ -66,6 +68,40 @@ async fn clients_choose_among_the_configured_mechanisms() {
     assert_eq!(choose(&mut open, "PLAIN").await, 34, "nobody is asked there");
     open.call(&MetadataRequest::default(), 9).await;
     node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn plain_checks_scram_credentials_if_configured() {
+    let user = |name: &str, mechanism, hash: ScramHash| ScramCredentialUpsertion {
+        name: name.into(),
+        mechanism,
+        iterations: 4096,
+        salt: vec![1; 16].into(),
+        salted_password: hash.salted("stored", &[1; 16], 4096.try_into().unwrap()).into(),
+        ..Default::default()
+    };
+    for has_jaas in [false, true] {
+        let own = [PLAIN, ("ottla.sasl.plain.scram.credentials", "true")];
+        let node = TestNode::start_with(&[&LISTENERS[..2 + usize::from(has_jaas)], &own].concat()).await;
+        let upsertions = vec![user("ada", 1, ScramHash::Sha256), user("eve", 2, ScramHash::Sha512)];
+        let mut admin = node.client().await;
+        admin.call(&AlterUserScramCredentialsRequest { upsertions, ..Default::default() }, 0).await;
+        // The broker has applied the credentials once it has a later record.
+        admin.create_topic("later", 1, &[]).await;
+        for (name, password, is_accepted) in [
+            ("ada", "stored", !has_jaas),
+            ("eve", "stored", !has_jaas),
+            ("ada", "lovelace", has_jaas),
+            ("eve", "store", false),
+            ("nobody", "stored", false),
+        ] {
+            let mut client = connect(&node).await;
+            choose(&mut client, "PLAIN").await;
+            let code = prove(&mut client, name, password).await.error_code;
+            assert_eq!(code, if is_accepted { 0 } else { 58 }, "{name}, {password}");
+        }
+        node.stop().await;
+    }
 }
 
 /// Version 0 of SaslHandshake: messages without headers.

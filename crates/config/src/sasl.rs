@@ -64,6 +64,8 @@ pub struct ListenerSasl {
     pub mechanisms: BTreeMap<Mechanism, Option<Duration>>,
     /// Passwords by user, for PLAIN.
     pub users: BTreeMap<String, String>,
+    /// `ottla.sasl.plain.scram.credentials`: PLAIN checks passwords against SCRAM credentials instead.
+    pub plain_uses_scram: bool,
     /// Which tokens count, for OAUTHBEARER.
     pub oauth: Option<OAuth>,
     /// `ottla.anonymous.enable`: clients that choose no mechanism still get in.
@@ -73,10 +75,11 @@ pub struct ListenerSasl {
 /// Without the passwords.
 impl fmt::Debug for ListenerSasl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { mechanisms, users, oauth, takes_anonymous } = self;
+        let Self { mechanisms, users, plain_uses_scram, oauth, takes_anonymous } = self;
         f.debug_struct("ListenerSasl")
             .field("mechanisms", mechanisms)
             .field("users", &users.keys())
+            .field("plain_uses_scram", plain_uses_scram)
             .field("oauth", oauth)
             .field("takes_anonymous", takes_anonymous)
             .finish()
@@ -167,6 +170,7 @@ fn of_listener(read: &Reader<'_>, name: &ListenerName) -> Result<ListenerSasl, C
         let prefix = name.key(&format!("{}.", mechanism.name().to_lowercase()));
         sasl.mechanisms.insert(mechanism, max_session(read, name, &prefix)?);
         match mechanism {
+            Mechanism::Plain if plain_uses_scram(read, name) => sasl.plain_uses_scram = true,
             Mechanism::Plain => sasl.users = users(read, name)?,
             Mechanism::OAuthBearer => sasl.oauth = Some(oauth::of_listener(read, name)?),
             Mechanism::ScramSha256 | Mechanism::ScramSha512 => {}
@@ -200,6 +204,12 @@ fn max_session(
         },
     };
     Ok((millis > 0).then(|| Duration::from_millis(millis)))
+}
+
+/// A listener with a JAAS configuration keeps to the users listed there.
+fn plain_uses_scram(read: &Reader<'_>, listener: &ListenerName) -> bool {
+    let has_jaas = read.0.jaas_file.is_some() || read.is_set(&jaas_key(listener, Mechanism::Plain));
+    read.flag("ottla.sasl.plain.scram.credentials") && !has_jaas
 }
 
 /// The users of PLAIN, which are options of its login module.

@@ -36,6 +36,11 @@ pub trait Credentials {
     /// The password of a user of PLAIN.
     fn password(&self, user: &str) -> Option<&str>;
 
+    /// Whether PLAIN checks passwords against the SCRAM credentials instead.
+    fn plain_uses_scram(&self) -> bool {
+        false
+    }
+
     /// What is stored of a user's password for SCRAM.
     fn scram(&self, mechanism: Mechanism, user: &str) -> Option<ScramCredential>;
 

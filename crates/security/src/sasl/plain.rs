@@ -18,8 +18,12 @@ pub(super) fn authenticate(message: &[u8], known: &dyn Credentials) -> Result<St
     if password.is_empty() {
         return Err(Denied::because("Authentication failed: password not specified"));
     }
-    let expected = known.password(user).unwrap_or_default();
-    let is_right = verify_slices_are_equal(password.as_bytes(), expected.as_bytes()).is_ok();
+    let is_right = if known.plain_uses_scram() {
+        super::scram::verify_password(user, password, known)
+    } else {
+        let expected = known.password(user).unwrap_or_default();
+        verify_slices_are_equal(password.as_bytes(), expected.as_bytes()).is_ok()
+    };
     if !is_right {
         return Err(Denied::because("Authentication failed: Invalid username or password"));
     }

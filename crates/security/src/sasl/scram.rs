@@ -171,6 +171,19 @@ impl ScramCredential {
     }
 }
 
+/// Checks a password against the user's strongest credential. An unknown user costs a hash too, so that the
+/// response time does not reveal who exists.
+pub(super) fn verify_password(user: &str, password: &str, known: &dyn Credentials) -> bool {
+    let [strongest, other] = [Mechanism::ScramSha512, Mechanism::ScramSha256];
+    let stored = |mechanism| Some((mechanism, known.scram(mechanism, user)?));
+    let (mechanism, stored) = stored(strongest)
+        .or_else(|| stored(other))
+        .filter(|(_, it)| (ITERATIONS..=super::MOST_ITERATIONS).contains(&it.iterations))
+        .unwrap_or_else(|| (strongest, ScramCredential::of_nobody(strongest, user)));
+    let given = ScramCredential::of_password(mechanism, password, stored.salt, stored.iterations);
+    verify_slices_are_equal(&given.stored_key, &stored.stored_key).is_ok()
+}
+
 fn hash(mechanism: Mechanism) -> ScramHash {
     match mechanism {
         Mechanism::ScramSha512 => ScramHash::Sha512,

@@ -93,10 +93,10 @@ fn kept(node: &SourceNode, findings: &mut Findings) -> KafkaProperties {
             Treatment::Keep => drop(kept.insert(key.to_owned(), node.get(key).to_owned())),
             Treatment::Omit => {}
             Treatment::Drop => {
-                drop(findings.notes.insert(format!("{key} is dropped: it has no effect in Ottla")))
+                findings.notes.insert(format!("{key} is dropped: it has no effect in Ottla"));
             }
             Treatment::Refuse(why) => {
-                drop(findings.refusals.insert(format!("{key} is set, but {why}: remove it first")))
+                findings.refusals.insert(format!("{key} is set, but {why}: remove it first"));
             }
         }
     }

@@ -102,7 +102,9 @@ async fn look(context: &Context, cluster: &KafkaCluster, pool: &NodePool, node: 
     for directory in &directories {
         let volume = pool.storage.volumes.iter().find(|v| names::volume_of(&directory.path) == Some(v.id));
         let Some(volume) = volume else { continue };
-        let claim = volume.claim.clone();
+        let adopted =
+            cluster.spec.adoption.as_ref().and_then(|it| it.node(&pool.name, node.id)?.volume(volume.id));
+        let claim = adopted.map_or_else(|| names::claim(&node.name, volume.id), |it| it.claim.clone());
         if context.full_volumes.note(&key, &claim, is_full(directory, reserve)) {
             context.metadata.call(&key);
         }

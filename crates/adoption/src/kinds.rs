@@ -10,6 +10,7 @@ pub const STRIMZI_POD_SETS: &str = "strimzipodsets.core.strimzi.io";
 pub const STRIMZI_TOPICS: &str = "kafkatopics.kafka.strimzi.io";
 pub const STRIMZI_USERS: &str = "kafkausers.kafka.strimzi.io";
 pub const CONFIG_MAPS: &str = "configmaps";
+pub const NAMESPACES: &str = "namespaces";
 pub const NODES: &str = "nodes";
 pub const PODS: &str = "pods";
 pub const PVCS: &str = "persistentvolumeclaims";

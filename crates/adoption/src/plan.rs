@@ -219,6 +219,16 @@ pub(crate) fn pod_selector(cluster: &str, node: Option<i32>) -> Value {
     json!({CLUSTER_LABEL: cluster, "ottla.dev/reached": "true", key: value})
 }
 
+/// The patch that keeps Argo CD, Flux and Helm from deleting an object with the old manifests.
+pub(crate) fn never_prune() -> Value {
+    json!({"metadata": {"annotations": {
+        "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
+        "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
+        "helm.sh/resource-policy": "keep",
+        "kustomize.toolkit.fluxcd.io/prune": "disabled",
+    }}})
+}
+
 /// The labels that make an object the operator's.
 pub(crate) fn operator_labels(cluster: &str) -> Value {
     json!({CLUSTER_LABEL: cluster, MANAGED_BY: "ottla-operator", "app.kubernetes.io/name": "ottla"})

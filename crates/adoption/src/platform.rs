@@ -16,6 +16,8 @@ pub trait Platform {
     fn get(&self, kind: &str, name: &str) -> Result<Option<Value>>;
     /// Lists the objects that match a label selector, which may be empty.
     fn list(&self, kind: &str, selector: &str) -> Result<Vec<Value>>;
+    /// The same in all namespaces.
+    fn list_everywhere(&self, kind: &str, selector: &str) -> Result<Vec<Value>>;
     /// Creates an object, and fails if it exists.
     fn create(&self, kind: &str, object: &Value) -> Result<()>;
     /// Sends an object through validation and admission without storing it.
@@ -41,6 +43,10 @@ pub trait Platform {
         broker: &NodeEndpoint,
         topics: &[String],
     ) -> Result<BTreeMap<String, EffectiveConfig>>;
+    /// The user and the mechanism of each SCRAM credential.
+    fn scram_credentials(&self, broker: &NodeEndpoint) -> Result<Vec<(String, String)>>;
+    /// Whether a new connection with these credentials is authenticated.
+    fn accepts_login(&self, broker: &NodeEndpoint) -> Result<bool>;
     /// The finalized feature levels.
     fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>>;
     /// Raises a feature level.
@@ -63,7 +69,7 @@ pub enum Dependents {
     Orphan,
 }
 
-/// A listener between nodes, on one pod.
+/// A listener on one pod.
 #[derive(Clone)]
 pub struct NodeEndpoint {
     /// The pod's name.
@@ -111,6 +117,6 @@ pub struct PartitionReplicas {
 pub struct EffectiveConfig {
     /// The values in effect, defaults included.
     pub all: KafkaProperties,
-    /// Those that a broker's file sets, or a topic's overrides.
+    /// Those that are set for a broker, statically or dynamically, or a topic's overrides.
     pub own: KafkaProperties,
 }

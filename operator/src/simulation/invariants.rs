@@ -69,6 +69,8 @@ impl World {
                     self.violate(format!("1: {} is deleted, although its policy is Retain", after.key));
                 }
                 PODS | SETS if deletes && change.by == Actor::Operator => self.check_stop(change),
+                // The StatefulSet of a cluster that is being adopted, which has its own invariants.
+                SETS if after["metadata"]["labels"][names::NODE].is_null() => {}
                 SETS if after["spec"]["replicas"] == 0 && !self.ledger.has_hibernated => {
                     self.check_stop(change);
                 }

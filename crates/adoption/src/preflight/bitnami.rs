@@ -12,8 +12,8 @@ use super::sasl;
 use super::survey::{Findings, Survey};
 use crate::error::{Result, refuse};
 use crate::json::{self, Fields, merged};
-use crate::kinds::{SECRETS, STATEFUL_SETS};
-use crate::plan::{AdoptionPlan, ReversibleChange, SourceCluster, SourceKind, operator_labels};
+use crate::kinds::{PDBS, SECRETS, STATEFUL_SETS};
+use crate::plan::{AdoptionPlan, ReversibleChange, SourceCluster, SourceKind, never_prune, operator_labels};
 use crate::platform::Platform;
 
 const CONFIG_FILE: &str = "/opt/bitnami/kafka/config/server.properties";
@@ -77,8 +77,25 @@ pub(super) fn complete(
         plan.guarded.push((STATEFUL_SETS.to_owned(), set.name().to_owned()));
         plan.retired.push((STATEFUL_SETS.to_owned(), set.name().to_owned()));
     }
-    let secrets = platform.list(SECRETS, &plan.source.selector())?;
+    let selector = survey.selector(&plan.source);
+    // The old budget does not count the node that is moving, so a drain could stop a second one.
+    for budget in platform.list(PDBS, &selector)? {
+        let patch = json!({"spec": {"maxUnavailable": 0, "minAvailable": null}});
+        plan.pauses.push(ReversibleChange::new(PDBS, &budget, patch));
+        plan.guarded.push((PDBS.to_owned(), budget.name().to_owned()));
+    }
+    let secrets = platform.list(SECRETS, &selector)?;
+    plan.handovers.extend(secrets.iter().map(|it| ReversibleChange::new(SECRETS, it, never_prune())));
     plan.guarded.extend(secrets.iter().map(|it| (SECRETS.to_owned(), it.name().to_owned())));
+    import_logins(platform, survey, plan, findings)
+}
+
+fn import_logins(
+    platform: &dyn Platform,
+    survey: &Survey,
+    plan: &mut AdoptionPlan,
+    findings: &mut Findings,
+) -> Result<()> {
     let (name, properties) =
         (format!("{}.adoption-sasl", survey.name), sasl::security_properties(survey, findings));
     plan.secrets.push(json::secret(
@@ -88,6 +105,7 @@ pub(super) fn complete(
     ));
     plan.cluster = merged(&plan.cluster, &json!({"spec": {"adoption": {"saslSecret": name}}}));
     plan.plain_users = sasl::plain_users(survey, findings);
+    sasl::check_scram_passwords(platform, survey, &plan.plain_users, findings)?;
     findings.notes.insert(format!(
         "listener {} moves to port 9091 and admits only nodes: applications must not use it",
         survey.replication.name

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use ottla_quorum::MetadataVersion;
 use serde_json::{Value, json};
 
-use super::node::{SourceNode, USE_MIRRORMAKER};
+use super::node::USE_MIRRORMAKER;
 use super::survey::{Findings, Survey};
 use crate::error::{Result, refuse};
 use crate::health;
@@ -93,7 +93,6 @@ pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mu
                 .insert(format!("{kind}/{} would restart or scale the nodes: delete it", scaler.name()));
         }
     }
-    findings.refusals.extend(survey.nodes.iter().filter_map(|it| network_problem(survey, it)));
     let managed =
         if survey.kafka.is_null() { &survey.workloads } else { std::slice::from_ref(&survey.kafka) };
     findings.refusals.extend(managed.iter().filter_map(gitops_problem));
@@ -107,22 +106,6 @@ pub(super) fn kubernetes(platform: &dyn Platform, survey: &Survey, findings: &mu
         }
     }
     Ok(())
-}
-
-fn network_problem(survey: &Survey, node: &SourceNode) -> Option<String> {
-    let is_isolated = |node| survey.policies_of(node, "Ingress").next().is_some();
-    if is_isolated(node) != is_isolated(&survey.broker) {
-        return Some(
-            "NetworkPolicies select only some of the nodes: make them select all or none".to_owned(),
-        );
-    }
-    let policy = survey.policies_of(node, "Egress").next()?.name();
-    let mut rules = survey.policies_of(node, "Egress").flat_map(|it| it.items("/spec/egress"));
-    (!rules.any(|it| it.items("/to").is_empty() && it.items("/ports").is_empty())).then(|| {
-        format!(
-            "NetworkPolicy {policy} restricts the nodes' egress: allow all egress of old and new pods first"
-        )
-    })
 }
 
 fn gitops_problem(object: &Value) -> Option<String> {

@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::node::SourceNode;
 use super::survey::{Findings, Survey};
+use crate::json::merged;
 use crate::platform::KafkaProperties;
 
 const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -73,6 +74,10 @@ fn treatment(key: &str, value: &str) -> Treatment {
             Treatment::Refuse("a cluster with tiered storage cannot be adopted")
         }
         "cordoned.log.dirs" if !is_default => Treatment::Refuse("the paths of log directories change"),
+        // Throttles stay in the metadata, and cannot be set in a file.
+        _ if name.ends_with(".throttled.rate") || name.starts_with("replica.alter.log.dirs.io.") => {
+            Treatment::Omit
+        }
         "allow.everyone.if.no.acl.found" => Treatment::Keep,
         "controller.quorum.auto.join.enable" => Treatment::Drop,
         _ if is_class && known.is_some() => PLUGIN,
@@ -84,8 +89,15 @@ fn treatment(key: &str, value: &str) -> Treatment {
     }
 }
 
-fn kept(node: &SourceNode, findings: &mut Findings) -> KafkaProperties {
-    let pinned = ALWAYS_PINNED.into_iter().filter(|key| !node.get(key).is_empty());
+/// A key that any broker sets is read from all of them. Strimzi applies changes dynamically, so only the pods
+/// that have restarted since have them in their files.
+fn kept(node: &SourceNode, nodes: &[SourceNode], findings: &mut Findings) -> KafkaProperties {
+    let of_brokers =
+        nodes.iter().filter(|it| it.is_broker()).flat_map(|it| it.file.keys().chain(it.effective.own.keys()));
+    let pinned = ALWAYS_PINNED
+        .into_iter()
+        .chain(of_brokers.map(String::as_str))
+        .filter(|key| !node.get(key).is_empty());
     let set = node.file.keys().chain(node.effective.own.keys()).map(String::as_str);
     let mut kept = KafkaProperties::new();
     for key in set.chain(pinned) {
@@ -104,12 +116,16 @@ fn kept(node: &SourceNode, findings: &mut Findings) -> KafkaProperties {
 }
 
 pub(super) fn spec(survey: &Survey, findings: &mut Findings) -> Value {
-    let all: Vec<_> = survey.nodes.iter().map(|node| (node, kept(node, findings))).collect();
-    let mut common = kept(&survey.broker, findings);
+    merged(&properties(&survey.nodes, findings), &json!({"authorization": authorization(survey, findings)}))
+}
+
+fn properties(nodes: &[SourceNode], findings: &mut Findings) -> Value {
+    let all: Vec<_> = nodes.iter().map(|node| (node, kept(node, nodes, findings))).collect();
+    let mut common = all.iter().find(|it| it.0.is_broker()).map(|it| it.1.clone()).unwrap_or_default();
     common.retain(|key, value| {
         let is_shared = all.iter().all(|(node, own)| !node.is_broker() || own.get(key) == Some(value));
         // A dedicated controller has no client listeners.
-        is_shared && (!key.starts_with("listener.name.") || survey.nodes.iter().all(SourceNode::is_broker))
+        is_shared && (!key.starts_with("listener.name.") || nodes.iter().all(SourceNode::is_broker))
     });
     let mut overrides = Vec::new();
     for (node, mut own) in all {
@@ -118,17 +134,16 @@ pub(super) fn spec(survey: &Survey, findings: &mut Findings) -> Value {
             keys::broker(key)
                 .is_some_and(|it| ottla_config::is_dynamic(it) && it.mode == UpdateMode::ClusterWide)
         };
-        for key in own.keys().filter(|key| !node.is_broker() && is_for_brokers(key)) {
-            findings
-                .refusals
-                .insert(format!("{key} differs between controllers and brokers: give it one value"));
-        }
+        own.retain(|key, _| {
+            let is_replaced = !node.is_broker() && is_for_brokers(key);
+            findings.notes.extend(is_replaced.then(|| format!("controllers get the brokers' {key}")));
+            !is_replaced
+        });
         overrides.extend((!own.is_empty()).then(|| json!({"node": node.id, "config": own})));
     }
     json!({
         "config": common,
         "nodeConfig": (!overrides.is_empty()).then_some(overrides),
-        "authorization": authorization(survey, findings),
     })
 }
 
@@ -172,5 +187,21 @@ mod tests {
         assert_eq!(treatment("config.providers.strimzienv.class", "org.example.Env"), Treatment::Omit);
         assert_eq!(treatment("listener.name.tls-9093.ssl.keystore.key", "${a:b}"), Treatment::Omit);
         assert_eq!(treatment("inter.broker.protocol.version", "3.9"), Treatment::Drop);
+    }
+
+    #[test]
+    fn a_dynamic_change_is_kept_for_all_nodes_whatever_their_files_say() {
+        const KEY: &str = "log.retention.ms";
+        let node = |role: &str, in_file: Option<&str>| {
+            let mut node = SourceNode::default();
+            node.file.insert("process.roles".to_owned(), role.to_owned());
+            node.file.extend(in_file.map(|it| (KEY.to_owned(), it.to_owned())));
+            node.effective.all.extend(node.is_broker().then(|| (KEY.to_owned(), "-1".to_owned())));
+            node
+        };
+        let nodes = [node("broker", None), node("broker", Some("-1")), node("controller", Some("1000"))];
+        let mut findings = Findings::default();
+        assert_eq!(properties(&nodes, &mut findings), json!({"config": {KEY: "-1"}, "nodeConfig": null}));
+        assert!(findings.refusals.is_empty());
     }
 }

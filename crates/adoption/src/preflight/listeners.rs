@@ -79,7 +79,8 @@ fn exposure(survey: &Survey, name: &str, port: u16) -> Result<Value, String> {
     let service = own_services.first().copied().unwrap_or(&Value::Null);
     let type_ = match service.text("/spec/type") {
         "NodePort" => "nodeport",
-        "LoadBalancer" => "loadbalancer",
+        // The operator sets no class, and the default load balancer may be a public one.
+        "LoadBalancer" if service.at("/spec/loadBalancerClass").is_null() => "loadbalancer",
         "" => "internal",
         _ => "cluster-ip",
     };
@@ -103,7 +104,7 @@ fn exposure(survey: &Survey, name: &str, port: u16) -> Result<Value, String> {
         "type": type_,
         "advertised": advertised,
         "preferredAddressTypes": (!address_types.is_empty()).then_some(address_types),
-        "externalTrafficPolicy": service.at("/spec/externalTrafficPolicy"),
+        "externalTrafficPolicy": (type_ != "cluster-ip").then(|| service.at("/spec/externalTrafficPolicy")),
         "metadata": (type_ == "loadbalancer").then(|| load_balancer_metadata(service, &own_services)),
     }))
 }

@@ -7,6 +7,7 @@ mod bitnami;
 mod checks;
 mod config;
 mod listeners;
+mod network;
 mod node;
 mod pools;
 mod sasl;
@@ -49,13 +50,14 @@ pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Resul
     };
     checks::kafka(platform, &survey, &mut findings)?;
     checks::kubernetes(platform, &survey, &mut findings)?;
+    network::check(platform, &survey, &mut findings);
     let mut plan = common_plan(source, &survey, &mut findings);
     match source.kind {
         SourceKind::Strimzi => strimzi::complete(platform, &survey, &mut plan, &mut findings)?,
         SourceKind::Bitnami => bitnami::complete(platform, &survey, &mut plan, &mut findings)?,
     }
     for kind in [CONFIG_MAPS, NETWORK_POLICIES, PDBS] {
-        for object in platform.list(kind, &source.selector())? {
+        for object in platform.list(kind, &survey.selector(source))? {
             let list = if kind == CONFIG_MAPS { &mut plan.guarded } else { &mut plan.retired };
             list.push((kind.to_owned(), object.name().to_owned()));
         }
@@ -89,7 +91,7 @@ fn common_plan(source: &SourceCluster, survey: &Survey, findings: &mut Findings)
         controller: survey.controller.clone(),
         replication: survey.replication.clone(),
         pauses: Vec::new(),
-        handovers: [pools::claim_handovers(survey), services::dns_handovers(survey, findings)].concat(),
+        handovers: [pools::claim_handovers(survey), services::handovers(survey, findings)].concat(),
         bootstrap_services: services::shared(survey).map(|it| services::redirect(survey, it, None)).collect(),
         has_network_policy: survey.policies_of(&survey.broker, "Ingress").next().is_some(),
         secrets: Vec::new(),

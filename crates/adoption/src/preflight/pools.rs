@@ -8,7 +8,7 @@ use super::node::{SourceNode, SourceVolume};
 use super::survey::{Findings, Survey, matches};
 use crate::json::{Fields, merged, without_nulls};
 use crate::kinds::PVCS;
-use crate::plan::{CLUSTER_LABEL, ReversibleChange, operator_labels};
+use crate::plan::{CLUSTER_LABEL, ReversibleChange, never_prune, operator_labels};
 
 const SCHEDULING: [&str; 6] = [
     "affinity",
@@ -49,22 +49,25 @@ pub(super) fn node_pools(survey: &Survey, findings: &mut Findings) -> Vec<Value>
             "replicas": replicas,
             "storage": {"deletionPolicy": "Retain", "volumes": Vec::from_iter(node.volumes.iter().map(volume))},
             "resources": Some(node.container().entries("/resources")).filter(|it| !it.is_empty()),
-            "podOverrides": {"spec": pod_spec(&survey.name, node)},
+            "podOverrides": {"spec": pod_spec(survey, node)},
         }))
     };
     pools.into_values().map(pool).collect()
 }
 
 /// The old scheduling rules, and the IDs that own the files.
-fn pod_spec(cluster: &str, node: &SourceNode) -> Value {
+fn pod_spec(survey: &Survey, node: &SourceNode) -> Value {
     let mut fields = node.pod.entries("/spec");
     fields.retain(|key, _| SCHEDULING.contains(&key.as_str()));
     let mut spec = Value::from(fields);
-    retarget(
-        &mut spec,
-        &node.pod,
-        &json!({"matchLabels": {CLUSTER_LABEL: cluster, "ottla.dev/pool": node.pool}}),
-    );
+    retarget(&mut spec, &survey.name, &survey.nodes);
+    // New pods must also avoid the old ones that are left.
+    for (key, old) in node.pod.entries("/spec/affinity/podAntiAffinity") {
+        if let Some(Value::Array(terms)) = spec.pointer_mut(&format!("/affinity/podAntiAffinity/{key}")) {
+            let replaced: Vec<_> = old.items("").iter().filter(|it| !terms.contains(it)).cloned().collect();
+            terms.extend(replaced);
+        }
+    }
     let ((user, group), context) = (node.user, node.pod.at("/spec/securityContext"));
     let ids = json!({
         "runAsUser": user,
@@ -77,14 +80,18 @@ fn pod_spec(cluster: &str, node: &SourceNode) -> Value {
 }
 
 /// Rules that keep the old pods apart must select the new ones.
-fn retarget(value: &mut Value, pod: &Value, selector: &Value) {
+fn retarget(value: &mut Value, cluster: &str, nodes: &[SourceNode]) {
     match value {
-        Value::Array(items) => items.iter_mut().for_each(|it| retarget(it, pod, selector)),
+        Value::Array(items) => items.iter_mut().for_each(|it| retarget(it, cluster, nodes)),
         Value::Object(fields) => {
             for (key, field) in fields {
-                match key == "labelSelector" && matches(field, pod) {
-                    true => field.clone_from(selector),
-                    false => retarget(field, pod, selector),
+                let selected = nodes.iter().filter(|it| key == "labelSelector" && matches(field, &it.pod));
+                let pools: BTreeSet<_> = selected.map(|it| &it.pool).collect();
+                if pools.is_empty() {
+                    retarget(field, cluster, nodes);
+                } else {
+                    let term = json!({"key": "ottla.dev/pool", "operator": "In", "values": pools});
+                    *field = json!({"matchLabels": {CLUSTER_LABEL: cluster}, "matchExpressions": [term]});
                 }
             }
         }
@@ -148,13 +155,9 @@ pub(super) fn claim_handovers(survey: &Survey) -> Vec<ReversibleChange> {
                 "ottla.dev/first-voter": "false",
                 "ottla.dev/formatted": "true",
                 "ottla.dev/volume-id": volume.id.to_string(),
-                "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
-                "argocd.argoproj.io/sync-options": "Prune=false,Delete=false",
-                "helm.sh/resource-policy": "keep",
-                "kustomize.toolkit.fluxcd.io/prune": "disabled",
             },
         });
-        ReversibleChange::new(PVCS, &volume.claim, json!({"metadata": metadata}))
+        ReversibleChange::new(PVCS, &volume.claim, merged(&json!({"metadata": metadata}), &never_prune()))
     };
     survey.nodes.iter().flat_map(|node| node.volumes.iter().map(|it| handover(node, it))).collect()
 }

@@ -8,7 +8,7 @@ use super::node::{SourceNode, USE_MIRRORMAKER};
 use super::survey::{Findings, Survey};
 use crate::error::{Result, refuse};
 use crate::json::Fields;
-use crate::platform::{KafkaProperties, NodeCredentials};
+use crate::platform::{KafkaProperties, NodeCredentials, NodeEndpoint, Platform};
 
 fn options(node: &SourceNode, listener: &str, mechanism: &str) -> Option<BTreeMap<String, String>> {
     let key = format!("listener.name.{listener}.{mechanism}.sasl.jaas.config").to_lowercase();
@@ -82,4 +82,32 @@ pub(super) fn plain_users(survey: &Survey, findings: &mut Findings) -> BTreeMap<
         }
     }
     found.flatten().unwrap_or_default()
+}
+
+/// The commit gives each user one password for all mechanisms. The chart changes only the PLAIN password, so
+/// the two can differ.
+pub(super) fn check_scram_passwords(
+    platform: &dyn Platform,
+    survey: &Survey,
+    plain_users: &BTreeMap<String, String>,
+    findings: &mut Findings,
+) -> Result<()> {
+    let node = &survey.broker;
+    for (username, mechanism) in platform.scram_credentials(&node.endpoint(&survey.replication))? {
+        let offers = |name: &str| {
+            let key = node.listener_key(name, "sasl.enabled.mechanisms");
+            node.protocol(name) != "PLAINTEXT" && node.list(&key).any(|it| it == mechanism)
+        };
+        let listener = survey.client_listeners(node).into_iter().find(|it| offers(&it.0));
+        let Some(((_, port), password)) = listener.zip(plain_users.get(&username).cloned()) else { continue };
+        let problem = format!(
+            "user {username} has different passwords for PLAIN and {mechanism}: make them equal, or delete \
+             the unused credential with kafka-configs.sh"
+        );
+        let credentials = NodeCredentials::Sasl { mechanism, username, password };
+        if !platform.accepts_login(&NodeEndpoint { pod: node.pod.name().to_owned(), port, credentials })? {
+            findings.refusals.insert(problem);
+        }
+    }
+    Ok(())
 }

@@ -6,7 +6,9 @@ use super::node::SourceNode;
 use super::survey::{Findings, Survey, selects};
 use crate::json::{Fields, merged};
 use crate::kinds::SERVICES;
-use crate::plan::{ADOPTED_BY, CONTROLLER_PORT, REPLICATION_PORT, ReversibleChange, pod_selector};
+use crate::plan::{
+    ADOPTED_BY, CONTROLLER_PORT, REPLICATION_PORT, ReversibleChange, never_prune, pod_selector,
+};
 
 const POD_LABELS: [&str; 3] =
     ["strimzi.io/pod-name", "statefulset.kubernetes.io/pod-name", "apps.kubernetes.io/pod-index"];
@@ -59,15 +61,13 @@ pub(super) fn redirect(survey: &Survey, service: &Value, node: Option<&SourceNod
     ReversibleChange::new(SERVICES, service, json!({"spec": {"selector": selector, "ports": ports}}))
 }
 
-/// Lets the operator add the old pods' DNS names to their headless Services.
-pub(super) fn dns_handovers(survey: &Survey, findings: &mut Findings) -> Vec<ReversibleChange> {
+/// Keeps the Services from being pruned, and lets the operator add the old pods' DNS names.
+pub(super) fn handovers(survey: &Survey, findings: &mut Findings) -> Vec<ReversibleChange> {
     for node in &survey.nodes {
         if !survey.services.iter().any(|it| it.name() == node.pod.text("/spec/subdomain")) {
             findings.refusals.insert(format!("pod {} has no headless Service: restore it", node.pod.name()));
         }
     }
-    let mark = |it| {
-        ReversibleChange::new(SERVICES, it, json!({"metadata": {"annotations": {ADOPTED_BY: survey.name}}}))
-    };
-    survey.services.iter().filter(|it| names_pods(survey, it)).map(mark).collect()
+    let mark = merged(&never_prune(), &json!({"metadata": {"annotations": {ADOPTED_BY: survey.name}}}));
+    survey.services.iter().map(|it| ReversibleChange::new(SERVICES, it, mark.clone())).collect()
 }

@@ -83,6 +83,17 @@ fn read_node(platform: &dyn Platform, cluster: &str, manifest: &Value) -> Result
     if node.pod.annotation(revision) != manifest.annotation(revision) {
         return refuse(format!("pod {pod} has an outdated template: wait for Strimzi's rolling restart"));
     }
+    let lacks =
+        |key, wanted| node.list(key).next().is_some() && !node.list(key).any(|it| it.starts_with(wanted));
+    if lacks("ssl.enabled.protocols", "TLSv1.3")
+        || lacks("ssl.cipher.suites", "TLS_AES_")
+        || node.get("ssl.protocol") == "TLSv1.2"
+    {
+        return refuse(format!(
+            "pod {pod} does not allow TLS 1.3, which Ottla uses between nodes: allow it in ssl.protocol, \
+             ssl.enabled.protocols and ssl.cipher.suites"
+        ));
+    }
     // Before Strimzi 0.46, all nodes shared one Secret.
     let key = format!("{pod}.crt");
     let pem =

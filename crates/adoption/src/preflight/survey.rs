@@ -9,7 +9,7 @@ use super::node::SourceNode;
 use crate::error::{Result, refuse};
 use crate::json::Fields;
 use crate::kinds::{NETWORK_POLICIES, SERVICES};
-use crate::plan::InterNodeListener;
+use crate::plan::{InterNodeListener, SourceCluster, SourceKind};
 use crate::platform::{NodeCredentials, Platform};
 
 /// The result of the checks.
@@ -91,6 +91,15 @@ impl Survey {
             replication,
             services,
         })
+    }
+
+    /// Selects the source's objects. The subcharts of one Helm release differ only in their name label.
+    pub fn selector(&self, source: &SourceCluster) -> String {
+        const NAME: &str = "app.kubernetes.io/name";
+        match self.broker.pod.label(NAME).filter(|_| source.kind == SourceKind::Bitnami) {
+            Some(name) => format!("{},{NAME}={name}", source.selector()),
+            None => source.selector(),
+        }
     }
 
     pub fn brokers(&self) -> impl Iterator<Item = &SourceNode> {

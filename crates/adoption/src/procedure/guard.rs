@@ -2,7 +2,7 @@
 //!
 //! It fences each PVC against the pods of the other side, because `ReadWriteOnce` still allows two pods on one
 //! Kubernetes node. Until the commit it also rejects changes to the old objects, such as an unpause or a
-//! `helm upgrade`.
+//! `helm upgrade`. Afterwards it keeps the old manifests from taking back the PVCs and Services.
 
 use std::collections::BTreeSet;
 
@@ -10,18 +10,29 @@ use serde_json::{Value, json};
 
 use super::Procedure;
 use crate::error::Result;
-use crate::kinds::{ADMISSION_BINDINGS, ADMISSION_POLICIES, CLUSTERS, SECRETS};
+use crate::json::Fields;
+use crate::kinds::{
+    ADMISSION_BINDINGS, ADMISSION_POLICIES, CLUSTERS, NAMESPACES, PVCS, SECRETS, SERVICES, STATEFUL_SETS,
+};
 use crate::plan::{AdoptionPlan, CLUSTER_LABEL, PAUSE, PlannedNode};
 use crate::platform::Dependents;
 
 /// An update that gives this annotation a new value passes. It prevents accidents, and is no access control.
 pub(super) const WRITE_MARK: &str = "ottla.dev/adoption-write";
+const KEEPS_SELECTOR: &str = "request.kind.kind == 'Pod' || \
+    (request.operation == 'UPDATE' && dyn(object).spec.?selector == dyn(oldObject).spec.?selector)";
 const API_VERSION: &str = "admissionregistration.k8s.io/v1";
 
 impl Procedure<'_> {
     pub(super) fn create_guard(&self) -> Result<()> {
         let name = name(self.plan);
-        let object = |kind, spec| json!({"apiVersion": API_VERSION, "kind": kind, "metadata": {"name": name}, "spec": spec});
+        // They are deleted with the namespace.
+        let owners = self.platform.get(NAMESPACES, self.plan.namespace())?.map(|it| {
+            json!({"apiVersion": "v1", "kind": "Namespace", "name": it.name(), "uid": it.at("/metadata/uid")})
+        });
+        let metadata = json!({"name": name, "ownerReferences": Vec::from_iter(owners)});
+        let object =
+            |kind, spec| json!({"apiVersion": API_VERSION, "kind": kind, "metadata": metadata, "spec": spec});
         self.create_if_missing(
             ADMISSION_POLICIES,
             &object("ValidatingAdmissionPolicy", spec(self.plan, 0, true)),
@@ -45,7 +56,7 @@ impl Procedure<'_> {
         })
     }
 
-    /// Keeps only the fence, in case the old manifests are applied again.
+    /// Keeps only the rules for the case that the old manifests are applied again.
     pub(super) fn release_old_objects(&self) -> Result<()> {
         self.platform.patch(
             ADMISSION_POLICIES,
@@ -72,17 +83,29 @@ fn name(plan: &AdoptionPlan) -> String {
     format!("ottla-adoption.{}.{}", plan.namespace(), plan.name())
 }
 
-fn spec(plan: &AdoptionPlan, taken: usize, guards_objects: bool) -> Value {
+/// The operations on an old object that the policy looks at.
+fn operations(kind: &str, is_migrating: bool) -> &'static [&'static str] {
+    match kind {
+        CLUSTERS | PVCS if is_migrating => &["DELETE"],
+        _ if is_migrating => &["UPDATE", "DELETE"],
+        SERVICES => &["UPDATE"],
+        _ if kind == STATEFUL_SETS || kind.ends_with(".strimzi.io") => &["CREATE"],
+        _ => &[],
+    }
+}
+
+fn spec(plan: &AdoptionPlan, taken: usize, is_migrating: bool) -> Value {
     let mut guarded = plan.guarded.clone();
     guarded.extend([(CLUSTERS.to_owned(), plan.name().to_owned()), (SECRETS.to_owned(), plan.secret_name())]);
-    guarded.retain(|_| guards_objects);
+    guarded.retain(|(kind, _)| !operations(kind, is_migrating).is_empty());
     let kinds: BTreeSet<_> = guarded.iter().map(|(kind, _)| kind.as_str()).collect();
     let rule = |kind: &str| {
         let (plural, group) = kind.split_once('.').unwrap_or((kind, ""));
-        let may_change = kind == CLUSTERS || kind == crate::kinds::PVCS;
         json!({
-            "apiGroups": [group], "apiVersions": ["*"], "resources": [plural, format!("{plural}/scale")],
-            "operations": if may_change { json!(["DELETE"]) } else { json!(["UPDATE", "DELETE"]) },
+            "apiGroups": [group],
+            "apiVersions": ["*"],
+            "resources": [plural, format!("{plural}/scale")],
+            "operations": operations(kind, is_migrating),
             "resourceNames": Vec::from_iter(guarded.iter().filter(|it| it.0 == kind).map(|it| &it.1)),
         })
     };
@@ -98,14 +121,14 @@ fn spec(plan: &AdoptionPlan, taken: usize, guards_objects: bool) -> Value {
             "resourceRules": Vec::from_iter(kinds.into_iter().map(rule).chain([pods])),
         },
         "variables": [{"name": "adopted", "expression": claims(adopted)}, {"name": "old", "expression": claims(old)}],
-        "validations": validations(plan),
+        "validations": validations(plan, is_migrating),
     })
 }
 
-fn validations(plan: &AdoptionPlan) -> Value {
+fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
     let excludes = |(key, value): (&str, String), claims| {
         format!(
-            "request.operation != 'CREATE' || object.metadata.?labels[?'{key}'].orValue('') != {} || \
+            "request.kind.kind != 'Pod' || object.metadata.?labels[?'{key}'].orValue('') != {} || \
              !object.spec.?volumes.orValue([]).exists(v, has(v.persistentVolumeClaim) && \
              v.persistentVolumeClaim.claimName in variables.{claims})",
             json!(value)
@@ -120,6 +143,16 @@ fn validations(plan: &AdoptionPlan) -> Value {
          dyn(object).?spec == dyn(oldObject).?spec && dyn(object).?data == dyn(oldObject).?data)))"
     );
     let (cluster, source) = (plan.name(), &plan.source);
+    let (unchanged, message) = match is_migrating {
+        true => (
+            unchanged,
+            format!("{source} is being adopted. First run kubectl ottla adopt with --commit or --rollback"),
+        ),
+        false => (
+            KEEPS_SELECTOR.to_owned(),
+            format!("KafkaCluster {cluster} has replaced {source}. Remove its old manifests"),
+        ),
+    };
     json!([
         {
             "expression": excludes(source.pod_label(), "adopted"),
@@ -129,10 +162,7 @@ fn validations(plan: &AdoptionPlan) -> Value {
             "expression": excludes((CLUSTER_LABEL, cluster.to_owned()), "old"),
             "message": format!("this PVC still belongs to {source}"),
         },
-        {
-            "expression": unchanged,
-            "message": format!("{source} is being adopted. First run kubectl ottla adopt with --commit or --rollback"),
-        },
+        {"expression": unchanged, "message": message},
     ])
 }
 

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 
 use crate::error::{AdoptionError, Result, refuse};
 use crate::json::{Fields, merged};
+use crate::kinds::PODS;
 use crate::plan::{AdoptionPlan, ReversibleChange};
 use crate::platform::Platform;
 use state::NodeState;
@@ -115,8 +116,11 @@ impl Procedure<'_> {
         if merged(&object, patch) != object {
             let (mut fields, mut metadata) = (patch.entries(""), patch.entries("/metadata"));
             let mut annotations = patch.entries("/metadata/annotations");
-            annotations.insert(guard::WRITE_MARK.to_owned(), object.at("/metadata/resourceVersion").clone());
-            metadata.insert("annotations".to_owned(), annotations.into());
+            if kind != PODS {
+                annotations
+                    .insert(guard::WRITE_MARK.to_owned(), object.at("/metadata/resourceVersion").clone());
+                metadata.insert("annotations".to_owned(), annotations.into());
+            }
             fields.insert("metadata".to_owned(), metadata.into());
             self.platform.patch(kind, name, &json!(fields))?;
         }

@@ -2,6 +2,7 @@
 
 use serde_json::{Value, json};
 
+use super::guard::WRITE_MARK;
 use super::state::NodeState::{Adopted, Adopting, Preparing, Returning, Source};
 use super::{Obstacle, Procedure};
 use crate::error::{AdoptionError, Result, refuse};
@@ -24,6 +25,7 @@ impl Procedure<'_> {
             // An interrupted run may have left the old pod unable to restart.
             if !self.is_ready(&node.old_pod)? {
                 self.fence(node, taken - 1)?;
+                self.until_old_pod_exists(node)?;
             }
         }
         match self.replace(node, taken) {
@@ -83,6 +85,7 @@ impl Procedure<'_> {
             self.route_bootstrap(kept)?;
         }
         self.amend(PODS, &node.old_pod, &inverse(&Value::Null, &self.bridge_labels(node)))?;
+        self.until_old_pod_exists(node)?;
         self.until_recovered(node)?;
         self.route_bootstrap(kept)?;
         self.advance(node, Returning, Source)
@@ -101,6 +104,7 @@ impl Procedure<'_> {
             let claim = self.platform.get(PVCS, node.claims.first().map_or("", String::as_str))?;
             if claim.is_some_and(|it| it.label(CLUSTER_LABEL).is_some()) {
                 self.resize_workload(node, 0)?;
+                self.until_old_pod_exists(node)?;
             }
         }
         self.route_bootstrap(0)
@@ -144,6 +148,19 @@ impl Procedure<'_> {
             SourceKind::Bitnami => (STATEFUL_SETS, json!({"replicas": left.count()})),
         };
         self.amend(kind, &node.workload, &json!({"spec": spec})).map(drop)
+    }
+
+    /// After a rejected pod, Strimzi tries again only when its pod set changes, or five minutes later.
+    fn until_old_pod_exists(&self, node: &PlannedNode) -> Result<()> {
+        let kind =
+            if self.plan.source.kind == SourceKind::Strimzi { STRIMZI_POD_SETS } else { STATEFUL_SETS };
+        self.until(&format!("pod {} is created", node.old_pod), || {
+            if self.platform.get(PODS, &node.old_pod)?.is_some() {
+                return Ok(None);
+            }
+            self.amend(kind, &node.workload, &json!({"metadata": {"annotations": {WRITE_MARK: ""}}}))?;
+            Ok(Some(format!("check the events of {kind}/{}", node.workload)))
+        })
     }
 
     fn until_recovered(&self, node: &PlannedNode) -> Result<()> {

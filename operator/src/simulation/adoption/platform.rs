@@ -68,6 +68,10 @@ impl Platform for AdoptionRun {
             .collect())
     }
 
+    fn list_everywhere(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
+        self.list(kind, selector)
+    }
+
     fn create(&self, kind: &str, object: &Value) -> Result<()> {
         let key = key(kind, text(&object["metadata"]["name"]));
         self.write(&key, |store| store.create(&key, object.clone(), Actor::User))
@@ -159,6 +163,14 @@ impl Platform for AdoptionRun {
         self.ask(broker, |_, _| {
             Some(topics.iter().map(|it| (it.clone(), EffectiveConfig::default())).collect())
         })
+    }
+
+    fn scram_credentials(&self, broker: &NodeEndpoint) -> Result<Vec<(String, String)>> {
+        self.ask(broker, |_, _| Some(Vec::new()))
+    }
+
+    fn accepts_login(&self, _: &NodeEndpoint) -> Result<bool> {
+        unreachable!("the modeled source has no SCRAM credentials")
     }
 
     fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>> {

@@ -170,12 +170,19 @@ async fn accept(peer: &Peer, is_admin: bool, mut stream: DuplexStream) -> io::Re
 
 impl World {
     /// The process behind a Service's DNS name or a pod's IP address.
-    fn route(&mut self, host: &str, port: u16) -> Option<(String, i32)> {
+    fn route(&mut self, host: &str, mut port: u16) -> Option<(String, i32)> {
         let endpoints: Vec<&Sandbox> = match host.split('.').collect::<Vec<_>>()[..] {
+            // The old name of an adopted node. Its EndpointSlice is named after the Service that it leads to.
+            [hostname, _, namespace, "svc"] => {
+                let slices = self.store.list("endpointslices", namespace);
+                let alias = slices.iter().find(|it| it["endpoints"][0]["hostname"] == hostname)?;
+                return self.route(&format!("{}.{namespace}.svc", alias.key.name), port);
+            }
             [name, namespace, "svc"] => {
                 let service = self.store.get(&Key::new(SERVICES, namespace, name))?;
                 let spec = &service["spec"];
-                items(&spec["ports"]).iter().find(|it| it["port"] == port)?;
+                let target = &items(&spec["ports"]).iter().find(|it| it["port"] == port)?["targetPort"];
+                port = target.as_u64().map_or(port, |it| it.try_into().unwrap());
                 let selects = |it: &&Sandbox| {
                     let mut selector = spec["selector"].as_object().unwrap().iter();
                     selector.all(|(key, value)| it.pod["metadata"]["labels"][key] == *value)

@@ -11,12 +11,15 @@ use ottla_adoption::platform::{
     ClusterMetadata, EffectiveConfig, NodeCredentials, NodeEndpoint, PartitionReplicas,
 };
 use ottla_client::pkix::{OwnKeys, PeerRole, ServerVerifier};
-use ottla_client::{ClientConfig, Connection, Encryption, Login, Mechanism, Options, Security, stores};
+use ottla_client::{
+    CallError, ClientConfig, Connection, Encryption, Login, Mechanism, Options, Security, stores,
+};
 use ottla_wire::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_wire::messages::describe_quorum_request::{PartitionData, TopicData};
 use ottla_wire::messages::update_features_request::FeatureUpdateKey;
 use ottla_wire::messages::{
-    ApiVersionsRequest, DescribeConfigsRequest, DescribeQuorumRequest, MetadataRequest, UpdateFeaturesRequest,
+    ApiVersionsRequest, DescribeConfigsRequest, DescribeQuorumRequest, DescribeUserScramCredentialsRequest,
+    MetadataRequest, UpdateFeaturesRequest,
 };
 use ottla_wire::{ErrorCode, Request, Str};
 use rustls::pki_types::UnixTime;
@@ -25,9 +28,9 @@ use tokio::runtime::{Builder, Runtime};
 use crate::plugin::kubectl::Kubectl;
 use crate::plugin::tunnel::{Tunnel, local_address};
 
-/// A resource type of DescribeConfigs, and the `ConfigSource` of its own values.
-pub const TOPIC: (i8, i8) = (2, 1);
-pub const BROKER: (i8, i8) = (4, 4);
+/// A resource type of DescribeConfigs, and the `ConfigSource`s of its own values.
+pub const TOPIC: (i8, &[i8]) = (2, &[1]);
+pub const BROKER: (i8, &[i8]) = (4, &[2, 3, 4]);
 /// A voter that had the whole log this recently has caught up.
 const CAUGHT_UP_MS: i64 = 5000;
 const CLIENT_ID: &str = "kubectl-ottla";
@@ -91,7 +94,7 @@ impl ForwardedNodes {
     pub fn configs(
         &self,
         node: &NodeEndpoint,
-        (resource_type, own): (i8, i8),
+        (resource_type, own): (i8, &[i8]),
         names: &[String],
     ) -> Result<BTreeMap<String, EffectiveConfig>> {
         let resource = |name: &String| DescribeConfigsResource {
@@ -109,7 +112,8 @@ impl ForwardedNodes {
             for result in self.send(node, &request)?.results {
                 check(node, result.error_code, result.error_message.as_ref())?;
                 let values = |wants_all: bool| {
-                    let entries = result.configs.iter().filter(|it| wants_all || it.config_source == own);
+                    let entries =
+                        result.configs.iter().filter(|it| wants_all || own.contains(&it.config_source));
                     entries
                         .filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())))
                         .collect()
@@ -121,6 +125,26 @@ impl ForwardedNodes {
             }
         }
         Ok(found)
+    }
+
+    pub fn scram_credentials(&self, node: &NodeEndpoint) -> Result<Vec<(String, String)>> {
+        let response = self.send(node, &DescribeUserScramCredentialsRequest::default())?;
+        check(node, response.error_code, response.error_message.as_ref())?;
+        let name = |code| if code == 1 { Mechanism::ScramSha256 } else { Mechanism::ScramSha512 }.name();
+        let all = response.results.iter().flat_map(|result| {
+            result.credential_infos.iter().map(|it| (result.user.to_string(), name(it.mechanism).to_owned()))
+        });
+        Ok(all.collect())
+    }
+
+    pub fn accepts_login(&self, node: &NodeEndpoint) -> Result<bool> {
+        let result = self.runtime.block_on(self.connect(node));
+        self.connections.borrow_mut().clear();
+        self.tunnel.stop_processes();
+        match result {
+            Err(error) if matches!(error.downcast_ref(), Some(CallError::Denied(_))) => Ok(false),
+            result => result.map(|_| true),
+        }
     }
 
     pub fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>> {

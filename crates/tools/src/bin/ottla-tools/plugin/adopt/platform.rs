@@ -49,6 +49,10 @@ impl Platform for KubectlPlatform {
         empty_without_crd(self.kubectl.list(&[kind, &format!("--selector={selector}")]))
     }
 
+    fn list_everywhere(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
+        self.kubectl.list(&[kind, "--all-namespaces", &format!("--selector={selector}")]).map_err(failed)
+    }
+
     fn create(&self, _: &str, object: &Value) -> Result<()> {
         self.kubectl.create(object).map(drop).map_err(failed)
     }
@@ -101,6 +105,14 @@ impl Platform for KubectlPlatform {
         topics: &[String],
     ) -> Result<BTreeMap<String, EffectiveConfig>> {
         self.nodes.configs(broker, kafka::TOPIC, topics).map_err(failed)
+    }
+
+    fn scram_credentials(&self, broker: &NodeEndpoint) -> Result<Vec<(String, String)>> {
+        self.nodes.scram_credentials(broker).map_err(failed)
+    }
+
+    fn accepts_login(&self, broker: &NodeEndpoint) -> Result<bool> {
+        self.nodes.accepts_login(broker).map_err(failed)
     }
 
     fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>> {

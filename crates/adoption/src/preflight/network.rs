@@ -1,0 +1,103 @@
+//! Checks that nodes and clients can still reach each other once the pods have other labels.
+
+use serde_json::{Value, json};
+
+use super::node::SourceNode;
+use super::survey::{Findings, Survey, matches};
+use crate::json::{Fields, merged};
+use crate::kinds::{NETWORK_POLICIES, PODS};
+use crate::plan::{CLUSTER_LABEL, operator_labels, pod_selector};
+use crate::platform::Platform;
+
+pub(super) fn check(platform: &dyn Platform, survey: &Survey, findings: &mut Findings) {
+    findings.refusals.extend(survey.nodes.iter().filter_map(|it| node_problem(survey, it)));
+    let policies = platform.list_everywhere(NETWORK_POLICIES, "").unwrap_or_else(|error| {
+        findings.notes.insert(format!("the NetworkPolicies of other namespaces were not checked: {error}"));
+        survey.network_policies.clone()
+    });
+    let cluster = &survey.name;
+    for policy in policies.iter().filter(|it| survey.brokers().any(|node| cuts_off(it, &node.pod, cluster))) {
+        findings.refusals.insert(format!(
+            "NetworkPolicy {}/{} allows egress only to the old pods' labels: add a peer with \
+             {CLUSTER_LABEL}={cluster} to that rule",
+            policy.text("/metadata/namespace"),
+            policy.name()
+        ));
+    }
+    findings.notes.insert(format!(
+        "the old pods' labels and annotations are dropped: PodMonitors and the policies of your CNI or \
+         service mesh must select {CLUSTER_LABEL}={cluster}"
+    ));
+    let dns = platform.list_everywhere(PODS, "k8s-app=kube-dns").unwrap_or_default();
+    if dns.iter().flat_map(|it| it.items("/spec/containers")).any(|it| it.at("/name") == "kubedns") {
+        findings.refusals.insert(
+            "kube-dns runs in this Kubernetes cluster, and cannot serve the old broker names from \
+             EndpointSlices: switch to another DNS server, and scale kube-dns to zero"
+                .to_owned(),
+        );
+    }
+}
+
+/// Whether an egress rule leads to the old pod, but not to its successor.
+fn cuts_off(policy: &Value, old: &Value, cluster: &str) -> bool {
+    let new =
+        json!({"metadata": {"labels": merged(&operator_labels(cluster), &pod_selector(cluster, None))}});
+    let is_local = policy.at("/metadata/namespace") == old.at("/metadata/namespace");
+    let admits = |rule: &Value, pod| {
+        rule.items("/to").iter().any(|peer| {
+            let named = peer.at("/namespaceSelector/matchLabels").get("kubernetes.io/metadata.name");
+            let may_be_here = match peer.get("namespaceSelector") {
+                None => is_local && peer.get("ipBlock").is_none(),
+                Some(_) => named.is_none_or(|it| it == old.at("/metadata/namespace")),
+            };
+            may_be_here && matches(peer.at("/podSelector"), pod)
+        })
+    };
+    policy.items("/spec/egress").iter().any(|rule| admits(rule, old) && !admits(rule, &new))
+}
+
+fn node_problem(survey: &Survey, node: &SourceNode) -> Option<String> {
+    let is_isolated = |node| survey.policies_of(node, "Ingress").next().is_some();
+    if is_isolated(node) != is_isolated(&survey.broker) {
+        return Some(
+            "NetworkPolicies select only some of the nodes: make them select all or none".to_owned(),
+        );
+    }
+    let policy = survey.policies_of(node, "Egress").next()?.name();
+    let mut rules = survey.policies_of(node, "Egress").flat_map(|it| it.items("/spec/egress"));
+    (!rules.any(|it| it.items("/to").is_empty() && it.items("/ports").is_empty())).then(|| {
+        format!(
+            "NetworkPolicy {policy} restricts the nodes' egress: allow all egress of old and new pods first"
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn egress_to_the_old_labels_alone_is_found() {
+        let pod = json!({"metadata": {"namespace": "kafka", "labels": {"app": "kafka"}}});
+        let old = json!({"podSelector": {"matchLabels": {"app": "kafka"}}});
+        let new = json!({"podSelector": {"matchLabels": {CLUSTER_LABEL: "demo"}}});
+        let within = |name| {
+            merged(
+                &old,
+                &json!({"namespaceSelector": {"matchLabels": {"kubernetes.io/metadata.name": name}}}),
+            )
+        };
+        for (namespace, to, expected) in [
+            ("kafka", json!([old]), true),
+            ("kafka", json!([old, new]), false),
+            ("kafka", json!([old, {"ipBlock": {"cidr": "192.0.2.0/24"}}]), true),
+            ("shop", json!([old]), false),
+            ("shop", json!([within("kafka")]), true),
+            ("shop", json!([within("other")]), false),
+            ("shop", json!([{"namespaceSelector": {}}]), false),
+        ] {
+            let policy = json!({"metadata": {"namespace": namespace}, "spec": {"egress": [{"to": to}]}});
+            assert_eq!(cuts_off(&policy, &pod, "demo"), expected, "{policy}");
+        }
+    }
+}

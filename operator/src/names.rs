@@ -95,6 +95,11 @@ pub const ADMIN_PORT: i32 = 9405;
 /// Name of that port on pods and Services.
 pub const ADMIN: &str = "admin";
 
+/// The longest label value, DNS label or Service name.
+pub const MAX_LABEL: usize = 63;
+/// The longest name of a StatefulSet. Its label `controller-revision-hash` has up to 11 characters more.
+pub const MAX_NODE_NAME: usize = MAX_LABEL - 11;
+
 /// User and group of the processes, as in the images.
 pub const USER: i64 = 65532;
 
@@ -372,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_names_fit_into_a_label() {
+    fn a_pool_name_of_12_characters_always_fits() {
         let node_name = node(&"c".repeat(28), &"p".repeat(12), NodeId(99_999));
         // The StatefulSet controller appends `-` and ten characters in the label `controller-revision-hash`.
         assert!(node_name.len() + 11 <= 63);

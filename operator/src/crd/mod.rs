@@ -134,6 +134,7 @@ pub const OPERATOR_OWNED_KEYS: &[(&str, &str)] = &[
     ("authorizer.class.name", "set spec.authorization"),
     ("ottla.security.config.path", "the security settings file is generated from the spec"),
     ("ottla.authorizer.trial.enable", "set spec.security.target"),
+    ("ottla.sasl.plain.scram.credentials", "add plain to spec.listeners[].authentication.mechanisms"),
     ("ottla.http.listener", "health checks and metrics always use port 9404"),
     ("ottla.admin.listener", "the admin API always uses port 9405"),
     ("ottla.admin.tls.ca.path", "the admin API's certificates are issued automatically"),

@@ -30,7 +30,10 @@ pub async fn carry_out(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
         note(works, batch, ACLS, admin.delete_acls(&acls).await, now);
     }
     alter_quotas(admin, works, now).await;
-    set_passwords(admin, works, now).await;
+    // Kafka rejects a request that names a user twice.
+    for mechanism in [Mechanism::Sha256, Mechanism::Sha512] {
+        set_passwords(admin, works, mechanism, now).await;
+    }
 }
 
 /// What is to be done about each user, with its place.
@@ -70,16 +73,14 @@ async fn alter_quotas(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
     }
 }
 
-async fn set_passwords(admin: &Admin, works: &mut [Work<'_>], now: Duration) {
+async fn set_passwords(admin: &Admin, works: &mut [Work<'_>], mechanism: Mechanism, now: Duration) {
     let set = entries(works, |it| {
-        let password = it.password.clone();
-        password.map(|(mechanism, salted)| (it.username.clone(), mechanism, salted)).into_iter().collect()
+        let passwords = it.passwords.iter().filter(|(of, _)| *of == mechanism);
+        passwords.map(|(_, salted)| (it.username.clone(), salted.clone())).collect()
     });
     for batch in set.chunks(AT_ONCE) {
-        let passwords: Vec<_> = batch
-            .iter()
-            .map(|(_, (name, mechanism, salted))| ((name.as_str(), mechanism.code()), salted))
-            .collect();
+        let passwords: Vec<_> =
+            batch.iter().map(|(_, (name, salted))| ((name.as_str(), mechanism.code()), salted)).collect();
         note(works, batch, AUTHENTICATION, admin.set_passwords(&passwords).await, now);
     }
 }

@@ -1,11 +1,12 @@
 //! The listeners that the clients of a cluster's users connect to.
 
+use super::scram::Mechanism;
 use crate::{
     certificates::text,
     context::Context,
     crd::{
         KafkaCluster,
-        cluster::{self, Listener, ListenerType},
+        cluster::{self, Listener, ListenerType, SaslMechanism},
         user::AuthenticationType,
     },
     names,
@@ -20,8 +21,10 @@ pub struct ClientListener {
     pub bootstrap: String,
     /// Whether the listener uses TLS.
     pub is_encrypted: bool,
-    /// The type of `KafkaUser` that can authenticate here. `None` without authentication, and for OAuth.
+    /// The type of `KafkaUser` that can authenticate here. `None` unless there is exactly one.
     pub asks_for: Option<AuthenticationType>,
+    /// The mechanisms of a listener of type `sasl`, which accepts every user with a password.
+    pub mechanisms: Vec<SaslMechanism>,
     /// Whether the listener is internal to the Kubernetes cluster.
     pub is_inside: bool,
 }
@@ -31,17 +34,31 @@ pub struct ClientListener {
 pub struct ClientListeners {
     /// The listeners, in the order of the spec.
     pub listeners: Vec<ClientListener>,
+    /// The SCRAM credentials that every user with a password needs for the listeners of type `sasl`, whether
+    /// those have an address or not.
+    pub credentials: Vec<AuthenticationType>,
     /// The CAs that sign the nodes' certificates, as PEM. Empty if no listener uses TLS.
     pub authorities: String,
     /// Whether some brokers may not have applied these listener settings yet.
     pub is_changing: bool,
 }
 
+impl ClientListener {
+    /// The mechanism for a user's clients: that of its type if possible, and otherwise the strongest.
+    pub fn mechanism(&self, type_: AuthenticationType) -> SaslMechanism {
+        let is_256 = type_ == AuthenticationType::ScramSha256;
+        let own = if is_256 { SaslMechanism::ScramSha256 } else { SaslMechanism::ScramSha512 };
+        self.mechanisms.iter().copied().min_by_key(|it| (*it != own, *it)).unwrap_or(own)
+    }
+}
+
 impl ClientListeners {
-    /// The listener for users of this type, one inside the Kubernetes cluster first.
+    /// The listener for users of this type, one inside the Kubernetes cluster first. Among those, a
+    /// listener of type `sasl` comes last, so that adding one moves no clients.
     pub fn of(&self, type_: AuthenticationType) -> Option<&ClientListener> {
         let type_ = if type_ == AuthenticationType::TlsExternal { AuthenticationType::Tls } else { type_ };
-        self.listeners.iter().filter(|it| it.asks_for == Some(type_)).min_by_key(|it| !it.is_inside)
+        let accepts = |it: &&ClientListener| it.asks_for == Some(type_) || is_accepted(type_, &it.mechanisms);
+        self.listeners.iter().filter(accepts).min_by_key(|it| (!it.is_inside, it.asks_for.is_none()))
     }
 }
 
@@ -63,7 +80,26 @@ pub async fn read(
         let trusted = secret.as_ref().and_then(|it| text(it, names::AUTHORITIES_FILE));
         authorities.push_str(trusted.unwrap_or_default());
     }
-    Ok(ClientListeners { listeners, authorities, is_changing: is_changing(cluster) })
+    Ok(ClientListeners {
+        listeners,
+        credentials: credentials(cluster),
+        authorities,
+        is_changing: is_changing(cluster),
+    })
+}
+
+fn is_accepted(type_: AuthenticationType, mechanisms: &[SaslMechanism]) -> bool {
+    !mechanisms.is_empty() && Mechanism::of(type_).is_some()
+}
+
+/// PLAIN needs no credential of its own: brokers check it against either hash.
+fn credentials(cluster: &KafkaCluster) -> Vec<AuthenticationType> {
+    let all = [
+        (SaslMechanism::ScramSha512, AuthenticationType::ScramSha512),
+        (SaslMechanism::ScramSha256, AuthenticationType::ScramSha256),
+    ];
+    let is_offered = |mechanism| cluster.spec.listeners.iter().any(|it| it.offers(mechanism));
+    all.into_iter().filter(|(mechanism, _)| is_offered(*mechanism)).map(|(_, type_)| type_).collect()
 }
 
 fn is_changing(cluster: &KafkaCluster) -> bool {
@@ -81,7 +117,7 @@ pub fn has_listener(cluster: &KafkaCluster, type_: AuthenticationType) -> bool {
         .listeners
         .iter()
         .filter_map(|it| it.authentication.as_ref())
-        .any(|it| type_of(it.type_) == Some(type_))
+        .any(|it| type_of(it.type_) == Some(type_) || is_accepted(type_, &it.mechanisms))
 }
 
 /// The listeners that have an address.
@@ -95,6 +131,7 @@ fn listeners(cluster: &KafkaCluster) -> Vec<ClientListener> {
             bootstrap: told(listener)?,
             is_encrypted: listener.tls,
             asks_for: listener.authentication.as_ref().and_then(|it| type_of(it.type_)),
+            mechanisms: listener.authentication.iter().flat_map(|it| &it.mechanisms).copied().collect(),
             is_inside: listener.type_ == ListenerType::Internal,
         })
     };
@@ -106,7 +143,7 @@ fn type_of(type_: cluster::AuthenticationType) -> Option<AuthenticationType> {
         cluster::AuthenticationType::ScramSha512 => AuthenticationType::ScramSha512,
         cluster::AuthenticationType::ScramSha256 => AuthenticationType::ScramSha256,
         cluster::AuthenticationType::Tls => AuthenticationType::Tls,
-        cluster::AuthenticationType::Oauth => return None,
+        cluster::AuthenticationType::Oauth | cluster::AuthenticationType::Sasl => return None,
     })
 }
 
@@ -122,6 +159,7 @@ mod tests {
             bootstrap: bootstrap.to_owned(),
             is_encrypted: true,
             asks_for,
+            mechanisms: Vec::new(),
             is_inside,
         };
         let listeners = vec![
@@ -135,6 +173,16 @@ mod tests {
         assert_eq!(found(ScramSha512), Some("inside"));
         assert_eq!((found(Tls), found(TlsExternal)), (Some("certified"), Some("certified")));
         assert_eq!(found(AuthenticationType::ScramSha256), None);
+    }
+
+    #[test]
+    fn a_sasl_listener_accepts_all_passwords_and_needs_its_credentials_before_it_has_an_address() {
+        let cluster = crate::fixtures::cluster(|spec| {
+            spec["listeners"][0]["authentication"] =
+                json!({"type": "sasl", "mechanisms": ["plain", "scram-sha-256"]});
+        });
+        assert!(has_listener(&cluster, ScramSha512) && !has_listener(&cluster, Tls));
+        assert_eq!(credentials(&cluster), [AuthenticationType::ScramSha256]);
     }
 
     #[test]
@@ -152,6 +200,7 @@ mod tests {
             bootstrap: "demo:9092".to_owned(),
             is_encrypted: true,
             asks_for: Some(Tls),
+            mechanisms: Vec::new(),
             is_inside: true,
         };
         assert_eq!(listeners(&cluster), [expected]);

@@ -16,7 +16,7 @@ const AGAIN: Duration = Duration::from_millis(100);
 
 /// What is new, as brokers are asked for it.
 struct News<'a> {
-    /// Users and mechanisms.
+    /// Each user, and the mechanism of the credential that was written last.
     passwords: Vec<(&'a str, i8)>,
     /// The last of them: brokers learn of all in one order.
     acl: Option<(String, &'a AclEntry)>,
@@ -26,7 +26,7 @@ impl<'a> News<'a> {
     fn of(works: &'a [Work<'_>]) -> Self {
         let done = || works.iter().filter(|it| it.goes_on());
         let password = |it: &'a Work<'_>| {
-            let (mechanism, _) = it.password.as_ref()?;
+            let (mechanism, _) = it.passwords.iter().max_by_key(|(mechanism, _)| mechanism.code())?;
             Some((it.username.as_str(), mechanism.code()))
         };
         let created = |it: &'a Work<'_>| Some((principal(&it.username), it.plan.changes.create.last()?));

@@ -90,7 +90,7 @@ async fn look(pass: &Pass<'_>, work: &mut Work<'_>) {
     let now = clock::now();
     let look = SecretCheck {
         with: work.compared_with,
-        salt: work.stored.as_ref().map(|it| it.salt.clone()),
+        salts: work.salts(),
         versions: secrets.versions(),
         at: pass.input.now,
         signer: with_revocation(digest(pass.signer.as_ref()), pass, work),
@@ -132,10 +132,13 @@ async fn compare(
         ));
     }
     let data = match Mechanism::of(type_) {
-        Some(mechanism) => {
+        Some(_) => {
             let password = password(work, type_, &secrets)?;
-            let salted = news(mechanism, work.stored.clone(), password.clone()).await;
-            work.password = salted.map(|salted| (mechanism, salted));
+            for credential in &work.plan.made.passwords {
+                let Some(mechanism) = Mechanism::of(*credential) else { continue };
+                let salted = news(mechanism, work.stored.get(credential).cloned(), password.clone()).await;
+                work.passwords.extend(salted.map(|salted| (mechanism, salted)));
+            }
             secret::data(&work.username, &Proof::Password(type_, &password), &pass.client_listeners)
         }
         None => {
@@ -153,11 +156,12 @@ async fn compare(
 }
 
 fn password(work: &mut Work<'_>, type_: AuthenticationType, secrets: &Secrets) -> Result<String, Outcome> {
-    let is_own = work.known.status.made.passwords.contains(&type_);
-    let found = password::find(work.user, secrets, work.stored.is_some() && !is_own);
+    let own = &work.known.status.made.passwords;
+    let found = password::find(work.user, secrets, work.stored.keys().any(|it| !own.contains(it)));
     let found = found.map_err(|problem| {
         // Who has a password goes on with it.
-        let state = if work.stored.is_some() && is_own { State::ReadyDegraded } else { State::Degraded };
+        let has_password = work.stored.contains_key(&type_) && own.contains(&type_);
+        let state = if has_password { State::ReadyDegraded } else { State::Degraded };
         Outcome { state, ..problem }
     });
     let generated = || work.known.unsaved_password.get_or_insert_with(password::fresh).clone();
@@ -219,8 +223,8 @@ pub async fn hand_out(pass: &Pass<'_>, works: &mut [Work<'_>]) {
             return work.failed(error);
         }
         if let Some(mut look) = work.looked.take() {
-            if let Some((_, salted)) = &work.password {
-                look.salt = Some(salted.salt.clone().into());
+            for (mechanism, salted) in &work.passwords {
+                look.salts.insert(mechanism.code(), salted.salt.clone().into());
             }
             work.known.look = Some(look);
         }

@@ -35,8 +35,8 @@ pub struct Present<'a> {
 pub struct Wanted {
     /// Entries.
     pub acls: Entries,
-    /// Mechanism of the password.
-    pub password: Option<AuthenticationType>,
+    /// The SCRAM credentials of the password.
+    pub passwords: Vec<AuthenticationType>,
     /// Quotas under Kafka's keys.
     pub quotas: BTreeMap<&'static str, f64>,
 }
@@ -108,7 +108,7 @@ impl Wanted {
         let type_ = user.spec.authentication.as_ref().map(|it| it.type_);
         Self {
             acls: user.spec.authorization.as_ref().map(|it| acl::wanted(&it.acls)).unwrap_or_default(),
-            password: type_.filter(|it| Mechanism::of(*it).is_some()),
+            passwords: type_.filter(|it| Mechanism::of(*it).is_some()).into_iter().collect(),
             quotas: quotas(&user.spec.quotas),
         }
     }
@@ -117,7 +117,7 @@ impl Wanted {
     pub fn made(&self) -> Made {
         Made {
             acls: self.acls.iter().map(acl::text).collect(),
-            passwords: self.password.into_iter().collect(),
+            passwords: self.passwords.clone(),
             quotas: self.quotas.keys().map(|key| (*key).to_owned()).collect(),
         }
     }
@@ -145,7 +145,7 @@ pub fn plan(username: &str, wanted: &Wanted, made: &Made, present: &Present<'_>)
         |key: &&String| !wanted.quotas.contains_key(key.as_str()) && present.quota(username, key).is_some();
     let unset = made.quotas.iter().filter(is_left).map(|key| (key.clone(), None));
     let is_unwanted = |it: &&AuthenticationType| {
-        wanted.password != Some(**it) && present.password(username, **it).is_some()
+        !wanted.passwords.contains(it) && present.password(username, **it).is_some()
     };
     Plan {
         changes: Changes {
@@ -163,12 +163,20 @@ pub fn plan(username: &str, wanted: &Wanted, made: &Made, present: &Present<'_>)
     }
 }
 
+/// Adds the `credentials` that listeners need, if the user has a password at all.
+pub fn add_credentials(passwords: &mut Vec<AuthenticationType>, credentials: &[AuthenticationType]) {
+    if !passwords.is_empty() {
+        *passwords = union(passwords, credentials);
+    }
+}
+
+fn union<T: Clone + Ord>(left: &[T], right: &[T]) -> Vec<T> {
+    let both: BTreeSet<_> = left.iter().chain(right).cloned().collect();
+    both.into_iter().collect()
+}
+
 /// Both together: what may have been made once changes are under way.
 pub fn either(before: &Made, after: &Made) -> Made {
-    fn union<T: Clone + Ord>(left: &[T], right: &[T]) -> Vec<T> {
-        let both: BTreeSet<_> = left.iter().chain(right).cloned().collect();
-        both.into_iter().collect()
-    }
     Made {
         acls: union(&before.acls, &after.acls),
         passwords: union(&before.passwords, &after.passwords),

@@ -67,6 +67,8 @@ struct Scene {
     log: Mutex<Vec<String>>,
     events: Mutex<Vec<Value>>,
     has_authorizer: Mutex<bool>,
+    /// What listeners of type `sasl` need.
+    credentials: Mutex<Vec<AuthenticationType>>,
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -88,6 +90,7 @@ impl Scene {
             log: Mutex::default(),
             events: Mutex::default(),
             has_authorizer: Mutex::new(true),
+            credentials: Mutex::default(),
         });
         let server = Arc::clone(&scene);
         tokio::spawn(async move {
@@ -296,7 +299,7 @@ impl Scene {
             self.commit(UserScramCredentialRecord {
                 name: it.name,
                 mechanism: it.mechanism,
-                stored_key: stored_key(&it.salted_password),
+                stored_key: stored_key(it.mechanism, &it.salted_password),
                 salt: it.salt,
                 iterations: it.iterations,
                 ..Default::default()
@@ -383,6 +386,7 @@ impl Scene {
             bootstrap: "demo:9094".to_owned(),
             is_encrypted: false,
             asks_for: Some(AuthenticationType::ScramSha512),
+            mechanisms: Vec::new(),
             is_inside: true,
         };
         let remaining = memory.revoke(&input, &self.context).await.unwrap_or(Some(REFUSED_FOR));
@@ -393,6 +397,7 @@ impl Scene {
             revoked: certificates::revocation::read(self.secret("demo-clients-ca").as_ref()),
             client_listeners: ClientListeners {
                 listeners: vec![client_listener],
+                credentials: lock(&self.credentials).clone(),
                 ..ClientListeners::default()
             },
             image: Arc::new(lock(&self.image).clone()),
@@ -407,10 +412,11 @@ fn key_of_demo() -> ClusterKey {
 }
 
 /// As the controller does with a salted password.
-fn stored_key(salted: &[u8]) -> Bytes {
+fn stored_key(mechanism: i8, salted: &[u8]) -> Bytes {
     use aws_lc_rs::{digest, hmac};
-    let client = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, salted), b"Client Key");
-    Bytes::copy_from_slice(digest::digest(&digest::SHA512, client.as_ref()).as_ref())
+    let hash = if mechanism == 1 { hmac::HMAC_SHA256 } else { hmac::HMAC_SHA512 };
+    let client = hmac::sign(&hmac::Key::new(hash, salted), b"Client Key");
+    Bytes::copy_from_slice(digest::digest(hash.digest_algorithm(), client.as_ref()).as_ref())
 }
 
 fn reader(operations: &Value) -> Value {
@@ -610,4 +616,36 @@ async fn a_thousand_users_are_a_few_requests() {
     assert_eq!((passes, kafka.len()), (4, 12), "{kafka:?}");
     assert_eq!(kubernetes.len(), 4_000, "finalizer, what is to come, Secret, what came");
     assert!((0..1_000).all(|place| scene.lets_in(&format!("user-{place:04}"))));
+}
+
+#[tokio::test]
+async fn a_user_has_a_second_credential_while_a_sasl_listener_needs_it() {
+    let (scene, address) = Scene::new().await;
+    let mut memory = Memory::default();
+    let has_both = |name: &str| {
+        let (secret, stored) = (scene.secret(name).unwrap(), &scene.security().scram[&(1, name.into())]);
+        scene.lets_in(name) && Mechanism::Sha256.is_of(stored, text(&secret, secret::PASSWORD).unwrap())
+    };
+    scene.apply("ada", &reader(&json!(["Read"])));
+    scene.pass(&address, &mut memory, 0).await;
+    let before = scene.secret("ada").unwrap().data;
+
+    lock(&scene.credentials).push(AuthenticationType::ScramSha256);
+    scene.apply("bob", &reader(&json!(["Read"])));
+    scene.done();
+    scene.pass(&address, &mut memory, 1).await;
+    let requests: Vec<_> = scene.done().into_iter().filter(|it| it.ends_with("passwords")).collect();
+    assert_eq!(requests, ["set 2 passwords", "set 1 passwords"]);
+    assert!(has_both("ada") && has_both("bob"));
+    assert_eq!(scene.secret("ada").unwrap().data, before);
+    scene.pass(&address, &mut Memory::default(), 2).await;
+    assert_eq!(scene.done(), Vec::<String>::new());
+
+    scene.commit(RemoveUserScramCredentialRecord { name: "ada".into(), mechanism: 1, ..Default::default() });
+    scene.pass(&address, &mut memory, 3).await;
+    assert!(has_both("ada"));
+
+    lock(&scene.credentials).clear();
+    scene.pass(&address, &mut memory, 4).await;
+    assert!(scene.lets_in("ada") && scene.security().scram.len() == 2);
 }

@@ -42,14 +42,6 @@ impl Mechanism {
         }
     }
 
-    /// Kafka's name.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Sha256 => "SCRAM-SHA-256",
-            Self::Sha512 => "SCRAM-SHA-512",
-        }
-    }
-
     /// Hashes a password. `random` fills in the salt.
     pub fn salted(self, password: &str, random: impl FnOnce(&mut [u8])) -> Salted {
         let mut salt = vec![0; SALT];

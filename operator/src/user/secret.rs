@@ -6,12 +6,11 @@
 use super::{
     certificate::{self, Certified},
     client_listeners::{ClientListener, ClientListeners},
-    scram::Mechanism,
 };
 pub use crate::certificates::text;
 use crate::{
     certificates::{Signed, bytes},
-    crd::{KafkaUser, user::AuthenticationType},
+    crd::{KafkaUser, cluster::SaslMechanism, user::AuthenticationType},
     names::FIELD_MANAGER,
 };
 use k8s_openapi::{ByteString, api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::ObjectMeta};
@@ -78,7 +77,10 @@ pub fn is_as(present: &Secret, wanted: &Secret) -> bool {
 pub fn data(username: &str, proof: &Proof<'_>, client_listeners: &ClientListeners) -> Data {
     let (type_, mut data, settings) = match proof {
         Proof::Password(type_, password) => {
-            (*type_, with_password(username, password), login(*type_, username, password))
+            let listener = client_listeners.of(*type_);
+            let mechanism = listener.map_or(SaslMechanism::ScramSha512, |it| it.mechanism(*type_));
+            let jaas = jaas(mechanism, username, password);
+            (*type_, with_password(password, &jaas), login(mechanism, jaas))
         }
         Proof::Certificate(certified) => {
             (AuthenticationType::Tls, with_certificate(certified), key_store(&certified.signed))
@@ -100,11 +102,8 @@ pub fn data(username: &str, proof: &Proof<'_>, client_listeners: &ClientListener
     data
 }
 
-fn with_password(username: &str, password: &str) -> Data {
-    Data::from([
-        (PASSWORD.to_owned(), bytes(password)),
-        ("sasl.jaas.config".to_owned(), bytes(&jaas(username, password))),
-    ])
+fn with_password(password: &str, jaas: &str) -> Data {
+    Data::from([(PASSWORD.to_owned(), bytes(password)), ("sasl.jaas.config".to_owned(), bytes(jaas))])
 }
 
 fn with_certificate(certified: &Certified) -> Data {
@@ -129,9 +128,8 @@ fn protocol(proof: &Proof<'_>, client_listener: &ClientListener) -> String {
 /// Settings of Java's clients, here and below.
 type Settings = Vec<(&'static str, String)>;
 
-fn login(type_: AuthenticationType, username: &str, password: &str) -> Settings {
-    let mechanism = Mechanism::of(type_).map_or("", Mechanism::as_str);
-    vec![("sasl.mechanism", mechanism.to_owned()), ("sasl.jaas.config", jaas(username, password))]
+fn login(mechanism: SaslMechanism, jaas: String) -> Settings {
+    vec![("sasl.mechanism", mechanism.as_str().to_owned()), ("sasl.jaas.config", jaas)]
 }
 
 fn key_store(signed: &Signed) -> Settings {
@@ -147,9 +145,14 @@ fn trust(authorities: &str) -> Settings {
 }
 
 /// `sasl.jaas.config`.
-fn jaas(username: &str, password: &str) -> String {
+fn jaas(mechanism: SaslMechanism, username: &str, password: &str) -> String {
     let quoted = |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"");
-    let module = "org.apache.kafka.common.security.scram.ScramLoginModule";
+    let module = match mechanism {
+        SaslMechanism::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
+        SaslMechanism::ScramSha256 | SaslMechanism::ScramSha512 => {
+            "org.apache.kafka.common.security.scram.ScramLoginModule"
+        }
+    };
     format!("{module} required username=\"{}\" password=\"{}\";", quoted(username), quoted(password))
 }
 
@@ -180,10 +183,12 @@ mod tests {
             bootstrap: "demo:9094".to_owned(),
             is_encrypted,
             asks_for: Some(AuthenticationType::ScramSha512),
+            mechanisms: Vec::new(),
             is_inside: true,
         };
         ClientListeners {
             is_changing: false,
+            credentials: Vec::new(),
             listeners: vec![client_listener],
             authorities: "-----BEGIN\nAAAA\n".to_owned(),
         }
@@ -214,6 +219,24 @@ mod tests {
             (&*texts["bootstrap.servers"], &*texts["cluster-ca.crt"]),
             ("demo:9094", "-----BEGIN\nAAAA\n")
         );
+    }
+
+    #[test]
+    fn clients_get_a_mechanism_that_the_sasl_listener_offers() {
+        use SaslMechanism::{Plain, ScramSha256, ScramSha512};
+        for (mechanisms, name, module) in [
+            (vec![Plain, ScramSha512, ScramSha256], "SCRAM-SHA-256", ".scram.ScramLoginModule"),
+            (vec![Plain, ScramSha512], "SCRAM-SHA-512", ".scram.ScramLoginModule"),
+            (vec![Plain], "PLAIN", ".plain.PlainLoginModule"),
+        ] {
+            let mut all = client_listeners(false);
+            (all.listeners[0].asks_for, all.listeners[0].mechanisms) = (None, mechanisms);
+            let texts = texts(&Proof::Password(AuthenticationType::ScramSha256, "p"), &all);
+            assert!(texts["client.properties"].contains(&format!("sasl.mechanism={name}\n")), "{name}");
+            assert!(
+                texts["client.properties"].contains(module) && texts["sasl.jaas.config"].contains(module)
+            );
+        }
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::{
     client_listeners::ClientListeners,
-    plan::{Changes, Plan, Present, Wanted, either, plan},
+    plan::{Changes, Plan, Present, Wanted, add_credentials, either, plan},
     reconcile::PassError,
     scram::Mechanism,
 };
@@ -20,6 +20,7 @@ use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::{
+    collections::BTreeMap,
     hash::{DefaultHasher, Hash, Hasher},
     sync::Arc,
     time::Duration,
@@ -62,8 +63,8 @@ pub struct Known {
 pub struct SecretCheck {
     /// Digest of the inputs that the Secrets were compared with, except the password.
     pub with: u64,
-    /// The salt of the password that the cluster has stored since the check.
-    pub salt: Option<Bytes>,
+    /// The salts of the credentials that the cluster has stored since the check, by mechanism code.
+    pub salts: BTreeMap<i8, Bytes>,
     /// The versions of the Secrets' contents.
     pub versions: [Option<String>; 2],
     /// The time of the check.
@@ -108,13 +109,13 @@ pub struct Work<'a> {
     /// What is to be changed in Kafka.
     pub plan: Plan,
     /// What the cluster has of its password.
-    pub stored: Option<UserScramCredentialRecord>,
+    pub stored: BTreeMap<AuthenticationType, UserScramCredentialRecord>,
     /// All else that the contents of its Secret depend on.
     pub compared_with: u64,
     /// A look at its Secrets; it counts once all that follows from it is done.
     pub looked: Option<SecretCheck>,
-    /// A password for the cluster.
-    pub password: Option<(Mechanism, Salted)>,
+    /// The credentials to store in the cluster.
+    pub passwords: Vec<(Mechanism, Salted)>,
     /// When the certificate ends, where that was looked at.
     pub not_after: Option<Timestamp>,
     /// When the certificate that a new one replaces expires.
@@ -190,11 +191,19 @@ impl<'a> Work<'a> {
             Some(before) if *before != username => UserAction::Rename,
             _ => UserAction::Settle,
         };
-        let wanted = if action == UserAction::Settle { Wanted::of(user) } else { Wanted::default() };
+        let mut wanted = if action == UserAction::Settle { Wanted::of(user) } else { Wanted::default() };
         let username = if action == UserAction::Settle { username } else { before.unwrap_or(username) };
+        add_credentials(&mut wanted.passwords, &client_listeners.credentials);
+        if action == UserAction::Forget {
+            // A status that was recovered from the spec lists only the user's own type.
+            add_credentials(&mut known.status.made.passwords, &client_listeners.credentials);
+        }
         let plan = plan(&username, &wanted, &known.status.made, present);
-        let type_ = user.spec.authentication.as_ref().map(|it| it.type_);
-        let stored = type_.and_then(|type_| present.password(&username, type_)).cloned();
+        let stored = wanted
+            .passwords
+            .iter()
+            .filter_map(|it| Some((*it, present.password(&username, *it)?.clone())))
+            .collect();
         let mut digest = DefaultHasher::new();
         (user.metadata.generation, client_listeners).hash(&mut digest);
         let mut work = Self {
@@ -206,7 +215,7 @@ impl<'a> Work<'a> {
             stored,
             compared_with: digest.finish(),
             looked: None,
-            password: None,
+            passwords: Vec::new(),
             not_after: None,
             replaced_not_after: None,
             secret: None,
@@ -253,7 +262,12 @@ impl<'a> Work<'a> {
 
     /// Whether nothing but the Secrets themselves can have changed since.
     pub fn is_same_as(&self, look: &SecretCheck) -> bool {
-        look.with == self.compared_with && look.salt.as_ref() == self.stored.as_ref().map(|it| &it.salt)
+        look.with == self.compared_with && look.salts == self.salts()
+    }
+
+    /// The salts of the stored credentials, by mechanism code.
+    pub fn salts(&self) -> BTreeMap<i8, Bytes> {
+        self.stored.values().map(|it| (it.mechanism, it.salt.clone())).collect()
     }
 
     /// Whether nothing stands in the way yet.
@@ -263,7 +277,7 @@ impl<'a> Work<'a> {
 
     /// Whether something is to be changed in Kafka.
     pub fn changes_kafka(&self) -> bool {
-        !self.plan.changes.is_empty() || self.password.is_some()
+        !self.plan.changes.is_empty() || !self.passwords.is_empty()
     }
 
     /// What the resource has made while changes are under way, whatever becomes of them.

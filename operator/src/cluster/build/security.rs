@@ -5,13 +5,16 @@
 use super::{names, properties};
 use crate::{
     cluster::spec::{Node, ValidatedCluster, configuration, protections},
-    crd::cluster::{Listener, OAuth, Stage},
+    crd::cluster::{Listener, OAuth, SaslMechanism, Stage},
 };
 use ottla_client::admin::Lack;
 use std::{collections::BTreeMap, fmt};
 
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const PROTOCOLS: &str = "listener.security.protocol.map";
+/// Checks PLAIN passwords against the SCRAM credentials. It is in this file, and not in `server.properties`,
+/// so that a node never has the mechanism without it.
+const PLAIN_BY_SCRAM: &str = "ottla.sasl.plain.scram.credentials";
 /// The keys with which a listener admits clients that lack TLS or authentication.
 const PERMISSIVE_KEYS: [(Lack, &str); 2] =
     [(Lack::Tls, "ottla.plaintext.enable"), (Lack::Authentication, "ottla.anonymous.enable")];
@@ -41,6 +44,9 @@ impl SecurityFile {
                 listener.security_protocol()
             ));
             file.add_listener(cluster, listener);
+            if listener.offers(SaslMechanism::Plain) {
+                file.set(PLAIN_BY_SCRAM, "true");
+            }
         }
         file.set(PROTOCOLS, &protocols.join(","));
         file.add_authorizer(cluster);
@@ -96,6 +102,9 @@ impl SecurityFile {
             if !stays && binds(&name.to_lowercase()) {
                 protocols = format!("{protocols},{name}:{protocol}");
                 self.keep(before, &name.to_lowercase(), "");
+                if let Some(value) = before.value(PLAIN_BY_SCRAM) {
+                    self.set(PLAIN_BY_SCRAM, value);
+                }
             }
         }
         self.set(PROTOCOLS, &protocols);
@@ -139,8 +148,9 @@ impl SecurityFile {
             set("ssl.client.auth", "required");
             set("ssl.truststore.location", &path(names::CLIENTS_AUTHORITIES_FILE));
         }
-        if let Some(mechanism) = listener.mechanism() {
-            set("sasl.enabled.mechanisms", mechanism);
+        let mechanisms = listener.mechanisms();
+        if !mechanisms.is_empty() {
+            set("sasl.enabled.mechanisms", &mechanisms.join(","));
         }
         let oauth = listener.authentication.iter().flat_map(|it| &it.oauth);
         oauth.flat_map(of_provider).for_each(|(key, value)| set(key, value));

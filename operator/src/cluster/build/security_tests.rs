@@ -117,3 +117,33 @@ fn variables_from_env_from_cannot_open_a_secured_listener() {
     let config = of_node(&cluster, &cluster.nodes[0]).unwrap();
     assert!(!config.sasl.listeners[&external()].takes_anonymous && !config.tls[&external()].takes_plain_text);
 }
+
+fn with_sasl(spec: &mut Value, mechanisms: &[&str]) {
+    spec["listeners"][1]["authentication"] = json!({"type": "sasl", "mechanisms": mechanisms});
+}
+
+#[test]
+fn a_broker_accepts_the_files_of_a_sasl_listener() {
+    let all = ["plain", "scram-sha-256", "scram-sha-512"];
+    for (mechanisms, tls) in [(&all[..], true), (&all[..1], false), (&all[1..], false)] {
+        let config = understood(|spec| {
+            with_sasl(spec, mechanisms);
+            spec["listeners"][1]["tls"] = json!(tls);
+        });
+        let enabled = &config.sasl.listeners[&external()].mechanisms;
+        assert_eq!((enabled.len(), config.tls.contains_key(&external())), (mechanisms.len(), tls));
+        assert_eq!(enabled.contains_key(&Mechanism::Plain), mechanisms.contains(&"plain"));
+    }
+}
+
+#[test]
+fn plain_uses_scram_credentials_as_long_as_a_bound_listener_offers_it() {
+    let file = |cluster: ValidatedCluster| SecurityFile::of(&cluster, &cluster.nodes[0]);
+    assert_eq!(file(wanted(|spec| with_sasl(spec, &["scram-sha-256"]))).value(PLAIN_BY_SCRAM), None);
+    let before = file(wanted(|spec| with_sasl(spec, &["plain"])));
+    for is_bound in [true, false] {
+        let mut after = file(wanted(|spec| spec["listeners"].as_array_mut().unwrap().truncate(1)));
+        after.keep_leaving(&before, |_| is_bound);
+        assert_eq!(after.value(PLAIN_BY_SCRAM), is_bound.then_some("true"));
+    }
+}

@@ -179,7 +179,8 @@ fn effect(spec: &KafkaClusterSpec, key: &str, value: Option<&str>, is_config: bo
 fn effect_on_listener(listener: &Listener, key: &str, value: Option<&str>) -> Option<String> {
     let field = format!("spec.listeners[{}].authentication", listener.name);
     let has_oauth = listener.authentication.as_ref().is_some_and(|it| it.oauth.is_some());
-    if key == "sasl.enabled.mechanisms" && listener.mechanism().is_some_and(|it| !is_equivalent(value, it)) {
+    let mechanisms = listener.mechanisms();
+    if key == "sasl.enabled.mechanisms" && !mechanisms.is_empty() && !is_equivalent(value, &mechanisms) {
         return Some(format!(
             "brokers accept other SASL mechanisms than {field}.type; remove the property if that is not \
              intended"
@@ -194,11 +195,11 @@ fn effect_on_listener(listener: &Listener, key: &str, value: Option<&str>) -> Op
     })
 }
 
-/// Whether a list names only `mechanism`. The two SCRAM mechanisms count as one: both check the users that
+/// Whether a list names only `mechanisms`. The two SCRAM mechanisms count as one: both check the users that
 /// the cluster manages.
-fn is_equivalent(list: Option<&str>, mechanism: &str) -> bool {
+fn is_equivalent(list: Option<&str>, mechanisms: &[&str]) -> bool {
     let is_scram = |name: &str| name.starts_with("SCRAM-SHA-");
-    let is_same = |name: &str| name == mechanism || (is_scram(name) && is_scram(mechanism));
+    let is_same = |name: &str| mechanisms.iter().any(|it| name == *it || (is_scram(name) && is_scram(it)));
     list.is_some_and(|list| list.split(',').map(str::trim).all(is_same))
 }
 

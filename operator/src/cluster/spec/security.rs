@@ -5,7 +5,7 @@ use crate::{
     cluster::observe::Observed,
     crd::{
         KafkaCluster, KafkaClusterSpec,
-        cluster::{Stage, Target},
+        cluster::{SaslMechanism, Stage, Target},
     },
     names,
 };
@@ -75,8 +75,10 @@ pub fn warnings(spec: &KafkaClusterSpec, overrides: &[String]) -> Vec<String> {
             ));
         }
         if listener.authentication.is_some() && !listener.tls {
+            let exposed =
+                if listener.offers(SaslMechanism::Plain) { "PLAIN passwords and traffic" } else { "traffic" };
             warnings.push(format!(
-                "{field}.authentication: TLS is disabled, so traffic can be intercepted and sessions \
+                "{field}.authentication: TLS is disabled, so {exposed} can be intercepted and sessions \
                  hijacked; set tls: true"
             ));
         }

@@ -50,6 +50,7 @@ pub fn validate(
     }
     identity.note_formatted(&observed.pods);
     let nodes = nodes(cluster, &identity, observed)?;
+    nodes.iter().try_for_each(|node| name_lengths(node, &cluster.spec.listeners))?;
     super::adoption::check(cluster, &nodes, observed)?;
     let security_overrides = enforcement::check(&cluster.spec, &config, &nodes)?;
     let image = cluster.spec.image.clone();
@@ -197,6 +198,22 @@ fn listeners(listeners: &[Listener]) -> Result<(), Invalid> {
         }
     }
     Ok(())
+}
+
+/// Checks the names that grow with the node ID, which admission does not know.
+fn name_lengths(node: &Node, listeners: &[Listener]) -> Result<(), Invalid> {
+    let exposed = listeners.iter().filter(|it| node.is_broker() && it.type_.has_node_services());
+    let services =
+        exposed.map(|it| ("Service", names::node_listener(&node.name, &it.name), names::MAX_LABEL));
+    let mut all = [("StatefulSet", node.name.clone(), names::MAX_NODE_NAME)].into_iter().chain(services);
+    let Some((kind, name, limit)) = all.find(|(_, name, limit)| name.len() > *limit) else { return Ok(()) };
+    let reason = format!(
+        "the name of {kind} {name} would have {} characters, but Kubernetes allows {limit}: use a pool{} with \
+         a shorter name",
+        name.len(),
+        if kind == "Service" { " or a listener" } else { "" }
+    );
+    Err(spec(format!("spec.nodePools[{}].name", node.pool), reason))
 }
 
 fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Result<Vec<Node>, Invalid> {

@@ -314,3 +314,19 @@ fn what_annotations_have_said_counts_while_it_is_carried_out() {
     cluster.status = plan(false, Some("monday"));
     assert_eq!(said(&cluster), (vec!["b2".to_owned()], Some("tuesday".to_owned())));
 }
+
+#[test]
+fn a_pool_name_can_be_as_long_as_the_derived_names_allow() {
+    let problem = |replicas: i32, listener: &str| {
+        let cluster = cluster(|spec| {
+            spec["nodePools"][0]["name"] = json!("p".repeat(45));
+            spec["nodePools"][0]["replicas"] = json!(replicas);
+            spec["listeners"][0]["name"] = json!("hasnoservice");
+            spec["listeners"][1]["name"] = json!(listener);
+        });
+        validated(&cluster, &Observed::default()).err().map(|it| it.to_string())
+    };
+    assert_eq!(problem(10, "tenletters"), None);
+    assert!(problem(11, "a").unwrap().contains("p-10 would have 53 characters, but Kubernetes allows 52"));
+    assert!(problem(1, "tenletters1").unwrap().contains("p-0-tenletters1 would have 64 characters"));
+}

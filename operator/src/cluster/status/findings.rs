@@ -193,7 +193,7 @@ fn listener(
         type_: listener.type_,
         bootstrap_servers: addresses.bootstrap(cluster, listener, observed),
         security_protocol: Some(listener.security_protocol().name().to_owned()),
-        sasl_mechanism: listener.mechanism().map(str::to_owned),
+        sasl_mechanism: listener.mechanisms().first().copied().map(str::to_owned),
         trust_secret: listener.tls.then(|| names::trust_secret(&cluster.name)),
         pending: addresses.pending(cluster, listener),
     }

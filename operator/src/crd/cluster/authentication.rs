@@ -3,6 +3,7 @@
 use kube::KubeSchema;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
 
 /// Client authentication on a listener.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,12 +13,22 @@ use serde::{Deserialize, Serialize};
         .message("spec.listeners[].authentication.oauth is required for type oauth, and not allowed for other types"),
     validation = Rule::new("!has(self.trustSecret) || self.type in ['tls', 'oauth']")
         .message("spec.listeners[].authentication.trustSecret is only allowed for types tls and oauth"),
+    validation = Rule::new("(self.type == 'sasl') == has(self.mechanisms)")
+        .message("spec.listeners[].authentication.mechanisms is required for type sasl, and not allowed for other types"),
 )]
 pub struct Authentication {
-    /// `scram-sha-512` or `scram-sha-256` for SASL/SCRAM passwords, `tls` for mutual TLS (mTLS), or `oauth`
-    /// for SASL/OAUTHBEARER tokens. `tls` requires `tls: true` on the listener.
+    /// `scram-sha-512` or `scram-sha-256` for SASL/SCRAM passwords, `sasl` for passwords with the listed
+    /// `mechanisms`, `tls` for mutual TLS (mTLS), or `oauth` for SASL/OAUTHBEARER tokens. `tls` requires
+    /// `tls: true` on the listener.
     #[serde(rename = "type")]
     pub type_: AuthenticationType,
+
+    /// SASL mechanisms, required for type `sasl`: one or more of `plain`, `scram-sha-256` and
+    /// `scram-sha-512`. Every `KafkaUser` with a password can use each of them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 1, max = 3))]
+    #[x_kube(merge_strategy = ListMerge::Set)]
+    pub mechanisms: Vec<SaslMechanism>,
 
     /// Name of a Secret with CA certificates in `ca.crt`. For type `tls`, they are trusted in addition to the
     /// clients CA. For type `oauth`, they replace the public CAs for verifying the identity provider.
@@ -83,16 +94,47 @@ pub enum AuthenticationType {
     Tls,
     /// SASL/OAUTHBEARER. The principal is `User:NAME`.
     Oauth,
+    /// The SASL mechanisms in `mechanisms`. The principal is `User:NAME`.
+    Sasl,
 }
 
-impl AuthenticationType {
-    /// Kafka's name of the SASL mechanism, where it is one.
-    pub fn mechanism(self) -> Option<&'static str> {
+/// A SASL mechanism that checks a password.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+pub enum SaslMechanism {
+    /// SASL/SCRAM-SHA-512.
+    #[serde(rename = "scram-sha-512")]
+    ScramSha512,
+    /// SASL/SCRAM-SHA-256.
+    #[serde(rename = "scram-sha-256")]
+    ScramSha256,
+    /// SASL/PLAIN. Brokers check the password against the user's SCRAM credential.
+    #[serde(rename = "plain")]
+    Plain,
+}
+
+impl SaslMechanism {
+    /// Kafka's name.
+    pub fn as_str(self) -> &'static str {
         match self {
-            Self::ScramSha512 => Some("SCRAM-SHA-512"),
-            Self::ScramSha256 => Some("SCRAM-SHA-256"),
-            Self::Oauth => Some("OAUTHBEARER"),
-            Self::Tls => None,
+            Self::ScramSha512 => "SCRAM-SHA-512",
+            Self::ScramSha256 => "SCRAM-SHA-256",
+            Self::Plain => "PLAIN",
+        }
+    }
+}
+
+impl Authentication {
+    /// Kafka's names of the enabled SASL mechanisms, the strongest first.
+    pub fn mechanism_names(&self) -> Vec<&'static str> {
+        match self.type_ {
+            AuthenticationType::ScramSha512 => vec![SaslMechanism::ScramSha512.as_str()],
+            AuthenticationType::ScramSha256 => vec![SaslMechanism::ScramSha256.as_str()],
+            AuthenticationType::Sasl => {
+                let sorted: BTreeSet<_> = self.mechanisms.iter().copied().collect();
+                sorted.into_iter().map(SaslMechanism::as_str).collect()
+            }
+            AuthenticationType::Oauth => vec!["OAUTHBEARER"],
+            AuthenticationType::Tls => Vec::new(),
         }
     }
 }

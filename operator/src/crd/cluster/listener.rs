@@ -1,6 +1,6 @@
 //! `spec.listeners`: client listeners and their advertised addresses.
 
-use super::{Authentication, AuthenticationType};
+use super::{Authentication, AuthenticationType, SaslMechanism};
 use crate::crd::{network::Peer, pods::Metadata};
 use kube::KubeSchema;
 use ottla_config::SecurityProtocol;
@@ -205,7 +205,8 @@ impl AddressType {
 impl Listener {
     /// Kafka's security protocol.
     pub fn security_protocol(&self) -> SecurityProtocol {
-        match (self.tls, self.mechanism()) {
+        let sasl = self.authentication.as_ref().filter(|it| it.type_ != AuthenticationType::Tls);
+        match (self.tls, sasl) {
             (false, None) => SecurityProtocol::Plaintext,
             (true, None) => SecurityProtocol::Ssl,
             (false, Some(_)) => SecurityProtocol::SaslPlaintext,
@@ -213,9 +214,14 @@ impl Listener {
         }
     }
 
-    /// The SASL mechanism by which clients say who they are.
-    pub fn mechanism(&self) -> Option<&'static str> {
-        self.authentication.as_ref()?.type_.mechanism()
+    /// Kafka's names of the enabled SASL mechanisms, the strongest first.
+    pub fn mechanisms(&self) -> Vec<&'static str> {
+        self.authentication.as_ref().map(Authentication::mechanism_names).unwrap_or_default()
+    }
+
+    /// Whether `authentication.mechanisms` lists this mechanism.
+    pub fn offers(&self, mechanism: SaslMechanism) -> bool {
+        self.authentication.as_ref().is_some_and(|it| it.mechanisms.contains(&mechanism))
     }
 
     /// Whether clients have to show a certificate.

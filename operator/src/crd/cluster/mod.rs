@@ -10,7 +10,7 @@ mod status;
 mod tiered_storage;
 
 pub use adoption::{AdoptedNode, AdoptedNodeState, Adoption, AdoptionPhase};
-pub use authentication::{Authentication, AuthenticationType, OAuth};
+pub use authentication::{Authentication, AuthenticationType, OAuth, SaslMechanism};
 pub use backup::{BackupSpec, CLUSTER_ID, ClusterBackupStatus, DrillSpec, RestoreSpec, RestoreStatus};
 pub use listener::{AddressType, Advertised, ExternalTrafficPolicy, Listener, ListenerType, Protocol};
 pub use pool::{AutoGrow, NodePool, Role, Storage, Volume};
@@ -54,6 +54,8 @@ use std::collections::BTreeMap;
     printcolumn(name = "Age", type_ = "date", json_path = ".metadata.creationTimestamp"),
     validation = Rule::new("self.metadata.name.matches('^[a-z]([-a-z0-9]{0,26}[a-z0-9])?$')")
         .message("metadata.name must have at most 28 lowercase letters, digits and '-', start with a letter and not end with '-', because Services and PVCs are named after it"),
+    validation = Rule::new("self.spec.nodePools.all(p, size(self.metadata.name) + size(p.name) <= 49)")
+        .message("spec.nodePools[].name and metadata.name can have at most 49 characters together, because StatefulSets are named CLUSTER-POOL-ID; shorten one of them"),
 )]
 #[x_kube(
     validation = Rule::new("self.nodePools.exists(p, 'controller' in p.roles && p.replicas > 0)")

@@ -16,8 +16,9 @@ use serde::{Deserialize, Serialize};
         .message("spec.nodePools[].storage.volumes[].autoGrow is only allowed in pools with the broker role"),
 )]
 pub struct NodePool {
-    /// Pool name, unique in the cluster. A node's StatefulSet and Service are named `CLUSTER-POOL-ID`.
-    #[schemars(regex(pattern = r"^[a-z]([-a-z0-9]{0,10}[a-z0-9])?$"), length(max = 12))]
+    /// Pool name, unique in the cluster. A node's StatefulSet and Service are named `CLUSTER-POOL-ID`,
+    /// which can have at most 52 characters. A per-broker Service, `CLUSTER-POOL-ID-LISTENER`, can have 63.
+    #[schemars(regex(pattern = r"^[a-z]([-a-z0-9]{0,46}[a-z0-9])?$"), length(max = 48))]
     pub name: String,
 
     /// KRaft roles of the nodes: `broker`, `controller` or both. Changes cause a rolling restart of the pool.

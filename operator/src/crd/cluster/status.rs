@@ -186,7 +186,7 @@ pub struct ListenerStatus {
     /// Value for the client property `security.protocol`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub security_protocol: Option<String>,
-    /// Value for the client property `sasl.mechanism`.
+    /// Value for the client property `sasl.mechanism`. If the listener has several, this is the strongest.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sasl_mechanism: Option<String>,
     /// Name of the Secret with the CA certificates for clients: `ca.crt` (PEM), or the truststore `ca.p12`

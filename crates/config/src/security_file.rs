@@ -68,12 +68,13 @@ fn is_of_listeners(key: &str) -> bool {
 }
 
 fn belongs_in_file(key: &str) -> bool {
-    const OTHERS: [&str; 5] = [
+    const OTHERS: [&str; 6] = [
         authorizer::CLASS,
         authorizer::TRIAL,
         "connections.max.reauth.ms",
         "listener.security.protocol.map",
         "ottla.nodes.plaintext.enable",
+        "ottla.sasl.plain.scram.credentials",
     ];
     is_of_listeners(key) || authorizer::reads(key) || OTHERS.contains(&key)
 }

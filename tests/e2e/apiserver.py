@@ -37,13 +37,15 @@ class Api:
 
     @functools.cached_property
     def kinds(self) -> dict[str, tuple[str, str, bool]]:
-        """By each name of a kind: where it is served, its plural, and whether its objects are in namespaces."""
+        """By each name of a kind, also as NAME.GROUP: where it is served, its plural, and whether its objects are in namespaces."""
         found: dict[str, tuple[str, str, bool]] = {}
         groups = [group["preferredVersion"]["groupVersion"] for group in self.read("/apis")["groups"]]
+        groups.sort(key=lambda it: not it.startswith("ottla.dev/"))  # Strimzi has kinds with the same names
         for root in ("/api/v1", *(f"/apis/{group}" for group in groups)):
             for kind in self.read(root)["resources"]:
                 for name in (kind["name"], kind.get("singularName") or kind["kind"].lower(), *kind.get("shortNames", [])):
                     found.setdefault(name, (root, kind["name"], kind["namespaced"]))
+                    found.setdefault(f"{name}.{root.split('/')[2]}", (root, kind["name"], kind["namespaced"]))
         return found
 
     def read(self, path: str) -> dict:

@@ -206,7 +206,7 @@ def clear(*kept: str) -> None:
     clusters = [item["metadata"]["name"] for item in items("kafkaclusters") if item["metadata"]["name"] not in kept]
     for kind, found in (("kafkatopics", names), ("kafkaclusters", clusters), ("kafkausers", users)):
         if found:
-            kubectl("delete", kind, *found, "--ignore-not-found", "--wait=true", "--timeout=90s")
+            kubectl("delete", f"{kind}.ottla.dev", *found, "--ignore-not-found", "--wait=true", "--timeout=90s")
     others = ",".join(["ottla.dev/cluster", *(f"ottla.dev/cluster!={name}" for name in kept)])
     until("pods of cleared clusters gone", lambda: killed(others), 150)
     if items("pvc", others):

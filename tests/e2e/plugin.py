@@ -10,9 +10,9 @@ import kube
 TOOLS = Path(os.environ.get("OTTLA_BROKER", "target/release/ottla-broker")).resolve().with_name("ottla-tools")
 
 
-def ottla(cluster: str, *arguments: str, namespace: str = kube.NAMESPACE) -> str:
+def ottla(cluster: str, *arguments: str, namespace: str = kube.NAMESPACE, seconds: float = 120) -> str:
     command = ["kubectl-ottla", "--context", f"kind-{kube.CLUSTER}", "-n", namespace, "-k", cluster, *arguments]
-    done = subprocess.run(command, executable=TOOLS, input="", capture_output=True, text=True, timeout=120)
+    done = subprocess.run(command, executable=TOOLS, input="", capture_output=True, text=True, timeout=seconds)
     if done.returncode != 0:
         raise kube.Refused(f"{' '.join(command)} ended with {done.returncode}:\n{done.stdout}{done.stderr}")
     return done.stdout

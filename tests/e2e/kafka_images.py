@@ -22,7 +22,7 @@ COPY base /
 COPY libs {libs}
 COPY files /
 ENV PATH=/usr/bin:/opt/java/bin
-ENV JAVA_TOOL_OPTIONS="-Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-UsePerfData -XX:-BytecodeVerificationRemote"
+ENV JAVA_TOOL_OPTIONS="-Xmx384m -XX:+UseSerialGC -XX:TieredStopAtLevel=1 -XX:-UsePerfData"
 USER {user}
 """
 
@@ -79,7 +79,9 @@ def load(name: str, dockerfile: str, inputs: list, stage: Callable[[Path], None]
             stage(Path(context))
             Path(context, "Dockerfile").write_text(dockerfile)
             kube.run("docker", "build", "-q", "-t", image, context, seconds=600)
-    kube.run("kind", "load", "docker-image", "--name", kube.CLUSTER, image, seconds=600)
+    # kind detects a loaded image with crictl, which the nodes from kind/build.sh lack.
+    if any(image not in kube.run("docker", "exec", it, "ctr", "-n", "k8s.io", "images", "ls", "-q") for it in kube.machines()):
+        kube.run("kind", "load", "docker-image", "--name", kube.CLUSTER, image, seconds=600)
     return image
 
 

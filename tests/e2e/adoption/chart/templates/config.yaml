@@ -22,6 +22,7 @@ data:
 {{- end }}
 {{- $plain := "org.apache.kafka.common.security.plain.PlainLoginModule required" }}
 {{- $scram := "org.apache.kafka.common.security.scram.ScramLoginModule required" }}
+{{- $controllerLogin := `username="controller_user" password="controller-password-placeholder"` }}
 {{- $login := `username="inter_broker_user" password="interbroker-password-placeholder"` }}
 apiVersion: v1
 kind: ConfigMap
@@ -42,11 +43,11 @@ data:
     sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512
     sasl.mechanism.controller.protocol=PLAIN
     sasl.mechanism.inter.broker.protocol=PLAIN
-    listener.name.controller.sasl.enabled.mechanisms=PLAIN
-    listener.name.controller.plain.sasl.jaas.config={{ $plain }} username="controller_user" password="controller-password-placeholder" user_controller_user="controller-password-placeholder";
+    listener.name.controller.plain.sasl.jaas.config={{ $plain }} {{ $controllerLogin }} user_controller_user="controller-password-placeholder" user_user1="password-placeholder-0";
     listener.name.client.plain.sasl.jaas.config={{ $plain }} user_user1="password-placeholder-0";
     listener.name.internal.plain.sasl.jaas.config={{ $plain }} {{ $login }} user_inter_broker_user="interbroker-password-placeholder" user_user1="password-placeholder-0";
     {{- range list 256 512 }}
+    listener.name.controller.scram-sha-{{ . }}.sasl.jaas.config={{ $scram }} {{ $controllerLogin }};
     listener.name.client.scram-sha-{{ . }}.sasl.jaas.config={{ $scram }};
     listener.name.internal.scram-sha-{{ . }}.sasl.jaas.config={{ $scram }} {{ $login }};
     {{- end }}

@@ -42,6 +42,160 @@ spec:
           spec:
             description: Desired state of the Kafka cluster.
             properties:
+              adoption:
+                description: |-
+                  Written by `kubectl ottla adopt`: the PVCs and names that the cluster has inherited. Keep it in your
+                  manifest, and do not edit it.
+                nullable: true
+                properties:
+                  controllerListener:
+                    description: Kafka's name of the controller listener.
+                    maxLength: 32
+                    pattern: ^[-A-Z0-9_]+$
+                    type: string
+                  nodes:
+                    description: The nodes of the old cluster.
+                    items:
+                      description: A node of the old cluster.
+                      properties:
+                        certificateNames:
+                          description: |-
+                            Additional subject alternative names of the node's certificate. New brokers get those that are not a
+                            pod's DNS name.
+                          items:
+                            maxLength: 253
+                            type: string
+                          maxItems: 100
+                          type: array
+                        controllerAddress:
+                          description: '`HOST:PORT` under which the old nodes know this controller.'
+                          maxLength: 259
+                          nullable: true
+                          pattern: ^[-a-z0-9.]+:[0-9]{1,5}$
+                          type: string
+                        hostname:
+                          description: Name of the old pod. `HOSTNAME.SUBDOMAIN.NAMESPACE.svc` keeps leading to the node.
+                          maxLength: 63
+                          pattern: ^[a-z0-9][-a-z0-9]*$
+                          type: string
+                        id:
+                          description: Node ID.
+                          format: int32
+                          maximum: 99999.0
+                          minimum: 0.0
+                          type: integer
+                        pool:
+                          description: Name of its pool in `spec.nodePools`.
+                          maxLength: 63
+                          type: string
+                        rack:
+                          description: The node's `broker.rack`, unless `spec.rack` is set.
+                          maxLength: 253
+                          nullable: true
+                          type: string
+                        state:
+                          description: Which side runs the node. The CRD shows the description of the enum.
+                          enum:
+                          - source
+                          - preparing
+                          - adopting
+                          - adopted
+                          - returning
+                          type: string
+                        subdomain:
+                          description: Name of the old headless Service.
+                          maxLength: 63
+                          pattern: ^[a-z0-9][-a-z0-9]*$
+                          type: string
+                        volumes:
+                          description: The node's existing PVCs.
+                          items:
+                            description: A volume of an adopted node.
+                            properties:
+                              claim:
+                                description: Name of the PVC.
+                                maxLength: 253
+                                pattern: ^[a-z0-9][-a-z0-9.]*$
+                                type: string
+                              id:
+                                description: Volume ID in the pool.
+                                format: int32
+                                maximum: 99.0
+                                minimum: 0.0
+                                type: integer
+                              path:
+                                description: The log directory, relative to the root of the volume.
+                                maxLength: 253
+                                minLength: 1
+                                type: string
+                            required:
+                            - claim
+                            - id
+                            - path
+                            type: object
+                          maxItems: 8
+                          minItems: 1
+                          type: array
+                      required:
+                      - hostname
+                      - id
+                      - pool
+                      - state
+                      - subdomain
+                      - volumes
+                      type: object
+                      x-kubernetes-validations:
+                      - message: spec.adoption.nodes[].state is set by kubectl ottla adopt; export the KafkaCluster again if your copy is outdated
+                        rule: 'self.state == oldSelf.state || self.state == ''returning'' || self.state == {''source'': ''preparing'', ''preparing'': ''adopting'', ''adopting'': ''adopted'', ''adopted'': ''returning'', ''returning'': ''source''}[oldSelf.state]'
+                    maxItems: 100
+                    minItems: 1
+                    type: array
+                    x-kubernetes-list-map-keys:
+                    - id
+                    x-kubernetes-list-type: map
+                  phase:
+                    description: How far the adoption is. The CRD shows the description of the enum.
+                    enum:
+                    - migrating
+                    - committing
+                    - committed
+                    type: string
+                  replicationListener:
+                    description: Kafka's name of the inter-broker listener.
+                    maxLength: 32
+                    pattern: ^[-A-Z0-9_]+$
+                    type: string
+                  saslSecret:
+                    description: Name of a Secret with the SASL settings of the old nodes, which apply until the commit.
+                    maxLength: 253
+                    nullable: true
+                    pattern: ^[a-z0-9][-a-z0-9.]*$
+                    type: string
+                  staticQuorum:
+                    default: false
+                    description: 'Whether nodes start with `controller.quorum.voters` until the commit. Default: `false`.'
+                    type: boolean
+                  strimziCluster:
+                    description: Name of the former Strimzi cluster. The operator keeps its Secret `NAME-cluster-ca-cert` current.
+                    maxLength: 63
+                    nullable: true
+                    pattern: ^[a-z0-9][-a-z0-9.]*$
+                    type: string
+                required:
+                - controllerListener
+                - nodes
+                - phase
+                - replicationListener
+                type: object
+                x-kubernetes-validations:
+                - message: 'spec.adoption.nodes: only one node can move at a time'
+                  rule: self.nodes.filter(n, !(n.state in ['source', 'adopted'])).size() <= 1
+                - message: 'spec.adoption.phase: all nodes must be adopted before the commit'
+                  rule: self.phase == 'migrating' || self.nodes.all(n, n.state == 'adopted')
+                - message: spec.adoption.phase can only advance by one step; export the KafkaCluster again if your copy is outdated
+                  rule: 'self.phase == oldSelf.phase || self.phase == (oldSelf.phase == ''migrating'' ? ''committing'' : ''committed'')'
+                - message: 'spec.adoption: listener names and the list of nodes cannot be changed'
+                  rule: self.controllerListener == oldSelf.controllerListener && self.replicationListener == oldSelf.replicationListener && self.nodes.size() == oldSelf.nodes.size()
               authorization:
                 description: Enables ACL authorization. If unset, every client that can connect has full access.
                 nullable: true
@@ -206,6 +360,10 @@ spec:
                     description: 'Not allowed: health checks and metrics always use port 9404.'
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  ottla.sasl.plain.scram.credentials:
+                    description: 'Not allowed: add plain to spec.listeners[].authentication.mechanisms.'
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   ottla.security.config.path:
                     description: 'Not allowed: the security settings file is generated from the spec.'
                     nullable: true
@@ -275,6 +433,9 @@ spec:
                 - message: 'spec.config[ottla.authorizer.trial.enable] is set by the operator: set spec.security.target'
                   reason: FieldValueForbidden
                   rule: '!has(self.ottla__dot__authorizer__dot__trial__dot__enable)'
+                - message: 'spec.config[ottla.sasl.plain.scram.credentials] is set by the operator: add plain to spec.listeners[].authentication.mechanisms'
+                  reason: FieldValueForbidden
+                  rule: '!has(self.ottla__dot__sasl__dot__plain__dot__scram__dot__credentials)'
                 - message: 'spec.config[ottla.http.listener] is set by the operator: health checks and metrics always use port 9404'
                   reason: FieldValueForbidden
                   rule: '!has(self.ottla__dot__http__dot__listener)'
@@ -501,6 +662,21 @@ spec:
                       description: Enables client authentication. If unset, all clients connect as `User:ANONYMOUS`.
                       nullable: true
                       properties:
+                        mechanisms:
+                          description: |-
+                            SASL mechanisms, required for type `sasl`: one or more of `plain`, `scram-sha-256` and
+                            `scram-sha-512`. Every `KafkaUser` with a password can use each of them.
+                          items:
+                            description: A SASL mechanism that checks a password.
+                            enum:
+                            - scram-sha-512
+                            - scram-sha-256
+                            - plain
+                            type: string
+                          maxItems: 3
+                          minItems: 1
+                          type: array
+                          x-kubernetes-list-type: set
                         oauth:
                           description: |-
                             OAuth 2.0 or OIDC settings, required for type `oauth`. Set either `jwksUrl`, or `introspectionUrl` and
@@ -558,13 +734,15 @@ spec:
                           type: string
                         type:
                           description: |-
-                            `scram-sha-512` or `scram-sha-256` for SASL/SCRAM passwords, `tls` for mutual TLS (mTLS), or `oauth`
-                            for SASL/OAUTHBEARER tokens. `tls` requires `tls: true` on the listener.
+                            `scram-sha-512` or `scram-sha-256` for SASL/SCRAM passwords, `sasl` for passwords with the listed
+                            `mechanisms`, `tls` for mutual TLS (mTLS), or `oauth` for SASL/OAUTHBEARER tokens. `tls` requires
+                            `tls: true` on the listener.
                           enum:
                           - scram-sha-512
                           - scram-sha-256
                           - tls
                           - oauth
+                          - sasl
                           type: string
                       required:
                       - type
@@ -574,6 +752,8 @@ spec:
                         rule: (self.type == 'oauth') == has(self.oauth)
                       - message: spec.listeners[].authentication.trustSecret is only allowed for types tls and oauth
                         rule: '!has(self.trustSecret) || self.type in [''tls'', ''oauth'']'
+                      - message: spec.listeners[].authentication.mechanisms is required for type sasl, and not allowed for other types
+                        rule: (self.type == 'sasl') == has(self.mechanisms)
                     certificateSecret:
                       description: |-
                         Name of a Secret with your own server certificate in `tls.crt` and `tls.key`. It must be valid for
@@ -620,9 +800,9 @@ spec:
                     name:
                       description: |-
                         Listener name, unique in the cluster. Kafka uses it in upper case. `controller`, `replication`, `http`
-                        and `admin` are reserved.
-                      maxLength: 12
-                      pattern: ^[a-z][a-z0-9]{0,11}$
+                        and `admin` are reserved. It can end with `-PORT`, as in a cluster that was adopted from Strimzi.
+                      maxLength: 18
+                      pattern: ^[a-z][a-z0-9]{0,11}(-[0-9]{4,5})?$
                       type: string
                     nodePort:
                       description: 'Node port of the bootstrap Service, for type `nodeport`. Default: assigned by Kubernetes.'
@@ -799,9 +979,11 @@ spec:
                       type: array
                       x-kubernetes-list-type: set
                     name:
-                      description: Pool name, unique in the cluster. A node's StatefulSet and Service are named `CLUSTER-POOL-ID`.
-                      maxLength: 12
-                      pattern: ^[a-z]([-a-z0-9]{0,10}[a-z0-9])?$
+                      description: |-
+                        Pool name, unique in the cluster. A node's StatefulSet and Service are named `CLUSTER-POOL-ID`,
+                        which can have at most 52 characters. A per-broker Service, `CLUSTER-POOL-ID-LISTENER`, can have 63.
+                      maxLength: 48
+                      pattern: ^[a-z]([-a-z0-9]{0,46}[a-z0-9])?$
                       type: string
                     podOverrides:
                       description: |-
@@ -2142,6 +2324,8 @@ spec:
               rule: self.listeners.all(l, self.listeners.exists_one(o, o.port == l.port))
             - message: spec.version and spec.image are mutually exclusive; set only one of them
               rule: '!has(self.version) || !has(self.image)'
+            - message: spec.adoption cannot be added or removed; keep it in your manifest as kubectl ottla adopt wrote it
+              rule: has(self.adoption) == has(oldSelf.adoption)
           status:
             description: Observed state of the Kafka cluster.
             nullable: true
@@ -2295,7 +2479,7 @@ spec:
                         type: string
                       type: array
                     saslMechanism:
-                      description: Value for the client property `sasl.mechanism`.
+                      description: Value for the client property `sasl.mechanism`. If the listener has several, this is the strongest.
                       nullable: true
                       type: string
                     securityProtocol:
@@ -2696,6 +2880,8 @@ spec:
         x-kubernetes-validations:
         - message: metadata.name must have at most 28 lowercase letters, digits and '-', start with a letter and not end with '-', because Services and PVCs are named after it
           rule: self.metadata.name.matches('^[a-z]([-a-z0-9]{0,26}[a-z0-9])?$')
+        - message: spec.nodePools[].name and metadata.name can have at most 49 characters together, because StatefulSets are named CLUSTER-POOL-ID; shorten one of them
+          rule: self.spec.nodePools.all(p, size(self.metadata.name) + size(p.name) <= 49)
     served: true
     storage: true
     subresources:

@@ -93,6 +93,8 @@ def files():
     for properties in QUORUM.glob("**/meta.properties"):
         yield "properties", properties.read_bytes()
     yield "properties", (ROOT / "fuzz/server.properties").read_bytes()
+    for manifest in (ROOT / "crates/convert/tests/fixtures").glob("*.yaml"):
+        yield "convert", manifest.read_bytes()
 
 
 def logins():

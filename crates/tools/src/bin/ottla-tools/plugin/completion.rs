@@ -12,13 +12,15 @@ use super::screen::say;
 
 /// Tells kubectl not to offer files.
 const NO_FILES: &str = ":4";
+/// Lets the shell offer files if there are no candidates.
+const FILES: &str = ":0";
 
 /// Prints what may follow. The arguments are the words so far; the last is being typed.
 pub fn complete() -> ExitCode {
     let words: Vec<_> = std::env::args_os().skip(1).map(|word| word.to_string_lossy().into_owned()).collect();
     let (typed, before) = words.split_last().map_or(("", &[][..]), |(typed, before)| (typed, before));
     candidates(before, typed).iter().filter(|it| it.starts_with(typed)).for_each(say);
-    say(NO_FILES);
+    say(if before.iter().any(|word| word == "convert") { FILES } else { NO_FILES });
     ExitCode::SUCCESS
 }
 

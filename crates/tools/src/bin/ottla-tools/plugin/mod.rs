@@ -4,6 +4,7 @@ mod backup;
 mod bundle;
 mod cluster;
 mod completion;
+mod convert;
 mod credentials;
 mod export;
 mod groups;
@@ -69,6 +70,8 @@ enum Command {
     /// Restore from the backup into the running cluster
     #[command(subcommand)]
     Restore(backup::RestoreCommand),
+    /// Convert Strimzi resources or Bitnami chart values to Ottla resources, offline
+    Convert(convert::Convert),
 }
 
 /// Does what the command line asks for.
@@ -83,6 +86,9 @@ pub fn run() -> ExitCode {
 }
 
 fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
+    if let Command::Convert(it) = command {
+        return it.run(kafka, kubectl.namespace);
+    }
     let cluster = Cluster::find(&mut kubectl, kafka.as_deref())?;
     if cluster.is_in_other_namespace {
         eprintln!("using KafkaCluster {} in namespace {}", cluster.metadata.name, cluster.metadata.namespace);
@@ -101,5 +107,6 @@ fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
         Command::Bundle(it) => it.run(&kubectl, &cluster),
         Command::Backup(it) => it.run(&kubectl, &cluster),
         Command::Restore(it) => it.run(&kubectl, &cluster),
+        Command::Convert(_) => unreachable!("convert needs no cluster and has returned above"),
     }
 }

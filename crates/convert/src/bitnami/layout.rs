@@ -1,0 +1,205 @@
+//! Finds the chart's values in a file, and infers which generation of the chart they are for.
+
+use serde_json::Value;
+
+use crate::document::Document;
+use crate::field::Field;
+use crate::output::{self, text_at};
+use crate::{ConvertError, Options};
+
+/// The chart version that split the nodes into `controller` and `broker`, and enabled SASL by default.
+const FIRST_WITH_ROLES: u32 = 24;
+/// The chart version that made KRaft the default.
+const FIRST_WITH_KRAFT: u32 = 22;
+const CURRENT_KEYS: [&str; 10] = [
+    "/controller",
+    "/broker",
+    "/listeners/client",
+    "/listeners/external",
+    "/listeners/interbroker",
+    "/sasl",
+    "/extraConfig",
+    "/extraConfigYaml",
+    "/overrideConfiguration",
+    "/externalAccess/controller",
+];
+const LEGACY_KEYS: [&str; 6] =
+    ["/replicaCount", "/auth", "/persistence", "/resources", "/externalAccess/service", "/listeners/0"];
+/// Keys that other charts are unlikely to have.
+const DISTINCTIVE_KEYS: [&str; 12] = [
+    "/kraft",
+    "/listeners/client",
+    "/listeners/external",
+    "/sasl/client",
+    "/controller/controllerOnly",
+    "/controller/persistence",
+    "/externalAccess/controller",
+    "/externalAccess/broker",
+    "/provisioning/topics",
+    "/auth/clientProtocol",
+    "/extraConfigYaml",
+    "/advertisedListeners",
+];
+const COMMON_KEYS: [&str; 4] = ["/zookeeper", "/externalAccess", "/provisioning", "/extraEnvVars"];
+const MAX_NESTING: usize = 3;
+
+/// The values of one release.
+pub struct Chart<'a> {
+    pub values: Field<'a>,
+    /// The major version, if the user gave it.
+    pub version: Option<u32>,
+    /// Whether the chart is older than version 24.
+    pub is_legacy: bool,
+}
+
+impl<'a> Chart<'a> {
+    pub fn new(document: &'a Document, options: &Options) -> Self {
+        let mut values = document.root();
+        for key in location(&document.value, MAX_NESTING).unwrap_or_default() {
+            // Kafka settings at the wrong level are left to the check for unconsumed fields.
+            let own = [key, "global", "sasl", "listeners", "extraConfig", "overrideConfiguration"];
+            for (_, sibling) in values.entries().iter().filter(|(it, _)| !own.contains(it)) {
+                sibling.dropped("outside the values of the Kafka chart");
+            }
+            values = values.key(key);
+        }
+        if values.at("enabled").flag() == Some(false) {
+            values.at("enabled").changed("converted although it is false");
+        }
+        let looks_legacy = !has_any(values.value, &CURRENT_KEYS)
+            && (has_any(values.value, &LEGACY_KEYS) || has_legacy_property(values.value));
+        let is_legacy = options.chart_version.map_or(looks_legacy, |it| it < FIRST_WITH_ROLES);
+        if options.chart_version.is_none() && is_legacy && !is_clearly_legacy(values.value) {
+            values.invalid(
+                "the chart version is unclear, and only charts from version 24 require SASL by default: pass \
+                 --chart-version with the version that helm list shows",
+            );
+        } else if options.chart_version.is_none() {
+            let layout = if is_legacy {
+                "23 or older (by default one node, no authentication)"
+            } else {
+                "24 or newer (by default three nodes, SASL)"
+            };
+            values.changed(&format!(
+                "read as values of chart {layout}. If that is wrong, pass --chart-version"
+            ));
+        }
+        let chart = Self { values, version: options.chart_version, is_legacy };
+        chart.report_other_layout();
+        chart
+    }
+
+    pub fn at(&self, path: &str) -> Field<'a> {
+        self.values.at(path)
+    }
+
+    /// The field at `current`, or in older charts the first of `legacy` that is set.
+    pub fn versioned(&self, current: &str, legacy: &[&str]) -> Field<'a> {
+        let older = legacy.iter().filter(|_| self.is_legacy).map(|it| self.at(it)).reduce(Field::or);
+        older.unwrap_or_else(|| self.at(current))
+    }
+
+    /// A global value. Those of an umbrella chart take precedence.
+    pub fn global(&self, key: &str) -> Field<'a> {
+        self.values.document.root().at("global").key(key).or(self.at("global").key(key))
+    }
+
+    pub fn uses_zookeeper(&self) -> bool {
+        let has_zookeeper =
+            self.at("zookeeper.enabled").is_true() || self.at("externalZookeeper.servers").is_set();
+        let by_default = self.version.is_some_and(|it| it < FIRST_WITH_KRAFT);
+        self.at("kraft.enabled").flag().map_or(has_zookeeper || by_default, |kraft| !kraft)
+    }
+
+    fn report_other_layout(&self) {
+        if !self.is_legacy {
+            let keys = [
+                "replicaCount",
+                "persistence",
+                "resources",
+                "affinity",
+                "nodeSelector",
+                "tolerations",
+                "podSecurityContext",
+                "containerSecurityContext",
+            ];
+            self.values.drop_all(
+                &keys,
+                "charts from version 24 ignore it here. It belongs under controller or broker",
+            );
+            let auth = self.at("auth");
+            if crate::sensitive::is_off(auth.value) {
+                auth.dropped("charts from version 24 ignore it, and use listeners.client.protocol");
+            } else {
+                auth.unsupported(
+                    "charts from version 24 ignore it: move its settings to listeners, sasl and tls",
+                );
+            }
+        }
+    }
+}
+
+/// A file in a directory needs stronger evidence than one that the user names.
+pub fn recognizes(document: &Document, options: &Options) -> bool {
+    let value = &document.value;
+    let is_plausible = options.chart_version.is_some() || has_chart_keys(value);
+    value.is_object()
+        && value.get("apiVersion").is_none()
+        && document.kind().is_empty()
+        && (location(value, MAX_NESTING).is_some() || !document.from_directory && is_plausible)
+}
+
+/// Merges values files as Helm does: later files override earlier ones.
+pub fn merge(documents: Vec<Document>) -> Result<Option<Document>, ConvertError> {
+    if documents.len() > 1 && documents.iter().any(|it| it.from_directory) {
+        let files: Vec<_> = documents.iter().map(|it| it.file.as_str()).collect();
+        return Err(ConvertError::SeveralValues(files.join(", ")));
+    }
+    Ok(documents.into_iter().reduce(|mut merged, next| {
+        merged.root().changed(&format!("{} overrides the values before it", next.file));
+        merged.notes.get_mut().extend(next.notes.take());
+        output::merge(&mut merged.value, next.value);
+        merged
+    }))
+}
+
+/// The keys that lead to the chart's values. They are empty unless the file is for an umbrella chart.
+fn location(value: &Value, depth: usize) -> Option<Vec<&str>> {
+    if has_any(value, &DISTINCTIVE_KEYS)
+        || has_legacy_property(value)
+        || text_at(value, "/image/repository").ends_with("/kafka") && has_chart_keys(value)
+    {
+        return Some(Vec::new());
+    }
+    if value.get("kafka").is_some_and(has_chart_keys) {
+        return Some(vec!["kafka"]);
+    }
+    let depth = depth.checked_sub(1)?;
+    let mut children = value
+        .as_object()?
+        .iter()
+        .filter(|(key, _)| !["controller", "broker", "provisioning", "config"].contains(&key.as_str()));
+    children.find_map(|(key, child)| Some([vec![key.as_str()], location(child, depth)?].concat()))
+}
+
+fn has_chart_keys(value: &Value) -> bool {
+    has_legacy_property(value)
+        || [&CURRENT_KEYS[..], &LEGACY_KEYS, &DISTINCTIVE_KEYS, &COMMON_KEYS]
+            .iter()
+            .any(|it| has_any(value, it))
+}
+
+/// Users of newer charts often set `replicaCount` and `persistence` too, without effect.
+fn is_clearly_legacy(value: &Value) -> bool {
+    has_legacy_property(value)
+        || has_any(value, &["/auth", "/externalAccess/service", "/listeners/0", "/allowPlaintextListener"])
+        || value.get("zookeeper").is_some_and(|it| it.get("enabled") != Some(&Value::Bool(false)))
+}
+
+fn has_legacy_property(value: &Value) -> bool {
+    super::properties::LEGACY.iter().any(|(key, _)| value.get(key).is_some())
+}
+
+fn has_any(value: &Value, pointers: &[&str]) -> bool {
+    pointers.iter().any(|it| value.pointer(it).is_some())
+}

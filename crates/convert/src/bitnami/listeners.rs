@@ -1,0 +1,239 @@
+//! Converts the chart's client listeners with their TLS, SASL and NetworkPolicy settings.
+
+use serde_json::{Value, json};
+
+use super::external;
+use super::layout::Chart;
+use crate::cluster::{Cluster, Listener};
+use crate::field::Field;
+use crate::output::{merge, put};
+use crate::sensitive::is_plaintext;
+use crate::{Outcome, pods};
+
+const MECHANISMS: [&str; 3] = ["plain", "scram-sha-256", "scram-sha-512"];
+const BETWEEN_NODES: &str =
+    "the operator configures the connections between nodes, with mTLS if clients authenticate";
+
+pub fn convert(chart: &Chart<'_>, cluster: &mut Cluster) {
+    cluster.listeners.push(client(chart, cluster));
+    if chart.at("externalAccess.enabled").is_true() {
+        let source =
+            chart.versioned("listeners.external", &["auth.externalClientProtocol", "auth.clientProtocol"]);
+        let mut listener = external::listener(chart, &name(chart, &source, "external"), cluster);
+        merge(&mut listener.spec, security(chart, &source));
+        cluster.listeners.push(listener);
+    } else {
+        chart.at("externalAccess").dropped("external access is disabled");
+        chart
+            .versioned("listeners.external", &["auth.externalClientProtocol"])
+            .dropped("external access is disabled");
+    }
+    let extra = if chart.is_legacy { Vec::new() } else { chart.at("listeners.extraListeners").items() };
+    for source in extra {
+        let port = source.at("containerPort").required().port().unwrap_or(9092);
+        let mut listener = cluster.new_listener(&source, &name(chart, &source, "extra"), "internal", port);
+        merge(&mut listener.spec, security(chart, &source));
+        cluster.listeners.push(listener);
+    }
+    network_policy(&chart.at("networkPolicy"), cluster);
+    certificates(&chart.versioned("tls", &["auth.tls"]), cluster);
+    report_overrides(chart);
+}
+
+fn name(chart: &Chart<'_>, source: &Field<'_>, default: &str) -> String {
+    let name = if chart.is_legacy { None } else { source.at("name").text() };
+    name.unwrap_or_else(|| default.to_owned())
+}
+
+fn client(chart: &Chart<'_>, cluster: &Cluster) -> Listener {
+    let (source, service) =
+        (chart.versioned("listeners.client", &["auth.clientProtocol"]), chart.at("service"));
+    let port = chart
+        .versioned("service.ports.client", &["service.ports.client", "service.port"])
+        .port()
+        .unwrap_or(9092);
+    let container_port = chart.versioned("listeners.client.containerPort", &["containerPorts.client"]);
+    if container_port.port().is_some_and(|it| it != port) {
+        container_port.changed("pods listen on the port of the Service");
+    }
+    let mut listener = cluster.new_listener(&service, &name(chart, &source, "client"), "internal", port);
+    if service.at("type").text().is_none_or(|it| it == "ClusterIP") {
+        put(&mut listener.spec, "metadata", pods::metadata(&service));
+    } else {
+        let keys = ["type", "annotations", "loadBalancerSourceRanges"];
+        service.drop_all(&keys, "this listener advertises internal addresses, so its Service is a ClusterIP");
+    }
+    merge(&mut listener.spec, security(chart, &source));
+    listener
+}
+
+/// The `tls` and `authentication` of a listener. In older charts `source` is only the protocol.
+fn security(chart: &Chart<'_>, source: &Field<'_>) -> Value {
+    let protocol = if chart.is_legacy {
+        source.one_of(&["plaintext", "tls", "mtls", "sasl", "sasl_tls"]).unwrap_or("plaintext")
+    } else {
+        source
+            .at("protocol")
+            .one_of(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"])
+            .unwrap_or("SASL_PLAINTEXT")
+    };
+    let tls = protocol.ends_with("tls") || protocol.ends_with("SSL");
+    let mut spec = if tls { json!({"tls": true}) } else { json!({}) };
+    if protocol.to_ascii_lowercase().starts_with("sasl") {
+        put(&mut spec, "authentication", sasl(chart));
+    }
+    if protocol == "mtls" || !chart.is_legacy && requires_certificate(chart, source, protocol) {
+        source.changed("clients need a certificate from a KafkaUser of type tls, or from a CA in authentication.trustSecret");
+        put(&mut spec, "authentication.type", "tls");
+    }
+    spec
+}
+
+/// As in Kafka, the chart-wide setting applies only to listeners without SASL.
+fn requires_certificate(chart: &Chart<'_>, source: &Field<'_>, protocol: &str) -> bool {
+    let own = source.at("sslClientAuth");
+    let field = if protocol == "SSL" { own.or(chart.at("tls.sslClientAuth")) } else { own };
+    match (protocol, field.one_of(&["none", "requested", "required"])) {
+        (_, Some("none")) => {}
+        ("SSL", Some("requested")) => {
+            field.unsupported("client certificates cannot be optional: choose none or required. Otherwise they are required");
+            return true;
+        }
+        ("SSL", _) => return true,
+        ("SASL_SSL", Some("required")) => field.unsupported(
+            "a listener checks either SASL or client certificates: use the protocol SSL, or only SASL",
+        ),
+        _ => field.dropped("does not restrict clients with this protocol"),
+    }
+    false
+}
+
+fn sasl(chart: &Chart<'_>) -> Value {
+    let field = chart.versioned("sasl.enabledMechanisms", &["auth.sasl.mechanisms", "auth.saslMechanisms"]);
+    let given: Vec<_> = field.texts().iter().map(|it| it.to_ascii_lowercase()).collect();
+    if given.iter().any(|it| !MECHANISMS.contains(&it.as_str())) {
+        field.unsupported("only PLAIN and SCRAM are converted. For OAuth, add a listener as docs/operations/tokens.md describes");
+    }
+    let kept: Vec<_> =
+        MECHANISMS.into_iter().filter(|it| given.is_empty() || given.iter().any(|name| name == it)).collect();
+    match kept.as_slice() {
+        [] => json!({"type": "scram-sha-512"}),
+        [scram] if *scram != "plain" => json!({"type": scram}),
+        mechanisms => json!({"type": "sasl", "mechanisms": mechanisms}),
+    }
+}
+
+fn certificates(source: &Field<'_>, cluster: &mut Cluster) {
+    if cluster.listeners.iter().all(|it| it.spec.get("tls").is_none()) {
+        return source.dropped("no client listener uses TLS");
+    }
+    let generated = source.at("autoGenerated");
+    let has_engine = generated.value.is_object();
+    let names = if has_engine { &generated } else { source }.at("customAltNames").texts();
+    for listener in cluster.listeners.iter_mut().filter(|it| it.spec.get("tls").is_some()) {
+        put(&mut listener.spec, "alternativeNames", names.clone());
+    }
+    let issuer = has_engine.then(|| generated.at("certManager.existingIssuer"));
+    for own in ["existingSecret", "existingSecrets", "jksTruststoreSecret"]
+        .map(|it| source.at(it))
+        .into_iter()
+        .chain(issuer)
+    {
+        own.unsupported(
+            "your certificates would be replaced. Store them as PEM, and set certificateSecret and \
+             authentication.trustSecret on the converted listeners (docs/operations/certificates.md)",
+        );
+    }
+    source.changed("certificates come from a new cluster CA, which clients must trust");
+    for (key, field) in source.entries() {
+        let is_store = ["password", "Password", "jks", "pem"].iter().any(|it| key.contains(it))
+            && key != "jksTruststoreSecret";
+        if is_store || ["type", "enabled", "autoGenerated", "endpointIdentificationAlgorithm"].contains(&key)
+        {
+            field.dropped("the operator issues the certificates");
+        }
+    }
+    let client_auth = source.at("sslClientAuth");
+    if client_auth.is_set() {
+        client_auth.report(Outcome::Changed, "applies only to SSL listeners without their own sslClientAuth");
+    }
+}
+
+fn network_policy(source: &Field<'_>, cluster: &mut Cluster) {
+    if source.at("enabled").flag() == Some(false) {
+        return source.report(
+            Outcome::Changed,
+            "the operator restricts only the ports between nodes. To disable that, set spec.networkPolicies",
+        );
+    }
+    let egress = source.at("allowExternalEgress");
+    if egress.flag() == Some(false) {
+        egress.unsupported(
+            "the operator does not restrict egress: write a NetworkPolicy (docs/operations/network.md)",
+        );
+    }
+    source.drop_all(&["extraIngress", "extraEgress"], "put these rules into a NetworkPolicy of your own");
+    let selectors = ["ingressPodMatchLabels", "ingressNSMatchLabels", "ingressNSPodMatchLabels"];
+    if source.at("allowExternal").flag() != Some(false) {
+        source.drop_all(&selectors, "has no effect while allowExternal is true");
+        return;
+    }
+    let select = |labels: Value| json!({"podSelector": {"matchLabels": labels}});
+    let mut peers = vec![select(json!({"ottla.dev/cluster": cluster.name}))];
+    if source.at("addExternalClientAccess").flag() != Some(false) {
+        let label = format!("{}-client", cluster.name);
+        source
+            .at("allowExternal")
+            .changed(&format!("became allowFrom, which admits pods with the label {label}=true"));
+        peers.push(select(json!({label: "true"})));
+    }
+    let [local, namespaces, remote] = selectors.map(|it| pods::strings(&source.at(it)));
+    if !local.is_empty() {
+        peers.push(select(local.into()));
+    }
+    if !namespaces.is_empty() {
+        peers.push(
+            json!({"namespaceSelector": {"matchLabels": namespaces}, "podSelector": {"matchLabels": remote}}),
+        );
+    }
+    for listener in &mut cluster.listeners {
+        put(&mut listener.spec, "allowFrom", peers.clone());
+    }
+}
+
+fn report_overrides(chart: &Chart<'_>) {
+    const DERIVED: &str =
+        "the operator derives it from spec.listeners: add further listeners and addresses there";
+    let internal: &[&str] = if chart.is_legacy {
+        &[
+            "auth.interBrokerProtocol",
+            "auth.controllerProtocol",
+            "auth.sasl.interBrokerMechanism",
+            "auth.saslInterBrokerMechanism",
+            "auth.tlsEndpointIdentificationAlgorithm",
+        ]
+    } else {
+        &[
+            "listeners.controller",
+            "listeners.interbroker",
+            "sasl.interBrokerMechanism",
+            "sasl.controllerMechanism",
+            "sasl.interbroker",
+            "sasl.controller",
+        ]
+    };
+    chart.values.drop_all(internal, BETWEEN_NODES);
+    chart.versioned("listeners.advertisedListeners", &["advertisedListeners"]).dropped(DERIVED);
+    let listeners = chart.versioned("listeners.overrideListeners", &["listeners"]);
+    let protocols = chart.versioned("listeners.securityProtocolMap", &["listenerSecurityProtocolMap"]);
+    let names_protocol =
+        ["SSL", "SASL"].iter().any(|it| listeners.value.to_string().to_ascii_uppercase().contains(it));
+    let is_secured = !protocols.texts().iter().all(|it| is_plaintext(it));
+    for (field, is_secured) in [(listeners, names_protocol), (protocols, is_secured)] {
+        if is_secured {
+            field.unsupported("it overrides the listeners' protocols: check tls and authentication of each converted listener");
+        } else {
+            field.dropped(DERIVED);
+        }
+    }
+}

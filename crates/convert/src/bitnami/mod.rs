@@ -1,0 +1,114 @@
+//! Converts the values of Bitnami's Kafka chart. A value that is not set has the chart's default.
+
+mod entities;
+mod external;
+mod layout;
+mod listeners;
+mod pools;
+mod properties;
+
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, METRICS, RELEASE};
+use crate::document::Document;
+use crate::field::Field;
+use crate::output::put;
+use crate::{Options, names, pods};
+use layout::Chart;
+pub use layout::{merge, recognizes};
+
+pub fn convert(document: &Document, options: &Options) -> Vec<Value> {
+    let chart = Chart::new(document, options);
+    let mut cluster = Cluster {
+        name: cluster_name(&chart, options),
+        namespace: options.namespace.clone().or(chart.at("namespaceOverride").text()).unwrap_or_default(),
+        ..Cluster::default()
+    };
+    let sources = pools::convert(&chart, &mut cluster);
+    listeners::convert(&chart, &mut cluster);
+    properties::convert(&chart, &sources, &mut cluster);
+    rack(&chart, &mut cluster);
+    report_components(&chart);
+    let mut resources = vec![cluster.finish(&chart.values, &chart.values)];
+    resources.extend(entities::users(&chart, &cluster));
+    resources.extend(entities::topics(&chart.at("provisioning"), &cluster));
+    for resource in &mut resources {
+        put(resource, "metadata.labels", pods::labels(&chart.at("commonLabels")));
+        put(resource, "metadata.annotations", pods::labels(&chart.at("commonAnnotations")));
+    }
+    resources
+}
+
+fn cluster_name(chart: &Chart<'_>, options: &Options) -> String {
+    let field = chart.at("fullnameOverride").or(chart.at("nameOverride"));
+    if let Some(name) = &options.cluster {
+        field.dropped("--kafka sets the name");
+        return names::cluster(&chart.values, name);
+    }
+    let name = field.text().unwrap_or_else(|| {
+        field.changed("not set, so the cluster is named kafka. Pass --kafka NAME for another name");
+        "kafka".to_owned()
+    });
+    names::cluster(&field, &name)
+}
+
+fn rack(chart: &Chart<'_>, cluster: &mut Cluster) {
+    let (current, older) = (chart.at("brokerRackAwareness"), chart.at("brokerRackAssignment"));
+    if current.at("enabled").is_true() || older.is_set() {
+        let message =
+            "the rack is the zone label of the Kubernetes node, which requires Kubernetes 1.35 or later";
+        older.or(current).report(crate::Outcome::Changed, message);
+        put(&mut cluster.spec, "rack", json!({"topologyKey": "topology.kubernetes.io/zone"}));
+    }
+}
+
+fn report_components(chart: &Chart<'_>) {
+    let values = &chart.values;
+    values.drop_all(&["image", "interBrokerProtocolVersion"], RELEASE);
+    chart.global("security").dropped(RELEASE);
+    chart.global("compatibility").dropped("see docs/operations/platforms.md");
+    values.at("metrics").dropped(METRICS);
+    let identity = ["clusterId", "existingKraftSecret", "kraft.clusterId", "kraft.existingClusterIdSecret"];
+    values.drop_all(
+        &identity,
+        "a new cluster gets a new ID. To keep the ID and the data, see docs/operations/adopt.md",
+    );
+    let logging = ["log4j", "log4j2", "existingLog4jConfigMap", "existingLog4j2ConfigMap"];
+    values.drop_all(&logging, "Ottla has other logger names and no Log4j: set spec.loggers");
+    let helpers = [
+        "volumePermissions",
+        "defaultInitContainers",
+        "externalAccess.autoDiscovery",
+        "rbac",
+        "usePasswordFiles",
+        "serviceAccount.automountServiceAccountToken",
+        "allowPlaintextListener",
+    ];
+    values.drop_all(&helpers, "only the chart's own scripts need it");
+    values.at("extraDeploy").dropped("apply these objects yourself, and check their selectors");
+    report_container(values);
+}
+
+/// Settings that exist both at the top level and for each role.
+fn report_container(source: &Field<'_>) {
+    source.at("heapOpts").dropped(pods::JVM);
+    let probes = [
+        "livenessProbe",
+        "readinessProbe",
+        "startupProbe",
+        "customLivenessProbe",
+        "customReadinessProbe",
+        "customStartupProbe",
+    ];
+    source.drop_all(&probes, pods::PROBES);
+    source.drop_all(
+        &["extraVolumes", "extraVolumeMounts", "sidecars", "initContainers", "automountServiceAccountToken"],
+        pods::EXTRAS,
+    );
+    source.drop_all(
+        &["pdb", "updateStrategy", "podManagementPolicy"],
+        "the operator controls restarts and evictions",
+    );
+    source.at("logPersistence").dropped("nodes write their logs to the container's output");
+    source.at("autoscaling").dropped("pools have a fixed size. See docs/operations/scaling.md");
+}

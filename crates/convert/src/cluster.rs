@@ -1,0 +1,235 @@
+//! The KafkaCluster under construction, and the rules that apply to it whatever its source.
+
+use std::collections::BTreeMap;
+
+use serde_json::{Value, json};
+
+use crate::config::{self, Properties};
+use crate::field::Field;
+use crate::names;
+use crate::output::{put, resource};
+
+pub const MAX_REPLICAS: i64 = 1000;
+pub const ZOOKEEPER: &str = "ZooKeeper is replaced by KRaft controllers. A ZooKeeper cluster cannot be adopted: \
+    copy its data as docs/operations/mirrormaker.md describes";
+pub const METRICS: &str = "Prometheus metrics, including consumer lag, are built in, and there is no JMX. See \
+    docs/operations/monitoring.md";
+pub const RELEASE: &str = "nodes run the operator's Ottla release";
+pub const LOAD_BALANCER_CLASS: &str = "the default load balancer is used, and may be public. Select or restrict \
+    it with annotations in the listener's metadata";
+const RESERVED_PORTS: [i64; 4] = [9090, 9091, 9404, 9405];
+const MAX_LISTENERS: usize = 8;
+const MAX_POOLS: usize = 16;
+
+#[derive(Default)]
+pub struct Cluster {
+    pub name: String,
+    pub namespace: String,
+    pub pools: Vec<Pool>,
+    /// The length limit for the names of Strimzi pools.
+    pub max_pool_name: usize,
+    pub listeners: Vec<Listener>,
+    pub config: Properties,
+    /// All other fields of the spec.
+    pub spec: Value,
+}
+
+pub struct Pool {
+    pub name: String,
+    pub roles: Vec<&'static str>,
+    /// The ID of each node in the source cluster.
+    pub source_ids: Vec<i64>,
+    /// Labels and annotations for the Service of each broker.
+    pub service: Value,
+    /// All other fields of the pool.
+    pub spec: Value,
+}
+
+pub struct Listener {
+    pub name: String,
+    /// Kafka's name of the listener in the source cluster, in lower case.
+    pub source_name: String,
+    pub port: i64,
+    /// Overrides by new node ID.
+    pub advertised: BTreeMap<i64, Value>,
+    /// All other fields of the listener.
+    pub spec: Value,
+}
+
+pub struct Broker<'a> {
+    pub id: i64,
+    pub source_id: i64,
+    pub pool: &'a Pool,
+}
+
+impl Listener {
+    /// Sets a field of one broker's overrides.
+    pub fn advertise(&mut self, broker: &Broker<'_>, key: &str, value: impl Into<Value>) {
+        put(self.advertised.entry(broker.id).or_default(), key, value);
+    }
+
+    fn to_value(&self) -> Value {
+        let mut value = self.spec.clone();
+        let overrides = self.advertised.iter().filter(|(_, it)| !it.is_null()).map(|(id, fields)| {
+            let mut fields = fields.clone();
+            put(&mut fields, "node", *id);
+            fields
+        });
+        put(&mut value, "name", self.name.as_str());
+        put(&mut value, "port", self.port);
+        put(&mut value, "advertised", overrides.collect::<Value>());
+        value
+    }
+}
+
+impl Pool {
+    fn is_ephemeral(&self) -> bool {
+        self.spec.pointer("/storage/volumes").is_none()
+    }
+
+    fn to_value(&self) -> Value {
+        let mut value = self.spec.clone();
+        put(&mut value, "name", self.name.as_str());
+        put(&mut value, "roles", self.roles.clone());
+        put(&mut value, "replicas", self.source_ids.len());
+        value
+    }
+}
+
+impl Cluster {
+    /// The operator numbers the nodes of a new cluster from 0, in the order of the pools.
+    pub fn brokers(&self) -> Vec<Broker<'_>> {
+        let nodes = self.pools.iter().flat_map(|pool| pool.source_ids.iter().map(move |id| (pool, *id)));
+        let brokers = nodes.zip(0..).filter(|((pool, _), _)| pool.roles.contains(&"broker"));
+        brokers.map(|((pool, source_id), id)| Broker { id, source_id, pool }).collect()
+    }
+
+    pub fn has_role(&self, role: &str) -> bool {
+        self.pools.iter().any(|it| it.roles.contains(&role) && !it.source_ids.is_empty())
+    }
+
+    pub fn node_count(&self) -> i64 {
+        self.pools.iter().flat_map(|it| &it.source_ids).map(|_| 1).sum()
+    }
+
+    pub fn add_pool(&mut self, source: &Field<'_>, pool: Pool) {
+        if self.pools.len() == MAX_POOLS {
+            return source.invalid("a cluster can have at most 16 pools: merge some of them");
+        }
+        if self.pools.iter().any(|it| it.name == pool.name) {
+            source.invalid("the pool is defined more than once: convert each environment separately");
+        }
+        let first = self.node_count();
+        if pool.source_ids.iter().zip(first..).any(|(old, new)| *old != new) {
+            source
+                .changed(&format!("node IDs now count up from {first}. Per-broker settings use the new IDs"));
+        }
+        self.pools.push(pool);
+    }
+
+    /// A listener with a name and a port that this cluster can use.
+    pub fn new_listener(&self, source: &Field<'_>, source_name: &str, kind: &str, port: i64) -> Listener {
+        let name = names::listener(source, source_name);
+        if self.listeners.iter().any(|it| it.name == name) {
+            source.invalid(&format!("another listener is also named {name}: rename one"));
+        }
+        let is_free = |port: &i64| {
+            *port >= 1024
+                && !RESERVED_PORTS.contains(port)
+                && self.listeners.iter().all(|it| it.port != *port)
+        };
+        let free = std::iter::once(port).chain(19092..).find(is_free).unwrap_or(port);
+        if free != port {
+            source.changed(&format!("port {port} is reserved or taken, so the listener uses {free}"));
+        }
+        source.changed(&format!(
+            "clients bootstrap from the Service {}-{name}-bootstrap, port {free}",
+            self.name
+        ));
+        let source_name = source_name.to_ascii_lowercase();
+        Listener { name, source_name, port: free, advertised: BTreeMap::new(), spec: json!({"type": kind}) }
+    }
+
+    /// Limits a replication factor to the number of brokers, because no topic could be created otherwise.
+    pub fn limit_replicas(&self, source: &Field<'_>, replicas: i64) -> i64 {
+        let brokers = self.brokers().iter().map(|_| 1).sum();
+        if brokers == 0 || replicas <= brokers {
+            return replicas;
+        }
+        source.changed(&format!("lowered from {replicas} to {brokers}, the number of brokers"));
+        brokers
+    }
+
+    /// Checks the cluster as a whole. `source` and `config` are the fields that findings refer to.
+    pub fn finish(&mut self, source: &Field<'_>, config: &Field<'_>) -> Value {
+        if !(1..=MAX_LISTENERS).contains(&self.listeners.len()) {
+            source
+                .invalid("a cluster needs 1 to 8 listeners that can be converted: add or remove a listener");
+        }
+        if self.spec.get("authorization").is_none()
+            && self.listeners.iter().all(|it| it.spec.get("authentication").is_none())
+        {
+            source.changed(
+                "no listener authenticates clients, so the ports between nodes do not require mTLS either, and \
+                 rely on a NetworkPolicy. See docs/operations/enable-security.md",
+            );
+        }
+        self.separate_ephemeral_storage(source);
+        self.keep_replication_defaults(config);
+        config::check_together(config, &self.config);
+        let mut spec = self.spec.clone();
+        put(&mut spec, "nodePools", self.pools.iter().map(Pool::to_value).collect::<Value>());
+        put(&mut spec, "listeners", self.listeners.iter().map(Listener::to_value).collect::<Value>());
+        put(&mut spec, "config", self.config.clone());
+        resource("KafkaCluster", &self.name, &self.namespace, spec)
+    }
+
+    /// Data on a PVC must not depend on an `emptyDir`, so the operator allows only one mix: persistent
+    /// controllers with ephemeral brokers. In any other mix, the ephemeral pools get PVCs.
+    fn separate_ephemeral_storage(&mut self, source: &Field<'_>) {
+        let fits_mix =
+            |pool: &Pool| pool.roles == [if pool.is_ephemeral() { "broker" } else { "controller" }];
+        if self.pools.iter().all(Pool::is_ephemeral) || self.pools.iter().all(fits_mix) {
+            return;
+        }
+        for pool in self.pools.iter_mut().filter(|it| it.is_ephemeral()) {
+            let Some(storage) = pool.spec.get_mut("storage") else { continue };
+            let size = storage.get("size").and_then(Value::as_str).unwrap_or("8Gi");
+            source.changed(&format!(
+                "the ephemeral pool {} gets PVCs of {size}, because other pools are persistent",
+                pool.name
+            ));
+            *storage = json!({"deletionPolicy": "Delete", "volumes": [{"id": 0, "size": size}]});
+        }
+    }
+
+    /// The operator derives these defaults from the number of brokers. Both sources use Kafka's.
+    fn keep_replication_defaults(&mut self, source: &Field<'_>) {
+        let brokers = self.brokers().len().clamp(1, 3);
+        for (key, ours) in [("default.replication.factor", brokers), ("min.insync.replicas", brokers - 1)] {
+            if ours > 1 && !self.config.contains_key(key) {
+                self.config.insert(key.to_owned(), 1.into());
+                source.changed(&format!(
+                    "added {key}: 1, the source's default. Remove it to get Ottla's safer {ours}"
+                ));
+            }
+        }
+        for key in ["offsets.topic.replication.factor", "transaction.state.log.replication.factor"] {
+            if brokers < 3 && !self.config.contains_key(key) {
+                source.changed(&format!("{key} defaults to {brokers}, the number of brokers, instead of 3"));
+            }
+        }
+    }
+}
+
+/// Reports the `loadBalancerSourceRanges` of a Service.
+pub fn source_ranges(field: &Field<'_>) {
+    if field.texts().iter().any(|it| it == "0.0.0.0/0") {
+        field.dropped("all addresses are allowed by default");
+    } else {
+        field.unsupported(
+            "the load balancers would accept all addresses. On the converted listener, set allowFrom with \
+             ipBlock and externalTrafficPolicy: Local (docs/operations/network.md)",
+        );
+    }
+}

@@ -1,0 +1,104 @@
+//! A source object, with a record of the fields that the conversion has consumed.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use crate::field::{Field, is_blank};
+use crate::output::text_at;
+use crate::report::{Finding, Outcome};
+use crate::sensitive::{contains_sensitive, is_off, is_sensitive};
+
+/// An outcome, the path of its field, and a message.
+pub type Note = (Outcome, String, String);
+
+/// One resource or values file.
+pub struct Document {
+    pub file: String,
+    pub from_directory: bool,
+    pub value: Value,
+    pub notes: RefCell<BTreeSet<Note>>,
+    /// Paths that are accounted for, with everything below them.
+    pub consumed: RefCell<BTreeSet<String>>,
+    /// Paths of the mappings and lists that the conversion has looked into.
+    pub opened: RefCell<BTreeSet<String>>,
+}
+
+impl Document {
+    pub fn new(input: &crate::Input, value: Value, notes: BTreeSet<Note>) -> Self {
+        Self {
+            file: input.name.clone(),
+            from_directory: input.from_directory,
+            value,
+            notes: RefCell::new(notes),
+            consumed: RefCell::default(),
+            opened: RefCell::default(),
+        }
+    }
+
+    pub fn root(&self) -> Field<'_> {
+        Field { document: self, path: String::new(), value: &self.value }
+    }
+
+    pub fn kind(&self) -> &str {
+        text_at(&self.value, "/kind")
+    }
+
+    pub fn name(&self) -> &str {
+        text_at(&self.value, "/metadata/name")
+    }
+
+    pub fn namespace(&self) -> &str {
+        text_at(&self.value, "/metadata/namespace")
+    }
+
+    /// Reports the whole document as not converted.
+    pub fn skip(&self, reason: &str) {
+        self.notes.take();
+        self.root().report(Outcome::Dropped, reason);
+    }
+
+    /// All findings, including one for each field that was not consumed.
+    pub fn finish(self) -> Vec<Finding> {
+        self.report_leftovers(&self.root());
+        let object = match self.kind() {
+            "" => "values".to_owned(),
+            kind => format!("{kind}/{}", self.name()),
+        };
+        let finding = |(outcome, path, message)| Finding {
+            file: self.file.clone(),
+            object: object.clone(),
+            outcome,
+            path,
+            message,
+        };
+        self.notes.take().into_iter().map(finding).collect()
+    }
+
+    fn report_leftovers(&self, field: &Field<'_>) {
+        // In chart values an empty value means "unset". In a resource, `{}` can enable a feature.
+        let is_values = self.kind().is_empty();
+        if self.consumed.borrow().contains(&field.path)
+            || field.value.is_null()
+            || is_values && is_blank(field.value)
+        {
+            return;
+        }
+        let is_opened = self.opened.borrow().contains(&field.path);
+        let is_guarded = || is_sensitive(&field.path) || contains_sensitive(field.value);
+        if is_opened && field.value.is_object() {
+            field.entries().iter().for_each(|(_, it)| self.report_leftovers(it));
+        } else if is_opened && field.value.is_array() {
+            field.items().iter().for_each(|it| self.report_leftovers(it));
+        } else if is_values && is_off(field.value) || !is_guarded() {
+            field.report(Outcome::Dropped, "unknown, unused or without an equivalent");
+        } else {
+            field.report(
+                Outcome::Unsupported,
+                "this security or retention setting is unknown or has no equivalent. Check its spelling and \
+                 position, or configure it in the output as docs/operations/convert.md describes",
+            );
+        }
+    }
+}

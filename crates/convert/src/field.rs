@@ -1,0 +1,233 @@
+//! A cursor into a [`Document`]. Reading a value consumes it, and a value of the wrong type is reported.
+
+use std::ops::RangeInclusive;
+
+use serde_json::{Map, Value};
+
+use crate::document::Document;
+use crate::report::Outcome;
+
+/// A field, which is null if the document lacks it.
+#[derive(Clone)]
+pub struct Field<'a> {
+    pub document: &'a Document,
+    pub path: String,
+    /// Direct access does not consume the field.
+    pub value: &'a Value,
+}
+
+impl<'a> Field<'a> {
+    /// The descendant at a dotted path.
+    pub fn at(&self, path: &str) -> Self {
+        path.split('.').fold(self.clone(), |field, key| field.key(key))
+    }
+
+    /// The child with this key, which may contain dots.
+    pub fn key(&self, key: &str) -> Self {
+        self.open(self.value.is_object(), "must be a mapping");
+        let value = self.value.get(key).unwrap_or(&Value::Null);
+        Self { document: self.document, path: child_path(&self.path, key), value }
+    }
+
+    pub fn entries(&self) -> Vec<(&'a str, Self)> {
+        self.open(self.value.is_object(), "must be a mapping");
+        self.value
+            .as_object()
+            .into_iter()
+            .flat_map(Map::keys)
+            .map(|key| (key.as_str(), self.key(key)))
+            .collect()
+    }
+
+    pub fn items(&self) -> Vec<Self> {
+        self.open(self.value.is_array(), "must be a list");
+        let item =
+            |(index, value)| Self { document: self.document, path: format!("{}[{index}]", self.path), value };
+        self.value.as_array().into_iter().flatten().enumerate().map(item).collect()
+    }
+
+    fn open(&self, has_type: bool, problem: &str) {
+        if has_type {
+            self.document.opened.borrow_mut().insert(self.path.clone());
+        } else if self.is_set() {
+            self.invalid(problem);
+        }
+    }
+
+    pub fn exists(&self) -> bool {
+        !self.value.is_null()
+    }
+
+    pub fn is_set(&self) -> bool {
+        !is_blank(self.value)
+    }
+
+    /// This field, unless only `fallback` is set.
+    pub fn or(self, fallback: Self) -> Self {
+        if self.is_set() || !fallback.is_set() { self } else { fallback }
+    }
+
+    pub fn required(self) -> Self {
+        if !self.is_set() {
+            self.invalid("is required");
+        }
+        self
+    }
+
+    pub fn consume(&self) {
+        self.document.consumed.borrow_mut().insert(self.path.clone());
+    }
+
+    /// The whole value, for a Kubernetes type that both sides share.
+    pub fn copy(&self) -> Value {
+        self.consume();
+        if self.is_set() && self.value.is_string() {
+            self.invalid("must be a mapping or a list. If it is a template, write out its result");
+        }
+        self.value.clone()
+    }
+
+    /// A scalar as text, unless it is empty.
+    pub fn text(&self) -> Option<String> {
+        let text = self.parsed("must be a single value", |text| Some(text.to_owned()))?;
+        if text.contains("{{") || text.contains("${") {
+            self.invalid("contains a template or variable: replace it with its value");
+            return None;
+        }
+        Some(text)
+    }
+
+    /// A list of scalars, or a comma-separated string.
+    pub fn texts(&self) -> Vec<String> {
+        if self.value.is_array() {
+            return self.items().iter().filter_map(Self::text).collect();
+        }
+        self.text().iter().flat_map(|it| it.split(',')).map(|it| it.trim().to_owned()).collect()
+    }
+
+    pub fn flag(&self) -> Option<bool> {
+        self.parsed("must be true or false", boolean)
+    }
+
+    pub fn is_true(&self) -> bool {
+        self.flag() == Some(true)
+    }
+
+    pub fn number(&self, range: RangeInclusive<i64>) -> Option<i64> {
+        let problem = format!("must be an integer from {} to {}", range.start(), range.end());
+        self.parsed(&problem, |text| text.parse().ok().filter(|it| range.contains(it)))
+    }
+
+    pub fn port(&self) -> Option<i64> {
+        self.number(1..=65535)
+    }
+
+    /// The matching choice, ignoring case.
+    pub fn one_of(&self, choices: &[&'static str]) -> Option<&'static str> {
+        let problem = format!("must be one of {}", choices.join(", "));
+        self.parsed(&problem, |text| choices.iter().copied().find(|it| it.eq_ignore_ascii_case(text)))
+    }
+
+    pub fn quantity(&self) -> Option<String> {
+        const UNITS: [&str; 14] = ["", "m", "k", "M", "G", "T", "P", "E", "Ki", "Mi", "Gi", "Ti", "Pi", "Ei"];
+        self.parsed("must be a quantity, such as 10Gi", |text| {
+            let unit = text.trim_start_matches(|it: char| it.is_ascii_digit() || it == '.');
+            text.strip_suffix(unit)?
+                .parse::<f64>()
+                .ok()
+                .filter(|_| UNITS.contains(&unit))
+                .map(|_| text.to_owned())
+        })
+    }
+
+    /// Consumes a scalar, and reports `problem` if `parse` rejects it.
+    pub fn parsed<T>(&self, problem: &str, parse: impl FnOnce(&str) -> Option<T>) -> Option<T> {
+        self.consume();
+        if !self.is_set() {
+            return None;
+        }
+        let parsed = scalar(self.value).and_then(|text| parse(&text));
+        if parsed.is_none() {
+            self.invalid(problem);
+        }
+        parsed
+    }
+
+    /// Reports a difference, also for an unset field whose default differs. Does not consume the field.
+    pub fn changed(&self, message: &str) {
+        self.note(Outcome::Changed, message);
+    }
+
+    /// Reports the field as dropped, if it is there.
+    pub fn dropped(&self, message: &str) {
+        if self.is_set() || self.exists() && !self.document.kind().is_empty() {
+            self.report(Outcome::Dropped, message);
+        }
+    }
+
+    /// Reports each of these descendants as dropped.
+    pub fn drop_all(&self, paths: &[&str], message: &str) {
+        paths.iter().for_each(|path| self.at(path).dropped(message));
+    }
+
+    /// Reports an error that the user can waive, if the field is set.
+    pub fn unsupported(&self, message: &str) {
+        self.consume();
+        if self.is_set() {
+            self.note(Outcome::Unsupported, message);
+        }
+    }
+
+    pub fn invalid(&self, message: &str) {
+        self.report(Outcome::Invalid, message);
+    }
+
+    pub fn report(&self, outcome: Outcome, message: &str) {
+        self.consume();
+        self.note(outcome, message);
+    }
+
+    fn note(&self, outcome: Outcome, message: &str) {
+        self.document.notes.borrow_mut().insert((outcome, self.path.clone(), message.to_owned()));
+    }
+}
+
+/// `parent.key`, or `parent[key]` if the key is not a plain word. Different fields get different paths.
+pub fn child_path(parent: &str, key: &str) -> String {
+    if key.is_empty() || key.contains(['[', ']', '"']) {
+        format!("{parent}[{key:?}]")
+    } else if key.contains('.') {
+        format!("{parent}[{key}]")
+    } else if parent.is_empty() {
+        key.to_owned()
+    } else {
+        format!("{parent}.{key}")
+    }
+}
+
+pub fn is_blank(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::String(text) => text.is_empty(),
+        Value::Array(list) => list.is_empty(),
+        Value::Object(map) => map.is_empty(),
+        Value::Bool(_) | Value::Number(_) => false,
+    }
+}
+
+pub fn scalar(value: &Value) -> Option<String> {
+    match value {
+        Value::String(text) => Some(text.clone()),
+        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
+        _ => None,
+    }
+}
+
+/// A boolean of YAML 1.1, which kubectl and Helm use.
+pub fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "y" | "on" => Some(true),
+        "false" | "no" | "n" | "off" => Some(false),
+        _ => None,
+    }
+}

@@ -1,0 +1,111 @@
+//! Fits source names into Ottla's limits. The result depends only on the name, so that resources that are
+//! converted separately still refer to each other.
+
+use crate::field::Field;
+
+const MAX_CLUSTER: usize = 28;
+const MAX_STATEFUL_SET: usize = 52;
+const MAX_LISTENER: usize = 12;
+const MAX_RESOURCE: usize = 63;
+const RESERVED_LISTENERS: [&str; 4] = ["controller", "replication", "http", "admin"];
+
+pub fn cluster(source: &Field<'_>, name: &str) -> String {
+    reported(source, name, dns_label(name, MAX_CLUSTER))
+}
+
+pub fn pool(source: &Field<'_>, name: &str, limit: usize) -> String {
+    reported(source, name, dns_label(name, limit))
+}
+
+/// The longest pool name that fits the StatefulSets `CLUSTER-POOL-ID` and the Services
+/// `CLUSTER-POOL-ID-LISTENER`. `listener` is the length of the longest name of a listener with such Services.
+pub fn pool_limit(cluster: &str, highest_id: i64, listener: usize) -> usize {
+    let node = MAX_STATEFUL_SET.min(MAX_RESOURCE - 1 - listener.min(MAX_LISTENER));
+    node.saturating_sub(format!("{cluster}--{highest_id}").len())
+}
+
+pub fn listener(source: &Field<'_>, name: &str) -> String {
+    let name = name.to_ascii_lowercase();
+    let mut fitted: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
+    if RESERVED_LISTENERS.contains(&fitted.as_str()) {
+        fitted.push('1');
+    }
+    reported(source, &name, dns_label(&fitted, MAX_LISTENER).replace('-', ""))
+}
+
+/// The name of the resource for a Kafka topic or user.
+pub fn resource(name: &str) -> String {
+    if is_resource_name(name) { name.to_owned() } else { dns_label(name, MAX_RESOURCE) }
+}
+
+/// Whether a KafkaTopic can manage this topic. Reports `source` otherwise.
+pub fn check_topic(source: &Field<'_>, name: &str) -> bool {
+    if !is_kafka_name(name, "._-") {
+        source.invalid("a topic name must have 1 to 249 letters, digits, dots, underscores or hyphens");
+    } else if name.starts_with("__") {
+        let reason = "a KafkaTopic cannot manage a name that starts with __: create it with kafka-topics";
+        source.report(crate::Outcome::Unsupported, reason);
+    } else {
+        return true;
+    }
+    false
+}
+
+pub fn check_user(source: &Field<'_>, name: &str) {
+    if !is_kafka_name(name, "._@-") {
+        source.invalid("a user name must consist of letters, digits and the characters ._@-");
+    }
+}
+
+/// Whether Kafka accepts the name, which may also contain the characters in `punctuation`.
+fn is_kafka_name(name: &str, punctuation: &str) -> bool {
+    !matches!(name, "" | "." | "..")
+        && name.len() <= 249
+        && name.chars().all(|it| it.is_ascii_alphanumeric() || punctuation.contains(it))
+}
+
+fn is_resource_name(name: &str) -> bool {
+    let is_label = |label: &str| {
+        !label.is_empty()
+            && label.trim_matches('-') == label
+            && label.chars().all(|it| matches!(it, 'a'..='z' | '0'..='9' | '-'))
+    };
+    name.len() <= 253 && name.split('.').all(is_label)
+}
+
+fn reported(source: &Field<'_>, name: &str, fitted: String) -> String {
+    if fitted != name {
+        source.changed(&format!(
+            "renamed to {fitted}, because the name is too long, reserved or not a DNS label"
+        ));
+    }
+    fitted
+}
+
+/// A name that had to change gets a hash suffix, which keeps similar names apart.
+fn dns_label(name: &str, limit: usize) -> String {
+    let replaced = name.to_ascii_lowercase().replace(|it: char| !it.is_ascii_alphanumeric(), "-");
+    let mut label = replaced.trim_matches('-').to_owned();
+    if !label.starts_with(|it: char| it.is_ascii_lowercase()) {
+        label.insert(0, 'k');
+    }
+    if label == name && label.len() <= limit {
+        return label;
+    }
+    let fnv =
+        name.bytes().fold(0x811c_9dc5_u32, |hash, byte| (hash ^ u32::from(byte)).wrapping_mul(0x0100_0193));
+    label.truncate(limit.saturating_sub(5));
+    format!("{}-{:04x}", label.trim_end_matches('-'), fnv & 0xffff)
+}
+
+/// An advertised host, with brackets around an IPv6 address.
+pub fn host(source: &Field<'_>, host: &str) -> String {
+    if let Ok(address) = host.trim_matches(['[', ']']).parse::<std::net::Ipv6Addr>() {
+        return format!("[{address}]");
+    }
+    let host = host.trim_end_matches('.');
+    if !is_resource_name(&host.to_ascii_lowercase()) {
+        source.invalid("must be a host name or an IP address");
+    }
+    host.to_owned()
+}

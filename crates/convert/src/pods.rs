@@ -1,0 +1,222 @@
+//! Converts the Kubernetes settings that both sources share: scheduling, resources and metadata.
+
+use serde_json::{Map, Value, json};
+
+use crate::field::{Field, scalar};
+use crate::output::{put, text_at};
+use crate::sensitive::is_sensitive;
+
+pub const JVM: &str = "Ottla does not run on a JVM";
+pub const PROBES: &str = "Ottla has its own probes, which spec.pods can tune";
+pub const EXTRAS: &str = "written for the source's image. If you still need it, see docs/operations/pods.md";
+const BROKER_CONTAINER: &str = "broker";
+/// Labels and annotations that belong to a tool. Copying them would hand it the new objects.
+const OWNED_KEYS: [&str; 9] = [
+    "strimzi.io/",
+    "ottla.dev/",
+    "kubectl.kubernetes.io/",
+    "meta.helm.sh/",
+    "helm.sh/chart",
+    "argocd.argoproj.io/tracking-id",
+    "app.kubernetes.io/name",
+    "app.kubernetes.io/instance",
+    "app.kubernetes.io/managed-by",
+];
+
+/// Labels or annotations, without those of the source's and our tools.
+pub fn labels(field: &Field<'_>) -> Map<String, Value> {
+    let mut all = strings(field);
+    all.retain(|key, _| {
+        let is_owned = OWNED_KEYS.iter().any(|it| key.starts_with(it));
+        let is_converted = ["cluster", "kraft", "node-pools", "next-node-ids", "managed"]
+            .map(Some)
+            .contains(&key.strip_prefix("strimzi.io/"));
+        if is_owned && !is_converted {
+            field.key(key).dropped("belongs to the tool that manages the object");
+        }
+        !is_owned
+    });
+    all
+}
+
+/// A mapping of strings.
+pub fn strings(field: &Field<'_>) -> Map<String, Value> {
+    let text =
+        |it: &Field<'_>| it.parsed("must be a string", |text| Some(text.to_owned())).unwrap_or_default();
+    field.entries().iter().map(|(key, it)| ((*key).to_owned(), text(it).into())).collect()
+}
+
+/// The `labels` and `annotations` of a field.
+pub fn metadata(field: &Field<'_>) -> Value {
+    let mut metadata = Value::Null;
+    for key in ["labels", "annotations"] {
+        put(&mut metadata, key, labels(&field.at(key)));
+    }
+    metadata
+}
+
+pub fn resources(field: &Field<'_>) -> Value {
+    let mut resources = Value::Null;
+    for part in ["requests", "limits"] {
+        let amounts =
+            field.at(part).entries().into_iter().filter_map(|(key, it)| Some((key, it.quantity()?)));
+        put(&mut resources, part, amounts.collect::<Value>());
+    }
+    resources
+}
+
+/// Image pull Secrets, given as names or as references.
+pub fn pull_secrets(field: &Field<'_>) -> Vec<Value> {
+    let name = |it: &Field<'_>| if it.value.is_object() { it.at("name").text() } else { it.text() };
+    field.items().iter().filter_map(name).map(|name| json!({"name": name})).collect()
+}
+
+/// Copies the fields that have the names of a `PodSpec` into a pool.
+pub fn pod_spec(source: &Field<'_>, pool: &mut Value) {
+    put(pool, "pods.nodeSelector", strings(&source.at("nodeSelector")));
+    put(pool, "pods.tolerations", source.at("tolerations").items().iter().map(toleration).collect::<Value>());
+    put(pool, "pods.priorityClassName", source.at("priorityClassName").text());
+    put(
+        pool,
+        "pods.topologySpreadConstraints",
+        source.at("topologySpreadConstraints").items().iter().map(spread).collect::<Value>(),
+    );
+    let grace = source.at("terminationGracePeriodSeconds");
+    match grace.number(0..=i64::MAX) {
+        Some(seconds @ 10..=86400) => put(pool, "pods.terminationGracePeriodSeconds", seconds),
+        _ => grace.dropped("outside the range of 10 to 86400 seconds, so the default applies"),
+    }
+    for key in ["schedulerName", "runtimeClassName", "dnsPolicy"] {
+        put(pool, &format!("podOverrides.spec.{key}"), source.at(key).text());
+    }
+    for key in ["hostAliases", "dnsConfig"] {
+        put(pool, &format!("podOverrides.spec.{key}"), source.at(key).copy());
+    }
+    put(pool, "podOverrides.spec.hostUsers", source.at("hostUsers").flag());
+}
+
+fn toleration(source: &Field<'_>) -> Value {
+    let mut toleration = json!({});
+    for key in ["key", "operator", "value", "effect"] {
+        put(&mut toleration, key, source.at(key).text());
+    }
+    put(&mut toleration, "tolerationSeconds", source.at("tolerationSeconds").number(0..=i64::MAX));
+    toleration
+}
+
+fn spread(source: &Field<'_>) -> Value {
+    source.at("labelSelector").dropped("the operator spreads brokers and dedicated controllers separately");
+    json!({
+        "maxSkew": source.at("maxSkew").number(1..=1000).unwrap_or(1),
+        "topologyKey": source.at("topologyKey").required().text(),
+        "whenUnsatisfiable": source.at("whenUnsatisfiable").one_of(&["DoNotSchedule", "ScheduleAnyway"]).unwrap_or("DoNotSchedule"),
+    })
+}
+
+/// Maps a label of the source's Kafka pods to one of ours.
+pub type Relabel<'a> = &'a dyn Fn(&str, &str) -> Option<(&'static str, String)>;
+
+/// An affinity whose selectors for the source's Kafka pods match the new pods instead.
+pub fn affinity(source: &Field<'_>, relabel: Relabel<'_>) -> Value {
+    let mut affinity = Value::Null;
+    put(&mut affinity, "nodeAffinity", source.at("nodeAffinity").copy());
+    for key in ["podAffinity", "podAntiAffinity"] {
+        let field = source.at(key);
+        let mut rules = field.copy();
+        rewrite_selectors(&mut rules, relabel);
+        if rules != *field.value {
+            field.changed("selectors for Kafka pods now use Ottla's labels. Check any others");
+        } else if field.is_set() {
+            field.changed("copied, but the new pods have other labels: check that the selectors still match");
+        }
+        put(&mut affinity, key, rules);
+    }
+    affinity
+}
+
+fn rewrite_selectors(value: &mut Value, relabel: Relabel<'_>) {
+    if let Some(Value::Object(labels)) = value.pointer_mut("/labelSelector/matchLabels") {
+        let rewrite = |(key, value): (String, Value)| match scalar(&value).and_then(|it| relabel(&key, &it)) {
+            Some((key, value)) => (key.to_owned(), value.into()),
+            None => (key, value),
+        };
+        *labels = std::mem::take(labels).into_iter().map(rewrite).collect();
+    }
+    if let Some(Value::Array(expressions)) = value.pointer_mut("/labelSelector/matchExpressions") {
+        for expression in expressions {
+            let values = expression.get("values").and_then(Value::as_array).into_iter().flatten();
+            let values: Vec<_> =
+                values.filter_map(scalar).map(|it| (relabel(text_at(expression, "/key"), &it), it)).collect();
+            if let Some(key) = values.iter().find_map(|(new, _)| Some(new.as_ref()?.0)) {
+                put(expression, "key", key);
+                put(
+                    expression,
+                    "values",
+                    values.into_iter().map(|(new, old)| new.map_or(old, |it| it.1)).collect::<Value>(),
+                );
+            }
+        }
+    }
+    match value {
+        Value::Object(map) => map.values_mut().for_each(|it| rewrite_selectors(it, relabel)),
+        Value::Array(list) => list.iter_mut().for_each(|it| rewrite_selectors(it, relabel)),
+        _ => {}
+    }
+}
+
+/// Keeps the parts of the security contexts that go beyond the restricted Pod Security Standard.
+pub fn security_contexts(pod: &Field<'_>, container: &Field<'_>, pool: &mut Value) {
+    put(pool, "podOverrides.spec.securityContext", security_context(pod));
+    let context = security_context(container);
+    if !context.is_null() {
+        put(
+            pool,
+            "podOverrides.spec.containers",
+            json!([{"name": BROKER_CONTAINER, "securityContext": context}]),
+        );
+    }
+}
+
+fn security_context(source: &Field<'_>) -> Value {
+    const REPLACED: &str = "Ottla's pods have their own user and meet the restricted Pod Security Standard";
+    let mut context = Value::Null;
+    if source.at("enabled").flag() == Some(false) {
+        source.dropped(REPLACED);
+        return context;
+    }
+    for (key, field) in source.entries() {
+        match key {
+            "seccompProfile" if text_at(field.value, "/type") != "Localhost" => field.dropped(REPLACED),
+            "seccompProfile" | "seLinuxOptions" | "appArmorProfile" | "sysctls" | "supplementalGroups" => {
+                put(&mut context, key, field.copy())
+            }
+            "runAsUser"
+            | "runAsGroup"
+            | "runAsNonRoot"
+            | "fsGroup"
+            | "fsGroupChangePolicy"
+            | "privileged"
+            | "capabilities"
+            | "allowPrivilegeEscalation"
+            | "readOnlyRootFilesystem" => field.dropped(REPLACED),
+            _ => {}
+        }
+    }
+    context
+}
+
+/// Reports an environment variable of the source's image, which Ottla does not read.
+pub fn variable(source: &Field<'_>, name: &str) {
+    let value = source.at("value").value;
+    if (is_sensitive(name) || crate::sensitive::contains_sensitive(value))
+        && (value.is_null() || !crate::sensitive::is_off(value))
+    {
+        source.unsupported(&format!(
+            "Ottla does not read {name}. Set its equivalent in the converted listeners, users or config"
+        ));
+    } else {
+        source.dropped(&format!(
+            "{name} was meant for the source's image. If you still need it, set spec.pods.env"
+        ));
+    }
+}

@@ -1,0 +1,84 @@
+//! Recognizes security and retention settings by name, for fields that no conversion rule covers.
+
+use serde_json::Value;
+
+use crate::field::is_blank;
+
+const WORDS: [&str; 8] = ["acl", "acls", "ca", "mtls", "ssl", "tls", "super", "protocol"];
+const STEMS: [&str; 19] = [
+    "auth",
+    "cert",
+    "cleanup",
+    "compact",
+    "encrypt",
+    "jaas",
+    "kerberos",
+    "keystore",
+    "oauth",
+    "password",
+    "principal",
+    "retention",
+    "sasl",
+    "scram",
+    "secur",
+    "superuser",
+    "tiered",
+    "token",
+    "truststore",
+];
+const PHRASES: [&str; 7] = [
+    "network policy",
+    "policy class",
+    "quota callback",
+    "remote log",
+    "remote storage",
+    "source ranges",
+    "timestamp difference",
+];
+
+/// Whether a key in camel case, or with any separators, names a security or retention setting.
+pub fn is_sensitive(key: &str) -> bool {
+    let (mut words, mut after_lowercase) = (String::new(), false);
+    for character in key.chars() {
+        if after_lowercase && character.is_ascii_uppercase() {
+            words.push(' ');
+        }
+        words.push(if character.is_ascii_alphabetic() { character.to_ascii_lowercase() } else { ' ' });
+        after_lowercase = character.is_ascii_lowercase();
+    }
+    PHRASES.iter().any(|it| words.contains(it))
+        || words.split(' ').any(|word| WORDS.contains(&word) || STEMS.iter().any(|it| word.starts_with(it)))
+}
+
+/// Whether a value has a sensitive key at any depth, including in embedded properties.
+pub fn contains_sensitive(value: &Value) -> bool {
+    match value {
+        Value::Object(map) => {
+            map.iter().any(|(key, it)| !is_off(it) && (is_sensitive(key) || contains_sensitive(it)))
+        }
+        Value::Array(list) => list.iter().any(contains_sensitive),
+        Value::String(text) => {
+            text.lines().filter_map(|it| it.split_once('=')).any(|(key, _)| is_sensitive(key))
+                || text.starts_with("KAFKA_") && is_sensitive(text)
+        }
+        _ => false,
+    }
+}
+
+/// Whether a value only disables a feature, so that dropping it removes no protection.
+pub fn is_off(value: &Value) -> bool {
+    match value {
+        Value::Bool(flag) => !flag,
+        Value::String(text) => text.is_empty() || is_plaintext(text),
+        Value::Object(map) => map.get("enabled") == Some(&Value::Bool(false)) || map.values().all(is_off),
+        _ => is_blank(value),
+    }
+}
+
+/// Whether a protocol, or every entry of a protocol map, is `PLAINTEXT`.
+pub fn is_plaintext(protocols: &str) -> bool {
+    protocols
+        .split(',')
+        .filter_map(|it| it.rsplit(':').next())
+        .all(|it| it.trim().eq_ignore_ascii_case("plaintext"))
+}

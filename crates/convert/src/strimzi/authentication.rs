@@ -1,0 +1,59 @@
+//! Converts the authentication of a Strimzi listener. A listener never loses its authentication: if that
+//! cannot be converted, neither can the listener.
+
+use serde_json::{Value, json};
+
+use crate::field::Field;
+use crate::output::put;
+
+/// Null for a listener without authentication. The error is the reason and the next step.
+pub fn convert(source: &Field<'_>, tls: bool) -> Result<Value, &'static str> {
+    if !source.exists() {
+        return Ok(Value::Null);
+    }
+    match source.at("type").text().as_deref() {
+        Some("tls") if !tls => Err("authentication of type tls requires tls: true, so set that"),
+        Some(kind @ ("tls" | "scram-sha-512")) => Ok(json!({"type": kind})),
+        Some("oauth") => oauth(source),
+        _ => {
+            Err("its authentication.type is not tls, scram-sha-512 or oauth, and Java plugins cannot run in \
+            Ottla. Use one of those types (docs/operations/security.md)")
+        }
+    }
+}
+
+fn oauth(source: &Field<'_>) -> Result<Value, &'static str> {
+    let audience = source.at("clientId").text().filter(|_| source.at("checkAudience").is_true());
+    let (Some(issuer), Some(keys), Some(audience)) =
+        (source.at("validIssuerUri").text(), source.at("jwksEndpointUri").text(), audience)
+    else {
+        return Err("its OAuth authentication needs validIssuerUri, jwksEndpointUri, and clientId with \
+            checkAudience: true. Set them, or write the listener as docs/operations/tokens.md describes");
+    };
+    let mut converted =
+        json!({"type": "oauth", "oauth": {"issuer": issuer, "jwksUrl": keys, "audience": audience}});
+    put(&mut converted, "oauth.userClaim", source.at("userNameClaim").text());
+    let trusted = source.at("tlsTrustedCertificates");
+    match trusted.items().as_slice() {
+        [only] if only.at("certificate").text().as_deref() == Some("ca.crt") => {
+            put(&mut converted, "trustSecret", only.at("secretName").required().text());
+        }
+        _ => trusted.unsupported(
+            "put the certificates into one Secret under ca.crt. Otherwise public CAs are trusted",
+        ),
+    }
+    let tuning = [
+        "jwksRefreshSeconds",
+        "jwksMinRefreshPauseSeconds",
+        "connectTimeoutSeconds",
+        "readTimeoutSeconds",
+        "httpRetries",
+        "httpRetryPauseMs",
+        "enableMetrics",
+    ];
+    source.drop_all(&tuning, "Ottla's defaults apply. See docs/operations/tokens.md");
+    source
+        .at("maxSecondsWithoutReauthentication")
+        .unsupported("set connections.max.reauth.ms in spec.kafka.config instead");
+    Ok(converted)
+}

@@ -1,0 +1,154 @@
+//! Converts a Kafka resource and its pools into a KafkaCluster.
+
+use serde_json::{Value, json};
+
+use super::{header, listeners, pools};
+use crate::cluster::{Cluster, METRICS, RELEASE};
+use crate::document::Document;
+use crate::field::Field;
+use crate::output::put;
+use crate::{Options, config, names, pods};
+
+pub const REBALANCING: &str = "the operator moves replicas when brokers are added or removed, without load-based \
+    goals. See docs/operations/scaling.md";
+
+pub fn convert(document: &Document, pools: Vec<&Document>, options: &Options) -> (Cluster, Value) {
+    let (root, (name, metadata)) = (document.root(), header(document));
+    let (spec, kafka) = (root.at("spec"), root.at("spec.kafka").required());
+    let mut cluster = Cluster {
+        name: names::cluster(&root.at("metadata.name"), &name),
+        namespace: options.namespace.as_deref().unwrap_or(document.namespace()).to_owned(),
+        ..Cluster::default()
+    };
+    pools::convert(&root, pools, &mut cluster);
+    listeners::convert(&kafka, &mut cluster);
+    put(&mut cluster.spec, "authorization", authorization(&kafka.at("authorization")));
+    put(&mut cluster.spec, "rack.topologyKey", rack(&kafka.at("rack")));
+    put(&mut cluster.spec, "loggers.root", root_log_level(&kafka.at("logging")));
+    for property in config::properties(&kafka.at("config")) {
+        if is_ignored_by_strimzi(&property.key) {
+            property.source.dropped("Strimzi ignores this property, so it was never in effect");
+        } else {
+            cluster.config.extend(config::broker(&property, &cluster));
+        }
+    }
+    for key in ["clusterCa", "clientsCa"] {
+        certificate_authority(&spec.at(key), key);
+    }
+    report_components(&spec, &kafka);
+    let mut converted = cluster.finish(&kafka, &kafka.at("config"));
+    put(&mut converted, "metadata", metadata);
+    (cluster, converted)
+}
+
+/// Security properties that Strimzi filters out. Copying them would put them into effect.
+fn is_ignored_by_strimzi(key: &str) -> bool {
+    let allowed = [
+        "ssl.cipher.suites",
+        "ssl.protocol",
+        "ssl.enabled.protocols",
+        "ssl.secure.random.implementation",
+        "sasl.server.max.receive.size",
+    ];
+    let filtered = ["listener", "sasl.", "ssl.", "security.", "password.", "authorizer.", "super.user"];
+    let is_connection_limit = [".connections.max.reauth.ms", ".max.connections", ".creation.rate"]
+        .iter()
+        .any(|it| key.ends_with(it));
+    filtered.iter().any(|it| key.starts_with(it)) && !allowed.contains(&key) && !is_connection_limit
+}
+
+fn authorization(source: &Field<'_>) -> Option<Value> {
+    if !source.exists() {
+        return None;
+    }
+    let is_standard = source.at("authorizerClass").text().is_some_and(|it| it == config::STANDARD_AUTHORIZER);
+    if is_standard {
+        source.at("supportsAdminApi").dropped("ACLs can always be managed through the Admin API");
+    }
+    if source.at("type").required().text().is_some_and(|it| it != "simple") && !is_standard {
+        source.unsupported(config::CUSTOM_AUTHORIZER);
+    }
+    let mut users = Vec::new();
+    for user in source.at("superUsers").items() {
+        match user.text() {
+            Some(name) if name.starts_with("User:") => {
+                user.dropped("matched no user, because Strimzi adds the prefix User: itself")
+            }
+            Some(name) if name.contains(';') => user.invalid("must be a single user, without a semicolon"),
+            name => users.extend(name),
+        }
+    }
+    let mut authorization = json!({"type": "simple"});
+    put(&mut authorization, "superUsers", users);
+    Some(authorization)
+}
+
+fn rack(source: &Field<'_>) -> Option<String> {
+    let key = source.at("topologyKey").text().unwrap_or_default();
+    let key = key.replace("failure-domain.beta.", "topology.");
+    if !["topology.kubernetes.io/zone", "topology.kubernetes.io/region"].contains(&key.as_str()) {
+        source.dropped("racks can only be zones or regions. Set spec.rack to spread replicas across those");
+        return None;
+    }
+    source.at("type").consume();
+    source.changed(&format!("uses {key}, and requires Kubernetes 1.35 or later"));
+    Some(key)
+}
+
+fn root_log_level(logging: &Field<'_>) -> Option<String> {
+    const REASON: &str = "Ottla has other logger names and no Log4j: set spec.loggers";
+    if logging.at("type").text().as_deref() != Some("inline") {
+        logging.dropped(REASON);
+        return None;
+    }
+    let mut root = None;
+    for (name, field) in logging.at("loggers").entries() {
+        let level = field.value.as_str().unwrap_or_default().to_ascii_uppercase();
+        if ["rootLogger.level", "kafka.root.logger.level"].contains(&name)
+            && ["TRACE", "DEBUG", "INFO", "WARN", "ERROR", "FATAL"].contains(&level.as_str())
+        {
+            field.consume();
+            root = Some(level);
+        } else {
+            field.dropped(REASON);
+        }
+    }
+    root
+}
+
+fn certificate_authority(source: &Field<'_>, key: &str) {
+    let generate = source.at("generateCertificateAuthority");
+    if generate.flag() == Some(false) {
+        generate.unsupported(&format!(
+            "the operator would generate a new CA. Store yours in one Secret as tls.crt and tls.key, and set \
+             spec.security.{key}.secretName in the output"
+        ));
+    }
+    let validity = source.at("validityDays");
+    if validity.number(1..=i64::MAX).is_some_and(|days| days < 365) {
+        validity.unsupported("certificates would be valid for longer. Provide your own CA, or set validityDays on each KafkaUser");
+    } else {
+        validity.dropped("the operator chooses the lifetime. See docs/operations/certificates.md");
+    }
+    let renewal = ["renewalDays", "certificateExpirationPolicy", "generateSecretOwnerReference"];
+    source.drop_all(&renewal, "the operator renews and retains its CAs. See docs/operations/certificates.md");
+}
+
+fn report_components(spec: &Field<'_>, kafka: &Field<'_>) {
+    kafka.drop_all(&["version", "metadataVersion", "image", "brokerRackInitImage"], RELEASE);
+    kafka.drop_all(&["livenessProbe", "readinessProbe"], pods::PROBES);
+    kafka.drop_all(&["metricsConfig", "metrics", "jmxOptions"], METRICS);
+    kafka.at("jvmOptions").dropped(pods::JVM);
+    kafka.at("tieredStorage").unsupported(config::TIERED_STORAGE);
+    kafka.at("quotas").unsupported("set quotas on each KafkaUser, or default quotas with kafka-configs");
+    kafka
+        .at("template")
+        .drop_all(&["podDisruptionBudget", "clusterCaCert", "initContainer"], "the operator manages its own");
+    spec.drop_all(&["kafkaExporter", "jmxTrans"], METRICS);
+    spec.at("cruiseControl").dropped(REBALANCING);
+    spec.at("maintenanceTimeWindows")
+        .dropped("certificate renewal needs no restart. For other restarts, set spec.rollout.windows");
+    spec.at("entityOperator.userOperator.secretPrefix")
+        .dropped("a user's Secret has the name of its KafkaUser");
+    spec.at("entityOperator").dropped("the operator itself manages topics and users");
+}

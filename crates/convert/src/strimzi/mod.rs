@@ -1,0 +1,157 @@
+//! Converts Strimzi resources, and connects pools, topics and users to their Kafka.
+
+mod authentication;
+mod entities;
+mod kafka;
+mod listeners;
+mod pools;
+
+use serde_json::Value;
+
+use crate::cluster::Cluster;
+use crate::document::Document;
+use crate::field::Field;
+use crate::output::{put, resource, text_at};
+use crate::{Options, names, pods};
+
+/// Metadata that the API server and controllers add to an exported object.
+const SERVER_METADATA: [&str; 8] = [
+    "uid",
+    "resourceVersion",
+    "generation",
+    "creationTimestamp",
+    "managedFields",
+    "selfLink",
+    "finalizers",
+    "ownerReferences",
+];
+
+pub fn recognizes(document: &Document) -> bool {
+    text_at(&document.value, "/apiVersion").starts_with("kafka.strimzi.io/")
+}
+
+pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
+    let of_kind = |kind: &'static str| documents.iter().filter(move |it| it.kind() == kind);
+    let kafkas: Vec<_> = of_kind("Kafka").collect();
+    let (mut clusters, mut resources) = (Vec::new(), Vec::new());
+    for (index, document) in kafkas.iter().enumerate() {
+        let pools = of_kind("KafkaNodePool").filter(|it| owner(it, &kafkas, options) == Some(index));
+        let (cluster, converted) = kafka::convert(document, pools.collect(), options);
+        clusters.push(cluster);
+        resources.push(converted);
+    }
+    for document in documents {
+        let cluster = || clusters.get(owner(document, &kafkas, options)?);
+        match document.kind() {
+            "KafkaNodePool" if cluster().is_none() => document.root().invalid(
+                "its Kafka is not in the input: check the label strimzi.io/cluster, and pass both files together",
+            ),
+            "Kafka" | "KafkaNodePool" => {}
+            "KafkaTopic" | "KafkaUser" => resources.extend(entity(document, cluster(), options)),
+            kind => document.skip(advice(kind)),
+        }
+    }
+    resources
+}
+
+fn advice(kind: &str) -> &'static str {
+    match kind {
+        "KafkaConnect" | "KafkaConnector" => {
+            "run Apache's Connect workers as docs/operations/kafka-connect.md describes"
+        }
+        "KafkaMirrorMaker" | "KafkaMirrorMaker2" => {
+            "run MirrorMaker 2 as docs/operations/mirrormaker.md describes"
+        }
+        "KafkaBridge" => "Ottla has no HTTP bridge. Keep running this one, with the new bootstrap address",
+        "KafkaRebalance" => kafka::REBALANCING,
+        _ => "Ottla has no equivalent of this kind",
+    }
+}
+
+fn cluster_label(document: &Document) -> Field<'_> {
+    document.root().at("metadata.labels").key("strimzi.io/cluster")
+}
+
+/// The index of the Kafka that a resource belongs to: the one in its namespace, or else the only candidate.
+fn owner(document: &Document, kafkas: &[&Document], options: &Options) -> Option<usize> {
+    let name = cluster_label(document).text().or_else(|| options.cluster.clone());
+    // Topic and user operators can watch another namespace. Pools are always in that of their Kafka.
+    let can_own = |kafka: &Document| {
+        name.as_ref().is_none_or(|it| it == kafka.name())
+            && (kafka.namespace().is_empty()
+                || ["", kafka.namespace(), watched_namespace(kafka, document.kind())]
+                    .contains(&document.namespace()))
+    };
+    let candidates: Vec<_> = kafkas.iter().enumerate().filter(|(_, it)| can_own(it)).collect();
+    match candidates.as_slice() {
+        [(index, _)] => Some(*index),
+        several => several
+            .iter()
+            .find(|(_, it)| name.is_some() && it.namespace() == document.namespace())
+            .map(|it| it.0),
+    }
+}
+
+fn watched_namespace<'a>(kafka: &'a Document, kind: &str) -> &'a str {
+    match kind {
+        "KafkaTopic" => text_at(&kafka.value, "/spec/entityOperator/topicOperator/watchedNamespace"),
+        "KafkaUser" => text_at(&kafka.value, "/spec/entityOperator/userOperator/watchedNamespace"),
+        _ => "",
+    }
+}
+
+/// Consumes everything outside `spec`. Returns the name, and the labels and annotations to keep.
+fn header(document: &Document) -> (String, Value) {
+    let root = document.root();
+    let versions = [
+        "kafka.strimzi.io/v1",
+        "kafka.strimzi.io/v1beta2",
+        "kafka.strimzi.io/v1beta1",
+        "kafka.strimzi.io/v1alpha1",
+    ];
+    root.at("apiVersion").one_of(&versions);
+    root.at("kind").consume();
+    let metadata = root.at("metadata");
+    metadata.at("namespace").text();
+    let generated = SERVER_METADATA.iter().map(|key| metadata.at(key)).chain([root.at("status")]);
+    let generated: Vec<_> = generated.filter(Field::exists).collect();
+    generated.iter().for_each(Field::consume);
+    if !generated.is_empty() {
+        let paths: Vec<_> = generated.iter().map(|it| it.path.as_str()).collect();
+        root.changed(&format!("removed the server's fields {}", paths.join(", ")));
+    }
+    (metadata.at("name").required().text().unwrap_or_default(), pods::metadata(&metadata))
+}
+
+/// Converts a KafkaTopic or KafkaUser, whose cluster need not be in the input.
+fn entity(document: &Document, cluster: Option<&Cluster>, options: &Options) -> Option<Value> {
+    let (root, label) = (document.root(), cluster_label(document));
+    let (name, metadata) = header(document);
+    let mut spec = match document.kind() {
+        "KafkaTopic" => entities::topic(&root, &name, cluster)?,
+        _ => entities::user(&root, &name, cluster),
+    };
+    let labeled = || label.text().or_else(|| options.cluster.clone()).map(|it| names::cluster(&label, &it));
+    let cluster_name = cluster.map(|it| it.name.clone()).or_else(labeled);
+    match &cluster_name {
+        None => label.invalid("is missing: add it, or pass --kafka NAME"),
+        Some(name) if !label.is_set() => {
+            label.changed(&format!("is missing, so the cluster {name} is assumed"))
+        }
+        Some(_) => {}
+    }
+    put(&mut spec, "cluster", cluster_name);
+    let namespace = cluster.map(|it| it.namespace.as_str()).filter(|it| !it.is_empty());
+    let namespace = options.namespace.as_deref().or(namespace).unwrap_or(document.namespace());
+    if options.namespace.is_none() && namespace != document.namespace() {
+        root.at("metadata.namespace").changed(&format!("set to {namespace}, the namespace of its cluster"));
+    }
+    let resource_name = names::resource(&name);
+    if resource_name != name {
+        root.at("metadata.name")
+            .changed(&format!("renamed to {resource_name}. The name in Kafka is the same"));
+    }
+    let mut converted = resource(document.kind(), &resource_name, namespace, spec);
+    put(&mut converted, "metadata", metadata);
+    Some(converted)
+}

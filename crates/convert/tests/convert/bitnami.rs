@@ -1,0 +1,112 @@
+use super::*;
+
+#[test]
+fn the_defaults_are_three_nodes_with_sasl() {
+    let it = converted("kraft: {enabled: true}");
+    check(&it, "/0/spec/nodePools/0/replicas", "3");
+    check(
+        &it,
+        "/0/spec/listeners/0/authentication",
+        "{type: sasl, mechanisms: [plain, scram-sha-256, scram-sha-512]}",
+    );
+    check(&it, "/1/metadata/name", "user1");
+}
+
+#[test]
+fn values_are_found_under_an_umbrella_chart() {
+    let it = converted(UMBRELLA);
+    check(&it, "/0/spec/nodePools/1/storage/volumes", "[{id: 0, size: 8Gi, class: fast}]");
+    check(&it, "/0/spec/listeners/1/advertised/1", "{node: 1, host: market.example.org, nodePort: 31721}");
+    check(
+        &it,
+        "/4/spec",
+        "{cluster: market, partitions: 3, replicas: 2, deletionPolicy: Retain, config: {cleanup.policy: compact}}",
+    );
+    assert!(has(&it, Outcome::Dropped, "storefront"));
+    assert_eq!(converted(&UMBRELLA.replace("\nkafka:", "\nbus:")).resources, it.resources);
+}
+
+#[test]
+fn properties_follow_the_precedence_of_the_chart() {
+    let it = converted(UMBRELLA);
+    check(
+        &it,
+        "/0/spec/config",
+        "{log.retention.hours: 720, auto.create.topics.enable: false, default.replication.factor: 1}",
+    );
+    check(&it, "/0/spec/nodePools/1/config", "{num.replica.fetchers: 2}");
+}
+
+#[test]
+fn passwords_belong_to_users_by_position_and_are_not_reported() {
+    let it = converted(UMBRELLA);
+    check(&it, "/2/spec/authentication", "{type: scram-sha-512}");
+    check(&it, "/3/spec/userName", "Price_Feed");
+    let key = it.resources[3].pointer("/spec/authentication/password/valueFrom/secretKeyRef/key").unwrap();
+    check(&it, "/1/stringData", &format!("{key}: example-password"));
+    assert!(!it.report().contains("example-password"));
+}
+
+#[test]
+fn access_restrictions_are_kept() {
+    let it = converted(
+        "listeners: {client: {protocol: SSL}}
+networkPolicy: {allowExternal: false}
+overrideConfiguration:
+  authorizer.class.name: org.apache.kafka.metadata.authorizer.StandardAuthorizer
+  super.users: User:a;User:CN=b",
+    );
+    check(&it, "/0/spec/listeners/0/authentication", "{type: tls}");
+    check(&it, "/0/spec/listeners/0/allowFrom/1", "podSelector: {matchLabels: {kafka-client: 'true'}}");
+    check(&it, "/0/spec/authorization", "{type: simple, superUsers: [a, CN=b]}");
+}
+
+#[test]
+fn settings_that_cannot_be_kept_need_approval() {
+    for (values, path) in [
+        ("existingConfigmap: mine", "existingConfigmap"),
+        ("logRetentionHours: 1", "logRetentionHours"),
+        ("auth: {clientProtocol: mtls}", "auth"),
+        ("sasl: {existingSecret: s, client: {users: [a, b]}}", "sasl.existingSecret"),
+        ("sasl: {enabledMechanisms: OAUTHBEARER}", "sasl.enabledMechanisms"),
+        ("listeners: {client: {protocol: SASL_SSL}}\ntls: {existingSecret: s}", "tls.existingSecret"),
+        ("listeners: {securityProtocolMap: 'CLIENT:SSL'}", "listeners.securityProtocolMap"),
+        ("extraConfig: ssl.client.auth=required", "extraConfig[ssl.client.auth]"),
+        ("extraEnvVars: [{name: KAFKA_CFG_LOG_RETENTION_MS, valueFrom: {a: b}}]", "extraEnvVars[0]"),
+        ("provisioning: {enabled: true, postScript: kafka-acls.sh}", "provisioning.postScript"),
+        (
+            "externalAccess: {enabled: true, controller: {service: {loadBalancerSourceRanges: [10.0.0.0/8]}}}",
+            "externalAccess.controller.service.loadBalancerSourceRanges",
+        ),
+    ] {
+        waived(&format!("controller: {{replicaCount: 1}}\n{values}"), path);
+    }
+}
+
+#[test]
+fn old_defaults_need_the_chart_version() {
+    let values = "replicaCount: 2\nlogSegmentBytes: _2000000\nauth: {clientProtocol: sasl_tls}";
+    let it = converted(values);
+    check(&it, "/0/spec/config", "{log.segment.bytes: 2000000, default.replication.factor: 1}");
+    check(&it, "/0/spec/listeners/0/tls", "true");
+    assert!(has(&it, Outcome::Changed, "logRetentionBytes"));
+    let it = converted_with(values, &Options { chart_version: Some(20), ..Options::default() });
+    check(&it, "/0/spec/config/log.retention.bytes", "1073741824");
+    check(&it, "/0/spec/nodePools/1/roles", "[controller]");
+}
+
+#[test]
+fn authentication_is_not_guessed_away() {
+    let it = attempt(&[file("replicaCount: 1")]).unwrap();
+    assert!(it.resources.is_empty() && it.report().contains("pass --chart-version"));
+}
+
+#[test]
+fn files_are_merged_only_in_a_known_order() {
+    let files = [file(UMBRELLA), file("kafka: {controller: {replicaCount: 5}}")];
+    let it = attempt(&files).unwrap();
+    check(&it, "/0/spec/nodePools/0/replicas", "5");
+    check(&it, "/0/metadata/name", "market");
+    let found = files.map(|it| Input { from_directory: true, ..it });
+    assert!(matches!(attempt(&found), Err(ConvertError::SeveralValues(_))));
+}

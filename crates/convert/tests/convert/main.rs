@@ -1,0 +1,62 @@
+//! Converts whole inputs through the public API.
+#![cfg(test)]
+
+mod bitnami;
+mod input;
+mod strimzi;
+
+use ottla_convert::{Conversion, ConvertError, Input, Options, Outcome};
+use serde_json::Value;
+
+const SECURED: &str = include_str!("../fixtures/strimzi-secured.yaml");
+const ZOOKEEPER: &str = include_str!("../fixtures/strimzi-zookeeper.yaml");
+const UMBRELLA: &str = include_str!("../fixtures/bitnami-umbrella.yaml");
+
+fn file(bytes: impl AsRef<[u8]>) -> Input {
+    Input { name: "input.yaml".to_owned(), bytes: bytes.as_ref().to_vec(), from_directory: false }
+}
+
+fn attempt(inputs: &[Input]) -> Result<Conversion, ConvertError> {
+    ottla_convert::convert(inputs, &Options::default())
+}
+
+#[track_caller]
+fn converted_with(text: &str, options: &Options) -> Conversion {
+    let conversion = ottla_convert::convert(&[file(text)], options).unwrap();
+    assert_eq!(conversion.errors(), 0, "{}", conversion.report());
+    conversion
+}
+
+#[track_caller]
+fn converted(text: &str) -> Conversion {
+    converted_with(text, &Options::default())
+}
+
+/// Asserts that exactly this field stops the conversion, and converts again without it.
+#[track_caller]
+fn waived(text: &str, path: &str) -> Conversion {
+    let refused = attempt(&[file(text)]).unwrap();
+    assert!(
+        refused.resources.is_empty() && has(&refused, Outcome::Unsupported, path),
+        "{path}: {}",
+        refused.report()
+    );
+    let conversion =
+        converted_with(text, &Options { allow_drop: vec![path.to_owned()], ..Options::default() });
+    assert!(has(&conversion, Outcome::Dropped, path));
+    conversion
+}
+
+fn has(conversion: &Conversion, outcome: Outcome, path: &str) -> bool {
+    conversion.findings.iter().any(|it| it.outcome == outcome && it.path == path)
+}
+
+/// Compares the value at a JSON pointer into the list of resources with YAML text.
+#[track_caller]
+fn check(conversion: &Conversion, pointer: &str, expected: &str) {
+    let resources = Value::from(conversion.resources.clone());
+    assert_eq!(
+        resources.pointer(pointer).unwrap_or(&Value::Null),
+        &serde_yaml::from_str::<Value>(expected).unwrap()
+    );
+}

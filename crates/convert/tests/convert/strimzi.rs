@@ -1,0 +1,177 @@
+use super::*;
+
+#[test]
+fn pools_keep_their_storage_and_placement() {
+    let it = converted(SECURED);
+    check(&it, "/0/spec/nodePools/0/name", "brokers-with-fast-disks");
+    check(
+        &it,
+        "/0/spec/nodePools/0/storage/volumes",
+        "[{id: 1, size: 20Gi}, {id: 0, size: 100Gi, class: fast}]",
+    );
+    check(&it, "/0/spec/nodePools/0/storage/deletionPolicy", "Retain");
+    check(&it, "/0/spec/nodePools/1/storage/deletionPolicy", "Delete");
+    assert!(it.yaml().contains("key: ottla.dev/cluster") && !it.yaml().contains("strimzi"));
+}
+
+#[test]
+fn broker_overrides_follow_the_new_node_ids() {
+    check(
+        &converted(SECURED),
+        "/0/spec/listeners/1/advertised",
+        "[{node: 1, host: vans.example.org, nodePort: 31711}]",
+    );
+}
+
+#[test]
+fn security_and_retention_are_kept() {
+    let it = converted(SECURED);
+    check(
+        &it,
+        "/0/spec/listeners/0",
+        "{name: apps, port: 9093, type: internal, tls: true, authentication: {type: tls}}",
+    );
+    check(&it, "/0/spec/authorization", "{type: simple, superUsers: [CN=dispatcher]}");
+    check(&it, "/0/spec/config/log.retention.ms", "-1");
+    check(&it, "/1/spec/topicName", "Parcel_Scans");
+    check(&it, "/1/spec/config/retention.ms", "'9223372036854775807'");
+    check(
+        &it,
+        "/2/spec/authorization/acls/0",
+        "{resource: {type: topic, name: Parcel_, patternType: prefix}, operations: [Write]}",
+    );
+    check(
+        &it,
+        "/2/spec/authorization/acls/1",
+        "{resource: {type: cluster}, operations: [Alter], type: deny, host: 192.0.2.1}",
+    );
+}
+
+#[test]
+fn settings_that_cannot_be_kept_need_approval() {
+    for (from, to, path) in [
+        ("log.retention.ms: -1", "log.retention.hour: 5", "spec.kafka.config[log.retention.hour]"),
+        ("log.retention.ms: -1", "log.retention.ms: 7d", "spec.kafka.config[log.retention.ms]"),
+        ("log.retention.ms: -1", "log.retention.ms: '${env:R}'", "spec.kafka.config[log.retention.ms]"),
+        ("log.retention.ms: -1", "log: {retention: {ms: 5}}", "spec.kafka.config.log"),
+        (
+            "log.retention.ms: -1",
+            "create.topic.policy.class.name: a.B",
+            "spec.kafka.config[create.topic.policy.class.name]",
+        ),
+        ("{retention.ms:", "{log.retention.ms:", "spec.config[log.retention.ms]"),
+        ("true, authentication:", "true, authentification:", "spec.kafka.listeners[0].authentification"),
+        ("type: deny", "tpye: deny", "spec.authorization.acls[1].tpye"),
+        (
+            "  kafka:",
+            "  clientsCa: {generateCertificateAuthority: false}\n  kafka:",
+            "spec.clientsCa.generateCertificateAuthority",
+        ),
+        (
+            "port: 9093,",
+            "port: 9093, networkPolicyPeers: [{podSelector: {app: a}}],",
+            "spec.kafka.listeners[0].networkPolicyPeers[0].podSelector.app",
+        ),
+    ] {
+        waived(&SECURED.replace(from, to), path);
+    }
+}
+
+#[test]
+fn dropping_a_plugin_does_not_open_the_cluster() {
+    let it = waived(&SECURED.replace("{type: tls}}", "{type: custom}}"), "spec.kafka.listeners[0]");
+    check(&it, "/0/spec/listeners/0/name", "vans");
+    let it = waived(&SECURED.replace("{type: simple,", "{type: opa,"), "spec.kafka.authorization");
+    check(&it, "/0/spec/authorization/type", "simple");
+}
+
+#[test]
+fn an_approval_covers_one_field_of_one_object() {
+    let errors = |allowed: &str| {
+        let options = Options { allow_drop: vec![allowed.to_owned()], ..Options::default() };
+        ottla_convert::convert(&[file(SECURED.replace("{retention.ms:", "{retention:"))], &options)
+            .unwrap()
+            .errors()
+    };
+    let allowed =
+        ["KafkaTopic/parcels:spec.config.retention", "KafkaTopic/other:spec.config.retention", "spec.config"];
+    assert_eq!(allowed.map(errors), [0, 1, 1]);
+}
+
+#[test]
+fn oauth_needs_an_audience() {
+    let oauth = "{type: oauth, validIssuerUri: idp, jwksEndpointUri: 'https://idp.example/keys', clientId: k";
+    let with = |rest: &str| SECURED.replace("{type: tls}}", &[oauth, rest, "}}"].concat());
+    check(
+        &converted(&with(", checkAudience: true")),
+        "/0/spec/listeners/0/authentication/oauth",
+        "{issuer: idp, audience: k, jwksUrl: 'https://idp.example/keys'}",
+    );
+    waived(&with(""), "spec.kafka.listeners[0]");
+    waived(
+        &with(", checkAudience: true, customClaimCheck: x"),
+        "spec.kafka.listeners[0].authentication.customClaimCheck",
+    );
+}
+
+#[test]
+fn properties_that_strimzi_ignores_stay_without_effect() {
+    let it = converted(&SECURED.replace("log.retention.ms: -1", "super.users: 'User:eve'"));
+    assert!(has(&it, Outcome::Dropped, "spec.kafka.config[super.users]") && !it.yaml().contains("User:eve"));
+}
+
+#[test]
+fn replication_keeps_the_defaults_of_the_source() {
+    let it = converted(&ZOOKEEPER.replace("replicas: 1", "replicas: 3"));
+    check(&it, "/0/spec/config", "{default.replication.factor: 1, min.insync.replicas: 1}");
+    let it = converted(&SECURED.replace("replicas: 2,", "replicas: 3,"));
+    check(&it, "/1/spec/replicas", "2");
+    assert!(it.report().contains("lowered from 3 to 2"));
+}
+
+#[test]
+fn zookeeper_and_ingress_are_replaced() {
+    let it = converted(ZOOKEEPER);
+    check(&it, "/0/spec/nodePools/0/storage", "{type: ephemeral, size: 2Gi}");
+    check(&it, "/0/spec/nodePools/1/roles", "[controller]");
+    check(&it, "/0/spec/listeners/1/type", "cluster-ip");
+    check(&it, "/0/spec/listeners/1/advertised", "[{node: 0, host: trial-0.example.org, port: 443}]");
+    assert!(it.report().contains("mirrormaker.md"));
+}
+
+#[test]
+fn persistent_brokers_get_persistent_controllers() {
+    let it = converted(&ZOOKEEPER.replace("ephemeral, sizeLimit", "persistent-claim, size"));
+    check(&it, "/0/spec/nodePools/1/storage/volumes", "[{id: 0, size: 8Gi}]");
+    let it = converted(&ZOOKEEPER.replace("{type: ephemeral}", "{type: persistent-claim, size: 1Gi}"));
+    check(&it, "/0/spec/nodePools/0/storage/type", "ephemeral");
+}
+
+#[test]
+fn names_are_shortened_only_if_they_do_not_fit() {
+    let pool = |length| {
+        converted(&SECURED.replace("voters", &"v".repeat(length))).resources[0]["spec"]["nodePools"][1]["name"].clone()
+    };
+    assert_eq!(pool(44), "v".repeat(44));
+    assert_eq!(pool(45).as_str().unwrap().len(), 44);
+    assert_ne!(pool(45), pool(46));
+    let long = SECURED.replace("depot", &"d".repeat(40));
+    let name = converted(&long).resources[0]["metadata"]["name"].as_str().unwrap().to_owned();
+    assert_eq!(name.len(), 28);
+    check(&converted(long.split("---\n").nth(3).unwrap()), "/0/spec/cluster", &name);
+}
+
+#[test]
+fn incomplete_or_contradictory_clusters_are_rejected() {
+    let parts: Vec<_> = SECURED.split("---\n").collect();
+    for (text, expected) in [
+        (parts[0], "pass the files with its KafkaNodePools"),
+        (parts[1], "its Kafka is not in the input"),
+        (&SECURED.replace("log.retention.ms: -1", "log.retention.ms: 0"), "must not be 0"),
+        (&SECURED.replace("size: 1Gi", "size: 1GB"), "spec.storage.size: must be a quantity"),
+    ] {
+        let it = attempt(&[file(text)]).unwrap();
+        assert!(it.resources.is_empty() && it.report().contains(expected), "{}", it.report());
+    }
+    assert!(matches!(attempt(&[file(SECURED), file(parts[3])]), Err(ConvertError::Duplicate(_))));
+}

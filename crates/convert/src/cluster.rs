@@ -10,13 +10,13 @@ use crate::names;
 use crate::output::{put, resource};
 
 pub const MAX_REPLICAS: i64 = 1000;
-pub const ZOOKEEPER: &str = "ZooKeeper is replaced by KRaft controllers. A ZooKeeper cluster cannot be adopted: \
-    copy its data as docs/operations/mirrormaker.md describes";
-pub const METRICS: &str = "Prometheus metrics, including consumer lag, are built in, and there is no JMX. See \
-    docs/operations/monitoring.md";
+pub const ZOOKEEPER: &str = "ZooKeeper is replaced by KRaft controllers. A ZooKeeper cluster cannot be \
+    adopted: copy its data as docs/operations/mirrormaker.md describes";
+pub const METRICS: &str = "Prometheus metrics, including consumer lag, are built in, and there is no \
+    JMX. See docs/operations/monitoring.md";
 pub const RELEASE: &str = "nodes run the operator's Ottla release";
-pub const LOAD_BALANCER_CLASS: &str = "the default load balancer is used, and may be public. Select or restrict \
-    it with annotations in the listener's metadata";
+pub const LOAD_BALANCER_CLASS: &str = "the default load balancer is used, and may be public. Select or \
+    restrict it with annotations in the listener's metadata";
 const RESERVED_PORTS: [i64; 4] = [9090, 9091, 9404, 9405];
 const MAX_LISTENERS: usize = 8;
 const MAX_POOLS: usize = 16;
@@ -66,6 +66,22 @@ impl Listener {
     /// Sets a field of one broker's overrides.
     pub fn advertise(&mut self, broker: &Broker<'_>, key: &str, value: impl Into<Value>) {
         put(self.advertised.entry(broker.id).or_default(), key, value);
+    }
+
+    /// The operator always creates a bootstrap load balancer, which must not be public if those of the
+    /// brokers are internal.
+    fn keep_internal(&mut self, source: &Field<'_>) {
+        let annotations = self.advertised.values().filter_map(|it| it.get("annotations")?.as_object());
+        for (key, value) in annotations.flatten() {
+            let scheme = value.as_str().unwrap_or_default().to_ascii_lowercase();
+            let is_internal = matches!(scheme.as_str(), "internal" | "intranet" | "private")
+                || key.contains("internal") && !key.contains("hostname");
+            if is_internal && self.spec.pointer("/metadata/annotations").and_then(|it| it.get(key)).is_none()
+            {
+                source.changed(&format!("{key} applies to all Services of the listener {}", self.name));
+                put(&mut self.spec, "metadata.annotations", json!({key: value}));
+            }
+        }
     }
 
     fn to_value(&self) -> Value {
@@ -170,10 +186,11 @@ impl Cluster {
             && self.listeners.iter().all(|it| it.spec.get("authentication").is_none())
         {
             source.changed(
-                "no listener authenticates clients, so the ports between nodes do not require mTLS either, and \
-                 rely on a NetworkPolicy. See docs/operations/enable-security.md",
+                "no listener authenticates clients, so the ports between nodes do not require mTLS \
+                 either, and rely on a NetworkPolicy. See docs/operations/enable-security.md",
             );
         }
+        self.listeners.iter_mut().for_each(|it| it.keep_internal(source));
         self.separate_ephemeral_storage(source);
         self.keep_replication_defaults(config);
         config::check_together(config, &self.config);

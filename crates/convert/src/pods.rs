@@ -106,10 +106,11 @@ fn toleration(source: &Field<'_>) -> Value {
 
 fn spread(source: &Field<'_>) -> Value {
     source.at("labelSelector").dropped("the operator spreads brokers and dedicated controllers separately");
+    let policy = source.at("whenUnsatisfiable").one_of(&["DoNotSchedule", "ScheduleAnyway"]);
     json!({
         "maxSkew": source.at("maxSkew").number(1..=1000).unwrap_or(1),
         "topologyKey": source.at("topologyKey").required().text(),
-        "whenUnsatisfiable": source.at("whenUnsatisfiable").one_of(&["DoNotSchedule", "ScheduleAnyway"]).unwrap_or("DoNotSchedule"),
+        "whenUnsatisfiable": policy.unwrap_or("DoNotSchedule"),
     })
 }
 

@@ -77,7 +77,10 @@ fn credential_type(users: &Field<'_>, cluster: &Cluster) -> Option<&'static str>
         if !accepts("scram-sha-512") {
             return Some("scram-sha-256");
         }
-        users.changed("users get a SCRAM-SHA-512 credential. If one logs in with SCRAM-SHA-256, change its authentication.type");
+        users.changed(
+            "users get a SCRAM-SHA-512 credential. If one logs in with SCRAM-SHA-256, change \
+             its authentication.type",
+        );
     }
     Some("scram-sha-512")
 }
@@ -86,8 +89,8 @@ fn credential_type(users: &Field<'_>, cluster: &Cluster) -> Option<&'static str>
 fn existing_secret(field: &Field<'_>, users: usize) -> Option<Value> {
     if users > 1 {
         field.unsupported(
-            "it has all passwords in one key, so the users would get new ones. Store each under its own key, and \
-             set authentication.password on the converted KafkaUsers",
+            "it has all passwords in one key, so the users would get new ones. Store each under its own \
+             key, and set authentication.password on the converted KafkaUsers",
         );
         return None;
     }
@@ -133,10 +136,11 @@ pub fn topics(source: &Field<'_>, cluster: &Cluster) -> Vec<Value> {
 
 fn topic(source: &Field<'_>, defaults: &Field<'_>, cluster: &Cluster) -> Option<Value> {
     let topic = source.at("name").required().text().filter(|it| names::check_topic(source, it))?;
+    let partitions = source.at("partitions").or(defaults.at("numPartitions"));
     let replicas = source.at("replicationFactor").or(defaults.at("replicationFactor"));
     let mut spec = json!({
         "cluster": cluster.name,
-        "partitions": source.at("partitions").or(defaults.at("numPartitions")).number(1..=100_000).unwrap_or(1),
+        "partitions": partitions.number(1..=100_000).unwrap_or(1),
         "replicas": cluster.limit_replicas(&replicas, replicas.number(1..=32767).unwrap_or(1)),
         // The chart never deletes a topic.
         "deletionPolicy": "Retain",

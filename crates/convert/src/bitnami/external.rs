@@ -77,7 +77,10 @@ fn node_ports(service: &Field<'_>, brokers: &[Broker<'_>], listener: &mut Listen
             listener.advertise(broker, "host", domain.as_str());
         }
     } else if service.at("useHostIPs").is_true() || !addresses.is_set() {
-        service.changed("brokers advertise the internal IP of their Kubernetes node, unless you set preferredAddressTypes");
+        service.changed(
+            "brokers advertise the internal IP of their Kubernetes node, unless you set \
+             preferredAddressTypes",
+        );
     } else {
         addresses.changed("advertised with the node port, but not set on the Services");
         for (broker, address) in brokers.iter().zip(addresses.items()) {

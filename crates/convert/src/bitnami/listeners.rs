@@ -83,7 +83,10 @@ fn security(chart: &Chart<'_>, source: &Field<'_>) -> Value {
         put(&mut spec, "authentication", sasl(chart));
     }
     if protocol == "mtls" || !chart.is_legacy && requires_certificate(chart, source, protocol) {
-        source.changed("clients need a certificate from a KafkaUser of type tls, or from a CA in authentication.trustSecret");
+        source.changed(
+            "clients need a certificate from a KafkaUser of type tls, or from a CA in \
+             authentication.trustSecret",
+        );
         put(&mut spec, "authentication.type", "tls");
     }
     spec
@@ -96,7 +99,10 @@ fn requires_certificate(chart: &Chart<'_>, source: &Field<'_>, protocol: &str) -
     match (protocol, field.one_of(&["none", "requested", "required"])) {
         (_, Some("none")) => {}
         ("SSL", Some("requested")) => {
-            field.unsupported("client certificates cannot be optional: choose none or required. Otherwise they are required");
+            field.unsupported(
+                "client certificates cannot be optional: choose none or required. Otherwise \
+                 they are required",
+            );
             return true;
         }
         ("SSL", _) => return true,
@@ -112,7 +118,10 @@ fn sasl(chart: &Chart<'_>) -> Value {
     let field = chart.versioned("sasl.enabledMechanisms", &["auth.sasl.mechanisms", "auth.saslMechanisms"]);
     let given: Vec<_> = field.texts().iter().map(|it| it.to_ascii_lowercase()).collect();
     if given.iter().any(|it| !MECHANISMS.contains(&it.as_str())) {
-        field.unsupported("only PLAIN and SCRAM are converted. For OAuth, add a listener as docs/operations/tokens.md describes");
+        field.unsupported(
+            "only PLAIN and SCRAM are converted. For OAuth, add a listener as \
+             docs/operations/tokens.md describes",
+        );
     }
     let kept: Vec<_> =
         MECHANISMS.into_iter().filter(|it| given.is_empty() || given.iter().any(|name| name == it)).collect();
@@ -175,8 +184,8 @@ fn network_policy(source: &Field<'_>, cluster: &mut Cluster) {
     source.drop_all(&["extraIngress", "extraEgress"], "put these rules into a NetworkPolicy of your own");
     let selectors = ["ingressPodMatchLabels", "ingressNSMatchLabels", "ingressNSPodMatchLabels"];
     if source.at("allowExternal").flag() != Some(false) {
-        source.drop_all(&selectors, "has no effect while allowExternal is true");
-        return;
+        let unused = [&selectors[..], &["addExternalClientAccess"]].concat();
+        return source.drop_all(&unused, "has no effect while allowExternal is true");
     }
     let select = |labels: Value| json!({"podSelector": {"matchLabels": labels}});
     let mut peers = vec![select(json!({"ottla.dev/cluster": cluster.name}))];
@@ -231,7 +240,10 @@ fn report_overrides(chart: &Chart<'_>) {
     let is_secured = !protocols.texts().iter().all(|it| is_plaintext(it));
     for (field, is_secured) in [(listeners, names_protocol), (protocols, is_secured)] {
         if is_secured {
-            field.unsupported("it overrides the listeners' protocols: check tls and authentication of each converted listener");
+            field.unsupported(
+                "it overrides the listeners' protocols: check tls and authentication of each \
+                 converted listener",
+            );
         } else {
             field.dropped(DERIVED);
         }

@@ -165,7 +165,10 @@ fn resources(chart: &Chart<'_>, source: &Field<'_>) -> Value {
     let Some([_, cpu, memory, cpu_limit, memory_limit]) =
         PRESETS.iter().find(|[name, ..]| Some(*name) == chosen)
     else {
-        field.changed("without a preset or resources, the operator's default requests apply. See docs/operations/sizing.md");
+        field.changed(
+            "without a preset or resources, the operator's default requests apply. See \
+             docs/operations/sizing.md",
+        );
         return Value::Null;
     };
     field.changed("became requests and limits for CPU and memory");

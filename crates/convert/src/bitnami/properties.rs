@@ -123,7 +123,10 @@ fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
         };
         let given = source.text();
         if !chart.is_legacy || has_file {
-            return property(&given?).lose(&format!("ignored by charts from version 24, and when config is set. To apply it, set {key} in extraConfig"));
+            return property(&given?).lose(&format!(
+                "ignored by charts from version 24, and when config is set. To apply it, set \
+                 {key} in extraConfig"
+            ));
         }
         if let Some(value) = given {
             return Some(property(&value));

@@ -9,8 +9,8 @@ use crate::field::Field;
 use crate::output::put;
 use crate::{Options, config, names, pods};
 
-pub const REBALANCING: &str = "the operator moves replicas when brokers are added or removed, without load-based \
-    goals. See docs/operations/scaling.md";
+pub const REBALANCING: &str = "the operator moves replicas when brokers are added or removed, without \
+    load-based goals. See docs/operations/scaling.md";
 
 pub fn convert(document: &Document, pools: Vec<&Document>, options: &Options) -> (Cluster, Value) {
     let (root, (name, metadata)) = (document.root(), header(document));
@@ -126,7 +126,10 @@ fn certificate_authority(source: &Field<'_>, key: &str) {
     }
     let validity = source.at("validityDays");
     if validity.number(1..=i64::MAX).is_some_and(|days| days < 365) {
-        validity.unsupported("certificates would be valid for longer. Provide your own CA, or set validityDays on each KafkaUser");
+        validity.unsupported(
+            "certificates would be valid for longer. Provide your own CA, or set validityDays \
+             on each KafkaUser",
+        );
     } else {
         validity.dropped("the operator chooses the lifetime. See docs/operations/certificates.md");
     }

@@ -47,8 +47,8 @@ fn listener(source: &Field<'_>, template: &Field<'_>, cluster: &Cluster) -> Opti
     listener.source_name = format!("{name}-{port}");
     if is_routed(kind) {
         source.at("type").changed(&format!(
-            "became cluster-ip. For external clients, create a TLS passthrough {kind} for each of its Services, \
-             and check the hosts in advertised (docs/operations/listeners.md)"
+            "became cluster-ip. For external clients, create a TLS passthrough {kind} for each of its \
+             Services, and check the hosts in advertised (docs/operations/listeners.md)"
         ));
     }
     put(&mut listener.spec, "authentication", authentication);
@@ -113,8 +113,8 @@ fn certificate(source: &Field<'_>, kind: &str, spec: &mut Value) {
         put(spec, "certificateSecret", own.at("secretName").required().text());
     } else {
         own.unsupported(
-            "the Secret's keys must be tls.crt and tls.key: rename them there and here. Otherwise the cluster CA \
-             issues the certificates",
+            "the Secret's keys must be tls.crt and tls.key: rename them there and here. Otherwise the \
+             cluster CA issues the certificates",
         );
     }
 }

@@ -44,7 +44,8 @@ pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
         let cluster = || clusters.get(owner(document, &kafkas, options)?);
         match document.kind() {
             "KafkaNodePool" if cluster().is_none() => document.root().invalid(
-                "its Kafka is not in the input: check the label strimzi.io/cluster, and pass both files together",
+                "its Kafka is not in the input: check the label strimzi.io/cluster, and pass both files \
+                 together",
             ),
             "Kafka" | "KafkaNodePool" => {}
             "KafkaTopic" | "KafkaUser" => resources.extend(entity(document, cluster(), options)),
@@ -112,7 +113,11 @@ fn header(document: &Document) -> (String, Value) {
     root.at("apiVersion").one_of(&versions);
     root.at("kind").consume();
     let metadata = root.at("metadata");
-    metadata.at("namespace").text();
+    for field in ["name", "namespace"].map(|it| metadata.at(it)) {
+        if field.text().is_some() && !field.value.is_string() {
+            field.invalid("must be a string: put it in quotes");
+        }
+    }
     let generated = SERVER_METADATA.iter().map(|key| metadata.at(key)).chain([root.at("status")]);
     let generated: Vec<_> = generated.filter(Field::exists).collect();
     generated.iter().for_each(Field::consume);

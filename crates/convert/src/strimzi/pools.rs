@@ -17,9 +17,7 @@ pub fn convert(root: &Field<'_>, mut pools: Vec<&Document>, cluster: &mut Cluste
     let annotation = root.at("metadata.annotations").key("strimzi.io/node-pools");
     if pools.is_empty() && kafka.at("replicas").is_set() && annotation.value != "enabled" {
         let roles = if zookeeper.is_set() { vec!["broker"] } else { vec!["broker", "controller"] };
-        kafka
-            .at("replicas")
-            .changed(&format!("became the pool kafka, with the roles {}", roles.join(" and ")));
+        kafka.at("replicas").changed(&format!("became the pool kafka, with {} nodes", roles.join(" and ")));
         add(cluster, "kafka".to_owned(), roles, &kafka, &kafka);
     } else {
         kafka.drop_all(&["replicas", "storage"], "the KafkaNodePools override it");
@@ -196,5 +194,6 @@ fn storage(source: &Field<'_>) -> Value {
         put(&mut volume, "class", claim.at("class").text());
         volume
     });
-    json!({"deletionPolicy": if deleted == claims.len() { "Delete" } else { "Retain" }, "volumes": volumes.collect::<Value>()})
+    let policy = if deleted == claims.len() { "Delete" } else { "Retain" };
+    json!({"deletionPolicy": policy, "volumes": volumes.collect::<Value>()})
 }

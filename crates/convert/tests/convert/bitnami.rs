@@ -84,6 +84,23 @@ fn settings_that_cannot_be_kept_need_approval() {
 }
 
 #[test]
+fn internal_load_balancers_get_no_public_bootstrap() {
+    let it = converted(
+        "externalAccess:
+  enabled: true
+  controller: {service: {loadBalancerAnnotations: [{lb/scheme: internal, dns/hostname: a.internal}]}}",
+    );
+    check(&it, "/0/spec/listeners/1/metadata/annotations", "{lb/scheme: internal}");
+}
+
+#[test]
+fn unused_security_settings_need_no_approval() {
+    let it = converted("sasl: {}\ntls: {type: JKS}\nnetworkPolicy: {addExternalClientAccess: true}");
+    assert!(has(&it, Outcome::Dropped, "tls"));
+    assert!(has(&it, Outcome::Dropped, "networkPolicy.addExternalClientAccess"));
+}
+
+#[test]
 fn old_defaults_need_the_chart_version() {
     let values = "replicaCount: 2\nlogSegmentBytes: _2000000\nauth: {clientProtocol: sasl_tls}";
     let it = converted(values);

@@ -37,8 +37,9 @@ impl Convert {
         io::stdout().write_all(conversion.yaml().as_bytes()).context("failed to write the resources")?;
         writeln!(
             report,
-            "\nResources written: {}. They contain no data, and their Secrets can have the names of the source's: \
-             apply them in another namespace.\nTo take over a running cluster with its data, see docs/operations/adopt.md.",
+            "\nResources written: {}. They contain no data, and their Secrets can have the names of the \
+             source's: apply them in another namespace.\n\
+             To take over a running cluster with its data, see docs/operations/adopt.md.",
             conversion.resources.len()
         )?;
         Ok(())

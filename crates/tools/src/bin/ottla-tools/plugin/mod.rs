@@ -5,6 +5,7 @@ mod backup;
 mod bundle;
 mod cluster;
 mod completion;
+mod convert;
 mod credentials;
 mod export;
 mod groups;
@@ -72,6 +73,8 @@ enum Command {
     Restore(backup::RestoreCommand),
     /// Take over a running Strimzi or Bitnami cluster, or give it back
     Adopt(adopt::Adopt),
+    /// Convert Strimzi resources or Bitnami chart values to Ottla resources, offline
+    Convert(convert::Convert),
 }
 
 /// Does what the command line asks for.
@@ -88,6 +91,9 @@ pub fn run() -> ExitCode {
 fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
     if let Command::Adopt(it) = command {
         return it.run(&kubectl, kafka.as_deref());
+    }
+    if let Command::Convert(it) = command {
+        return it.run(kafka, kubectl.namespace);
     }
     let cluster = Cluster::find(&mut kubectl, kafka.as_deref())?;
     if cluster.is_in_other_namespace {
@@ -108,5 +114,6 @@ fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
         Command::Bundle(it) => it.run(&kubectl, &cluster),
         Command::Backup(it) => it.run(&kubectl, &cluster),
         Command::Restore(it) => it.run(&kubectl, &cluster),
+        Command::Convert(_) => unreachable!("convert needs no cluster and has returned above"),
     }
 }

@@ -89,18 +89,16 @@ pub fn run() -> ExitCode {
 }
 
 fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
-    if let Command::Adopt(it) = command {
-        return it.run(&kubectl, kafka.as_deref());
-    }
-    if let Command::Convert(it) = command {
-        return it.run(kafka, kubectl.namespace);
+    match command {
+        Command::Adopt(it) => return it.run(&kubectl, kafka.as_deref()),
+        Command::Convert(it) => return it.run(kafka, kubectl.namespace),
+        _ => {}
     }
     let cluster = Cluster::find(&mut kubectl, kafka.as_deref())?;
     if cluster.is_in_other_namespace {
         eprintln!("using KafkaCluster {} in namespace {}", cluster.metadata.name, cluster.metadata.namespace);
     }
     match command {
-        Command::Adopt(_) => Ok(()),
         Command::Status => status::show(&kubectl, &cluster),
         Command::Why => why::show(&kubectl, &cluster),
         Command::Topics => topics::list(&kubectl, &cluster),
@@ -114,6 +112,6 @@ fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
         Command::Bundle(it) => it.run(&kubectl, &cluster),
         Command::Backup(it) => it.run(&kubectl, &cluster),
         Command::Restore(it) => it.run(&kubectl, &cluster),
-        Command::Convert(_) => unreachable!("convert needs no cluster and has returned above"),
+        Command::Adopt(_) | Command::Convert(_) => unreachable!("they need no KafkaCluster"),
     }
 }

@@ -59,6 +59,14 @@ pub fn cluster(change: impl FnOnce(&mut Value)) -> KafkaCluster {
     serde_json::from_value(cluster_json(change)).unwrap()
 }
 
+/// A cluster of combined nodes with ephemeral storage.
+pub fn ephemeral_cluster(replicas: i32) -> KafkaCluster {
+    cluster(|spec| {
+        spec["nodePools"][0]["replicas"] = json!(replicas);
+        spec["nodePools"][0]["storage"] = json!({"type": "ephemeral"});
+    })
+}
+
 /// Ids 1, 2, 3 … in order.
 pub fn ids() -> impl FnMut() -> Uuid {
     let mut last = 0;

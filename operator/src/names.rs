@@ -18,7 +18,15 @@ pub const BROKER: &str = "ottla.dev/broker";
 pub const REACHED: &str = "ottla.dev/reached";
 /// Label on pods that vote or are to vote.
 pub const CONTROLLER: &str = "ottla.dev/controller";
-/// Annotation of a claim: Kafka's cluster id.
+/// Label of a pod whose data is in an `emptyDir`.
+pub const EPHEMERAL: &str = "ottla.dev/ephemeral";
+/// Scheduling gate of the pods of an ephemeral quorum, until the operator has decided how they are formatted.
+pub const FORMAT_GATE: &str = "ottla.dev/format";
+/// Annotation of such a pod: the quorum option of its format container.
+pub const FORMAT_OPTION: &str = "ottla.dev/format-option";
+/// Annotation of such a pod, if it is one of the initial voters: all of them, with their directory IDs.
+pub const INITIAL_VOTERS: &str = "ottla.dev/initial-voters";
+/// Annotation of a PVC, or of a pod of an ephemeral quorum: Kafka's cluster ID.
 pub const CLUSTER_ID: &str = "ottla.dev/cluster-id";
 /// Annotation of a claim: the log directory's id.
 pub const DIRECTORY_ID: &str = "ottla.dev/directory-id";

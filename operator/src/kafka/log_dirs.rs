@@ -3,9 +3,12 @@
 
 use super::{admin::Admin, error::KafkaError};
 use ottla_client::CallError;
+use ottla_wire::Uuid;
 use ottla_wire::messages::{
-    AlterReplicaLogDirsRequest, DescribeLogDirsRequest, IncrementalAlterConfigsRequest,
+    AlterReplicaLogDirsRequest, AssignReplicasToDirsRequest, DescribeLogDirsRequest,
+    IncrementalAlterConfigsRequest,
     alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic},
+    assign_replicas_to_dirs_request::{DirectoryData, PartitionData, TopicData},
     describe_log_dirs_response::DescribeLogDirsResult,
     incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig},
 };
@@ -94,6 +97,34 @@ impl Admin {
         let response = self.change(&request).await?;
         let mut results = response.results.iter().flat_map(|topic| &topic.partitions);
         results.try_for_each(|partition| KafkaError::check(partition.error_code, None))
+    }
+
+    /// Tells the active controller that a broker's replicas of `partitions` are in the directory `id`.
+    ///
+    /// # Errors
+    /// The first rejection, also if the broker has restarted since that epoch.
+    pub async fn assign_replicas(
+        &self,
+        (broker_id, broker_epoch): (i32, i64),
+        id: Uuid,
+        partitions: &[(Uuid, i32)],
+    ) -> Result<(), KafkaError> {
+        let topics = partitions.iter().map(|&(topic_id, partition_index)| TopicData {
+            topic_id,
+            partitions: vec![PartitionData { partition_index, ..PartitionData::default() }],
+            ..TopicData::default()
+        });
+        let directories = vec![DirectoryData { id, topics: topics.collect(), ..DirectoryData::default() }];
+        let request = AssignReplicasToDirsRequest {
+            broker_id,
+            broker_epoch,
+            directories,
+            ..AssignReplicasToDirsRequest::default()
+        };
+        let response = self.change(&request).await?;
+        KafkaError::check(response.error_code, None)?;
+        let topics = response.directories.iter().flat_map(|it| &it.topics);
+        topics.flat_map(|it| &it.partitions).try_for_each(|it| KafkaError::check(it.error_code, None))
     }
 
     /// Has broker `node`, which answers, put no new partitions into `paths`, and into all its others again.

@@ -150,6 +150,14 @@ impl Metadata {
         known.as_ref().filter(|known| known.is_fresh(Instant::now())).map(|known| known.leader.clone())
     }
 
+    /// The IDs of the voters, unless the metadata is stale.
+    pub fn voters(&self, key: &ClusterKey) -> Option<Vec<i32>> {
+        let clusters = lock(&self.clusters);
+        let known = lock(&clusters.get(key)?.cluster.known);
+        let voters = known.as_ref().filter(|known| known.is_fresh(Instant::now()))?.voters.as_ref()?;
+        Some(voters.iter().map(|it| it.id).collect())
+    }
+
     /// The cluster's metadata once it has everything below the offset `end`.
     pub async fn reached(&self, key: &ClusterKey, end: i64) -> Arc<MetadataImage> {
         loop {

@@ -101,8 +101,10 @@ impl Wanted {
             kafka.live_voters().len(),
             kafka.voter_count(),
         ];
+        let Spec { replicas, controllers, .. } = self.spec;
+        let voters = if controllers > 0 { controllers } else { replicas };
         ensure(
-            sizes == [self.spec.replicas; 5],
+            sizes == [replicas + controllers, replicas, replicas, voters, voters],
             format!("processes, serving and registered brokers, live and all voters are {sizes:?}"),
         )?;
         for node in kafka.nodes.values() {

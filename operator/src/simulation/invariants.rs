@@ -3,6 +3,7 @@
 use super::{
     api::{Actor, CLAIMS, CLUSTERS, Change, Object, PODS, SECRETS, SETS, USERS, items, text},
     kafka::Kafka,
+    kubelet::Volume,
     manifests::{CLUSTER, NAMESPACE, key},
     world::{Ms, World},
 };
@@ -37,6 +38,8 @@ pub struct Ledger {
     pub certificates: BTreeMap<String, BTreeSet<String>>,
     /// The certificates that users had when they were deleted.
     pub revoked: BTreeSet<String>,
+    /// The ID of the cluster that has replaced one without any volume left.
+    restarted_as: Option<String>,
     checked: usize,
     available_at: Option<Ms>,
     /// Since when each problem has lasted.
@@ -44,9 +47,25 @@ pub struct Ledger {
 }
 
 impl World {
-    /// The Kafka cluster of the history. Its PVCs are retained, so there is only one.
+    /// The Kafka cluster of the history. Only with ephemeral storage can it have predecessors.
     pub fn kafka(&self) -> Option<&Kafka> {
-        self.clusters.values().next()
+        self.ledger.restarted_as.as_ref().map_or(self.clusters.values().next(), |id| self.clusters.get(id))
+    }
+
+    /// The first volume is being formatted with this cluster ID.
+    pub fn check_new_cluster(&mut self, id: &str) {
+        if self.store.all().any(|it| it.key.kind == CLAIMS) {
+            return;
+        }
+        if self.pods_with_data() > 0 {
+            self.violate("1: an empty cluster starts, although a pod still has data".to_owned());
+        }
+        self.ledger.restarted_as = Some(id.to_owned());
+    }
+
+    fn pods_with_data(&self) -> usize {
+        let pods = self.store.list(PODS, NAMESPACE);
+        pods.iter().filter(|it| self.volumes.get(it.uid()).is_some_and(|it| *it != Volume::Empty)).count()
     }
 
     pub fn check_changes(&mut self) {

@@ -44,7 +44,8 @@ impl World {
         let is_usable = |claim: Arc<Object>| !claim.is_terminating() && claim["status"]["phase"] == "Bound";
         let has_claims =
             claims_of(pod).all(|it| self.store.get(&pod.key.sibling(CLAIMS, it)).is_some_and(is_usable));
-        if pod["spec"]["nodeName"].is_string() || !has_claims {
+        let is_gated = !items(&pod["spec"]["schedulingGates"]).is_empty();
+        if pod["spec"]["nodeName"].is_string() || !has_claims || is_gated {
             return;
         }
         let machine = text(&pod["metadata"]["labels"][names::NODE]).parse::<usize>().unwrap_or(0) % MACHINES;
@@ -72,6 +73,15 @@ impl World {
         let mut sandboxes = std::mem::take(&mut self.sandboxes);
         sandboxes.retain(|_, sandbox| self.run_pod(sandbox));
         self.sandboxes = sandboxes;
+    }
+
+    /// Reboots the Kubernetes node of a pod, on a disk that does not survive that.
+    pub fn wipe_empty_dir(&mut self, pod: &Key) {
+        let (uid, sandbox) = self.sandboxes.iter_mut().find(|(_, it)| it.pod.key == *pod).unwrap();
+        let (cluster, id) = sandbox.node.as_ref().unwrap();
+        self.clusters.get_mut(cluster).unwrap().nodes.remove(id);
+        self.volumes.insert(uid.clone(), Volume::Empty);
+        sandbox.is_initialized = false;
     }
 
     pub fn node(&self, sandbox: &Sandbox) -> Option<&Node> {
@@ -151,13 +161,17 @@ impl World {
         }
         let crash = |message| ("CrashLoopBackOff", message);
         let config = load_config(&pod, &map).map_err(crash)?;
-        let claim = self.store.get(&pod.key.sibling(CLAIMS, claims_of(&pod).next().unwrap())).unwrap();
-        let (volume, wanted) = (text(&claim["spec"]["volumeName"]), config.cluster_id.clone().unwrap());
+        let claim = claims_of(&pod).next().map(|it| self.store.get(&pod.key.sibling(CLAIMS, it)).unwrap());
+        // An `emptyDir` is named after its pod's UID.
+        let volume = claim.as_ref().map_or(pod.uid(), |it| text(&it["spec"]["volumeName"]));
+        self.volumes.entry(volume.to_owned()).or_insert(Volume::Empty);
+        let wanted = config.cluster_id.clone().unwrap();
         let formats = !sandbox.is_initialized && !items(&pod["spec"]["initContainers"]).is_empty();
         sandbox.is_initialized = true;
         if formats && self.volumes[volume] == Volume::Empty {
-            let directory =
-                self.format(&wanted, config.node_id, text(&map["data"][names::FIRST_CONTROLLERS]));
+            let variables = environment(&pod["spec"]["initContainers"][0], &pod, &map);
+            let (_, flag) = variables.iter().find(|(name, _)| name == names::FIRST_CONTROLLERS).unwrap();
+            let directory = self.format(&wanted, config.node_id, flag);
             self.volumes.insert(volume.to_owned(), Volume::Formatted { cluster: wanted.clone(), directory });
         }
         let directory = match &self.volumes[volume] {
@@ -179,6 +193,9 @@ impl World {
 
     /// Runs `ottla-broker format`, and returns the directory's ID.
     fn format(&mut self, cluster: &str, id: i32, flag: &str) -> Uuid {
+        if !self.clusters.contains_key(cluster) {
+            self.check_new_cluster(cluster);
+        }
         let kafka = self.clusters.entry(cluster.to_owned()).or_insert_with(|| Kafka::new(cluster));
         let Some(list) = flag.strip_prefix("--initial-controllers=") else { return ids::random() };
         let directory = kafka.bootstrap(list, id);
@@ -218,20 +235,27 @@ impl World {
     }
 }
 
-/// Parses the node's properties and environment with the broker's own parser.
-fn load_config(pod: &Object, map: &Object) -> Result<Config, String> {
+fn environment(container: &Value, pod: &Object, map: &Object) -> Vec<(String, String)> {
     let variable = |it: &Value| {
         let from = &it["valueFrom"];
         let value = match (from["configMapKeyRef"]["key"].as_str(), from["fieldRef"]["fieldPath"].as_str()) {
             (Some(key), _) => &map["data"][key],
-            (_, Some(path)) => path.split('.').fold(&**pod, |it, name| &it[name]),
+            (_, Some(path)) => match path.strip_prefix("metadata.annotations['") {
+                Some(key) => &pod["metadata"]["annotations"][key.trim_end_matches("']")],
+                None => path.split('.').fold(&**pod, |it, name| &it[name]),
+            },
             _ => &it["value"],
         };
         (text(&it["name"]).to_owned(), text(value).to_owned())
     };
+    items(&container["env"]).iter().map(variable).collect()
+}
+
+/// Parses the node's properties and environment with the broker's own parser.
+fn load_config(pod: &Object, map: &Object) -> Result<Config, String> {
     let sources = Sources {
         text: Some(text(&map["data"][names::CONFIG_FILE]).to_owned()),
-        environment: items(&pod["spec"]["containers"][0]["env"]).iter().map(variable).collect(),
+        environment: environment(&pod["spec"]["containers"][0], pod, map),
         host_name: pod.key.name.clone(),
         ..Sources::default()
     };

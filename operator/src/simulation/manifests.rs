@@ -29,6 +29,9 @@ pub struct Spec {
     pub needs_approval: bool,
     pub is_hibernated: bool,
     pub ca_generation: usize,
+    pub is_ephemeral: bool,
+    /// The size of a controller-only pool with PVCs. If it is zero, the brokers are the controllers.
+    pub controllers: usize,
 }
 
 impl Spec {
@@ -41,6 +44,15 @@ impl Spec {
             "rollout": {"approval": if self.needs_approval { "manual" } else { "automatic" }},
             "mode": if self.is_hibernated { "paused" } else { "running" },
         });
+        if self.controllers > 0 {
+            let pool = json!({"name": "quorum", "roles": ["controller"], "replicas": self.controllers,
+                "storage": spec["nodePools"][0]["storage"]});
+            spec["nodePools"][0]["roles"] = json!(["broker"]);
+            spec["nodePools"].as_array_mut().unwrap().push(pool);
+        }
+        if self.is_ephemeral {
+            spec["nodePools"][0]["storage"] = json!({"type": "ephemeral"});
+        }
         if self.is_secured {
             spec["listeners"][0]["tls"] = json!(true);
             spec["listeners"][0]["authentication"] = json!({"type": "scram-sha-512"});

@@ -12,6 +12,7 @@ mod comparison;
 mod connections;
 mod controllers;
 mod convergence;
+mod ephemeral;
 mod harness;
 mod history;
 mod idle;

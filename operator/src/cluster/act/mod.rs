@@ -8,8 +8,10 @@ mod brokers;
 mod certificates;
 pub mod dynamic_config;
 pub mod endpoints;
+mod ephemeral;
 pub mod finalization;
 mod inherited;
+mod lost_partitions;
 pub mod node_ids;
 pub mod object_store;
 mod permit;
@@ -147,6 +149,11 @@ pub async fn carry_out(
     let asking = restart::Asking { cluster, observed, answers: &answers, own, metrics: &context.metrics };
     restart::lead(cluster, &restart.lead, context).await;
     restart::carry_out(&asking, &mut restart, context).await?;
+    if cluster.has_ephemeral_quorum() {
+        let waiting = plan::ephemeral::waiting(observed, &workload, &restart);
+        Box::pin(ephemeral::start_pods(&asking, &waiting, resource, context)).await?;
+    }
+    Box::pin(lost_partitions::reset(cluster, &answers, resource, context)).await;
     let moves = reassignment::carry_out(cluster, observed, &answers, &restart, &leaving, context).await?;
     if moves.refused.is_none() {
         restart.awaits_scaling |= reassignment::set_min_isr(cluster, observed, &answers, context).await;

@@ -9,7 +9,10 @@ use super::{
 };
 use crate::{
     clock,
-    cluster::{observe::Observed, spec::protections},
+    cluster::{
+        observe::{Observed, pod},
+        spec::protections,
+    },
     context::Context,
     crd::{
         KafkaCluster,
@@ -34,7 +37,8 @@ pub async fn carry_out(
         return Ok(());
     }
     let key = ClusterKey::of(cluster);
-    if context.kafka.identities.of(&key).is_none() && !observed.claims.is_empty() {
+    let exists = !observed.claims.is_empty() || observed.pods.iter().any(pod::is_ephemeral);
+    if context.kafka.identities.of(&key).is_none() && exists {
         let secrets = stored::read(context.writer.client(), &key).await?;
         if let Some(identity) = stored::identity(&secrets, &key.name, clock::now())
             && let Err(error) = context.kafka.identities.know(&key, &identity, requires_tls(cluster))

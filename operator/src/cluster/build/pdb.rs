@@ -34,7 +34,9 @@ pub fn build(
     let present = observed.stateful_sets.iter().filter_map(|set| Some((pool_and_id(set)?.1, set.name_any())));
     let nodes: BTreeMap<_, _> = wanted.chain(present).collect();
     if observed.kube_nodes.is_none() {
-        return vec![over_all(cluster, observed, nodes.len())];
+        // An ephemeral pod is ready before it is rebuilt.
+        let is_rebuilding = cluster.has_ephemeral_brokers() && nodes.len() > 1 && evictable.is_empty();
+        return vec![over_all(cluster, observed, nodes.len(), is_rebuilding)];
     }
     let of_node = |(id, name): (&NodeId, &String)| {
         let is_recovering =
@@ -54,8 +56,13 @@ pub fn is_open(budget: &PodDisruptionBudget) -> bool {
 
 /// Open for one node, whichever it is; closed while a broker recovers. The bound is a number of nodes, not
 /// one of pods that are there: a pod that is being made anew counts as away.
-fn over_all(cluster: &ValidatedCluster, observed: &Observed, nodes: usize) -> PodDisruptionBudget {
-    let is_closed = observed.pods.iter().any(is_recovering);
+fn over_all(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    nodes: usize,
+    is_rebuilding: bool,
+) -> PodDisruptionBudget {
+    let is_closed = is_rebuilding || observed.pods.iter().any(is_recovering);
     let available = match cluster.mode {
         Mode::Running => nodes.saturating_sub(usize::from(!is_closed)),
         // None is there to be missed.

@@ -18,7 +18,11 @@ use std::collections::BTreeMap;
 
 /// The claims of one node.
 pub fn build(cluster: &ValidatedCluster, node: &Node) -> Vec<PersistentVolumeClaim> {
-    node.volumes.iter().map(|volume| claim(cluster, node, volume)).collect()
+    node.volumes
+        .iter()
+        .filter(|_| node.ephemeral.is_none())
+        .map(|volume| claim(cluster, node, volume))
+        .collect()
 }
 
 fn claim(cluster: &ValidatedCluster, node: &Node, volume: &NodeVolume) -> PersistentVolumeClaim {

@@ -15,9 +15,10 @@ use k8s_openapi::{
         core::v1::{
             Affinity, Capabilities, ConfigMapKeySelector, ConfigMapVolumeSource, Container, ContainerPort,
             EnvVar, EnvVarSource, HTTPGetAction, Lifecycle, LifecycleHandler, ObjectFieldSelector,
-            PersistentVolumeClaimVolumeSource, PodAffinityTerm, PodAntiAffinity, PodSecurityContext, PodSpec,
-            PodTemplateSpec, Probe, SeccompProfile, SecretVolumeSource, SecurityContext, SleepAction,
-            TopologySpreadConstraint, Volume, VolumeMount, WeightedPodAffinityTerm,
+            PersistentVolumeClaimVolumeSource, PodAffinityTerm, PodAntiAffinity, PodSchedulingGate,
+            PodSecurityContext, PodSpec, PodTemplateSpec, Probe, SeccompProfile, SecretVolumeSource,
+            SecurityContext, SleepAction, TopologySpreadConstraint, Volume, VolumeMount,
+            WeightedPodAffinityTerm,
         },
     },
     apimachinery::pkg::{
@@ -61,6 +62,10 @@ pub fn build(
         template.merge_from(overrides);
     }
     requests::complete(&mut template);
+    if let Some(spec) = template.spec.as_mut().filter(|_| cluster.has_ephemeral_quorum()) {
+        let gate = PodSchedulingGate { name: names::FORMAT_GATE.to_owned() };
+        spec.scheduling_gates.get_or_insert_default().push(gate);
+    }
     if let Some(restart) = &node.restart {
         annotate(&mut template.metadata, names::RESTART, restart);
     }
@@ -161,6 +166,9 @@ fn template(cluster: &ValidatedCluster, node: &Node, ids: PodIds) -> PodTemplate
     if node.is_controller() {
         labels.insert(names::CONTROLLER.to_owned(), "true".to_owned());
     }
+    if node.ephemeral.is_some() {
+        labels.insert(names::EPHEMERAL.to_owned(), "true".to_owned());
+    }
     PodTemplateSpec {
         metadata: Some(ObjectMeta { labels: Some(labels), ..ObjectMeta::default() }),
         spec: Some(PodSpec {
@@ -247,11 +255,23 @@ pub fn first_controllers(cluster: &ValidatedCluster, node: &Node) -> String {
 
 /// Formats what is not formatted yet.
 pub(super) fn format_container(cluster: &ValidatedCluster, node: &Node) -> Option<Container> {
-    to_format(node)?;
+    if node.ephemeral.is_none() {
+        to_format(node)?;
+    }
+    let (cluster_id, env) = match cluster.has_ephemeral_quorum() {
+        true => (
+            format!("$({})", names::OWN_CLUSTER_ID),
+            vec![cluster_id(cluster), of_annotation(names::FIRST_CONTROLLERS, names::FORMAT_OPTION)],
+        ),
+        false => (
+            cluster.cluster_id.to_string(),
+            vec![of_config_map(node, names::FIRST_CONTROLLERS, names::FIRST_CONTROLLERS)],
+        ),
+    };
     let args = [
         "format",
         "--cluster-id",
-        &cluster.cluster_id.to_string(),
+        &cluster_id,
         "--config",
         &config_path(),
         "--ignore-formatted",
@@ -262,7 +282,7 @@ pub(super) fn format_container(cluster: &ValidatedCluster, node: &Node) -> Optio
         name: names::FORMAT_CONTAINER.to_owned(),
         image: Some(cluster.image.clone()),
         args: Some(args),
-        env: Some(vec![of_config_map(node, names::FIRST_CONTROLLERS, names::FIRST_CONTROLLERS)]),
+        env: Some(env),
         volume_mounts: Some(mounts(node)),
         security_context: Some(container_security()),
         resources: requests::given(node),
@@ -311,23 +331,37 @@ fn of_config_map(node: &Node, name: &str, key: &str) -> EnvVar {
     }
 }
 
-fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
-    let field = |name: &str, path: String| EnvVar {
+fn field(name: &str, path: String) -> EnvVar {
+    EnvVar {
         name: name.to_owned(),
         value_from: Some(EnvVarSource {
             field_ref: Some(ObjectFieldSelector { field_path: path, api_version: None }),
             ..EnvVarSource::default()
         }),
         ..EnvVar::default()
-    };
-    let host_ip = field(names::HOST_IP, "status.hostIP".to_owned());
-    let tells_pods = node.is_broker() && cluster.listeners.iter().any(|l| l.type_ == ListenerType::PodIp);
-    let pod_ip = tells_pods.then(|| field(names::POD_IP, "status.podIP".to_owned()));
-    let cluster_id = EnvVar {
+    }
+}
+
+fn of_annotation(name: &str, key: &str) -> EnvVar {
+    field(name, format!("metadata.annotations['{key}']"))
+}
+
+/// An ephemeral quorum gets a new ID whenever it starts empty, so the ID is not in its templates.
+fn cluster_id(cluster: &ValidatedCluster) -> EnvVar {
+    if cluster.has_ephemeral_quorum() {
+        return of_annotation(names::OWN_CLUSTER_ID, names::CLUSTER_ID);
+    }
+    EnvVar {
         name: names::OWN_CLUSTER_ID.to_owned(),
         value: Some(cluster.cluster_id.to_string()),
         ..EnvVar::default()
-    };
+    }
+}
+
+fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
+    let host_ip = field(names::HOST_IP, "status.hostIP".to_owned());
+    let tells_pods = node.is_broker() && cluster.listeners.iter().any(|l| l.type_ == ListenerType::PodIp);
+    let pod_ip = tells_pods.then(|| field(names::POD_IP, "status.podIP".to_owned()));
     let security = EnvVar {
         name: names::SECURITY_PATH.to_owned(),
         value: Some(security::path(names::SECURITY_FILE)),
@@ -349,7 +383,7 @@ fn environment(cluster: &ValidatedCluster, node: &Node) -> Vec<EnvVar> {
     [host_ip]
         .into_iter()
         .chain(pod_ip)
-        .chain([cluster_id, advertised, security])
+        .chain([cluster_id(cluster), advertised, security])
         .chain(patience)
         .chain(rack)
         .collect()
@@ -418,10 +452,11 @@ fn admin_mount() -> VolumeMount {
 fn volumes(node: &Node, ids: PodIds) -> Vec<Volume> {
     let data = node.volumes.iter().map(|volume| Volume {
         name: format!("data-{}", volume.id),
-        persistent_volume_claim: Some(PersistentVolumeClaimVolumeSource {
-            claim_name: volume.claim.clone(),
-            read_only: None,
-        }),
+        empty_dir: node.ephemeral.clone(),
+        persistent_volume_claim: node
+            .ephemeral
+            .is_none()
+            .then(|| PersistentVolumeClaimVolumeSource { claim_name: volume.claim.clone(), read_only: None }),
         ..Volume::default()
     });
     let config = Volume {

@@ -81,8 +81,11 @@ impl LastServed {
     }
 }
 
-/// Takes out what formats a disk.
+/// Takes out what formats a disk, unless every pod starts with an empty one.
 pub fn unformatted(template: &mut PodTemplateSpec) {
+    if template.metadata.iter().flat_map(|it| &it.labels).any(|it| it.contains_key(names::EPHEMERAL)) {
+        return;
+    }
     if let Some(annotations) = template.metadata.as_mut().and_then(|it| it.annotations.as_mut()) {
         annotations.remove(names::FORMATS);
     }

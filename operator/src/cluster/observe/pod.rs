@@ -79,9 +79,28 @@ pub fn readiness(pod: &Pod) -> Option<&PodCondition> {
     condition(pod, "Ready").filter(|it| is_there && it.status == "True")
 }
 
-/// One of the pod's conditions.
+/// Whether the pod's data is in an `emptyDir`.
+pub fn is_ephemeral(pod: &Pod) -> bool {
+    pod.labels().contains_key(names::EPHEMERAL)
+}
+
+/// Whether the pod waits at the operator's scheduling gate. It has no volume yet.
+pub fn is_gated(pod: &Pod) -> bool {
+    pod.spec
+        .iter()
+        .flat_map(|it| it.scheduling_gates.iter().flatten())
+        .any(|it| it.name == names::FORMAT_GATE)
+}
+
+/// Whether the pod has, or is about to get, an `emptyDir` with data.
+pub fn may_hold_data(pod: &Pod) -> bool {
+    is_ephemeral(pod) && !is_gated(pod)
+}
+
+/// One of the pod's conditions. The scheduling gate of an ephemeral pod is not a scheduling failure.
 pub fn condition<'a>(pod: &'a Pod, kind: &str) -> Option<&'a PodCondition> {
-    pod.status.as_ref()?.conditions.as_ref()?.iter().find(|it| it.type_ == kind)
+    let found = pod.status.as_ref()?.conditions.as_ref()?.iter().find(|it| it.type_ == kind);
+    found.filter(|it| !(is_ephemeral(pod) && it.reason.as_deref() == Some("SchedulingGated")))
 }
 
 /// Whether it was told to stop, and is still there.

@@ -3,6 +3,7 @@
 
 pub mod claims;
 pub mod dynamic_config;
+pub mod ephemeral;
 pub mod finalization;
 pub mod pause;
 pub mod quorum;

@@ -244,7 +244,8 @@ fn first_voters(
     voters.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
-fn has_formatted(pod: &Pod) -> bool {
+/// Whether the pod's format container has succeeded.
+pub fn has_formatted(pod: &Pod) -> bool {
     let statuses = pod.status.as_ref().and_then(|s| s.init_container_statuses.as_ref());
     statuses.into_iter().flatten().filter(|s| s.name == names::FORMAT_CONTAINER).any(|s| {
         let ended = s.state.as_ref().and_then(|s| s.terminated.as_ref());

@@ -4,6 +4,7 @@ mod adoption;
 pub mod backup;
 pub mod configuration;
 mod enforcement;
+mod ephemeral;
 pub mod identity;
 pub mod last_valid;
 pub mod object_store;
@@ -38,7 +39,7 @@ use crate::{
 use configuration::Entries;
 use identity::{Directory, IdentityError};
 use k8s_openapi::{
-    api::core::v1::{Container, Pod, PodTemplateSpec},
+    api::core::v1::{Container, EmptyDirVolumeSource, Pod, PodTemplateSpec},
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::OwnerReference},
 };
 use kube::ResourceExt;
@@ -125,6 +126,8 @@ pub struct Node {
     pub roles: Vec<Role>,
     /// Its log directories, in the order of the spec.
     pub volumes: Vec<NodeVolume>,
+    /// The source of its only volume, if that is not a PVC.
+    pub ephemeral: Option<EmptyDirVolumeSource>,
     /// What becomes of its claims.
     pub deletion_policy: DeletionPolicy,
     /// What is configured on it over what all nodes have.

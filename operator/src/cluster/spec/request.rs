@@ -23,6 +23,7 @@ pub fn digest_of(cluster: &KafkaCluster, pool: &NodePool, own: &Entries, volumes
     let volumes: Vec<_> = asked.iter().copied().chain(leaving).collect();
     let pods = pods::settings(cluster, pool);
     let resources = pool.resources.as_ref().or(cluster.spec.resources.as_ref());
+    let size_limit = pool.storage.size.as_ref();
     let pool = serde_json::json!([pool.name, pool.roles, resources, pool.pod_overrides, volumes]);
     let restart = validate::wish_to_restart(cluster);
     let spec = &cluster.spec;
@@ -35,6 +36,7 @@ pub fn digest_of(cluster: &KafkaCluster, pool: &NodePool, own: &Entries, volumes
     ];
     // Last, and only where it is: without it the digest is that of the releases that did not know it.
     asked.extend(spec.rack.as_ref().map(|rack| serde_json::json!(rack)));
+    asked.extend(size_limit.map(|size| serde_json::json!({ "sizeLimit": size })));
     asked.extend(spec.version.as_ref().map(|version| serde_json::json!({ "version": version })));
     asked.extend(spec.authorization.as_ref().map(|it| serde_json::json!({ "authorization": it })));
     asked.extend(spec.adoption.as_ref().map(|it| serde_json::json!({ "adopting": it.is_pending() })));

@@ -1,7 +1,7 @@
 //! Resolves a spec into a [`ValidatedCluster`], by what is there. What is wrong is named by its field.
 
 use super::{
-    Invalid, Node, NodeVolume, ValidatedCluster, configuration, enforcement,
+    Invalid, Node, NodeVolume, ValidatedCluster, configuration, enforcement, ephemeral,
     identity::{self, Directory, Identity},
     overrides, pods, protections, quantity, reassignment, request, security, warnings,
 };
@@ -40,7 +40,8 @@ pub fn validate(
     }
     let config = rendered("spec.config", &cluster.spec.config)?;
     listeners(&cluster.spec.listeners)?;
-    let mut identity = identity::assign(cluster, &observed.claims, &observed.stateful_sets, fresh)?;
+    ephemeral::check(cluster, observed)?;
+    let mut identity = identity::assign(cluster, &observed.claims, &ephemeral::known_sets(observed), fresh)?;
     // Those of nodes that have left concern nobody, unless they are to come back.
     let is_asked = |c: &&PersistentVolumeClaim| {
         names::pool_and_id(*c).is_some_and(|(_, id)| identity.nodes.contains_key(&id))
@@ -64,7 +65,7 @@ pub fn validate(
         namespace: cluster.namespace().unwrap_or_default(),
         owner: cluster.controller_owner_ref(&()).ok_or_else(|| spec("metadata.uid", "is missing"))?,
         mode: cluster.spec.mode,
-        cluster_id: identity.cluster_id,
+        cluster_id: ephemeral::cluster_id(&nodes, observed).unwrap_or(identity.cluster_id),
         first_voters: first_voters(cluster, &identity),
         reassignment: reassignment::Reassignment::of(cluster),
         replication_defaults: replication_defaults(cluster, &nodes, &config, observed),
@@ -223,7 +224,10 @@ fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Re
         .map(|(id, node, pool)| {
             let name = names::node(&cluster.name_any(), &pool.name, id);
             let adopted = cluster.spec.adoption.as_ref().and_then(|it| it.node(&pool.name, id.0));
-            let volumes = volumes(pool, (&name, adopted), &node.directories, &observed.claims)?;
+            let volumes = match pool.storage.is_ephemeral() {
+                true => vec![ephemeral::volume()],
+                false => volumes(pool, (&name, adopted), &node.directories, &observed.claims)?,
+            };
             let claim_metadata = pool.storage.metadata.clone();
             for map in [&claim_metadata.labels, &claim_metadata.annotations] {
                 pods::keys(&format!("spec.nodePools[{}].storage.metadata", pool.name), map)?;
@@ -235,6 +239,7 @@ fn nodes(cluster: &KafkaCluster, identity: &Identity, observed: &Observed) -> Re
                 pool: pool.name.clone(),
                 roles: pool.roles.clone(),
                 deletion_policy: pool.storage.deletion_policy,
+                ephemeral: ephemeral::source(pool),
                 claim_metadata,
                 resources: resources(cluster, pool)?,
                 pods: pods::resolve(cluster, pool)?,

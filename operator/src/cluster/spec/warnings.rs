@@ -25,6 +25,13 @@ pub fn of(nodes: &[Node]) -> Vec<String> {
             voters - 1
         ));
     }
+    if voters < 3 && nodes.len() > 1 && nodes.iter().any(|it| it.is_controller() && it.ephemeral.is_some()) {
+        warnings.push(
+            "spec.nodePools: with fewer than 3 ephemeral controllers, replacing one controller pod permanently \
+             stops the cluster; use 3 controllers"
+                .to_owned(),
+        );
+    }
     if voters > MANY_VOTERS {
         warnings.push(format!(
             "spec.nodePools: with {voters} controllers, every metadata change waits for {} of them; use 3 \

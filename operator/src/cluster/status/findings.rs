@@ -110,7 +110,7 @@ impl<'a> Findings<'a> {
             observed_generation: None,
             conditions: Vec::new(),
             operator: None,
-            cluster_id: Some(cluster.cluster_id.to_string()),
+            cluster_id: super::ephemeral::cluster_id(self),
             node_ids: cluster
                 .nodes
                 .iter()

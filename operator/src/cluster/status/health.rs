@@ -54,7 +54,7 @@ fn told(conditions: &[Condition]) -> Option<Outcome> {
 fn worst(cluster: &ValidatedCluster, image: Option<&MetadataImage>) -> Option<Outcome> {
     match image {
         None => Some(unreachable(cluster)),
-        Some(image) => fenced(cluster, image).or_else(|| leaderless(image)),
+        Some(image) => fenced(cluster, image).or_else(|| leaderless(cluster, image)),
     }
 }
 
@@ -69,13 +69,17 @@ fn unreachable(cluster: &ValidatedCluster) -> Outcome {
     Outcome::degraded("ControllersUnreachable", message, true)
 }
 
-fn leaderless(image: &MetadataImage) -> Option<Outcome> {
+fn leaderless(cluster: &ValidatedCluster, image: &MetadataImage) -> Option<Outcome> {
     let partitions = image.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |it| (topic, it)));
     let mut all = partitions.filter(|(_, (_, partition))| partition.leader < 0);
     let (topic, (index, partition)) = all.next()?;
+    let fix = match cluster.has_ephemeral_brokers() {
+        true => "to continue with an out-of-sync replica, see docs/operations/ephemeral-storage.md",
+        false => "repair or restore the volume",
+    };
     let message = format!(
         "{} partition(s) have no leader; for {}-{index}, only nodes {:?} have all records, and their log \
-         directory has failed or was lost; repair or restore the volume",
+         directory has failed or was lost; {fix}",
         all.count() + 1,
         topic.name,
         partition.isr,

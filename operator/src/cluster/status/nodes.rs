@@ -41,7 +41,7 @@ fn claim_problem(
     claims: &[PersistentVolumeClaim],
     classes: Option<&StorageClasses>,
 ) -> Option<Outcome> {
-    let classes = classes?;
+    let classes = classes.filter(|_| node.ephemeral.is_none())?;
     node.volumes.iter().find_map(|volume| {
         let name = volume.claim.clone();
         let claim = claims.iter().find(|c| c.name_any() == name);
@@ -108,6 +108,10 @@ fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
     }
     if pod.metadata.deletion_timestamp.is_some() {
         return Some(Outcome::progressing("PodTerminating", format!("pod {name} is stopping")));
+    }
+    if pod::is_gated(pod) {
+        let message = format!("pod {name} has ephemeral storage and is waiting for the controller quorum");
+        return Some(Outcome::progressing("PodStarting", message));
     }
     if let Some(gate) = pod::closed_gate(pod) {
         let message = format!("pod {name} is running and waiting for its readiness gate {gate}");

@@ -2,7 +2,7 @@
 //! is told.
 
 use super::{
-    Findings,
+    Findings, ephemeral,
     health::Trouble,
     nodes::{UNSCHEDULABLE, pod_not_ready, volume_not_bound},
 };
@@ -29,8 +29,9 @@ use std::collections::BTreeSet;
 type Finding = fn(&Findings<'_>) -> Option<Outcome>;
 
 /// From what keeps a cluster from serving at all to what changes while it serves.
-const ORDER: [Finding; 14] = [
+const ORDER: [Finding; 15] = [
     paused,
+    ephemeral::quorum_lost,
     quorum_lost,
     volume_not_bound,
     pod_not_ready,
@@ -49,7 +50,8 @@ const ORDER: [Finding; 14] = [
 /// The outcome of a pass. Where nothing else applies the cluster is ready.
 pub fn outcome(found: &Findings<'_>) -> Outcome {
     let outcome = ORDER.iter().find_map(|finding| finding(found)).unwrap_or_else(|| ready(found));
-    match former_controllers(found).filter(|_| outcome.state == State::Progressing) {
+    let hint = former_controllers(found).or_else(|| ephemeral::hint(found));
+    match hint.filter(|_| outcome.state == State::Progressing) {
         Some(hint) => Outcome { message: format!("{}; {hint}", outcome.message), ..outcome },
         None => outcome,
     }

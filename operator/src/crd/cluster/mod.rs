@@ -13,7 +13,7 @@ pub use adoption::{AdoptedNode, AdoptedNodeState, Adoption, AdoptionPhase};
 pub use authentication::{Authentication, AuthenticationType, OAuth, SaslMechanism};
 pub use backup::{BackupSpec, CLUSTER_ID, ClusterBackupStatus, DrillSpec, RestoreSpec, RestoreStatus};
 pub use listener::{AddressType, Advertised, ExternalTrafficPolicy, Listener, ListenerType, Protocol};
-pub use pool::{AutoGrow, NodePool, Role, Storage, Volume};
+pub use pool::{AutoGrow, NodePool, Role, Storage, StorageType, Volume};
 pub use security::{
     AuthoritySpec, AuthorityStatus, Authorization, AuthorizationType, ProposedAcl, ProposedResource,
     Security, SecurityStatus, Stage, Target,

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 #[x_kube(
-    validation = Rule::new("'broker' in self.roles || !self.storage.volumes.exists(v, has(v.autoGrow))")
+    validation = Rule::new("'broker' in self.roles || !has(self.storage.volumes) || !self.storage.volumes.exists(v, has(v.autoGrow))")
         .message("spec.nodePools[].storage.volumes[].autoGrow is only allowed in pools with the broker role"),
 )]
 pub struct NodePool {
@@ -43,7 +43,7 @@ pub struct NodePool {
     #[x_kube(merge_strategy = ListMerge::Set)]
     pub leaving: Vec<i32>,
 
-    /// Persistent storage of each node.
+    /// Storage of each node.
     pub storage: Storage,
 
     /// Broker properties for this pool. They override `spec.config`.
@@ -87,12 +87,31 @@ impl Role {
     }
 }
 
-/// Persistent storage of a node.
+/// Storage of a node.
 #[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("(has(self.type) && self.type == 'ephemeral') != has(self.volumes)")
+        .message("spec.nodePools[].storage.volumes is required for persistent storage, and not allowed for type ephemeral"),
+    validation = Rule::new("!has(self.size) || !has(self.volumes)")
+        .message("spec.nodePools[].storage.size is only allowed for type ephemeral; set volumes[].size"),
+    validation = Rule::new("has(self.volumes) == has(oldSelf.volumes)")
+        .message("spec.nodePools[].storage.type cannot be changed; create another KafkaCluster"),
+)]
 pub struct Storage {
+    /// Where the data is stored. The CRD shows the description of the enum.
+    #[serde(rename = "type", default, skip_serializing_if = "Option::is_none")]
+    pub type_: Option<StorageType>,
+
+    /// `sizeLimit` of the `emptyDir`, such as `2Gi`, for type `ephemeral`. Kubernetes evicts a pod that
+    /// exceeds it, which deletes its data. Changes cause a rolling restart. Default: no limit.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^[0-9]+(\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$"), length(max = 32))]
+    pub size: Option<String>,
+
     /// Volumes of each node. Each is one PVC and one log directory, so several give JBOD storage. The first
-    /// also stores the metadata log and cannot be removed or reordered.
+    /// also stores the metadata log and cannot be removed or reordered. Required for persistent storage.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[schemars(length(min = 1, max = 8))]
     #[x_kube(
         merge_strategy = ListMerge::Map(vec!["id".into()]),
@@ -110,6 +129,24 @@ pub struct Storage {
     /// Labels and annotations for the PVCs. Changes need no restart.
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
     pub metadata: Metadata,
+}
+
+/// `persistent` stores data in PVCs. `ephemeral` stores it in an `emptyDir`, which is deleted with its pod,
+/// and is meant for tests. Cannot be changed. Default: `persistent`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub enum StorageType {
+    /// One PVC for each of `volumes`.
+    Persistent,
+    /// One `emptyDir`.
+    Ephemeral,
+}
+
+impl Storage {
+    /// Whether the data is deleted with the pod.
+    pub fn is_ephemeral(&self) -> bool {
+        self.type_ == Some(StorageType::Ephemeral)
+    }
 }
 
 /// A persistent volume of each node.

@@ -203,7 +203,7 @@ impl Kafka {
             ..Default::default()
         };
         if self.image.broker(id).is_some_and(|it| it.log_dirs != record.log_dirs) {
-            self.drop_from_isrs(id);
+            self.replace_directory(id);
         }
         self.append(record);
     }

@@ -108,6 +108,9 @@ impl Kafka {
     fn next_state(&self, partition: &PartitionImage, now: Ms, rng: &mut Rng) -> PartitionImage {
         let is_active = |id: &i32| self.image.active_broker(*id).is_some();
         let mut next = partition.clone();
+        if next.directories.contains(&directory_id::LOST) {
+            return next;
+        }
         // The last replica in the ISR stays there, since only it is known to have every record.
         if next.isr.iter().any(is_active) {
             next.isr.retain(is_active);
@@ -183,6 +186,24 @@ impl Kafka {
             let next = PartitionImage { leader, ..(**partition).clone() };
             self.put(self.image.topics.by_name(topic).unwrap().id, index, next);
         }
+    }
+
+    /// A broker has come back with an empty directory. Where it was the last in-sync replica, it stays in the
+    /// ISR, and the partition is offline.
+    pub(super) fn replace_directory(&mut self, id: i32) {
+        let last = self.partitions().filter(|(_, _, it)| it.isr == [id]);
+        let last: Vec<_> = last.map(|(topic, index, it)| (topic.id, index, it.clone())).collect();
+        self.drop_from_isrs(id);
+        for (topic, index, mut it) in last {
+            (it.leader, it.directories) = (-1, vec![directory_id::LOST; it.replicas.len()]);
+            self.append(it.to_record(topic, index, MetadataVersion::LATEST));
+        }
+    }
+
+    /// Moves a lost replica to its broker's current directory.
+    pub(super) fn assign_directory(&mut self, topic: Uuid, index: i32) {
+        let partition = PartitionImage::clone(&self.image.topics.by_id(&topic).unwrap().partitions[&index]);
+        self.put(topic, index, partition);
     }
 
     /// A broker's directory has failed, or it has come back with an empty one.

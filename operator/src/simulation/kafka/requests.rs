@@ -150,6 +150,17 @@ impl Kafka {
                 }
                 ElectLeadersResponse::default()
             }),
+            ApiKey::AssignReplicasToDirs => frame.answer(|it: AssignReplicasToDirsRequest| {
+                let broker = self.image.broker(it.broker_id).unwrap();
+                assert_eq!((broker.epoch, broker.log_dirs[0]), (it.broker_epoch, it.directories[0].id));
+                for topic in &it.directories[0].topics {
+                    topic
+                        .partitions
+                        .iter()
+                        .for_each(|it| self.assign_directory(topic.topic_id, it.partition_index));
+                }
+                AssignReplicasToDirsResponse::default()
+            }),
             ApiKey::AddRaftVoter => frame.answer(|it: AddRaftVoterRequest| {
                 message!(AddRaftVoterResponse { error_code: code(self.add_voter(&it)) })
             }),

@@ -3,7 +3,7 @@
 //! after the other, where the others do without it as they would for a restart.
 
 use super::{
-    Plan, risk,
+    Plan, ephemeral, risk,
     turn::{can_restart, order},
     view::View,
 };
@@ -46,6 +46,13 @@ pub fn take_part(
             let why = format!("pod {} may be evicted at any moment by a drain", names::pod(&other.node.name));
             let nodes: Vec<_> = plan.restarts.iter().map(|restart| restart.node).collect();
             nodes.into_iter().rev().for_each(|node| plan.refuse(node, &why));
+        }
+        return;
+    }
+    if observed.kube_nodes.is_none() && cluster.has_ephemeral_brokers() {
+        // Drains are invisible, so one budget covers all pods. It opens only if any of them can go.
+        if views.iter().all(|v| v.is_ready() && ephemeral::can_discard(v, views, answers).is_ok()) {
+            plan.evictable.extend(views.iter().map(|v| v.node.id));
         }
         return;
     }

@@ -11,6 +11,7 @@
 
 mod changes;
 mod drain;
+mod ephemeral;
 pub mod gate;
 mod leadership;
 mod new_nodes;
@@ -241,7 +242,8 @@ fn take_turn(
         joining.iter().for_each(|view| release(plan, view));
         return Some((first.node.id, None));
     }
-    if let Some(down) = views.iter().find(|v| v.is_released() && !v.is_running()) {
+    let mut stopped = views.iter().filter(|v| v.is_released() && !v.is_running());
+    if let Some(down) = stopped.find(|v| ephemeral::can_discard(v, views, answers).is_ok()) {
         plan.restarts.extend(restart(down, &plan.write));
         return Some((down.node.id, None));
     }

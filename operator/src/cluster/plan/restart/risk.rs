@@ -15,6 +15,9 @@ const MIN_ISR: &str = "min.insync.replicas";
 
 /// For people; none where all goes on, as far as is known.
 pub fn at_risk(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Option<String> {
+    if let Some(loss) = super::ephemeral::loss(cluster, answers, node) {
+        return Some(loss);
+    }
     if cluster.nodes.len() == 1 {
         return Some("the cluster is unavailable during the restart: it has only one node".to_owned());
     }
@@ -30,6 +33,15 @@ pub fn at_risk(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) ->
 
 /// The same where the user would rather wait than pay for it; for people.
 pub fn unwanted(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Option<String> {
+    if node.ephemeral.is_some()
+        && node.is_controller()
+        && cluster.nodes.len() > 1
+        && cluster.controllers().count() < 3
+    {
+        let why = "a quorum of fewer than 3 ephemeral controllers does not survive the loss of a pod; scale to \
+            3 controllers, or delete all pods of the cluster to start it empty";
+        return Some(why.to_owned());
+    }
     if cluster.rollout.unprotected == Unprotected::Proceed || cluster.nodes.len() == 1 {
         return None;
     }

@@ -1,6 +1,6 @@
 //! Chooses the next nodes to restart, and checks that the cluster stays available without them.
 
-use super::view::View;
+use super::{ephemeral, view::View};
 use crate::{
     cluster::observe::KafkaState,
     fault_injection::Bug,
@@ -149,6 +149,7 @@ pub fn can_restart(
         let pod = names::pod(&other.node.name);
         return Err(format!("pod {pod} has been ready for less than {} s", SETTLING.as_secs()));
     }
+    ephemeral::can_discard(view, views, answers)?;
     if !is_served && !view.is_ready() {
         // Nobody is served, and nobody answers.
         return Ok(());

@@ -1,0 +1,49 @@
+//! Starts the pods of an ephemeral quorum, as [`ephemeral::plan`] decides.
+
+use super::restart::Asking;
+use crate::{
+    cluster::plan::ephemeral,
+    context::{Context, report},
+    crd::KafkaCluster,
+    ids, names,
+    write::WriteError,
+};
+use k8s_openapi::api::core::v1::Pod;
+use kube::{Resource, ResourceExt, runtime::events::EventType};
+
+/// Removes the scheduling gate of the `waiting` pods that may start.
+///
+/// # Errors
+/// The first write that fails.
+pub async fn start_pods(
+    asking: &Asking<'_>,
+    waiting: &[&Pod],
+    resource: &KafkaCluster,
+    context: &Context,
+) -> Result<(), WriteError> {
+    let Asking { cluster, observed, answers, .. } = asking;
+    let described = answers.quorum.as_ref().filter(|it| it.leader.is_some());
+    let voters = described.map(|it| it.voters.iter().map(|voter| voter.id).collect());
+    let voters = voters.or_else(|| context.metadata.voters(&cluster.key())).unwrap_or_default();
+    let plan = ephemeral::plan(cluster, &observed.pods, waiting, &voters, ids::random);
+    if plan.starts_empty
+        && observed.stateful_sets.iter().any(|it| it.annotations().contains_key(names::SERVED))
+    {
+        let note = format!(
+            "all ephemeral volumes of cluster ID {} are lost, with all records and consumer offsets. The \
+             cluster starts empty with a new ID, and its KafkaTopics and KafkaUsers are created again",
+            cluster.cluster_id
+        );
+        tracing::warn!(cluster = cluster.name, "{note}");
+        report::event(context, &resource.object_ref(&()), EventType::Warning, "EphemeralDataLost", note)
+            .await;
+    }
+    for (name, patch) in &plan.patches {
+        match context.writer.amend::<Pod>(&cluster.namespace, name, patch).await {
+            // The pod's change triggers another reconciliation, which may decide differently.
+            Err(error) if error.is_conflict() => break,
+            result => drop(result?),
+        }
+    }
+    Ok(())
+}

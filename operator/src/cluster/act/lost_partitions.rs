@@ -1,0 +1,148 @@
+//! Restarts partitions empty whose records were all on ephemeral volumes that no longer exist.
+//!
+//! Kafka keeps such a partition offline until the log directory of its last in-sync replica returns, which an
+//! `emptyDir` never does. Assigning the replica to the broker's new directory (KIP-858) ends the wait. If an
+//! out-of-sync replica still has records, that would truncate them, so the user must decide.
+
+use crate::{
+    cluster::{observe::KafkaState, spec::ValidatedCluster},
+    context::{Context, report},
+    crd::KafkaCluster,
+    ids::Uuid,
+    kafka::{KafkaError, log_dirs::LogDirectory},
+};
+use kube::{Resource, runtime::events::EventType};
+use ottla_quorum::{MetadataImage, image::BrokerImage};
+use std::{collections::BTreeSet, time::Duration};
+
+/// For all requests together. The next reconciliation repeats them.
+const DEADLINE: Duration = Duration::from_secs(5);
+/// Partitions per request.
+const BATCH: usize = 1000;
+
+/// An offline partition whose last in-sync replica is lost.
+struct Lost<'a> {
+    topic: &'a str,
+    topic_id: Uuid,
+    index: i32,
+    replicas: &'a [i32],
+}
+
+/// Does nothing for persistent brokers, whose volumes can be restored.
+pub async fn reset(
+    cluster: &ValidatedCluster,
+    answers: &KafkaState,
+    resource: &KafkaCluster,
+    context: &Context,
+) {
+    let Some(image) = answers.image.as_deref().filter(|_| cluster.has_ephemeral_brokers()) else { return };
+    let all = async {
+        for broker in image.cluster.brokers.values() {
+            if let Some(note) = reset_on(broker, image, cluster, context).await? {
+                tracing::warn!(cluster = cluster.name, "{note}");
+                report::event(
+                    context,
+                    &resource.object_ref(&()),
+                    EventType::Warning,
+                    "EphemeralDataLost",
+                    note,
+                )
+                .await;
+            }
+        }
+        Ok::<_, KafkaError>(())
+    };
+    let error = match tokio::time::timeout(DEADLINE, all).await {
+        Ok(Ok(())) => return,
+        Ok(Err(error)) => error.to_string(),
+        Err(elapsed) => elapsed.to_string(),
+    };
+    tracing::warn!(cluster = cluster.name, error, "failed to reset lost partitions; will retry");
+}
+
+/// Returns the message for the user, if any partition was reset.
+async fn reset_on(
+    broker: &BrokerImage,
+    image: &MetadataImage,
+    cluster: &ValidatedCluster,
+    context: &Context,
+) -> Result<Option<String>, KafkaError> {
+    let (key, mut lost) = (cluster.key(), lost_on(broker, image));
+    let replicas = lost.iter().flat_map(|it| it.replicas).copied();
+    let others: BTreeSet<_> = replicas.filter(|id| *id != broker.id).collect();
+    for id in others {
+        let mut endpoints = image.active_broker(id).into_iter().flat_map(|it| &it.endpoints);
+        let endpoint = endpoints.find(|it| *it.name == *cluster.replication_listener());
+        let directories = match endpoint.map(|it| format!("{}:{}", it.host, it.port)) {
+            Some(address) => context.kafka.admin(&key, &address).log_directories(true).await?,
+            None => Vec::new(),
+        };
+        exclude_surviving(&mut lost, id, &directories);
+    }
+    lost.truncate(BATCH);
+    let controller = context.metadata.active_controller(&key);
+    let (Some(first), Some(controller), [directory]) = (lost.first(), controller, broker.log_dirs.as_slice())
+    else {
+        return Ok(None);
+    };
+    let partitions: Vec<_> = lost.iter().map(|it| (it.topic_id, it.index)).collect();
+    context
+        .kafka
+        .admin(&key, &controller)
+        .assign_replicas((broker.id, broker.epoch), *directory, &partitions)
+        .await?;
+    Ok(Some(format!(
+        "{} partition(s), such as {}-{}, lost their last replica with the ephemeral volume of node {}, and \
+         start empty at offset 0",
+        lost.len(),
+        first.topic,
+        first.index,
+        broker.id
+    )))
+}
+
+fn lost_on<'a>(broker: &BrokerImage, image: &'a MetadataImage) -> Vec<Lost<'a>> {
+    let mut lost = Vec::new();
+    for topic in image.topics.iter().filter(|_| broker.is_active()) {
+        for (index, it) in &topic.partitions {
+            let is_gone = || it.directory_of(broker.id).is_some_and(|id| !broker.has_online(id));
+            if it.leader < 0 && it.isr == [broker.id] && is_gone() {
+                lost.push(Lost {
+                    topic: &topic.name,
+                    topic_id: topic.id,
+                    index: *index,
+                    replicas: &it.replicas,
+                });
+            }
+        }
+    }
+    lost
+}
+
+/// Drops the partitions of which `broker` may have records. No `directories` means that this is unknown.
+fn exclude_surviving(lost: &mut Vec<Lost<'_>>, broker: i32, directories: &[LogDirectory]) {
+    let replicas = directories.iter().flat_map(|it| &it.replicas).filter(|it| it.size > 0);
+    let surviving: BTreeSet<_> = replicas.map(|it| (it.topic.as_str(), it.partition)).collect();
+    let is_empty = |it: &Lost<'_>| !directories.is_empty() && !surviving.contains(&(it.topic, it.index));
+    lost.retain(|it| !it.replicas.contains(&broker) || is_empty(it));
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::kafka::log_dirs::Replica;
+
+    #[test]
+    fn a_partition_is_not_reset_while_another_replica_may_have_records() {
+        let reset = |directories: &[LogDirectory]| {
+            let partition = |index, replicas| Lost { topic: "t", topic_id: Uuid::default(), index, replicas };
+            let mut lost = vec![partition(0, &[0][..]), partition(1, &[0, 1]), partition(2, &[0, 1])];
+            exclude_surviving(&mut lost, 1, directories);
+            lost.iter().map(|it| it.index).collect::<Vec<_>>()
+        };
+        let replica = |partition, size| Replica { topic: "t".to_owned(), partition, size, is_future: false };
+        let replicas = vec![replica(1, 70), replica(2, 0)];
+        assert_eq!(reset(&[LogDirectory { replicas, ..LogDirectory::default() }]), [0, 2]);
+        assert_eq!(reset(&[]), [0]);
+    }
+}

@@ -1,0 +1,124 @@
+//! Decides how the pods of an ephemeral quorum are formatted.
+//!
+//! Each pod waits at a scheduling gate. One write removes the gate and records the cluster ID and the format
+//! option on that pod, so its successor inherits nothing. The invariants:
+//!
+//! - A new quorum starts only if no pod is past the gate. It gets a new cluster ID, which also locks out the
+//!   process of a force-deleted pod.
+//! - The directory ID of an initial voter derives from its pod's UID, so no other pod can vote with it.
+//! - Every other pod starts without a vote, and only while there is a quorum to copy from.
+
+use super::restart;
+use crate::{
+    cluster::{
+        build::Workload,
+        observe::{Observed, last_served::named, pod},
+        spec::{ValidatedCluster, identity},
+    },
+    ids::Uuid,
+    names,
+};
+use aws_lc_rs::digest::{SHA256, digest};
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use serde_json::{Value, json};
+
+const JOIN: &str = "--no-initial-controllers";
+
+/// Changes to pods.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// Whether they start an empty cluster.
+    pub starts_empty: bool,
+    /// Pod names and merge patches.
+    pub patches: Vec<(String, Value)>,
+}
+
+/// The gated pods, without those that are about to be replaced for another template.
+pub fn waiting<'a>(observed: &'a Observed, workload: &Workload, restart: &restart::Plan) -> Vec<&'a Pod> {
+    let stays = |pod: &Pod| {
+        let id = names::pool_and_id(pod).map(|(_, id)| id);
+        // A node that is being removed may still have to hand over partitions.
+        let Some(node) = workload.nodes.iter().find(|it| Some(it.id) == id) else { return true };
+        let set = match restart.write.contains(&node.id) {
+            true => Some(&node.stateful_set),
+            false => named(&observed.stateful_sets, &node.stateful_set.name_any()),
+        };
+        set.is_some_and(|it| it.annotations().get(names::TEMPLATE) == pod.annotations().get(names::TEMPLATE))
+            && !restart.mend.contains_key(&node.id)
+            && restart.restarts.iter().all(|it| it.node != node.id)
+    };
+    observed.pods.iter().filter(|it| pod::is_gated(it) && !pod::is_leaving(it) && stays(it)).collect()
+}
+
+/// Plans for the `waiting` ones among all `pods`. `voters` is empty unless there is an active controller.
+pub fn plan(
+    cluster: &ValidatedCluster,
+    pods: &[Pod],
+    waiting: &[&Pod],
+    voters: &[i32],
+    fresh: impl FnOnce() -> Uuid,
+) -> Plan {
+    let started = || pods.iter().filter(|it| pod::may_hold_data(it));
+    let starts_empty = started().next().is_none();
+    let (cluster_id, initial) = if starts_empty {
+        let Some(initial) = initial_voters(cluster, waiting) else { return Plan::default() };
+        (fresh(), Some(initial))
+    } else {
+        let mut staying = started().filter(|it| !pod::is_leaving(it));
+        (cluster.cluster_id, staying.find_map(|it| it.annotations().get(names::INITIAL_VOTERS).cloned()))
+    };
+    let can_join = has_majority(pods, voters);
+    let released = waiting.iter().filter_map(|pod| {
+        let initial = initial.as_deref().filter(|it| it.contains(&directory_id(pod).to_string()));
+        (initial.is_some() || can_join).then(|| (pod.name_any(), release(pod, cluster_id, initial)))
+    });
+    Plan { starts_empty, patches: released.chain(started().filter_map(end_bootstrap)).collect() }
+}
+
+/// Whether a majority of `voters` has pods that are past the gate and not being deleted.
+pub fn has_majority(pods: &[Pod], voters: &[i32]) -> bool {
+    let staying = pods.iter().filter(|it| pod::may_hold_data(it) && !pod::is_leaving(it));
+    staying.filter_map(names::pool_and_id).filter(|(_, id)| voters.contains(&id.0)).count() > voters.len() / 2
+}
+
+/// The value of `--initial-controllers`, once all controllers have a pod. A node that awaits approval to
+/// become a controller joins later.
+fn initial_voters(cluster: &ValidatedCluster, waiting: &[&Pod]) -> Option<String> {
+    let mut voters = Vec::new();
+    for node in cluster.controllers() {
+        let pod = waiting.iter().find(|it| it.name_any() == names::pod(&node.name))?;
+        if pod.labels().contains_key(names::CONTROLLER) {
+            voters.push(format!("{}@{}:{}", node.id, cluster.voter_address(node), directory_id(pod)));
+        }
+    }
+    (!voters.is_empty()).then(|| voters.join(","))
+}
+
+fn directory_id(pod: &Pod) -> Uuid {
+    let hash = digest(&SHA256, pod.uid().unwrap_or_default().as_bytes());
+    Uuid::from_bytes(*hash.as_ref().first_chunk().expect("SHA-256 has 32 bytes"))
+}
+
+/// The resource version keeps a delayed write from changing the decision.
+fn release(pod: &Pod, cluster_id: Uuid, initial: Option<&str>) -> Value {
+    let gates = pod.spec.iter().flat_map(|it| it.scheduling_gates.iter().flatten());
+    let others: Vec<_> = gates.filter(|it| it.name != names::FORMAT_GATE).collect();
+    let option = initial.map_or_else(|| JOIN.to_owned(), |it| format!("--initial-controllers={it}"));
+    json!({
+        "metadata": {"resourceVersion": pod.resource_version(), "annotations": {
+            names::CLUSTER_ID: cluster_id.to_string(),
+            names::FORMAT_OPTION: option,
+            names::INITIAL_VOTERS: initial,
+        }},
+        "spec": {"schedulingGates": others},
+    })
+}
+
+/// A reboot runs the format container again. If it has wiped the `emptyDir`, the pod must not regain its vote.
+fn end_bootstrap(pod: &Pod) -> Option<(String, Value)> {
+    let is_due = identity::has_formatted(pod) && pod.annotations().get(names::FORMAT_OPTION)? != JOIN;
+    let metadata =
+        json!({"resourceVersion": pod.resource_version(), "annotations": {names::FORMAT_OPTION: JOIN}});
+    (is_due && !pod::is_leaving(pod)).then(|| (pod.name_any(), json!({"metadata": metadata})))
+}

@@ -1,0 +1,135 @@
+//! Additional checks for nodes with ephemeral storage. Deleting such a pod deletes its replicas and its vote,
+//! even if its process is not running.
+
+use super::view::View;
+use crate::{
+    cluster::{
+        observe::{KafkaState, pod},
+        spec::{Node, ValidatedCluster, identity},
+    },
+    kafka::{Quorum, quorum::Replica},
+    metadata,
+};
+
+/// Checks that the other nodes can rebuild this one. The error is the reason to wait.
+pub fn can_discard(view: &View<'_>, views: &[View<'_>], answers: &KafkaState) -> Result<(), String> {
+    // The quorum is described only if there are other nodes, including those that are being removed.
+    let is_alone = views.len() == 1 && answers.quorum.is_none();
+    let fails = |it: &View<'_>| it.pod.and_then(pod::failing).is_some();
+    // If no process with data starts, only a new template can help.
+    if !has_data(view) || is_alone || views.iter().filter(|it| has_data(it)).all(fails) {
+        return Ok(());
+    }
+    if view.node.is_controller() {
+        let quorum = answers.quorum.as_ref().filter(|it| it.leader.is_some());
+        keeps_quorum(view, views, quorum.ok_or("there is no active controller to rebuild it from")?)?;
+    }
+    let id = view.node.id.0;
+    let image = answers.image.as_ref().ok_or("the operator has not loaded the cluster's metadata")?;
+    let needed = metadata::lacking(image).find(|(.., it)| {
+        let is_last = it.isr == [id] || (it.isr.is_empty() && it.replicas.contains(&id));
+        is_last || (view.is_ready() && it.isr.contains(&id))
+    });
+    match needed {
+        Some((topic, index, _)) => {
+            Err(format!("partition {}-{index} has out-of-sync replicas on other brokers", topic.name))
+        }
+        None => Ok(()),
+    }
+}
+
+/// The data that a restart deletes, however long it waits.
+pub fn loss(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Option<String> {
+    node.ephemeral.as_ref()?;
+    if cluster.nodes.len() == 1 {
+        return Some("the restart deletes all data: the only node has ephemeral storage".to_owned());
+    }
+    let mut topics = answers.image.as_ref()?.topics.iter();
+    let topic = topics.find(|topic| topic.partitions.values().any(|it| it.replicas == [node.id.0]))?;
+    Some(format!("topic {} would lose records that are only on this node's ephemeral storage", topic.name))
+}
+
+fn has_data(view: &View<'_>) -> bool {
+    let has_started =
+        |it| identity::has_formatted(it) || pod::container(it).is_some_and(|it| it.restart_count > 0);
+    view.pod.is_some_and(|it| pod::is_ephemeral(it) && (view.is_running() || has_started(it)))
+}
+
+fn keeps_quorum(view: &View<'_>, views: &[View<'_>], quorum: &Quorum) -> Result<(), String> {
+    let is_down = |id: i32| views.iter().any(|it| it.node.id.0 == id && !it.is_ready());
+    let others = quorum.voters.iter().filter(|it| it.id != view.node.id.0);
+    let intact: Vec<_> =
+        others.filter(|it| !is_down(it.id) && is_intact(it, quorum)).map(|it| it.id).collect();
+    let mut controllers =
+        views.iter().map(|it| it.node).filter(|it| it.is_controller() && it.id != view.node.id);
+    if let Some(other) = controllers.find(|it| view.is_ready() && !intact.contains(&it.id.0)) {
+        return Err(format!("controller {} has not caught up as a voter yet", other.id));
+    }
+    if intact.len() <= quorum.voters.len() / 2 {
+        return Err("too few of the other controllers have caught up to keep a majority".to_owned());
+    }
+    Ok(())
+}
+
+/// The entry of a deleted pod counts as caught up for some seconds, while its successor is an observer.
+fn is_intact(voter: &Replica, quorum: &Quorum) -> bool {
+    let is_successor = |it: &Replica| {
+        it.id == voter.id && it.directory != voter.directory && it.fetched_ms >= voter.fetched_ms
+    };
+    quorum.leader == Some(voter.id) || (quorum.is_recent(voter) && !quorum.observers.iter().any(is_successor))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        cluster::{
+            build::{self, address::Addresses},
+            plan::restart::view::views,
+        },
+        fixtures::{ephemeral_cluster, validated, volumes_there},
+        ids::Uuid,
+    };
+    use ottla_quorum::MetadataImage;
+    use ottla_wire::records::metadata::{PartitionRecord, TopicRecord};
+    use serde_json::json;
+
+    fn replica(id: i32, directory: u8, at: i64) -> Replica {
+        Replica { id, directory: Uuid::from_bytes([directory; 16]), caught_up_ms: at, fetched_ms: at }
+    }
+
+    /// Whether node 1 of three can be deleted.
+    fn verdict(has_crashed: bool, observers: &[Replica], isr: &[i32]) -> Result<(), String> {
+        let mut observed = volumes_there(&ephemeral_cluster(3));
+        if has_crashed {
+            let broker = json!({"name": "broker", "restartCount": 3, "state": {"waiting": {"reason": "CrashLoopBackOff"}}});
+            observed.pods[1].status = serde_json::from_value(json!({"containerStatuses": [broker]})).unwrap();
+        }
+        let cluster = validated(&ephemeral_cluster(3), &observed).unwrap();
+        let workload = build::workload(&cluster, &observed, &Addresses::default());
+        let (mut image, topic_id) = (MetadataImage::empty("id".into()), Uuid::from_bytes([1; 16]));
+        image.apply(&TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into()).unwrap();
+        let (replicas, isr) = (vec![0, 1, 2], isr.to_vec());
+        image
+            .apply(&PartitionRecord { partition_id: 0, topic_id, replicas, isr, ..Default::default() }.into())
+            .unwrap();
+        let voters = vec![replica(0, 1, 5000), replica(1, 2, 9000), replica(2, 3, 9000)];
+        let quorum = Some(Quorum { leader: Some(2), voters, observers: observers.to_vec() });
+        let views = views(&cluster, &workload, &observed);
+        can_discard(&views[1], &views, &KafkaState { quorum, placement: None, image: Some(image.into()) })
+    }
+
+    #[test]
+    fn the_vote_of_a_replaced_pod_does_not_count() {
+        let (successor, predecessor) = ([replica(0, 9, 9000)], [replica(0, 9, 1000)]);
+        assert!(verdict(false, &successor, &[0, 1, 2]).unwrap_err().contains("controller 0"));
+        assert!(verdict(true, &successor, &[0, 2]).unwrap_err().contains("majority"));
+        assert_eq!(verdict(false, &predecessor, &[0, 1, 2]), Ok(()));
+    }
+
+    #[test]
+    fn a_crashed_pod_stays_while_it_has_the_last_in_sync_replica() {
+        assert!(verdict(true, &[], &[1]).unwrap_err().contains("t-0"));
+        assert_eq!(verdict(true, &[], &[0, 2]), Ok(()));
+    }
+}

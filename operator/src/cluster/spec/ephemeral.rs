@@ -1,0 +1,198 @@
+//! Validates pools with ephemeral storage (docs/operations/ephemeral-storage.md).
+//!
+//! Data on a PVC never depends on an `emptyDir`. So either all nodes are ephemeral, or all brokers are, and
+//! the controllers are persistent.
+
+use super::{
+    Invalid, Node, NodeVolume, ValidatedCluster,
+    identity::{Directory, Removal},
+    quantity,
+};
+use crate::{
+    cluster::observe::{Observed, pod},
+    crd::{
+        KafkaCluster, KafkaClusterSpec,
+        cluster::{Mode, NodePool, Role},
+    },
+    ids::Uuid,
+    names,
+};
+use k8s_openapi::{
+    api::{apps::v1::StatefulSet, core::v1::EmptyDirVolumeSource},
+    apimachinery::pkg::api::resource::Quantity,
+};
+use kube::ResourceExt;
+use std::borrow::Cow;
+
+impl ValidatedCluster {
+    /// Whether the metadata log is on ephemeral storage. All other data then is too.
+    pub fn has_ephemeral_quorum(&self) -> bool {
+        self.controllers().any(|it| it.ephemeral.is_some())
+    }
+
+    /// Whether the partitions are on ephemeral storage.
+    pub fn has_ephemeral_brokers(&self) -> bool {
+        self.brokers().any(|it| it.ephemeral.is_some())
+    }
+}
+
+/// Rejects combinations in which ephemeral storage would endanger data that is meant to last.
+pub(super) fn check(cluster: &KafkaCluster, observed: &Observed) -> Result<(), Invalid> {
+    if let Some(pool) = cluster.spec.node_pools.iter().find(|it| it.storage.is_ephemeral()) {
+        check_pools(&cluster.spec)?;
+        check_features(&cluster.spec, pool)?;
+        check_claims(cluster, observed, pool)?;
+    }
+    check_running_nodes(cluster, observed)
+}
+
+fn invalid(pool: &str, field: &str, reason: String) -> Result<(), Invalid> {
+    Err(Invalid::Spec { field: format!("spec.nodePools[{pool}].storage.{field}"), reason })
+}
+
+fn has_ephemeral(spec: &KafkaClusterSpec, role: Role) -> bool {
+    spec.node_pools.iter().any(|it| it.storage.is_ephemeral() && it.roles.contains(&role))
+}
+
+fn check_pools(spec: &KafkaClusterSpec) -> Result<(), Invalid> {
+    for pool in &spec.node_pools {
+        let size = source(pool).and_then(|it| it.size_limit);
+        if size.is_some_and(|it| quantity::bytes(&it).is_none_or(|bytes| bytes == 0)) {
+            return invalid(&pool.name, "size", "must be a size greater than zero, such as 2Gi".to_owned());
+        }
+        let danger = if pool.storage.is_ephemeral() {
+            continue;
+        } else if has_ephemeral(spec, Role::Controller) {
+            "its data would depend on the metadata of ephemeral controllers"
+        } else if pool.roles.contains(&Role::Broker) {
+            "its partitions could move to ephemeral brokers"
+        } else {
+            continue;
+        };
+        let reason = format!(
+            "is persistent, but {danger}: use one type for all pools, or persistent controller-only pools \
+             with ephemeral broker-only pools"
+        );
+        return invalid(&pool.name, "type", reason);
+    }
+    Ok(())
+}
+
+fn check_features(spec: &KafkaClusterSpec, pool: &NodePool) -> Result<(), Invalid> {
+    let features = [
+        (spec.mode == Mode::Paused, "spec.mode", "hibernation would delete the data"),
+        (spec.tiered_storage.is_some(), "spec.tieredStorage", "requires persistent storage"),
+        (spec.backup.is_some(), "spec.backup", "requires persistent storage"),
+        (spec.restore.is_some(), "spec.restore", "requires persistent storage"),
+        (spec.adoption.is_some(), "spec.adoption", "requires persistent storage"),
+    ];
+    let Some((_, field, why)) = features.into_iter().find(|(is_used, ..)| *is_used) else { return Ok(()) };
+    let reason = format!("{why} (pool {} is ephemeral): remove the field", pool.name);
+    Err(Invalid::Spec { field: field.to_owned(), reason })
+}
+
+/// Admission cannot see the PVCs that an earlier cluster or a removed pool has left.
+fn check_claims(cluster: &KafkaCluster, observed: &Observed, pool: &NodePool) -> Result<(), Invalid> {
+    let is_persistent =
+        |name: &str| cluster.spec.node_pools.iter().any(|it| it.name == name && !it.storage.is_ephemeral());
+    for claim in &observed.claims {
+        let owner = names::claimed(&cluster.name_any(), &names::standard_name(claim));
+        if !owner.is_some_and(|(_, name, _)| is_persistent(&name)) {
+            let reason = format!(
+                "is ephemeral, but PVC {} has persistent data of this cluster: restore its pool, give the \
+                 KafkaCluster another name, or delete the PVC once its data is no longer needed",
+                claim.name_any()
+            );
+            return invalid(&pool.name, "type", reason);
+        }
+    }
+    Ok(())
+}
+
+/// A pool can be replaced by another in two edits, of which the operator has rejected the first.
+fn check_running_nodes(cluster: &KafkaCluster, observed: &Observed) -> Result<(), Invalid> {
+    for set in observed.stateful_sets.iter().filter(|it| pod::starts(it, names::EPHEMERAL)) {
+        let role = if pod::starts(set, names::CONTROLLER) { Role::Controller } else { Role::Broker };
+        if !has_ephemeral(&cluster.spec, role) {
+            let pool = set.labels().get(names::POOL).map_or("", String::as_str);
+            let reason = format!(
+                "node {} is ephemeral, and the type cannot be changed: undo the change, or create another \
+                 KafkaCluster",
+                set.name_any()
+            );
+            return invalid(pool, "type", reason);
+        }
+    }
+    Ok(())
+}
+
+/// The StatefulSets that record node IDs. An ephemeral node has no PVC, so its deleted set counts too.
+pub(super) fn known_sets(observed: &Observed) -> Cow<'_, [StatefulSet]> {
+    let mut sets = Cow::from(&observed.stateful_sets);
+    for set in observed.lost_sets.iter().filter(|it| pod::starts(it, names::EPHEMERAL)) {
+        sets.to_mut().push(set.clone());
+    }
+    sets
+}
+
+/// The ID that the pods of an ephemeral quorum were formatted with. The status can still have an older one.
+pub(super) fn cluster_id(nodes: &[Node], observed: &Observed) -> Option<Uuid> {
+    if nodes.iter().any(|it| it.ephemeral.is_none()) {
+        return None;
+    }
+    let mut pods = observed.pods.iter().filter(|it| pod::may_hold_data(it));
+    pods.find_map(|it| it.annotations().get(names::CLUSTER_ID)?.parse().ok())
+}
+
+pub(super) fn source(pool: &NodePool) -> Option<EmptyDirVolumeSource> {
+    let size_limit = pool.storage.size.clone().map(Quantity);
+    pool.storage.is_ephemeral().then_some(EmptyDirVolumeSource { size_limit, medium: None })
+}
+
+/// The only volume of an ephemeral node. Every pod formats its own, so there is no directory to keep track of.
+pub(super) fn volume() -> NodeVolume {
+    let directory = Directory { id: Uuid::default(), formatted: true, removal: Removal::No };
+    NodeVolume {
+        id: 0,
+        size: Quantity::default(),
+        class: None,
+        claim: String::new(),
+        sub_path: None,
+        directory,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{claims, cluster, ephemeral_cluster, validated, volumes_there};
+
+    #[test]
+    fn the_type_of_existing_nodes_cannot_change() {
+        let (persistent, ephemeral) = (cluster(|_| {}), ephemeral_cluster(1));
+        let retained = Observed { claims: claims(&persistent), ..Observed::default() };
+        let error = validated(&ephemeral, &retained).unwrap_err().to_string();
+        assert!(error.contains("PVC data-0-demo-main-0 has persistent data"), "{error}");
+        let error = validated(&persistent, &volumes_there(&ephemeral)).unwrap_err().to_string();
+        assert!(error.contains("node demo-main-0 is ephemeral"), "{error}");
+    }
+
+    #[test]
+    fn a_node_keeps_its_id_when_its_stateful_set_is_deleted() {
+        let lost_sets = volumes_there(&ephemeral_cluster(3)).stateful_sets.split_off(2);
+        let observed = Observed { lost_sets, ..Observed::default() };
+        assert_eq!(validated(&ephemeral_cluster(1), &observed).unwrap().nodes[0].id.0, 2);
+    }
+
+    #[test]
+    fn a_new_size_limit_is_a_requested_change() {
+        let mut cluster = ephemeral_cluster(1);
+        let before = volumes_there(&cluster);
+        cluster.spec.node_pools[0].storage.size = Some("2Gi".to_owned());
+        let after = volumes_there(&cluster);
+        let volume = serde_json::json!(after.pods[0])["spec"]["volumes"][0].clone();
+        assert_eq!(volume, serde_json::json!({"name": "data-0", "emptyDir": {"sizeLimit": "2Gi"}}));
+        let request = |it: &Observed| it.stateful_sets[0].annotations()[names::REQUEST].clone();
+        assert!(after.claims.is_empty() && request(&before) != request(&after));
+    }
+}

@@ -1,0 +1,136 @@
+//! Histories of clusters with ephemeral storage.
+
+use super::{
+    TAIL,
+    api::{CLUSTERS, PODS, SETS, text},
+    harness::Verdict,
+    history::{History, Step},
+    manifests::{CLUSTER, TOPIC_NAMES, key},
+    on_large_stack,
+    play::{Player, ensure},
+};
+use Step::{DeleteOfNode, EditStatic, Scale, Settle, ToggleMissingImage, Wait};
+use std::collections::BTreeSet;
+
+const DELETE_ALL: [Step; 4] =
+    [DeleteOfNode(PODS, 0), DeleteOfNode(PODS, 1), DeleteOfNode(PODS, 2), Wait { seconds: 20 }];
+
+/// Runs `script` on a ready, secured cluster. `controllers` are persistent ones in a pool of their own.
+fn simulate(replicas: usize, controllers: usize, script: impl FnOnce(&mut Player) -> Verdict + Send) {
+    on_large_stack(|| {
+        let seed = ottla_testkit::seeds::asked("OTTLA_OPERATOR_SEED").unwrap_or(0);
+        let mut player = Player::new(seed, &History { replicas, is_secured: true, steps: Vec::new() });
+        (player.wanted.spec.is_ephemeral, player.wanted.spec.controllers) = (true, controllers);
+        if let Err(failure) = player.converge().and_then(|()| script(&mut player)) {
+            let trace = &player.harness.world.lock().trace;
+            panic!("{failure}\n{}", trace[trace.len().saturating_sub(TAIL)..].join("\n"));
+        }
+    });
+}
+
+impl Player {
+    fn take_all(&mut self, steps: &[Step]) -> Verdict {
+        steps.iter().try_for_each(|step| self.take(*step).map(|()| self.apply()))
+    }
+
+    /// Checks how many Kafka clusters have existed, and whether a loss of data was reported.
+    fn expect_clusters(&self, count: usize, is_loss_reported: bool) -> Verdict {
+        let world = self.harness.world.lock();
+        let found = (world.clusters.len(), world.trace.iter().any(|it| it.contains("EphemeralDataLost")));
+        ensure(found == (count, is_loss_reported), format!("clusters and reported loss are {found:?}"))?;
+        let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+        ensure(
+            *text(&cluster["status"]["clusterId"]) == *world.kafka().unwrap().image.cluster_id,
+            "the status has another cluster ID",
+        )
+    }
+
+    fn await_reason(&mut self, reason: &str, words: &str) -> Verdict {
+        self.harness.run_until(300, |world| {
+            let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+            let ready = cluster.condition("Ready");
+            ensure(ready["reason"] == reason && text(&ready["message"]).contains(words), ready.to_string())
+        })
+    }
+}
+
+#[test]
+fn replaced_pods_are_rebuilt_from_their_replicas() {
+    simulate(3, 0, |player| {
+        player.harness.world.lock().wipe_empty_dir(&key(PODS, "demo-main-2-0"));
+        player.play(&[DeleteOfNode(PODS, 0), Settle, DeleteOfNode(SETS, 1), Settle, EditStatic])?;
+        player.expect_clusters(1, false)
+    });
+}
+
+#[test]
+fn scaling_and_a_reverted_image_keep_the_data() {
+    simulate(3, 0, |player| {
+        player.take_all(&[ToggleMissingImage, Wait { seconds: 90 }, ToggleMissingImage, Settle])?;
+        player.take_all(&[Scale(5), Settle, Scale(3), DeleteOfNode(PODS, 4), Settle])?;
+        player.expect_clusters(1, false)
+    });
+}
+
+#[test]
+fn a_cluster_without_volumes_starts_empty_although_the_operator_crashes_after_each_write() {
+    simulate(3, 0, |player| {
+        player.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
+        player.take_all(&DELETE_ALL)?;
+        player.converge()?;
+        player.harness.world.lock().faults.crashed_after = None;
+        player.harness.run_for(60)?;
+        player.expect_clusters(2, true)
+    });
+}
+
+#[test]
+fn a_single_node_starts_empty_after_each_new_pod_and_not_after_a_crash() {
+    simulate(1, 0, |player| {
+        player.take_all(&[Step::KillProcess(0), Settle])?;
+        player.expect_clusters(1, false)?;
+        player.play(&[DeleteOfNode(PODS, 0), Settle, EditStatic, Settle, Step::DeleteTopic(0)])?;
+        player.expect_clusters(3, true)?;
+        let world = player.harness.world.lock();
+        ensure(world.kafka().unwrap().image.topics.by_name(TOPIC_NAMES[0]).is_none(), "the topic is kept")
+    });
+}
+
+#[test]
+fn an_empty_majority_never_replaces_the_surviving_voter() {
+    simulate(3, 0, |player| {
+        let started = |player: &Player| player.harness.world.lock().kafka().unwrap().nodes[&2].started;
+        let before = started(player);
+        player.take_all(&[
+            DeleteOfNode(PODS, 0),
+            DeleteOfNode(PODS, 1),
+            EditStatic,
+            Wait { seconds: 180 },
+        ])?;
+        player.await_reason("QuorumLost", "kubectl delete pods -n shop -l ottla.dev/cluster=demo")?;
+        player.expect_clusters(1, false)?;
+        ensure(started(player) == before, "the survivor was restarted")?;
+        player.take_all(&[DeleteOfNode(PODS, 2), Settle])?;
+        player.expect_clusters(2, true)
+    });
+}
+
+#[test]
+fn two_voters_are_restarted_only_after_a_third_has_joined() {
+    simulate(2, 0, |player| {
+        player.take_all(&[EditStatic])?;
+        player.await_reason("RolloutHeld", "fewer than 3 ephemeral controllers")?;
+        player.take_all(&[Scale(3), Settle])?;
+        player.expect_clusters(1, false)
+    });
+}
+
+#[test]
+fn persistent_controllers_keep_the_metadata_and_lost_partitions_start_empty() {
+    simulate(3, 1, |player| {
+        player.take_all(&[EditStatic, Settle])?;
+        player.expect_clusters(1, false)?;
+        player.play(&DELETE_ALL)?;
+        player.expect_clusters(1, true)
+    });
+}

@@ -146,8 +146,8 @@ async fn the_quorum_is_described_and_a_change_that_is_made_already_is_none() {
         (found.observers[0].id, found.observers[0].caught_up_ms, found.observers[0].fetched_ms),
         (3, 5, 7)
     );
-    admin.add_voter(ID, 1, ID, &endpoint()).await.unwrap();
-    admin.remove_voter(ID, 1, ID).await.unwrap();
+    admin.add_voter(ID.into(), 1, ID, &endpoint()).await.unwrap();
+    admin.remove_voter(ID.into(), 1, ID).await.unwrap();
 }
 
 #[tokio::test]
@@ -159,8 +159,8 @@ async fn without_the_lease_nothing_is_changed() {
         admin.grow_topics(&[("a", 2)]).await.map(drop),
         admin.alter_configs(&ConfigResource::topic("a".into()), &[]).await,
         admin.delete_topics(&[ID]).await.map(drop),
-        admin.add_voter(ID, 1, ID, &endpoint()).await,
-        admin.remove_voter(ID, 1, ID).await,
+        admin.add_voter(ID.into(), 1, ID, &endpoint()).await,
+        admin.remove_voter(ID.into(), 1, ID).await,
         admin.unregister(1).await,
     ];
     for result in results {

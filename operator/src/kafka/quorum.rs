@@ -4,6 +4,7 @@ use super::{
     admin::{Admin, TIMEOUT_MS},
     error::KafkaError,
 };
+use crate::ids::ClusterId;
 use ottla_client::CallError;
 use ottla_wire::{
     ErrorCode, Uuid,
@@ -114,7 +115,7 @@ impl Admin {
     /// The controller's refusal.
     pub async fn add_voter(
         &self,
-        cluster_id: Uuid,
+        cluster_id: ClusterId,
         id: i32,
         directory: Uuid,
         endpoint: &Endpoint,
@@ -144,7 +145,12 @@ impl Admin {
     ///
     /// # Errors
     /// The controller's refusal.
-    pub async fn remove_voter(&self, cluster_id: Uuid, id: i32, directory: Uuid) -> Result<(), KafkaError> {
+    pub async fn remove_voter(
+        &self,
+        cluster_id: ClusterId,
+        id: i32,
+        directory: Uuid,
+    ) -> Result<(), KafkaError> {
         let request = RemoveRaftVoterRequest {
             cluster_id: Some(cluster_id.to_string().into()),
             voter_id: id,

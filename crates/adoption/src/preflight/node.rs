@@ -155,6 +155,13 @@ impl SourceNode {
         if !meta.contains_key("directory.id") {
             return refuse(format!("pod {pod}: {directory} has no directory ID: upgrade Kafka to 3.9 first"));
         }
+        let cluster_id = meta.get("cluster.id").map_or("", String::as_str);
+        let is_plain = cluster_id.bytes().all(|it| it.is_ascii_alphanumeric() || b"-_".contains(&it));
+        if !is_plain || cluster_id.starts_with('-') || !(1..=64).contains(&cluster_id.len()) {
+            return refuse(format!(
+                "pod {pod}: the operator cannot use the cluster ID {cluster_id:?}: {USE_MIRRORMAKER}"
+            ));
+        }
         Ok(SourceVolume { id, claim, path, meta })
     }
 

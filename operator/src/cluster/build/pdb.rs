@@ -44,7 +44,9 @@ pub fn build(
         let is_missed = nodes.len() > 1 || is_recovering;
         let is_closed = cluster.mode == Mode::Running && is_missed && !evictable.contains(id);
         let node = (names::NODE.to_owned(), id.to_string());
-        budget(cluster, name, Some(node), usize::from(is_closed), is_recovering)
+        // A crashed pod with ephemeral storage may still have the last copy of its data.
+        let holds_data = is_closed && cluster.nodes.iter().any(|it| it.id == *id && it.ephemeral.is_some());
+        budget(cluster, name, Some(node), usize::from(is_closed), is_recovering || holds_data)
     };
     nodes.iter().map(of_node).collect()
 }
@@ -79,10 +81,10 @@ fn budget(
     name: &str,
     label: Option<(String, String)>,
     available: usize,
-    is_recovering: bool,
+    protects_unready: bool,
 ) -> PodDisruptionBudget {
     let of_cluster = (names::CLUSTER.to_owned(), cluster.name.clone());
-    let policy = if is_recovering { "IfHealthyBudget" } else { "AlwaysAllow" };
+    let policy = if protects_unready { "IfHealthyBudget" } else { "AlwaysAllow" };
     let mut labels = names::labels(&cluster.name);
     labels.extend(label.clone());
     PodDisruptionBudget {

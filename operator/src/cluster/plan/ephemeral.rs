@@ -15,7 +15,7 @@ use crate::{
         observe::{Observed, last_served::named, pod},
         spec::{ValidatedCluster, identity},
     },
-    ids::Uuid,
+    ids::{ClusterId, Uuid},
     names,
 };
 use aws_lc_rs::digest::{SHA256, digest};
@@ -63,7 +63,7 @@ pub fn plan(
     let starts_empty = started().next().is_none();
     let (cluster_id, initial) = if starts_empty {
         let Some(initial) = initial_voters(cluster, waiting) else { return Plan::default() };
-        (fresh(), Some(initial))
+        (fresh().into(), Some(initial))
     } else {
         let mut staying = started().filter(|it| !pod::is_leaving(it));
         (cluster.cluster_id, staying.find_map(|it| it.annotations().get(names::INITIAL_VOTERS).cloned()))
@@ -101,7 +101,7 @@ fn directory_id(pod: &Pod) -> Uuid {
 }
 
 /// The resource version keeps a delayed write from changing the decision.
-fn release(pod: &Pod, cluster_id: Uuid, initial: Option<&str>) -> Value {
+fn release(pod: &Pod, cluster_id: ClusterId, initial: Option<&str>) -> Value {
     let gates = pod.spec.iter().flat_map(|it| it.scheduling_gates.iter().flatten());
     let others: Vec<_> = gates.filter(|it| it.name != names::FORMAT_GATE).collect();
     let option = initial.map_or_else(|| JOIN.to_owned(), |it| format!("--initial-controllers={it}"));

@@ -14,7 +14,7 @@ use crate::{
         KafkaCluster, KafkaClusterSpec,
         cluster::{Mode, NodePool, Role},
     },
-    ids::Uuid,
+    ids::{ClusterId, Uuid},
     names,
 };
 use k8s_openapi::{
@@ -136,7 +136,7 @@ pub(super) fn known_sets(observed: &Observed) -> Cow<'_, [StatefulSet]> {
 }
 
 /// The ID that the pods of an ephemeral quorum were formatted with. The status can still have an older one.
-pub(super) fn cluster_id(nodes: &[Node], observed: &Observed) -> Option<Uuid> {
+pub(super) fn cluster_id(nodes: &[Node], observed: &Observed) -> Option<ClusterId> {
     if nodes.iter().any(|it| it.ephemeral.is_none()) {
         return None;
     }

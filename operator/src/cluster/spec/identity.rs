@@ -8,7 +8,7 @@
 
 use crate::{
     crd::{KafkaCluster, cluster::Role},
-    ids::{NodeId, Uuid},
+    ids::{ClusterId, NodeId, Uuid},
     names::{self, pool_and_id},
 };
 use k8s_openapi::api::{
@@ -22,7 +22,7 @@ use std::collections::{BTreeMap, BTreeSet};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     /// Kafka's cluster id.
-    pub cluster_id: Uuid,
+    pub cluster_id: ClusterId,
     /// The nodes, by id.
     pub nodes: BTreeMap<NodeId, NodeIdentity>,
     /// Those that the quorum begins or began with, by id; they need not be among `nodes` any more.
@@ -108,7 +108,7 @@ struct Recorded {
     node: NodeId,
     pool: String,
     volume: i32,
-    cluster_id: Uuid,
+    cluster_id: ClusterId,
     directory: Directory,
     /// Whether the node is among the first voters.
     first_voter: bool,
@@ -138,9 +138,9 @@ pub enum IdentityError {
         /// Name of the claim.
         claim: String,
         /// Its cluster id.
-        found: Uuid,
+        found: String,
         /// The cluster id in use.
-        expected: Uuid,
+        expected: String,
     },
 }
 
@@ -259,14 +259,16 @@ fn cluster_id(
     cluster: &KafkaCluster,
     recorded: &[Recorded],
     fresh: &mut impl FnMut() -> Uuid,
-) -> Result<Uuid, IdentityError> {
+) -> Result<ClusterId, IdentityError> {
     let told = cluster.status.as_ref().and_then(|s| s.cluster_id.as_ref()).and_then(|id| id.parse().ok());
-    let expected = told.or_else(|| recorded.first().map(|r| r.cluster_id)).unwrap_or_else(fresh);
+    let expected = told.or_else(|| recorded.first().map(|r| r.cluster_id)).unwrap_or_else(|| fresh().into());
     match recorded.iter().find(|r| r.cluster_id != expected) {
         None => Ok(expected),
-        Some(other) => {
-            Err(IdentityError::ClusterIds { claim: other.claim.clone(), found: other.cluster_id, expected })
-        }
+        Some(other) => Err(IdentityError::ClusterIds {
+            claim: other.claim.clone(),
+            found: other.cluster_id.to_string(),
+            expected: expected.to_string(),
+        }),
     }
 }
 
@@ -279,10 +281,7 @@ fn lowest_free(taken: &mut BTreeSet<NodeId>) -> NodeId {
 /// Whose it is follows from its name, which nobody can change.
 fn read(cluster: &str, claim: &PersistentVolumeClaim) -> Result<Recorded, IdentityError> {
     let unreadable = |key| IdentityError::Unreadable { claim: claim.name_any(), key };
-    let id = |key| {
-        let text = claim.annotations().get(key).ok_or_else(|| unreadable(key))?;
-        text.parse().map_err(|_| unreadable(key))
-    };
+    let text = |key| claim.annotations().get(key).map_or("", String::as_str);
     let says = |key: &str| claim.annotations().get(key).is_some_and(|v| v == "true");
     let (volume, pool, node) =
         names::claimed(cluster, &names::standard_name(claim)).ok_or_else(|| unreadable(names::VOLUME))?;
@@ -291,9 +290,9 @@ fn read(cluster: &str, claim: &PersistentVolumeClaim) -> Result<Recorded, Identi
         node,
         pool,
         volume,
-        cluster_id: id(names::CLUSTER_ID)?,
+        cluster_id: text(names::CLUSTER_ID).parse().map_err(|()| unreadable(names::CLUSTER_ID))?,
         directory: Directory {
-            id: id(names::DIRECTORY_ID)?,
+            id: text(names::DIRECTORY_ID).parse().map_err(|_| unreadable(names::DIRECTORY_ID))?,
             formatted: says(names::FORMATTED),
             removal: Removal::of(claim),
         },

@@ -32,7 +32,7 @@ use crate::{
         pods::{Metadata, Resources},
         rollout::Rollout,
     },
-    ids::{NodeId, Uuid},
+    ids::{ClusterId, NodeId},
     names,
     triggers::ClusterKey,
 };
@@ -61,7 +61,7 @@ pub struct ValidatedCluster {
     /// Whether the nodes run.
     pub mode: Mode,
     /// Kafka's cluster id.
-    pub cluster_id: Uuid,
+    pub cluster_id: ClusterId,
     /// Nodes, by id.
     pub nodes: Vec<Node>,
     /// `id@host:port:directory-id` of those that the quorum begins with, joined by commas.

@@ -1,6 +1,10 @@
 //! A `KafkaObjectStore` as one cluster uses it: its location and its broker properties.
 
-use crate::{crd::KafkaObjectStoreSpec, ids::Uuid, names};
+use crate::{
+    crd::KafkaObjectStoreSpec,
+    ids::{ClusterId, Uuid},
+    names,
+};
 use serde::{Deserialize, Serialize};
 use std::net::Ipv6Addr;
 
@@ -72,12 +76,12 @@ impl StorePurpose {
 
 impl AppliedStore {
     /// Identifies the objects of a cluster. PVCs record this text, so its format must not change.
-    pub fn location(&self, cluster_id: Uuid) -> String {
+    pub fn location(&self, cluster_id: ClusterId) -> String {
         self.url(&self.prefix(cluster_id))
     }
 
     /// Where the backup of a cluster is.
-    pub fn backup_location(&self, cluster_id: Uuid) -> String {
+    pub fn backup_location(&self, cluster_id: ClusterId) -> String {
         self.url(&format!("{}backups/{cluster_id}/", self.base_prefix()))
     }
 
@@ -102,7 +106,7 @@ impl AppliedStore {
     }
 
     /// The `rsm.config.*` properties of a broker.
-    pub fn properties(&self, cluster_id: Uuid) -> Vec<(String, String)> {
+    pub fn properties(&self, cluster_id: ClusterId) -> Vec<(String, String)> {
         self.properties_for(StorePurpose::Tiering, self.prefix(cluster_id))
     }
 
@@ -155,13 +159,13 @@ impl AppliedStore {
             return Err("the endpoint must be an http:// or https:// URL with a valid host and port");
         }
         let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._=/:[]".contains(it);
-        if !self.properties(Uuid::default()).iter().all(|(_, value)| value.chars().all(is_plain)) {
+        if !self.properties(Uuid::default().into()).iter().all(|(_, value)| value.chars().all(is_plain)) {
             return Err("names and prefixes can contain only letters, digits, '-', '.', '_', '=' and '/'");
         }
         Ok(())
     }
 
-    fn prefix(&self, cluster_id: Uuid) -> String {
+    fn prefix(&self, cluster_id: ClusterId) -> String {
         self.key_prefix.clone().unwrap_or_else(|| format!("{}{cluster_id}/tiered/", self.base_prefix()))
     }
 

@@ -17,7 +17,7 @@ fn a_new_cluster_gets_the_lowest_ids() {
         found.nodes.iter().map(|n| (n.id.0, n.name.as_str())).collect::<Vec<_>>(),
         [(0, "demo-main-0")]
     );
-    assert_ne!(found.cluster_id, found.nodes[0].volumes[0].directory.id);
+    assert_ne!(found.cluster_id, found.nodes[0].volumes[0].directory.id.into());
     assert_eq!(found.image, "ottla-broker:1");
 }
 
@@ -106,7 +106,7 @@ fn a_cluster_that_lost_its_claims_keeps_its_id() {
     let mut found = cluster(|_| {});
     let id = Uuid::from_bytes([42; 16]);
     found.status = Some(serde_json::from_value(json!({"clusterId": id.to_string()})).unwrap());
-    assert_eq!(validated(&found, &Observed::default()).unwrap().cluster_id, id);
+    assert_eq!(validated(&found, &Observed::default()).unwrap().cluster_id, id.into());
 }
 
 #[test]

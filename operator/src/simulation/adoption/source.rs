@@ -17,7 +17,8 @@ use ottla_client::admin::Purpose;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 use serde_json::{Value, json};
 
-pub const CLUSTER_ID: &str = "c2hvcC1leGFtcGxlLTAwMQ";
+/// As the Bitnami chart generates it: not the canonical text of a UUID.
+pub const CLUSTER_ID: &str = "T0YYUCEvDJpzcZxfEQnZbl";
 pub const PASSWORD: &str = "her-old-password";
 const POD_SETS: &str = "strimzipodsets";
 

@@ -51,7 +51,11 @@ pub fn take_part(
     }
     if observed.kube_nodes.is_none() && cluster.has_ephemeral_brokers() {
         // Drains are invisible, so one budget covers all pods. It opens only if any of them can go.
-        if views.iter().all(|v| v.is_ready() && ephemeral::can_discard(v, views, answers).is_ok()) {
+        let is_spare = |v| ephemeral::can_discard(v, views, answers).is_ok();
+        if views
+            .iter()
+            .all(|v| v.is_ready() && is_spare(v) && risk::unwanted(cluster, answers, v.node).is_none())
+        {
             plan.evictable.extend(views.iter().map(|v| v.node.id));
         }
         return;

@@ -8,8 +8,9 @@ use crate::{
         spec::{Node, ValidatedCluster, identity},
     },
     kafka::{Quorum, quorum::Replica},
-    metadata,
+    metadata, names,
 };
+use kube::ResourceExt;
 
 /// Checks that the other nodes can rebuild this one. The error is the reason to wait.
 pub fn can_discard(view: &View<'_>, views: &[View<'_>], answers: &KafkaState) -> Result<(), String> {
@@ -20,7 +21,7 @@ pub fn can_discard(view: &View<'_>, views: &[View<'_>], answers: &KafkaState) ->
     if !has_data(view) || is_alone || views.iter().filter(|it| has_data(it)).all(fails) {
         return Ok(());
     }
-    if view.node.is_controller() {
+    if runs_controller(view) {
         let quorum = answers.quorum.as_ref().filter(|it| it.leader.is_some());
         keeps_quorum(view, views, quorum.ok_or("there is no active controller to rebuild it from")?)?;
     }
@@ -49,6 +50,11 @@ pub fn loss(cluster: &ValidatedCluster, answers: &KafkaState, node: &Node) -> Op
     Some(format!("topic {} would lose records that are only on this node's ephemeral storage", topic.name))
 }
 
+/// A node that is to become a controller can vote only after its restart.
+fn runs_controller(view: &View<'_>) -> bool {
+    view.node.is_controller() && view.pod.is_none_or(|it| it.labels().contains_key(names::CONTROLLER))
+}
+
 fn has_data(view: &View<'_>) -> bool {
     let has_started =
         |it| identity::has_formatted(it) || pod::container(it).is_some_and(|it| it.restart_count > 0);
@@ -61,7 +67,7 @@ fn keeps_quorum(view: &View<'_>, views: &[View<'_>], quorum: &Quorum) -> Result<
     let intact: Vec<_> =
         others.filter(|it| !is_down(it.id) && is_intact(it, quorum)).map(|it| it.id).collect();
     let mut controllers =
-        views.iter().map(|it| it.node).filter(|it| it.is_controller() && it.id != view.node.id);
+        views.iter().filter(|it| runs_controller(it)).map(|it| it.node).filter(|it| it.id != view.node.id);
     if let Some(other) = controllers.find(|it| view.is_ready() && !intact.contains(&it.id.0)) {
         return Err(format!("controller {} has not caught up as a voter yet", other.id));
     }
@@ -100,7 +106,20 @@ mod tests {
 
     /// Whether node 1 of three can be deleted.
     fn verdict(has_crashed: bool, observers: &[Replica], isr: &[i32]) -> Result<(), String> {
+        verdict_with_voters(0, has_crashed, observers, isr)
+    }
+
+    /// The pods below `first_voter` do not have their controller role yet.
+    fn verdict_with_voters(
+        first_voter: usize,
+        has_crashed: bool,
+        observers: &[Replica],
+        isr: &[i32],
+    ) -> Result<(), String> {
         let mut observed = volumes_there(&ephemeral_cluster(3));
+        for pod in &mut observed.pods[..first_voter] {
+            pod.labels_mut().remove(names::CONTROLLER).unwrap();
+        }
         if has_crashed {
             let broker = json!({"name": "broker", "restartCount": 3, "state": {"waiting": {"reason": "CrashLoopBackOff"}}});
             observed.pods[1].status = serde_json::from_value(json!({"containerStatuses": [broker]})).unwrap();
@@ -113,7 +132,8 @@ mod tests {
         image
             .apply(&PartitionRecord { partition_id: 0, topic_id, replicas, isr, ..Default::default() }.into())
             .unwrap();
-        let voters = vec![replica(0, 1, 5000), replica(1, 2, 9000), replica(2, 3, 9000)];
+        let voters =
+            vec![replica(0, 1, 5000), replica(1, 2, 9000), replica(2, 3, 9000)].split_off(first_voter);
         let quorum = Some(Quorum { leader: Some(2), voters, observers: observers.to_vec() });
         let views = views(&cluster, &workload, &observed);
         can_discard(&views[1], &views, &KafkaState { quorum, placement: None, image: Some(image.into()) })
@@ -125,6 +145,11 @@ mod tests {
         assert!(verdict(false, &successor, &[0, 1, 2]).unwrap_err().contains("controller 0"));
         assert!(verdict(true, &successor, &[0, 2]).unwrap_err().contains("majority"));
         assert_eq!(verdict(false, &predecessor, &[0, 1, 2]), Ok(()));
+    }
+
+    #[test]
+    fn brokers_that_become_controllers_do_not_wait_for_each_other() {
+        assert_eq!(verdict_with_voters(2, false, &[], &[0, 1, 2]), Ok(()));
     }
 
     #[test]

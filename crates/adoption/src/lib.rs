@@ -1,4 +1,4 @@
-//! Takes over a running Strimzi or Bitnami cluster node by node (`docs/decisions/0040`).
+//! Takes over a running Strimzi or Bitnami cluster node by node (`docs/decisions/0039`).
 //!
 //! [`preflight`] reads the cluster and makes an [`AdoptionPlan`]. A [`Procedure`] carries it out, rolls it
 //! back or commits it. All I/O goes through [`Platform`], which `kubectl ottla` and the operator's simulation

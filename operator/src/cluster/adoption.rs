@@ -1,4 +1,4 @@
-//! The reconciliation of a cluster that can still be given back (docs/decisions/0040).
+//! The reconciliation of a cluster that can still be given back (docs/decisions/0039).
 //!
 //! `kubectl ottla adopt` decides when a node moves. The operator only starts and stops nodes as
 //! `spec.adoption` requires, and renews their certificates. It changes nothing in Kafka.

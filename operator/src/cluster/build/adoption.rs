@@ -1,4 +1,4 @@
-//! What an adopted cluster renders in addition (docs/decisions/0040).
+//! What an adopted cluster renders in addition (docs/decisions/0039).
 
 use crate::{
     cluster::spec::{Node, ValidatedCluster},

@@ -10,7 +10,7 @@ pub enum AdoptionError {
     #[error("{0}")]
     Refused(String),
     /// A wait did not end in time.
-    #[error("timed out waiting until {goal}: {obstacle}")]
+    #[error("gave up waiting until {goal}: {obstacle}")]
     Timeout {
         /// What was waited for.
         goal: String,

@@ -57,7 +57,9 @@ pub async fn confirm(pass: &Pass<'_>, works: &[Work<'_>]) {
         return;
     }
     let news = News::of(works);
-    let listener = names::kafka_listener("replication");
+    let adoption = pass.input.cluster.as_ref().and_then(|it| it.spec.adoption.as_ref());
+    let listener =
+        adoption.map_or_else(|| names::kafka_listener("replication"), |it| it.replication_listener.clone());
     let brokers = pass.image.cluster.brokers.values().filter(|it| it.is_active());
     let endpoints = brokers.filter_map(|it| it.endpoints.iter().find(|found| *found.name == *listener));
     let admins: Vec<_> = endpoints

@@ -1448,7 +1448,7 @@ spec:
                       - message: 'spec.nodePools[].roles: the broker role cannot be removed from a pool; add a controller-only pool, then scale this pool down'
                         rule: '!(''broker'' in oldSelf) || ''broker'' in self'
                     storage:
-                      description: Persistent storage of each node.
+                      description: Storage of each node.
                       properties:
                         deletionPolicy:
                           default: Retain
@@ -1484,10 +1484,27 @@ spec:
                             rule: '!has(self.labels) || self.labels.all(k, !k.startsWith(''ottla.dev/'') && !(k in [''app.kubernetes.io/name'', ''app.kubernetes.io/instance'', ''app.kubernetes.io/managed-by'']))'
                           - message: 'metadata.annotations: ottla.dev/* is reserved for the operator'
                             rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''ottla.dev/''))'
+                        size:
+                          description: |-
+                            `sizeLimit` of the `emptyDir`, such as `2Gi`, for type `ephemeral`. Kubernetes evicts a pod that
+                            exceeds it, which deletes its data. Changes cause a rolling restart. Default: no limit.
+                          maxLength: 32
+                          nullable: true
+                          pattern: ^[0-9]+(\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$
+                          type: string
+                        type:
+                          description: |-
+                            `persistent` stores data in PVCs. `ephemeral` stores it in an `emptyDir`, which is deleted with its pod,
+                            and is meant for tests. Cannot be changed. Default: `persistent`.
+                          enum:
+                          - persistent
+                          - ephemeral
+                          nullable: true
+                          type: string
                         volumes:
                           description: |-
                             Volumes of each node. Each is one PVC and one log directory, so several give JBOD storage. The first
-                            also stores the metadata log and cannot be removed or reordered.
+                            also stores the metadata log and cannot be removed or reordered. Required for persistent storage.
                           items:
                             description: A persistent volume of each node.
                             properties:
@@ -1557,9 +1574,14 @@ spec:
                           x-kubernetes-validations:
                           - message: 'spec.nodePools[].storage.volumes: the first volume holds the metadata log and cannot be removed or reordered'
                             rule: self[0].id == oldSelf[0].id
-                      required:
-                      - volumes
                       type: object
+                      x-kubernetes-validations:
+                      - message: spec.nodePools[].storage.volumes is required for persistent storage, and not allowed for type ephemeral
+                        rule: (has(self.type) && self.type == 'ephemeral') != has(self.volumes)
+                      - message: spec.nodePools[].storage.size is only allowed for type ephemeral; set volumes[].size
+                        rule: '!has(self.size) || !has(self.volumes)'
+                      - message: spec.nodePools[].storage.type cannot be changed; create another KafkaCluster
+                        rule: has(self.volumes) == has(oldSelf.volumes)
                   required:
                   - name
                   - replicas
@@ -1568,7 +1590,7 @@ spec:
                   type: object
                   x-kubernetes-validations:
                   - message: spec.nodePools[].storage.volumes[].autoGrow is only allowed in pools with the broker role
-                    rule: '''broker'' in self.roles || !self.storage.volumes.exists(v, has(v.autoGrow))'
+                    rule: '''broker'' in self.roles || !has(self.storage.volumes) || !self.storage.volumes.exists(v, has(v.autoGrow))'
                 maxItems: 16
                 minItems: 1
                 type: array

@@ -10,6 +10,8 @@ use crate::json::{Fields, inverse, merged};
 use crate::kinds::{PODS, PVCS, SERVICES, STATEFUL_SETS, STRIMZI_POD_SETS};
 use crate::plan::{CLUSTER_LABEL, PlannedNode, SourceKind, pod_selector};
 
+const MAX_CRASHES: u64 = 4;
+
 impl Procedure<'_> {
     pub(super) fn take(&self, node: &PlannedNode) -> Result<()> {
         let (taken, count) = (self.position(node) + 1, self.plan.nodes.len());
@@ -60,6 +62,7 @@ impl Procedure<'_> {
             false => Ok(None),
         })?;
         self.resize_workload(node, taken)?;
+        self.until_new_pod_is_ready(node)?;
         self.until_recovered(node)
     }
 
@@ -148,6 +151,24 @@ impl Procedure<'_> {
             SourceKind::Bitnami => (STATEFUL_SETS, json!({"replicas": left.count()})),
         };
         self.amend(kind, &node.workload, &json!({"spec": spec})).map(drop)
+    }
+
+    /// A crash loop ends the wait early, because the cluster has no spare node meanwhile.
+    fn until_new_pod_is_ready(&self, node: &PlannedNode) -> Result<()> {
+        let goal = format!("node {} has started", node.id);
+        self.until(&goal, || {
+            let pod = self.platform.get(PODS, &node.new_pod())?.unwrap_or_default();
+            if pod.is("Ready") {
+                return Ok(None);
+            }
+            let crashes = pod.at("/status/containerStatuses/0/restartCount").as_u64();
+            match self.unready_pod(&self.progress()?, None)? {
+                Some(obstacle) if crashes >= Some(MAX_CRASHES) => {
+                    Err(AdoptionError::Timeout { goal: goal.clone(), obstacle })
+                }
+                obstacle => Ok(obstacle),
+            }
+        })
     }
 
     /// After a rejected pod, Strimzi tries again only when its pod set changes, or five minutes later.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::state::{CONCURRENT_RUN, NodeState, Progress};
 use super::{Obstacle, Procedure};
@@ -27,6 +27,17 @@ fn endpoint(
     NodeEndpoint { pod: pod(progress, node), port, credentials: listener.credentials.clone() }
 }
 
+/// Why a pod does not run. A node that is given back takes its log with it.
+fn failure(pod: &Value) -> String {
+    let container = pod.at("/status/containerStatuses/0");
+    let details = [
+        pod.condition("PodScheduled").text("/message"),
+        container.text("/state/waiting/reason"),
+        container.text("/lastState/terminated/message").trim_end().lines().next_back().unwrap_or_default(),
+    ];
+    details.into_iter().filter(|it| !it.is_empty()).flat_map(|it| [": ", it]).collect()
+}
+
 impl Procedure<'_> {
     pub(super) fn is_ready(&self, pod: &str) -> Result<bool> {
         Ok(self.platform.get(PODS, pod)?.is_some_and(|it| it.is("Ready") && !it.is_terminating()))
@@ -37,14 +48,7 @@ impl Procedure<'_> {
         let problem = |name: String| match pods.iter().find(|it| it.name() == name) {
             None => Some(format!("pod {name} does not exist")),
             Some(pod) if pod.is("Ready") && !pod.is_terminating() => None,
-            Some(pod) => Some(
-                format!(
-                    "pod {name} is not ready {}",
-                    pod.text("/status/containerStatuses/0/state/waiting/reason")
-                )
-                .trim_end()
-                .to_owned(),
-            ),
+            Some(pod) => Some(format!("pod {name} is not ready{}", failure(pod))),
         };
         Ok(self
             .plan

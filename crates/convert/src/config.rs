@@ -164,9 +164,14 @@ fn listener_override(property: &Property<'_>, rest: &str, cluster: &Cluster) -> 
 }
 
 /// The `config` of a KafkaTopic.
-pub fn topic(field: &Field<'_>) -> Properties {
+pub fn topic(field: &Field<'_>, cluster: Option<&Cluster>) -> Properties {
     let entry = |property: Property<'_>| {
-        let value = checked(&property, keys::topic(&property.key), keys::Scope::Topic)?;
+        let mut value = checked(&property, keys::topic(&property.key), keys::Scope::Topic)?;
+        if property.key == "min.insync.replicas"
+            && let Some((cluster, replicas)) = cluster.zip(value.as_i64())
+        {
+            value = cluster.limit_replicas(&property.source, replicas).into();
+        }
         if property.key == "remote.storage.enable" && value == true {
             property.source.changed("requires spec.tieredStorage (docs/operations/tiered-storage.md)");
         }

@@ -31,7 +31,7 @@ pub struct Options {
     pub cluster: Option<String>,
     /// Namespace of all converted resources. Default: that of the source.
     pub namespace: Option<String>,
-    /// Major version of the Bitnami chart. Default: inferred from the keys.
+    /// Major version of the Bitnami chart. Default: the release's, or inferred from the keys.
     pub chart_version: Option<u32>,
     /// Unsupported fields that may be dropped, each as `PATH` or `OBJECT:PATH`.
     pub allow_drop: Vec<String>,
@@ -98,19 +98,38 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
         documents.extend(input::parse(input)?);
     }
     let (manifests, rest): (Vec<_>, Vec<_>) = documents.into_iter().partition(strimzi::recognizes);
-    let (values, unrelated): (Vec<_>, Vec<_>) = rest
-        .into_iter()
-        .partition(|it| (manifests.is_empty() || !it.from_directory) && bitnami::recognizes(it, options));
-    let values = bitnami::merge(values)?;
-    if manifests.is_empty() && values.is_none() {
+    let (mut releases, mut owners, mut files, mut unrelated) =
+        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    for document in rest {
+        let is_wanted = manifests.is_empty() || !document.from_directory;
+        let found = if is_wanted { bitnami::releases(&document) } else { Vec::new() };
+        if !found.is_empty() {
+            releases.extend(found);
+            owners.push(document);
+        } else if is_wanted && bitnami::recognizes(&document, options) {
+            files.push(document);
+        } else {
+            unrelated.push(document);
+        }
+    }
+    if let Some(values) = bitnami::merge(files)? {
+        if !releases.is_empty() {
+            values
+                .root()
+                .invalid("cannot be combined with a HelmRelease or Application: pass only one of them");
+        }
+        releases.push(bitnami::Release { values, name: None, namespace: None, version: None });
+    }
+    if manifests.is_empty() && releases.is_empty() {
         return Err(ConvertError::NothingFound);
     }
     let mut resources = strimzi::convert(&manifests, options);
-    resources.extend(values.iter().flat_map(|it| bitnami::convert(it, options)));
+    resources.extend(releases.iter().flat_map(|it| bitnami::convert(it, options)));
     for document in &unrelated {
         document.skip("not a Strimzi resource or Bitnami values. Keep it if you still need it");
     }
-    let documents = manifests.into_iter().chain(values).chain(unrelated);
+    let documents =
+        manifests.into_iter().chain(owners).chain(releases.into_iter().map(|it| it.values)).chain(unrelated);
     let findings = documents.flat_map(Document::finish).map(|it| it.waived_by(&options.allow_drop)).collect();
     let mut conversion = Conversion { resources, findings };
     if conversion.errors() > 0 {

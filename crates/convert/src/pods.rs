@@ -2,6 +2,7 @@
 
 use serde_json::{Map, Value, json};
 
+use crate::Outcome;
 use crate::field::{Field, scalar};
 use crate::output::{put, text_at};
 use crate::sensitive::is_sensitive;
@@ -9,6 +10,7 @@ use crate::sensitive::is_sensitive;
 pub const JVM: &str = "Ottla does not run on a JVM";
 pub const PROBES: &str = "Ottla has its own probes, which spec.pods can tune";
 pub const EXTRAS: &str = "written for the source's image. If you still need it, see docs/operations/pods.md";
+const TEMPLATE: &str = "contains a Helm template: replace it with its result";
 const BROKER_CONTAINER: &str = "broker";
 /// Labels and annotations that belong to a tool. Copying them would hand it the new objects.
 const OWNED_KEYS: [&str; 9] = [
@@ -25,7 +27,7 @@ const OWNED_KEYS: [&str; 9] = [
 
 /// Labels or annotations, without those of the source's and our tools.
 pub fn labels(field: &Field<'_>) -> Map<String, Value> {
-    let mut all = strings(field);
+    let mut all = literals(field);
     all.retain(|key, _| {
         let is_owned = OWNED_KEYS.iter().any(|it| key.starts_with(it));
         let is_converted = ["cluster", "kraft", "node-pools", "next-node-ids", "managed"]
@@ -34,13 +36,29 @@ pub fn labels(field: &Field<'_>) -> Map<String, Value> {
         if is_owned && !is_converted {
             field.key(key).dropped("belongs to the tool that manages the object");
         }
+        if !is_owned && is_template(key, &field.key(key)) {
+            field.key(key).report(Outcome::Unsupported, TEMPLATE);
+            return false;
+        }
         !is_owned
     });
     all
 }
 
-/// A mapping of strings.
+/// The labels of a selector. None can be dropped, because the selector would match more.
 pub fn strings(field: &Field<'_>) -> Map<String, Value> {
+    for (_, entry) in field.entries().iter().filter(|(key, it)| is_template(key, it)) {
+        entry.invalid(TEMPLATE);
+    }
+    literals(field)
+}
+
+/// Helm renders only chart values. In a resource the braces are literal, as in Vault's annotations.
+fn is_template(key: &str, entry: &Field<'_>) -> bool {
+    entry.document.kind().is_empty() && (key.contains("{{") || text_at(entry.value, "").contains("{{"))
+}
+
+fn literals(field: &Field<'_>) -> Map<String, Value> {
     let text =
         |it: &Field<'_>| it.parsed("must be a string", |text| Some(text.to_owned())).unwrap_or_default();
     field.entries().iter().map(|(key, it)| ((*key).to_owned(), text(it).into())).collect()

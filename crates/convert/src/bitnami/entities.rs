@@ -17,7 +17,7 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
         ["client.users", "client.passwords"]
     }
     .map(|it| sasl.at(it));
-    let Some(kind) = credential_type(&users, cluster) else {
+    let Some(kind) = credential_type(cluster) else {
         sasl.dropped("no client listener uses SASL");
         chart
             .versioned("sasl", &["auth.sasl", "auth.saslMechanisms"])
@@ -62,8 +62,8 @@ fn secret(name: &str, namespace: &str, data: Map<String, Value>) -> Value {
     secret
 }
 
-/// The SCRAM credential that the listeners accept, which also serves for PLAIN.
-fn credential_type(users: &Field<'_>, cluster: &Cluster) -> Option<&'static str> {
+/// The users' authentication type. With either one, they can use every mechanism of a `sasl` listener.
+fn credential_type(cluster: &Cluster) -> Option<&'static str> {
     let authentication = cluster
         .listeners
         .iter()
@@ -73,16 +73,11 @@ fn credential_type(users: &Field<'_>, cluster: &Cluster) -> Option<&'static str>
     let accepts = |name: &str| {
         text_at(authentication, "/type") == name || mechanisms.is_some_and(|it| it.contains(&name.into()))
     };
-    if accepts("scram-sha-256") {
-        if !accepts("scram-sha-512") {
-            return Some("scram-sha-256");
-        }
-        users.changed(
-            "users get a SCRAM-SHA-512 credential. If one logs in with SCRAM-SHA-256, change \
-             its authentication.type",
-        );
-    }
-    Some("scram-sha-512")
+    Some(if accepts("scram-sha-256") && !accepts("scram-sha-512") {
+        "scram-sha-256"
+    } else {
+        "scram-sha-512"
+    })
 }
 
 /// The chart's Secret has all passwords in one comma-separated key, so only a single user can refer to it.
@@ -145,7 +140,7 @@ fn topic(source: &Field<'_>, defaults: &Field<'_>, cluster: &Cluster) -> Option<
         // The chart never deletes a topic.
         "deletionPolicy": "Retain",
     });
-    put(&mut spec, "config", config::topic(&source.at("config")));
+    put(&mut spec, "config", config::topic(&source.at("config"), Some(cluster)));
     let name = names::resource(&topic);
     put(&mut spec, "topicName", Some(topic).filter(|it| *it != name));
     Some(resource("KafkaTopic", &name, &cluster.namespace, spec))

@@ -8,7 +8,7 @@ use crate::output::{self, text_at};
 use crate::{ConvertError, Options};
 
 /// The chart version that split the nodes into `controller` and `broker`, and enabled SASL by default.
-const FIRST_WITH_ROLES: u32 = 24;
+pub const FIRST_WITH_ROLES: u32 = 24;
 /// The chart version that made KRaft the default.
 const FIRST_WITH_KRAFT: u32 = 22;
 const CURRENT_KEYS: [&str; 10] = [
@@ -41,19 +41,19 @@ const DISTINCTIVE_KEYS: [&str; 12] = [
     "/advertisedListeners",
 ];
 const COMMON_KEYS: [&str; 4] = ["/zookeeper", "/externalAccess", "/provisioning", "/extraEnvVars"];
-const MAX_NESTING: usize = 3;
+pub const MAX_NESTING: usize = 3;
 
 /// The values of one release.
 pub struct Chart<'a> {
     pub values: Field<'a>,
-    /// The major version, if the user gave it.
+    /// The major version, if the user or the release gave it.
     pub version: Option<u32>,
     /// Whether the chart is older than version 24.
     pub is_legacy: bool,
 }
 
 impl<'a> Chart<'a> {
-    pub fn new(document: &'a Document, options: &Options) -> Self {
+    pub fn new(document: &'a Document, version: Option<u32>) -> Self {
         let mut values = document.root();
         for key in location(&document.value, MAX_NESTING).unwrap_or_default() {
             // Kafka settings at the wrong level are left to the check for unconsumed fields.
@@ -68,13 +68,14 @@ impl<'a> Chart<'a> {
         }
         let looks_legacy = !has_any(values.value, &CURRENT_KEYS)
             && (has_any(values.value, &LEGACY_KEYS) || has_legacy_property(values.value));
-        let is_legacy = options.chart_version.map_or(looks_legacy, |it| it < FIRST_WITH_ROLES);
-        if options.chart_version.is_none() && is_legacy && !is_clearly_legacy(values.value) {
+        let is_legacy = version.map_or(looks_legacy, |it| it < FIRST_WITH_ROLES);
+        // Values for newer charts often have old keys too, so a guess must not remove authentication.
+        if version.is_none() && is_legacy && text_at(values.value, "/auth/clientProtocol").is_empty() {
             values.invalid(
                 "the chart version is unclear, and only charts from version 24 require SASL by default: pass \
                  --chart-version with the version that helm list shows",
             );
-        } else if options.chart_version.is_none() {
+        } else if version.is_none() {
             let layout = if is_legacy {
                 "23 or older (by default one node, no authentication)"
             } else {
@@ -84,7 +85,7 @@ impl<'a> Chart<'a> {
                 "read as values of chart {layout}. If that is wrong, pass --chart-version"
             ));
         }
-        let chart = Self { values, version: options.chart_version, is_legacy };
+        let chart = Self { values, version, is_legacy };
         chart.report_other_layout();
         chart
     }
@@ -164,7 +165,7 @@ pub fn merge(documents: Vec<Document>) -> Result<Option<Document>, ConvertError>
 }
 
 /// The keys that lead to the chart's values. They are empty unless the file is for an umbrella chart.
-fn location(value: &Value, depth: usize) -> Option<Vec<&str>> {
+pub fn location(value: &Value, depth: usize) -> Option<Vec<&str>> {
     if has_any(value, &DISTINCTIVE_KEYS)
         || has_legacy_property(value)
         || text_at(value, "/image/repository").ends_with("/kafka") && has_chart_keys(value)
@@ -187,13 +188,6 @@ fn has_chart_keys(value: &Value) -> bool {
         || [&CURRENT_KEYS[..], &LEGACY_KEYS, &DISTINCTIVE_KEYS, &COMMON_KEYS]
             .iter()
             .any(|it| has_any(value, it))
-}
-
-/// Users of newer charts often set `replicaCount` and `persistence` too, without effect.
-fn is_clearly_legacy(value: &Value) -> bool {
-    has_legacy_property(value)
-        || has_any(value, &["/auth", "/externalAccess/service", "/listeners/0", "/allowPlaintextListener"])
-        || value.get("zookeeper").is_some_and(|it| it.get("enabled") != Some(&Value::Bool(false)))
 }
 
 fn has_legacy_property(value: &Value) -> bool {

@@ -2,8 +2,8 @@
 
 use serde_json::{Value, json};
 
-use super::external;
 use super::layout::Chart;
+use super::{external, network_policy};
 use crate::cluster::{Cluster, Listener};
 use crate::field::Field;
 use crate::output::{merge, put};
@@ -35,7 +35,13 @@ pub fn convert(chart: &Chart<'_>, cluster: &mut Cluster) {
         merge(&mut listener.spec, security(chart, &source));
         cluster.listeners.push(listener);
     }
-    network_policy(&chart.at("networkPolicy"), cluster);
+    for listener in &mut cluster.listeners {
+        // The chart adds these to every Service. They can make a load balancer internal.
+        let own = listener.spec.take();
+        put(&mut listener.spec, "metadata.annotations", pods::labels(&chart.at("commonAnnotations")));
+        merge(&mut listener.spec, own);
+    }
+    network_policy::convert(chart, cluster);
     certificates(&chart.versioned("tls", &["auth.tls"]), cluster);
     report_overrides(chart);
 }
@@ -165,48 +171,6 @@ fn certificates(source: &Field<'_>, cluster: &mut Cluster) {
     let client_auth = source.at("sslClientAuth");
     if client_auth.is_set() {
         client_auth.report(Outcome::Changed, "applies only to SSL listeners without their own sslClientAuth");
-    }
-}
-
-fn network_policy(source: &Field<'_>, cluster: &mut Cluster) {
-    if source.at("enabled").flag() == Some(false) {
-        return source.report(
-            Outcome::Changed,
-            "the operator restricts only the ports between nodes. To disable that, set spec.networkPolicies",
-        );
-    }
-    let egress = source.at("allowExternalEgress");
-    if egress.flag() == Some(false) {
-        egress.unsupported(
-            "the operator does not restrict egress: write a NetworkPolicy (docs/operations/network.md)",
-        );
-    }
-    source.drop_all(&["extraIngress", "extraEgress"], "put these rules into a NetworkPolicy of your own");
-    let selectors = ["ingressPodMatchLabels", "ingressNSMatchLabels", "ingressNSPodMatchLabels"];
-    if source.at("allowExternal").flag() != Some(false) {
-        let unused = [&selectors[..], &["addExternalClientAccess"]].concat();
-        return source.drop_all(&unused, "has no effect while allowExternal is true");
-    }
-    let select = |labels: Value| json!({"podSelector": {"matchLabels": labels}});
-    let mut peers = vec![select(json!({"ottla.dev/cluster": cluster.name}))];
-    if source.at("addExternalClientAccess").flag() != Some(false) {
-        let label = format!("{}-client", cluster.name);
-        source
-            .at("allowExternal")
-            .changed(&format!("became allowFrom, which admits pods with the label {label}=true"));
-        peers.push(select(json!({label: "true"})));
-    }
-    let [local, namespaces, remote] = selectors.map(|it| pods::strings(&source.at(it)));
-    if !local.is_empty() {
-        peers.push(select(local.into()));
-    }
-    if !namespaces.is_empty() {
-        peers.push(
-            json!({"namespaceSelector": {"matchLabels": namespaces}, "podSelector": {"matchLabels": remote}}),
-        );
-    }
-    for listener in &mut cluster.listeners {
-        put(&mut listener.spec, "allowFrom", peers.clone());
     }
 }
 

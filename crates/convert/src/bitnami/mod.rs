@@ -4,24 +4,31 @@ mod entities;
 mod external;
 mod layout;
 mod listeners;
+mod network_policy;
 mod pools;
 mod properties;
+mod release;
 
 use serde_json::{Value, json};
 
 use crate::cluster::{Cluster, METRICS, RELEASE};
-use crate::document::Document;
 use crate::field::Field;
 use crate::output::put;
 use crate::{Options, names, pods};
 use layout::Chart;
 pub use layout::{merge, recognizes};
+pub use release::{Release, releases};
 
-pub fn convert(document: &Document, options: &Options) -> Vec<Value> {
-    let chart = Chart::new(document, options);
+pub fn convert(release: &Release, options: &Options) -> Vec<Value> {
+    let chart = Chart::new(&release.values, options.chart_version.or(release.version));
     let mut cluster = Cluster {
-        name: cluster_name(&chart, options),
-        namespace: options.namespace.clone().or(chart.at("namespaceOverride").text()).unwrap_or_default(),
+        name: cluster_name(&chart, release, options),
+        namespace: options
+            .namespace
+            .clone()
+            .or(chart.at("namespaceOverride").text())
+            .or(release.namespace.clone())
+            .unwrap_or_default(),
         ..Cluster::default()
     };
     let sources = pools::convert(&chart, &mut cluster);
@@ -39,11 +46,16 @@ pub fn convert(document: &Document, options: &Options) -> Vec<Value> {
     resources
 }
 
-fn cluster_name(chart: &Chart<'_>, options: &Options) -> String {
+fn cluster_name(chart: &Chart<'_>, release: &Release, options: &Options) -> String {
     let field = chart.at("fullnameOverride").or(chart.at("nameOverride"));
     if let Some(name) = &options.cluster {
         field.dropped("--kafka sets the name");
         return names::cluster(&chart.values, name);
+    }
+    if let Some(release) = release.name.as_ref().filter(|_| !chart.at("fullnameOverride").is_set()) {
+        let suffix = field.text().unwrap_or_else(|| "kafka".to_owned());
+        let name = if release.contains(&suffix) { release.clone() } else { format!("{release}-{suffix}") };
+        return names::cluster(&field, &name);
     }
     let name = field.text().unwrap_or_else(|| {
         field.changed("not set, so the cluster is named kafka. Pass --kafka NAME for another name");

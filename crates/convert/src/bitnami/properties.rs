@@ -1,10 +1,11 @@
 //! Collects broker properties from every place where the chart accepts them, in its order of precedence.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use serde_json::json;
 
-use super::layout::Chart;
+use super::layout::{Chart, FIRST_WITH_ROLES};
 use crate::cluster::Cluster;
 use crate::config::{self, ALLOW_EVERYONE, Properties, Property};
 use crate::field::Field;
@@ -13,6 +14,15 @@ use crate::{Outcome, pods};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const SUPER_USERS: &str = "super.users";
+/// The values that add properties, by rising precedence, with the chart versions that read them.
+const ADDITIONS: [(&str, Range<u32>); 4] = [
+    ("extraConfig", FIRST_WITH_ROLES..FIRST_WITH_OVERRIDES),
+    ("extraConfigYaml", 29..FIRST_WITH_OVERRIDES),
+    ("overrideConfiguration", FIRST_WITH_OVERRIDES..u32::MAX),
+    ("secretConfig", FIRST_WITH_ROLES..u32::MAX),
+];
+/// The chart version that replaced `extraConfig` with `overrideConfiguration`.
+const FIRST_WITH_OVERRIDES: u32 = 32;
 /// The values of charts before version 24 that set one property each.
 pub const LEGACY: [(&str, &str); 23] = [
     ("allowEveryoneIfNoAclFound", ALLOW_EVERYONE),
@@ -58,6 +68,16 @@ type Effective<'a> = BTreeMap<String, Property<'a>>;
 
 /// `sources` has the values of each pool.
 pub fn convert<'a>(chart: &Chart<'a>, sources: &[Field<'a>], cluster: &mut Cluster) {
+    let uses = |key: &str| sources.iter().chain([&chart.values]).any(|it| it.at(key).is_set());
+    if chart.version.is_none()
+        && uses("overrideConfiguration")
+        && (uses("extraConfig") || uses("extraConfigYaml"))
+    {
+        chart.values.invalid(
+            "no chart reads both extraConfig and overrideConfiguration: pass --chart-version with \
+             the version that helm list shows",
+        );
+    }
     let mut pools: Vec<_> = sources.iter().map(|it| effective(chart, it)).collect();
     authorization(&mut pools, cluster);
     let convert = |pool: &Effective<'_>| pool.values().filter_map(|it| config::broker(it, cluster)).collect();
@@ -84,21 +104,15 @@ fn effective<'a>(chart: &Chart<'a>, pool: &Field<'a>) -> Effective<'a> {
     let file = pool.at("config").or(chart.at("config"));
     let mut all = legacy(chart, file.is_set());
     all.extend(text_or_mapping(&file));
-    for key in ["extraConfig", "extraConfigYaml", "overrideConfiguration", "secretConfig"] {
-        for field in levels.iter().map(|level| level.at(key)) {
-            if file.is_set() && field.is_set() && key.starts_with("extra") {
-                field.changed("applied, although the chart ignores it when config is set");
-            }
-            all.extend(text_or_mapping(&field));
-        }
-    }
+    all.extend(additions(chart, &levels, file.is_set()));
     for level in &levels {
         all.extend(level.at("extraEnvVars").items().into_iter().filter_map(variable));
         for key in ["existingConfigmap", "existingSecretConfig", "extraEnvVarsCM", "extraEnvVarsSecret"] {
-            level.at(key).unsupported(
+            level.at(key).unsupported(&format!(
                 "its content is not in the input, and can hold security and retention settings: copy its \
-                 properties into extraConfig",
-            );
+                 properties into {}",
+                place_for_properties(chart)
+            ));
         }
     }
     let mut effective = Effective::new();
@@ -109,6 +123,38 @@ fn effective<'a>(chart: &Chart<'a>, pool: &Field<'a>) -> Effective<'a> {
         effective.insert(property.key.clone(), property);
     }
     effective
+}
+
+fn additions<'a>(chart: &Chart<'a>, levels: &[&Field<'a>], has_file: bool) -> Vec<Property<'a>> {
+    let mut all = Vec::new();
+    for (key, versions) in ADDITIONS {
+        for field in levels.iter().map(|level| level.at(key)) {
+            let properties = text_or_mapping(&field);
+            if let Some(version) = chart.version.filter(|it| !versions.contains(it)) {
+                let place = place_for_properties(chart);
+                let reason = format!("chart {version} ignores {key}. To apply it, set it in {place}");
+                for property in properties {
+                    property.lose::<()>(&reason);
+                }
+                continue;
+            }
+            if has_file && field.is_set() && key.starts_with("extra") {
+                field.changed("applied, although the chart ignores it when config is set");
+            }
+            all.extend(properties);
+        }
+    }
+    all
+}
+
+/// Where this version of the chart accepts further properties.
+fn place_for_properties(chart: &Chart<'_>) -> &'static str {
+    match chart.version {
+        _ if chart.is_legacy => "extraEnvVars, with the prefix KAFKA_CFG_",
+        Some(FIRST_WITH_OVERRIDES..) => "overrideConfiguration",
+        Some(_) => "extraConfig",
+        None => "extraConfig (overrideConfiguration from chart 32)",
+    }
 }
 
 /// The old defaults delete data and grant access, so they are kept only if the chart version is certain.
@@ -125,7 +171,8 @@ fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
         if !chart.is_legacy || has_file {
             return property(&given?).lose(&format!(
                 "ignored by charts from version 24, and when config is set. To apply it, set \
-                 {key} in extraConfig"
+                 {key} in {}",
+                place_for_properties(chart)
             ));
         }
         if let Some(value) = given {
@@ -178,13 +225,16 @@ fn variable(source: Field<'_>) -> Option<Property<'_>> {
 /// Moves the authorizer's properties into `spec.authorization`, which covers all pools.
 fn authorization(pools: &mut [Effective<'_>], cluster: &mut Cluster) {
     let mut take = |key: &str| -> Vec<_> {
-        pools.iter_mut().filter_map(|it| it.remove(key)).filter(|it| !it.value.is_empty()).collect()
+        pools.iter_mut().map(|it| it.remove(key).filter(|it| !it.value.is_empty())).collect()
     };
     let (authorizers, super_users) = (take(AUTHORIZER), take(SUPER_USERS));
-    if authorizers.is_empty() {
-        return super_users.iter().for_each(|it| it.source.dropped("has no effect without an authorizer"));
+    if authorizers.iter().all(Option::is_none) {
+        return super_users
+            .iter()
+            .flatten()
+            .for_each(|it| it.source.dropped("has no effect without an authorizer"));
     }
-    for Property { value, source, .. } in &authorizers {
+    for Property { value, source, .. } in authorizers.iter().flatten() {
         if [
             config::STANDARD_AUTHORIZER,
             "kafka.security.authorizer.AclAuthorizer",
@@ -198,9 +248,26 @@ fn authorization(pools: &mut [Effective<'_>], cluster: &mut Cluster) {
             source.unsupported(config::CUSTOM_AUTHORIZER);
         }
     }
+    let names = broker_super_users(&super_users, cluster);
+    put(&mut cluster.spec, "authorization", json!({"type": "simple"}));
+    put(&mut cluster.spec, "authorization.superUsers", names);
+}
+
+/// `lists` has the `super.users` of each pool. A super user of dedicated controllers, which is often
+/// `ANONYMOUS`, must not gain access to the brokers.
+fn broker_super_users<'a>(lists: &'a [Option<Property<'_>>], cluster: &Cluster) -> Vec<&'a str> {
+    let (brokers, controllers): (Vec<_>, Vec<_>) =
+        lists.iter().zip(&cluster.pools).partition(|(_, pool)| pool.roles.contains(&"broker"));
+    let distinct: BTreeSet<BTreeSet<_>> =
+        brokers.iter().map(|(list, _)| list.iter().flat_map(|it| principals(&it.value)).collect()).collect();
     let mut names = Vec::new();
-    for Property { value, source, .. } in &super_users {
-        for principal in value.split(';').map(str::trim).filter(|it| !it.is_empty()) {
+    for Property { value, source, .. } in brokers.into_iter().filter_map(|(list, _)| list.as_ref()) {
+        if distinct.len() > 1 {
+            source.invalid(
+                "differs between the pools with brokers, but a cluster has one list: make them equal",
+            );
+        }
+        for principal in principals(value) {
             match principal.strip_prefix("User:") {
                 Some(name) if names.contains(&name) => {}
                 Some(name) if !name.is_empty() && !name.contains('{') => names.push(name),
@@ -211,6 +278,17 @@ fn authorization(pools: &mut [Effective<'_>], cluster: &mut Cluster) {
             }
         }
     }
-    put(&mut cluster.spec, "authorization", json!({"type": "simple"}));
-    put(&mut cluster.spec, "authorization.superUsers", names);
+    for Property { value, source, .. } in controllers.into_iter().filter_map(|(list, _)| list.as_ref()) {
+        for principal in principals(value).filter(|it| distinct.iter().all(|list| !list.contains(it))) {
+            source.report(
+                Outcome::Dropped,
+                &format!("{principal} is a super user only on dedicated controllers, so it is omitted"),
+            );
+        }
+    }
+    names
+}
+
+fn principals(list: &str) -> impl Iterator<Item = &str> {
+    list.split(';').map(str::trim).filter(|it| !it.is_empty())
 }

@@ -3,6 +3,7 @@
 
 use serde_json::{Value, json};
 
+use crate::Outcome;
 use crate::field::Field;
 use crate::output::put;
 
@@ -55,5 +56,16 @@ fn oauth(source: &Field<'_>) -> Result<Value, &'static str> {
     source
         .at("maxSecondsWithoutReauthentication")
         .unsupported("set connections.max.reauth.ms in spec.kafka.config instead");
+    report_token_type(&source.at("checkAccessTokenType"));
     Ok(converted)
+}
+
+fn report_token_type(check: &Field<'_>) {
+    if check.flag() != Some(false) {
+        check.report(
+            Outcome::Unsupported,
+            "true by default, but Ottla does not check the typ claim, so it also accepts ID tokens with \
+             this issuer and audience. Use an audience that only access tokens have, then set it to false",
+        );
+    }
 }

@@ -41,7 +41,7 @@ pub fn topic(root: &Field<'_>, name: &str, cluster: Option<&Cluster>) -> Option<
     let replicas = source.at("replicas");
     let limited = |count| cluster.map_or(count, |it| it.limit_replicas(&replicas, count));
     put(&mut spec, "replicas", replicas.number(1..=32767).map(limited));
-    put(&mut spec, "config", config::topic(&source.at("config")));
+    put(&mut spec, "config", config::topic(&source.at("config"), cluster));
     let managed = root.at("metadata.annotations").key("strimzi.io/managed");
     if managed.flag() == Some(false) {
         managed.changed("became deletionPolicy: Retain. The operator does apply the spec to the topic");

@@ -114,8 +114,16 @@ fn old_defaults_need_the_chart_version() {
 
 #[test]
 fn authentication_is_not_guessed_away() {
-    let it = attempt(&[file("replicaCount: 1")]).unwrap();
-    assert!(it.resources.is_empty() && it.report().contains("pass --chart-version"));
+    for values in [
+        "replicaCount: 1",
+        "{kraft: {enabled: true}, deleteTopicEnable: true}",
+        "{replicaCount: 3, zookeeper: {enabled: true}}",
+        "auth: {interBrokerProtocol: tls}",
+    ] {
+        let it = attempt(&[file(values)]).unwrap();
+        assert!(it.resources.is_empty() && it.report().contains("pass --chart-version"), "{values}");
+    }
+    check(&converted("auth: {clientProtocol: plaintext}"), "/0/spec/listeners/0/authentication", "null");
 }
 
 #[test]
@@ -126,4 +134,49 @@ fn files_are_merged_only_in_a_known_order() {
     check(&it, "/0/metadata/name", "market");
     let found = files.map(|it| Input { from_directory: true, ..it });
     assert!(matches!(attempt(&found), Err(ConvertError::SeveralValues(_))));
+}
+
+#[test]
+fn super_users_come_from_the_brokers() {
+    let values = "extraConfig: authorizer.class.name=kafka.security.authorizer.AclAuthorizer
+controller: {controllerOnly: true, extraConfig: 'super.users=User:ANONYMOUS;User:a'}
+broker: {replicaCount: 1, extraConfig: 'super.users=User:a'}";
+    let (it, path) = (converted(values), "controller.extraConfig[super.users]");
+    check(&it, "/0/spec/authorization/superUsers", "[a]");
+    assert!(has(&it, Outcome::Dropped, path));
+    let combined = values.replace("true", "false");
+    for list in ["", "super.users=User:a"] {
+        let it = attempt(&[file(combined.replace("super.users=User:a", list))]).unwrap();
+        assert!(has(&it, Outcome::Invalid, path));
+    }
+    converted(&combined.replace("=User:a", "=User:a;User:ANONYMOUS"));
+}
+
+#[test]
+fn services_get_the_common_annotations() {
+    let it = converted(
+        "commonAnnotations: {lb/scheme: internal, team: a}
+externalAccess: {enabled: true, controller: {service: {annotations: {team: b}}}}",
+    );
+    check(&it, "/0/spec/listeners/0/metadata/annotations", "{lb/scheme: internal, team: a}");
+    check(&it, "/0/spec/listeners/1/metadata/annotations", "{lb/scheme: internal, team: b}");
+}
+
+#[test]
+fn templates_in_metadata_are_not_copied() {
+    let it = waived("controller: {podLabels: {a: '{{ .Release.Name }}', b: c}}", "controller.podLabels.a");
+    check(&it, "/0/spec/nodePools/0/pods/metadata/labels", "{b: c}");
+    let it = attempt(&[file("controller: {nodeSelector: {a: '{{ .Values.a }}'}}")]).unwrap();
+    assert!(has(&it, Outcome::Invalid, "controller.nodeSelector.a"));
+}
+
+#[test]
+fn users_need_no_change_for_another_scram_mechanism() {
+    assert!(!has(&converted("sasl: {client: {users: [a]}}"), Outcome::Changed, "sasl.client.users"));
+}
+
+#[test]
+fn the_minimum_isr_of_a_topic_is_limited_to_the_brokers() {
+    let it = converted(&UMBRELLA.replace("cleanup.policy: compact", "min.insync.replicas: 3"));
+    check(&it, "/4/spec/config", "{min.insync.replicas: 2}");
 }

@@ -2,7 +2,9 @@
 #![cfg(test)]
 
 mod bitnami;
+mod chart_versions;
 mod input;
+mod releases;
 mod strimzi;
 
 use ottla_convert::{Conversion, ConvertError, Input, Options, Outcome};

@@ -101,7 +101,9 @@ fn an_approval_covers_one_field_of_one_object() {
 #[test]
 fn oauth_needs_an_audience() {
     let oauth = "{type: oauth, validIssuerUri: idp, jwksEndpointUri: 'https://idp.example/keys', clientId: k";
-    let with = |rest: &str| SECURED.replace("{type: tls}}", &[oauth, rest, "}}"].concat());
+    let with = |rest: &str| {
+        SECURED.replace("{type: tls}}", &[oauth, ", checkAccessTokenType: false", rest, "}}"].concat())
+    };
     check(
         &converted(&with(", checkAudience: true")),
         "/0/spec/listeners/0/authentication/oauth",
@@ -174,4 +176,13 @@ fn incomplete_or_contradictory_clusters_are_rejected() {
         assert!(it.resources.is_empty() && it.report().contains(expected), "{}", it.report());
     }
     assert!(matches!(attempt(&[file(SECURED), file(parts[3])]), Err(ConvertError::Duplicate(_))));
+}
+
+#[test]
+fn losing_the_token_type_check_needs_approval() {
+    let oauth = "{type: oauth, validIssuerUri: idp, jwksEndpointUri: 'https://idp.example/keys', clientId: k";
+    for rest in ["", ", checkAccessTokenType: true"] {
+        let text = SECURED.replace("{type: tls}}", &[oauth, ", checkAudience: true", rest, "}}"].concat());
+        waived(&text, "spec.kafka.listeners[0].authentication.checkAccessTokenType");
+    }
 }

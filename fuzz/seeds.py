@@ -93,6 +93,9 @@ def files():
     for properties in QUORUM.glob("**/meta.properties"):
         yield "properties", properties.read_bytes()
     yield "properties", (ROOT / "fuzz/server.properties").read_bytes()
+    for stored in (ROOT / "crates/backup/fixtures").glob("**/*"):
+        if stored.is_file() and stored.read_bytes().startswith(b"OTBK"):
+            yield "backup", stored.read_bytes()[8:]
     for manifest in (ROOT / "crates/convert/tests/fixtures").glob("*.yaml"):
         yield "convert", manifest.read_bytes()
 

@@ -20,7 +20,7 @@ NOT_REASONS = set(
     Bound Lost Pending Failed Warning True False Degraded ContainersReady PodScheduled Infeasible ResizeError
     Complete Exported ExportOutdated NotExported
     CrashLoopBackOff CreateContainerConfigError CreateContainerError ErrImageNeverPull ErrImagePull ImagePullBackOff
-    InvalidImageName RunContainerError PersistentVolumeClaim
+    InvalidImageName RunContainerError PersistentVolumeClaim SchedulingGated Service StatefulSet
     KafkaCluster KafkaClusters KafkaTopic KafkaUser Signer
     """.split()
 )

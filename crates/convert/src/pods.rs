@@ -207,7 +207,7 @@ fn security_context(source: &Field<'_>) -> Value {
         match key {
             "seccompProfile" if text_at(field.value, "/type") != "Localhost" => field.dropped(REPLACED),
             "seccompProfile" | "seLinuxOptions" | "appArmorProfile" | "sysctls" | "supplementalGroups" => {
-                put(&mut context, key, field.copy())
+                put(&mut context, key, field.copy());
             }
             "runAsUser"
             | "runAsGroup"

@@ -32,7 +32,7 @@ impl<'a> News<'a> {
         let created = |it: &'a Work<'_>| Some((principal(&it.username), it.plan.changes.create.last()?));
         Self {
             passwords: done().filter_map(password).collect(),
-            acl: done().filter(|it| it.flaw.is_none()).filter_map(created).last(),
+            acl: done().filter(|it| it.flaw.is_none()).filter_map(created).next_back(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! The admission policy that protects an adoption.
 //!
-//! It fences each PVC against the pods of the other side, because `ReadWriteOnce` still allows two pods on one
-//! Kubernetes node. Until the commit it also rejects changes to the old objects, such as an unpause or a
+//! It fences each PVC against the pods of the other side, because `ReadWriteOnce` still allows two pods on
+//! one Kubernetes node. Until the commit it also rejects changes to the old objects, such as an unpause or a
 //! `helm upgrade`. Afterwards it keeps the old manifests from taking back the PVCs and Services.
 
 use std::collections::BTreeSet;

@@ -139,7 +139,7 @@ fn storage(chart: &Chart<'_>, source: &Field<'_>) -> Value {
         .or(chart.global("defaultStorageClass"));
     match class.text().as_deref() {
         Some("-") => {
-            class.dropped("PVCs without a class are not supported, so the default StorageClass applies")
+            class.dropped("PVCs without a class are not supported, so the default StorageClass applies");
         }
         name => put(&mut volume, "class", name),
     }

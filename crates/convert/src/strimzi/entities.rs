@@ -101,7 +101,7 @@ fn authentication(source: &Field<'_>, cluster: Option<&Cluster>) -> Value {
             }
         }
         "tls-external" => {
-            source.changed("add the CA of its certificate to the listener's authentication.trustSecret")
+            source.changed("add the CA of its certificate to the listener's authentication.trustSecret");
         }
         _ if source.at("password").is_set() => {
             let reference = source.at("password.valueFrom.secretKeyRef");

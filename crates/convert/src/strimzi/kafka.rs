@@ -72,7 +72,7 @@ fn authorization(source: &Field<'_>) -> Option<Value> {
     for user in source.at("superUsers").items() {
         match user.text() {
             Some(name) if name.starts_with("User:") => {
-                user.dropped("matched no user, because Strimzi adds the prefix User: itself")
+                user.dropped("matched no user, because Strimzi adds the prefix User: itself");
             }
             Some(name) if name.contains(';') => user.invalid("must be a single user, without a semicolon"),
             name => users.extend(name),

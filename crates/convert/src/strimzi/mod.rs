@@ -141,7 +141,7 @@ fn entity(document: &Document, cluster: Option<&Cluster>, options: &Options) -> 
     match &cluster_name {
         None => label.invalid("is missing: add it, or pass --kafka NAME"),
         Some(name) if !label.is_set() => {
-            label.changed(&format!("is missing, so the cluster {name} is assumed"))
+            label.changed(&format!("is missing, so the cluster {name} is assumed"));
         }
         Some(_) => {}
     }

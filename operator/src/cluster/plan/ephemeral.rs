@@ -115,7 +115,7 @@ fn release(pod: &Pod, cluster_id: ClusterId, initial: Option<&str>) -> Value {
     })
 }
 
-/// A reboot runs the format container again. If it has wiped the `emptyDir`, the pod must not regain its vote.
+/// A reboot runs the format container again. If it wiped the `emptyDir`, the pod must not regain its vote.
 fn end_bootstrap(pod: &Pod) -> Option<(String, Value)> {
     let is_due = identity::has_formatted(pod) && pod.annotations().get(names::FORMAT_OPTION)? != JOIN;
     let metadata =

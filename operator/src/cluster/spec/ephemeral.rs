@@ -149,7 +149,7 @@ pub(super) fn source(pool: &NodePool) -> Option<EmptyDirVolumeSource> {
     pool.storage.is_ephemeral().then_some(EmptyDirVolumeSource { size_limit, medium: None })
 }
 
-/// The only volume of an ephemeral node. Every pod formats its own, so there is no directory to keep track of.
+/// The only volume of an ephemeral node. Every pod formats its own, so there is no directory to track.
 pub(super) fn volume() -> NodeVolume {
     let directory = Directory { id: Uuid::default(), formatted: true, removal: Removal::No };
     NodeVolume {

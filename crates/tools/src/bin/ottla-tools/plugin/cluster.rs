@@ -36,6 +36,29 @@ pub struct Cluster {
 #[serde(default)]
 pub struct Spec {
     pub rollout: RolloutSpec,
+    pub adoption: AdoptionSpec,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct AdoptionSpec {
+    phase: String,
+    pub nodes: Vec<AdoptedNodeSpec>,
+}
+
+impl AdoptionSpec {
+    /// Whether the cluster can still be given back, so that the operator does not manage it yet.
+    pub fn is_migrating(&self) -> bool {
+        self.phase == "migrating"
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct AdoptedNodeSpec {
+    pub id: i32,
+    pub hostname: String,
+    pub state: String,
 }
 
 #[derive(Debug, Default, Deserialize)]

@@ -107,6 +107,9 @@ fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
         Command::Produce(it) => it.run(&kubectl, &cluster),
         Command::ResetOffsets(it) => it.run(&kubectl, &cluster),
         Command::AbortHanging(it) => it.run(&kubectl, &cluster),
+        Command::Restart(_) | Command::Approve(_) if cluster.spec.adoption.is_migrating() => {
+            anyhow::bail!("the operator restarts no node until you run `kubectl ottla adopt --commit`")
+        }
         Command::Restart(it) => it.run(&kubectl, &cluster),
         Command::Approve(it) => it.run(&kubectl, &cluster),
         Command::Bundle(it) => it.run(&kubectl, &cluster),

@@ -19,7 +19,17 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         cluster.metadata.name, cluster.metadata.namespace
     ));
     say_some(findings.iter().map(why::Finding::headline).collect(), "why");
-    say(format!("\n{}\n\n{}\n", nodes(cluster), listeners(cluster)));
+    if cluster.spec.adoption.is_migrating() {
+        let rows = cluster
+            .spec
+            .adoption
+            .nodes
+            .iter()
+            .map(|it| [it.id.to_string(), it.hostname.clone(), it.state.clone()]);
+        say(format!("\n{}\n", table(["NODE", "OLD POD", "ADOPTION"], rows)));
+    } else {
+        say(format!("\n{}\n\n{}\n", nodes(cluster), listeners(cluster)));
+    }
     cluster.status.plan.iter().for_each(|it| say(format!("{}\n", plan(it))));
     match Tunnel::open(kubectl, cluster).and_then(|tunnel| Topic::all(&tunnel)) {
         Ok(topics) => partitions(&topics),

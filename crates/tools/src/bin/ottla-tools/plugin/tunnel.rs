@@ -67,6 +67,10 @@ impl Drop for Tunnel {
 impl Tunnel {
     /// To the brokers that are ready now.
     pub fn open(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Self> {
+        ensure!(
+            cluster.spec.adoption.nodes.iter().all(|it| it.state == "adopted"),
+            "not all nodes are adopted yet; finish `kubectl ottla adopt`, or use Kafka's tools"
+        );
         let mut pods = cluster.pods(kubectl)?;
         pods.retain(|pod| pod.is_ready() && pod.is_broker());
         ensure!(!pods.is_empty(), "no broker is ready; run `kubectl ottla why` for details");

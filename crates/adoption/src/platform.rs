@@ -119,4 +119,6 @@ pub struct EffectiveConfig {
     pub all: KafkaProperties,
     /// Those that are set for a broker, statically or dynamically, or a topic's overrides.
     pub own: KafkaProperties,
+    /// Those that are set for a broker in the metadata.
+    pub dynamic: KafkaProperties,
 }

@@ -89,6 +89,10 @@ fn treatment(key: &str, value: &str) -> Treatment {
     }
 }
 
+pub(crate) fn belongs_in_spec(key: &str, value: &str) -> bool {
+    treatment(key, value) == Treatment::Keep
+}
+
 /// A key that any broker sets is read from all of them. Strimzi applies changes dynamically, so only the pods
 /// that have restarted since have them in their files.
 fn kept(node: &SourceNode, nodes: &[SourceNode], findings: &mut Findings) -> KafkaProperties {

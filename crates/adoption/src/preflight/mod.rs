@@ -22,6 +22,7 @@ use crate::json::{Fields, merged, without_nulls};
 use crate::kinds::{CLUSTERS, CONFIG_MAPS, NETWORK_POLICIES, PDBS, PVCS, SERVICES};
 use crate::plan::{AdoptionPlan, PlannedNode, SourceCluster, SourceKind};
 use crate::platform::Platform;
+pub(crate) use config::belongs_in_spec;
 pub use survey::Findings;
 use survey::Survey;
 

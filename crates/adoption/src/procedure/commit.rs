@@ -25,7 +25,7 @@ impl Procedure<'_> {
             self.until("the quorum is dynamic", || self.upgrade_quorum())?;
             // From here on the properties are in the metadata, so they can leave the nodes' files.
             self.until("the operator has applied the configuration", || self.unsettled())?;
-            self.create_members()?;
+            self.until("topics and users are created", || self.create_members().map(|()| None))?;
             self.retire_source()?;
             let defaults = json!({"adoption": {"phase": "committed"}, "rollout": {"finalizeAfter": null}, "reassignment": {"rebalance": null}});
             self.update(|_| Ok(defaults.clone()))?;
@@ -75,6 +75,7 @@ impl Procedure<'_> {
                 ));
             }
         }
+        self.require_no_drift()?;
         self.update(|it| require_adopted(it).map(|()| json!({"adoption": {"phase": "committing"}})))
     }
 

@@ -7,7 +7,7 @@ use crate::error::{Result, refuse};
 use crate::json::{self, Fields, merged, without_nulls};
 use crate::kinds::{SECRETS, STRIMZI_TOPICS, STRIMZI_USERS, TOPICS, USERS};
 use crate::plan::{MANAGED_BY, SourceKind};
-use crate::platform::Dependents;
+use crate::platform::{Dependents, KafkaProperties};
 
 const MANAGED: &str = "strimzi.io/managed";
 const USER_OF: &str = "ottla.dev/user-of";
@@ -97,7 +97,6 @@ impl Procedure<'_> {
             .collect())
     }
 
-    /// Each has the topic's live settings, so that creating it changes nothing.
     fn topics(&self) -> Result<Vec<Value>> {
         let mut resources = self.strimzi_members(STRIMZI_TOPICS)?;
         resources.retain(|it| !it.is_terminating() && it.annotation(MANAGED) != Some("false"));
@@ -110,7 +109,7 @@ impl Procedure<'_> {
         let topic = |old: &Value| {
             let name = old.at("/spec/topicName").as_str().unwrap_or(old.name());
             let spec = match live.get(name).zip(configs.get(name)) {
-                Some((partitions, config)) => json!({"partitions": partitions.len(), "config": config.own}),
+                Some((partitions, config)) => topic_spec(old, partitions.len() as u64, &config.own),
                 None => old.at("/spec").clone(),
             };
             let spec = merged(&spec, &json!({"topicName": name, "deletionPolicy": "Retain"}));
@@ -118,6 +117,16 @@ impl Procedure<'_> {
         };
         Ok(resources.iter().filter_map(topic).collect())
     }
+}
+
+/// The live settings, with any edit that has waited because the topic operator is stopped.
+fn topic_spec(old: &Value, partitions: u64, config: &KafkaProperties) -> Value {
+    let live = json!({"partitions": partitions, "config": config});
+    if old.is_observed() || !old.is("Ready") {
+        return live;
+    }
+    let partitions = old.at("/spec/partitions").as_u64().max(Some(partitions));
+    merged(&live, &json!({"partitions": partitions, "config": old.entries("/spec/config")}))
 }
 
 fn resource(kind: &str, name: &str, cluster: &str, spec: &Value) -> Value {

@@ -2,6 +2,7 @@
 //! when it is run again.
 
 mod commit;
+mod drift;
 mod guard;
 mod members;
 mod nodes;

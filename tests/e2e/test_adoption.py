@@ -21,7 +21,14 @@ SOURCES = {
     "strimzi-single": lambda namespace: Strimzi(namespace, Pool("kafka", 1, is_jbod=False)),
     "bitnami-single": lambda namespace: Bitnami(namespace, 1),
 }
-THERE_AND_BACK = [Adoption.adopt, Adoption.roll_back, Adoption.adopt, Adoption.commit, Adoption.delete_old_resources]
+THERE_AND_BACK = [
+    Adoption.adopt,
+    Adoption.roll_back,
+    Adoption.adopt,
+    Adoption.refuse_to_commit_drift,
+    Adoption.commit,
+    Adoption.delete_old_resources,
+]
 
 
 def print_state(namespace):

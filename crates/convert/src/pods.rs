@@ -136,13 +136,13 @@ fn spread(source: &Field<'_>) -> Value {
 pub type Relabel<'a> = &'a dyn Fn(&str, &str) -> Option<(&'static str, String)>;
 
 /// An affinity whose selectors for the source's Kafka pods match the new pods instead.
-pub fn affinity(source: &Field<'_>, relabel: Relabel<'_>) -> Value {
+pub fn affinity(source: &Field<'_>, cluster: &str, relabel: Relabel<'_>) -> Value {
     let mut affinity = Value::Null;
     put(&mut affinity, "nodeAffinity", source.at("nodeAffinity").copy());
     for key in ["podAffinity", "podAntiAffinity"] {
         let field = source.at(key);
         let mut rules = field.copy();
-        rewrite_selectors(&mut rules, relabel);
+        rewrite_selectors(&mut rules, cluster, relabel);
         if rules != *field.value {
             field.changed("selectors for Kafka pods now use Ottla's labels. Check any others");
         } else if field.is_set() {
@@ -153,7 +153,7 @@ pub fn affinity(source: &Field<'_>, relabel: Relabel<'_>) -> Value {
     affinity
 }
 
-fn rewrite_selectors(value: &mut Value, relabel: Relabel<'_>) {
+fn rewrite_selectors(value: &mut Value, cluster: &str, relabel: Relabel<'_>) {
     if let Some(Value::Object(labels)) = value.pointer_mut("/labelSelector/matchLabels") {
         let rewrite = |(key, value): (String, Value)| match scalar(&value).and_then(|it| relabel(&key, &it)) {
             Some((key, value)) => (key.to_owned(), value.into()),
@@ -176,9 +176,16 @@ fn rewrite_selectors(value: &mut Value, relabel: Relabel<'_>) {
             }
         }
     }
+    // Other clusters in the namespace can have pools of the same name.
+    if let Some(Value::Object(selector)) =
+        value.get_mut("labelSelector").filter(|it| it.to_string().contains("\"ottla.dev/pool\""))
+        && let Value::Object(labels) = selector.entry("matchLabels").or_insert_with(|| json!({}))
+    {
+        labels.entry("ottla.dev/cluster").or_insert_with(|| cluster.into());
+    }
     match value {
-        Value::Object(map) => map.values_mut().for_each(|it| rewrite_selectors(it, relabel)),
-        Value::Array(list) => list.iter_mut().for_each(|it| rewrite_selectors(it, relabel)),
+        Value::Object(map) => map.values_mut().for_each(|it| rewrite_selectors(it, cluster, relabel)),
+        Value::Array(list) => list.iter_mut().for_each(|it| rewrite_selectors(it, cluster, relabel)),
         _ => {}
     }
 }
@@ -237,5 +244,18 @@ pub fn variable(source: &Field<'_>, name: &str) {
         source.dropped(&format!(
             "{name} was meant for the source's image. If you still need it, set spec.pods.env"
         ));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_selector_for_a_pool_also_names_the_cluster() {
+        let mut term = json!({"labelSelector": {"matchLabels": {"old": "kafka"}}});
+        rewrite_selectors(&mut term, "demo", &|_, pool| Some(("ottla.dev/pool", pool.to_owned())));
+        let labels = json!({"ottla.dev/cluster": "demo", "ottla.dev/pool": "kafka"});
+        assert_eq!(term, json!({"labelSelector": {"matchLabels": labels}}));
     }
 }

@@ -99,6 +99,19 @@ class Adoption:
         self.assert_untouched()
         kube.until("the previous manager can write again", lambda: self.source.reconcile() is None)
 
+    def refuse_to_commit_drift(self) -> None:
+        """A dynamic setting that is newer than preflight must reach the spec first."""
+        key, value = "log.retention.bytes", "99000000000"
+        assert "orders" in plugin.ottla(CLUSTER, "topics", namespace=self.namespace.name)
+        self.namespace.kubectl(
+            *("exec", self.new_pods()[0]["metadata"]["name"], "--", "kafka-configs.sh", "--bootstrap-server=localhost:9091"),
+            "--command-config=/etc/ottla-admin/client.properties",
+            *("--alter", "--entity-type=brokers", "--entity-default", f"--add-config={key}={value}"),
+        )
+        with pytest.raises(kube.Refused, match=f"{key}={value}"):
+            self.command("--commit")
+        self.namespace.patch("kafkacluster", CLUSTER, {"spec": {"config": {key: value}}})
+
     def commit(self) -> None:
         entities = self.source.entities()
         self.command("--commit")
@@ -106,6 +119,10 @@ class Adoption:
         for kind, name in entities:
             ready = lambda: kube.condition(self.namespace.get(f"{kind}.ottla.dev", name)).get("status") == "True"  # noqa: E731
             kube.until(f"{kind} {name} is ready", ready, 180)
+        spec, manifests = self.cluster()["spec"], plugin.ottla(CLUSTER, "manifests", namespace=self.namespace.name)
+        for _ in range(2):
+            kube.run(*kube.command("apply", "--filename=-", namespace=self.namespace.name), stdin=manifests)
+        assert self.cluster()["spec"] == spec
         with pytest.raises(kube.Refused, match="adoption"):
             self.command("--rollback")
 

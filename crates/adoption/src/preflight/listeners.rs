@@ -29,6 +29,11 @@ pub(super) fn all(survey: &Survey, findings: &mut Findings) -> Vec<Value> {
                 Err(why) => drop(findings.refusals.insert(format!("listener {name} {why}"))),
             }
         }
+        if listener.at("/type") == "nodeport" {
+            findings.notes.insert(format!(
+                "listener {name} keeps its node ports, and the operator opens its own in addition"
+            ));
+        }
         if listener.at("/type") == "cluster-ip" {
             findings.notes.insert(format!(
                 "listener {name}: a broker that you add later needs its own route, and an entry in `advertised`"

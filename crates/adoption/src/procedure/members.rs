@@ -153,6 +153,24 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_topic_keeps_its_live_settings_apart_from_a_waiting_edit() {
+        let config = [("retention.ms".to_owned(), "-1".to_owned())].into();
+        let spec = |status: Value| {
+            let edit = json!({"partitions": 4, "config": {"segment.ms": 5}});
+            topic_spec(&json!({"metadata": {"generation": 2}, "spec": edit, "status": status}), 3, &config)
+        };
+        let ready =
+            |at| json!({"observedGeneration": at, "conditions": [{"type": "Ready", "status": "True"}]});
+        let live = json!({"partitions": 3, "config": {"retention.ms": "-1"}});
+        assert_eq!(spec(ready(2)), live);
+        assert_eq!(spec(Value::Null), live, "no topic operator has ever applied it");
+        assert_eq!(
+            spec(ready(1)),
+            json!({"partitions": 4, "config": {"retention.ms": "-1", "segment.ms": 5}})
+        );
+    }
+
+    #[test]
     fn a_user_keeps_its_principal_its_secret_and_acls_in_the_older_form() {
         let acl = json!({"resource": {"type": "topic", "name": "t"}, "operation": "Read"});
         let old = json!({"metadata": {"name": "ada"}, "spec": {"authorization": {"acls": [acl]}}, "status": {"secret": "kafka-ada"}});

@@ -179,7 +179,7 @@ fn affinity(source: &Field<'_>, cluster: &str, pool: &str) -> Value {
     if !source.at("affinity").is_set() {
         return affinity_presets(source, cluster, pool);
     }
-    pods::affinity(&source.at("affinity"), &|key, value| match (
+    pods::affinity(&source.at("affinity"), cluster, &|key, value| match (
         key.strip_prefix("app.kubernetes.io/")?,
         value,
     ) {

@@ -95,7 +95,7 @@ fn add(
     put(&mut spec, "pods.metadata", pods::metadata(&pod.at("metadata")));
     put(&mut spec, "pods.imagePullSecrets", pods::pull_secrets(&pod.at("imagePullSecrets")));
     let relabel = |key: &str, value: &str| relabel(defaults.document, cluster, &pod, key, value);
-    put(&mut spec, "pods.affinity", pods::affinity(&pod.at("affinity"), &relabel));
+    put(&mut spec, "pods.affinity", pods::affinity(&pod.at("affinity"), &cluster.name, &relabel));
     pods::pod_spec(&pod, &mut spec);
     pods::security_contexts(&pod.at("securityContext"), &container.at("securityContext"), &mut spec);
     pod.at("volumes").dropped(pods::EXTRAS);

@@ -41,6 +41,13 @@ pub(super) fn check(cluster: &KafkaCluster, nodes: &[Node], observed: &Observed)
     Ok(())
 }
 
+/// Such a cluster is Ready, but may still lack its KafkaTopics and KafkaUsers.
+pub(super) fn warning(cluster: &KafkaCluster) -> Option<String> {
+    (cluster.spec.adoption.as_ref()?.phase == AdoptionPhase::Committing).then(|| {
+        "spec.adoption: the commit is not finished; if it was interrupted, run kubectl ottla adopt --commit".to_owned()
+    })
+}
+
 impl ValidatedCluster {
     /// The adoption, until it is committed.
     pub fn pending_adoption(&self) -> Option<&Adoption> {

@@ -79,6 +79,7 @@ pub fn validate(
         restart: wish_to_restart(cluster).cloned(),
         warnings: [
             warnings::of(&nodes),
+            Vec::from_iter(super::adoption::warning(cluster)),
             security::warnings(&cluster.spec, &security_overrides),
             configuration::warnings(cluster, &nodes),
         ]

@@ -31,7 +31,8 @@ struct Credentials {
 
 /// The client's TLS properties. Brokers of a release without inter-broker TLS need none.
 pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<String> {
-    if cluster.status.security.protections.get("nodes").is_none_or(|stage| stage == "Absent") {
+    let is_adopted = !cluster.spec.adoption.nodes.is_empty();
+    if !is_adopted && cluster.status.security.protections.get("nodes").is_none_or(|stage| stage == "Absent") {
         return Ok(String::new());
     }
     let Credentials { key, certificate, ca } = obtain(&|it| kubectl.run(it), cluster, RESPONSE_TIMEOUT)?;

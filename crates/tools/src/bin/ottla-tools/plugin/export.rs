@@ -1,4 +1,4 @@
-//! `kubectl ottla backup export`: the objects that re-create a cluster from its backup.
+//! `kubectl ottla backup export` and `manifests`: the objects that re-create a cluster.
 
 use std::collections::BTreeSet;
 use std::fs::OpenOptions;
@@ -70,6 +70,16 @@ impl Export {
     }
 }
 
+/// Prints the cluster, its topics and its users, for version control.
+pub fn print_manifests(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+    let resource = kubectl.get(&cluster.reference())?.context("the cluster has been deleted")?;
+    let mut members: Vec<Value> = kubectl.list(&[MEMBERS])?;
+    members.retain(|it| text(it, "/spec/cluster") == name(&resource));
+    let resources = [&resource].into_iter().chain(&members).map(portable).collect();
+    let yaml = ottla_convert::Conversion { resources, findings: Vec::new() }.yaml();
+    Ok(io::stdout().write_all(yaml.as_bytes())?)
+}
+
 /// The file must name the store that the brokers really write to.
 fn check_complete(cluster: &Cluster, items: &[Value]) -> anyhow::Result<()> {
     let is_rejected = cluster.status.conditions.iter().any(|it| {
@@ -112,6 +122,12 @@ fn select(mut cluster: Value, others: &[Value]) -> Option<Vec<Value>> {
     cluster.get_mut("spec")?.as_object_mut()?.insert("restore".to_owned(), restore);
     // The restored cluster uploads its own remote segments.
     remove(&mut cluster, "/spec/tieredStorage", "keyPrefix");
+    // It has neither the PVCs nor the Services that an adopted cluster has inherited.
+    if cluster.pointer("/spec/adoption").is_some() {
+        remove(&mut cluster, "/spec", "adoption");
+        let listeners = cluster.pointer_mut("/spec/listeners").and_then(Value::as_array_mut);
+        listeners.into_iter().flatten().for_each(|it| remove(it, "", "advertised"));
+    }
     let of_kind = |kind| others.iter().filter(move |it| text(it, "/kind") == kind);
     let used = ["/spec/backup/store", "/spec/tieredStorage/store"].map(|it| text(&cluster, it));
     let stores = of_kind("KafkaObjectStore").filter(|it| used.contains(&name(it)));
@@ -179,6 +195,14 @@ mod tests {
     fn object(kind: &str, name: &str, spec: &Value) -> Value {
         let metadata = json!({"name": name, "namespace": "shop", "uid": "u", "ownerReferences": []});
         json!({"kind": kind, "metadata": metadata, "spec": spec, "status": {"clusterId": "new"}})
+    }
+
+    #[test]
+    fn an_adopted_cluster_is_restored_without_its_old_addresses() {
+        let listener = json!({"name": "tls", "advertised": [{"node": 0, "host": "old"}]});
+        let spec = json!({"backup": {"store": "main"}, "adoption": {}, "listeners": [listener]});
+        let spec = &select(object("KafkaCluster", "demo", &spec), &[]).unwrap()[0]["spec"];
+        assert_eq!((spec.get("adoption"), &spec["listeners"]), (None, &json!([{"name": "tls"}])));
     }
 
     #[test]

@@ -75,6 +75,8 @@ enum Command {
     Adopt(adopt::Adopt),
     /// Convert Strimzi resources or Bitnami chart values to Ottla resources, offline
     Convert(convert::Convert),
+    /// Print the KafkaCluster, its KafkaTopics and its KafkaUsers without server-side fields
+    Manifests,
 }
 
 /// Does what the command line asks for.
@@ -100,6 +102,7 @@ fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
     }
     match command {
         Command::Status => status::show(&kubectl, &cluster),
+        Command::Manifests => export::print_manifests(&kubectl, &cluster),
         Command::Why => why::show(&kubectl, &cluster),
         Command::Topics => topics::list(&kubectl, &cluster),
         Command::Groups => groups::list(&kubectl, &cluster),

@@ -31,6 +31,8 @@ use crate::plugin::tunnel::{Tunnel, local_address};
 /// A resource type of DescribeConfigs, and the `ConfigSource`s of its own values.
 pub const TOPIC: (i8, &[i8]) = (2, &[1]);
 pub const BROKER: (i8, &[i8]) = (4, &[2, 3, 4]);
+/// The sources of one broker's and of all brokers' dynamic values.
+const DYNAMIC: &[i8] = &[2, 3];
 /// A voter that had the whole log this recently has caught up.
 const CAUGHT_UP_MS: i64 = 5000;
 const CLIENT_ID: &str = "kubectl-ottla";
@@ -111,16 +113,22 @@ impl ForwardedNodes {
             };
             for result in self.send(node, &request)?.results {
                 check(node, result.error_code, result.error_message.as_ref())?;
-                let values = |wants_all: bool| {
-                    let entries =
-                        result.configs.iter().filter(|it| wants_all || own.contains(&it.config_source));
+                let values = |sources: Option<&[i8]>| {
+                    let entries = result
+                        .configs
+                        .iter()
+                        .filter(|it| sources.is_none_or(|all| all.contains(&it.config_source)));
                     entries
                         .filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())))
                         .collect()
                 };
                 found.insert(
                     result.resource_name.to_string(),
-                    EffectiveConfig { all: values(true), own: values(false) },
+                    EffectiveConfig {
+                        all: values(None),
+                        own: values(Some(own)),
+                        dynamic: values(Some(DYNAMIC)),
+                    },
                 );
             }
         }

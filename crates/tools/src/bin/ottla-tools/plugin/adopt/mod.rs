@@ -58,9 +58,9 @@ impl Adopt {
             say(format!("{source} runs the cluster again"));
         } else if self.commit {
             self.consent.ask(&format!("Delete the resources of {source}? This cannot be undone."))?;
-            procedure.commit().context("the commit is incomplete")?;
+            procedure.commit().context("not committed yet, and safe to run again")?;
             say(format!(
-                "KafkaCluster {name} is committed. Replace the old manifests with it, its KafkaTopics and its KafkaUsers"
+                "KafkaCluster {name} is committed. Replace the old manifests with the output of `kubectl ottla manifests`"
             ));
         } else {
             say(table(["NODE", "OLD POD", "NEW POD", "PVCS"], plan.steps()));

@@ -43,9 +43,7 @@ spec:
             description: Desired state of the Kafka cluster.
             properties:
               adoption:
-                description: |-
-                  Written by `kubectl ottla adopt`: the PVCs and names that the cluster has inherited. Keep it in your
-                  manifest, and do not edit it.
+                description: 'Written by `kubectl ottla adopt`: the PVCs and names that the cluster has inherited. Keep it in your manifest, and do not edit it.'
                 nullable: true
                 properties:
                   controllerListener:
@@ -59,9 +57,7 @@ spec:
                       description: A node of the old cluster.
                       properties:
                         certificateNames:
-                          description: |-
-                            Additional subject alternative names of the node's certificate. New brokers get those that are not a
-                            pod's DNS name.
+                          description: Additional subject alternative names of the node's certificate. New brokers get those that are not a pod's DNS name.
                           items:
                             maxLength: 253
                             type: string
@@ -95,12 +91,7 @@ spec:
                           type: string
                         state:
                           description: Which side runs the node. The CRD shows the description of the enum.
-                          enum:
-                          - source
-                          - preparing
-                          - adopting
-                          - adopted
-                          - returning
+                          enum: [source, preparing, adopting, adopted, returning]
                           type: string
                         subdomain:
                           description: Name of the old headless Service.
@@ -128,21 +119,12 @@ spec:
                                 maxLength: 253
                                 minLength: 1
                                 type: string
-                            required:
-                            - claim
-                            - id
-                            - path
+                            required: [claim, id, path]
                             type: object
                           maxItems: 8
                           minItems: 1
                           type: array
-                      required:
-                      - hostname
-                      - id
-                      - pool
-                      - state
-                      - subdomain
-                      - volumes
+                      required: [hostname, id, pool, state, subdomain, volumes]
                       type: object
                       x-kubernetes-validations:
                       - message: spec.adoption.nodes[].state is set by kubectl ottla adopt; export the KafkaCluster again if your copy is outdated
@@ -150,15 +132,11 @@ spec:
                     maxItems: 100
                     minItems: 1
                     type: array
-                    x-kubernetes-list-map-keys:
-                    - id
+                    x-kubernetes-list-map-keys: [id]
                     x-kubernetes-list-type: map
                   phase:
                     description: How far the adoption is. The CRD shows the description of the enum.
-                    enum:
-                    - migrating
-                    - committing
-                    - committed
+                    enum: [migrating, committing, committed]
                     type: string
                   replicationListener:
                     description: Kafka's name of the inter-broker listener.
@@ -181,11 +159,7 @@ spec:
                     nullable: true
                     pattern: ^[a-z0-9][-a-z0-9.]*$
                     type: string
-                required:
-                - controllerListener
-                - nodes
-                - phase
-                - replicationListener
+                required: [controllerListener, nodes, phase, replicationListener]
                 type: object
                 x-kubernetes-validations:
                 - message: 'spec.adoption.nodes: only one node can move at a time'
@@ -211,19 +185,15 @@ spec:
                     x-kubernetes-list-type: set
                   type:
                     description: Authorizer type. `simple` uses Kafka ACLs and denies any operation that no ACL allows.
-                    enum:
-                    - simple
+                    enum: [simple]
                     type: string
-                required:
-                - type
+                required: [type]
                 type: object
                 x-kubernetes-validations:
                 - message: 'spec.authorization.superUsers: use plain names such as ada or CN=ada, without the User: prefix and without '';'''
                   rule: '!has(self.superUsers) || self.superUsers.all(u, !u.startsWith(''User:'') && !u.contains('';''))'
               backup:
-                description: |-
-                  Backs up all topics, consumer offsets, users, ACLs, quotas and configs to an object store. Changes
-                  cause a rolling restart. Neither removing this field nor deleting the cluster deletes the backup.
+                description: Backs up all topics, consumer offsets, users, ACLs, quotas and configs to an object store. Changes cause a rolling restart. Neither removing this field nor deleting the cluster deletes the backup.
                 nullable: true
                 properties:
                   drill:
@@ -231,9 +201,7 @@ spec:
                     nullable: true
                     properties:
                       maxSize:
-                        description: |-
-                          Reads only about this much of the newest records, such as `100Gi`. The drill still checks that all
-                          objects exist. Default: all records.
+                        description: 'Reads only about this much of the newest records, such as `100Gi`. The drill still checks that all objects exist. Default: all records.'
                         maxLength: 8
                         nullable: true
                         pattern: ^[1-9][0-9]{0,5}[MGT]i?$
@@ -243,8 +211,7 @@ spec:
                         maxLength: 128
                         minLength: 1
                         type: string
-                    required:
-                    - schedule
+                    required: [schedule]
                     type: object
                   excludeTopics:
                     description: Regular expressions for the whole names of topics that are not backed up, such as `scratch-.*`.
@@ -271,13 +238,10 @@ spec:
                     maxLength: 253
                     pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                     type: string
-                required:
-                - store
+                required: [store]
                 type: object
               config:
-                description: |-
-                  Broker properties for all nodes, under their Kafka names. Values are strings, numbers or booleans.
-                  Dynamic properties apply without a restart. Static properties cause a rolling restart.
+                description: Broker properties for all nodes, under their Kafka names. Values are strings, numbers or booleans. Dynamic properties apply without a restart. Static properties cause a rolling restart.
                 maxProperties: 512
                 properties:
                   advertised.listeners:
@@ -452,9 +416,7 @@ spec:
                   reason: FieldValueForbidden
                   rule: '!has(self.ottla__dot__admin__dot__tls__dot__key__dot__path)'
               image:
-                description: |-
-                  Full name of a custom broker image. Cannot be combined with `version`. Default: the broker image that
-                  the operator was installed with.
+                description: 'Full name of a custom broker image. Cannot be combined with `version`. Default: the broker image that the operator was installed with.'
                 maxLength: 512
                 minLength: 1
                 nullable: true
@@ -465,9 +427,7 @@ spec:
                   description: A listener for client connections.
                   properties:
                     advertised:
-                      description: |-
-                        Per-broker overrides of the advertised host and port, the node port and the Service annotations.
-                        Changes need no restart.
+                      description: Per-broker overrides of the advertised host and port, the node port and the Service annotations. Changes need no restart.
                       items:
                         description: Overrides for one broker on this listener.
                         properties:
@@ -498,29 +458,23 @@ spec:
                             nullable: true
                             type: integer
                           port:
-                            description: |-
-                              Advertised port, for use behind a proxy or port mapping. Default: the listener's port, or the node
-                              port for type `nodeport`.
+                            description: 'Advertised port, for use behind a proxy or port mapping. Default: the listener''s port, or the node port for type `nodeport`.'
                             format: int32
                             maximum: 65535.0
                             minimum: 1.0
                             nullable: true
                             type: integer
-                        required:
-                        - node
+                        required: [node]
                         type: object
                         x-kubernetes-validations:
                         - message: 'spec.listeners[].advertised[]: set at least one of host, port, nodePort, annotations'
                           rule: has(self.host) || has(self.port) || has(self.nodePort) || has(self.annotations)
                       maxItems: 100
                       type: array
-                      x-kubernetes-list-map-keys:
-                      - node
+                      x-kubernetes-list-map-keys: [node]
                       x-kubernetes-list-type: map
                     allowFrom:
-                      description: |-
-                        NetworkPolicy peers that may connect. Requires a network plugin that enforces NetworkPolicies. Changes
-                        need no restart. Default: all sources.
+                      description: 'NetworkPolicy peers that may connect. Requires a network plugin that enforces NetworkPolicies. Changes need no restart. Default: all sources.'
                       items:
                         description: A NetworkPolicy peer. Set one or both selectors, or only `ipBlock`.
                         properties:
@@ -540,8 +494,7 @@ spec:
                                   type: string
                                 maxItems: 16
                                 type: array
-                            required:
-                            - cidr
+                            required: [cidr]
                             type: object
                             x-kubernetes-validations:
                             - message: ipBlock.cidr must be a CIDR range such as 10.0.0.0/8
@@ -564,11 +517,7 @@ spec:
                                       type: string
                                     operator:
                                       description: '`In` and `NotIn` compare with `values`. `Exists` and `DoesNotExist` test only the key.'
-                                      enum:
-                                      - In
-                                      - NotIn
-                                      - Exists
-                                      - DoesNotExist
+                                      enum: [In, NotIn, Exists, DoesNotExist]
                                       type: string
                                     values:
                                       description: Label values for `In` and `NotIn`.
@@ -576,9 +525,7 @@ spec:
                                         type: string
                                       maxItems: 32
                                       type: array
-                                  required:
-                                  - key
-                                  - operator
+                                  required: [key, operator]
                                   type: object
                                   x-kubernetes-validations:
                                   - message: 'matchExpressions[]: In and NotIn require values, and Exists and DoesNotExist must have none'
@@ -610,11 +557,7 @@ spec:
                                       type: string
                                     operator:
                                       description: '`In` and `NotIn` compare with `values`. `Exists` and `DoesNotExist` test only the key.'
-                                      enum:
-                                      - In
-                                      - NotIn
-                                      - Exists
-                                      - DoesNotExist
+                                      enum: [In, NotIn, Exists, DoesNotExist]
                                       type: string
                                     values:
                                       description: Label values for `In` and `NotIn`.
@@ -622,9 +565,7 @@ spec:
                                         type: string
                                       maxItems: 32
                                       type: array
-                                  required:
-                                  - key
-                                  - operator
+                                  required: [key, operator]
                                   type: object
                                   x-kubernetes-validations:
                                   - message: 'matchExpressions[]: In and NotIn require values, and Exists and DoesNotExist must have none'
@@ -648,9 +589,7 @@ spec:
                       minItems: 1
                       type: array
                     alternativeNames:
-                      description: |-
-                        Additional subject alternative names (SANs) for the broker certificates, such as a DNS name of the
-                        bootstrap Service. Requires `tls`. Changes need no restart.
+                      description: Additional subject alternative names (SANs) for the broker certificates, such as a DNS name of the bootstrap Service. Requires `tls`. Changes need no restart.
                       items:
                         maxLength: 253
                         pattern: ^(\*\.)?[0-9A-Za-z]([-0-9A-Za-z.:]*[0-9A-Za-z])?$
@@ -663,24 +602,17 @@ spec:
                       nullable: true
                       properties:
                         mechanisms:
-                          description: |-
-                            SASL mechanisms, required for type `sasl`: one or more of `plain`, `scram-sha-256` and
-                            `scram-sha-512`. Every `KafkaUser` with a password can use each of them.
+                          description: 'SASL mechanisms, required for type `sasl`: one or more of `plain`, `scram-sha-256` and `scram-sha-512`. Every `KafkaUser` with a password can use each of them.'
                           items:
                             description: A SASL mechanism that checks a password.
-                            enum:
-                            - scram-sha-512
-                            - scram-sha-256
-                            - plain
+                            enum: [scram-sha-512, scram-sha-256, plain]
                             type: string
                           maxItems: 3
                           minItems: 1
                           type: array
                           x-kubernetes-list-type: set
                         oauth:
-                          description: |-
-                            OAuth 2.0 or OIDC settings, required for type `oauth`. Set either `jwksUrl`, or `introspectionUrl` and
-                            `clientSecret`.
+                          description: OAuth 2.0 or OIDC settings, required for type `oauth`. Set either `jwksUrl`, or `introspectionUrl` and `clientSecret`.
                           nullable: true
                           properties:
                             audience:
@@ -717,35 +649,22 @@ spec:
                               minLength: 1
                               nullable: true
                               type: string
-                          required:
-                          - audience
-                          - issuer
+                          required: [audience, issuer]
                           type: object
                           x-kubernetes-validations:
                           - message: 'spec.listeners[].authentication.oauth: set either jwksUrl, or introspectionUrl with clientSecret'
                             rule: has(self.jwksUrl) != has(self.introspectionUrl) && has(self.introspectionUrl) == has(self.clientSecret)
                         trustSecret:
-                          description: |-
-                            Name of a Secret with CA certificates in `ca.crt`. For type `tls`, they are trusted in addition to the
-                            clients CA. For type `oauth`, they replace the public CAs for verifying the identity provider.
+                          description: Name of a Secret with CA certificates in `ca.crt`. For type `tls`, they are trusted in addition to the clients CA. For type `oauth`, they replace the public CAs for verifying the identity provider.
                           maxLength: 253
                           nullable: true
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                           type: string
                         type:
-                          description: |-
-                            `scram-sha-512` or `scram-sha-256` for SASL/SCRAM passwords, `sasl` for passwords with the listed
-                            `mechanisms`, `tls` for mutual TLS (mTLS), or `oauth` for SASL/OAUTHBEARER tokens. `tls` requires
-                            `tls: true` on the listener.
-                          enum:
-                          - scram-sha-512
-                          - scram-sha-256
-                          - tls
-                          - oauth
-                          - sasl
+                          description: '`scram-sha-512` or `scram-sha-256` for SASL/SCRAM passwords, `sasl` for passwords with the listed `mechanisms`, `tls` for mutual TLS (mTLS), or `oauth` for SASL/OAUTHBEARER tokens. `tls` requires `tls: true` on the listener.'
+                          enum: [scram-sha-512, scram-sha-256, tls, oauth, sasl]
                           type: string
-                      required:
-                      - type
+                      required: [type]
                       type: object
                       x-kubernetes-validations:
                       - message: spec.listeners[].authentication.oauth is required for type oauth, and not allowed for other types
@@ -755,22 +674,14 @@ spec:
                       - message: spec.listeners[].authentication.mechanisms is required for type sasl, and not allowed for other types
                         rule: (self.type == 'sasl') == has(self.mechanisms)
                     certificateSecret:
-                      description: |-
-                        Name of a Secret with your own server certificate in `tls.crt` and `tls.key`. It must be valid for
-                        every advertised host. Requires `tls`. Changes need no restart. Default: certificates issued by the
-                        cluster CA.
+                      description: 'Name of a Secret with your own server certificate in `tls.crt` and `tls.key`. It must be valid for every advertised host. Requires `tls`. Changes need no restart. Default: certificates issued by the cluster CA.'
                       maxLength: 253
                       nullable: true
                       pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                       type: string
                     externalTrafficPolicy:
-                      description: |-
-                        `externalTrafficPolicy` of the Services, for types `nodeport` and `loadbalancer`. `Local` preserves client
-                        source IPs, which `allowFrom` with `ipBlock` needs on many networks. Changes need no restart. Default:
-                        `Cluster`.
-                      enum:
-                      - Cluster
-                      - Local
+                      description: '`externalTrafficPolicy` of the Services, for types `nodeport` and `loadbalancer`. `Local` preserves client source IPs, which `allowFrom` with `ipBlock` needs on many networks. Changes need no restart. Default: `Cluster`.'
+                      enum: [Cluster, Local]
                       nullable: true
                       type: string
                     metadata:
@@ -798,9 +709,7 @@ spec:
                       - message: 'metadata.annotations: ottla.dev/* is reserved for the operator'
                         rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''ottla.dev/''))'
                     name:
-                      description: |-
-                        Listener name, unique in the cluster. Kafka uses it in upper case. `controller`, `replication`, `http`
-                        and `admin` are reserved. It can end with `-PORT`, as in a cluster that was adopted from Strimzi.
+                      description: Listener name, unique in the cluster. Kafka uses it in upper case. `controller`, `replication`, `http` and `admin` are reserved. It can end with `-PORT`, as in a cluster that was adopted from Strimzi.
                       maxLength: 18
                       pattern: ^[a-z][a-z0-9]{0,11}(-[0-9]{4,5})?$
                       type: string
@@ -818,17 +727,10 @@ spec:
                       minimum: 1024.0
                       type: integer
                     preferredAddressTypes:
-                      description: |-
-                        Node address types to advertise, in order of preference, for type `nodeport`. Changes need no restart.
-                        Default and fallback: the Kubernetes node's internal IP in the primary IP family.
+                      description: 'Node address types to advertise, in order of preference, for type `nodeport`. Changes need no restart. Default and fallback: the Kubernetes node''s internal IP in the primary IP family.'
                       items:
                         description: Address type of a Kubernetes node.
-                        enum:
-                        - ExternalIP
-                        - InternalIP
-                        - Hostname
-                        - ExternalDNS
-                        - InternalDNS
+                        enum: [ExternalIP, InternalIP, Hostname, ExternalDNS, InternalDNS]
                         type: string
                       maxItems: 5
                       minItems: 1
@@ -840,30 +742,16 @@ spec:
                     protocol:
                       default: PLAINTEXT
                       description: 'Has no effect: `tls` and `authentication` determine the security protocol. Default: `PLAINTEXT`.'
-                      enum:
-                      - PLAINTEXT
+                      enum: [PLAINTEXT]
                       type: string
                     tls:
-                      description: |-
-                        Enables TLS encryption. Broker certificates cover all advertised addresses. Clients find the CA
-                        certificate in the Secret `CLUSTER-cluster-ca-cert`. Default: `false`.
+                      description: 'Enables TLS encryption. Broker certificates cover all advertised addresses. Clients find the CA certificate in the Secret `CLUSTER-cluster-ca-cert`. Default: `false`.'
                       type: boolean
                     type:
-                      description: |-
-                        How the listener is exposed. `internal` advertises each broker's Service DNS name. `cluster-ip`,
-                        `nodeport` and `loadbalancer` create a Service of that type for each broker, plus one for bootstrap.
-                        `pod-ip` advertises pod IPs. Changing it causes a rolling restart.
-                      enum:
-                      - internal
-                      - cluster-ip
-                      - nodeport
-                      - loadbalancer
-                      - pod-ip
+                      description: How the listener is exposed. `internal` advertises each broker's Service DNS name. `cluster-ip`, `nodeport` and `loadbalancer` create a Service of that type for each broker, plus one for bootstrap. `pod-ip` advertises pod IPs. Changing it causes a rolling restart.
+                      enum: [internal, cluster-ip, nodeport, loadbalancer, pod-ip]
                       type: string
-                  required:
-                  - name
-                  - port
-                  - type
+                  required: [name, port, type]
                   type: object
                   x-kubernetes-validations:
                   - message: spec.listeners[].nodePort is only allowed for type nodeport
@@ -891,43 +779,25 @@ spec:
                 maxItems: 8
                 minItems: 1
                 type: array
-                x-kubernetes-list-map-keys:
-                - name
+                x-kubernetes-list-map-keys: [name]
                 x-kubernetes-list-type: map
               loggers:
                 additionalProperties:
                   description: Log level. `FATAL` turns the logger off.
-                  enum:
-                  - TRACE
-                  - DEBUG
-                  - INFO
-                  - WARN
-                  - ERROR
-                  - FATAL
+                  enum: [TRACE, DEBUG, INFO, WARN, ERROR, FATAL]
                   type: string
-                description: |-
-                  Log levels by logger name: `root`, or a module such as `ottla_broker.net`. Changes need no restart.
-                  Default: `INFO` for all loggers.
+                description: 'Log levels by logger name: `root`, or a module such as `ottla_broker.net`. Changes need no restart. Default: `INFO` for all loggers.'
                 maxProperties: 64
                 type: object
               mode:
                 default: running
-                description: |-
-                  `running`, or `hibernated` to stop all nodes while keeping their volumes, IDs and addresses. `paused`
-                  is an older alias of `hibernated` and does not pause reconciliation. Default: `running`.
-                enum:
-                - running
-                - hibernated
-                - paused
+                description: '`running`, or `hibernated` to stop all nodes while keeping their volumes, IDs and addresses. `paused` is an older alias of `hibernated` and does not pause reconciliation. Default: `running`.'
+                enum: [running, hibernated, paused]
                 type: string
               networkPolicies:
                 default: Enabled
-                description: |-
-                  `Enabled` creates NetworkPolicies that apply each listener's `allowFrom` and restrict the internal
-                  ports to the cluster and the operator. `Disabled` deletes them. Default: `Enabled`.
-                enum:
-                - Enabled
-                - Disabled
+                description: '`Enabled` creates NetworkPolicies that apply each listener''s `allowFrom` and restrict the internal ports to the cluster and the operator. `Disabled` deletes them. Default: `Enabled`.'
+                enum: [Enabled, Disabled]
                 type: string
               nodeConfig:
                 description: Broker properties for individual nodes. They override `spec.config` and the pool's `config`.
@@ -945,19 +815,14 @@ spec:
                       maximum: 99999.0
                       minimum: 0.0
                       type: integer
-                  required:
-                  - config
-                  - node
+                  required: [config, node]
                   type: object
                 maxItems: 100
                 type: array
-                x-kubernetes-list-map-keys:
-                - node
+                x-kubernetes-list-map-keys: [node]
                 x-kubernetes-list-type: map
               nodePools:
-                description: |-
-                  Groups of Kafka nodes with the same roles, storage and pod settings. The cluster needs at least one
-                  broker and one controller, which can be the same node.
+                description: Groups of Kafka nodes with the same roles, storage and pod settings. The cluster needs at least one broker and one controller, which can be the same node.
                 items:
                   description: A group of Kafka nodes with the same settings.
                   properties:
@@ -967,9 +832,7 @@ spec:
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     leaving:
-                      description: |-
-                        IDs of nodes to remove from the pool. If `replicas` is not lowered as well, the operator adds
-                        replacement nodes first.
+                      description: IDs of nodes to remove from the pool. If `replicas` is not lowered as well, the operator adds replacement nodes first.
                       items:
                         format: int32
                         maximum: 99999.0
@@ -979,22 +842,16 @@ spec:
                       type: array
                       x-kubernetes-list-type: set
                     name:
-                      description: |-
-                        Pool name, unique in the cluster. A node's StatefulSet and Service are named `CLUSTER-POOL-ID`,
-                        which can have at most 52 characters. A per-broker Service, `CLUSTER-POOL-ID-LISTENER`, can have 63.
+                      description: Pool name, unique in the cluster. A node's StatefulSet and Service are named `CLUSTER-POOL-ID`, which can have at most 52 characters. A per-broker Service, `CLUSTER-POOL-ID-LISTENER`, can have 63.
                       maxLength: 48
                       pattern: ^[a-z]([-a-z0-9]{0,46}[a-z0-9])?$
                       type: string
                     podOverrides:
-                      description: |-
-                        A partial `PodTemplateSpec` for settings that `pods` lacks, such as sidecars. It is merged last, and
-                        lists merge by their keys. Changes cause a rolling restart of the pool.
+                      description: A partial `PodTemplateSpec` for settings that `pods` lacks, such as sidecars. It is merged last, and lists merge by their keys. Changes cause a rolling restart of the pool.
                       type: object
                       x-kubernetes-preserve-unknown-fields: true
                     pods:
-                      description: |-
-                        Pod settings for this pool. Labels, annotations, `nodeSelector`, `env` and `volumes` merge with
-                        `spec.pods` by key. Other fields replace it. Changes cause a rolling restart of the pool.
+                      description: Pod settings for this pool. Labels, annotations, `nodeSelector`, `env` and `volumes` merge with `spec.pods` by key. Other fields replace it. Changes cause a rolling restart of the pool.
                       properties:
                         affinity:
                           description: Affinity rules. `{}` disables the default, a preferred anti-affinity across zones.
@@ -1050,9 +907,7 @@ spec:
                                         description: 'Whether the key may be missing. Default: `false`.'
                                         nullable: true
                                         type: boolean
-                                    required:
-                                    - key
-                                    - name
+                                    required: [key, name]
                                     type: object
                                   fieldRef:
                                     description: A pod field, as a Kubernetes `ObjectFieldSelector`.
@@ -1080,16 +935,13 @@ spec:
                                         description: 'Whether the key may be missing. Default: `false`.'
                                         nullable: true
                                         type: boolean
-                                    required:
-                                    - key
-                                    - name
+                                    required: [key, name]
                                     type: object
                                 type: object
                                 x-kubernetes-validations:
                                 - message: 'pods.env[].valueFrom: set exactly one of configMapKeyRef, secretKeyRef, fieldRef, resourceFieldRef'
                                   rule: '[has(self.configMapKeyRef), has(self.secretKeyRef), has(self.fieldRef), has(self.resourceFieldRef)].exists_one(is, is)'
-                            required:
-                            - name
+                            required: [name]
                             type: object
                             x-kubernetes-validations:
                             - message: 'pods.env[]: set exactly one of value and valueFrom'
@@ -1100,8 +952,7 @@ spec:
                               rule: '!(self.name in [''HOST_IP'', ''OTTLA_POD_IP'', ''KAFKA_ADVERTISED_LISTENERS'', ''KAFKA_BROKER_RACK'', ''KAFKA_NODE_ID'', ''KAFKA_PROCESS_ROLES'', ''KAFKA_LISTENERS'', ''KAFKA_LOG_DIRS''])'
                           maxItems: 64
                           type: array
-                          x-kubernetes-list-map-keys:
-                          - name
+                          x-kubernetes-list-map-keys: [name]
                           x-kubernetes-list-type: map
                         imagePullSecrets:
                           description: Secrets for pulling images from a private registry.
@@ -1113,14 +964,12 @@ spec:
                                 maxLength: 253
                                 pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                                 type: string
-                            required:
-                            - name
+                            required: [name]
                             type: object
                           maxItems: 8
                           nullable: true
                           type: array
-                          x-kubernetes-list-map-keys:
-                          - name
+                          x-kubernetes-list-map-keys: [name]
                           x-kubernetes-list-type: map
                         livenessProbe:
                           description: 'Timing of the liveness probe. Default: every 10 seconds, 6 failures.'
@@ -1246,10 +1095,7 @@ spec:
                             properties:
                               effect:
                                 description: 'Taint effect to match. Default: all effects.'
-                                enum:
-                                - NoSchedule
-                                - PreferNoSchedule
-                                - NoExecute
+                                enum: [NoSchedule, PreferNoSchedule, NoExecute]
                                 nullable: true
                                 type: string
                               key:
@@ -1260,9 +1106,7 @@ spec:
                                 type: string
                               operator:
                                 description: '`Equal` matches key and value, `Exists` only the key. Default: `Equal`.'
-                                enum:
-                                - Equal
-                                - Exists
+                                enum: [Equal, Exists]
                                 nullable: true
                                 type: string
                               tolerationSeconds:
@@ -1288,9 +1132,7 @@ spec:
                           nullable: true
                           type: array
                         topologySpreadConstraints:
-                          description: |-
-                            Spread constraints, applied separately to brokers and dedicated controllers. An empty list disables
-                            the default, a best-effort spread across Kubernetes nodes.
+                          description: Spread constraints, applied separately to brokers and dedicated controllers. An empty list disables the default, a best-effort spread across Kubernetes nodes.
                           items:
                             description: A topology spread constraint.
                             properties:
@@ -1305,17 +1147,10 @@ spec:
                                 minLength: 1
                                 type: string
                               whenUnsatisfiable:
-                                description: |-
-                                  If the constraint cannot be met, `DoNotSchedule` leaves the pod pending and `ScheduleAnyway` schedules
-                                  it.
-                                enum:
-                                - DoNotSchedule
-                                - ScheduleAnyway
+                                description: If the constraint cannot be met, `DoNotSchedule` leaves the pod pending and `ScheduleAnyway` schedules it.
+                                enum: [DoNotSchedule, ScheduleAnyway]
                                 type: string
-                            required:
-                            - maxSkew
-                            - topologyKey
-                            - whenUnsatisfiable
+                            required: [maxSkew, topologyKey, whenUnsatisfiable]
                             type: object
                           maxItems: 8
                           nullable: true
@@ -1372,9 +1207,7 @@ spec:
                                 nullable: true
                                 pattern: ^[A-Za-z0-9_-][A-Za-z0-9_.-]*(/[A-Za-z0-9_-][A-Za-z0-9_.-]*)*$
                                 type: string
-                            required:
-                            - mountPath
-                            - name
+                            required: [mountPath, name]
                             type: object
                             x-kubernetes-validations:
                             - message: 'pods.volumes[]: set exactly one of configMap, secret, projected, emptyDir, persistentVolumeClaim, csi'
@@ -1385,17 +1218,14 @@ spec:
                               rule: '!self.mountPath.contains(''/..'') && ![''/var/lib/ottla'', ''/etc/ottla'', ''/etc/ottla-admin'', ''/usr''].exists(own, self.mountPath == own || self.mountPath.startsWith(own + ''/''))'
                           maxItems: 16
                           type: array
-                          x-kubernetes-list-map-keys:
-                          - name
+                          x-kubernetes-list-map-keys: [name]
                           x-kubernetes-list-type: map
                           x-kubernetes-validations:
                           - message: 'pods.volumes[].mountPath: two volumes are mounted at the same path'
                             rule: self.all(v, self.exists_one(o, o.mountPath == v.mountPath))
                       type: object
                     replicas:
-                      description: |-
-                        Number of nodes. Scaling down removes the nodes in `leaving`, then those with the highest IDs. The
-                        operator first moves their replicas to other brokers and removes them from the quorum.
+                      description: Number of nodes. Scaling down removes the nodes in `leaving`, then those with the highest IDs. The operator first moves their replicas to other brokers and removes them from the quorum.
                       format: int32
                       maximum: 1000.0
                       minimum: 0.0
@@ -1431,14 +1261,10 @@ spec:
                       - message: 'resources: a request must not exceed its limit'
                         rule: '!has(self.requests) || !has(self.limits) || self.requests.all(k, !(k in self.limits) || quantity(string(self.requests[k])).compareTo(quantity(string(self.limits[k]))) <= 0)'
                     roles:
-                      description: |-
-                        KRaft roles of the nodes: `broker`, `controller` or both. Changes cause a rolling restart of the pool.
-                        A node leaves the quorum before it loses `controller`. The `broker` role cannot be removed.
+                      description: 'KRaft roles of the nodes: `broker`, `controller` or both. Changes cause a rolling restart of the pool. A node leaves the quorum before it loses `controller`. The `broker` role cannot be removed.'
                       items:
                         description: KRaft role of a node.
-                        enum:
-                        - broker
-                        - controller
+                        enum: [broker, controller]
                         type: string
                       maxItems: 2
                       minItems: 1
@@ -1452,13 +1278,8 @@ spec:
                       properties:
                         deletionPolicy:
                           default: Retain
-                          description: |-
-                            `Retain` keeps the PVCs when a node is removed or the cluster is deleted. `Delete` deletes them.
-                            Retained PVCs are reused when the pool grows again or a cluster of the same name is created. Default:
-                            `Retain`.
-                          enum:
-                          - Retain
-                          - Delete
+                          description: '`Retain` keeps the PVCs when a node is removed or the cluster is deleted. `Delete` deletes them. Retained PVCs are reused when the pool grows again or a cluster of the same name is created. Default: `Retain`.'
+                          enum: [Retain, Delete]
                           type: string
                         metadata:
                           description: Labels and annotations for the PVCs. Changes need no restart.
@@ -1485,33 +1306,23 @@ spec:
                           - message: 'metadata.annotations: ottla.dev/* is reserved for the operator'
                             rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''ottla.dev/''))'
                         size:
-                          description: |-
-                            `sizeLimit` of the `emptyDir`, such as `2Gi`, for type `ephemeral`. Kubernetes evicts a pod that
-                            exceeds it, which deletes its data. Changes cause a rolling restart. Default: no limit.
+                          description: '`sizeLimit` of the `emptyDir`, such as `2Gi`, for type `ephemeral`. Kubernetes evicts a pod that exceeds it, which deletes its data. Changes cause a rolling restart. Default: no limit.'
                           maxLength: 32
                           nullable: true
                           pattern: ^[0-9]+(\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$
                           type: string
                         type:
-                          description: |-
-                            `persistent` stores data in PVCs. `ephemeral` stores it in an `emptyDir`, which is deleted with its pod,
-                            and is meant for tests. Cannot be changed. Default: `persistent`.
-                          enum:
-                          - persistent
-                          - ephemeral
+                          description: '`persistent` stores data in PVCs. `ephemeral` stores it in an `emptyDir`, which is deleted with its pod, and is meant for tests. Cannot be changed. Default: `persistent`.'
+                          enum: [persistent, ephemeral]
                           nullable: true
                           type: string
                         volumes:
-                          description: |-
-                            Volumes of each node. Each is one PVC and one log directory, so several give JBOD storage. The first
-                            also stores the metadata log and cannot be removed or reordered. Required for persistent storage.
+                          description: Volumes of each node. Each is one PVC and one log directory, so several give JBOD storage. The first also stores the metadata log and cannot be removed or reordered. Required for persistent storage.
                           items:
                             description: A persistent volume of each node.
                             properties:
                               autoGrow:
-                                description: |-
-                                  Expands the PVC automatically as it fills, starting from `size`. Only for pools with the `broker`
-                                  role. Default: disabled.
+                                description: 'Expands the PVC automatically as it fills, starting from `size`. Only for pools with the `broker` role. Default: disabled.'
                                 nullable: true
                                 properties:
                                   at:
@@ -1523,9 +1334,7 @@ spec:
                                     type: integer
                                   by:
                                     default: 25%
-                                    description: |-
-                                      Size of each expansion: a percentage of the current size, or a quantity such as `100Gi`. Default:
-                                      `25%`.
+                                    description: 'Size of each expansion: a percentage of the current size, or a quantity such as `100Gi`. Default: `25%`.'
                                     maxLength: 32
                                     pattern: ^([1-9][0-9]{0,2}%|[0-9]+(\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?)$
                                     type: string
@@ -1534,8 +1343,7 @@ spec:
                                     maxLength: 32
                                     pattern: ^[0-9]+(\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$
                                     type: string
-                                required:
-                                - max
+                                required: [max]
                                 type: object
                               class:
                                 description: 'StorageClass name. Cannot be changed. Default: the default StorageClass.'
@@ -1550,15 +1358,11 @@ spec:
                                 minimum: 0.0
                                 type: integer
                               size:
-                                description: |-
-                                  Requested size, such as `20Gi`. Increasing it expands the PVCs if the StorageClass allows expansion.
-                                  PVCs never shrink.
+                                description: Requested size, such as `20Gi`. Increasing it expands the PVCs if the StorageClass allows expansion. PVCs never shrink.
                                 maxLength: 32
                                 pattern: ^[0-9]+(\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$
                                 type: string
-                            required:
-                            - id
-                            - size
+                            required: [id, size]
                             type: object
                             x-kubernetes-validations:
                             - message: 'spec.nodePools[].storage.volumes[].class cannot be changed, because a PVC keeps its StorageClass: add a volume or a pool with the new class, then remove this one'
@@ -1568,8 +1372,7 @@ spec:
                           maxItems: 8
                           minItems: 1
                           type: array
-                          x-kubernetes-list-map-keys:
-                          - id
+                          x-kubernetes-list-map-keys: [id]
                           x-kubernetes-list-type: map
                           x-kubernetes-validations:
                           - message: 'spec.nodePools[].storage.volumes: the first volume holds the metadata log and cannot be removed or reordered'
@@ -1582,11 +1385,7 @@ spec:
                         rule: '!has(self.size) || !has(self.volumes)'
                       - message: spec.nodePools[].storage.type cannot be changed; create another KafkaCluster
                         rule: has(self.volumes) == has(oldSelf.volumes)
-                  required:
-                  - name
-                  - replicas
-                  - roles
-                  - storage
+                  required: [name, replicas, roles, storage]
                   type: object
                   x-kubernetes-validations:
                   - message: spec.nodePools[].storage.volumes[].autoGrow is only allowed in pools with the broker role
@@ -1594,13 +1393,10 @@ spec:
                 maxItems: 16
                 minItems: 1
                 type: array
-                x-kubernetes-list-map-keys:
-                - name
+                x-kubernetes-list-map-keys: [name]
                 x-kubernetes-list-type: map
               pods:
-                description: |-
-                  Pod settings for all pools. A pool's `pods` extends or overrides them. Changes cause a rolling
-                  restart.
+                description: Pod settings for all pools. A pool's `pods` extends or overrides them. Changes cause a rolling restart.
                 properties:
                   affinity:
                     description: Affinity rules. `{}` disables the default, a preferred anti-affinity across zones.
@@ -1656,9 +1452,7 @@ spec:
                                   description: 'Whether the key may be missing. Default: `false`.'
                                   nullable: true
                                   type: boolean
-                              required:
-                              - key
-                              - name
+                              required: [key, name]
                               type: object
                             fieldRef:
                               description: A pod field, as a Kubernetes `ObjectFieldSelector`.
@@ -1686,16 +1480,13 @@ spec:
                                   description: 'Whether the key may be missing. Default: `false`.'
                                   nullable: true
                                   type: boolean
-                              required:
-                              - key
-                              - name
+                              required: [key, name]
                               type: object
                           type: object
                           x-kubernetes-validations:
                           - message: 'pods.env[].valueFrom: set exactly one of configMapKeyRef, secretKeyRef, fieldRef, resourceFieldRef'
                             rule: '[has(self.configMapKeyRef), has(self.secretKeyRef), has(self.fieldRef), has(self.resourceFieldRef)].exists_one(is, is)'
-                      required:
-                      - name
+                      required: [name]
                       type: object
                       x-kubernetes-validations:
                       - message: 'pods.env[]: set exactly one of value and valueFrom'
@@ -1706,8 +1497,7 @@ spec:
                         rule: '!(self.name in [''HOST_IP'', ''OTTLA_POD_IP'', ''KAFKA_ADVERTISED_LISTENERS'', ''KAFKA_BROKER_RACK'', ''KAFKA_NODE_ID'', ''KAFKA_PROCESS_ROLES'', ''KAFKA_LISTENERS'', ''KAFKA_LOG_DIRS''])'
                     maxItems: 64
                     type: array
-                    x-kubernetes-list-map-keys:
-                    - name
+                    x-kubernetes-list-map-keys: [name]
                     x-kubernetes-list-type: map
                   imagePullSecrets:
                     description: Secrets for pulling images from a private registry.
@@ -1719,14 +1509,12 @@ spec:
                           maxLength: 253
                           pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                           type: string
-                      required:
-                      - name
+                      required: [name]
                       type: object
                     maxItems: 8
                     nullable: true
                     type: array
-                    x-kubernetes-list-map-keys:
-                    - name
+                    x-kubernetes-list-map-keys: [name]
                     x-kubernetes-list-type: map
                   livenessProbe:
                     description: 'Timing of the liveness probe. Default: every 10 seconds, 6 failures.'
@@ -1852,10 +1640,7 @@ spec:
                       properties:
                         effect:
                           description: 'Taint effect to match. Default: all effects.'
-                          enum:
-                          - NoSchedule
-                          - PreferNoSchedule
-                          - NoExecute
+                          enum: [NoSchedule, PreferNoSchedule, NoExecute]
                           nullable: true
                           type: string
                         key:
@@ -1866,9 +1651,7 @@ spec:
                           type: string
                         operator:
                           description: '`Equal` matches key and value, `Exists` only the key. Default: `Equal`.'
-                          enum:
-                          - Equal
-                          - Exists
+                          enum: [Equal, Exists]
                           nullable: true
                           type: string
                         tolerationSeconds:
@@ -1894,9 +1677,7 @@ spec:
                     nullable: true
                     type: array
                   topologySpreadConstraints:
-                    description: |-
-                      Spread constraints, applied separately to brokers and dedicated controllers. An empty list disables
-                      the default, a best-effort spread across Kubernetes nodes.
+                    description: Spread constraints, applied separately to brokers and dedicated controllers. An empty list disables the default, a best-effort spread across Kubernetes nodes.
                     items:
                       description: A topology spread constraint.
                       properties:
@@ -1911,17 +1692,10 @@ spec:
                           minLength: 1
                           type: string
                         whenUnsatisfiable:
-                          description: |-
-                            If the constraint cannot be met, `DoNotSchedule` leaves the pod pending and `ScheduleAnyway` schedules
-                            it.
-                          enum:
-                          - DoNotSchedule
-                          - ScheduleAnyway
+                          description: If the constraint cannot be met, `DoNotSchedule` leaves the pod pending and `ScheduleAnyway` schedules it.
+                          enum: [DoNotSchedule, ScheduleAnyway]
                           type: string
-                      required:
-                      - maxSkew
-                      - topologyKey
-                      - whenUnsatisfiable
+                      required: [maxSkew, topologyKey, whenUnsatisfiable]
                       type: object
                     maxItems: 8
                     nullable: true
@@ -1978,9 +1752,7 @@ spec:
                           nullable: true
                           pattern: ^[A-Za-z0-9_-][A-Za-z0-9_.-]*(/[A-Za-z0-9_-][A-Za-z0-9_.-]*)*$
                           type: string
-                      required:
-                      - mountPath
-                      - name
+                      required: [mountPath, name]
                       type: object
                       x-kubernetes-validations:
                       - message: 'pods.volumes[]: set exactly one of configMap, secret, projected, emptyDir, persistentVolumeClaim, csi'
@@ -1991,27 +1763,20 @@ spec:
                         rule: '!self.mountPath.contains(''/..'') && ![''/var/lib/ottla'', ''/etc/ottla'', ''/etc/ottla-admin'', ''/usr''].exists(own, self.mountPath == own || self.mountPath.startsWith(own + ''/''))'
                     maxItems: 16
                     type: array
-                    x-kubernetes-list-map-keys:
-                    - name
+                    x-kubernetes-list-map-keys: [name]
                     x-kubernetes-list-type: map
                     x-kubernetes-validations:
                     - message: 'pods.volumes[].mountPath: two volumes are mounted at the same path'
                       rule: self.all(v, self.exists_one(o, o.mountPath == v.mountPath))
                 type: object
               rack:
-                description: |-
-                  Enables rack awareness: sets each broker's `broker.rack` to its zone or region, so that replicas are
-                  spread across racks. If unset, brokers have no rack.
+                description: 'Enables rack awareness: sets each broker''s `broker.rack` to its zone or region, so that replicas are spread across racks. If unset, brokers have no rack.'
                 nullable: true
                 properties:
                   topologyKey:
                     default: topology.kubernetes.io/zone
-                    description: |-
-                      Label of the Kubernetes node whose value becomes `broker.rack`. Requires Kubernetes 1.35 or later,
-                      which copies the zone and region labels to pods. Default: `topology.kubernetes.io/zone`.
-                    enum:
-                    - topology.kubernetes.io/zone
-                    - topology.kubernetes.io/region
+                    description: 'Label of the Kubernetes node whose value becomes `broker.rack`. Requires Kubernetes 1.35 or later, which copies the zone and region labels to pods. Default: `topology.kubernetes.io/zone`.'
+                    enum: [topology.kubernetes.io/zone, topology.kubernetes.io/region]
                     type: string
                 type: object
               reassignment:
@@ -2019,26 +1784,18 @@ spec:
                 properties:
                   rebalance:
                     default: auto
-                    description: |-
-                      `auto` moves a share of the existing replicas and leaders to new brokers. With `never`, new brokers
-                      get only new partitions. Replicas are always moved off brokers that are removed. Default: `auto`.
-                    enum:
-                    - auto
-                    - never
+                    description: '`auto` moves a share of the existing replicas and leaders to new brokers. With `never`, new brokers get only new partitions. Replicas are always moved off brokers that are removed. Default: `auto`.'
+                    enum: [auto, never]
                     type: string
                   throttle:
                     default: 50Mi
-                    description: |-
-                      Replication throttle for reassignments, in bytes per second per broker and direction. A throttle
-                      already set on a broker or topic takes precedence. Default: `50Mi`.
+                    description: 'Replication throttle for reassignments, in bytes per second per broker and direction. A throttle already set on a broker or topic takes precedence. Default: `50Mi`.'
                     maxLength: 16
                     pattern: ^[1-9][0-9]{0,8}([kMG]|[KMG]i)?$
                     type: string
                 type: object
               resources:
-                description: |-
-                  CPU and memory for pools without their own `resources`. Changes cause a rolling restart. Default for a
-                  resource with neither a request nor a limit: a request of `100m` CPU or `128Mi` memory.
+                description: 'CPU and memory for pools without their own `resources`. Changes cause a rolling restart. Default for a resource with neither a request nor a limit: a request of `100m` CPU or `128Mi` memory.'
                 nullable: true
                 properties:
                   limits:
@@ -2068,9 +1825,7 @@ spec:
                 - message: 'resources: a request must not exceed its limit'
                   rule: '!has(self.requests) || !has(self.limits) || self.requests.all(k, !(k in self.limits) || quantity(string(self.requests[k])).compareTo(quantity(string(self.limits[k]))) <= 0)'
               restore:
-                description: |-
-                  Starts a new cluster from a backup. It is refused for a cluster that already has data, and ignored
-                  once the cluster is restored.
+                description: Starts a new cluster from a backup. It is refused for a cluster that already has data, and ignored once the cluster is restored.
                 nullable: true
                 properties:
                   allowOutdated:
@@ -2097,35 +1852,24 @@ spec:
                     maxLength: 64
                     nullable: true
                     type: string
-                required:
-                - store
+                required: [store]
                 type: object
               rollout:
                 description: 'Controls rolling restarts: pausing, approval, maintenance windows and concurrency.'
                 properties:
                   approval:
                     default: automatic
-                    description: |-
-                      `automatic` starts a rolling restart when the spec changes. `manual` waits until the annotation
-                      `ottla.dev/approve` is set to `status.plan.id`. Default: `automatic`.
-                    enum:
-                    - automatic
-                    - manual
+                    description: '`automatic` starts a rolling restart when the spec changes. `manual` waits until the annotation `ottla.dev/approve` is set to `status.plan.id`. Default: `automatic`.'
+                    enum: [automatic, manual]
                     type: string
                   finalizeAfter:
-                    description: |-
-                      How long all nodes must run a new release before the operator upgrades `metadata.version`,
-                      `transaction.version`, `group.version`, `share.version` and `streams.version`. You can roll back until
-                      then. Use a duration such as `12h` or `7d`, or `never` to upgrade them yourself. Default: `1d`.
+                    description: 'How long all nodes must run a new release before the operator upgrades `metadata.version`, `transaction.version`, `group.version`, `share.version` and `streams.version`. You can roll back until then. Use a duration such as `12h` or `7d`, or `never` to upgrade them yourself. Default: `1d`.'
                     maxLength: 5
                     nullable: true
                     pattern: ^([1-9][0-9]{0,3}[smhd]|never)$
                     type: string
                   maxUnavailable:
-                    description: |-
-                      Maximum number of brokers that restart at the same time. Brokers restart together only if they share
-                      no partition, and only after one broker has restarted successfully. Controllers always restart one at
-                      a time. Default: `1`.
+                    description: 'Maximum number of brokers that restart at the same time. Brokers restart together only if they share no partition, and only after one broker has restarted successfully. Controllers always restart one at a time. Default: `1`.'
                     format: int32
                     maximum: 100.0
                     minimum: 1.0
@@ -2136,18 +1880,11 @@ spec:
                     type: boolean
                   unprotected:
                     default: proceed
-                    description: |-
-                      Policy for restarts that always cause downtime: a partition has one replica or only
-                      `min.insync.replicas` replicas, or the quorum has one or two voters. `proceed` restarts the node
-                      anyway. `wait` skips it, except in a single-node cluster. Default: `proceed`.
-                    enum:
-                    - proceed
-                    - wait
+                    description: 'Policy for restarts that always cause downtime: a partition has one replica or only `min.insync.replicas` replicas, or the quorum has one or two voters. `proceed` restarts the node anyway. `wait` skips it, except in a single-node cluster. Default: `proceed`.'
+                    enum: [proceed, wait]
                     type: string
                   windows:
-                    description: |-
-                      Maintenance windows. A node starts its restart only inside a window, unless the plan is approved with
-                      `ottla.dev/approve`. Default: any time.
+                    description: 'Maintenance windows. A node starts its restart only inside a window, unless the plan is approved with `ottla.dev/approve`. Default: any time.'
                     items:
                       description: A weekly maintenance window.
                       properties:
@@ -2155,14 +1892,7 @@ spec:
                           description: 'Days on which the window starts. Default: every day.'
                           items:
                             description: A day of the week.
-                            enum:
-                            - Monday
-                            - Tuesday
-                            - Wednesday
-                            - Thursday
-                            - Friday
-                            - Saturday
-                            - Sunday
+                            enum: [Monday, Tuesday, Wednesday, Thursday, Friday, Saturday, Sunday]
                             type: string
                           maxItems: 7
                           minItems: 1
@@ -2177,9 +1907,7 @@ spec:
                           maxLength: 5
                           pattern: ^([01][0-9]|2[0-3]):[0-5][0-9]$
                           type: string
-                      required:
-                      - from
-                      - to
+                      required: [from, to]
                       type: object
                     maxItems: 16
                     minItems: 1
@@ -2187,9 +1915,7 @@ spec:
                     x-kubernetes-list-type: atomic
                 type: object
               security:
-                description: |-
-                  Controls how TLS, authentication and ACLs are enabled on a running cluster, and configures the
-                  certificate authorities (CAs). Changes need no restart.
+                description: Controls how TLS, authentication and ACLs are enabled on a running cluster, and configures the certificate authorities (CAs). Changes need no restart.
                 nullable: true
                 properties:
                   clientsCa:
@@ -2203,26 +1929,19 @@ spec:
                         nullable: true
                         type: integer
                       leadSeconds:
-                        description: |-
-                          For a rotation that you request, the seconds for which the new CA is trusted before it starts signing.
-                          Default: `0`, or 180 days for a cluster CA that the previous CA cannot cross-sign.
+                        description: 'For a rotation that you request, the seconds for which the new CA is trusted before it starts signing. Default: `0`, or 180 days for a cluster CA that the previous CA cannot cross-sign.'
                         format: int64
                         minimum: 0.0
                         nullable: true
                         type: integer
                       secretName:
-                        description: |-
-                          Name of a Secret with your own CA in `tls.crt` and `tls.key`. Use a CA that signs certificates only
-                          for this cluster. Default: the operator generates a CA.
+                        description: 'Name of a Secret with your own CA in `tls.crt` and `tls.key`. Use a CA that signs certificates only for this cluster. Default: the operator generates a CA.'
                         maxLength: 253
                         nullable: true
                         pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         type: string
                       trustFormer:
-                        description: |-
-                          Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations
-                          that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they
-                          expire.
+                        description: 'Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they expire.'
                         nullable: true
                         type: boolean
                     type: object
@@ -2237,63 +1956,41 @@ spec:
                         nullable: true
                         type: integer
                       leadSeconds:
-                        description: |-
-                          For a rotation that you request, the seconds for which the new CA is trusted before it starts signing.
-                          Default: `0`, or 180 days for a cluster CA that the previous CA cannot cross-sign.
+                        description: 'For a rotation that you request, the seconds for which the new CA is trusted before it starts signing. Default: `0`, or 180 days for a cluster CA that the previous CA cannot cross-sign.'
                         format: int64
                         minimum: 0.0
                         nullable: true
                         type: integer
                       secretName:
-                        description: |-
-                          Name of a Secret with your own CA in `tls.crt` and `tls.key`. Use a CA that signs certificates only
-                          for this cluster. Default: the operator generates a CA.
+                        description: 'Name of a Secret with your own CA in `tls.crt` and `tls.key`. Use a CA that signs certificates only for this cluster. Default: the operator generates a CA.'
                         maxLength: 253
                         nullable: true
                         pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
                         type: string
                       trustFormer:
-                        description: |-
-                          Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations
-                          that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they
-                          expire.
+                        description: 'Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they expire.'
                         nullable: true
                         type: boolean
                     type: object
                   quietSeconds:
-                    description: |-
-                      Observation period of permissive mode, in seconds. Set it longer than the longest idle time of any
-                      client. Default: `3600`.
+                    description: 'Observation period of permissive mode, in seconds. Set it longer than the longest idle time of any client. Default: `3600`.'
                     format: int64
                     maximum: 7776000.0
                     minimum: 5.0
                     nullable: true
                     type: integer
                   target:
-                    description: |-
-                      How `tls`, `authentication` and `authorization` take effect when added to a running cluster. `trial` keeps
-                      them in permissive mode: clients that would be rejected are admitted and listed in `status.security`.
-                      `closed` starts in permissive mode and enforces each setting after `quietSeconds` without such a client.
-                      `open` returns all settings to permissive mode, including enforced ones. If unset, settings are enforced
-                      immediately.
-                    enum:
-                    - open
-                    - trial
-                    - closed
+                    description: 'How `tls`, `authentication` and `authorization` take effect when added to a running cluster. `trial` keeps them in permissive mode: clients that would be rejected are admitted and listed in `status.security`. `closed` starts in permissive mode and enforces each setting after `quietSeconds` without such a client. `open` returns all settings to permissive mode, including enforced ones. If unset, settings are enforced immediately.'
+                    enum: [open, trial, closed]
                     nullable: true
                     type: string
                 type: object
               tieredStorage:
-                description: |-
-                  Enables tiered storage for topics with `remote.storage.enable: true`. Changes cause a rolling restart.
-                  While a topic is tiered, the operator refuses to remove the store or to change its location.
+                description: 'Enables tiered storage for topics with `remote.storage.enable: true`. Changes cause a rolling restart. While a topic is tiered, the operator refuses to remove the store or to change its location.'
                 nullable: true
                 properties:
                   keyPrefix:
-                    description: |-
-                      Exact start of all object keys, to adopt segments that were written with this `rsm.config.key.prefix`.
-                      It can be empty. Neither the store's prefix nor a slash is added. Default:
-                      `PREFIX/CLUSTER_ID/tiered/`.
+                    description: 'Exact start of all object keys, to adopt segments that were written with this `rsm.config.key.prefix`. It can be empty. Neither the store''s prefix nor a slash is added. Default: `PREFIX/CLUSTER_ID/tiered/`.'
                     maxLength: 256
                     nullable: true
                     pattern: ^$|^[A-Za-z0-9_=-][A-Za-z0-9._=-]*(/[A-Za-z0-9_=-][A-Za-z0-9._=-]*)*/?$
@@ -2303,19 +2000,14 @@ spec:
                     maxLength: 253
                     pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                     type: string
-                required:
-                - store
+                required: [store]
                 type: object
               topicDeletion:
                 description: Safeguard against deleting many topics by accident.
                 nullable: true
                 properties:
                   maxUnconfirmed:
-                    description: |-
-                      Maximum number of topics that are deleted at once without confirmation. If more KafkaTopics are
-                      deleted, their topics are kept, and the event `TopicDeletionHeld` gives the command to confirm. `0`
-                      requires confirmation for every deletion. Deleting all of a cluster's KafkaTopics at once always needs
-                      confirmation if there are several. Default: no limit.
+                    description: 'Maximum number of topics that are deleted at once without confirmation. If more KafkaTopics are deleted, their topics are kept, and the event `TopicDeletionHeld` gives the command to confirm. `0` requires confirmation for every deletion. Deleting all of a cluster''s KafkaTopics at once always needs confirmation if there are several. Default: no limit.'
                     format: int32
                     maximum: 1000000.0
                     minimum: 0.0
@@ -2323,17 +2015,12 @@ spec:
                     type: integer
                 type: object
               version:
-                description: |-
-                  Ottla version of the brokers, such as `0.1.0`, used as the tag of the broker image. Cannot be combined
-                  with `image`. Default: the operator's version. After an operator upgrade, brokers move to the new
-                  default when the spec next changes or `status.plan` is approved.
+                description: 'Ottla version of the brokers, such as `0.1.0`, used as the tag of the broker image. Cannot be combined with `image`. Default: the operator''s version. After an operator upgrade, brokers move to the new default when the spec next changes or `status.plan` is approved.'
                 maxLength: 128
                 nullable: true
                 pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]*$
                 type: string
-            required:
-            - listeners
-            - nodePools
+            required: [listeners, nodePools]
             type: object
             x-kubernetes-validations:
             - message: 'spec.nodePools: at least one pool with the controller role must have replicas > 0'
@@ -2357,9 +2044,7 @@ spec:
                 nullable: true
                 type: string
               appliedStore:
-                description: |-
-                  The operator's record of the last accepted `KafkaObjectStore`, without credentials. It stays in effect
-                  while the store is missing or a change is refused. Its format is internal.
+                description: The operator's record of the last accepted `KafkaObjectStore`, without credentials. It stays in effect while the store is missing or a change is refused. Its format is internal.
                 nullable: true
                 type: string
               backup:
@@ -2383,23 +2068,16 @@ spec:
                     type: string
                   secrets:
                     default: ''
-                    description: |-
-                      The CAs and the users' Secrets are not in the backup. `Exported` if `kubectl ottla backup export` has
-                      saved them, `ExportOutdated` if they have changed since, else `NotExported`.
+                    description: The CAs and the users' Secrets are not in the backup. `Exported` if `kubectl ottla backup export` has saved them, `ExportOutdated` if they have changed since, else `NotExported`.
                     type: string
-                required:
-                - location
+                required: [location]
                 type: object
               clusterId:
                 description: Kafka cluster ID.
                 nullable: true
                 type: string
               conditions:
-                description: |-
-                  `Ready`, `Progressing`, `Degraded`, `ListenersReady`, `ConfigurationApplied` and `VolumesReady`.
-                  `TransactionsEnding` (no hanging transactions) and `TopicsReplicated` (no single-replica topics in a
-                  multi-broker cluster) appear after they first become false. Tiered storage adds `StoreReachable` and
-                  `StoreFenced`. Backups add `BackupCurrent`, `DrillSucceeded` and `Restored`.
+                description: '`Ready`, `Progressing`, `Degraded`, `ListenersReady`, `ConfigurationApplied` and `VolumesReady`. `TransactionsEnding` (no hanging transactions) and `TopicsReplicated` (no single-replica topics in a multi-broker cluster) appear after they first become false. Tiered storage adds `StoreReachable` and `StoreFenced`. Backups add `BackupCurrent`, `DrillSucceeded` and `Restored`.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -2423,21 +2101,13 @@ spec:
                     type:
                       description: type of condition in CamelCase or in foo.example.com/CamelCase.
                       type: string
-                  required:
-                  - lastTransitionTime
-                  - message
-                  - reason
-                  - status
-                  - type
+                  required: [lastTransitionTime, message, reason, status, type]
                   type: object
                 type: array
-                x-kubernetes-list-map-keys:
-                - type
+                x-kubernetes-list-map-keys: [type]
                 x-kubernetes-list-type: map
               finalization:
-                description: |-
-                  Pending upgrade of feature levels such as `metadata.version`, which prevents a rollback to releases
-                  without those levels. Unset if none is pending.
+                description: Pending upgrade of feature levels such as `metadata.version`, which prevents a rollback to releases without those levels. Unset if none is pending.
                 nullable: true
                 properties:
                   at:
@@ -2472,14 +2142,10 @@ spec:
                     format: int32
                     nullable: true
                     type: integer
-                required:
-                - metadataVersion
-                - since
+                required: [metadataVersion, since]
                 type: object
               lastValidSpecDigests:
-                description: |-
-                  SHA-256 digests of the last valid spec, two while it is being replaced. The operator ignores a record
-                  in the ConfigMap `CLUSTER.last-valid-spec` that matches none of them.
+                description: SHA-256 digests of the last valid spec, two while it is being replaced. The operator ignores a record in the ConfigMap `CLUSTER.last-valid-spec` that matches none of them.
                 items:
                   type: string
                 type: array
@@ -2509,32 +2175,20 @@ spec:
                       nullable: true
                       type: string
                     trustSecret:
-                      description: |-
-                        Name of the Secret with the CA certificates for clients: `ca.crt` (PEM), or the truststore `ca.p12`
-                        with `ca.password`.
+                      description: 'Name of the Secret with the CA certificates for clients: `ca.crt` (PEM), or the truststore `ca.p12` with `ca.password`.'
                       nullable: true
                       type: string
                     type:
                       description: Listener type.
-                      enum:
-                      - internal
-                      - cluster-ip
-                      - nodeport
-                      - loadbalancer
-                      - pod-ip
+                      enum: [internal, cluster-ip, nodeport, loadbalancer, pod-ip]
                       type: string
-                  required:
-                  - name
-                  - type
+                  required: [name, type]
                   type: object
                 type: array
-                x-kubernetes-list-map-keys:
-                - name
+                x-kubernetes-list-map-keys: [name]
                 x-kubernetes-list-type: map
               live:
-                description: |-
-                  Dynamic properties and log levels that the operator has applied. It resets them when they are removed
-                  from the spec.
+                description: Dynamic properties and log levels that the operator has applied. It resets them when they are removed from the spec.
                 properties:
                   config:
                     description: Names of the dynamic broker properties.
@@ -2582,15 +2236,10 @@ spec:
                     ready:
                       description: Whether the node's pod is ready.
                       type: boolean
-                  required:
-                  - id
-                  - name
-                  - pool
-                  - ready
+                  required: [id, name, pool, ready]
                   type: object
                 type: array
-                x-kubernetes-list-map-keys:
-                - id
+                x-kubernetes-list-map-keys: [id]
                 x-kubernetes-list-type: map
               observedGeneration:
                 description: The `metadata.generation` that this status describes.
@@ -2606,14 +2255,10 @@ spec:
                 nullable: true
                 properties:
                   approved:
-                    description: |-
-                      Whether the plan is approved. The approval lasts until the plan completes, even if the annotation is
-                      removed.
+                    description: Whether the plan is approved. The approval lasts until the plan completes, even if the annotation is removed.
                     type: boolean
                   id:
-                    description: |-
-                      ID of the plan, derived from the desired state of all nodes. To approve the plan, set the annotation
-                      `ottla.dev/approve` to this value.
+                    description: ID of the plan, derived from the desired state of all nodes. To approve the plan, set the annotation `ottla.dev/approve` to this value.
                     type: string
                   nodes:
                     description: Nodes to restart, in order. `spec.rollout.maxUnavailable` may let some restart together.
@@ -2633,20 +2278,14 @@ spec:
                           description: Node ID.
                           format: int32
                           type: integer
-                      required:
-                      - changes
-                      - node
+                      required: [changes, node]
                       type: object
                     type: array
                   restart:
-                    description: |-
-                      Value of the `ottla.dev/restart` annotation that requested this restart. The request lasts until the
-                      plan completes, even if the annotation is removed.
+                    description: Value of the `ottla.dev/restart` annotation that requested this restart. The request lasts until the plan completes, even if the annotation is removed.
                     nullable: true
                     type: string
-                required:
-                - id
-                - nodes
+                required: [id, nodes]
                 type: object
               reassignment:
                 description: Partition reassignments started by the operator. Unset if none are pending.
@@ -2695,9 +2334,7 @@ spec:
                   pending:
                     description: Whether some nodes still use the defaults for the previous size.
                     type: boolean
-                required:
-                - brokers
-                - pending
+                required: [brokers, pending]
                 type: object
               restore:
                 description: State of the restore. Set with `spec.restore`, and while a restored topic is downloaded.
@@ -2720,9 +2357,7 @@ spec:
                     items:
                       type: string
                     type: array
-                required:
-                - downloadingTopics
-                - remainingBytes
+                required: [downloadingTopics, remainingBytes]
                 type: object
               rollout:
                 description: Progress of the rolling restart. Unset once the last node is ready again.
@@ -2738,16 +2373,10 @@ spec:
                     nullable: true
                     type: string
                   state:
-                    description: |-
-                      `Restarting`: a node is restarting. `Waiting`: the next restart starts as soon as it is safe. `Held`:
-                      the rollout is blocked, for example by a pause, a missing approval or a maintenance window.
-                    enum:
-                    - Restarting
-                    - Waiting
-                    - Held
+                    description: '`Restarting`: a node is restarting. `Waiting`: the next restart starts as soon as it is safe. `Held`: the rollout is blocked, for example by a pause, a missing approval or a maintenance window.'
+                    enum: [Restarting, Waiting, Held]
                     type: string
-                required:
-                - state
+                required: [state]
                 type: object
               security:
                 description: State of TLS, authentication, authorization and the CAs.
@@ -2773,10 +2402,7 @@ spec:
                         trustsFormer:
                           description: Whether previous CAs are still trusted.
                           type: boolean
-                      required:
-                      - name
-                      - notAfter
-                      - trustsFormer
+                      required: [name, notAfter, trustsFormer]
                       type: object
                     type: array
                   openClients:
@@ -2815,30 +2441,20 @@ spec:
                               type:
                                 description: Resource type, such as `topic`, `group` or `cluster`.
                                 type: string
-                            required:
-                            - type
+                            required: [type]
                             type: object
-                        required:
-                        - operations
-                        - resource
+                        required: [operations, resource]
                         type: object
                       type: array
-                    description: |-
-                      Per user, the ACLs needed for requests that would have been denied in the last `quietSeconds`. The
-                      format is that of `spec.authorization.acls` in a KafkaUser.
+                    description: Per user, the ACLs needed for requests that would have been denied in the last `quietSeconds`. The format is that of `spec.authorization.acls` in a KafkaUser.
                     type: object
                   protections:
                     additionalProperties:
                       description: 'State of a security setting: `Absent` (not configured), `Trial` (permissive mode) or `Enforced`.'
-                      enum:
-                      - Absent
-                      - Trial
-                      - Enforced
+                      enum: [Absent, Trial, Enforced]
                       type: string
                     default: {}
-                    description: |-
-                      State of each security setting. The keys are `LISTENER.tls`, `LISTENER.authentication`,
-                      `authorization` and `nodes` (TLS between Kafka nodes).
+                    description: State of each security setting. The keys are `LISTENER.tls`, `LISTENER.authentication`, `authorization` and `nodes` (TLS between Kafka nodes).
                     type: object
                   trialSince:
                     description: Time since which all nodes have run the settings that are in permissive mode.
@@ -2874,13 +2490,9 @@ spec:
                         description: Bytes in the object store.
                         format: int64
                         type: integer
-                    required:
-                    - copyLagBytes
-                    - copyLagSegments
-                    - remoteBytes
+                    required: [copyLagBytes, copyLagSegments, remoteBytes]
                     type: object
-                required:
-                - location
+                required: [location]
                 type: object
               voters:
                 description: IDs of the voters in the KRaft quorum, as last reported by the active controller.
@@ -2895,8 +2507,7 @@ spec:
                   type: string
                 type: array
             type: object
-        required:
-        - spec
+        required: [spec]
         title: KafkaCluster
         type: object
         x-kubernetes-validations:

@@ -30,9 +30,7 @@ spec:
         description: A bucket in S3, Google Cloud Storage or Azure Blob Storage for the Kafka clusters in this namespace.
         properties:
           spec:
-            description: |-
-              Location and credentials of the object store. Set exactly one of `s3`, `gcs` and `azure`. Changes cause a
-              rolling restart of the brokers that use the store.
+            description: Location and credentials of the object store. Set exactly one of `s3`, `gcs` and `azure`. Changes cause a rolling restart of the brokers that use the store.
             properties:
               azure:
                 description: A container in Azure Blob Storage.
@@ -56,29 +54,21 @@ spec:
                     type: string
                   useSasToken:
                     default: false
-                    description: |-
-                      Whether `credentials.secret` has a shared access signature (`sas-token`) instead of an `account-key`.
-                      Default: `false`.
+                    description: 'Whether `credentials.secret` has a shared access signature (`sas-token`) instead of an `account-key`. Default: `false`.'
                     type: boolean
-                required:
-                - account
-                - container
+                required: [account, container]
                 type: object
               credentials:
                 description: How brokers authenticate. Set exactly one of `secret` and `workloadIdentity`.
                 properties:
                   secret:
-                    description: |-
-                      Name of a Secret with the keys `access-key-id` and `secret-access-key` (S3), `service-account.json`
-                      (GCS), or `account-key` or `sas-token` (Azure). Changing its values needs no restart.
+                    description: Name of a Secret with the keys `access-key-id` and `secret-access-key` (S3), `service-account.json` (GCS), or `account-key` or `sas-token` (Azure). Changing its values needs no restart.
                     maxLength: 253
                     nullable: true
                     pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
                     type: string
                   workloadIdentity:
-                    description: |-
-                      Set to `{}` to use the cloud identity of the cluster's `spec.pods.serviceAccountName`: IRSA, EKS Pod
-                      Identity, GKE Workload Identity or Microsoft Entra Workload ID.
+                    description: 'Set to `{}` to use the cloud identity of the cluster''s `spec.pods.serviceAccountName`: IRSA, EKS Pod Identity, GKE Workload Identity or Microsoft Entra Workload ID.'
                     nullable: true
                     type: object
                 type: object
@@ -100,13 +90,10 @@ spec:
                     nullable: true
                     pattern: ^https?://([A-Za-z0-9][A-Za-z0-9._-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$
                     type: string
-                required:
-                - bucket
+                required: [bucket]
                 type: object
               prefix:
-                description: |-
-                  Directory in the bucket, such as `kafka/prod`. Each cluster writes under `PREFIX/CLUSTER_ID/`, so
-                  clusters can share a store. Default: the root of the bucket.
+                description: 'Directory in the bucket, such as `kafka/prod`. Each cluster writes under `PREFIX/CLUSTER_ID/`, so clusters can share a store. Default: the root of the bucket.'
                 maxLength: 256
                 nullable: true
                 pattern: ^[A-Za-z0-9_=-][A-Za-z0-9._=-]*(/[A-Za-z0-9_=-][A-Za-z0-9._=-]*)*/?$
@@ -121,9 +108,7 @@ spec:
                     pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
                     type: string
                   caSecret:
-                    description: |-
-                      Name of a Secret whose key `ca.crt` has the server's CA certificates (PEM, at most 16 KiB). Brokers
-                      trust them in addition to the public CAs. Changing the certificates causes a rolling restart.
+                    description: Name of a Secret whose key `ca.crt` has the server's CA certificates (PEM, at most 16 KiB). Brokers trust them in addition to the public CAs. Changing the certificates causes a rolling restart.
                     maxLength: 253
                     nullable: true
                     pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
@@ -135,9 +120,7 @@ spec:
                     pattern: ^https?://([A-Za-z0-9][A-Za-z0-9._-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$
                     type: string
                   pathStyle:
-                    description: |-
-                      Puts the bucket in the URL's path instead of its host name. Default: `true` with an `endpoint`, or if
-                      the bucket name is not one DNS label.
+                    description: 'Puts the bucket in the URL''s path instead of its host name. Default: `true` with an `endpoint`, or if the bucket name is not one DNS label.'
                     nullable: true
                     type: boolean
                   region:
@@ -152,8 +135,7 @@ spec:
                     nullable: true
                     pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
                     type: string
-                required:
-                - bucket
+                required: [bucket]
                 type: object
                 x-kubernetes-validations:
                 - message: spec.s3.region is required unless spec.s3.endpoint is set
@@ -162,14 +144,12 @@ spec:
                   rule: '!has(self.caSecret) || !has(self.endpoint) || self.endpoint.startsWith(''https://'')'
                 - message: 'spec.s3.storageClass: brokers cannot read an archive class; use GLACIER_IR'
                   rule: '!has(self.storageClass) || !(self.storageClass in [''GLACIER'', ''DEEP_ARCHIVE''])'
-            required:
-            - credentials
+            required: [credentials]
             type: object
             x-kubernetes-validations:
             - message: 'spec: set exactly one of s3, gcs and azure'
               rule: '[has(self.s3), has(self.gcs), has(self.azure)].exists_one(it, it)'
-        required:
-        - spec
+        required: [spec]
         title: KafkaObjectStore
         type: object
     served: true

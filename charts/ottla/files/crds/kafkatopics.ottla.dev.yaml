@@ -57,19 +57,13 @@ spec:
                 - message: spec.cluster cannot be changed
                   rule: self == oldSelf
               config:
-                description: |-
-                  Topic properties under their Kafka names, such as `retention.ms`. The operator reverts manual changes.
-                  A property that is neither here nor in `status.adoptedConfig` has the cluster's default.
+                description: Topic properties under their Kafka names, such as `retention.ms`. The operator reverts manual changes. A property that is neither here nor in `status.adoptedConfig` has the cluster's default.
                 type: object
                 x-kubernetes-preserve-unknown-fields: true
               deletionPolicy:
                 default: Delete
-                description: |-
-                  `Delete` deletes the topic and its records when this resource is deleted. `Retain` keeps the topic.
-                  Default: `Delete`.
-                enum:
-                - Retain
-                - Delete
+                description: '`Delete` deletes the topic and its records when this resource is deleted. `Retain` keeps the topic. Default: `Delete`.'
+                enum: [Retain, Delete]
                 type: string
               partitions:
                 description: 'Number of partitions. Can be increased but not decreased. Default: the broker''s `num.partitions`.'
@@ -79,18 +73,14 @@ spec:
                 nullable: true
                 type: integer
               replicas:
-                description: |-
-                  Replication factor. Changing it adds or removes replicas while the topic stays online. Default: the
-                  broker's `default.replication.factor`.
+                description: 'Replication factor. Changing it adds or removes replicas while the topic stays online. Default: the broker''s `default.replication.factor`.'
                 format: int16
                 maximum: 32767.0
                 minimum: 1.0
                 nullable: true
                 type: integer
               restore:
-                description: |-
-                  Restores the topic from the cluster's backup whenever it is missing, instead of creating it empty. An
-                  existing topic is neither overwritten nor adopted.
+                description: Restores the topic from the cluster's backup whenever it is missing, instead of creating it empty. An existing topic is neither overwritten nor adopted.
                 nullable: true
                 properties:
                   allowPartial:
@@ -108,9 +98,7 @@ spec:
                     description: Also restores the committed offsets of the consumer groups that have no members now.
                     type: boolean
                   time:
-                    description: |-
-                      Restores the last point up to this time, such as `2026-12-01T09:30:00Z`. Default: the last point that
-                      has the topic.
+                    description: 'Restores the last point up to this time, such as `2026-12-01T09:30:00Z`. Default: the last point that has the topic.'
                     maxLength: 64
                     nullable: true
                     type: string
@@ -131,8 +119,7 @@ spec:
                 x-kubernetes-validations:
                 - message: spec.topicName must not be '.' or '..', or start with '__', which is reserved for internal topics
                   rule: self != '.' && self != '..' && !self.startsWith('__')
-            required:
-            - cluster
+            required: [cluster]
             type: object
             x-kubernetes-validations:
             - message: spec.topicName cannot be changed, because Kafka cannot rename topics
@@ -146,9 +133,7 @@ spec:
               adoptedConfig:
                 additionalProperties:
                   type: string
-                description: |-
-                  Overrides that protect data, such as `cleanup.policy` and `retention.ms`, which the topic had when
-                  this resource adopted it. The operator maintains each one until `spec.config` sets the same property.
+                description: Overrides that protect data, such as `cleanup.policy` and `retention.ms`, which the topic had when this resource adopted it. The operator maintains each one until `spec.config` sets the same property.
                 type: object
               conditions:
                 description: The conditions `Ready`, `Progressing` and `Degraded`.
@@ -175,16 +160,10 @@ spec:
                     type:
                       description: type of condition in CamelCase or in foo.example.com/CamelCase.
                       type: string
-                  required:
-                  - lastTransitionTime
-                  - message
-                  - reason
-                  - status
-                  - type
+                  required: [lastTransitionTime, message, reason, status, type]
                   type: object
                 type: array
-                x-kubernetes-list-map-keys:
-                - type
+                x-kubernetes-list-map-keys: [type]
                 x-kubernetes-list-type: map
               observedGeneration:
                 description: The `metadata.generation` that this status describes.
@@ -209,8 +188,7 @@ spec:
                 nullable: true
                 type: string
             type: object
-        required:
-        - spec
+        required: [spec]
         title: KafkaTopic
         type: object
         x-kubernetes-validations:

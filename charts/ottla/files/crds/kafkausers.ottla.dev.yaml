@@ -49,9 +49,7 @@ spec:
             description: Desired credentials, ACLs and quotas of the user.
             properties:
               authentication:
-                description: |-
-                  Credentials of the user. The operator stores them in a Secret with the name of this resource. If
-                  unset, it creates no Secret and manages only ACLs and quotas, for example for an OAuth user.
+                description: Credentials of the user. The operator stores them in a Secret with the name of this resource. If unset, it creates no Secret and manages only ACLs and quotas, for example for an OAuth user.
                 nullable: true
                 properties:
                   password:
@@ -74,46 +72,31 @@ spec:
                                 maxLength: 253
                                 minLength: 1
                                 type: string
-                            required:
-                            - key
-                            - name
+                            required: [key, name]
                             type: object
-                        required:
-                        - secretKeyRef
+                        required: [secretKeyRef]
                         type: object
-                    required:
-                    - valueFrom
+                    required: [valueFrom]
                     type: object
                   renewalDays:
-                    description: |-
-                      Number of days before expiry at which the certificate is renewed. Must be less than `validityDays`.
-                      Default: `30`.
+                    description: 'Number of days before expiry at which the certificate is renewed. Must be less than `validityDays`. Default: `30`.'
                     format: int32
                     maximum: 3649.0
                     minimum: 1.0
                     nullable: true
                     type: integer
                   type:
-                    description: |-
-                      `scram-sha-512` or `scram-sha-256` for a password, `tls` for a client certificate that the operator
-                      issues (mutual TLS), or `tls-external` for a certificate with the subject `CN=NAME` that you issue.
-                    enum:
-                    - scram-sha-512
-                    - scram-sha-256
-                    - tls
-                    - tls-external
+                    description: '`scram-sha-512` or `scram-sha-256` for a password, `tls` for a client certificate that the operator issues (mutual TLS), or `tls-external` for a certificate with the subject `CN=NAME` that you issue.'
+                    enum: [scram-sha-512, scram-sha-256, tls, tls-external]
                     type: string
                   validityDays:
-                    description: |-
-                      Validity of the certificate in days, for type `tls`. Set it together with `renewalDays`. Default:
-                      `365`.
+                    description: 'Validity of the certificate in days, for type `tls`. Set it together with `renewalDays`. Default: `365`.'
                     format: int32
                     maximum: 3650.0
                     minimum: 2.0
                     nullable: true
                     type: integer
-                required:
-                - type
+                required: [type]
                 type: object
                 x-kubernetes-validations:
                 - message: spec.authentication.password is only allowed for types scram-sha-512 and scram-sha-256
@@ -142,18 +125,7 @@ spec:
                           description: Operations to allow or deny.
                           items:
                             description: A Kafka ACL operation.
-                            enum:
-                            - All
-                            - Read
-                            - Write
-                            - Create
-                            - Delete
-                            - Alter
-                            - Describe
-                            - ClusterAction
-                            - DescribeConfigs
-                            - AlterConfigs
-                            - IdempotentWrite
+                            enum: [All, Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
                             type: string
                           maxItems: 16
                           minItems: 1
@@ -162,32 +134,21 @@ spec:
                           description: Resource that the rule applies to.
                           properties:
                             name:
-                              description: |-
-                                Resource name or prefix. The literal name `*` matches all resources. Required except for type
-                                `cluster`.
+                              description: Resource name or prefix. The literal name `*` matches all resources. Required except for type `cluster`.
                               maxLength: 249
                               minLength: 1
                               nullable: true
                               type: string
                             patternType:
                               default: literal
-                              description: |-
-                                `literal` matches the exact name. `prefix` matches all names that start with `name`. Default:
-                                `literal`.
-                              enum:
-                              - literal
-                              - prefix
+                              description: '`literal` matches the exact name. `prefix` matches all names that start with `name`. Default: `literal`.'
+                              enum: [literal, prefix]
                               type: string
                             type:
                               description: Resource type.
-                              enum:
-                              - topic
-                              - group
-                              - cluster
-                              - transactionalId
+                              enum: [topic, group, cluster, transactionalId]
                               type: string
-                          required:
-                          - type
+                          required: [type]
                           type: object
                           x-kubernetes-validations:
                           - message: spec.authorization.acls[].resource.name is required, except for type cluster, where it must be omitted or kafka-cluster
@@ -195,24 +156,17 @@ spec:
                         type:
                           default: allow
                           description: '`allow` or `deny`. A `deny` rule takes precedence. Default: `allow`.'
-                          enum:
-                          - allow
-                          - deny
+                          enum: [allow, deny]
                           type: string
-                      required:
-                      - operations
-                      - resource
+                      required: [operations, resource]
                       type: object
                     maxItems: 500
                     type: array
                   type:
                     description: Authorizer type. `simple` means Kafka ACLs.
-                    enum:
-                    - simple
+                    enum: [simple]
                     type: string
-                required:
-                - acls
-                - type
+                required: [acls, type]
                 type: object
               cluster:
                 description: Name of the KafkaCluster in the same namespace. Cannot be changed.
@@ -289,8 +243,7 @@ spec:
                 nullable: true
                 pattern: ^[a-zA-Z0-9._@-]+$
                 type: string
-            required:
-            - cluster
+            required: [cluster]
             type: object
             x-kubernetes-validations:
             - message: spec.userName cannot be changed; create another KafkaUser
@@ -328,21 +281,13 @@ spec:
                     type:
                       description: type of condition in CamelCase or in foo.example.com/CamelCase.
                       type: string
-                  required:
-                  - lastTransitionTime
-                  - message
-                  - reason
-                  - status
-                  - type
+                  required: [lastTransitionTime, message, reason, status, type]
                   type: object
                 type: array
-                x-kubernetes-list-map-keys:
-                - type
+                x-kubernetes-list-map-keys: [type]
                 x-kubernetes-list-type: map
               made:
-                description: |-
-                  ACLs, passwords and quotas that the operator has created for this resource. It deletes them when they
-                  are removed from the spec.
+                description: ACLs, passwords and quotas that the operator has created for this resource. It deletes them when they are removed from the spec.
                 properties:
                   acls:
                     description: ACLs, each as permission, operation, resource type, pattern type, host and resource name.
@@ -353,11 +298,7 @@ spec:
                     description: SCRAM mechanisms for which the user has a password.
                     items:
                       description: Authentication mechanism of a user.
-                      enum:
-                      - scram-sha-512
-                      - scram-sha-256
-                      - tls
-                      - tls-external
+                      enum: [scram-sha-512, scram-sha-256, tls, tls-external]
                       type: string
                     type: array
                   quotas:
@@ -372,9 +313,7 @@ spec:
                 nullable: true
                 type: integer
               otherAcls:
-                description: |-
-                  ACLs of this user that were created outside this resource. They are in effect, and the operator does
-                  not change them.
+                description: ACLs of this user that were created outside this resource. They are in effect, and the operator does not change them.
                 items:
                   type: string
                 type: array
@@ -387,8 +326,7 @@ spec:
                 nullable: true
                 type: string
             type: object
-        required:
-        - spec
+        required: [spec]
         title: KafkaUser
         type: object
         x-kubernetes-validations:

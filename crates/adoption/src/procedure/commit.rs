@@ -10,7 +10,9 @@ use crate::kinds::{DEPLOYMENTS, PODS, SECRETS, USERS};
 use crate::plan::SourceKind;
 use crate::platform::Dependents;
 
-const KRAFT_VERSION: &str = "kraft.version";
+/// The lowest levels with which the operator can scale: a dynamic quorum, and 4.3-IV0, which can cordon a
+/// broker or a volume that is being removed.
+const REQUIRED_FEATURES: [(&str, i16); 2] = [("kraft.version", 1), ("metadata.version", 30)];
 
 impl Procedure<'_> {
     /// Commits the adoption.
@@ -22,7 +24,9 @@ impl Procedure<'_> {
             self.begin_commit()?;
         }
         if self.progress()?.phase() == "committing" {
-            self.until("the quorum is dynamic", || self.upgrade_quorum())?;
+            for (feature, level) in REQUIRED_FEATURES {
+                self.until(&format!("{feature} is raised"), || self.raise_feature(feature, level))?;
+            }
             // From here on the properties are in the metadata, so they can leave the nodes' files.
             self.until("the operator has applied the configuration", || self.unsettled())?;
             self.until("topics and users are created", || self.create_members().map(|()| None))?;
@@ -79,14 +83,13 @@ impl Procedure<'_> {
         self.update(|it| require_adopted(it).map(|()| json!({"adoption": {"phase": "committing"}})))
     }
 
-    /// Static voters cannot be added, removed or replaced.
-    fn upgrade_quorum(&self) -> Obstacle {
+    fn raise_feature(&self, feature: &str, level: i16) -> Obstacle {
         let (controller, _) = self.active_controller(&self.progress()?)?;
-        if self.platform.features(&controller)?.get(KRAFT_VERSION).is_some_and(|it| *it > 0) {
+        if self.platform.features(&controller)?.get(feature).is_some_and(|it| *it >= level) {
             return Ok(None);
         }
-        self.platform.upgrade_feature(&controller, KRAFT_VERSION, 1)?;
-        Ok(Some(format!("{KRAFT_VERSION} is still 0")))
+        self.platform.upgrade_feature(&controller, feature, level)?;
+        Ok(Some(format!("it is still below level {level}")))
     }
 
     fn unsettled(&self) -> Obstacle {

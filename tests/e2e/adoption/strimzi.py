@@ -84,7 +84,9 @@ class Strimzi(Source):
 
     @contextlib.contextmanager
     def controller(self):
-        with repeating(self.operator.reconcile_kafka, 2), repeating(self.operator.reconcile_pod_sets, 2):
+        with contextlib.ExitStack() as self.control_loops:
+            for loop in (self.operator.reconcile_kafka, self.operator.reconcile_pod_sets):
+                self.control_loops.enter_context(repeating(loop, 2))
             yield
 
     def is_ready(self) -> bool:
@@ -100,4 +102,5 @@ class Strimzi(Source):
 
     def uninstall(self) -> None:
         self.namespace.kubectl("delete", ",".join([*ENTITIES, POOLS, KAFKAS]), "--all", "--cascade=foreground", "--timeout=120s")
+        self.control_loops.close()
         strimzi_crds.uninstall()

@@ -217,6 +217,10 @@ fn adoption_rollback_and_commit_survive_a_crash_after_every_write() {
             assert!(run.complete(Command::Adopt, 1) > 25);
             assert!(run.complete(Command::RollBack, 1) > 20);
             run.assert_restored(&before);
+            if kind == SourceKind::Bitnami {
+                // It has no CAs to import, so the next KafkaCluster generates its own.
+                run.world.lock().ledger.secrets.retain(|name, _| !name.ends_with("-ca"));
+            }
             run.complete(Command::Adopt, usize::MAX);
             assert!(run.complete(Command::Commit, 1) > 5);
             assert!(

@@ -526,6 +526,9 @@ pub(super) fn needed_by(key: &str) -> Vec<(&'static str, &'static str)> {
             ("ssl.keystore.key", "K"),
             ("ssl.keystore.certificate.chain", "C"),
         ],
+        "ottla.sasl.plain.scram.credentials" => {
+            vec![listeners("PLAINTEXT://:9092,SASL_PLAINTEXT://:9095"), ("sasl.enabled.mechanisms", "PLAIN")]
+        }
         "ottla.authorizer.trial.enable" => {
             vec![("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer")]
         }

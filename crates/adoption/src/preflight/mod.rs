@@ -107,7 +107,7 @@ fn cluster(survey: &Survey, findings: &mut Findings) -> Value {
     let spec = json!({
         "nodePools": pools::node_pools(survey, findings),
         "listeners": listeners::all(survey, findings),
-        // Either would close the way back, or move data during the adoption. The commit removes them.
+        // Either would prevent a rollback, or move data during the adoption. The commit removes them.
         "rollout": {"finalizeAfter": "never"},
         "reassignment": {"rebalance": "never"},
         "adoption": {

@@ -37,7 +37,7 @@ pub(super) struct Survey {
     pub controller: InterNodeListener,
     pub replication: InterNodeListener,
     pub features: BTreeMap<String, i16>,
-    /// Those that select a node, whoever created them.
+    /// Those that select a node, including the user's own.
     pub services: Vec<Value>,
     /// All of the namespace.
     pub network_policies: Vec<Value>,

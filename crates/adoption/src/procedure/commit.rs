@@ -1,4 +1,4 @@
-//! Ends the way back: the operator takes over topics, users and configuration, and the old resources go.
+//! The irreversible step: hands topics, users and configuration to the operator, and deletes old resources.
 
 use serde_json::json;
 

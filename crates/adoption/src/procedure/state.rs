@@ -50,7 +50,7 @@ impl Progress {
     pub fn require_migrating(&self) -> Result<()> {
         match self.phase() {
             "migrating" => Ok(()),
-            _ => refuse("the commit has begun, so there is no way back: finish it with --commit"),
+            _ => refuse("the commit has begun, so it cannot be rolled back: finish it with --commit"),
         }
     }
 

@@ -112,6 +112,8 @@ def allowed(valid: str) -> str:
         "list": names and f"any of {names}",
         "list-not-empty": f"one or more of {names}" if names else "not empty",
         "not-empty": "not empty",
+        "prefix-limits": "`PREFIX:PARTITIONS` pairs",
+        "rack-subnets": "`CIDR=RACK` pairs",
         "throttled-replicas": "`PARTITION:BROKER` pairs, or `*`",
     }
     if kind not in texts:

@@ -1,7 +1,12 @@
-//! What the admin port tells about the work of clients. Both answers look at every partition, so they need a
+//! What the admin port tells about the work of clients. The answers look at every partition, so they need a
 //! thread that may block.
 
-use ottla_client::admin::{Activity, CommittedOffsets, Offsets, Progress};
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ottla_client::admin::{
+    Activity, CommittedOffsets, FileSystemSpace, LoadReport, Offsets, Progress, ReplicaLoad,
+};
 use ottla_coordinators::group::shard::GroupProgress;
 use serde::Serialize;
 
@@ -27,6 +32,30 @@ pub(super) fn progress(broker: &Broker) -> Progress {
     }
     let (ends, ends_fit) = fitting(ends, ROOM);
     Progress { ends: ends.into_iter().collect(), groups, is_partial: !(are_all && groups_fit && ends_fit) }
+}
+
+pub(super) fn load(broker: &Broker) -> LoadReport {
+    let mut replicas: BTreeMap<String, BTreeMap<i32, ReplicaLoad>> = BTreeMap::new();
+    for partition in broker.partitions.all() {
+        let (name, (bytes_in, bytes_out)) = (partition.name(), partition.leader_traffic());
+        let load = ReplicaLoad(partition.size(), bytes_in, bytes_out);
+        replicas.entry(name.topic.to_string()).or_default().insert(name.partition, load);
+    }
+    let (replicas, all_fit) = fitting(replicas, 2 * ROOM);
+    let directories = broker.partitions.directories();
+    let working: Vec<_> = directories.iter().filter(|it| !it.is_offline() && !it.is_stalled()).collect();
+    let by_device: BTreeMap<_, _> = working.iter().map(|it| (it.file_system().device(), it.path())).collect();
+    let space = |path: &&Path| {
+        let (total, usable) = crate::api::describe_log_dirs::space(path)?;
+        Some(FileSystemSpace { total: total.unsigned_abs(), usable: usable.unsigned_abs() })
+    };
+    let file_systems: Vec<_> = by_device.values().filter_map(space).collect();
+    let has_all_space = working.len() == directories.len() && file_systems.len() == by_device.len();
+    LoadReport {
+        replicas: replicas.into_iter().collect(),
+        file_systems,
+        is_partial: !(all_fit && has_all_space),
+    }
 }
 
 fn committed(group: GroupProgress) -> CommittedOffsets {

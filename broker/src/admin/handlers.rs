@@ -10,8 +10,8 @@ use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::{delete, get, post};
 use ottla_client::admin::{
-    ACCESS, ACTIVITY, ADDRESSES, AT_MOST, Addresses, Blocker, BrokerState, CAUGHT_UP, CaughtUp, Cost, Logs,
-    NodeState, NotActive, PERMIT, PROGRESS, Permit, PermitRequest, QuorumState, STATE, TIERING,
+    ACCESS, ACTIVITY, ADDRESSES, AT_MOST, Addresses, Blocker, BrokerState, CAUGHT_UP, CaughtUp, Cost, LOAD,
+    Logs, NodeState, NotActive, PERMIT, PROGRESS, Permit, PermitRequest, QuorumState, STATE, TIERING,
     TieringReport,
 };
 use ottla_common::clock;
@@ -70,6 +70,7 @@ impl Questions {
                 get(async |State(it): State<Self>| json(StatusCode::OK, &it.0.node.access.report())),
             )
             .route(ACTIVITY, get(async |State(it): State<Self>| it.read_broker(activity::activity).await))
+            .route(LOAD, get(async |State(it): State<Self>| it.read_broker(activity::load).await))
             .route(PROGRESS, get(async |State(it): State<Self>| it.read_broker(activity::progress).await))
             .route(TIERING, get(async |State(it): State<Self>| it.read_broker(tiering).await))
             .layer(DefaultBodyLimit::max(LONGEST_QUESTION))

@@ -81,6 +81,8 @@ pub struct Broker {
     pub backup: Arc<BackupService>,
     /// Fetch sessions.
     pub fetch_sessions: Sessions,
+    /// The racks of consumers that do not send one.
+    pub client_racks: ArcSwap<ottla_config::ClientRacks>,
     /// What clients push of their own metrics.
     pub client_metrics: ClientMetrics,
     /// The groups that this broker coordinates.
@@ -242,6 +244,7 @@ impl Broker {
             self.access.configure(new.configs.broker(self.node_id));
             self.tiering.iter().for_each(|tiering| tiering.configure(&config.remote_storage));
             self.verifier.configure(&config.producers);
+            self.client_racks.store(Arc::new(config.fetch.client_racks));
             self.cleaner.configure(config.cleaner);
             self.lifecycle.cordon(self.partitions.cordoned());
         }

@@ -390,6 +390,7 @@ fn assemble(
         backup,
         resources,
         fetch_sessions: Sessions::new(slots, seed),
+        client_racks: arc_swap::ArcSwap::from_pointee(current_config.fetch.client_racks),
         client_metrics: ClientMetrics::default(),
         groups,
         transactions,

@@ -96,6 +96,11 @@ impl Hosted {
         &self.partition.name().topic
     }
 
+    /// Counts bytes sent to a member.
+    pub fn count_bytes_out(&self, bytes: usize) {
+        self.partition.count_bytes_out(bytes);
+    }
+
     /// Takes a member's acknowledgements. They may be answered after [`Hosted::store`].
     ///
     /// # Errors

@@ -5,6 +5,7 @@
 //! reads the state of the broker (sizes, offsets, counts) at each scrape.
 
 pub mod initial_levels;
+mod locality;
 pub mod loggers;
 mod network;
 #[expect(clippy::disallowed_methods, reason = "measures how long requests take")]
@@ -15,6 +16,7 @@ mod verifications;
 
 use prometheus_client::registry::Registry;
 
+pub use locality::LocalityMetrics;
 pub use network::{ConnectionGauge, NetworkMetrics};
 pub use requests::{RequestMetrics, Timing};
 pub use topics::TopicMetrics;
@@ -27,6 +29,8 @@ pub struct Metrics {
     pub requests: RequestMetrics,
     /// By topic.
     pub topics: TopicMetrics,
+    /// By the consumer's rack.
+    pub locality: LocalityMetrics,
     /// By listener.
     pub network: NetworkMetrics,
     /// Of transactions.
@@ -39,6 +43,7 @@ impl Metrics {
         let mut registry = Registry::default();
         self.requests.register(&mut registry);
         self.topics.register(&mut registry);
+        self.locality.register(&mut registry);
         self.network.register(&mut registry);
         self.verifications.register(&mut registry);
         registry

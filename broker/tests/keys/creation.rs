@@ -2,14 +2,17 @@
 
 use std::time::Duration;
 
+use ottla_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_wire::messages::create_topics_request::CreatableTopic;
 use ottla_wire::messages::delete_topics_request::DeleteTopicState;
 use ottla_wire::messages::metadata_request::MetadataRequestTopic;
-use ottla_wire::messages::{CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest};
+use ottla_wire::messages::{
+    CreatePartitionsRequest, CreateTopicsRequest, DeleteTopicsRequest, MetadataRequest,
+};
 use ottla_wire::{ErrorCode, Str};
 
 use crate::common::{Client, TestNode};
-use crate::keys::topic::Topic;
+use crate::keys::topic::{Topic, alter};
 
 async fn partitions(client: &mut Client, name: &str) -> Result<usize, ErrorCode> {
     let topic = MetadataRequestTopic { name: Some(Str::from(name)), ..Default::default() };
@@ -69,4 +72,51 @@ async fn topics_can_be_deleted_only_where_configured() {
         assert_eq!(response.responses[0].error_code, expected.code());
         topic.node.stop().await;
     }
+}
+
+async fn create_all(client: &mut Client, topics: &[(&str, i32)]) -> Vec<ErrorCode> {
+    let topic = |(name, num_partitions): &(&str, i32)| CreatableTopic {
+        name: (*name).into(),
+        num_partitions: *num_partitions,
+        replication_factor: -1,
+        ..Default::default()
+    };
+    let topics = topics.iter().map(topic).collect();
+    let created =
+        client.call(&CreateTopicsRequest { topics, timeout_ms: 5000, ..Default::default() }, 7).await;
+    created.topics.iter().map(|it| it.error_code.try_into().unwrap()).collect()
+}
+
+async fn grow_all(client: &mut Client, topics: &[(&str, i32)]) -> Vec<ErrorCode> {
+    let topic = |(name, count): &(&str, i32)| CreatePartitionsTopic {
+        name: (*name).into(),
+        count: *count,
+        assignments: None,
+        ..Default::default()
+    };
+    let topics = topics.iter().map(topic).collect();
+    let grown =
+        client.call(&CreatePartitionsRequest { topics, timeout_ms: 5000, ..Default::default() }, 3).await;
+    grown.results.iter().map(|it| it.error_code.try_into().unwrap()).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn topics_with_a_prefix_stay_within_its_partition_limit() {
+    use ErrorCode::{None as Accepted, PolicyViolation as Rejected};
+    const KEY: &str = "ottla.partition.limits";
+    let node = TestNode::start_with(&[(KEY, "shop.:5")]).await;
+    let client = &mut node.client().await;
+    let topics = [("shop.a", 3), ("shop.b", 3), ("shop.c", 1), ("shop", 9), ("shops", 9)];
+    assert_eq!(create_all(client, &topics).await, [Accepted, Rejected, Accepted, Accepted, Accepted]);
+    assert_eq!(grow_all(client, &[("shop.a", 4), ("shop.c", 2)]).await, [Accepted, Rejected]);
+    assert!(partitions(client, "shop.automatic").await.is_err());
+
+    for invalid in ["shop.", "shop.:-1", ":5", "shop.*:5"] {
+        assert!(alter(client, "", KEY, Some(invalid)).await.unwrap_err().contains("prefix:partitions"));
+    }
+    alter(client, "", KEY, Some("shop.:7, shop.c:1")).await.unwrap();
+    assert_eq!(grow_all(client, &[("shop.c", 2), ("shop.a", 6)]).await, [Rejected, Accepted]);
+    alter(client, "", KEY, Some("shop.:0")).await.unwrap();
+    assert_eq!(partitions(client, "shop.a").await, Ok(6), "a lower limit removes nothing");
+    node.stop().await;
 }

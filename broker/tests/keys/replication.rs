@@ -144,3 +144,47 @@ async fn consumers_are_sent_to_the_replica_of_their_rack_where_configured() {
         pair.stop().await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_consumer_without_a_rack_gets_that_of_its_subnet() {
+    const LISTENERS: &str = "ottla.client.rack.listeners";
+    let first = [
+        ("broker.rack", "a"),
+        ("replica.selector.class", ottla_config::RACK_AWARE),
+        ("ottla.client.rack.subnets", "127.0.0.0/8=b"),
+    ];
+    let pair = Pair::start_with(&first, &[("broker.rack", "b")]).await;
+    let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
+    client.create_on("t", &[1, 2]).await;
+    assert_eq!(client.produce("t", 0, batch(&["x"], None)).await.error_code, 0);
+    let wait_for = async |client: &mut Client, rack: &str, version, expected| {
+        let request = FetchRequest { rack_id: rack.into(), ..fetch_request("t", 0, 0) };
+        for _ in 0..1500 {
+            if client.call(&request, version).await.responses[0].partitions[0].preferred_read_replica
+                == expected
+            {
+                return;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(20)).await;
+        }
+        panic!("a consumer in rack {rack:?} was not sent to replica {expected}");
+    };
+    let counts = || {
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &pair.controller.broker().metrics.registry())
+            .unwrap();
+        ["same_zone", "cross_zone", "unknown"]
+            .map(|it| !text.contains(&format!("ottla_fetched_bytes_total{{locality=\"{it}\"}} 0\n")))
+    };
+    wait_for(&mut client, "", 12, 2).await;
+    // Some clients with this version ignore a redirect that they have not asked for.
+    wait_for(&mut client, "", 11, -1).await;
+    assert_eq!(counts(), [false, true, false]);
+    wait_for(&mut client, "a", 11, -1).await;
+    assert_eq!(counts(), [true, true, false]);
+
+    crate::keys::topic::alter(&mut client, "", LISTENERS, Some("OTHER")).await.unwrap();
+    wait_for(&mut client, "", 12, -1).await;
+    assert_eq!(counts(), [true; 3]);
+    pair.stop().await;
+}

@@ -27,7 +27,7 @@ pub(super) fn refused(read: &Reader<'_>) -> Vec<ConfigError> {
             "replica.fetch.wait.max.ms must not be more than replica.lag.time.max.ms",
         ),
         (
-            !read.is_set("replica.selector.class") || read.text("replica.selector.class") == RACK_AWARE,
+            ["", RACK_AWARE].contains(&read.text("replica.selector.class").as_str()),
             "replica.selector.class supports only org.apache.kafka.common.replica.RackAwareReplicaSelector",
         ),
         (

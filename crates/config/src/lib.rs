@@ -8,6 +8,7 @@ mod authorizer;
 mod backslashes;
 mod backup;
 mod client_metrics;
+mod client_racks;
 mod conflicts;
 mod dynamic;
 mod environment;
@@ -52,6 +53,7 @@ use std::time::Duration;
 pub use authorizer::AuthorizerConfig;
 pub use backup::{BACKUP_STORE_PREFIX, BackupConfig, RESTORE_STORE_PREFIX, RestoreConfig, StoreProperties};
 pub use client_metrics::{Subscription, SubscriptionError};
+pub use client_racks::{CLIENT_RACK_LISTENERS, CLIENT_RACK_SUBNETS, ClientRacks};
 pub use dynamic::{
     BrokerLayers, BrokerScope, ConfigSource, Lookup, Nothing, Synonym, is_dynamic, list_append,
     list_subtract, stored, unreadable, validate_broker_config, validate_broker_configs,
@@ -76,7 +78,9 @@ pub use settings::{Setting, Settings, Sources};
 pub use share::{OffsetReset, ShareCoordinator, ShareGroups};
 pub use ssl::{ClientAuth, ListenerTls, Secret, Store};
 pub use topic::{TopicConfig, topic_synonyms, topic_value, validate_topic_configs};
+pub use typed::RACK_AWARE;
 pub use validation::has_repeats;
+pub use value::{PARTITION_LIMITS, partition_limits};
 
 /// What a node is configured to be and do.
 #[derive(Debug, Clone)]
@@ -358,6 +362,8 @@ pub struct Fetch {
     pub session_slots: i32,
     /// `max.request.partition.size.limit`: partitions in one DescribeTopicPartitions response.
     pub max_described_partitions: i32,
+    /// `ottla.client.rack.*`.
+    pub client_racks: ClientRacks,
 }
 
 /// How followers fetch, and how leaders judge them.

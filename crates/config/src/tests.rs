@@ -317,7 +317,7 @@ fn plugins_settings_pass_through() {
 
 #[test]
 fn the_table_is_whole_and_every_default_is_a_value_of_its_key() {
-    assert_eq!(keys::all(Scope::Broker).count(), 382 + 30);
+    assert_eq!(keys::all(Scope::Broker).count(), 382 + 33);
     assert_eq!(keys::all(Scope::Topic).count(), 38);
     for key in keys::all(Scope::Broker).chain(keys::all(Scope::Topic)) {
         if let DefaultValue::Text(text) = key.default {
@@ -478,6 +478,8 @@ fn other_value(key: &keys::Key) -> String {
         "ottla.admin.tls.ca.path" | "ottla.admin.tls.certificate.path" | "ottla.admin.tls.key.path" => {
             "/elsewhere"
         }
+        "ottla.client.rack.subnets" => "10.0.0.0/8=a",
+        "ottla.partition.limits" => "shop.:5",
         "process.roles" => "broker",
         "group.consumer.assignors" => "range",
         "group.consumer.migration.policy" => "disabled",
@@ -592,7 +594,16 @@ pub(super) fn shown(config: Result<Config, String>) -> String {
         Ok(config) => {
             let topic = TopicConfig::resolve(&config.layers(), &Nothing);
             let tiered = TopicConfig::resolve(&config.layers(), &BTreeMap::from([TIERED])).log.tiering;
-            format!("{:?} {topic:?} {tiered:?}", Config { settings: Settings::default(), ..config })
+            // The controller looks this up for each request.
+            let limits = config
+                .layers()
+                .synonyms(&[PARTITION_LIMITS])
+                .iter()
+                .find_map(|it| partition_limits(&it.value));
+            format!(
+                "{:?} {topic:?} {tiered:?} {limits:?}",
+                Config { settings: Settings::default(), ..config }
+            )
         }
         Err(error) => error,
     }

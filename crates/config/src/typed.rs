@@ -18,7 +18,7 @@ pub(super) const CORDONED: &str = "cordoned.log.dirs";
 /// All of them.
 const ALL: &str = "*";
 /// The only `replica.selector.class` that there is. Without it consumers always read from the leader.
-pub(super) const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
+pub const RACK_AWARE: &str = "org.apache.kafka.common.replica.RackAwareReplicaSelector";
 
 /// Resolves settings of which each is valid by itself.
 pub(super) fn config(settings: &Settings, host_name: &str) -> Result<Config, ConfigErrors> {
@@ -261,6 +261,7 @@ fn fetch(read: &Reader<'_>) -> Fetch {
         max_bytes: read.number("fetch.max.bytes"),
         session_slots: read.number("max.incremental.fetch.session.cache.slots"),
         max_described_partitions: read.number("max.request.partition.size.limit"),
+        client_racks: super::ClientRacks::read(read),
     }
 }
 

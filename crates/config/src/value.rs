@@ -63,6 +63,10 @@ pub enum Valid {
     NotEmpty,
     /// `*` or `partition:broker` pairs.
     ThrottledReplicas,
+    /// `prefix:count` pairs.
+    PrefixLimits,
+    /// `CIDR=rack` pairs.
+    RackSubnets,
 }
 
 impl Type {
@@ -158,6 +162,8 @@ impl Valid {
             "list-not-empty" => Valid::List { of: names(), empty: false },
             "not-empty" => Valid::NotEmpty,
             "throttled-replicas" => Valid::ThrottledReplicas,
+            "prefix-limits" => Valid::PrefixLimits,
+            "rack-subnets" => Valid::RackSubnets,
             _ => Valid::Any,
         }
     }
@@ -181,6 +187,10 @@ impl Valid {
             (Valid::List { of, empty }, Value::List(list)) => return check_list(of, *empty, list),
             (Valid::NotEmpty, Value::Text(text)) => !text.is_empty(),
             (Valid::ThrottledReplicas, Value::List(list)) => throttled_replicas(list),
+            (Valid::PrefixLimits, Value::List(list)) => list.iter().all(|it| prefix_limit(it).is_some()),
+            (Valid::RackSubnets, Value::List(list)) => {
+                list.iter().all(|it| super::client_racks::subnet_and_rack(it).is_some())
+            }
             _ => true,
         };
         if holds { Ok(()) } else { Err(self.expected()) }
@@ -204,6 +214,8 @@ impl Valid {
             Valid::In(names) | Valid::InAnyCase(names) => format!("must be one of {}", names.join(", ")),
             Valid::NotEmpty => "must not be empty".into(),
             Valid::ThrottledReplicas => "must be * or a list of partition:broker".into(),
+            Valid::PrefixLimits => "must be a list of prefix:partitions, such as shop.:2000".into(),
+            Valid::RackSubnets => "must be a list of CIDR=rack, such as 10.0.0.0/19=eu-west-1a".into(),
             Valid::List { .. } | Valid::Any => "is not allowed".into(),
         }
     }
@@ -234,6 +246,21 @@ fn check_list(of: &[&'static str], empty: bool, list: &[String]) -> Result<(), S
         }
     }
     Ok(())
+}
+
+/// The broker property that limits partitions by topic prefix.
+pub const PARTITION_LIMITS: &str = "ottla.partition.limits";
+
+/// Reads a value of [`PARTITION_LIMITS`]. `None` if it is invalid.
+pub fn partition_limits(text: &str) -> Option<Vec<(String, usize)>> {
+    list(text).iter().map(|it| prefix_limit(it)).collect()
+}
+
+fn prefix_limit(pair: &str) -> Option<(String, usize)> {
+    let (prefix, limit) = pair.split_once(':').map(|(prefix, limit)| (prefix.trim(), limit.trim()))?;
+    let is_prefix =
+        !prefix.is_empty() && prefix.bytes().all(|it| it.is_ascii_alphanumeric() || b"._-".contains(&it));
+    is_prefix.then_some((prefix.to_owned(), limit.parse().ok()?))
 }
 
 fn throttled_replicas(list: &[String]) -> bool {

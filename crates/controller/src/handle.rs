@@ -220,7 +220,8 @@ impl ControllerHandle {
     ) -> CreatePartitionsResponse {
         let job = move |controller: &mut Controller, request: &CreatePartitionsRequest| {
             let mut charge = |partitions| charge(&quota, partitions);
-            let decision = topics::create_partitions(controller.image(), request, &mut charge);
+            let config = &controller.settings.config;
+            let decision = topics::create_partitions(controller.image(), request, config, &mut charge);
             Ok(controller.write(decision)?)
         };
         self.decide(request, topics::refuse_grow, job).await

@@ -304,9 +304,14 @@ impl World {
             let wanted = CreatePartitionsTopic { name, count: 4, ..Default::default() };
             let request =
                 CreatePartitionsRequest { topics: vec![wanted], timeout_ms: 1000, ..Default::default() };
-            let grown = self
-                .controller
-                .decide(|view, _, _| Ok(topics::create_partitions(view.image, &request, &mut |_| Ok(()))));
+            let grown = self.controller.decide(|view, _, _| {
+                Ok(topics::create_partitions(
+                    view.image,
+                    &request,
+                    &ottla_config::Config::default_single_node(),
+                    &mut |_| Ok(()),
+                ))
+            });
             grown.expect("decided");
         } else {
             let state = DeleteTopicState { name: Some(name), ..Default::default() };

@@ -124,6 +124,22 @@ fn count(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
     }
     if is_follower {
         replica::count(broker, &fetch.targets, reading);
+    } else if reading.bytes > 0 {
+        count_consumed(broker, fetch, reading);
+    }
+}
+
+fn count_consumed(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
+    let (rack, limits) = (broker.config.rack.as_deref(), &fetch.limits);
+    broker.metrics.locality.fetched(rack, &limits.rack, reading.bytes);
+    // A read within the rack stays on this broker whoever leads, so it is not traffic of the leader.
+    if limits.prefers_own_rack(broker) && !limits.rack.is_empty() && rack == Some(&*limits.rack) {
+        return;
+    }
+    for (target, (_, data)) in fetch.targets.iter().zip(&reading.answers) {
+        if let (Ok(partition), Some(records)) = (&target.partition, &data.records) {
+            partition.count_bytes_out(records.len());
+        }
     }
 }
 

@@ -24,6 +24,10 @@ use crate::quota::QuotaKind;
 /// From this version on, consumers may read from followers (KIP-392).
 const FROM_ANY_FROM: i16 = 11;
 
+/// From this version on, consumers are redirected by their address. aiokafka sends version 11, and would poll
+/// the leader forever, because it ignores a redirect unless it has sent a rack.
+const DERIVED_RACK_FROM: i16 = 12;
+
 /// The file searches that a fetch needs on each device, with the most bytes that each may read.
 type Lookups = BTreeMap<u64, Vec<(Lookup, usize)>>;
 
@@ -42,15 +46,24 @@ pub(crate) struct Limits {
     pub(crate) replica: Option<Replica>,
     /// Whether the client is a consumer that may read from followers (KIP-392).
     from_any: bool,
-    /// The consumer's rack; empty if it does not say.
-    rack: Str,
+    /// The consumer's rack; empty if it is not known.
+    pub(super) rack: Str,
+    follows_redirects: bool,
 }
 
 impl Limits {
     pub(super) fn of(broker: &Broker, context: &RequestContext, request: &FetchRequest) -> Self {
         let most = broker.config.fetch.max_bytes;
         let quota = quota(broker, context).filter(|_| Replica::of(context.api_version, request).is_none());
-        Self::within(quota.map_or(most, |quota| quota.min(most)), context.api_version, request)
+        let mut limits =
+            Self::within(quota.map_or(most, |quota| quota.min(most)), context.api_version, request);
+        if limits.rack.is_empty() && limits.replica.is_none() {
+            let racks = broker.client_racks.load();
+            limits.rack =
+                racks.rack_of(context.listener.as_str(), context.client_address).cloned().unwrap_or_default();
+            limits.follows_redirects = context.api_version >= DERIVED_RACK_FROM;
+        }
+        limits
     }
 
     /// The limits of a request whose response may have `most` bytes.
@@ -70,8 +83,14 @@ impl Limits {
             from_any: replica.is_none() && api_version >= FROM_ANY_FROM,
             replica,
             rack: request.rack_id.clone(),
+            follows_redirects: true,
             by_id: api_version >= super::IDS_FROM,
         }
+    }
+
+    /// Whether the consumer is sent to a replica in its rack, if there is one.
+    pub(super) fn prefers_own_rack(&self, broker: &Broker) -> bool {
+        self.from_any && self.follows_redirects && broker.config.replication.rack_aware
     }
 
     pub(super) fn reader(&self, acl_version: usize) -> SessionReader {
@@ -148,7 +167,7 @@ pub(super) async fn read(
     let pass = |lookups: Option<&mut Lookups>| {
         let preferred = |partition: &Partition, offset| {
             let choose = || preferred::replica(broker, context, partition, offset, &limits.rack);
-            (limits.from_any && broker.config.replication.rack_aware).then(choose)?
+            limits.prefers_own_rack(broker).then(choose)?
         };
         pass(broker.partitions.context(), preferred, targets, limits, lookups)
     };

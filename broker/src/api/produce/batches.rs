@@ -216,6 +216,7 @@ impl Due {
     fn outcome(self) -> Result<(Appended, Option<Arc<Partition>>), Failure> {
         let Self { partition, acks, appended, .. } = self;
         let appended = appended.ok_or(ErrorCode::UnknownServerError)?;
+        partition.count_bytes_in(if appended.duplicate { 0 } else { appended.size });
         let waits = acks == RequiredAcks::All && !partition.is_committed_alone(&appended);
         Ok((appended, waits.then_some(partition)))
     }

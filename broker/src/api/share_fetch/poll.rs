@@ -143,6 +143,7 @@ impl<'a> Poll<'a> {
                     wish.records -= fetched.acquired.iter().map(Span::size).sum::<i64>();
                     bytes += fetched.records.len();
                     self.broker.metrics.topics.shared(partition.topic(), fetched.records.len());
+                    partition.count_bytes_out(fetched.records.len());
                     rows.insert(*at, Row { fetched, ..Row::default() });
                 }
                 Err(error) => drop(rows.insert(*at, Row { error, ..Row::default() })),

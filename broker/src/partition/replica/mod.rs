@@ -28,6 +28,7 @@ mod replicas;
 mod role;
 mod stored_log;
 mod tiering;
+mod traffic;
 mod transactions;
 mod waiters;
 
@@ -89,6 +90,7 @@ pub struct Partition {
     followed: Mutex<Followed>,
     pub(super) due: DueMarks,
     failed_reads: AtomicU64,
+    traffic: traffic::LeaderTraffic,
     last_known_size: AtomicU64,
 }
 
@@ -128,6 +130,7 @@ impl Partition {
             refusals: Mutex::default(),
             guards: Mutex::default(),
             failed_reads: AtomicU64::new(0),
+            traffic: traffic::LeaderTraffic::default(),
             followed: Mutex::default(),
         });
         partition.with_log(|log| partition.enter(log));

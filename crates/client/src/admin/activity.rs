@@ -58,3 +58,28 @@ pub struct CommittedOffsets {
     /// Where they go on reading.
     pub offsets: Offsets,
 }
+
+/// What the operator needs to balance a broker's load.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct LoadReport {
+    /// By topic and partition.
+    pub replicas: BTreeMap<String, BTreeMap<i32, ReplicaLoad>>,
+    /// The file systems of the working log directories.
+    pub file_systems: Vec<FileSystemSpace>,
+    /// Topics are left out, because they are too many for one answer.
+    pub is_partial: bool,
+}
+
+/// A replica's size, and the bytes from producers and to consumers that it has handled as leader.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ReplicaLoad(pub u64, pub u64, pub u64);
+
+/// The size of a file system.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FileSystemSpace {
+    /// All bytes.
+    pub total: u64,
+    /// The bytes that can still be written.
+    pub usable: u64,
+}

@@ -18,8 +18,8 @@ use tokio_rustls::TlsConnector;
 
 use super::{
     ACCESS, ACTIVITY, ADDRESSES, AccessReport, Activity, Addresses, CAUGHT_UP, CaughtUp, Identity,
-    IdentityError, NodeState, NotActive, PERMIT, PROGRESS, Permit, PermitRequest, Progress, STATE, TIERING,
-    TieringReport,
+    IdentityError, LOAD, LoadReport, NodeState, NotActive, PERMIT, PROGRESS, Permit, PermitRequest, Progress,
+    STATE, TIERING, TieringReport,
 };
 use crate::environment::{self, Stream};
 
@@ -160,6 +160,14 @@ impl AdminClient {
     /// As [`AdminClient::activity`].
     pub async fn progress(&self) -> Result<Progress, AdminError> {
         self.ask(Method::GET, PROGRESS, Vec::new()).await
+    }
+
+    /// Asks a broker for the size and traffic of its replicas.
+    ///
+    /// # Errors
+    /// As [`AdminClient::activity`].
+    pub async fn load(&self) -> Result<LoadReport, AdminError> {
+        self.ask(Method::GET, LOAD, Vec::new()).await
     }
 
     /// Asks for the state of tiered storage.

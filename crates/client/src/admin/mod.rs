@@ -18,7 +18,9 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 pub use access::{AccessReport, Denial, Lack, OpenClient, Seen, fingerprint};
-pub use activity::{Activity, CommittedOffsets, LateTransaction, Offsets, Progress};
+pub use activity::{
+    Activity, CommittedOffsets, FileSystemSpace, LateTransaction, LoadReport, Offsets, Progress, ReplicaLoad,
+};
 pub use call::{AdminClient, AdminError};
 pub use identity::{Identity, IdentityError, OPERATOR, Purpose};
 pub use revocation::{InvalidLine, REVOCATION_FILE, Revocation, RevocationList};
@@ -37,6 +39,8 @@ pub const ADDRESSES: &str = "/v1/addresses";
 pub const ACCESS: &str = "/v1/access";
 /// `GET`: an [`Activity`].
 pub const ACTIVITY: &str = "/v1/activity";
+/// `GET`: a [`LoadReport`].
+pub const LOAD: &str = "/v1/load";
 /// `GET`: a [`Progress`].
 pub const PROGRESS: &str = "/v1/progress";
 /// `GET`: a [`TieringReport`].

@@ -12,6 +12,7 @@ use ottla_wire::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use ottla_wire::records::metadata::{ConfigRecord, TopicRecord};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
+use super::limits::PartitionLimits;
 use super::placement::{PlacementError, place};
 use super::replicas::{check_assignment, new_partition};
 use super::{Context, MAX_PARTITIONS, MAX_RECORDS, name, with_layers};
@@ -28,6 +29,7 @@ pub(crate) fn create_topics(
         return Decision { records: Vec::new(), response };
     }
     let names = Names::of(image, request);
+    let mut limits = PartitionLimits::new(image, context.config);
     let mut records = Vec::new();
     let mut results = Vec::new();
     let mut answered = BTreeSet::new();
@@ -35,12 +37,14 @@ pub(crate) fn create_topics(
         if !answered.insert(&topic.name) {
             continue;
         }
-        let outcome = names.admit(image, &topic.name).and_then(|()| create_topic(image, topic, context));
+        let outcome =
+            names.admit(image, &topic.name).and_then(|()| create_topic(image, topic, &mut limits, context));
         match outcome {
             Ok(created) if records.len() + created.records.len() > MAX_RECORDS => {
                 results.push(refused(&topic.name, &too_many()));
             }
             Ok(created) => {
+                limits.add(&topic.name, usize::try_from(created.response.num_partitions).unwrap_or_default());
                 records.extend(created.records);
                 results.push(created.response);
             }
@@ -127,10 +131,12 @@ impl Names {
 fn create_topic(
     image: &MetadataImage,
     topic: &CreatableTopic,
+    limits: &mut PartitionLimits<'_>,
     context: &mut Context<'_>,
 ) -> Result<Decision<CreatableTopicResult>, TopicError> {
     let configs = checked_configs(image, topic, context)?;
     let replicas = replicas_of(image, topic, context)?;
+    limits.check(&topic.name, replicas.len())?;
     (context.charge)(replicas.len())?;
     let topic_id = (context.fresh_id)()?;
     let mut records =

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_config::Config;
 use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::{MetadataImage, TopicImage};
 use ottla_wire::messages::create_partitions_request::CreatePartitionsTopic;
@@ -10,6 +11,7 @@ use ottla_wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::create::{cannot_place, start_of, too_many};
+use super::limits::PartitionLimits;
 use super::placement::place;
 use super::replicas::{check_assignment, new_partition};
 use super::{Charge, MAX_PARTITIONS};
@@ -19,6 +21,7 @@ use crate::{Decision, TopicError};
 pub(crate) fn create_partitions(
     image: &MetadataImage,
     request: &CreatePartitionsRequest,
+    config: &Config,
     charge: Charge<'_>,
 ) -> Decision<CreatePartitionsResponse> {
     let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
@@ -28,6 +31,7 @@ pub(crate) fn create_partitions(
     if partitions_in(image, request) > MAX_PARTITIONS {
         return Decision { records: Vec::new(), response: refuse_all(request, &too_many()) };
     }
+    let mut limits = PartitionLimits::new(image, config);
     let mut records = Vec::new();
     let mut results = Vec::new();
     let mut answered = BTreeSet::new();
@@ -40,10 +44,11 @@ pub(crate) fn create_partitions(
         } else if request.timeout_ms <= 0 {
             Err(TopicError::out_of_time())
         } else {
-            grow(image, topic, &mut *charge)
+            grow(image, topic, &mut limits, &mut *charge)
         };
         match outcome {
             Ok(added) => {
+                limits.add(&topic.name, added.len());
                 records.extend(added);
                 results.push(result(&topic.name, None));
             }
@@ -72,6 +77,7 @@ pub fn refuse_all(request: &CreatePartitionsRequest, error: &TopicError) -> Crea
 fn grow(
     image: &MetadataImage,
     wanted: &CreatePartitionsTopic,
+    limits: &mut PartitionLimits<'_>,
     charge: Charge<'_>,
 ) -> Result<Vec<MetadataRecord>, TopicError> {
     let topic = image.topics.by_name(&wanted.name).ok_or_else(|| {
@@ -102,6 +108,7 @@ fn grow(
                 .collect::<Result<_, _>>()?
         }
     };
+    limits.check(&wanted.name, additional)?;
     charge(additional)?;
     let first = topic.partitions.keys().next_back().map_or(0, |last| last.saturating_add(1));
     (first..)

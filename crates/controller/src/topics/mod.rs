@@ -3,6 +3,7 @@
 mod create;
 mod delete;
 mod grow;
+mod limits;
 pub(crate) mod name;
 mod placement;
 mod replicas;

@@ -257,7 +257,7 @@ fn grow(
         validate_only,
         ..Default::default()
     };
-    let decision = create_partitions(image, &request, &mut |_| Ok(()));
+    let decision = create_partitions(image, &request, &Config::default_single_node(), &mut |_| Ok(()));
     apply(image, &decision.records);
     ErrorCode::try_from(decision.response.results[0].error_code).expect("a code")
 }

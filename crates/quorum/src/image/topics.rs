@@ -253,6 +253,11 @@ impl TopicsImage {
         self.by_name.range(Str::from(name)..).map(|(_, topic)| topic)
     }
 
+    /// Topics whose names start with `prefix`, in order.
+    pub fn with_prefix<'a>(&'a self, prefix: &'a str) -> impl Iterator<Item = &'a Arc<TopicImage>> {
+        self.from_name(prefix).take_while(move |topic| topic.name.starts_with(prefix))
+    }
+
     /// Number of topics.
     pub fn len(&self) -> usize {
         self.by_name.len()

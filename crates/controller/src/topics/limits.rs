@@ -1,0 +1,54 @@
+//! `ottla.partition.limits`: the most partitions that the topics with a prefix may have together.
+
+use ottla_config::{Config, PARTITION_LIMITS, partition_limits};
+use ottla_quorum::MetadataImage;
+use ottla_wire::ErrorCode;
+
+use super::with_layers;
+use crate::TopicError;
+
+/// The limits during one request, whose earlier topics count too.
+pub(crate) struct PartitionLimits<'a> {
+    image: &'a MetadataImage,
+    limits: Vec<PrefixLimit>,
+}
+
+struct PrefixLimit {
+    prefix: String,
+    max: usize,
+    /// Counted when a topic with the prefix first needs it.
+    used: Option<usize>,
+}
+
+impl<'a> PartitionLimits<'a> {
+    pub(crate) fn new(image: &'a MetadataImage, config: &Config) -> Self {
+        let set = with_layers(config, image, |layers| layers.synonyms(&[PARTITION_LIMITS]));
+        let limits = set.iter().find_map(|it| partition_limits(&it.value)).unwrap_or_default();
+        let limits = limits.into_iter().map(|(prefix, max)| PrefixLimit { prefix, max, used: None });
+        Self { image, limits: limits.collect() }
+    }
+
+    /// Checks that `count` more partitions of `topic` are within all limits that apply to it.
+    pub(super) fn check(&mut self, topic: &str, count: usize) -> Result<(), TopicError> {
+        for PrefixLimit { prefix, max, used } in
+            self.limits.iter_mut().filter(|it| topic.starts_with(&it.prefix))
+        {
+            let existing = || self.image.topics.with_prefix(prefix).map(|it| it.partitions.len()).sum();
+            let used = *used.get_or_insert_with(existing);
+            if used.saturating_add(count) > *max {
+                let message = format!(
+                    "cannot add {count} partition(s) to topic {topic}: topics that start with {prefix} are \
+                     limited to {max} partitions and have {used}. Delete unused topics, or have the limit raised"
+                );
+                return Err(TopicError::new(ErrorCode::PolicyViolation, message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Counts partitions that have passed [`Self::check`] and are being created.
+    pub(super) fn add(&mut self, topic: &str, count: usize) {
+        let matching = self.limits.iter_mut().filter(|it| topic.starts_with(&it.prefix));
+        matching.filter_map(|it| it.used.as_mut()).for_each(|used| *used += count);
+    }
+}

@@ -224,7 +224,9 @@ impl Keeper {
                 "operator leadership changed; only the leader makes changes"
             );
         }
-        self.hold.send_replace(until);
+        // A renewal wakes no waiter. The channel would wake them in a random order, which a simulation
+        // cannot replay, and each reads the new end when the old one has come.
+        self.hold.send_if_modified(|hold| std::mem::replace(hold, until).is_some() != until.is_some());
     }
 
     /// Whether the Lease is held now. A conflicting write means that somebody was faster, which is no error.

@@ -18,3 +18,4 @@ annotations:
     - {kind: KafkaTopic, version: v1alpha1, name: kafkatopics.ottla.dev, displayName: Kafka topic, description: A topic of a cluster}
     - {kind: KafkaUser, version: v1alpha1, name: kafkausers.ottla.dev, displayName: Kafka user, description: A user with its credentials and ACLs}
     - {kind: KafkaObjectStore, version: v1alpha1, name: kafkaobjectstores.ottla.dev, displayName: Object store, description: A bucket for tiered storage}
+    - {kind: KafkaTenant, version: v1alpha1, name: kafkatenants.ottla.dev, displayName: Tenant, description: Lets other namespaces create topics and users}

@@ -35,10 +35,14 @@ watchNamespaces: []
 # If you may not create ClusterRoles, set this to false and set `watchNamespaces`. docs/operations/network.md lists the features that need it.
 clusterRole: true
 
+# Let the operator create TLSRoutes, which listeners of type `gateway` need. Anyone who can edit a KafkaCluster can then claim host names
+# on the Gateways that accept routes from its namespace.
+gatewayRoutes: false
+
 # Add Ottla's custom resources to the built-in RBAC roles `view`, `edit` and `admin`. Needs `clusterRole`.
 aggregateRoles: true
 
-# Install and upgrade the KafkaCluster, KafkaTopic and KafkaUser CRDs. Set this to false if you manage the CRDs separately.
+# Install and upgrade Ottla's CRDs. Set this to false if you manage the CRDs separately.
 crds: true
 
 # Number of operator pods. One holds the leader Lease, and the others are warm standbys.

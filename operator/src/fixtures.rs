@@ -13,7 +13,7 @@ use crate::{
         Backoff, Context, FullVolumes, PodIds, Readings, RequestedReplication, Rolls, Troubles,
         report::Events,
     },
-    crd::{KafkaCluster, KafkaUser},
+    crd::{KafkaCluster, KafkaTenant, KafkaUser},
     ids::Uuid,
     kafka::Pool,
     kube_nodes,
@@ -89,30 +89,47 @@ pub fn claims(cluster: &KafkaCluster) -> Vec<PersistentVolumeClaim> {
 
 /// What is kept of a topic resource of cluster `demo`.
 pub fn topic(name: &str, age: i64, spec: &Value) -> Topic {
-    let mut spec = spec.clone();
-    spec["cluster"] = json!("demo");
-    let created = jiff::Timestamp::from_second(1_000_000 - age).unwrap();
-    let object = json!({
-        "apiVersion": "ottla.dev/v1alpha1",
-        "kind": "KafkaTopic",
-        "metadata": {"name": name, "namespace": "shop", "uid": format!("uid-{name}"), "generation": 1, "creationTimestamp": created.to_string()},
-        "spec": spec,
-    });
+    parsed_topic(resource("KafkaTopic", "shop", name, age, spec.clone()))
+}
+
+/// What is kept of a `KafkaTopic`.
+pub fn parsed_topic(object: Value) -> Topic {
     serde_json::from_value::<Sighted>(object).unwrap().into_topic().unwrap().1
 }
 
 /// A user resource of cluster `demo`.
 pub fn user(name: &str, age: i64, spec: &Value) -> KafkaUser {
+    serde_json::from_value(resource("KafkaUser", "shop", name, age, spec.clone())).unwrap()
+}
+
+/// A cluster that enforces ACLs, with the super user `red.root`.
+pub fn secured_cluster() -> KafkaCluster {
+    let mut json =
+        cluster_json(|it| it["authorization"] = json!({"type": "simple", "superUsers": ["red.root"]}));
+    json["status"] = json!({"security": {"protections": {"authorization": "Enforced"}}});
+    serde_json::from_value(json).unwrap()
+}
+
+/// A tenant of cluster `demo`. Unless `spec` says otherwise, its name is also its namespace and its prefix.
+pub fn tenant(name: &str, age: i64, spec: &Value) -> KafkaTenant {
+    let mut all = json!({"cluster": "demo", "namespaces": [name], "prefix": format!("{name}.")});
+    all.as_object_mut().unwrap().extend(spec.as_object().unwrap().clone());
+    serde_json::from_value(resource("KafkaTenant", "shop", name, age, all)).unwrap()
+}
+
+/// A resource in another namespace that refers to cluster `demo`.
+pub fn tenant_resource(kind: &str, namespace: &str, name: &str, age: i64, spec: &Value) -> Value {
     let mut spec = spec.clone();
+    spec["clusterNamespace"] = json!("shop");
+    resource(kind, namespace, name, age, spec)
+}
+
+fn resource(kind: &str, namespace: &str, name: &str, age: i64, mut spec: Value) -> Value {
     spec["cluster"] = json!("demo");
-    let created = jiff::Timestamp::from_second(1_000_000 - age).unwrap();
-    serde_json::from_value(json!({
-        "apiVersion": "ottla.dev/v1alpha1",
-        "kind": "KafkaUser",
-        "metadata": {"name": name, "namespace": "shop", "uid": format!("uid-{name}"), "generation": 1, "creationTimestamp": created.to_string()},
-        "spec": spec,
-    }))
-    .unwrap()
+    let created = jiff::Timestamp::from_second(1_000_000 - age).unwrap().to_string();
+    let metadata = json!({"name": name, "namespace": namespace, "uid": format!("uid-{name}"), "generation": 1,
+        "creationTimestamp": created});
+    json!({"apiVersion": "ottla.dev/v1alpha1", "kind": kind, "metadata": metadata, "spec": spec})
 }
 
 /// Everything that passes share, with the API server behind `client`.
@@ -137,6 +154,7 @@ pub fn context(client: Client) -> Context {
         rolls: Rolls::default(),
         secret_versions: crate::context::SecretVersions::default(),
         substitutes: crate::context::Substitutes::default(),
+        tenants: crate::context::TenantState::default(),
         triggers: Triggers::default(),
         metrics,
     }

@@ -1,7 +1,9 @@
 //! Watches Kubernetes nodes. Listeners may advertise their addresses, and brokers must leave a node that is
 //! being drained. Nodes are cluster-scoped, so the operator also works without permission to read them.
 
+use crate::crd::cluster::TopologyKey;
 use futures::{Stream, StreamExt, stream};
+use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
 use kube::{
     Api, Client, ResourceExt,
@@ -29,6 +31,9 @@ struct KubeNode {
     addresses: Vec<(String, String)>,
     is_emptied: bool,
     is_away: bool,
+    zone: Option<String>,
+    region: Option<String>,
+    pod_subnets: Vec<IpNet>,
 }
 
 impl From<&Node> for KubeNode {
@@ -38,11 +43,15 @@ impl From<&Node> for KubeNode {
         let spec = node.spec.as_ref();
         let mut taints = spec.and_then(|s| s.taints.as_ref()).into_iter().flatten();
         let mut conditions = status.and_then(|s| s.conditions.as_ref()).into_iter().flatten();
+        let pod_cidrs = spec.and_then(|s| s.pod_cidrs.as_ref()).into_iter().flatten();
         Self {
             addresses: addresses.map(|a| (a.type_.clone(), a.address.clone())).collect(),
             is_emptied: spec.and_then(|s| s.unschedulable) == Some(true)
                 || taints.any(|taint| taint.key == GOES),
             is_away: conditions.any(|it| it.type_ == "Ready" && it.status != "True"),
+            zone: node.labels().get(TopologyKey::Zone.as_str()).cloned(),
+            region: node.labels().get(TopologyKey::Region.as_str()).cloned(),
+            pod_subnets: pod_cidrs.filter_map(|it| it.parse().ok()).collect(),
         }
     }
 }
@@ -64,7 +73,15 @@ impl KubeNodes {
         self.0.get(kube_node).is_some_and(|it| it.is_away)
     }
 
-    fn with(&self, node: &Node) -> Self {
+    /// The rack and the pod CIDRs of each Kubernetes node that has the label `key`.
+    pub fn pod_subnets(&self, key: TopologyKey) -> impl Iterator<Item = (&str, &[IpNet])> {
+        self.0.values().filter_map(move |node| {
+            let rack = if key == TopologyKey::Zone { &node.zone } else { &node.region };
+            Some((rack.as_deref().filter(|it| !it.is_empty())?, node.pod_subnets.as_slice()))
+        })
+    }
+
+    pub(crate) fn with(&self, node: &Node) -> Self {
         let mut all = (*self.0).clone();
         all.insert(node.name_any(), KubeNode::from(node));
         Self(Arc::new(all))

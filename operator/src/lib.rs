@@ -28,6 +28,7 @@ pub mod secret_watch;
 mod simulation;
 mod store_watch;
 pub mod telemetry;
+pub mod tenant;
 pub mod topic;
 pub mod triggers;
 pub mod user;

@@ -267,6 +267,16 @@ pub fn topic_record(cluster: &str) -> String {
     format!("{cluster}-topics")
 }
 
+/// The record of the topics of a tenant's namespace.
+pub fn tenant_topic_record(cluster: &str, namespace: &str) -> String {
+    format!("{}.ns.{namespace}", topic_record(cluster))
+}
+
+/// The record of the tenants' users that have access.
+pub fn tenant_user_record(cluster: &str) -> String {
+    format!("{cluster}.tenant-users")
+}
+
 /// The ConfigMap with the last spec that passed all checks. No node's name has a dot.
 pub fn last_valid_spec(cluster: &str) -> String {
     format!("{cluster}.last-valid-spec")

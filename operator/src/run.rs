@@ -5,7 +5,7 @@ use crate::{
     cluster::{controller, status::unwatched, volumes},
     context::{
         Backoff, Context, FullVolumes, PodIds, Readings, RequestedReplication, Rolls, SecretVersions,
-        Substitutes, Troubles, report::Events,
+        Substitutes, TenantState, Troubles, report::Events,
     },
     kafka::Pool,
     kube_nodes,
@@ -13,6 +13,7 @@ use crate::{
     metadata::Metadata,
     secret_watch, store_watch,
     telemetry::{self, Health, Metrics},
+    tenant,
     topic::{self, watch::Watches},
     triggers::Triggers,
     user, web_ui,
@@ -144,6 +145,7 @@ where
         rolls: Rolls::default(),
         secret_versions: SecretVersions::default(),
         substitutes: Substitutes::default(),
+        tenants: TenantState::default(),
         triggers: Triggers::default(),
         metrics: Arc::clone(&metrics),
     });
@@ -222,12 +224,14 @@ async fn controllers(
         leadership.clone(),
         stop.clone(),
     );
+    let tenants =
+        tenant::controller::run(Arc::clone(context), clusters.clone(), looked_after.clone(), stop.clone());
     let filling = volumes::filling::run(Arc::clone(context), clusters, stop.clone());
     let telling = unwatched::run(Arc::clone(context), looked_after, leadership.clone(), stop.clone());
     let secrets = scopes.iter().map(|scope| secret_watch::run(Arc::clone(context), *scope, stop.clone()));
     let stores = scopes.iter().map(|scope| store_watch::run(Arc::clone(context), *scope, stop.clone()));
     future::join5(
-        users,
+        future::join(users, tenants),
         future::join_all(stores),
         future::join_all(secrets),
         broker_stats::run(Arc::clone(context), stop.clone()),

@@ -1,45 +1,57 @@
-//! Reconciles a cluster when one of its `KafkaObjectStore`s or restore drills changes.
+//! Reconciles a cluster when one of its `KafkaObjectStore`s, restore drills or TLSRoutes changes.
 //!
 //! Each watch starts only once a cluster needs it. Until then the operator needs neither the CRD nor the
 //! permission, which an upgrade may not have installed.
 
-use crate::{cluster::observe::api, context::Context, crd::KafkaObjectStore, names, triggers::ClusterKey};
+use crate::{
+    cluster::observe::api,
+    context::Context,
+    crd::{KafkaClusterSpec, KafkaObjectStore, cluster::ListenerType, tls_route::TlsRoute},
+    names,
+    triggers::ClusterKey,
+};
 use futures::StreamExt;
 use k8s_openapi::api::batch::v1::Job;
 use kube::{
-    ResourceExt,
-    core::PartialObjectMeta,
+    Resource, ResourceExt,
+    core::{NamespaceResourceScope, PartialObjectMeta},
     runtime::{WatchStreamExt, watcher},
 };
-use std::{sync::Arc, time::Duration};
+use std::{fmt::Debug, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
 const PAUSE: Duration = Duration::from_secs(5);
 
 /// Watches a namespace (all without one) until `stop`.
 pub async fn run(context: Arc<Context>, scope: Option<&str>, stop: CancellationToken) {
-    stop.run_until_cancelled(futures::future::join(watch(&context, scope), watch_drills(&context, scope)))
-        .await;
+    let drills = watch_children::<Job>(&context, scope, names::DRILL_OF, |it| it.backup.is_some());
+    let has_gateway = |it: &KafkaClusterSpec| it.listeners.iter().any(|it| it.type_ == ListenerType::Gateway);
+    let routes = watch_children::<TlsRoute>(&context, scope, names::CLUSTER, has_gateway);
+    stop.run_until_cancelled(futures::future::join3(watch(&context, scope), drills, routes)).await;
 }
 
-async fn watch_drills(context: &Context, scope: Option<&str>) {
-    while !context
-        .metrics
-        .clusters
-        .all()
-        .iter()
-        .any(|it| it.0.as_ref().is_ok_and(|it| it.spec.backup.is_some()))
-    {
+/// Watches the objects whose `label` names their cluster, once a cluster `needs` them.
+async fn watch_children<K>(
+    context: &Context,
+    scope: Option<&str>,
+    label: &str,
+    needs: fn(&KafkaClusterSpec) -> bool,
+) where
+    K: Resource<DynamicType = (), Scope = NamespaceResourceScope> + Clone + Debug + Send + 'static,
+{
+    while !context.metrics.clusters.all().iter().any(|it| it.0.as_ref().is_ok_and(|it| needs(&it.spec))) {
         tokio::time::sleep(PAUSE).await;
     }
-    let api = api::<PartialObjectMeta<Job>>(context.writer.client(), scope);
-    let drills = watcher::Config::default().labels(names::DRILL_OF);
-    let mut jobs = watcher(api, drills).default_backoff().applied_objects().boxed();
-    while let Some(job) = jobs.next().await {
-        match job.map(|it| it.namespace().zip(it.labels().get(names::DRILL_OF).cloned())) {
+    let api = api::<PartialObjectMeta<K>>(context.writer.client(), scope);
+    let labeled = watcher::Config::default().labels(label);
+    let mut children = watcher(api, labeled).default_backoff().touched_objects().boxed();
+    while let Some(child) = children.next().await {
+        match child.map(|it| it.namespace().zip(it.labels().get(label).cloned())) {
             Ok(Some((namespace, name))) => context.metadata.call(&ClusterKey { namespace, name }),
             Ok(None) => {}
-            Err(error) => tracing::warn!(%error, "watch of restore drills failed; will retry"),
+            Err(error) => {
+                tracing::warn!(kind = %K::kind(&()), %error, "watch of Kubernetes resources failed; will retry");
+            }
         }
     }
 }

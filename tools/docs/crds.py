@@ -33,7 +33,7 @@ class Crd:
     def is_called(self, name: str) -> bool:
         """Whether kubectl accepts this name for the resource."""
         short, _, group = name.lower().partition(".")
-        known = (self.names["singular"], self.names["plural"], *self.names["shortNames"])
+        known = (self.names["singular"], self.names["plural"], *self.names.get("shortNames", []))
         return short in known and self.resource.endswith(group)
 
 
@@ -119,7 +119,7 @@ def sections(field: str, outer: Schema) -> Iterator[str]:
 
 
 def page(crd: Crd) -> str:
-    short_names = ", ".join(map(code, crd.names["shortNames"]))
+    short_names = ", ".join(map(code, crd.names.get("shortNames", []))) or "none"
     return generated(
         f"{crd.kind} API reference",
         "crds/",

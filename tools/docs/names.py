@@ -22,6 +22,7 @@ NOT_REASONS = set(
     CrashLoopBackOff CreateContainerConfigError CreateContainerError ErrImageNeverPull ErrImagePull ImagePullBackOff
     InvalidImageName RunContainerError PersistentVolumeClaim SchedulingGated Service StatefulSet
     KafkaCluster KafkaClusters KafkaTopic KafkaUser Signer
+    Services Gateway Accepted ResolvedRefs Balanced Limited Measuring Moving Proposed Waiting
     """.split()
 )
 

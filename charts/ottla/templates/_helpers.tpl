@@ -32,7 +32,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 {{- define "ottla.rules" -}}
 # The resources that the operator reconciles.
 - apiGroups: [ottla.dev]
-  resources: [kafkaclusters, kafkatopics, kafkausers, kafkaobjectstores]
+  resources: [kafkaclusters, kafkatopics, kafkausers, kafkaobjectstores, kafkatenants]
   verbs: [get, list, watch]
 # The finalizer that keeps a KafkaUser until its user is deleted in Kafka.
 - apiGroups: [ottla.dev]
@@ -40,7 +40,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
   verbs: [patch]
 # Their status.
 - apiGroups: [ottla.dev]
-  resources: [kafkaclusters/status, kafkatopics/status, kafkausers/status]
+  resources: [kafkaclusters/status, kafkatopics/status, kafkausers/status, kafkatenants/status]
   verbs: [get, patch]
 # One StatefulSet per node. delete: scaling down.
 - apiGroups: [apps]
@@ -70,6 +70,12 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version }}
 - apiGroups: [networking.k8s.io]
   resources: [networkpolicies]
   verbs: [get, list, watch, create, patch, delete]
+{{- if .Values.gatewayRoutes }}
+# The routes of listeners of type gateway.
+- apiGroups: [gateway.networking.k8s.io]
+  resources: [tlsroutes]
+  verbs: [get, list, watch, create, patch, delete]
+{{- end }}
 # Keep the old DNS names of adopted brokers.
 - apiGroups: [discovery.k8s.io]
   resources: [endpointslices]

@@ -24,7 +24,7 @@ rules:
 # Detect a deleted or re-created CRD, so that topics and users are not deleted along with it.
 - apiGroups: [apiextensions.k8s.io]
   resources: [customresourcedefinitions]
-  resourceNames: [kafkatopics.ottla.dev, kafkausers.ottla.dev]
+  resourceNames: [kafkatopics.ottla.dev, kafkausers.ottla.dev, kafkatenants.ottla.dev]
   verbs: [get]
 # Detect a terminating namespace, for the same reason.
 - apiGroups: [""]
@@ -70,7 +70,7 @@ metadata:
     {{- include "ottla.labels" $ | nindent 4 }}
 rules:
 - apiGroups: [ottla.dev]
-  resources: [kafkaclusters, kafkatopics, kafkausers, kafkaobjectstores]
+  resources: [kafkaclusters, kafkatopics, kafkausers, kafkaobjectstores, kafkatenants]
   verbs: {{ toJson $verbs }}
 {{- end }}
 {{- end }}

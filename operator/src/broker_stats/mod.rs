@@ -6,6 +6,7 @@
 mod backup;
 mod hanging;
 mod lag;
+mod load;
 mod rates;
 mod tiering;
 
@@ -49,6 +50,8 @@ struct PolledCluster {
     /// The time between restore points; `None` without a store for backups.
     backup_interval: Option<Duration>,
     restore: RestoreStatus,
+    /// The time over which the load is averaged; `None` if balancing is off.
+    load_window: Option<Duration>,
 }
 
 /// What one round leaves to the next.
@@ -60,6 +63,7 @@ struct Memory {
     store_reported: Option<Instant>,
     store_rechecked: Option<Instant>,
     backup_reported: Option<Instant>,
+    load: load::LoadMeter,
 }
 
 /// Asks while this instance holds the Lease, until `stop`.
@@ -76,6 +80,7 @@ async fn follow_activity(context: &Context) {
                 round(&cluster, &mut memory, context).await;
                 poll_store(&cluster, &mut memory, context).await;
                 poll_backup(&cluster, &mut memory, context).await;
+                poll_load(&cluster, &mut memory.load, context).await;
                 (cluster.key, memory)
             }
         });
@@ -121,6 +126,12 @@ fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
             .and_then(|it| it.applied_backup.as_ref())
             .map(|_| cluster.spec.backup.as_ref().and_then(BackupSpec::interval).unwrap_or_default()),
         restore: cluster.status.as_ref().and_then(|it| it.restore.clone()).unwrap_or_default(),
+        load_window: cluster
+            .spec
+            .reassignment
+            .balance
+            .as_ref()
+            .map(|it| Duration::from_secs(60) * it.window_minutes.unsigned_abs()),
         brokers: nodes.map(|it| (it.id, it.name.clone())).collect(),
     }
 }
@@ -200,6 +211,25 @@ async fn poll_backup(cluster: &PolledCluster, memory: &mut Memory, context: &Con
     if is_due {
         memory.backup_reported = Some(Instant::now());
         context.metadata.call(key);
+    }
+}
+
+async fn poll_load(cluster: &PolledCluster, meter: &mut load::LoadMeter, context: &Context) {
+    let Some(window) = cluster.load_window else {
+        *meter = load::LoadMeter::default();
+        return context.readings.note(&cluster.key, |it| it.load = None);
+    };
+    if !meter.is_due(window, Instant::now()) {
+        return;
+    }
+    let (reports, is_complete) = ask(cluster, context, async |broker| broker.load().await).await;
+    if is_complete && reports.values().all(|it| !it.is_partial) {
+        meter.sample(reports, window, Instant::now());
+    }
+    let load = meter.averages(window, Instant::now());
+    if context.readings.read(&cluster.key, |it| it.load.as_deref() != load).unwrap_or(true) {
+        context.readings.note(&cluster.key, |it| it.load = load.cloned().map(Arc::new));
+        context.metadata.call(&cluster.key);
     }
 }
 

@@ -1,12 +1,14 @@
 //! What every reconcile shares: how to write, how to tell, how long to wait after an error.
 
 mod full_volumes;
+pub mod load;
 pub mod readings;
 mod replication;
 pub mod report;
 pub mod rolls;
 mod secret_versions;
 mod substitutes;
+pub mod tenants;
 mod troubles;
 
 pub use full_volumes::FullVolumes;
@@ -15,6 +17,7 @@ pub use replication::{ReplicationFactors, RequestedReplication};
 pub use rolls::Rolls;
 pub use secret_versions::SecretVersions;
 pub use substitutes::Substitutes;
+pub use tenants::TenantState;
 pub use troubles::Troubles;
 
 use report::Events;
@@ -89,6 +92,8 @@ pub struct Context {
     pub secret_versions: SecretVersions,
     /// Stand-ins for clusters that do not parse.
     pub substitutes: Substitutes,
+    /// The tenants, and what depends on them.
+    pub tenants: TenantState,
     /// Calls for passes over a cluster's topics.
     pub triggers: Triggers,
     /// Counters.

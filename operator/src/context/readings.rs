@@ -1,5 +1,6 @@
 //! What brokers have reported lately. It is kept in memory alone, for conditions and for the page.
 
+use super::load::ClusterLoad;
 use crate::{
     crd::cluster::{ClusterBackupStatus, RestoreStatus, Role, StoreUsage},
     triggers::ClusterKey,
@@ -9,7 +10,7 @@ use ottla_client::admin::LateTransaction;
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
@@ -41,6 +42,8 @@ pub struct Reading {
     pub store_usage: Option<StoreUsage>,
     /// The state of backup and restore at the last poll.
     pub backup: Option<BackupHealth>,
+    /// `None` unless balancing is on and a whole window has been measured.
+    pub load: Option<Arc<ClusterLoad>>,
 }
 
 /// The brokers' combined reports on backup and restore.

@@ -3,6 +3,7 @@
 //! What can be judged from the object alone is refused at admission, by the schema or a CEL rule. What needs
 //! the cluster's state becomes a condition. A field that has no effect does not exist.
 
+pub mod balance;
 pub mod cluster;
 pub mod conditions;
 pub mod network;
@@ -10,12 +11,15 @@ pub mod object_store;
 pub mod pods;
 pub mod reassignment;
 pub mod rollout;
+pub mod tenant;
+pub mod tls_route;
 pub mod topic;
 pub mod user;
 pub mod yaml;
 
 pub use cluster::{KafkaCluster, KafkaClusterSpec, KafkaClusterStatus};
 pub use object_store::{KafkaObjectStore, KafkaObjectStoreSpec};
+pub use tenant::KafkaTenant;
 pub use topic::{KafkaTopic, KafkaTopicSpec, KafkaTopicStatus};
 pub use user::{KafkaUser, KafkaUserSpec, KafkaUserStatus};
 
@@ -135,6 +139,7 @@ pub const OPERATOR_OWNED_KEYS: &[(&str, &str)] = &[
     ("ottla.security.config.path", "the security settings file is generated from the spec"),
     ("ottla.authorizer.trial.enable", "set spec.security.target"),
     ("ottla.sasl.plain.scram.credentials", "add plain to spec.listeners[].authentication.mechanisms"),
+    ("ottla.partition.limits", "set spec.limits of a KafkaTenant"),
     ("ottla.http.listener", "health checks and metrics always use port 9404"),
     ("ottla.admin.listener", "the admin API always uses port 9405"),
     ("ottla.admin.tls.ca.path", "the admin API's certificates are issued automatically"),

@@ -1,5 +1,6 @@
 //! `spec.reassignment` and `status.reassignment`: partition reassignment when brokers are added or removed.
 
+use super::balance::BalanceSpec;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +18,10 @@ pub struct Reassignment {
     #[serde(default = "throttle")]
     #[schemars(regex(pattern = r"^[1-9][0-9]{0,8}([kMG]|[KMG]i)?$"), length(max = 16))]
     pub throttle: String,
+
+    /// Balances leaders by traffic and replicas by disk usage. Off if unset.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balance: Option<BalanceSpec>,
 }
 
 fn throttle() -> String {
@@ -25,7 +30,7 @@ fn throttle() -> String {
 
 impl Default for Reassignment {
     fn default() -> Self {
-        Self { rebalance: Rebalance::default(), throttle: throttle() }
+        Self { rebalance: Rebalance::default(), throttle: throttle(), balance: None }
     }
 }
 
@@ -58,6 +63,9 @@ pub struct ReassignmentStatus {
     /// Partitions that the operator is reassigning, as `topic-partition`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub partitions: Vec<String>,
+    /// Whether those partitions move to balance the load.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub balancing: bool,
     /// IDs of brokers that get no new replicas because they are being removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cordoned: Vec<i32>,

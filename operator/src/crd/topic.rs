@@ -1,6 +1,6 @@
 //! `KafkaTopic`: the desired and observed state of a topic.
 
-use super::{ConfigMapping, DeletionPolicy, cluster::CLUSTER_ID};
+use super::{ConfigMapping, DeletionPolicy, cluster::CLUSTER_ID, tenant::NAMESPACE};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema, ResourceExt};
 use serde::{Deserialize, Serialize};
@@ -17,7 +17,7 @@ use std::collections::BTreeMap;
     category = "ottla",
     status = "KafkaTopicStatus",
     derive = "PartialEq",
-    doc = "A topic of a KafkaCluster in the same namespace.",
+    doc = "A topic of a KafkaCluster.",
     selectable = ".spec.cluster",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster"),
     printcolumn(name = "Topic", type_ = "string", json_path = ".status.topicName"),
@@ -36,13 +36,21 @@ use std::collections::BTreeMap;
         .message("spec.topicName cannot be changed, because Kafka cannot rename topics"),
     validation = Rule::new("!has(oldSelf.partitions) || (has(self.partitions) && self.partitions >= oldSelf.partitions)")
         .message("spec.partitions cannot be decreased or unset, because Kafka cannot remove partitions"),
+    validation = Rule::new("has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)")
+        .message("spec.clusterNamespace cannot be changed"),
 )]
 #[serde(rename_all = "camelCase")]
 pub struct KafkaTopicSpec {
-    /// Name of the KafkaCluster in the same namespace. Cannot be changed.
+    /// Name of the KafkaCluster. Cannot be changed.
     #[schemars(length(min = 1, max = 63))]
     #[x_kube(validation = Rule::new("self == oldSelf").message("spec.cluster cannot be changed"))]
     pub cluster: String,
+
+    /// Namespace of the KafkaCluster. Another namespace must grant access with a KafkaTenant. Cannot be
+    /// changed. Default: this resource's namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = NAMESPACE), length(max = 63))]
+    pub cluster_namespace: Option<String>,
 
     /// Topic name in Kafka. Cannot be changed. Default: `metadata.name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -77,6 +85,12 @@ pub struct KafkaTopicSpec {
     /// existing topic is neither overwritten nor adopted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<TopicRestoreSpec>,
+
+    /// Names of the KafkaTenants whose users may have the ACLs `Read` and `Describe` on this topic. Removing
+    /// a name removes these ACLs.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 256), inner(length(min = 1, max = 253)))]
+    pub readers: Vec<String>,
 }
 
 /// The backup that a topic starts from.

@@ -1,6 +1,6 @@
 //! `KafkaUser`: a user's credentials, ACLs and quotas. Field names follow Strimzi's v1 API.
 
-use super::pods::Metadata;
+use super::{pods::Metadata, tenant::NAMESPACE};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema, ResourceExt};
 use schemars::JsonSchema;
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 const CLUSTER: &str = "kafka-cluster";
 
 /// Desired credentials, ACLs and quotas of the user.
-#[derive(CustomResource, KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(CustomResource, KubeSchema, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[kube(
     group = "ottla.dev",
     version = "v1alpha1",
@@ -20,7 +20,7 @@ const CLUSTER: &str = "kafka-cluster";
     category = "ottla",
     status = "KafkaUserStatus",
     derive = "PartialEq",
-    doc = "A user of a KafkaCluster in the same namespace.",
+    doc = "A user of a KafkaCluster.",
     selectable = ".spec.cluster",
     printcolumn(name = "Cluster", type_ = "string", json_path = ".spec.cluster"),
     printcolumn(name = "User", type_ = "string", json_path = ".status.username"),
@@ -35,13 +35,21 @@ const CLUSTER: &str = "kafka-cluster";
 #[x_kube(
     validation = Rule::new("has(self.userName) == has(oldSelf.userName) && (!has(self.userName) || self.userName == oldSelf.userName)")
         .message("spec.userName cannot be changed; create another KafkaUser"),
+    validation = Rule::new("has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)")
+        .message("spec.clusterNamespace cannot be changed"),
 )]
 #[serde(rename_all = "camelCase")]
 pub struct KafkaUserSpec {
-    /// Name of the KafkaCluster in the same namespace. Cannot be changed.
+    /// Name of the KafkaCluster. Cannot be changed.
     #[schemars(length(min = 1, max = 63))]
     #[x_kube(validation = Rule::new("self == oldSelf").message("spec.cluster cannot be changed"))]
     pub cluster: String,
+
+    /// Namespace of the KafkaCluster. Another namespace must grant access with a KafkaTenant. Cannot be
+    /// changed. Default: this resource's namespace.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = NAMESPACE), length(max = 63))]
+    pub cluster_namespace: Option<String>,
 
     /// User name in Kafka. Cannot be changed. Default: `metadata.name`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -378,6 +386,19 @@ impl Made {
 }
 
 impl KafkaUser {
+    /// Whether its cluster is in another namespace.
+    pub fn is_of_tenant(&self) -> bool {
+        self.spec.cluster_namespace.is_some() && self.spec.cluster_namespace != self.metadata.namespace
+    }
+
+    /// Unique among a cluster's users: `NAMESPACE/NAME` for a tenant's, and otherwise the name.
+    pub fn qualified_name(&self) -> String {
+        match self.is_of_tenant() {
+            true => format!("{}/{}", self.namespace().unwrap_or_default(), self.name_any()),
+            false => self.name_any(),
+        }
+    }
+
     /// The user's name, as a certificate has it.
     pub fn common_name(&self) -> String {
         self.spec.user_name.clone().unwrap_or_else(|| self.name_any())

@@ -1,13 +1,12 @@
 //! Histories of clusters with ephemeral storage.
 
 use super::{
-    TAIL,
     api::{CLUSTERS, PODS, SETS, text},
     harness::Verdict,
     history::{History, Step},
     manifests::{CLUSTER, TOPIC_NAMES, key},
-    on_large_stack,
     play::{Player, ensure},
+    script,
 };
 use Step::{DeleteOfNode, EditStatic, Scale, Settle, ToggleMissingImage, Wait};
 use std::collections::BTreeSet;
@@ -15,16 +14,13 @@ use std::collections::BTreeSet;
 const DELETE_ALL: [Step; 4] =
     [DeleteOfNode(PODS, 0), DeleteOfNode(PODS, 1), DeleteOfNode(PODS, 2), Wait { seconds: 20 }];
 
-/// Runs `script` on a ready, secured cluster. `controllers` are persistent ones in a pool of their own.
-fn simulate(replicas: usize, controllers: usize, script: impl FnOnce(&mut Player) -> Verdict + Send) {
-    on_large_stack(|| {
-        let seed = ottla_testkit::seeds::asked("OTTLA_OPERATOR_SEED").unwrap_or(0);
-        let mut player = Player::new(seed, &History { replicas, is_secured: true, steps: Vec::new() });
+/// Runs a script on a ready, secured cluster. `controllers` are persistent ones in a pool of their own.
+fn simulate(replicas: usize, controllers: usize, run: impl FnOnce(&mut Player) -> Verdict + Send) {
+    let seed = ottla_testkit::seeds::asked("OTTLA_OPERATOR_SEED").unwrap_or(0);
+    script(seed, &History { replicas, is_secured: true, steps: Vec::new() }, |player| {
         (player.wanted.spec.is_ephemeral, player.wanted.spec.controllers) = (true, controllers);
-        if let Err(failure) = player.converge().and_then(|()| script(&mut player)) {
-            let trace = &player.harness.world.lock().trace;
-            panic!("{failure}\n{}", trace[trace.len().saturating_sub(TAIL)..].join("\n"));
-        }
+        player.converge()?;
+        run(player)
     });
 }
 

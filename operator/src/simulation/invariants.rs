@@ -25,6 +25,8 @@ const VIEW: Ms = 35_000;
 pub struct Ledger {
     pub deleted_topics: BTreeSet<String>,
     pub deleted_users: BTreeSet<String>,
+    /// Tenants' users whose grant or resource was removed.
+    pub revoked_tenant_users: BTreeSet<String>,
     /// Names of PersistentVolumes that a fault destroyed.
     pub lost_volumes: BTreeSet<String>,
     pub has_rotated_ca: bool,
@@ -184,7 +186,9 @@ impl World {
         let users =
             before.security.scram.keys().filter(|it| !after.security.scram.contains_key(*it)).map(|it| &it.1);
         let users = users
-            .filter(|it| !ledger.deleted_users.contains(&***it))
+            .filter(|it| {
+                !ledger.deleted_users.contains(&***it) && !ledger.revoked_tenant_users.contains(&***it)
+            })
             .map(|it| format!("1: the password of {it} is deleted"));
         let has_no_majority = are_new_voters
             && !self.has_recent_node_loss()

@@ -32,6 +32,8 @@ pub struct Spec {
     pub is_ephemeral: bool,
     /// The size of a controller-only pool with PVCs. If it is zero, the brokers are the controllers.
     pub controllers: usize,
+    /// The domain of a `gateway` listener's host names.
+    pub gateway_domain: Option<&'static str>,
 }
 
 impl Spec {
@@ -60,6 +62,13 @@ impl Spec {
                 "authentication": {"type": "tls"}});
             spec["listeners"].as_array_mut().unwrap().push(mutual);
             spec["authorization"] = json!({"type": "simple"});
+        }
+        if let Some(domain) = self.gateway_domain {
+            let hosts =
+                json!({"bootstrap": format!("kafka.{domain}"), "broker": format!("b{{id}}.{domain}")});
+            let edge = json!({"name": "edge", "port": 9094, "type": "gateway", "tls": true, "hosts": hosts,
+                "authentication": {"type": "scram-sha-512"}, "parentRefs": [{"name": "edge"}]});
+            spec["listeners"].as_array_mut().unwrap().push(edge);
         }
         if self.ca_generation > 0 {
             spec["security"] = json!({"clusterCa": {"generation": self.ca_generation}});
@@ -98,6 +107,6 @@ pub fn user(name: &str) -> Value {
     resource("KafkaUser", &spec)
 }
 
-fn resource(kind: &str, spec: &Value) -> Value {
+pub fn resource(kind: &str, spec: &Value) -> Value {
     json!({"apiVersion": "ottla.dev/v1alpha1", "kind": kind, "spec": spec})
 }

@@ -22,6 +22,8 @@ mod kafka;
 mod kubelet;
 mod manifests;
 mod play;
+mod routes;
+mod tenants;
 mod tiering;
 mod world;
 
@@ -70,6 +72,17 @@ fn play(seed: u64, history: &History, bug: Option<Bug>) -> (Verdict, Vec<String>
         let verdict = player.play(&history.steps);
         (verdict, std::mem::take(&mut player.harness.world.lock().trace))
     })
+}
+
+/// Runs a script on a new cluster. A failure prints the end of the trace.
+fn script(seed: u64, history: &History, run: impl FnOnce(&mut Player) -> Verdict + Send) {
+    on_large_stack(|| {
+        let mut player = Player::new(seed, history);
+        if let Err(failure) = run(&mut player) {
+            let trace = &player.harness.world.lock().trace;
+            panic!("seed {seed}: {failure}\n{}", trace[trace.len().saturating_sub(TAIL)..].join("\n"));
+        }
+    });
 }
 
 /// The operator's futures are large in a debug build.

@@ -5,6 +5,7 @@ use super::{
     invariants::Ledger,
     kafka::Kafka,
     kubelet::{Sandbox, Volume},
+    routes::Gateway,
 };
 use ottla_testkit::Rng;
 use std::{
@@ -48,6 +49,7 @@ pub struct World {
     pub volumes: BTreeMap<String, Volume>,
     /// By cluster ID.
     pub clusters: BTreeMap<String, Kafka>,
+    pub gateway: Gateway,
     pub faults: Faults,
     pub ledger: Ledger,
     /// The operator's API requests, by method and kind.
@@ -70,6 +72,7 @@ impl World {
             sandboxes: BTreeMap::new(),
             volumes: BTreeMap::new(),
             clusters: BTreeMap::new(),
+            gateway: Gateway::default(),
             faults: Faults::default(),
             ledger: Ledger::default(),
             requests: BTreeMap::new(),
@@ -85,6 +88,7 @@ impl World {
             self.hinder_until(self.now);
         }
         self.run_controllers();
+        self.run_gateway();
         self.run_kubelets();
         self.clusters.values_mut().for_each(|kafka| kafka.tick(self.now, &mut self.rng));
         self.check_changes();

@@ -16,6 +16,7 @@ use crate::{
     crd::{Guarded, KafkaTopic},
     lease::Leadership,
     telemetry::Usage,
+    tenant::grants::Grants,
     triggers::ClusterKey,
 };
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream, stream::FuturesUnordered};
@@ -187,9 +188,11 @@ impl Controller {
         let deleted = if is_leading { self.topics.deletions.take(key) } else { FinalPolicies::new() };
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
+        let cluster = cluster.and_then(|it| self.context.substitutes.resolve(&it));
         Input {
             key: key.clone(),
-            cluster: cluster.and_then(|it| self.context.substitutes.resolve(&it)),
+            grants: cluster.as_ref().and_then(|it| Some(Grants::new(it, self.context.tenants.of(key)?))),
+            cluster,
             topics: self.topics.of(key),
             deleted,
             has_unreadable: self.topics.has_unreadable(&key.namespace),

@@ -31,7 +31,11 @@ pub struct Surroundings {
     pub cluster: Option<String>,
     /// Uid of the definition of `KafkaTopic`; none while it is missing or on its way out.
     pub definition: Option<String>,
-    /// The namespace, the cluster or the CRD is terminating or gone.
+    /// UID of the tenant's namespace that has the resources, if it can be read.
+    pub namespace: Option<String>,
+    /// That namespace is terminating or gone.
+    pub is_namespace_gone: bool,
+    /// The cluster's namespace, the cluster or the CRD is terminating or gone.
     pub leaving: bool,
     /// The cluster's annotation [`CONFIRM`].
     pub confirmed: Option<String>,
@@ -51,10 +55,12 @@ impl Surroundings {
         self.leaving || (self.definition.is_none() && !self.is_forbidden)
     }
 
-    /// Whether `record` was written under this cluster and, if it can be read, this CRD.
+    /// Whether `record` was written under this cluster and, if they can be read, this CRD and namespace.
     fn is_origin_of(&self, record: &Record) -> bool {
         (record.cluster == self.cluster || Bug::RestoreDeletesTopic.is_injected())
             && (self.definition.is_none() || record.definition == self.definition)
+            && (self.namespace.is_none() || record.namespace == self.namespace)
+            && !self.is_namespace_gone
     }
 }
 
@@ -65,7 +71,7 @@ pub struct Decision {
     pub delete: BTreeMap<String, Uuid>,
     /// The topics in [`Self::delete`] whose deletion was confirmed.
     pub confirmed: BTreeSet<String>,
-    /// Recorded under another cluster or CRD, and without a resource: forget, the topics stay.
+    /// Recorded under another cluster, CRD or namespace, and without a resource: forget, the topics stay.
     pub forget: BTreeSet<String>,
     /// All gone at once, now or earlier: they stay until [`Self::confirmation`].
     pub hold: BTreeSet<String>,
@@ -326,6 +332,17 @@ mod tests {
         let first = decide(&record, &live, &surroundings, &mut GoneSince::new(), Duration::ZERO);
         assert_eq!((first.hold.len(), first.confirmation, first.look_again), (2, None, true));
         assert!(settled(&record, &live, &surroundings).confirmation.is_some());
+    }
+
+    #[test]
+    fn nothing_goes_with_a_tenants_namespace() {
+        let record = Record { namespace: Some("first".into()), ..record(&["a", "b"]) };
+        let at = |uid: &str| Surroundings { namespace: Some(uid.into()), ..calm() };
+        assert_eq!(settled(&record, &live(&["b"]), &at("first")).delete.len(), 1);
+        for surroundings in [at("second"), Surroundings { is_namespace_gone: true, ..calm() }] {
+            let forgotten = Decision { forget: live(&["a"]), ..Decision::default() };
+            assert_eq!(settled(&record, &live(&["b"]), &surroundings), forgotten);
+        }
     }
 
     #[test]

@@ -124,13 +124,16 @@ impl<'a> Situation<'a, '_> {
                 add(owner);
             }
             let others = claim.others.iter().map(|topic| Due { name, topic, steps: Vec::new() });
-            others.filter(|it| is_news(it, plan::conflict(claim.owner))).for_each(&mut add);
+            others.filter(|it| is_news(it, plan::conflict(claim.owner, it.topic))).for_each(&mut add);
         }
         (due, count)
     }
 
     /// What is still to be done about a topic, and what is to be said of it once that is done.
     fn judge(&self, name: &str, owner: &Topic) -> (Vec<Step>, Outcome) {
+        if let Some(refusal) = self.claims.get(name).and_then(|it| it.refusal.as_ref()) {
+            return (Vec::new(), Outcome::degraded(refusal.reason, &refusal.message, false));
+        }
         let present = Present::of(name, self.image);
         let Plan { mut steps, refused } = plan::plan(owner, present.as_ref());
         let mut wrong = refused.map(|it| Outcome::degraded(it.reason, it.message, false));
@@ -152,7 +155,7 @@ impl<'a> Situation<'a, '_> {
     pub fn update(&self, it: &Due<'a>, is_answered: bool, at: Timestamp) -> Option<StatusUpdate<'a>> {
         let owner = self.claims.get(it.name)?.owner;
         if owner.name != it.topic.name {
-            return self.put(it, plan::conflict(owner), at);
+            return self.put(it, plan::conflict(owner, it.topic), at);
         }
         let (steps, outcome) = self.judge(it.name, it.topic);
         // Made a moment ago, and the controller that answers does not know it yet.

@@ -7,7 +7,7 @@ use std::{
     mem,
 };
 
-/// By the topic's name in Kafka.
+/// By the topic's name in Kafka, after the resource's namespace if that is a tenant's.
 pub type FinalPolicies = BTreeMap<String, DeletionPolicy>;
 
 /// Deletions that no reconciliation has taken yet. A standby keeps the recent ones for its takeover.

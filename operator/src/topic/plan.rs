@@ -32,15 +32,20 @@ pub struct Claimants<'a> {
     pub owner: &'a Topic,
     /// The others.
     pub others: Vec<&'a Topic>,
+    /// Why the owner's tenant does not let it change the topic.
+    pub refusal: Option<Box<Refusal>>,
 }
 
-/// Groups resources by topic. The oldest owns it; of the same age, the first by name.
+/// Groups resources by topic. The cluster's own namespace comes before tenants, then the oldest resource,
+/// and then the first by name.
 pub fn claimants<'a>(topics: impl Iterator<Item = &'a Topic>) -> Claims<'a> {
-    let age = |topic: &Topic| (topic.created, topic.name.clone());
+    let age = |topic: &Topic| (topic.tenant_namespace().is_some(), topic.created, topic.name.clone());
     let mut claims = Claims::new();
     for topic in topics {
         match claims.entry(topic.topic_name()) {
-            Entry::Vacant(free) => drop(free.insert(Claimants { owner: topic, others: Vec::new() })),
+            Entry::Vacant(free) => {
+                free.insert(Claimants { owner: topic, others: Vec::new(), refusal: None });
+            }
             Entry::Occupied(taken) => {
                 let claim = taken.into_mut();
                 let is_older = age(topic) < age(claim.owner);
@@ -53,12 +58,14 @@ pub fn claimants<'a>(topics: impl Iterator<Item = &'a Topic>) -> Claims<'a> {
 }
 
 /// The condition of a resource whose topic is another's.
-pub fn conflict(owner: &Topic) -> Outcome {
+pub fn conflict(owner: &Topic, other: &Topic) -> Outcome {
+    let manager = match (owner.tenant_namespace(), other.tenant_namespace()) {
+        (None, Some(_)) => format!("KafkaTopic {} in the cluster's namespace", owner.name),
+        _ => format!("the older KafkaTopic {}", owner.name),
+    };
     let message = format!(
-        "spec.topicName: topic {} is already managed by the older KafkaTopic {}, so this one has no \
-         effect",
-        owner.topic_name(),
-        owner.name
+        "spec.topicName: topic {} is already managed by {manager}, so this one has no effect",
+        owner.topic_name()
     );
     Outcome::degraded("Conflict", message, false)
 }
@@ -185,7 +192,7 @@ pub fn replication_factors(claims: &Claims<'_>) -> ReplicationFactors {
     let size = |(name, claim): (&&str, &Claimants<'_>)| {
         Some(((*name).into(), usize::try_from(claim.owner.replicas?).ok()?))
     };
-    claims.iter().filter_map(size).collect()
+    claims.iter().filter(|(_, claim)| claim.refusal.is_none()).filter_map(size).collect()
 }
 
 /// What is to be said of a topic with another number of replicas than asked for.

@@ -113,7 +113,7 @@ fn the_oldest_resource_owns_the_topic() {
     assert_eq!(&*orders.owner.name, "orders");
     assert_eq!(orders.others.iter().map(|t| &*t.name).collect::<Vec<_>>(), ["young", "twin"]);
     assert!(found["other"].others.is_empty());
-    assert!(conflict(orders.owner).message.contains("older KafkaTopic orders"));
+    assert!(conflict(orders.owner, orders.others[0]).message.contains("older KafkaTopic orders"));
 }
 
 #[test]

@@ -3,16 +3,15 @@
 
 use super::{
     changes, config_events,
-    delete::keep_record,
-    deletion_plan::{Confirmed, GoneSince},
+    delete::{DeletionMemory, keep_records},
     due::{Due, REFUSED_FOR, Situation, Tried},
     final_policies::FinalPolicies,
     plan::{self, Claims},
-    record::Record,
-    resource::Topic,
+    resource::{Overrides, Topic, unqualify},
     restore,
     status::{Silent, Told, tell},
-    status_update::StatusUpdate,
+    status_update::{InKafka, StatusUpdate},
+    tenancy,
 };
 use crate::{
     clock,
@@ -23,6 +22,7 @@ use crate::{
     },
     kafka::{Admin, KafkaError},
     names,
+    tenant::grants::{self, Grants},
     triggers::ClusterKey,
     write::{TOLD_AFTER, WriteError},
 };
@@ -69,6 +69,8 @@ pub struct Input {
     pub key: ClusterKey,
     /// The cluster, if there is one that can be read.
     pub cluster: Option<KafkaCluster>,
+    /// The cluster's tenants, unless they are unknown.
+    pub grants: Option<Grants>,
     /// All resources that name it.
     pub topics: Vec<Arc<Topic>>,
     /// Resources whose deletion the watch has shown since the previous pass.
@@ -100,27 +102,25 @@ pub struct Pass<'a> {
 pub struct Memory {
     /// Uid of the cluster that the rest is about.
     cluster: Option<String>,
-    /// Topics whose resources are gone.
-    pub gone: GoneSince,
-    /// The last policy of those whose deletion was observed.
-    pub final_policies: FinalPolicies,
-    /// The remainder of a confirmed deletion.
-    pub confirmed: Confirmed,
+    /// By the namespace of the resources, where `None` is the cluster's own.
+    pub deletions: BTreeMap<Option<String>, DeletionMemory>,
     /// Steps that would come to the same again.
     pub tried: Tried,
-    /// Topics that the cluster did not delete, and when it was asked to.
-    pub undeleted: BTreeMap<String, Duration>,
     /// Topics that do not take their status.
     pub silent: Silent,
-    /// As it was last written.
-    pub record: Option<Record>,
 }
 
 impl Memory {
     /// Adds the deletions that the watch has shown, and drops those of topics that have a resource again.
     fn note_deletions(&mut self, deleted: &FinalPolicies, claims: &Claims<'_>) {
-        self.final_policies.extend(deleted.clone());
-        self.final_policies.retain(|name, _| !claims.contains_key(name.as_str()));
+        for (name, policy) in deleted {
+            let (namespace, name) = unqualify(name);
+            let memory = self.deletions.entry(namespace.map(str::to_owned)).or_default();
+            memory.final_policies.insert(name.to_owned(), *policy);
+        }
+        for memory in self.deletions.values_mut() {
+            memory.final_policies.retain(|name, _| !claims.contains_key(name.as_str()));
+        }
     }
 }
 
@@ -147,12 +147,7 @@ pub async fn pass(
 ) -> Result<(), PassError> {
     let Some(cluster) = &input.cluster else {
         *memory = Memory::default();
-        let message = format!(
-            "spec.cluster: KafkaCluster {} does not exist in namespace {}",
-            input.key.name, input.key.namespace
-        );
-        let missing = Outcome::degraded("ClusterNotFound", message, false);
-        return tell_all(input, &missing, |_| true, memory, done, context).await;
+        return tell_all(input, &input.key.not_found(), |_| true, memory, done, context).await;
     };
     if memory.cluster != cluster.metadata.uid {
         *memory = Memory { cluster: cluster.metadata.uid.clone(), ..Memory::default() };
@@ -160,12 +155,16 @@ pub async fn pass(
     if cluster.metadata.deletion_timestamp.is_some() {
         return Ok(());
     }
-    let claims = plan::claimants(input.topics.iter().map(AsRef::as_ref));
+    let (image, grants) = (context.metadata.image(&input.key), input.grants.as_ref());
+    let claims =
+        tenancy::claims(&input.topics, grants, image.as_deref(), tenancy::default_partitions(cluster));
+    if grants.is_some() {
+        context.tenants.set_readers(&input.key, tenancy::readers(&claims));
+    }
     memory.note_deletions(&input.deleted, &claims);
     if context.metadata.is_too_large(&input.key) {
         report_too_large(cluster, context).await;
     }
-    let image = context.metadata.image(&input.key);
     let is_lacking =
         |image: &MetadataImage| claims.values().any(|it| plan::lacking(it.owner, image).is_some());
     if context.requested_replication.note(&input.key, plan::replication_factors(&claims))
@@ -181,13 +180,29 @@ pub async fn pass(
         // A topic that was ready stays so in its status: a restarting broker is the cluster's news, not each
         // topic's.
         let what = if is_paused { "is hibernated" } else { "is not ready yet" };
-        let outcome = waiting(&input.key, what);
+        let outcome = input.key.not_ready(what);
         return tell_all(input, &outcome, |topic| !topic.is_carried_out(), memory, done, context).await;
     }
     let service = names::bootstrap(&input.key.name, "replication");
     let admin = context.kafka.admin(&input.key, &names::replication_address(&service, &input.key.namespace));
     let pass = Pass { input, cluster, claims: &claims, admin, context };
-    pass.reconcile(image.ok_or(PassError::Unknown)?, memory, done).await
+    pass.reconcile(image.ok_or(PassError::Unknown)?, memory, done).await?;
+    tell_each(input, |topic| rejection(topic, input), memory, done, context).await
+}
+
+/// The status of a resource without a grant. It loses its topic ID, so that a later grant starts with an
+/// adoption, which keeps the overrides that protect data.
+fn rejection<'a>(topic: &'a Topic, input: &Input) -> Option<StatusUpdate<'a>> {
+    let namespace =
+        topic.tenant_namespace().filter(|_| !tenancy::is_granted(topic, input.grants.as_ref()))?;
+    match &input.grants {
+        Some(grants) => {
+            let outcome = grants.rejection(namespace, topic.topic_name(), "spec.topicName");
+            StatusUpdate::new(topic, outcome, InKafka::Unknown, &Overrides::default(), clock::now())
+        }
+        None if topic.status_digest.is_of(topic.generation) => None,
+        None => StatusUpdate::about_the_rest(topic, grants::unknown(&input.key), clock::now()),
+    }
 }
 
 async fn report_too_large(cluster: &KafkaCluster, context: &Context) {
@@ -200,10 +215,6 @@ async fn report_too_large(cluster: &KafkaCluster, context: &Context) {
 
 fn is_ready(cluster: &KafkaCluster) -> bool {
     cluster.status.as_ref().is_some_and(|status| conditions::is_ready(&status.conditions))
-}
-
-fn waiting(cluster: &ClusterKey, what: &str) -> Outcome {
-    Outcome::progressing("ClusterNotReady", format!("KafkaCluster {} {what}", cluster.name))
 }
 
 impl Pass<'_> {
@@ -235,7 +246,7 @@ impl Pass<'_> {
         let image = current.unwrap_or(image);
         note_idle(claims, &image, due.iter().filter(|it| is_taken(it)), &mut memory.tried, now);
 
-        let settled = keep_record(self, &image, memory).await?;
+        let settled = keep_records(self, &image, memory).await?;
         let after = Situation { claims, image: &image, tried: &memory.tried, now };
         let audible = due.iter().filter(|it| !memory.silent.is(&it.topic.name, now));
         let audible = audible.filter(|it| !(postpones_adoption && after.is_adopting(it)));
@@ -324,7 +335,7 @@ fn unanswered(input: &Input, error: &PassError, failing_for: Duration) -> Option
     };
     match is_ready {
         true => (failing_for >= UNREACHABLE_AFTER).then(unreachable),
-        false => (failing_for >= TOLD_AFTER).then(|| waiting(&input.key, "is not ready yet")),
+        false => (failing_for >= TOLD_AFTER).then(|| input.key.not_ready("is not ready yet")),
     }
 }
 
@@ -337,13 +348,25 @@ async fn tell_all(
     done: &mut Done,
     context: &Context,
 ) -> Result<(), PassError> {
-    let concerned = input.topics.iter().filter(|it| whom(it) && !memory.silent.is(&it.name, input.now));
-    let update = |topic| StatusUpdate::about_the_rest(topic, outcome.clone(), clock::now());
+    let update =
+        |topic| whom(topic).then(|| StatusUpdate::about_the_rest(topic, outcome.clone(), clock::now()))?;
+    tell_each(input, update, memory, done, context).await
+}
+
+/// Writes some of the statuses that `update` returns, and has the others written later.
+async fn tell_each<'a>(
+    input: &'a Input,
+    update: impl Fn(&'a Topic) -> Option<StatusUpdate<'a>>,
+    memory: &mut Memory,
+    done: &mut Done,
+    context: &Context,
+) -> Result<(), PassError> {
+    let concerned = input.topics.iter().filter(|it| !memory.silent.is(&it.name, input.now));
     let mut updates: Vec<_> = concerned.filter_map(|topic| update(topic)).take(WAITING + 1).collect();
     let has_more = updates.len() > WAITING;
     updates.truncate(WAITING);
     tell(input, updates, &mut memory.silent, &mut done.told, context).await?;
-    done.again = has_more.then_some(WAITING_EVERY);
+    done.again = done.again.into_iter().chain(has_more.then_some(WAITING_EVERY)).min();
     Ok(())
 }
 

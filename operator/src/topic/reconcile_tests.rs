@@ -243,6 +243,7 @@ impl Scene {
         Input {
             key: self.key.clone(),
             deleted,
+            grants: None,
             cluster: Some(lock(&self.cluster).clone()),
             topics: lock(&self.topics).of(&self.key),
             has_unreadable: false,

@@ -1,5 +1,5 @@
 //! The record of the topics that belong to resources and go with them: ConfigMaps beside the cluster. Only
-//! what is in it is ever deleted.
+//! what is in it is ever deleted. Each namespace of a tenant has a record of its own.
 //!
 //! A short one is one ConfigMap. One that has outgrown that is spread over [`PARTS`] more, by the topics'
 //! names: Kubernetes takes no object of more than a megabyte, and a new topic has only its own part written
@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 const CLUSTER: &str = "cluster";
 const DEFINITION: &str = "definition";
+const NAMESPACE: &str = "namespace";
 const TOPICS: &str = "topics";
 const HELD: &str = "held";
 const SPREAD: &str = "parts";
@@ -29,6 +30,8 @@ pub struct Record {
     pub cluster: Option<String>,
     /// Uid of the definition of `KafkaTopic` under which the topics were recorded.
     pub definition: Option<String>,
+    /// UID of the tenant's namespace that has the resources. The cluster's own record has none.
+    pub namespace: Option<String>,
     /// Names and ids of the topics that go with their resources.
     pub topics: BTreeMap<String, Uuid>,
     /// Those whose resources vanished all at once. They stay until their deletion is confirmed, whatever else
@@ -59,6 +62,7 @@ impl Record {
             if place == 0 {
                 record.is_long = Self::goes_on(map);
                 record.definition = map.data.as_ref().and_then(|data| data.get(DEFINITION)).cloned();
+                record.namespace = map.data.as_ref().and_then(|data| data.get(NAMESPACE)).cloned();
                 record.cluster = cluster_of(map);
             } else if record.cluster != cluster_of(map) {
                 record.cluster = None;
@@ -80,12 +84,13 @@ impl Record {
     /// The data of its ConfigMaps. One text and not a key for each topic: the API server keeps book of every
     /// key.
     pub fn data(&self) -> Vec<Data> {
-        let definition = self.definition.clone().map(|uid| (DEFINITION.to_owned(), uid));
+        let uids = [(DEFINITION, &self.definition), (NAMESPACE, &self.namespace)];
+        let uids = uids.into_iter().filter_map(|(key, uid)| Some((key.to_owned(), uid.clone()?)));
         if !self.is_long && self.topics.len() <= SHORT {
-            return vec![definition.into_iter().chain(self.part(None)).collect()];
+            return vec![uids.chain(self.part(None)).collect()];
         }
         let spread = (SPREAD.to_owned(), PARTS.to_string());
-        let first = definition.into_iter().chain([spread]).chain(self.cluster_entry()).collect();
+        let first = uids.chain([spread]).chain(self.cluster_entry()).collect();
         std::iter::once(first).chain((0..PARTS).map(|part| self.part(Some(part)).collect())).collect()
     }
 
@@ -135,6 +140,7 @@ mod tests {
         Record {
             cluster: Some("cluster-uid".into()),
             definition: Some("uid".into()),
+            namespace: Some("namespace-uid".into()),
             topics: (0..count).map(topic).collect(),
             held: BTreeSet::from(["topic-00000".into()]),
             is_long: false,

@@ -22,7 +22,7 @@ use std::borrow::Cow;
 /// What passes need of a `KafkaTopic`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Name of the resource.
+    /// Name of the resource, or `NAMESPACE/NAME` if its cluster is in another namespace.
     pub name: Box<str>,
     /// Its uid.
     pub uid: Box<str>,
@@ -42,6 +42,8 @@ pub struct Topic {
     pub deletion_policy: DeletionPolicy,
     /// `spec.restore`.
     pub restore: Option<Box<TopicRestoreSpec>>,
+    /// `spec.readers`.
+    pub readers: Box<[String]>,
     /// The digest of its status.
     pub status_digest: StatusDigest,
 }
@@ -54,13 +56,15 @@ pub type Config = Result<Overrides, Box<ConfigValueError>>;
 
 impl Topic {
     fn new(metadata: &Metadata, spec: KafkaTopicSpec, status: Option<&KafkaTopicStatus>) -> Self {
-        let text = |it: &Option<String>| it.as_deref().unwrap_or_default().into();
+        let text = |it: &Option<String>| Box::<str>::from(it.as_deref().unwrap_or_default());
+        let is_of_tenant = spec.cluster_namespace.is_some() && spec.cluster_namespace != metadata.namespace;
+        let tenant = metadata.namespace.as_deref().filter(|_| is_of_tenant);
         let rendered = spec.config.rendered().map_err(Box::new);
         // A status is written by name, so it can reach the next resource of that name. That one has adopted
         // nothing yet. Earlier releases recorded no UID.
         let status = status.filter(|it| it.resource_uid.is_none() || it.resource_uid == metadata.uid);
         Self {
-            name: text(&metadata.name),
+            name: qualify(tenant, &text(&metadata.name)).into(),
             uid: text(&metadata.uid),
             generation: metadata.generation,
             created: metadata.creation_timestamp.as_ref().map_or(i64::MIN, |at| at.0.as_second()),
@@ -71,13 +75,25 @@ impl Topic {
                 .map(|all| all.into_iter().map(|(key, value)| (key.into(), value.into())).collect()),
             deletion_policy: spec.deletion_policy,
             restore: spec.restore.map(Box::new),
+            readers: spec.readers.into(),
             status_digest: status.map(StatusDigest::of).unwrap_or_default(),
         }
     }
 
     /// The topic's name in Kafka.
     pub fn topic_name(&self) -> &str {
-        self.topic_name.as_deref().unwrap_or(&self.name)
+        self.topic_name.as_deref().unwrap_or_else(|| unqualify(&self.name).1)
+    }
+
+    /// The resource's namespace, if that is not its cluster's.
+    pub fn tenant_namespace(&self) -> Option<&str> {
+        unqualify(&self.name).0
+    }
+
+    /// The namespace and name of the resource, given its cluster's namespace.
+    pub fn location<'a>(&'a self, cluster_namespace: &'a str) -> (&'a str, &'a str) {
+        let (namespace, name) = unqualify(&self.name);
+        (namespace.unwrap_or(cluster_namespace), name)
     }
 
     /// Whether the topic is as its spec is now, by its status.
@@ -86,11 +102,12 @@ impl Topic {
     }
 
     /// For events.
-    pub fn reference(&self, namespace: &str) -> ObjectReference {
+    pub fn reference(&self, cluster_namespace: &str) -> ObjectReference {
+        let (namespace, name) = self.location(cluster_namespace);
         ObjectReference {
             api_version: Some(KafkaTopic::api_version(&()).into_owned()),
             kind: Some(KafkaTopic::kind(&()).into_owned()),
-            name: Some(self.name.to_string()),
+            name: Some(name.to_owned()),
             namespace: Some(namespace.to_owned()),
             uid: Some(self.uid.to_string()),
             ..ObjectReference::default()
@@ -98,12 +115,22 @@ impl Topic {
     }
 }
 
+/// Puts a tenant's namespace before a name. Neither resources nor topics can have a slash in theirs.
+pub fn qualify(tenant_namespace: Option<&str>, name: &str) -> String {
+    tenant_namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"))
+}
+
+/// The inverse of [`qualify`].
+pub fn unqualify(name: &str) -> (Option<&str>, &str) {
+    name.split_once('/').map_or((None, name), |(namespace, name)| (Some(namespace), name))
+}
+
 /// A `KafkaTopic` as a watch shows it: read at once for what is kept, or why it cannot be read.
 #[derive(Clone, Debug)]
 pub struct Sighted {
     metadata: ObjectMeta,
-    /// Name of its cluster, and what is kept of it.
-    read: Result<(String, Topic), String>,
+    /// Its cluster, and what is kept of it.
+    read: Result<(ClusterKey, Topic), String>,
 }
 
 impl Sighted {
@@ -113,12 +140,7 @@ impl Sighted {
     /// Where this release cannot read it.
     pub fn into_topic(self) -> Result<(ClusterKey, Topic), Box<InvalidObject>> {
         let Self { metadata, read } = self;
-        match read {
-            Ok((name, topic)) => {
-                Ok((ClusterKey { namespace: metadata.namespace.unwrap_or_default(), name }, topic))
-            }
-            Err(error) => Err(Box::new(InvalidObject { error, metadata })),
-        }
+        read.map_err(|error| Box::new(InvalidObject { error, metadata }))
     }
 }
 
@@ -150,7 +172,9 @@ impl<'de> Deserialize<'de> for Sighted {
         let status = serde_json::from_value::<KafkaTopicStatus>(status).ok();
         let read = serde_json::from_value::<KafkaTopicSpec>(spec).map_err(|error| format!("spec: {error}"));
         let read = read.map(|mut spec| {
-            let cluster = std::mem::take(&mut spec.cluster);
+            let namespace = spec.cluster_namespace.clone().or_else(|| metadata.namespace.clone());
+            let name = std::mem::take(&mut spec.cluster);
+            let cluster = ClusterKey { namespace: namespace.unwrap_or_default(), name };
             (cluster, Topic::new(&metadata, spec, status.as_ref()))
         });
         let Metadata { name, namespace, uid, resource_version, generation, .. } = metadata;

@@ -99,7 +99,8 @@ async fn write<'a>(
 ) -> (StatusUpdate<'a>, Result<(), WriteError>) {
     // It is never closed.
     let _turn = writes.acquire().await;
-    let result = context.writer.status::<KafkaTopic>(namespace, &update.topic.name, &update.status).await;
+    let (namespace, name) = update.topic.location(namespace);
+    let result = context.writer.status::<KafkaTopic>(namespace, name, &update.status).await;
     (update, result)
 }
 

@@ -2,7 +2,7 @@
 
 use super::{
     final_policies::ObservedDeletions,
-    resource::{Sighted, Topic},
+    resource::{Sighted, Topic, qualify},
     status_digest::StatusDigest,
 };
 use crate::triggers::ClusterKey;
@@ -98,9 +98,9 @@ impl Topics {
             Err(invalid) => return self.put_unreadable(invalid),
         };
         if !self.unreadable.is_empty() {
-            self.unreadable.remove(&(key.namespace.clone(), topic.name.to_string()));
+            self.unreadable.remove(&located(&key, &topic));
         }
-        self.deletions.remove(&key, topic.topic_name());
+        self.deletions.remove(&key, &qualify(topic.tenant_namespace(), topic.topic_name()));
         let topics = match self.clusters.get_mut(&key) {
             Some(topics) => topics,
             None => self.clusters.entry(key.clone()).or_default(),
@@ -122,16 +122,20 @@ impl Topics {
     }
 
     fn take_out(&mut self, namespace: &str, name: &str) {
-        let here = self.clusters.iter_mut().filter(|(key, _)| key.namespace == namespace);
-        here.for_each(|(_, topics)| drop(topics.take(name)));
+        let qualified = qualify(Some(namespace), name);
+        for (key, topics) in &mut self.clusters {
+            topics.remove(if key.namespace == namespace { name } else { &qualified });
+        }
     }
 
     fn remove(&mut self, object: Sighted) -> News {
         match object.into_topic() {
             Ok((key, topic)) => {
-                self.unreadable.remove(&(key.namespace.clone(), topic.name.to_string()));
-                self.take_out(&key.namespace, &topic.name);
-                self.deletions.insert(&key, topic.topic_name(), topic.deletion_policy);
+                let location = located(&key, &topic);
+                self.take_out(&location.0, &location.1);
+                self.unreadable.remove(&location);
+                let name = qualify(topic.tenant_namespace(), topic.topic_name());
+                self.deletions.insert(&key, &name, topic.deletion_policy);
                 News::Topics(key)
             }
             Err(invalid) => {
@@ -147,11 +151,17 @@ impl Topics {
     fn complete(&mut self, scope: Option<&str>) -> News {
         let shown = self.lists.remove(&scope.map(str::to_owned)).unwrap_or_default();
         let is_watched = |namespace: &str| scope.is_none_or(|scope| scope == namespace);
-        for (key, topics) in self.clusters.iter_mut().filter(|(key, _)| is_watched(&key.namespace)) {
-            topics.retain(|it| shown.contains(&mark(&key.namespace, Some(&key.name), &it.0.name)));
+        let mut keys = BTreeSet::new();
+        for (key, topics) in &mut self.clusters {
+            let is_in_scope = |it: &ByName| is_watched(it.0.location(&key.namespace).0);
+            if is_watched(&key.namespace) || topics.iter().any(is_in_scope) {
+                keys.insert(key.clone());
+            }
+            topics.retain(|it| {
+                !is_in_scope(it) || shown.contains(&mark(&key.namespace, Some(&key.name), &it.0.name))
+            });
         }
         self.unreadable.retain(|it| !is_watched(&it.0) || shown.contains(&mark_unreadable(it)));
-        let keys = self.clusters.keys().filter(|key| is_watched(&key.namespace)).cloned().collect();
         self.clusters.retain(|_, topics| !topics.is_empty());
         News::Complete(keys)
     }
@@ -214,6 +224,11 @@ fn mark(namespace: &str, cluster: Option<&str>, name: &str) -> u64 {
 
 fn mark_unreadable((namespace, name): &(String, String)) -> u64 {
     mark(namespace, None, name)
+}
+
+fn located(cluster: &ClusterKey, topic: &Topic) -> (String, String) {
+    let (namespace, name) = topic.location(&cluster.namespace);
+    (namespace.to_owned(), name.to_owned())
 }
 
 /// Namespace and name.

@@ -1,6 +1,7 @@
 //! When to make a pass over which cluster: a level-triggered queue, bounded by the number of clusters. A key
 //! is never worked on twice at the same time; what comes in meanwhile is one more pass afterwards.
 
+use crate::crd::conditions::Outcome;
 use kube::{Resource, ResourceExt};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -20,6 +21,18 @@ impl ClusterKey {
     /// That of a cluster that is there.
     pub fn of(cluster: &impl Resource) -> Self {
         Self { namespace: cluster.namespace().unwrap_or_default(), name: cluster.name_any() }
+    }
+
+    /// The condition of a resource whose `spec.cluster` does not exist.
+    pub fn not_found(&self) -> Outcome {
+        let Self { namespace, name } = self;
+        let message = format!("spec.cluster: KafkaCluster {name} does not exist in namespace {namespace}");
+        Outcome::degraded("ClusterNotFound", message, false)
+    }
+
+    /// The condition of a resource that waits for its cluster, which `state`, such as "is hibernated".
+    pub fn not_ready(&self, state: &str) -> Outcome {
+        Outcome::progressing("ClusterNotReady", format!("KafkaCluster {} {state}", self.name))
     }
 }
 

@@ -32,6 +32,19 @@ const OPERATIONS: [(i8, &str); 14] = [
     (15, "TwoPhaseCommit"),
 ];
 
+/// The numbers that decide what a tenant may have.
+pub(super) const DENY: i8 = 2;
+pub(super) const LITERAL: i8 = 3;
+pub(super) const TOPIC: i8 = 2;
+pub(super) const GROUP: i8 = 3;
+pub(super) const CLUSTER: i8 = 4;
+pub(super) const TRANSACTIONAL_ID: i8 = 5;
+pub(super) const ALL: i8 = 2;
+pub(super) const READ: i8 = 3;
+pub(super) const DESCRIBE: i8 = 8;
+pub(super) const ALTER_CONFIGS: i8 = 11;
+pub(super) const IDEMPOTENT_WRITE: i8 = 12;
+
 /// Entries of a user.
 pub type Entries = BTreeSet<AclEntry>;
 
@@ -103,40 +116,40 @@ fn host(host: &str) -> String {
 
 fn permission(permission: Permission) -> i8 {
     match permission {
-        Permission::Deny => 2,
+        Permission::Deny => DENY,
         Permission::Allow => 3,
     }
 }
 
 fn pattern_type(pattern: PatternType) -> i8 {
     match pattern {
-        PatternType::Literal => 3,
+        PatternType::Literal => LITERAL,
         PatternType::Prefix => 4,
     }
 }
 
 fn resource_type(resource: ResourceType) -> i8 {
     match resource {
-        ResourceType::Topic => 2,
-        ResourceType::Group => 3,
-        ResourceType::Cluster => 4,
-        ResourceType::TransactionalId => 5,
+        ResourceType::Topic => TOPIC,
+        ResourceType::Group => GROUP,
+        ResourceType::Cluster => CLUSTER,
+        ResourceType::TransactionalId => TRANSACTIONAL_ID,
     }
 }
 
 fn code(operation: Operation) -> i8 {
     match operation {
-        Operation::All => 2,
-        Operation::Read => 3,
+        Operation::All => ALL,
+        Operation::Read => READ,
         Operation::Write => 4,
         Operation::Create => 5,
         Operation::Delete => 6,
         Operation::Alter => 7,
-        Operation::Describe => 8,
+        Operation::Describe => DESCRIBE,
         Operation::ClusterAction => 9,
         Operation::DescribeConfigs => 10,
-        Operation::AlterConfigs => 11,
-        Operation::IdempotentWrite => 12,
+        Operation::AlterConfigs => ALTER_CONFIGS,
+        Operation::IdempotentWrite => IDEMPOTENT_WRITE,
     }
 }
 

@@ -55,7 +55,7 @@ pub async fn run(
     leadership: Leadership,
     stop: CancellationToken,
 ) {
-    let triggers = Triggers::default();
+    let triggers = context.tenants.user_triggers.clone();
     let mut users = Vec::new();
     let mut events: SelectAll<_> = scopes
         .into_iter()
@@ -180,7 +180,7 @@ impl Controller {
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
         let mut users: Vec<_> =
             self.readable(|user| (self::key(user) == *key).then(|| Arc::new(user.clone()))).collect();
-        users.sort_unstable_by(|a, b| a.metadata.name.cmp(&b.metadata.name));
+        users.sort_by_cached_key(|it| it.qualified_name());
         Input {
             key: key.clone(),
             cluster: cluster.and_then(|it| self.context.substitutes.resolve(&it)),
@@ -229,7 +229,8 @@ impl Controller {
 }
 
 fn key(user: &KafkaUser) -> ClusterKey {
-    ClusterKey { namespace: user.namespace().unwrap_or_default(), name: user.spec.cluster.clone() }
+    let namespace = user.spec.cluster_namespace.clone().or_else(|| user.namespace());
+    ClusterKey { namespace: namespace.unwrap_or_default(), name: user.spec.cluster.clone() }
 }
 
 /// Makes a pass, unless somebody else leads.

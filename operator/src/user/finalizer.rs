@@ -41,13 +41,20 @@ pub async fn go_with_others(namespace: &str, context: &Context) -> Result<bool, 
     Ok(metadata.into_iter().flatten().any(|it| it.deletion_timestamp.is_some()))
 }
 
-/// Whether the CRD is known to be gone. Resources without a finalizer do not delay its deletion.
+/// Whether the CRD of users or tenants is known to be gone or terminating. Resources without a finalizer do
+/// not delay its deletion.
 ///
 /// # Errors
 /// The API server does not respond.
 pub async fn is_crd_deleted(context: &Context) -> Result<bool, kube::Error> {
     let api: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(context.writer.client().clone());
-    Ok(matches!(permitted(api.get_opt(CRD).await)?, Some(None)))
+    for name in [CRD, "kafkatenants.ottla.dev"] {
+        let found = permitted(api.get_opt(name).await)?;
+        if found.is_some_and(|it| it.is_none_or(|it| it.metadata.deletion_timestamp.is_some())) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 /// Releases deleted resources without changing Kafka. Their Secrets stay.
@@ -60,7 +67,7 @@ pub async fn let_go(
     context: &Context,
 ) -> Result<(), PassError> {
     for user in users.iter().filter(|it| it.metadata.deletion_timestamp.is_some()) {
-        if let Some(known) = known.get_mut(&user.name_any()).filter(|it| it.is_held) {
+        if let Some(known) = known.get_mut(&user.qualified_name()).filter(|it| it.is_held) {
             release(user, known, context).await?;
         }
     }
@@ -83,7 +90,7 @@ pub async fn without_cluster(
     let owners = tombstone::owners(&input.key, context).await?;
     for user in deleted() {
         if let Some(known) =
-            known.get_mut(&user.name_any()).filter(|it| it.is_held && !revocation::is_due(user, it))
+            known.get_mut(&user.qualified_name()).filter(|it| it.is_held && !revocation::is_due(user, it))
         {
             tombstone::write(user, &known.status, &owners, context).await?;
             delete_secret(user, context).await?;
@@ -130,7 +137,8 @@ pub async fn finish(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     }
 }
 
-async fn delete_secret(user: &KafkaUser, context: &Context) -> Result<(), PassError> {
+/// Deletes the user's Secret, unless it is not the operator's.
+pub(super) async fn delete_secret(user: &KafkaUser, context: &Context) -> Result<(), PassError> {
     let (namespace, name) = (user.namespace().unwrap_or_default(), user.name_any());
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &namespace);
     let found = api.get_opt(&name).await?.filter(|it| is_ours(it, &user.spec.cluster));
@@ -163,14 +171,15 @@ pub async fn restore_finalizers(
 ) -> Result<(), PassError> {
     let mut result = Ok(());
     for user in users.iter().filter(|it| it.metadata.deletion_timestamp.is_none()) {
-        if let Some(known) = known.remove(&user.name_any()).filter(|it| has_credentials(&it.status)) {
+        if let Some(known) = known.remove(&user.qualified_name()).filter(|it| has_credentials(&it.status)) {
             result = result.and(hold(user, known, context).await);
         }
     }
     result
 }
 
-async fn release(user: &KafkaUser, known: &mut Known, context: &Context) -> Result<(), PassError> {
+/// Removes the finalizer.
+pub(super) async fn release(user: &KafkaUser, known: &mut Known, context: &Context) -> Result<(), PassError> {
     if !known.is_removed {
         set_finalizer(user, false, context).await?;
     }

@@ -33,10 +33,11 @@ const AT_ONCE: usize = 8;
 /// Postpones the look at Secrets that the watch shows unchanged.
 pub fn skip_unchanged(pass: &Pass<'_>, works: &mut [Work<'_>]) {
     let (signer, now) = (digest(pass.signer.as_ref()), clock::now());
-    let is_at = |name: &str, version: &Option<String>| {
-        pass.context.secret_versions.is_at(&pass.input.key.namespace, name, version.as_deref())
-    };
     for work in works.iter_mut().filter(|it| it.is_due_for_a_look(pass.input.now)) {
+        let namespace = work.user.namespace().unwrap_or_default();
+        let is_at = |name: &str, version: &Option<String>| {
+            pass.context.secret_versions.is_at(&namespace, name, version.as_deref())
+        };
         let is_unchanged = work.known.look.as_ref().is_some_and(|look| {
             let [own, given] = &look.versions;
             work.is_same_as(look)
@@ -238,7 +239,8 @@ async fn write_secret(pass: &Pass<'_>, work: &mut Work<'_>) -> Result<(), WriteE
     let is_usable = present
         .as_ref()
         .is_some_and(|it| secret::text(it, secret::PASSWORD) == secret::text(&wanted, secret::PASSWORD));
-    match pass.context.writer.apply(&pass.input.key.namespace, &[wanted], present.as_slice()).await {
+    let namespace = work.user.namespace().unwrap_or_default();
+    match pass.context.writer.apply(&namespace, &[wanted], present.as_slice()).await {
         Ok(written) => {
             work.known.unsaved_password = None;
             if let (Some(look), [own]) = (&mut work.looked, &*written) {

@@ -5,11 +5,13 @@
 //! [`certificate`] determine its credentials, and [`secret`] renders its Secret. [`reconcile`] runs one
 //! reconciliation of all users: [`look`] reads and writes Secrets, [`changes`] sends requests to Kafka,
 //! [`confirm`] waits for all brokers, and [`finalizer`] and [`status`] update the resources.
-//! [`revocation`] runs before all of them. [`controller`] schedules reconciliations.
+//! [`revocation`] runs before all of them. [`controller`] schedules reconciliations. `tenants` admits and
+//! revokes the users of other namespaces.
 //!
 //! Passwords appear only in Secrets and in requests to Kafka. No type that holds one can be printed.
 
 pub mod acl;
+mod admission;
 pub mod certificate;
 pub mod changes;
 pub mod client_listeners;
@@ -25,5 +27,7 @@ pub mod revocation;
 pub mod scram;
 pub mod secret;
 pub mod status;
+mod tenant_record;
+mod tenants;
 pub mod tombstone;
 pub mod work;

@@ -24,6 +24,13 @@ use std::{
     sync::Arc,
 };
 
+/// Kafka's name of the quota.
+pub const PRODUCER_BYTE_RATE: &str = "producer_byte_rate";
+/// Kafka's name of the quota.
+pub const CONSUMER_BYTE_RATE: &str = "consumer_byte_rate";
+const REQUEST_PERCENTAGE: &str = "request_percentage";
+const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
+
 /// What a cluster has of its users.
 pub struct Present<'a> {
     image: &'a MetadataImage,
@@ -96,6 +103,17 @@ impl<'a> Present<'a> {
         self.image.security.scram.get(&(Mechanism::of(type_)?.code(), username.into()))
     }
 
+    /// Everything that a user has, no matter who created it.
+    pub fn held(&self, username: &str) -> Wanted {
+        let passwords = [AuthenticationType::ScramSha512, AuthenticationType::ScramSha256];
+        let quotas = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE];
+        Wanted {
+            acls: self.acls.get(principal(username).as_str()).cloned().unwrap_or_default(),
+            passwords: passwords.into_iter().filter(|it| self.password(username, *it).is_some()).collect(),
+            quotas: quotas.into_iter().filter_map(|key| Some((key, self.quota(username, key)?))).collect(),
+        }
+    }
+
     fn quota(&self, username: &str, key: &str) -> Option<f64> {
         let entity: QuotaEntity = vec![(Str::from_static("user"), Some(username.into()))];
         self.image.security.quotas.get(&entity)?.get(key).copied()
@@ -126,10 +144,10 @@ impl Wanted {
 #[expect(clippy::cast_precision_loss, reason = "Kafka has quotas as such numbers")]
 fn quotas(quotas: &Quotas) -> BTreeMap<&'static str, f64> {
     let all = [
-        ("producer_byte_rate", quotas.producer_byte_rate.map(|it| it as f64)),
-        ("consumer_byte_rate", quotas.consumer_byte_rate.map(|it| it as f64)),
-        ("request_percentage", quotas.request_percentage),
-        ("controller_mutation_rate", quotas.controller_mutation_rate),
+        (PRODUCER_BYTE_RATE, quotas.producer_byte_rate.map(|it| it as f64)),
+        (CONSUMER_BYTE_RATE, quotas.consumer_byte_rate.map(|it| it as f64)),
+        (REQUEST_PERCENTAGE, quotas.request_percentage),
+        (CONTROLLER_MUTATION_RATE, quotas.controller_mutation_rate),
     ];
     all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
 }
@@ -216,7 +234,7 @@ pub fn conflict(owner: &KafkaUser) -> Outcome {
     let message = format!(
         "spec.userName: user {} is already managed by the older KafkaUser {}, so this one has no effect",
         owner.username(),
-        owner.name_any()
+        owner.qualified_name()
     );
     Outcome::degraded("Conflict", message, false)
 }

@@ -11,6 +11,7 @@ use super::{
     removed::Removed,
     revocation,
     status::{self, tell_all},
+    tenants::TenantUsers,
     tombstone,
     work::{Known, REFUSED_FOR, UserAction, Work},
 };
@@ -71,6 +72,9 @@ pub enum PassError {
     /// The revocation list was not written for several users.
     #[error("failed to update the revocation list: {0}")]
     RevocationList(String),
+    /// The record of the tenants' users was not written for several users.
+    #[error("failed to record the users of tenants: {0}")]
+    TenantRecord(String),
     /// Too slow.
     #[error("reconciliation timed out")]
     Deadline,
@@ -89,6 +93,11 @@ pub struct Input {
 }
 
 impl Input {
+    /// The cluster, unless it is gone or terminating.
+    pub fn live_cluster(&self) -> Option<&KafkaCluster> {
+        self.cluster.as_ref().filter(|it| it.metadata.deletion_timestamp.is_none())
+    }
+
     /// The same cluster with other resources.
     pub fn with_users(&self, users: Vec<Arc<KafkaUser>>) -> Self {
         Self { key: self.key.clone(), cluster: self.cluster.clone(), users, now: self.now }
@@ -98,8 +107,9 @@ impl Input {
 /// What one pass over a cluster leaves to the next.
 #[derive(Default)]
 pub struct Memory {
-    /// By the resources' names.
-    users: HashMap<String, Known>,
+    users: KnownUsers,
+    /// The users of other namespaces.
+    tenants: TenantUsers,
     /// Resources that were deleted without their finalizer, and have no tombstone yet.
     pub removed: Removed,
     /// Deleted users that are yet to be revoked; `None` until they are read.
@@ -115,7 +125,10 @@ pub struct Memory {
 impl Memory {
     /// Whether nothing is known.
     pub fn is_empty(&self) -> bool {
-        self.users.is_empty() && self.tombstones.is_none() && self.removed.is_empty()
+        self.users.0.is_empty()
+            && self.tombstones.is_none()
+            && self.removed.is_empty()
+            && self.tenants.is_empty()
     }
 
     /// When each user's certificate expires, for the metric.
@@ -124,7 +137,7 @@ impl Memory {
             let at: jiff::Timestamp = known.status.certificate_not_after.as_ref()?.parse().ok()?;
             Some((("user", name.clone()), at.as_second()))
         };
-        self.users.iter().filter_map(expiry).collect()
+        self.users.0.iter().filter_map(expiry).collect()
     }
 
     async fn tombstones(
@@ -140,7 +153,7 @@ impl Memory {
 
     async fn revoke(&mut self, input: &Input, context: &Context) -> Result<Option<Duration>, PassError> {
         let mut ca = self.clients_ca.take();
-        let recorded = revocation::record(input, self.of(&input.users), &mut ca, context).await;
+        let recorded = revocation::record(input, self.users.of(&input.users), &mut ca, context).await;
         self.clients_ca = ca;
         recorded
     }
@@ -152,17 +165,29 @@ impl Memory {
         (self.tombstones, self.clients_ca) = (None, None);
         self.removed.record(input, context).await
     }
+}
 
-    /// All that is known, for those that there are.
+/// What is known of each resource, by its qualified name.
+#[derive(Default)]
+struct KnownUsers(HashMap<String, Known>);
+
+impl KnownUsers {
+    fn keep_only(&mut self, users: &[Arc<KafkaUser>]) {
+        let there: BTreeSet<_> = users.iter().map(|it| it.qualified_name()).collect();
+        self.0.retain(|name, _| there.contains(name));
+    }
+
+    /// All that is known, brought up to date for `users`.
     fn of(&mut self, users: &[Arc<KafkaUser>]) -> HashMap<String, &mut Known> {
-        let there: BTreeSet<_> = users.iter().map(|it| (it.name_any(), it.uid())).collect();
-        self.users.retain(|name, known| there.contains(&(name.clone(), known.uid.clone())));
         for user in users {
-            let known = self.users.entry(user.name_any()).or_insert_with(|| Known::of(user));
+            let known = self.0.entry(user.qualified_name()).or_insert_with(|| Known::of(user));
+            if known.uid != user.metadata.uid {
+                *known = Known::of(user);
+            }
             known.observe_finalizer(user);
             known.recover_status(user);
         }
-        self.users.iter_mut().map(|(name, known)| (name.clone(), known)).collect()
+        self.0.iter_mut().map(|(name, known)| (name.clone(), known)).collect()
     }
 }
 
@@ -175,15 +200,18 @@ pub async fn pass(
     memory: &mut Memory,
     context: &Context,
 ) -> Result<Option<Duration>, PassError> {
-    memory.users.values_mut().for_each(|it| it.is_reported = false);
+    memory.users.0.values_mut().for_each(|it| it.is_reported = false);
     // A failure in these steps blocks only its own users.
     let recorded = memory.record_removed(input, context).await;
-    let users = input.users.iter().filter(|it| !memory.removed.contains(&it.name_any()));
+    let users = input.users.iter().filter(|it| !memory.removed.contains(&it.qualified_name()));
     let input = &input.with_users(users.cloned().collect());
-    let restored = finalizer::restore_finalizers(&input.users, memory.of(&input.users), context).await;
+    memory.users.keep_only(&input.users);
+    let (users, admitted) = memory.tenants.admit(input, memory.users.of(&input.users), context).await;
+    let input = &input.with_users(users);
+    let restored = finalizer::restore_finalizers(&input.users, memory.users.of(&input.users), context).await;
     let revoked = memory.revoke(input, context).await;
     let again = reconcile_users(input, memory, context).await?;
-    recorded.and(restored)?;
+    recorded.and(admitted).and(restored)?;
     let remaining = (!memory.removed.is_empty()).then_some(CHANGING);
     Ok(again.into_iter().chain(revoked?).chain(remaining).min())
 }
@@ -193,24 +221,18 @@ async fn reconcile_users(
     memory: &mut Memory,
     context: &Context,
 ) -> Result<Option<Duration>, PassError> {
-    let cluster = input.cluster.as_ref().filter(|it| it.metadata.deletion_timestamp.is_none());
-    let Some(cluster) = cluster else {
+    let Some(cluster) = input.live_cluster() else {
         memory.tombstones = None;
-        let mut known = memory.of(&input.users);
+        let mut known = memory.users.of(&input.users);
         finalizer::without_cluster(input, &mut known, context).await?;
-        let message = format!(
-            "spec.cluster: KafkaCluster {} does not exist in namespace {}",
-            input.key.name, input.key.namespace
-        );
-        let missing = Outcome::degraded("ClusterNotFound", message, false);
-        return tell_all(input, &missing, |_| true, known, context).await.map(|()| None);
+        return tell_all(input, &input.key.not_found(), |_| true, known, context).await.map(|()| None);
     };
     // A restore brings tombstones back, and no pass may have seen the cluster absent.
     if std::mem::replace(&mut memory.cluster_uid, cluster.uid()) != cluster.uid() {
         memory.tombstones = None;
     }
-    if input.users.is_empty() && memory.tombstones(&input.key, context).await?.is_empty() {
-        memory.users.clear();
+    let has_no_users = input.users.is_empty() && memory.tenants.stale.is_empty();
+    if has_no_users && memory.tombstones(&input.key, context).await?.is_empty() {
         return Ok(None);
     }
     let image = context.metadata.image(&input.key);
@@ -218,9 +240,11 @@ async fn reconcile_users(
     let is_paused = cluster.is_hibernated();
     if is_paused || !(is_ready(cluster) || is_in_use) {
         let what = if is_paused { "is hibernated" } else { "is not ready yet" };
-        let outcome = waiting(&input.key, what);
-        status::tell_deleted(input, &outcome, memory.of(&input.users), context).await?;
-        return tell_all(input, &outcome, is_new, memory.of(&input.users), context).await.map(|()| None);
+        let outcome = input.key.not_ready(what);
+        status::tell_deleted(input, &outcome, memory.users.of(&input.users), context).await?;
+        return tell_all(input, &outcome, is_new, memory.users.of(&input.users), context)
+            .await
+            .map(|()| None);
     }
     let service = names::bootstrap(&input.key.name, "replication");
     let admin = context.kafka.admin(&input.key, &names::replication_address(&service, &input.key.namespace));
@@ -256,10 +280,6 @@ fn is_new(known: &Known) -> bool {
     !conditions::is_ready(&known.status.conditions)
 }
 
-fn waiting(cluster: &ClusterKey, what: &str) -> Outcome {
-    Outcome::progressing("ClusterNotReady", format!("KafkaCluster {} {what}", cluster.name))
-}
-
 /// A pass over a cluster that is there.
 pub struct Pass<'a> {
     /// What it works on.
@@ -292,8 +312,13 @@ impl Pass<'_> {
             // Users that were applied again are compared with the metadata after the revocation.
             return Ok(Some(Duration::ZERO));
         }
-        let unrevoked: BTreeSet<_> = tombstones.iter().map(|it| it.username()).collect();
-        let mut known = memory.of(&self.input.users);
+        let mut unrevoked: BTreeSet<_> = tombstones.iter().map(|it| it.username()).collect();
+        let revoked = memory.tenants.revoke(self, &present).await;
+        if matches!(revoked, Ok(true)) {
+            return Ok(Some(Duration::ZERO));
+        }
+        unrevoked.extend(memory.tenants.stale.iter().cloned());
+        let mut known = memory.users.of(&self.input.users);
         let is_leaving = |it: &&Arc<KafkaUser>| it.metadata.deletion_timestamp.is_some();
         let (leaving, staying): (Vec<_>, Vec<_>) = self.input.users.iter().partition(is_leaving);
         if !leaving.is_empty() && finalizer::go_with_others(&self.input.key.namespace, self.context).await? {
@@ -307,6 +332,7 @@ impl Pass<'_> {
 
         look::carry_out(self, &mut works).await;
         revocation::record_replaced(self, &mut works).await;
+        memory.tenants.enroll(self, &mut works).await;
         status::announce(self, &mut works).await;
         changes::carry_out(&self.admin, &mut works, self.input.now).await;
         confirm(self, &works).await;
@@ -316,7 +342,7 @@ impl Pass<'_> {
         status::tell_conflicts(self, &claims, known).await?;
 
         let again = again(&works, has_more, self.input.now);
-        works.into_iter().find_map(|it| it.failure).map_or(Ok(again), Err)
+        works.into_iter().find_map(|it| it.failure).or(revoked.err()).map_or(Ok(again), Err)
     }
 
     /// All users, but of those with something to do no more than one pass takes, and whether there are more.
@@ -331,7 +357,13 @@ impl Pass<'_> {
         let all = leaving.iter().copied().chain(claims.values().map(|it| it.owner));
         let mut works: Vec<_> = all
             .filter_map(|user| {
-                Some(Work::new(user, known.remove(&user.name_any())?, present, &self.client_listeners, now))
+                Some(Work::new(
+                    user,
+                    known.remove(&user.qualified_name())?,
+                    present,
+                    &self.client_listeners,
+                    now,
+                ))
             })
             .collect();
         look::skip_unchanged(self, &mut works);
@@ -387,17 +419,19 @@ pub async fn report_failure(
             let unreachable = Outcome::degraded("ClusterUnreachable", message, false);
             match input.cluster.as_ref().is_some_and(is_ready) {
                 true => (failing_for >= UNREACHABLE_AFTER).then_some(unreachable),
-                false => (failing_for >= TOLD_AFTER).then(|| waiting(&input.key, "is not ready yet")),
+                false => (failing_for >= TOLD_AFTER).then(|| input.key.not_ready("is not ready yet")),
             }
         }
-        PassError::Read(_) | PassError::NoClientsCa | PassError::RevocationList(_) | PassError::Deadline => {
-            None
-        }
+        PassError::Read(_)
+        | PassError::NoClientsCa
+        | PassError::RevocationList(_)
+        | PassError::TenantRecord(_)
+        | PassError::Deadline => None,
     };
     // Overwriting a user's own outcome would flip its status in every reconciliation, and trigger the next.
     let is_waiting = |known: &Known| is_new(known) && !known.is_reported;
     match outcome {
-        Some(outcome) => tell_all(input, &outcome, is_waiting, memory.of(&input.users), context).await,
+        Some(outcome) => tell_all(input, &outcome, is_waiting, memory.users.of(&input.users), context).await,
         None => Ok(()),
     }
 }

@@ -24,7 +24,9 @@ pub struct Removed(BTreeMap<String, (Arc<KafkaUser>, Known)>);
 impl Removed {
     /// Adds the resource of a delete event, unless it went through its finalizer or has nothing to revoke.
     pub fn add(&mut self, mut user: KafkaUser) {
-        if user.metadata.deletion_timestamp.is_none() && user.status.as_ref().is_some_and(has_credentials) {
+        // The record of tenants' users covers theirs.
+        let has_access = !user.is_of_tenant() && user.status.as_ref().is_some_and(has_credentials);
+        if user.metadata.deletion_timestamp.is_none() && has_access {
             user.metadata.deletion_timestamp = Some(Time(clock::now()));
             let known = Known::of_removed(&user);
             self.0.insert(user.name_any(), (Arc::new(user), known));

@@ -23,7 +23,7 @@ use crate::{
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
-use k8s_openapi::api::core::v1::Secret;
+use k8s_openapi::api::core::v1::{ObjectReference, Secret};
 use kube::{Api, Resource, ResourceExt, runtime::events::EventType};
 use ottla_client::admin::{Revocation, RevocationList};
 use std::{
@@ -86,7 +86,7 @@ pub async fn record(
     ca: &mut Option<Secret>,
     context: &Context,
 ) -> Result<Option<Duration>, PassError> {
-    let all = input.users.iter().filter_map(|user| Some((&**user, known.remove(&user.name_any())?)));
+    let all = input.users.iter().filter_map(|user| Some((&**user, known.remove(&user.qualified_name())?)));
     let mut due: Vec<_> = all.filter(|(user, known)| is_due(user, known)).collect();
     let is_deleted = |user: &KafkaUser| user.metadata.deletion_timestamp.is_some();
     if due.iter().any(|it| is_deleted(it.0))
@@ -165,22 +165,48 @@ async fn revoke(
     for (user, ..) in issued {
         let (subject, cluster) = (subject(user), &input.key.name);
         if rejected.contains(&subject) {
-            let note = format!(
-                "the certificates of {subject} stay valid, because the revocation list of KafkaCluster {cluster} is full: {HOW_TO_SHORTEN}"
-            );
-            tracing::warn!(
-                user = subject,
-                cluster,
-                "failed to revoke a user's certificates, which stay valid, because the revocation list is \
-                 full: {HOW_TO_SHORTEN}"
-            );
-            report::event(context, &user.object_ref(&()), EventType::Warning, "CertificateNotRevoked", note)
-                .await;
+            report_full(&subject, &user.object_ref(&()), cluster, context).await;
         } else {
             tracing::info!(user = subject, cluster, "added the user's certificates to the revocation list");
         }
     }
     Ok(())
+}
+
+/// Revokes all certificates of these subjects. Each comes with the expiry of its last one, in Unix seconds.
+///
+/// # Errors
+/// The API server does not respond or rejects the list, or the cluster lacks its clients CA.
+pub async fn revoke_subjects(pass: &Pass<'_>, subjects: Vec<(String, i64)>) -> Result<(), PassError> {
+    if subjects.is_empty() {
+        return Ok(());
+    }
+    let entries = |list: &RevocationList| {
+        let entry = |(subject, expires): (String, i64)| {
+            // A certificate that was issued after an earlier revocation starts at that one's time.
+            let newest = clock::now().as_second().max(list.valid_from(&subject).unwrap_or(0));
+            (subject, Revocation { issued_before: newest + 1, expires })
+        };
+        subjects.into_iter().map(entry).collect()
+    };
+    for subject in store(&pass.input.key, entries, pass.context).await? {
+        let Some(cluster) = &pass.input.cluster else { continue };
+        report_full(&subject, &cluster.object_ref(&()), &pass.input.key.name, pass.context).await;
+    }
+    Ok(())
+}
+
+async fn report_full(subject: &str, object: &ObjectReference, cluster: &str, context: &Context) {
+    let note = format!(
+        "the certificates of {subject} stay valid, because the revocation list of KafkaCluster {cluster} is full: {HOW_TO_SHORTEN}"
+    );
+    tracing::warn!(
+        user = subject,
+        cluster,
+        "failed to revoke a user's certificates, which stay valid, because the revocation list is full: \
+         {HOW_TO_SHORTEN}"
+    );
+    report::event(context, object, EventType::Warning, "CertificateNotRevoked", note).await;
 }
 
 /// Records the expiry of certificates that outlive their replacement, as after `validityDays` was lowered. A

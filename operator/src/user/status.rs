@@ -164,7 +164,7 @@ pub async fn tell_all(
     let events = AtomicUsize::new(0);
     let staying = input.users.iter().filter(|it| it.metadata.deletion_timestamp.is_none());
     let concerned =
-        staying.filter_map(|user| Some((user, known.remove(&user.name_any()).filter(|it| whom(it))?)));
+        staying.filter_map(|user| Some((user, known.remove(&user.qualified_name()).filter(|it| whom(it))?)));
     let concerned: Vec<_> = concerned.collect();
     let tell = async |(user, known): (&Arc<KafkaUser>, &mut Known)| {
         let status = about_the_rest(user, known, outcome);
@@ -191,12 +191,51 @@ pub async fn tell_deleted(
     );
     let (outcome, events) = (Outcome { message, ..waiting.clone() }, AtomicUsize::new(0));
     for user in input.users.iter().filter(|it| it.metadata.deletion_timestamp.is_some()) {
-        if let Some(known) = known.remove(&user.name_any()).filter(|it| it.is_held && !it.is_removed) {
+        if let Some(known) = known.remove(&user.qualified_name()).filter(|it| it.is_held && !it.is_removed) {
             let status = about_the_rest(user, known, &outcome);
             say(context, user, known, status, &outcome, &events).await?;
         }
     }
     Ok(())
+}
+
+/// Reports why a tenant's user has no access, and drops what its status says about the user in Kafka.
+///
+/// # Errors
+/// The API server does not accept the status.
+pub async fn reject(
+    user: &KafkaUser,
+    known: &mut Known,
+    outcome: &Outcome,
+    events: &AtomicUsize,
+    context: &Context,
+) -> Result<(), PassError> {
+    (known.look, known.revocation_checked) = (None, None);
+    let KafkaUserStatus { observed_generation, conditions, secret, .. } =
+        about_the_rest(user, known, outcome);
+    let status = KafkaUserStatus { observed_generation, conditions, secret, ..KafkaUserStatus::default() };
+    Ok(say(context, user, known, status, outcome, events).await?)
+}
+
+/// Reports what a tenant's user waits for. A result for its current spec stays, unless `outcome` is an error.
+///
+/// # Errors
+/// The API server does not accept the status.
+pub async fn report_waiting(
+    user: &KafkaUser,
+    known: &mut Known,
+    outcome: &Outcome,
+    events: &AtomicUsize,
+    context: &Context,
+) -> Result<(), PassError> {
+    let has_result = known.status.observed_generation == user.metadata.generation
+        || conditions::is_ready(&known.status.conditions);
+    known.is_reported = true;
+    if has_result && outcome.state != conditions::State::Degraded {
+        return Ok(());
+    }
+    let status = about_the_rest(user, known, outcome);
+    Ok(say(context, user, known, status, outcome, events).await?)
 }
 
 /// The status with another outcome, and all else as it is.
@@ -255,7 +294,7 @@ pub async fn tell_conflicts(
     let events = AtomicUsize::new(0);
     for claim in claims.values() {
         for user in &claim.others {
-            let Some(known) = known.remove(&user.name_any()) else { continue };
+            let Some(known) = known.remove(&user.qualified_name()) else { continue };
             let outcome = plan::conflict(claim.owner);
             let status = about_the_rest(user, known, &outcome);
             say(pass.context, user, known, status, &outcome, &events).await?;

@@ -12,14 +12,15 @@ use super::{
 };
 use crate::{
     context::Context,
-    crd::{KafkaUser, KafkaUserStatus},
+    crd::{KafkaUser, KafkaUserSpec, KafkaUserStatus, user::Made},
     fault_injection::Bug,
     names,
     triggers::ClusterKey,
 };
+use jiff::Timestamp;
 use k8s_openapi::{
     api::core::v1::{ConfigMap, PersistentVolumeClaim},
-    apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference},
+    apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time},
 };
 use kube::{Api, Resource, ResourceExt, api::ListParams};
 use serde_json::json;
@@ -87,14 +88,41 @@ pub async fn read(cluster: &ClusterKey, context: &Context) -> Result<Vec<Arc<Kaf
 
 fn parse(map: &ConfigMap, cluster: &str) -> Option<KafkaUser> {
     let status: KafkaUserStatus = serde_json::from_str(map.data.as_ref()?.get(STATUS)?).ok()?;
-    let user = json!({
-        "apiVersion": KafkaUser::api_version(&()),
-        "kind": KafkaUser::kind(&()),
-        "metadata": {"name": map.name_any(), "uid": map.uid(), "deletionTimestamp": "1970-01-01T00:00:00Z"},
-        "spec": {"cluster": cluster, "userName": status.username.as_ref()?},
-        "status": status,
-    });
-    serde_json::from_value(user).ok()
+    let mut user = deleted_user(cluster, &status.username?, status.made);
+    (user.metadata.name, user.metadata.uid) = (map.metadata.name.clone(), map.uid());
+    Some(user)
+}
+
+/// Stands in for a deleted resource that has created `made`.
+pub fn deleted_user(cluster: &str, username: &str, made: Made) -> KafkaUser {
+    let username = Some(username.to_owned());
+    KafkaUser {
+        metadata: ObjectMeta {
+            deletion_timestamp: Some(Time(Timestamp::UNIX_EPOCH)),
+            ..ObjectMeta::default()
+        },
+        spec: KafkaUserSpec {
+            cluster: cluster.to_owned(),
+            user_name: username.clone(),
+            ..Default::default()
+        },
+        status: Some(KafkaUserStatus { username, made, ..KafkaUserStatus::default() }),
+    }
+}
+
+/// Removes what [`deleted_user`]s have created. Returns those that are done, and the first failure.
+pub async fn remove_from_kafka<'a>(
+    pass: &Pass<'_>,
+    users: &'a [Arc<KafkaUser>],
+    present: &Present<'_>,
+) -> (Vec<&'a KafkaUser>, Option<PassError>) {
+    let mut known: Vec<_> = users.iter().map(|it| Known::of(it)).collect();
+    let work = |(user, known)| Work::new(user, known, present, &pass.client_listeners, pass.input.now);
+    let mut works: Vec<_> = users.iter().zip(&mut known).map(work).collect();
+    changes::carry_out(&pass.admin, &mut works, pass.input.now).await;
+    confirm(pass, &works).await;
+    let done = users.iter().zip(&works).filter(|(_, it)| it.goes_on()).map(|(user, _)| &**user).collect();
+    (done, works.into_iter().find_map(|it| it.failure))
 }
 
 /// Revokes users and deletes their tombstones. Those that remain stay in `tombstones`.
@@ -110,21 +138,17 @@ pub async fn revoke(
     let mut usernames = BTreeSet::new();
     let distinct = tombstones.iter().filter(|it| usernames.insert(it.username()));
     let batch: Vec<_> = distinct.take(BATCH).cloned().collect();
-    let mut known: Vec<_> = batch.iter().map(|it| Known::of(it)).collect();
-    let work = |(user, known)| Work::new(user, known, present, &pass.client_listeners, pass.input.now);
-    let mut works: Vec<_> = batch.iter().zip(&mut known).map(work).collect();
-    changes::carry_out(&pass.admin, &mut works, pass.input.now).await;
-    confirm(pass, &works).await;
+    let (revoked, failure) = remove_from_kafka(pass, &batch, present).await;
     let cluster = &pass.input.key;
-    for work in works.iter().filter(|it| it.goes_on()) {
-        let (name, uid) = (work.user.name_any(), work.user.uid().unwrap_or_default());
+    for user in revoked {
+        let (name, uid) = (user.name_any(), user.uid().unwrap_or_default());
         pass.context.writer.delete::<ConfigMap>(&cluster.namespace, &name, uid).await?;
         tombstones.retain(|it| it.name_any() != name);
         tracing::info!(
-            user = work.username,
+            user = user.username(),
             cluster = cluster.name,
             "revoked the access of a deleted KafkaUser"
         );
     }
-    works.into_iter().find_map(|it| it.failure).map_or(Ok(()), Err)
+    failure.map_or(Ok(()), Err)
 }

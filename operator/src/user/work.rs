@@ -1,6 +1,7 @@
 //! One user in a pass: what is known of it, what is to be done, and what came of that.
 
 use super::{
+    acl::{self, Entries},
     client_listeners::ClientListeners,
     plan::{Changes, Plan, Present, Wanted, add_credentials, either, plan},
     reconcile::PassError,
@@ -56,6 +57,19 @@ pub struct Known {
     pub refused: Option<Refused>,
     /// The generation, and whether it was being deleted, for which no certificate is left to revoke.
     pub revocation_checked: Option<(Option<i64>, bool)>,
+    /// Set while its tenant does not allow its spec.
+    pub restriction: Option<Restriction>,
+}
+
+/// What a tenant's user keeps while its spec is not allowed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Restriction {
+    /// Why the spec is not applied.
+    pub outcome: Outcome,
+    /// Replaces the ACLs of the spec.
+    pub acls: Entries,
+    /// Replaces the quotas of the spec.
+    pub quotas: BTreeMap<&'static str, f64>,
 }
 
 /// The result of checking a user's Secrets.
@@ -150,8 +164,25 @@ impl Known {
     /// Notices that a client has removed the finalizer, as `kubectl replace` does.
     pub fn observe_finalizer(&mut self, user: &KafkaUser) {
         // An unchanged version may predate the operator's own write.
-        if self.version != user.metadata.resource_version && user.metadata.deletion_timestamp.is_none() {
+        let is_followed = user.metadata.deletion_timestamp.is_none() || user.is_of_tenant();
+        if self.version != user.metadata.resource_version && is_followed {
             (self.is_held, self.version) = (has_finalizer(user), user.resource_version());
+        }
+    }
+
+    /// A tenant's resource owns its user's passwords and allow ACLs, even those that it did not create.
+    /// Otherwise a tenant could keep an ACL by re-creating the resource without its finalizer.
+    fn apply_tenancy(&mut self, wanted: &mut Wanted, mut held: Wanted) {
+        held.acls.retain(|it| it.permission != acl::DENY);
+        held.quotas.clear();
+        let (before, held) = (&self.status.made, held.made());
+        let is_recorded = held.acls.iter().all(|it| before.acls.contains(it))
+            && held.passwords.iter().all(|it| before.passwords.contains(it));
+        if !is_recorded {
+            self.status.made = either(before, &held);
+        }
+        if let Some(restriction) = &self.restriction {
+            (wanted.acls, wanted.quotas) = (restriction.acls.clone(), restriction.quotas.clone());
         }
     }
 
@@ -198,6 +229,10 @@ impl<'a> Work<'a> {
             // A status that was recovered from the spec lists only the user's own type.
             add_credentials(&mut known.status.made.passwords, &client_listeners.credentials);
         }
+        if action == UserAction::Settle && user.is_of_tenant() {
+            known.apply_tenancy(&mut wanted, present.held(&username));
+        }
+        let flaw = known.restriction.as_ref().map(|it| it.outcome.clone());
         let plan = plan(&username, &wanted, &known.status.made, present);
         let stored = wanted
             .passwords
@@ -220,7 +255,7 @@ impl<'a> Work<'a> {
             replaced_not_after: None,
             secret: None,
             problem: None,
-            flaw: None,
+            flaw,
             failure: None,
         };
         work.recall(now);
@@ -329,7 +364,7 @@ impl<'a> Work<'a> {
             secret,
             certificate_not_after: not_after.filter(|_| self.proof() == Some(AuthenticationType::Tls)),
             made: if is_done { self.plan.made.clone() } else { previous.made.clone() },
-            other_acls: self.plan.others.iter().map(super::acl::text).collect(),
+            other_acls: self.plan.others.iter().map(acl::text).collect(),
         }
     }
 }

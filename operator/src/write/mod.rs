@@ -139,7 +139,7 @@ impl WriteError {
     }
 
     /// The API server's HTTP code.
-    fn status(&self) -> Option<u16> {
+    pub fn status(&self) -> Option<u16> {
         match self {
             Self::Api { source, .. } => match source.as_ref() {
                 kube::Error::Api(status) => Some(status.code),

@@ -8,32 +8,19 @@ metadata:
 spec:
   group: ottla.dev
   names:
-    categories:
-    - ottla
+    categories: [ottla]
     kind: KafkaCluster
     plural: kafkaclusters
-    shortNames:
-    - kc
+    shortNames: [kc]
     singular: kafkacluster
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: .status.conditions[?(@.type=="Ready")].status
-      name: Ready
-      type: string
-    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
-      name: Reason
-      type: string
-    - jsonPath: .status.listeners[0].bootstrapServers
-      name: Bootstrap
-      type: string
-    - jsonPath: .status.clusterId
-      name: Cluster-Id
-      priority: 1
-      type: string
-    - jsonPath: .metadata.creationTimestamp
-      name: Age
-      type: date
+    - {jsonPath: ".status.conditions[?(@.type==\"Ready\")].status", name: Ready, type: string}
+    - {jsonPath: ".status.conditions[?(@.type==\"Ready\")].reason", name: Reason, type: string}
+    - {jsonPath: ".status.listeners[0].bootstrapServers", name: Bootstrap, type: string}
+    - {jsonPath: ".status.clusterId", name: Cluster-Id, priority: 1, type: string}
+    - {jsonPath: ".metadata.creationTimestamp", name: Age, type: date}
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -46,11 +33,7 @@ spec:
                 description: 'Written by `kubectl ottla adopt`: the PVCs and names that the cluster has inherited. Keep it in your manifest, and do not edit it.'
                 nullable: true
                 properties:
-                  controllerListener:
-                    description: Kafka's name of the controller listener.
-                    maxLength: 32
-                    pattern: ^[-A-Z0-9_]+$
-                    type: string
+                  controllerListener: {description: "Kafka's name of the controller listener.", maxLength: 32, pattern: "^[-A-Z0-9_]+$", type: string}
                   nodes:
                     description: The nodes of the old cluster.
                     items:
@@ -58,67 +41,24 @@ spec:
                       properties:
                         certificateNames:
                           description: Additional subject alternative names of the node's certificate. New brokers get those that are not a pod's DNS name.
-                          items:
-                            maxLength: 253
-                            type: string
+                          items: {maxLength: 253, type: string}
                           maxItems: 100
                           type: array
-                        controllerAddress:
-                          description: '`HOST:PORT` under which the old nodes know this controller.'
-                          maxLength: 259
-                          nullable: true
-                          pattern: ^[-a-z0-9.]+:[0-9]{1,5}$
-                          type: string
-                        hostname:
-                          description: Name of the old pod. `HOSTNAME.SUBDOMAIN.NAMESPACE.svc` keeps leading to the node.
-                          maxLength: 63
-                          pattern: ^[a-z0-9][-a-z0-9]*$
-                          type: string
-                        id:
-                          description: Node ID.
-                          format: int32
-                          maximum: 99999.0
-                          minimum: 0.0
-                          type: integer
-                        pool:
-                          description: Name of its pool in `spec.nodePools`.
-                          maxLength: 63
-                          type: string
-                        rack:
-                          description: The node's `broker.rack`, unless `spec.rack` is set.
-                          maxLength: 253
-                          nullable: true
-                          type: string
-                        state:
-                          description: Which side runs the node. The CRD shows the description of the enum.
-                          enum: [source, preparing, adopting, adopted, returning]
-                          type: string
-                        subdomain:
-                          description: Name of the old headless Service.
-                          maxLength: 63
-                          pattern: ^[a-z0-9][-a-z0-9]*$
-                          type: string
+                        controllerAddress: {description: "`HOST:PORT` under which the old nodes know this controller.", maxLength: 259, nullable: true, pattern: "^[-a-z0-9.]+:[0-9]{1,5}$", type: string}
+                        hostname: {description: "Name of the old pod. `HOSTNAME.SUBDOMAIN.NAMESPACE.svc` keeps leading to the node.", maxLength: 63, pattern: "^[a-z0-9][-a-z0-9]*$", type: string}
+                        id: {description: "Node ID.", format: int32, maximum: 99999.0, minimum: 0.0, type: integer}
+                        pool: {description: "Name of its pool in `spec.nodePools`.", maxLength: 63, type: string}
+                        rack: {description: "The node's `broker.rack`, unless `spec.rack` is set.", maxLength: 253, nullable: true, type: string}
+                        state: {description: "Which side runs the node. The CRD shows the description of the enum.", enum: [source, preparing, adopting, adopted, returning], type: string}
+                        subdomain: {description: "Name of the old headless Service.", maxLength: 63, pattern: "^[a-z0-9][-a-z0-9]*$", type: string}
                         volumes:
                           description: The node's existing PVCs.
                           items:
                             description: A volume of an adopted node.
                             properties:
-                              claim:
-                                description: Name of the PVC.
-                                maxLength: 253
-                                pattern: ^[a-z0-9][-a-z0-9.]*$
-                                type: string
-                              id:
-                                description: Volume ID in the pool.
-                                format: int32
-                                maximum: 99.0
-                                minimum: 0.0
-                                type: integer
-                              path:
-                                description: The log directory, relative to the root of the volume.
-                                maxLength: 253
-                                minLength: 1
-                                type: string
+                              claim: {description: "Name of the PVC.", maxLength: 253, pattern: "^[a-z0-9][-a-z0-9.]*$", type: string}
+                              id: {description: "Volume ID in the pool.", format: int32, maximum: 99.0, minimum: 0.0, type: integer}
+                              path: {description: "The log directory, relative to the root of the volume.", maxLength: 253, minLength: 1, type: string}
                             required: [claim, id, path]
                             type: object
                           maxItems: 8
@@ -134,31 +74,11 @@ spec:
                     type: array
                     x-kubernetes-list-map-keys: [id]
                     x-kubernetes-list-type: map
-                  phase:
-                    description: How far the adoption is. The CRD shows the description of the enum.
-                    enum: [migrating, committing, committed]
-                    type: string
-                  replicationListener:
-                    description: Kafka's name of the inter-broker listener.
-                    maxLength: 32
-                    pattern: ^[-A-Z0-9_]+$
-                    type: string
-                  saslSecret:
-                    description: Name of a Secret with the SASL settings of the old nodes, which apply until the commit.
-                    maxLength: 253
-                    nullable: true
-                    pattern: ^[a-z0-9][-a-z0-9.]*$
-                    type: string
-                  staticQuorum:
-                    default: false
-                    description: 'Whether nodes start with `controller.quorum.voters` until the commit. Default: `false`.'
-                    type: boolean
-                  strimziCluster:
-                    description: Name of the former Strimzi cluster. The operator keeps its Secret `NAME-cluster-ca-cert` current.
-                    maxLength: 63
-                    nullable: true
-                    pattern: ^[a-z0-9][-a-z0-9.]*$
-                    type: string
+                  phase: {description: "How far the adoption is. The CRD shows the description of the enum.", enum: [migrating, committing, committed], type: string}
+                  replicationListener: {description: "Kafka's name of the inter-broker listener.", maxLength: 32, pattern: "^[-A-Z0-9_]+$", type: string}
+                  saslSecret: {description: "Name of a Secret with the SASL settings of the old nodes, which apply until the commit.", maxLength: 253, nullable: true, pattern: "^[a-z0-9][-a-z0-9.]*$", type: string}
+                  staticQuorum: {default: false, description: "Whether nodes start with `controller.quorum.voters` until the commit. Default: `false`.", type: boolean}
+                  strimziCluster: {description: "Name of the former Strimzi cluster. The operator keeps its Secret `NAME-cluster-ca-cert` current.", maxLength: 63, nullable: true, pattern: "^[a-z0-9][-a-z0-9.]*$", type: string}
                 required: [controllerListener, nodes, phase, replicationListener]
                 type: object
                 x-kubernetes-validations:
@@ -176,17 +96,11 @@ spec:
                 properties:
                   superUsers:
                     description: 'Users with full access, without the `User:` prefix: `ada` for SASL, `CN=ada` for mutual TLS.'
-                    items:
-                      maxLength: 256
-                      minLength: 1
-                      type: string
+                    items: {maxLength: 256, minLength: 1, type: string}
                     maxItems: 64
                     type: array
                     x-kubernetes-list-type: set
-                  type:
-                    description: Authorizer type. `simple` uses Kafka ACLs and denies any operation that no ACL allows.
-                    enum: [simple]
-                    type: string
+                  type: {description: "Authorizer type. `simple` uses Kafka ACLs and denies any operation that no ACL allows.", enum: [simple], type: string}
                 required: [type]
                 type: object
                 x-kubernetes-validations:
@@ -200,44 +114,18 @@ spec:
                     description: Regularly downloads and checks the newest restore point. Changes need no restart.
                     nullable: true
                     properties:
-                      maxSize:
-                        description: 'Reads only about this much of the newest records, such as `100Gi`. The drill still checks that all objects exist. Default: all records.'
-                        maxLength: 8
-                        nullable: true
-                        pattern: ^[1-9][0-9]{0,5}[MGT]i?$
-                        type: string
-                      schedule:
-                        description: Cron schedule in UTC, such as `0 3 * * 0`.
-                        maxLength: 128
-                        minLength: 1
-                        type: string
+                      maxSize: {description: "Reads only about this much of the newest records, such as `100Gi`. The drill still checks that all objects exist. Default: all records.", maxLength: 8, nullable: true, pattern: "^[1-9][0-9]{0,5}[MGT]i?$", type: string}
+                      schedule: {description: "Cron schedule in UTC, such as `0 3 * * 0`.", maxLength: 128, minLength: 1, type: string}
                     required: [schedule]
                     type: object
                   excludeTopics:
                     description: Regular expressions for the whole names of topics that are not backed up, such as `scratch-.*`.
-                    items:
-                      maxLength: 256
-                      minLength: 1
-                      type: string
+                    items: {maxLength: 256, minLength: 1, type: string}
                     maxItems: 100
                     type: array
-                  interval:
-                    description: 'Time between restore points, from `1s` to `1h`. Default: `5s`.'
-                    maxLength: 5
-                    nullable: true
-                    pattern: ^([1-9][0-9]{0,2}s|([1-9]|[1-5][0-9]|60)m|1h)$
-                    type: string
-                  retention:
-                    description: 'How long restore points are kept, such as `36h` or `30d`. Default: `7d`.'
-                    maxLength: 5
-                    nullable: true
-                    pattern: ^[1-9][0-9]{0,3}[hd]$
-                    type: string
-                  store:
-                    description: Name of a `KafkaObjectStore` in the same namespace. Another bucket or prefix starts a new backup.
-                    maxLength: 253
-                    pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
-                    type: string
+                  interval: {description: "Time between restore points, from `1s` to `1h`. Default: `5s`.", maxLength: 5, nullable: true, pattern: "^([1-9][0-9]{0,2}s|([1-9]|[1-5][0-9]|60)m|1h)$", type: string}
+                  retention: {description: "How long restore points are kept, such as `36h` or `30d`. Default: `7d`.", maxLength: 5, nullable: true, pattern: "^[1-9][0-9]{0,3}[hd]$", type: string}
+                  store: {description: "Name of a `KafkaObjectStore` in the same namespace. Another bucket or prefix starts a new backup.", maxLength: 253, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}
                 required: [store]
                 type: object
               config:
@@ -324,6 +212,10 @@ spec:
                     description: 'Not allowed: health checks and metrics always use port 9404.'
                     nullable: true
                     x-kubernetes-int-or-string: true
+                  ottla.partition.limits:
+                    description: 'Not allowed: set spec.limits of a KafkaTenant.'
+                    nullable: true
+                    x-kubernetes-int-or-string: true
                   ottla.sasl.plain.scram.credentials:
                     description: 'Not allowed: add plain to spec.listeners[].authentication.mechanisms.'
                     nullable: true
@@ -400,6 +292,9 @@ spec:
                 - message: 'spec.config[ottla.sasl.plain.scram.credentials] is set by the operator: add plain to spec.listeners[].authentication.mechanisms'
                   reason: FieldValueForbidden
                   rule: '!has(self.ottla__dot__sasl__dot__plain__dot__scram__dot__credentials)'
+                - message: 'spec.config[ottla.partition.limits] is set by the operator: set spec.limits of a KafkaTenant'
+                  reason: FieldValueForbidden
+                  rule: '!has(self.ottla__dot__partition__dot__limits)'
                 - message: 'spec.config[ottla.http.listener] is set by the operator: health checks and metrics always use port 9404'
                   reason: FieldValueForbidden
                   rule: '!has(self.ottla__dot__http__dot__listener)'
@@ -415,12 +310,7 @@ spec:
                 - message: 'spec.config[ottla.admin.tls.key.path] is set by the operator: the admin API''s certificates are issued automatically'
                   reason: FieldValueForbidden
                   rule: '!has(self.ottla__dot__admin__dot__tls__dot__key__dot__path)'
-              image:
-                description: 'Full name of a custom broker image. Cannot be combined with `version`. Default: the broker image that the operator was installed with.'
-                maxLength: 512
-                minLength: 1
-                nullable: true
-                type: string
+              image: {description: "Full name of a custom broker image. Cannot be combined with `version`. Default: the broker image that the operator was installed with.", maxLength: 512, minLength: 1, nullable: true, type: string}
               listeners:
                 description: Listeners for client connections. The operator adds its own listeners for replication and controllers.
                 items:
@@ -432,38 +322,14 @@ spec:
                         description: Overrides for one broker on this listener.
                         properties:
                           annotations:
-                            additionalProperties:
-                              maxLength: 8192
-                              type: string
+                            additionalProperties: {maxLength: 8192, type: string}
                             description: Annotations for this broker's Service, such as those of ExternalDNS. They override the listener's.
                             maxProperties: 32
                             type: object
-                          host:
-                            description: 'Advertised host name or IP address. Default: determined by the listener type.'
-                            maxLength: 253
-                            nullable: true
-                            pattern: ^([0-9A-Za-z]([-0-9A-Za-z.]*[0-9A-Za-z])?|\[[0-9A-Fa-f:.]+\])$
-                            type: string
-                          node:
-                            description: Node ID of the broker.
-                            format: int32
-                            maximum: 99999.0
-                            minimum: 0.0
-                            type: integer
-                          nodePort:
-                            description: 'Node port of this broker''s Service, for type `nodeport`. Default: assigned by Kubernetes.'
-                            format: int32
-                            maximum: 65535.0
-                            minimum: 1.0
-                            nullable: true
-                            type: integer
-                          port:
-                            description: 'Advertised port, for use behind a proxy or port mapping. Default: the listener''s port, or the node port for type `nodeport`.'
-                            format: int32
-                            maximum: 65535.0
-                            minimum: 1.0
-                            nullable: true
-                            type: integer
+                          host: {description: "Advertised host name or IP address. Default: determined by the listener type.", maxLength: 253, nullable: true, pattern: "^([0-9A-Za-z]([-0-9A-Za-z.]*[0-9A-Za-z])?|\\[[0-9A-Fa-f:.]+\\])$", type: string}
+                          node: {description: "Node ID of the broker.", format: int32, maximum: 99999.0, minimum: 0.0, type: integer}
+                          nodePort: {description: "Node port of this broker's Service, for type `nodeport`. Default: assigned by Kubernetes.", format: int32, maximum: 65535.0, minimum: 1.0, nullable: true, type: integer}
+                          port: {description: "Advertised port, for use behind a proxy or port mapping. Default: the listener's port, or the node port for type `nodeport`.", format: int32, maximum: 65535.0, minimum: 1.0, nullable: true, type: integer}
                         required: [node]
                         type: object
                         x-kubernetes-validations:
@@ -482,16 +348,10 @@ spec:
                             description: Selects a range of IP addresses.
                             nullable: true
                             properties:
-                              cidr:
-                                description: Allowed range in CIDR notation, such as `10.0.0.0/8`.
-                                maxLength: 49
-                                minLength: 1
-                                type: string
+                              cidr: {description: "Allowed range in CIDR notation, such as `10.0.0.0/8`.", maxLength: 49, minLength: 1, type: string}
                               except:
                                 description: Ranges within `cidr` to exclude.
-                                items:
-                                  maxLength: 49
-                                  type: string
+                                items: {maxLength: 49, type: string}
                                 maxItems: 16
                                 type: array
                             required: [cidr]
@@ -510,19 +370,11 @@ spec:
                                 items:
                                   description: A label selector requirement.
                                   properties:
-                                    key:
-                                      description: Label key.
-                                      maxLength: 317
-                                      minLength: 1
-                                      type: string
-                                    operator:
-                                      description: '`In` and `NotIn` compare with `values`. `Exists` and `DoesNotExist` test only the key.'
-                                      enum: [In, NotIn, Exists, DoesNotExist]
-                                      type: string
+                                    key: {description: "Label key.", maxLength: 317, minLength: 1, type: string}
+                                    operator: {description: "`In` and `NotIn` compare with `values`. `Exists` and `DoesNotExist` test only the key.", enum: [In, NotIn, Exists, DoesNotExist], type: string}
                                     values:
                                       description: Label values for `In` and `NotIn`.
-                                      items:
-                                        type: string
+                                      items: {type: string}
                                       maxItems: 32
                                       type: array
                                   required: [key, operator]
@@ -533,10 +385,7 @@ spec:
                                 maxItems: 8
                                 type: array
                               matchLabels:
-                                additionalProperties:
-                                  maxLength: 63
-                                  pattern: ^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$
-                                  type: string
+                                additionalProperties: {maxLength: 63, pattern: "^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$", type: string}
                                 description: Labels that must all match.
                                 maxProperties: 32
                                 type: object
@@ -550,19 +399,11 @@ spec:
                                 items:
                                   description: A label selector requirement.
                                   properties:
-                                    key:
-                                      description: Label key.
-                                      maxLength: 317
-                                      minLength: 1
-                                      type: string
-                                    operator:
-                                      description: '`In` and `NotIn` compare with `values`. `Exists` and `DoesNotExist` test only the key.'
-                                      enum: [In, NotIn, Exists, DoesNotExist]
-                                      type: string
+                                    key: {description: "Label key.", maxLength: 317, minLength: 1, type: string}
+                                    operator: {description: "`In` and `NotIn` compare with `values`. `Exists` and `DoesNotExist` test only the key.", enum: [In, NotIn, Exists, DoesNotExist], type: string}
                                     values:
                                       description: Label values for `In` and `NotIn`.
-                                      items:
-                                        type: string
+                                      items: {type: string}
                                       maxItems: 32
                                       type: array
                                   required: [key, operator]
@@ -573,10 +414,7 @@ spec:
                                 maxItems: 8
                                 type: array
                               matchLabels:
-                                additionalProperties:
-                                  maxLength: 63
-                                  pattern: ^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$
-                                  type: string
+                                additionalProperties: {maxLength: 63, pattern: "^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$", type: string}
                                 description: Labels that must all match.
                                 maxProperties: 32
                                 type: object
@@ -590,10 +428,7 @@ spec:
                       type: array
                     alternativeNames:
                       description: Additional subject alternative names (SANs) for the broker certificates, such as a DNS name of the bootstrap Service. Requires `tls`. Changes need no restart.
-                      items:
-                        maxLength: 253
-                        pattern: ^(\*\.)?[0-9A-Za-z]([-0-9A-Za-z.:]*[0-9A-Za-z])?$
-                        type: string
+                      items: {maxLength: 253, pattern: "^(\\*\\.)?[0-9A-Za-z]([-0-9A-Za-z.:]*[0-9A-Za-z])?$", type: string}
                       maxItems: 16
                       minItems: 1
                       type: array
@@ -603,10 +438,7 @@ spec:
                       properties:
                         mechanisms:
                           description: 'SASL mechanisms, required for type `sasl`: one or more of `plain`, `scram-sha-256` and `scram-sha-512`. Every `KafkaUser` with a password can use each of them.'
-                          items:
-                            description: A SASL mechanism that checks a password.
-                            enum: [scram-sha-512, scram-sha-256, plain]
-                            type: string
+                          items: {description: "A SASL mechanism that checks a password.", enum: [scram-sha-512, scram-sha-256, plain], type: string}
                           maxItems: 3
                           minItems: 1
                           type: array
@@ -615,55 +447,19 @@ spec:
                           description: OAuth 2.0 or OIDC settings, required for type `oauth`. Set either `jwksUrl`, or `introspectionUrl` and `clientSecret`.
                           nullable: true
                           properties:
-                            audience:
-                              description: Required value in the token's `aud` claim.
-                              maxLength: 1024
-                              minLength: 1
-                              type: string
-                            clientSecret:
-                              description: Name of a Secret with the `username` and `password` for the introspection endpoint.
-                              maxLength: 253
-                              nullable: true
-                              pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                              type: string
-                            introspectionUrl:
-                              description: URL of the identity provider's token introspection endpoint (RFC 7662).
-                              maxLength: 1024
-                              nullable: true
-                              pattern: ^https?://\S+$
-                              type: string
-                            issuer:
-                              description: Required value of the token's `iss` claim.
-                              maxLength: 1024
-                              minLength: 1
-                              type: string
-                            jwksUrl:
-                              description: URL of the identity provider's signing keys (JWKS). Brokers use them to validate tokens locally.
-                              maxLength: 1024
-                              nullable: true
-                              pattern: ^(https?://|file:)\S+$
-                              type: string
-                            userClaim:
-                              description: 'Token claim that contains the user name. Default: `sub`.'
-                              maxLength: 256
-                              minLength: 1
-                              nullable: true
-                              type: string
+                            audience: {description: "Required value in the token's `aud` claim.", maxLength: 1024, minLength: 1, type: string}
+                            clientSecret: {description: "Name of a Secret with the `username` and `password` for the introspection endpoint.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                            introspectionUrl: {description: "URL of the identity provider's token introspection endpoint (RFC 7662).", maxLength: 1024, nullable: true, pattern: "^https?://\\S+$", type: string}
+                            issuer: {description: "Required value of the token's `iss` claim.", maxLength: 1024, minLength: 1, type: string}
+                            jwksUrl: {description: "URL of the identity provider's signing keys (JWKS). Brokers use them to validate tokens locally.", maxLength: 1024, nullable: true, pattern: "^(https?://|file:)\\S+$", type: string}
+                            userClaim: {description: "Token claim that contains the user name. Default: `sub`.", maxLength: 256, minLength: 1, nullable: true, type: string}
                           required: [audience, issuer]
                           type: object
                           x-kubernetes-validations:
                           - message: 'spec.listeners[].authentication.oauth: set either jwksUrl, or introspectionUrl with clientSecret'
                             rule: has(self.jwksUrl) != has(self.introspectionUrl) && has(self.introspectionUrl) == has(self.clientSecret)
-                        trustSecret:
-                          description: Name of a Secret with CA certificates in `ca.crt`. For type `tls`, they are trusted in addition to the clients CA. For type `oauth`, they replace the public CAs for verifying the identity provider.
-                          maxLength: 253
-                          nullable: true
-                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                          type: string
-                        type:
-                          description: '`scram-sha-512` or `scram-sha-256` for SASL/SCRAM passwords, `sasl` for passwords with the listed `mechanisms`, `tls` for mutual TLS (mTLS), or `oauth` for SASL/OAUTHBEARER tokens. `tls` requires `tls: true` on the listener.'
-                          enum: [scram-sha-512, scram-sha-256, tls, oauth, sasl]
-                          type: string
+                        trustSecret: {description: "Name of a Secret with CA certificates in `ca.crt`. For type `tls`, they are trusted in addition to the clients CA. For type `oauth`, they replace the public CAs for verifying the identity provider.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                        type: {description: "`scram-sha-512` or `scram-sha-256` for SASL/SCRAM passwords, `sasl` for passwords with the listed `mechanisms`, `tls` for mutual TLS (mTLS), or `oauth` for SASL/OAUTHBEARER tokens. `tls` requires `tls: true` on the listener.", enum: [scram-sha-512, scram-sha-256, tls, oauth, sasl], type: string}
                       required: [type]
                       type: object
                       x-kubernetes-validations:
@@ -673,32 +469,34 @@ spec:
                         rule: '!has(self.trustSecret) || self.type in [''tls'', ''oauth'']'
                       - message: spec.listeners[].authentication.mechanisms is required for type sasl, and not allowed for other types
                         rule: (self.type == 'sasl') == has(self.mechanisms)
-                    certificateSecret:
-                      description: 'Name of a Secret with your own server certificate in `tls.crt` and `tls.key`. It must be valid for every advertised host. Requires `tls`. Changes need no restart. Default: certificates issued by the cluster CA.'
-                      maxLength: 253
+                    certificateSecret: {description: "Name of a Secret with your own server certificate in `tls.crt` and `tls.key`. It must be valid for every advertised host. Requires `tls`. Changes need no restart. Default: certificates issued by the cluster CA.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                    externalTrafficPolicy: {description: "`externalTrafficPolicy` of the Services, for types `nodeport` and `loadbalancer`. `Local` preserves client source IPs, which `allowFrom` with `ipBlock` needs on many networks. Changes need no restart. Default: `Cluster`.", enum: [Cluster, Local], nullable: true, type: string}
+                    hosts:
+                      description: Host names behind a proxy that routes by SNI. Required for type `gateway`, and allowed for `cluster-ip`. Requires `tls`. Changes need no restart.
                       nullable: true
-                      pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                      type: string
-                    externalTrafficPolicy:
-                      description: '`externalTrafficPolicy` of the Services, for types `nodeport` and `loadbalancer`. `Local` preserves client source IPs, which `allowFrom` with `ipBlock` needs on many networks. Changes need no restart. Default: `Cluster`.'
-                      enum: [Cluster, Local]
-                      nullable: true
-                      type: string
+                      properties:
+                        bootstrap: {description: "Bootstrap host name, such as `kafka.example.org`.", maxLength: 253, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                        broker:
+                          description: Host name of each broker, with `{id}` for its node ID, such as `b{id}.kafka.example.org`.
+                          maxLength: 253
+                          pattern: ^[-a-z0-9.{}]+$
+                          type: string
+                          x-kubernetes-validations:
+                          - message: spec.listeners[].hosts.broker must contain {id}
+                            rule: self.contains('{id}')
+                        port: {default: 443, description: "Port of the proxy. Default: `443`.", format: int32, maximum: 65535.0, minimum: 1.0, type: integer}
+                      required: [bootstrap, broker]
+                      type: object
                     metadata:
-                      description: Labels and annotations for the listener's Services. Changes need no restart.
+                      description: Labels and annotations for the listener's Services and TLSRoutes. Changes need no restart.
                       properties:
                         annotations:
-                          additionalProperties:
-                            maxLength: 8192
-                            type: string
+                          additionalProperties: {maxLength: 8192, type: string}
                           description: Additional annotations.
                           maxProperties: 32
                           type: object
                         labels:
-                          additionalProperties:
-                            maxLength: 63
-                            pattern: ^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$
-                            type: string
+                          additionalProperties: {maxLength: 63, pattern: "^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$", type: string}
                           description: Additional labels.
                           maxProperties: 32
                           type: object
@@ -708,30 +506,27 @@ spec:
                         rule: '!has(self.labels) || self.labels.all(k, !k.startsWith(''ottla.dev/'') && !(k in [''app.kubernetes.io/name'', ''app.kubernetes.io/instance'', ''app.kubernetes.io/managed-by'']))'
                       - message: 'metadata.annotations: ottla.dev/* is reserved for the operator'
                         rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''ottla.dev/''))'
-                    name:
-                      description: Listener name, unique in the cluster. Kafka uses it in upper case. `controller`, `replication`, `http` and `admin` are reserved. It can end with `-PORT`, as in a cluster that was adopted from Strimzi.
-                      maxLength: 18
-                      pattern: ^[a-z][a-z0-9]{0,11}(-[0-9]{4,5})?$
-                      type: string
-                    nodePort:
-                      description: 'Node port of the bootstrap Service, for type `nodeport`. Default: assigned by Kubernetes.'
-                      format: int32
-                      maximum: 65535.0
-                      minimum: 1.0
-                      nullable: true
-                      type: integer
-                    port:
-                      description: Port on the pods and Services. 9090, 9091, 9404 and 9405 are reserved.
-                      format: int32
-                      maximum: 65535.0
-                      minimum: 1024.0
-                      type: integer
+                    name: {description: "Listener name, unique in the cluster. Kafka uses it in upper case. `controller`, `replication`, `http` and `admin` are reserved. It can end with `-PORT`, as in a cluster that was adopted from Strimzi.", maxLength: 18, pattern: "^[a-z][a-z0-9]{0,11}(-[0-9]{4,5})?$", type: string}
+                    nodePort: {description: "Node port of the bootstrap Service, for type `nodeport`. Default: assigned by Kubernetes.", format: int32, maximum: 65535.0, minimum: 1.0, nullable: true, type: integer}
+                    parentRefs:
+                      description: Gateways that the TLSRoutes attach to, for type `gateway`. Changes need no restart.
+                      items:
+                        description: A Gateway that routes attach to.
+                        properties:
+                          kind: {description: "Kind of the parent, such as `ListenerSet`. Default: `Gateway`.", maxLength: 63, minLength: 1, nullable: true, type: string}
+                          name: {description: "Name of the Gateway.", maxLength: 253, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                          namespace: {description: "Its namespace. Default: the cluster's.", maxLength: 63, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                          port: {description: "Port of the Gateway's listener. Default: all that match.", format: int32, maximum: 65535.0, minimum: 1.0, nullable: true, type: integer}
+                          sectionName: {description: "Name of the Gateway's listener. Default: all that match.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                        required: [name]
+                        type: object
+                      maxItems: 8
+                      minItems: 1
+                      type: array
+                    port: {description: "Port on the pods and Services. 9090, 9091, 9404 and 9405 are reserved.", format: int32, maximum: 65535.0, minimum: 1024.0, type: integer}
                     preferredAddressTypes:
                       description: 'Node address types to advertise, in order of preference, for type `nodeport`. Changes need no restart. Default and fallback: the Kubernetes node''s internal IP in the primary IP family.'
-                      items:
-                        description: Address type of a Kubernetes node.
-                        enum: [ExternalIP, InternalIP, Hostname, ExternalDNS, InternalDNS]
-                        type: string
+                      items: {description: "Address type of a Kubernetes node.", enum: [ExternalIP, InternalIP, Hostname, ExternalDNS, InternalDNS], type: string}
                       maxItems: 5
                       minItems: 1
                       type: array
@@ -739,18 +534,9 @@ spec:
                       x-kubernetes-validations:
                       - message: spec.listeners[].preferredAddressTypes must not contain duplicates
                         rule: self.all(t, self.exists_one(o, o == t))
-                    protocol:
-                      default: PLAINTEXT
-                      description: 'Has no effect: `tls` and `authentication` determine the security protocol. Default: `PLAINTEXT`.'
-                      enum: [PLAINTEXT]
-                      type: string
-                    tls:
-                      description: 'Enables TLS encryption. Broker certificates cover all advertised addresses. Clients find the CA certificate in the Secret `CLUSTER-cluster-ca-cert`. Default: `false`.'
-                      type: boolean
-                    type:
-                      description: How the listener is exposed. `internal` advertises each broker's Service DNS name. `cluster-ip`, `nodeport` and `loadbalancer` create a Service of that type for each broker, plus one for bootstrap. `pod-ip` advertises pod IPs. Changing it causes a rolling restart.
-                      enum: [internal, cluster-ip, nodeport, loadbalancer, pod-ip]
-                      type: string
+                    protocol: {default: PLAINTEXT, description: "Has no effect: `tls` and `authentication` determine the security protocol. Default: `PLAINTEXT`.", enum: [PLAINTEXT], type: string}
+                    tls: {description: "Enables TLS encryption. Broker certificates cover all advertised addresses. Clients find the CA certificate in the Secret `CLUSTER-cluster-ca-cert`. Default: `false`.", type: boolean}
+                    type: {description: "How the listener is exposed. `internal` advertises each broker's Service DNS name. `cluster-ip`, `nodeport` and `loadbalancer` create a Service of that type for each broker, plus one for bootstrap. `gateway` adds a Gateway API TLSRoute to each Service of `cluster-ip`. `pod-ip` advertises pod IPs. Changing it causes a rolling restart.", enum: [internal, cluster-ip, gateway, nodeport, loadbalancer, pod-ip], type: string}
                   required: [name, port, type]
                   type: object
                   x-kubernetes-validations:
@@ -766,8 +552,8 @@ spec:
                     rule: self.type == 'nodeport' || !has(self.preferredAddressTypes)
                   - message: spec.listeners[].externalTrafficPolicy is only allowed for types nodeport and loadbalancer
                     rule: self.type in ['nodeport', 'loadbalancer'] || !has(self.externalTrafficPolicy)
-                  - message: 'spec.listeners[].advertised[].annotations is only allowed for types with a Service per broker: cluster-ip, nodeport and loadbalancer'
-                    rule: self.type in ['cluster-ip', 'nodeport', 'loadbalancer'] || !has(self.advertised) || self.advertised.all(a, !has(a.annotations))
+                  - message: 'spec.listeners[].advertised[].annotations is only allowed for types with a Service per broker: cluster-ip, gateway, nodeport and loadbalancer'
+                    rule: self.type in ['cluster-ip', 'gateway', 'nodeport', 'loadbalancer'] || !has(self.advertised) || self.advertised.all(a, !has(a.annotations))
                   - message: 'spec.listeners[].nodePort: the bootstrap Service and a broker cannot share a node port'
                     rule: '!has(self.nodePort) || !has(self.advertised) || self.advertised.all(a, !has(a.nodePort) || a.nodePort != self.nodePort)'
                   - message: 'spec.listeners[].authentication.type: tls (mTLS) requires tls: true on the listener'
@@ -776,45 +562,31 @@ spec:
                     rule: '!has(self.alternativeNames) || (has(self.tls) && self.tls)'
                   - message: 'spec.listeners[].certificateSecret requires tls: true'
                     rule: '!has(self.certificateSecret) || (has(self.tls) && self.tls)'
+                  - message: 'spec.listeners[]: type gateway requires hosts and parentRefs'
+                    rule: self.type != 'gateway' || (has(self.hosts) && has(self.parentRefs))
+                  - message: spec.listeners[].parentRefs is only allowed for type gateway
+                    rule: self.type == 'gateway' || !has(self.parentRefs)
+                  - message: 'spec.listeners[].hosts requires tls: true, and type gateway or cluster-ip'
+                    rule: '!has(self.hosts) || (self.type in [''gateway'', ''cluster-ip''] && has(self.tls) && self.tls)'
                 maxItems: 8
                 minItems: 1
                 type: array
                 x-kubernetes-list-map-keys: [name]
                 x-kubernetes-list-type: map
               loggers:
-                additionalProperties:
-                  description: Log level. `FATAL` turns the logger off.
-                  enum: [TRACE, DEBUG, INFO, WARN, ERROR, FATAL]
-                  type: string
+                additionalProperties: {description: "Log level. `FATAL` turns the logger off.", enum: [TRACE, DEBUG, INFO, WARN, ERROR, FATAL], type: string}
                 description: 'Log levels by logger name: `root`, or a module such as `ottla_broker.net`. Changes need no restart. Default: `INFO` for all loggers.'
                 maxProperties: 64
                 type: object
-              mode:
-                default: running
-                description: '`running`, or `hibernated` to stop all nodes while keeping their volumes, IDs and addresses. `paused` is an older alias of `hibernated` and does not pause reconciliation. Default: `running`.'
-                enum: [running, hibernated, paused]
-                type: string
-              networkPolicies:
-                default: Enabled
-                description: '`Enabled` creates NetworkPolicies that apply each listener''s `allowFrom` and restrict the internal ports to the cluster and the operator. `Disabled` deletes them. Default: `Enabled`.'
-                enum: [Enabled, Disabled]
-                type: string
+              mode: {default: running, description: "`running`, or `hibernated` to stop all nodes while keeping their volumes, IDs and addresses. `paused` is an older alias of `hibernated` and does not pause reconciliation. Default: `running`.", enum: [running, hibernated, paused], type: string}
+              networkPolicies: {default: Enabled, description: "`Enabled` creates NetworkPolicies that apply each listener's `allowFrom` and restrict the internal ports to the cluster and the operator. `Disabled` deletes them. Default: `Enabled`.", enum: [Enabled, Disabled], type: string}
               nodeConfig:
                 description: Broker properties for individual nodes. They override `spec.config` and the pool's `config`.
                 items:
                   description: Broker properties for one node.
                   properties:
-                    config:
-                      description: Broker properties, in the same format as `spec.config`.
-                      maxProperties: 512
-                      type: object
-                      x-kubernetes-preserve-unknown-fields: true
-                    node:
-                      description: Node ID, as listed in `status.nodeIds`.
-                      format: int32
-                      maximum: 99999.0
-                      minimum: 0.0
-                      type: integer
+                    config: {description: "Broker properties, in the same format as `spec.config`.", maxProperties: 512, type: object, x-kubernetes-preserve-unknown-fields: true}
+                    node: {description: "Node ID, as listed in `status.nodeIds`.", format: int32, maximum: 99999.0, minimum: 0.0, type: integer}
                   required: [config, node]
                   type: object
                 maxItems: 100
@@ -826,30 +598,15 @@ spec:
                 items:
                   description: A group of Kafka nodes with the same settings.
                   properties:
-                    config:
-                      description: Broker properties for this pool. They override `spec.config`.
-                      maxProperties: 512
-                      type: object
-                      x-kubernetes-preserve-unknown-fields: true
+                    config: {description: "Broker properties for this pool. They override `spec.config`.", maxProperties: 512, type: object, x-kubernetes-preserve-unknown-fields: true}
                     leaving:
                       description: IDs of nodes to remove from the pool. If `replicas` is not lowered as well, the operator adds replacement nodes first.
-                      items:
-                        format: int32
-                        maximum: 99999.0
-                        minimum: 0.0
-                        type: integer
+                      items: {format: int32, maximum: 99999.0, minimum: 0.0, type: integer}
                       maxItems: 100
                       type: array
                       x-kubernetes-list-type: set
-                    name:
-                      description: Pool name, unique in the cluster. A node's StatefulSet and Service are named `CLUSTER-POOL-ID`, which can have at most 52 characters. A per-broker Service, `CLUSTER-POOL-ID-LISTENER`, can have 63.
-                      maxLength: 48
-                      pattern: ^[a-z]([-a-z0-9]{0,46}[a-z0-9])?$
-                      type: string
-                    podOverrides:
-                      description: A partial `PodTemplateSpec` for settings that `pods` lacks, such as sidecars. It is merged last, and lists merge by their keys. Changes cause a rolling restart of the pool.
-                      type: object
-                      x-kubernetes-preserve-unknown-fields: true
+                    name: {description: "Pool name, unique in the cluster. A node's StatefulSet and Service are named `CLUSTER-POOL-ID`, which can have at most 52 characters. A per-broker Service, `CLUSTER-POOL-ID-LISTENER`, can have 63.", maxLength: 48, pattern: "^[a-z]([-a-z0-9]{0,46}[a-z0-9])?$", type: string}
+                    podOverrides: {description: "A partial `PodTemplateSpec` for settings that `pods` lacks, such as sidecars. It is merged last, and lists merge by their keys. Changes cause a rolling restart of the pool.", type: object, x-kubernetes-preserve-unknown-fields: true}
                     pods:
                       description: Pod settings for this pool. Labels, annotations, `nodeSelector`, `env` and `volumes` merge with `spec.pods` by key. Other fields replace it. Changes cause a rolling restart of the pool.
                       properties:
@@ -857,34 +614,17 @@ spec:
                           description: Affinity rules. `{}` disables the default, a preferred anti-affinity across zones.
                           nullable: true
                           properties:
-                            nodeAffinity:
-                              description: A Kubernetes `NodeAffinity`.
-                              type: object
-                              x-kubernetes-preserve-unknown-fields: true
-                            podAffinity:
-                              description: A Kubernetes `PodAffinity`.
-                              type: object
-                              x-kubernetes-preserve-unknown-fields: true
-                            podAntiAffinity:
-                              description: A Kubernetes `PodAntiAffinity`.
-                              type: object
-                              x-kubernetes-preserve-unknown-fields: true
+                            nodeAffinity: {description: "A Kubernetes `NodeAffinity`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                            podAffinity: {description: "A Kubernetes `PodAffinity`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                            podAntiAffinity: {description: "A Kubernetes `PodAntiAffinity`.", type: object, x-kubernetes-preserve-unknown-fields: true}
                           type: object
                         env:
                           description: Environment variables of the broker container. Set broker properties in `spec.config` instead.
                           items:
                             description: An environment variable.
                             properties:
-                              name:
-                                description: Variable name. `KAFKA_` variables require `valueFrom`.
-                                maxLength: 253
-                                pattern: ^[A-Za-z_][A-Za-z0-9_]*$
-                                type: string
-                              value:
-                                description: Literal value. `$(NAME)` expands to another variable.
-                                maxLength: 8192
-                                nullable: true
-                                type: string
+                              name: {description: "Variable name. `KAFKA_` variables require `valueFrom`.", maxLength: 253, pattern: "^[A-Za-z_][A-Za-z0-9_]*$", type: string}
+                              value: {description: "Literal value. `$(NAME)` expands to another variable.", maxLength: 8192, nullable: true, type: string}
                               valueFrom:
                                 description: Source of the value. Set exactly one field.
                                 nullable: true
@@ -893,48 +633,20 @@ spec:
                                     description: A key of a ConfigMap.
                                     nullable: true
                                     properties:
-                                      key:
-                                        description: Key to read.
-                                        maxLength: 253
-                                        minLength: 1
-                                        type: string
-                                      name:
-                                        description: ConfigMap or Secret name.
-                                        maxLength: 253
-                                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                                        type: string
-                                      optional:
-                                        description: 'Whether the key may be missing. Default: `false`.'
-                                        nullable: true
-                                        type: boolean
+                                      key: {description: "Key to read.", maxLength: 253, minLength: 1, type: string}
+                                      name: {description: "ConfigMap or Secret name.", maxLength: 253, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                                      optional: {description: "Whether the key may be missing. Default: `false`.", nullable: true, type: boolean}
                                     required: [key, name]
                                     type: object
-                                  fieldRef:
-                                    description: A pod field, as a Kubernetes `ObjectFieldSelector`.
-                                    type: object
-                                    x-kubernetes-preserve-unknown-fields: true
-                                  resourceFieldRef:
-                                    description: A container resource, as a Kubernetes `ResourceFieldSelector`.
-                                    type: object
-                                    x-kubernetes-preserve-unknown-fields: true
+                                  fieldRef: {description: "A pod field, as a Kubernetes `ObjectFieldSelector`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                                  resourceFieldRef: {description: "A container resource, as a Kubernetes `ResourceFieldSelector`.", type: object, x-kubernetes-preserve-unknown-fields: true}
                                   secretKeyRef:
                                     description: A key of a Secret.
                                     nullable: true
                                     properties:
-                                      key:
-                                        description: Key to read.
-                                        maxLength: 253
-                                        minLength: 1
-                                        type: string
-                                      name:
-                                        description: ConfigMap or Secret name.
-                                        maxLength: 253
-                                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                                        type: string
-                                      optional:
-                                        description: 'Whether the key may be missing. Default: `false`.'
-                                        nullable: true
-                                        type: boolean
+                                      key: {description: "Key to read.", maxLength: 253, minLength: 1, type: string}
+                                      name: {description: "ConfigMap or Secret name.", maxLength: 253, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                                      optional: {description: "Whether the key may be missing. Default: `false`.", nullable: true, type: boolean}
                                     required: [key, name]
                                     type: object
                                 type: object
@@ -959,11 +671,7 @@ spec:
                           items:
                             description: A Secret in the same namespace.
                             properties:
-                              name:
-                                description: Secret name.
-                                maxLength: 253
-                                pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                                type: string
+                              name: {description: "Secret name.", maxLength: 253, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
                             required: [name]
                             type: object
                           maxItems: 8
@@ -975,50 +683,21 @@ spec:
                           description: 'Timing of the liveness probe. Default: every 10 seconds, 6 failures.'
                           nullable: true
                           properties:
-                            failureThreshold:
-                              description: Consecutive failures after which the probe fails.
-                              format: int32
-                              maximum: 100.0
-                              minimum: 1.0
-                              nullable: true
-                              type: integer
-                            initialDelaySeconds:
-                              description: 'Seconds before the first probe. Default: `0`.'
-                              format: int32
-                              maximum: 3600.0
-                              minimum: 0.0
-                              nullable: true
-                              type: integer
-                            periodSeconds:
-                              description: Seconds between probes.
-                              format: int32
-                              maximum: 300.0
-                              minimum: 1.0
-                              nullable: true
-                              type: integer
-                            timeoutSeconds:
-                              description: 'Probe timeout in seconds. Default: `2`.'
-                              format: int32
-                              maximum: 300.0
-                              minimum: 1.0
-                              nullable: true
-                              type: integer
+                            failureThreshold: {description: "Consecutive failures after which the probe fails.", format: int32, maximum: 100.0, minimum: 1.0, nullable: true, type: integer}
+                            initialDelaySeconds: {description: "Seconds before the first probe. Default: `0`.", format: int32, maximum: 3600.0, minimum: 0.0, nullable: true, type: integer}
+                            periodSeconds: {description: "Seconds between probes.", format: int32, maximum: 300.0, minimum: 1.0, nullable: true, type: integer}
+                            timeoutSeconds: {description: "Probe timeout in seconds. Default: `2`.", format: int32, maximum: 300.0, minimum: 1.0, nullable: true, type: integer}
                           type: object
                         metadata:
                           description: Labels and annotations for the pods.
                           properties:
                             annotations:
-                              additionalProperties:
-                                maxLength: 8192
-                                type: string
+                              additionalProperties: {maxLength: 8192, type: string}
                               description: Additional annotations.
                               maxProperties: 32
                               type: object
                             labels:
-                              additionalProperties:
-                                maxLength: 63
-                                pattern: ^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$
-                                type: string
+                              additionalProperties: {maxLength: 63, pattern: "^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$", type: string}
                               description: Additional labels.
                               maxProperties: 32
                               type: object
@@ -1029,97 +708,32 @@ spec:
                           - message: 'metadata.annotations: ottla.dev/* is reserved for the operator'
                             rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''ottla.dev/''))'
                         nodeSelector:
-                          additionalProperties:
-                            maxLength: 63
-                            pattern: ^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$
-                            type: string
+                          additionalProperties: {maxLength: 63, pattern: "^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$", type: string}
                           description: Labels that a Kubernetes node must have to run the pods.
                           maxProperties: 32
                           type: object
-                        priorityClassName:
-                          description: 'PriorityClass of the pods. Default: the default PriorityClass.'
-                          maxLength: 253
-                          nullable: true
-                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                          type: string
+                        priorityClassName: {description: "PriorityClass of the pods. Default: the default PriorityClass.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
                         readinessProbe:
                           description: 'Timing of the readiness probe. Default: every second, 5 failures.'
                           nullable: true
                           properties:
-                            failureThreshold:
-                              description: Consecutive failures after which the probe fails.
-                              format: int32
-                              maximum: 100.0
-                              minimum: 1.0
-                              nullable: true
-                              type: integer
-                            initialDelaySeconds:
-                              description: 'Seconds before the first probe. Default: `0`.'
-                              format: int32
-                              maximum: 3600.0
-                              minimum: 0.0
-                              nullable: true
-                              type: integer
-                            periodSeconds:
-                              description: Seconds between probes.
-                              format: int32
-                              maximum: 300.0
-                              minimum: 1.0
-                              nullable: true
-                              type: integer
-                            timeoutSeconds:
-                              description: 'Probe timeout in seconds. Default: `2`.'
-                              format: int32
-                              maximum: 300.0
-                              minimum: 1.0
-                              nullable: true
-                              type: integer
+                            failureThreshold: {description: "Consecutive failures after which the probe fails.", format: int32, maximum: 100.0, minimum: 1.0, nullable: true, type: integer}
+                            initialDelaySeconds: {description: "Seconds before the first probe. Default: `0`.", format: int32, maximum: 3600.0, minimum: 0.0, nullable: true, type: integer}
+                            periodSeconds: {description: "Seconds between probes.", format: int32, maximum: 300.0, minimum: 1.0, nullable: true, type: integer}
+                            timeoutSeconds: {description: "Probe timeout in seconds. Default: `2`.", format: int32, maximum: 300.0, minimum: 1.0, nullable: true, type: integer}
                           type: object
-                        serviceAccountName:
-                          description: 'ServiceAccount of the pods. Its token is not mounted. Default: `default`.'
-                          maxLength: 253
-                          nullable: true
-                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                          type: string
-                        terminationGracePeriodSeconds:
-                          description: 'Seconds allowed for a graceful shutdown (leader handover and flush). Default: `120`.'
-                          format: int64
-                          maximum: 86400.0
-                          minimum: 10.0
-                          nullable: true
-                          type: integer
+                        serviceAccountName: {description: "ServiceAccount of the pods. Its token is not mounted. Default: `default`.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                        terminationGracePeriodSeconds: {description: "Seconds allowed for a graceful shutdown (leader handover and flush). Default: `120`.", format: int64, maximum: 86400.0, minimum: 10.0, nullable: true, type: integer}
                         tolerations:
                           description: 'Tolerations for node taints. Default: none.'
                           items:
                             description: A Kubernetes toleration.
                             properties:
-                              effect:
-                                description: 'Taint effect to match. Default: all effects.'
-                                enum: [NoSchedule, PreferNoSchedule, NoExecute]
-                                nullable: true
-                                type: string
-                              key:
-                                description: 'Taint key to match. Default: all keys.'
-                                maxLength: 317
-                                minLength: 1
-                                nullable: true
-                                type: string
-                              operator:
-                                description: '`Equal` matches key and value, `Exists` only the key. Default: `Equal`.'
-                                enum: [Equal, Exists]
-                                nullable: true
-                                type: string
-                              tolerationSeconds:
-                                description: 'Seconds to tolerate a `NoExecute` taint. Default: forever.'
-                                format: int64
-                                minimum: 0.0
-                                nullable: true
-                                type: integer
-                              value:
-                                description: Taint value to match.
-                                maxLength: 63
-                                nullable: true
-                                type: string
+                              effect: {description: "Taint effect to match. Default: all effects.", enum: [NoSchedule, PreferNoSchedule, NoExecute], nullable: true, type: string}
+                              key: {description: "Taint key to match. Default: all keys.", maxLength: 317, minLength: 1, nullable: true, type: string}
+                              operator: {description: "`Equal` matches key and value, `Exists` only the key. Default: `Equal`.", enum: [Equal, Exists], nullable: true, type: string}
+                              tolerationSeconds: {description: "Seconds to tolerate a `NoExecute` taint. Default: forever.", format: int64, minimum: 0.0, nullable: true, type: integer}
+                              value: {description: "Taint value to match.", maxLength: 63, nullable: true, type: string}
                             type: object
                             x-kubernetes-validations:
                             - message: 'pods.tolerations[]: value must not be set when operator is Exists'
@@ -1136,20 +750,9 @@ spec:
                           items:
                             description: A topology spread constraint.
                             properties:
-                              maxSkew:
-                                description: Maximum difference in pod count between two topology domains.
-                                format: int32
-                                minimum: 1.0
-                                type: integer
-                              topologyKey:
-                                description: Node label that defines the topology domains.
-                                maxLength: 317
-                                minLength: 1
-                                type: string
-                              whenUnsatisfiable:
-                                description: If the constraint cannot be met, `DoNotSchedule` leaves the pod pending and `ScheduleAnyway` schedules it.
-                                enum: [DoNotSchedule, ScheduleAnyway]
-                                type: string
+                              maxSkew: {description: "Maximum difference in pod count between two topology domains.", format: int32, minimum: 1.0, type: integer}
+                              topologyKey: {description: "Node label that defines the topology domains.", maxLength: 317, minLength: 1, type: string}
+                              whenUnsatisfiable: {description: "If the constraint cannot be met, `DoNotSchedule` leaves the pod pending and `ScheduleAnyway` schedules it.", enum: [DoNotSchedule, ScheduleAnyway], type: string}
                             required: [maxSkew, topologyKey, whenUnsatisfiable]
                             type: object
                           maxItems: 8
@@ -1163,50 +766,16 @@ spec:
                           items:
                             description: A volume and its mount. Set exactly one volume source.
                             properties:
-                              configMap:
-                                description: A `ConfigMapVolumeSource`.
-                                type: object
-                                x-kubernetes-preserve-unknown-fields: true
-                              csi:
-                                description: A `CSIVolumeSource`.
-                                type: object
-                                x-kubernetes-preserve-unknown-fields: true
-                              emptyDir:
-                                description: An `EmptyDirVolumeSource`.
-                                type: object
-                                x-kubernetes-preserve-unknown-fields: true
-                              mountPath:
-                                description: Absolute path in the container.
-                                maxLength: 256
-                                pattern: ^(/[A-Za-z0-9_.-]+)+$
-                                type: string
-                              name:
-                                description: Volume name, unique in the pod.
-                                maxLength: 63
-                                pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
-                                type: string
-                              persistentVolumeClaim:
-                                description: A `PersistentVolumeClaimVolumeSource`. All pods share this PVC.
-                                type: object
-                                x-kubernetes-preserve-unknown-fields: true
-                              projected:
-                                description: A `ProjectedVolumeSource`.
-                                type: object
-                                x-kubernetes-preserve-unknown-fields: true
-                              readOnly:
-                                description: 'Mounts the volume read-only. Default: `false`.'
-                                nullable: true
-                                type: boolean
-                              secret:
-                                description: A `SecretVolumeSource`.
-                                type: object
-                                x-kubernetes-preserve-unknown-fields: true
-                              subPath:
-                                description: 'Path within the volume to mount. Default: its root.'
-                                maxLength: 256
-                                nullable: true
-                                pattern: ^[A-Za-z0-9_-][A-Za-z0-9_.-]*(/[A-Za-z0-9_-][A-Za-z0-9_.-]*)*$
-                                type: string
+                              configMap: {description: "A `ConfigMapVolumeSource`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                              csi: {description: "A `CSIVolumeSource`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                              emptyDir: {description: "An `EmptyDirVolumeSource`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                              mountPath: {description: "Absolute path in the container.", maxLength: 256, pattern: "^(/[A-Za-z0-9_.-]+)+$", type: string}
+                              name: {description: "Volume name, unique in the pod.", maxLength: 63, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$", type: string}
+                              persistentVolumeClaim: {description: "A `PersistentVolumeClaimVolumeSource`. All pods share this PVC.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                              projected: {description: "A `ProjectedVolumeSource`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                              readOnly: {description: "Mounts the volume read-only. Default: `false`.", nullable: true, type: boolean}
+                              secret: {description: "A `SecretVolumeSource`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                              subPath: {description: "Path within the volume to mount. Default: its root.", maxLength: 256, nullable: true, pattern: "^[A-Za-z0-9_-][A-Za-z0-9_.-]*(/[A-Za-z0-9_-][A-Za-z0-9_.-]*)*$", type: string}
                             required: [mountPath, name]
                             type: object
                             x-kubernetes-validations:
@@ -1224,12 +793,7 @@ spec:
                           - message: 'pods.volumes[].mountPath: two volumes are mounted at the same path'
                             rule: self.all(v, self.exists_one(o, o.mountPath == v.mountPath))
                       type: object
-                    replicas:
-                      description: Number of nodes. Scaling down removes the nodes in `leaving`, then those with the highest IDs. The operator first moves their replicas to other brokers and removes them from the quorum.
-                      format: int32
-                      maximum: 1000.0
-                      minimum: 0.0
-                      type: integer
+                    replicas: {description: "Number of nodes. Scaling down removes the nodes in `leaving`, then those with the highest IDs. The operator first moves their replicas to other brokers and removes them from the quorum.", format: int32, maximum: 1000.0, minimum: 0.0, type: integer}
                     resources:
                       description: 'CPU and memory for this pool. Replaces `spec.resources` as a whole. Default: `spec.resources`.'
                       nullable: true
@@ -1262,10 +826,7 @@ spec:
                         rule: '!has(self.requests) || !has(self.limits) || self.requests.all(k, !(k in self.limits) || quantity(string(self.requests[k])).compareTo(quantity(string(self.limits[k]))) <= 0)'
                     roles:
                       description: 'KRaft roles of the nodes: `broker`, `controller` or both. Changes cause a rolling restart of the pool. A node leaves the quorum before it loses `controller`. The `broker` role cannot be removed.'
-                      items:
-                        description: KRaft role of a node.
-                        enum: [broker, controller]
-                        type: string
+                      items: {description: "KRaft role of a node.", enum: [broker, controller], type: string}
                       maxItems: 2
                       minItems: 1
                       type: array
@@ -1276,26 +837,17 @@ spec:
                     storage:
                       description: Storage of each node.
                       properties:
-                        deletionPolicy:
-                          default: Retain
-                          description: '`Retain` keeps the PVCs when a node is removed or the cluster is deleted. `Delete` deletes them. Retained PVCs are reused when the pool grows again or a cluster of the same name is created. Default: `Retain`.'
-                          enum: [Retain, Delete]
-                          type: string
+                        deletionPolicy: {default: Retain, description: "`Retain` keeps the PVCs when a node is removed or the cluster is deleted. `Delete` deletes them. Retained PVCs are reused when the pool grows again or a cluster of the same name is created. Default: `Retain`.", enum: [Retain, Delete], type: string}
                         metadata:
                           description: Labels and annotations for the PVCs. Changes need no restart.
                           properties:
                             annotations:
-                              additionalProperties:
-                                maxLength: 8192
-                                type: string
+                              additionalProperties: {maxLength: 8192, type: string}
                               description: Additional annotations.
                               maxProperties: 32
                               type: object
                             labels:
-                              additionalProperties:
-                                maxLength: 63
-                                pattern: ^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$
-                                type: string
+                              additionalProperties: {maxLength: 63, pattern: "^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$", type: string}
                               description: Additional labels.
                               maxProperties: 32
                               type: object
@@ -1305,17 +857,8 @@ spec:
                             rule: '!has(self.labels) || self.labels.all(k, !k.startsWith(''ottla.dev/'') && !(k in [''app.kubernetes.io/name'', ''app.kubernetes.io/instance'', ''app.kubernetes.io/managed-by'']))'
                           - message: 'metadata.annotations: ottla.dev/* is reserved for the operator'
                             rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''ottla.dev/''))'
-                        size:
-                          description: '`sizeLimit` of the `emptyDir`, such as `2Gi`, for type `ephemeral`. Kubernetes evicts a pod that exceeds it, which deletes its data. Changes cause a rolling restart. Default: no limit.'
-                          maxLength: 32
-                          nullable: true
-                          pattern: ^[0-9]+(\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$
-                          type: string
-                        type:
-                          description: '`persistent` stores data in PVCs. `ephemeral` stores it in an `emptyDir`, which is deleted with its pod, and is meant for tests. Cannot be changed. Default: `persistent`.'
-                          enum: [persistent, ephemeral]
-                          nullable: true
-                          type: string
+                        size: {description: "`sizeLimit` of the `emptyDir`, such as `2Gi`, for type `ephemeral`. Kubernetes evicts a pod that exceeds it, which deletes its data. Changes cause a rolling restart. Default: no limit.", maxLength: 32, nullable: true, pattern: "^[0-9]+(\\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$", type: string}
+                        type: {description: "`persistent` stores data in PVCs. `ephemeral` stores it in an `emptyDir`, which is deleted with its pod, and is meant for tests. Cannot be changed. Default: `persistent`.", enum: [persistent, ephemeral], nullable: true, type: string}
                         volumes:
                           description: Volumes of each node. Each is one PVC and one log directory, so several give JBOD storage. The first also stores the metadata log and cannot be removed or reordered. Required for persistent storage.
                           items:
@@ -1325,43 +868,14 @@ spec:
                                 description: 'Expands the PVC automatically as it fills, starting from `size`. Only for pools with the `broker` role. Default: disabled.'
                                 nullable: true
                                 properties:
-                                  at:
-                                    default: 80
-                                    description: 'File system usage, in percent, above which the PVC is expanded. Default: `80`.'
-                                    format: int32
-                                    maximum: 90.0
-                                    minimum: 20.0
-                                    type: integer
-                                  by:
-                                    default: 25%
-                                    description: 'Size of each expansion: a percentage of the current size, or a quantity such as `100Gi`. Default: `25%`.'
-                                    maxLength: 32
-                                    pattern: ^([1-9][0-9]{0,2}%|[0-9]+(\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?)$
-                                    type: string
-                                  max:
-                                    description: Maximum size, such as `1Ti`. Must be at least `size`.
-                                    maxLength: 32
-                                    pattern: ^[0-9]+(\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$
-                                    type: string
+                                  at: {default: 80, description: "File system usage, in percent, above which the PVC is expanded. Default: `80`.", format: int32, maximum: 90.0, minimum: 20.0, type: integer}
+                                  by: {default: "25%", description: "Size of each expansion: a percentage of the current size, or a quantity such as `100Gi`. Default: `25%`.", maxLength: 32, pattern: "^([1-9][0-9]{0,2}%|[0-9]+(\\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?)$", type: string}
+                                  max: {description: "Maximum size, such as `1Ti`. Must be at least `size`.", maxLength: 32, pattern: "^[0-9]+(\\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$", type: string}
                                 required: [max]
                                 type: object
-                              class:
-                                description: 'StorageClass name. Cannot be changed. Default: the default StorageClass.'
-                                maxLength: 253
-                                minLength: 1
-                                nullable: true
-                                type: string
-                              id:
-                                description: Volume ID, unique in the pool. The PVC is named `data-VOLUME-CLUSTER-POOL-ID`.
-                                format: int32
-                                maximum: 99.0
-                                minimum: 0.0
-                                type: integer
-                              size:
-                                description: Requested size, such as `20Gi`. Increasing it expands the PVCs if the StorageClass allows expansion. PVCs never shrink.
-                                maxLength: 32
-                                pattern: ^[0-9]+(\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$
-                                type: string
+                              class: {description: "StorageClass name. Cannot be changed. Default: the default StorageClass.", maxLength: 253, minLength: 1, nullable: true, type: string}
+                              id: {description: "Volume ID, unique in the pool. The PVC is named `data-VOLUME-CLUSTER-POOL-ID`.", format: int32, maximum: 99.0, minimum: 0.0, type: integer}
+                              size: {description: "Requested size, such as `20Gi`. Increasing it expands the PVCs if the StorageClass allows expansion. PVCs never shrink.", maxLength: 32, pattern: "^[0-9]+(\\.[0-9]+)?([kMGTPE]|[KMGTPE]i)?$", type: string}
                             required: [id, size]
                             type: object
                             x-kubernetes-validations:
@@ -1402,34 +916,17 @@ spec:
                     description: Affinity rules. `{}` disables the default, a preferred anti-affinity across zones.
                     nullable: true
                     properties:
-                      nodeAffinity:
-                        description: A Kubernetes `NodeAffinity`.
-                        type: object
-                        x-kubernetes-preserve-unknown-fields: true
-                      podAffinity:
-                        description: A Kubernetes `PodAffinity`.
-                        type: object
-                        x-kubernetes-preserve-unknown-fields: true
-                      podAntiAffinity:
-                        description: A Kubernetes `PodAntiAffinity`.
-                        type: object
-                        x-kubernetes-preserve-unknown-fields: true
+                      nodeAffinity: {description: "A Kubernetes `NodeAffinity`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                      podAffinity: {description: "A Kubernetes `PodAffinity`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                      podAntiAffinity: {description: "A Kubernetes `PodAntiAffinity`.", type: object, x-kubernetes-preserve-unknown-fields: true}
                     type: object
                   env:
                     description: Environment variables of the broker container. Set broker properties in `spec.config` instead.
                     items:
                       description: An environment variable.
                       properties:
-                        name:
-                          description: Variable name. `KAFKA_` variables require `valueFrom`.
-                          maxLength: 253
-                          pattern: ^[A-Za-z_][A-Za-z0-9_]*$
-                          type: string
-                        value:
-                          description: Literal value. `$(NAME)` expands to another variable.
-                          maxLength: 8192
-                          nullable: true
-                          type: string
+                        name: {description: "Variable name. `KAFKA_` variables require `valueFrom`.", maxLength: 253, pattern: "^[A-Za-z_][A-Za-z0-9_]*$", type: string}
+                        value: {description: "Literal value. `$(NAME)` expands to another variable.", maxLength: 8192, nullable: true, type: string}
                         valueFrom:
                           description: Source of the value. Set exactly one field.
                           nullable: true
@@ -1438,48 +935,20 @@ spec:
                               description: A key of a ConfigMap.
                               nullable: true
                               properties:
-                                key:
-                                  description: Key to read.
-                                  maxLength: 253
-                                  minLength: 1
-                                  type: string
-                                name:
-                                  description: ConfigMap or Secret name.
-                                  maxLength: 253
-                                  pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                                  type: string
-                                optional:
-                                  description: 'Whether the key may be missing. Default: `false`.'
-                                  nullable: true
-                                  type: boolean
+                                key: {description: "Key to read.", maxLength: 253, minLength: 1, type: string}
+                                name: {description: "ConfigMap or Secret name.", maxLength: 253, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                                optional: {description: "Whether the key may be missing. Default: `false`.", nullable: true, type: boolean}
                               required: [key, name]
                               type: object
-                            fieldRef:
-                              description: A pod field, as a Kubernetes `ObjectFieldSelector`.
-                              type: object
-                              x-kubernetes-preserve-unknown-fields: true
-                            resourceFieldRef:
-                              description: A container resource, as a Kubernetes `ResourceFieldSelector`.
-                              type: object
-                              x-kubernetes-preserve-unknown-fields: true
+                            fieldRef: {description: "A pod field, as a Kubernetes `ObjectFieldSelector`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                            resourceFieldRef: {description: "A container resource, as a Kubernetes `ResourceFieldSelector`.", type: object, x-kubernetes-preserve-unknown-fields: true}
                             secretKeyRef:
                               description: A key of a Secret.
                               nullable: true
                               properties:
-                                key:
-                                  description: Key to read.
-                                  maxLength: 253
-                                  minLength: 1
-                                  type: string
-                                name:
-                                  description: ConfigMap or Secret name.
-                                  maxLength: 253
-                                  pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                                  type: string
-                                optional:
-                                  description: 'Whether the key may be missing. Default: `false`.'
-                                  nullable: true
-                                  type: boolean
+                                key: {description: "Key to read.", maxLength: 253, minLength: 1, type: string}
+                                name: {description: "ConfigMap or Secret name.", maxLength: 253, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                                optional: {description: "Whether the key may be missing. Default: `false`.", nullable: true, type: boolean}
                               required: [key, name]
                               type: object
                           type: object
@@ -1504,11 +973,7 @@ spec:
                     items:
                       description: A Secret in the same namespace.
                       properties:
-                        name:
-                          description: Secret name.
-                          maxLength: 253
-                          pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                          type: string
+                        name: {description: "Secret name.", maxLength: 253, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
                       required: [name]
                       type: object
                     maxItems: 8
@@ -1520,50 +985,21 @@ spec:
                     description: 'Timing of the liveness probe. Default: every 10 seconds, 6 failures.'
                     nullable: true
                     properties:
-                      failureThreshold:
-                        description: Consecutive failures after which the probe fails.
-                        format: int32
-                        maximum: 100.0
-                        minimum: 1.0
-                        nullable: true
-                        type: integer
-                      initialDelaySeconds:
-                        description: 'Seconds before the first probe. Default: `0`.'
-                        format: int32
-                        maximum: 3600.0
-                        minimum: 0.0
-                        nullable: true
-                        type: integer
-                      periodSeconds:
-                        description: Seconds between probes.
-                        format: int32
-                        maximum: 300.0
-                        minimum: 1.0
-                        nullable: true
-                        type: integer
-                      timeoutSeconds:
-                        description: 'Probe timeout in seconds. Default: `2`.'
-                        format: int32
-                        maximum: 300.0
-                        minimum: 1.0
-                        nullable: true
-                        type: integer
+                      failureThreshold: {description: "Consecutive failures after which the probe fails.", format: int32, maximum: 100.0, minimum: 1.0, nullable: true, type: integer}
+                      initialDelaySeconds: {description: "Seconds before the first probe. Default: `0`.", format: int32, maximum: 3600.0, minimum: 0.0, nullable: true, type: integer}
+                      periodSeconds: {description: "Seconds between probes.", format: int32, maximum: 300.0, minimum: 1.0, nullable: true, type: integer}
+                      timeoutSeconds: {description: "Probe timeout in seconds. Default: `2`.", format: int32, maximum: 300.0, minimum: 1.0, nullable: true, type: integer}
                     type: object
                   metadata:
                     description: Labels and annotations for the pods.
                     properties:
                       annotations:
-                        additionalProperties:
-                          maxLength: 8192
-                          type: string
+                        additionalProperties: {maxLength: 8192, type: string}
                         description: Additional annotations.
                         maxProperties: 32
                         type: object
                       labels:
-                        additionalProperties:
-                          maxLength: 63
-                          pattern: ^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$
-                          type: string
+                        additionalProperties: {maxLength: 63, pattern: "^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$", type: string}
                         description: Additional labels.
                         maxProperties: 32
                         type: object
@@ -1574,97 +1010,32 @@ spec:
                     - message: 'metadata.annotations: ottla.dev/* is reserved for the operator'
                       rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''ottla.dev/''))'
                   nodeSelector:
-                    additionalProperties:
-                      maxLength: 63
-                      pattern: ^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$
-                      type: string
+                    additionalProperties: {maxLength: 63, pattern: "^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$", type: string}
                     description: Labels that a Kubernetes node must have to run the pods.
                     maxProperties: 32
                     type: object
-                  priorityClassName:
-                    description: 'PriorityClass of the pods. Default: the default PriorityClass.'
-                    maxLength: 253
-                    nullable: true
-                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                    type: string
+                  priorityClassName: {description: "PriorityClass of the pods. Default: the default PriorityClass.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
                   readinessProbe:
                     description: 'Timing of the readiness probe. Default: every second, 5 failures.'
                     nullable: true
                     properties:
-                      failureThreshold:
-                        description: Consecutive failures after which the probe fails.
-                        format: int32
-                        maximum: 100.0
-                        minimum: 1.0
-                        nullable: true
-                        type: integer
-                      initialDelaySeconds:
-                        description: 'Seconds before the first probe. Default: `0`.'
-                        format: int32
-                        maximum: 3600.0
-                        minimum: 0.0
-                        nullable: true
-                        type: integer
-                      periodSeconds:
-                        description: Seconds between probes.
-                        format: int32
-                        maximum: 300.0
-                        minimum: 1.0
-                        nullable: true
-                        type: integer
-                      timeoutSeconds:
-                        description: 'Probe timeout in seconds. Default: `2`.'
-                        format: int32
-                        maximum: 300.0
-                        minimum: 1.0
-                        nullable: true
-                        type: integer
+                      failureThreshold: {description: "Consecutive failures after which the probe fails.", format: int32, maximum: 100.0, minimum: 1.0, nullable: true, type: integer}
+                      initialDelaySeconds: {description: "Seconds before the first probe. Default: `0`.", format: int32, maximum: 3600.0, minimum: 0.0, nullable: true, type: integer}
+                      periodSeconds: {description: "Seconds between probes.", format: int32, maximum: 300.0, minimum: 1.0, nullable: true, type: integer}
+                      timeoutSeconds: {description: "Probe timeout in seconds. Default: `2`.", format: int32, maximum: 300.0, minimum: 1.0, nullable: true, type: integer}
                     type: object
-                  serviceAccountName:
-                    description: 'ServiceAccount of the pods. Its token is not mounted. Default: `default`.'
-                    maxLength: 253
-                    nullable: true
-                    pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                    type: string
-                  terminationGracePeriodSeconds:
-                    description: 'Seconds allowed for a graceful shutdown (leader handover and flush). Default: `120`.'
-                    format: int64
-                    maximum: 86400.0
-                    minimum: 10.0
-                    nullable: true
-                    type: integer
+                  serviceAccountName: {description: "ServiceAccount of the pods. Its token is not mounted. Default: `default`.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                  terminationGracePeriodSeconds: {description: "Seconds allowed for a graceful shutdown (leader handover and flush). Default: `120`.", format: int64, maximum: 86400.0, minimum: 10.0, nullable: true, type: integer}
                   tolerations:
                     description: 'Tolerations for node taints. Default: none.'
                     items:
                       description: A Kubernetes toleration.
                       properties:
-                        effect:
-                          description: 'Taint effect to match. Default: all effects.'
-                          enum: [NoSchedule, PreferNoSchedule, NoExecute]
-                          nullable: true
-                          type: string
-                        key:
-                          description: 'Taint key to match. Default: all keys.'
-                          maxLength: 317
-                          minLength: 1
-                          nullable: true
-                          type: string
-                        operator:
-                          description: '`Equal` matches key and value, `Exists` only the key. Default: `Equal`.'
-                          enum: [Equal, Exists]
-                          nullable: true
-                          type: string
-                        tolerationSeconds:
-                          description: 'Seconds to tolerate a `NoExecute` taint. Default: forever.'
-                          format: int64
-                          minimum: 0.0
-                          nullable: true
-                          type: integer
-                        value:
-                          description: Taint value to match.
-                          maxLength: 63
-                          nullable: true
-                          type: string
+                        effect: {description: "Taint effect to match. Default: all effects.", enum: [NoSchedule, PreferNoSchedule, NoExecute], nullable: true, type: string}
+                        key: {description: "Taint key to match. Default: all keys.", maxLength: 317, minLength: 1, nullable: true, type: string}
+                        operator: {description: "`Equal` matches key and value, `Exists` only the key. Default: `Equal`.", enum: [Equal, Exists], nullable: true, type: string}
+                        tolerationSeconds: {description: "Seconds to tolerate a `NoExecute` taint. Default: forever.", format: int64, minimum: 0.0, nullable: true, type: integer}
+                        value: {description: "Taint value to match.", maxLength: 63, nullable: true, type: string}
                       type: object
                       x-kubernetes-validations:
                       - message: 'pods.tolerations[]: value must not be set when operator is Exists'
@@ -1681,20 +1052,9 @@ spec:
                     items:
                       description: A topology spread constraint.
                       properties:
-                        maxSkew:
-                          description: Maximum difference in pod count between two topology domains.
-                          format: int32
-                          minimum: 1.0
-                          type: integer
-                        topologyKey:
-                          description: Node label that defines the topology domains.
-                          maxLength: 317
-                          minLength: 1
-                          type: string
-                        whenUnsatisfiable:
-                          description: If the constraint cannot be met, `DoNotSchedule` leaves the pod pending and `ScheduleAnyway` schedules it.
-                          enum: [DoNotSchedule, ScheduleAnyway]
-                          type: string
+                        maxSkew: {description: "Maximum difference in pod count between two topology domains.", format: int32, minimum: 1.0, type: integer}
+                        topologyKey: {description: "Node label that defines the topology domains.", maxLength: 317, minLength: 1, type: string}
+                        whenUnsatisfiable: {description: "If the constraint cannot be met, `DoNotSchedule` leaves the pod pending and `ScheduleAnyway` schedules it.", enum: [DoNotSchedule, ScheduleAnyway], type: string}
                       required: [maxSkew, topologyKey, whenUnsatisfiable]
                       type: object
                     maxItems: 8
@@ -1708,50 +1068,16 @@ spec:
                     items:
                       description: A volume and its mount. Set exactly one volume source.
                       properties:
-                        configMap:
-                          description: A `ConfigMapVolumeSource`.
-                          type: object
-                          x-kubernetes-preserve-unknown-fields: true
-                        csi:
-                          description: A `CSIVolumeSource`.
-                          type: object
-                          x-kubernetes-preserve-unknown-fields: true
-                        emptyDir:
-                          description: An `EmptyDirVolumeSource`.
-                          type: object
-                          x-kubernetes-preserve-unknown-fields: true
-                        mountPath:
-                          description: Absolute path in the container.
-                          maxLength: 256
-                          pattern: ^(/[A-Za-z0-9_.-]+)+$
-                          type: string
-                        name:
-                          description: Volume name, unique in the pod.
-                          maxLength: 63
-                          pattern: ^[a-z0-9]([-a-z0-9]*[a-z0-9])?$
-                          type: string
-                        persistentVolumeClaim:
-                          description: A `PersistentVolumeClaimVolumeSource`. All pods share this PVC.
-                          type: object
-                          x-kubernetes-preserve-unknown-fields: true
-                        projected:
-                          description: A `ProjectedVolumeSource`.
-                          type: object
-                          x-kubernetes-preserve-unknown-fields: true
-                        readOnly:
-                          description: 'Mounts the volume read-only. Default: `false`.'
-                          nullable: true
-                          type: boolean
-                        secret:
-                          description: A `SecretVolumeSource`.
-                          type: object
-                          x-kubernetes-preserve-unknown-fields: true
-                        subPath:
-                          description: 'Path within the volume to mount. Default: its root.'
-                          maxLength: 256
-                          nullable: true
-                          pattern: ^[A-Za-z0-9_-][A-Za-z0-9_.-]*(/[A-Za-z0-9_-][A-Za-z0-9_.-]*)*$
-                          type: string
+                        configMap: {description: "A `ConfigMapVolumeSource`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                        csi: {description: "A `CSIVolumeSource`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                        emptyDir: {description: "An `EmptyDirVolumeSource`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                        mountPath: {description: "Absolute path in the container.", maxLength: 256, pattern: "^(/[A-Za-z0-9_.-]+)+$", type: string}
+                        name: {description: "Volume name, unique in the pod.", maxLength: 63, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$", type: string}
+                        persistentVolumeClaim: {description: "A `PersistentVolumeClaimVolumeSource`. All pods share this PVC.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                        projected: {description: "A `ProjectedVolumeSource`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                        readOnly: {description: "Mounts the volume read-only. Default: `false`.", nullable: true, type: boolean}
+                        secret: {description: "A `SecretVolumeSource`.", type: object, x-kubernetes-preserve-unknown-fields: true}
+                        subPath: {description: "Path within the volume to mount. Default: its root.", maxLength: 256, nullable: true, pattern: "^[A-Za-z0-9_-][A-Za-z0-9_.-]*(/[A-Za-z0-9_-][A-Za-z0-9_.-]*)*$", type: string}
                       required: [mountPath, name]
                       type: object
                       x-kubernetes-validations:
@@ -1773,26 +1099,46 @@ spec:
                 description: 'Enables rack awareness: sets each broker''s `broker.rack` to its zone or region, so that replicas are spread across racks. If unset, brokers have no rack.'
                 nullable: true
                 properties:
-                  topologyKey:
-                    default: topology.kubernetes.io/zone
-                    description: 'Label of the Kubernetes node whose value becomes `broker.rack`. Requires Kubernetes 1.35 or later, which copies the zone and region labels to pods. Default: `topology.kubernetes.io/zone`.'
-                    enum: [topology.kubernetes.io/zone, topology.kubernetes.io/region]
-                    type: string
+                  clients:
+                    description: Derives the rack of consumers that set no `client.rack` from their address. Changes need no restart.
+                    nullable: true
+                    properties:
+                      fromNodes: {default: false, description: "Maps the `spec.podCIDRs` of each Kubernetes node to the node's rack.", type: boolean}
+                      listeners:
+                        description: Names of the listeners on which brokers see the clients' own addresses, without a proxy or NAT.
+                        items: {maxLength: 63, type: string}
+                        maxItems: 16
+                        minItems: 1
+                        type: array
+                      subnets:
+                        additionalProperties:
+                          items: {type: string}
+                          type: array
+                        description: CIDRs by rack, for clients whose addresses are not in the nodes' pod CIDRs.
+                        type: object
+                    required: [listeners]
+                    type: object
+                  topologyKey: {default: "topology.kubernetes.io/zone", description: "Label of the Kubernetes node whose value becomes `broker.rack`. Requires Kubernetes 1.35 or later, which copies the zone and region labels to pods. Default: `topology.kubernetes.io/zone`.", enum: ["topology.kubernetes.io/zone", "topology.kubernetes.io/region"], type: string}
                 type: object
               reassignment:
-                description: Controls partition reassignment when brokers are added or removed. Changes need no restart.
+                description: Controls partition reassignment when brokers are added or removed, and balancing by load. Changes need no restart.
                 properties:
-                  rebalance:
-                    default: auto
-                    description: '`auto` moves a share of the existing replicas and leaders to new brokers. With `never`, new brokers get only new partitions. Replicas are always moved off brokers that are removed. Default: `auto`.'
-                    enum: [auto, never]
-                    type: string
-                  throttle:
-                    default: 50Mi
-                    description: 'Replication throttle for reassignments, in bytes per second per broker and direction. A throttle already set on a broker or topic takes precedence. Default: `50Mi`.'
-                    maxLength: 16
-                    pattern: ^[1-9][0-9]{0,8}([kMG]|[KMG]i)?$
-                    type: string
+                  balance:
+                    description: Balances leaders by traffic and replicas by disk usage. Off if unset.
+                    nullable: true
+                    properties:
+                      excludeTopics:
+                        description: Regular expressions for the whole names of topics that stay in place, such as `audit-.*`.
+                        items: {maxLength: 256, minLength: 1, type: string}
+                        maxItems: 100
+                        type: array
+                      maxMovedPerDay: {default: "500Gi", description: "Maximum size of the replicas that balancing starts to copy in one day (UTC). `0` allows only leader changes. Default: `500Gi`.", maxLength: 16, pattern: "^[0-9]{1,6}([kMGT]|[KMGT]i)?$", type: string}
+                      mode: {default: propose, description: "`propose` only writes a proposal to `status.balance`. `auto` also applies it. Default: `propose`.", enum: [propose, auto], type: string}
+                      tolerancePercent: {default: 20, description: "How far a broker's traffic or disk usage may differ from its share. Default: 20.", format: int32, maximum: 90.0, minimum: 5.0, type: integer}
+                      windowMinutes: {default: 15, description: "Time over which traffic and sizes are averaged. Default: 15.", format: int32, maximum: 1440.0, minimum: 1.0, type: integer}
+                    type: object
+                  rebalance: {default: auto, description: "`auto` moves a share of the existing replicas and leaders to new brokers. With `never`, new brokers get only new partitions. Replicas are always moved off brokers that are removed. Default: `auto`.", enum: [auto, never], type: string}
+                  throttle: {default: "50Mi", description: "Replication throttle for reassignments, in bytes per second per broker and direction. A throttle already set on a broker or topic takes precedence. Default: `50Mi`.", maxLength: 16, pattern: "^[1-9][0-9]{0,8}([kMG]|[KMG]i)?$", type: string}
                 type: object
               resources:
                 description: 'CPU and memory for pools without their own `resources`. Changes cause a rolling restart. Default for a resource with neither a request nor a limit: a request of `100m` CPU or `128Mi` memory.'
@@ -1828,61 +1174,21 @@ spec:
                 description: Starts a new cluster from a backup. It is refused for a cluster that already has data, and ignored once the cluster is restored.
                 nullable: true
                 properties:
-                  allowOutdated:
-                    default: false
-                    description: Restores the backup although a cluster that was restored from it has a newer one.
-                    type: boolean
-                  allowPartial:
-                    default: false
-                    description: Also accepts a point in which partitions are behind. Its transactions can be incomplete.
-                    type: boolean
-                  clusterId:
-                    description: The `status.clusterId` of the cluster that was backed up. Required if the store has several backups.
-                    maxLength: 64
-                    nullable: true
-                    pattern: ^[A-Za-z0-9_-]+$
-                    type: string
-                  store:
-                    description: Name of the `KafkaObjectStore` with the backup, in the same namespace.
-                    maxLength: 253
-                    pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
-                    type: string
-                  time:
-                    description: 'Restores the last point up to this time, such as `2026-12-01T09:30:00Z`. Default: the newest point.'
-                    maxLength: 64
-                    nullable: true
-                    type: string
+                  allowOutdated: {default: false, description: "Restores the backup although a cluster that was restored from it has a newer one.", type: boolean}
+                  allowPartial: {default: false, description: "Also accepts a point in which partitions are behind. Its transactions can be incomplete.", type: boolean}
+                  clusterId: {description: "The `status.clusterId` of the cluster that was backed up. Required if the store has several backups.", maxLength: 64, nullable: true, pattern: "^[A-Za-z0-9_-]+$", type: string}
+                  store: {description: "Name of the `KafkaObjectStore` with the backup, in the same namespace.", maxLength: 253, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}
+                  time: {description: "Restores the last point up to this time, such as `2026-12-01T09:30:00Z`. Default: the newest point.", maxLength: 64, nullable: true, type: string}
                 required: [store]
                 type: object
               rollout:
                 description: 'Controls rolling restarts: pausing, approval, maintenance windows and concurrency.'
                 properties:
-                  approval:
-                    default: automatic
-                    description: '`automatic` starts a rolling restart when the spec changes. `manual` waits until the annotation `ottla.dev/approve` is set to `status.plan.id`. Default: `automatic`.'
-                    enum: [automatic, manual]
-                    type: string
-                  finalizeAfter:
-                    description: 'How long all nodes must run a new release before the operator upgrades `metadata.version`, `transaction.version`, `group.version`, `share.version` and `streams.version`. You can roll back until then. Use a duration such as `12h` or `7d`, or `never` to upgrade them yourself. Default: `1d`.'
-                    maxLength: 5
-                    nullable: true
-                    pattern: ^([1-9][0-9]{0,3}[smhd]|never)$
-                    type: string
-                  maxUnavailable:
-                    description: 'Maximum number of brokers that restart at the same time. Brokers restart together only if they share no partition, and only after one broker has restarted successfully. Controllers always restart one at a time. Default: `1`.'
-                    format: int32
-                    maximum: 100.0
-                    minimum: 1.0
-                    nullable: true
-                    type: integer
-                  paused:
-                    description: 'Pauses the rolling restart. A node that is already restarting finishes. Default: `false`.'
-                    type: boolean
-                  unprotected:
-                    default: proceed
-                    description: 'Policy for restarts that always cause downtime: a partition has one replica or only `min.insync.replicas` replicas, or the quorum has one or two voters. `proceed` restarts the node anyway. `wait` skips it, except in a single-node cluster. Default: `proceed`.'
-                    enum: [proceed, wait]
-                    type: string
+                  approval: {default: automatic, description: "`automatic` starts a rolling restart when the spec changes. `manual` waits until the annotation `ottla.dev/approve` is set to `status.plan.id`. Default: `automatic`.", enum: [automatic, manual], type: string}
+                  finalizeAfter: {description: "How long all nodes must run a new release before the operator upgrades `metadata.version`, `transaction.version`, `group.version`, `share.version` and `streams.version`. You can roll back until then. Use a duration such as `12h` or `7d`, or `never` to upgrade them yourself. Default: `1d`.", maxLength: 5, nullable: true, pattern: "^([1-9][0-9]{0,3}[smhd]|never)$", type: string}
+                  maxUnavailable: {description: "Maximum number of brokers that restart at the same time. Brokers restart together only if they share no partition, and only after one broker has restarted successfully. Controllers always restart one at a time. Default: `1`.", format: int32, maximum: 100.0, minimum: 1.0, nullable: true, type: integer}
+                  paused: {description: "Pauses the rolling restart. A node that is already restarting finishes. Default: `false`.", type: boolean}
+                  unprotected: {default: proceed, description: "Policy for restarts that always cause downtime: a partition has one replica or only `min.insync.replicas` replicas, or the quorum has one or two voters. `proceed` restarts the node anyway. `wait` skips it, except in a single-node cluster. Default: `proceed`.", enum: [proceed, wait], type: string}
                   windows:
                     description: 'Maintenance windows. A node starts its restart only inside a window, unless the plan is approved with `ottla.dev/approve`. Default: any time.'
                     items:
@@ -1890,23 +1196,12 @@ spec:
                       properties:
                         days:
                           description: 'Days on which the window starts. Default: every day.'
-                          items:
-                            description: A day of the week.
-                            enum: [Monday, Tuesday, Wednesday, Thursday, Friday, Saturday, Sunday]
-                            type: string
+                          items: {description: "A day of the week.", enum: [Monday, Tuesday, Wednesday, Thursday, Friday, Saturday, Sunday], type: string}
                           maxItems: 7
                           minItems: 1
                           type: array
-                        from:
-                          description: Start time in UTC, such as `22:00`.
-                          maxLength: 5
-                          pattern: ^([01][0-9]|2[0-3]):[0-5][0-9]$
-                          type: string
-                        to:
-                          description: End time in UTC. If it is not later than `from`, the window ends on the next day.
-                          maxLength: 5
-                          pattern: ^([01][0-9]|2[0-3]):[0-5][0-9]$
-                          type: string
+                        from: {description: "Start time in UTC, such as `22:00`.", maxLength: 5, pattern: "^([01][0-9]|2[0-3]):[0-5][0-9]$", type: string}
+                        to: {description: "End time in UTC. If it is not later than `from`, the window ends on the next day.", maxLength: 5, pattern: "^([01][0-9]|2[0-3]):[0-5][0-9]$", type: string}
                       required: [from, to]
                       type: object
                     maxItems: 16
@@ -1922,104 +1217,38 @@ spec:
                     description: The clients CA, which signs the certificates of KafkaUsers.
                     nullable: true
                     properties:
-                      generation:
-                        description: Change this number to rotate the operator-generated CA, including its private key.
-                        format: int64
-                        minimum: 0.0
-                        nullable: true
-                        type: integer
-                      leadSeconds:
-                        description: 'For a rotation that you request, the seconds for which the new CA is trusted before it starts signing. Default: `0`, or 180 days for a cluster CA that the previous CA cannot cross-sign.'
-                        format: int64
-                        minimum: 0.0
-                        nullable: true
-                        type: integer
-                      secretName:
-                        description: 'Name of a Secret with your own CA in `tls.crt` and `tls.key`. Use a CA that signs certificates only for this cluster. Default: the operator generates a CA.'
-                        maxLength: 253
-                        nullable: true
-                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                        type: string
-                      trustFormer:
-                        description: 'Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they expire.'
-                        nullable: true
-                        type: boolean
+                      generation: {description: "Change this number to rotate the operator-generated CA, including its private key.", format: int64, minimum: 0.0, nullable: true, type: integer}
+                      leadSeconds: {description: "For a rotation that you request, the seconds for which the new CA is trusted before it starts signing. Default: `0`, or 180 days for a cluster CA that the previous CA cannot cross-sign.", format: int64, minimum: 0.0, nullable: true, type: integer}
+                      secretName: {description: "Name of a Secret with your own CA in `tls.crt` and `tls.key`. Use a CA that signs certificates only for this cluster. Default: the operator generates a CA.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                      trustFormer: {description: "Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they expire.", nullable: true, type: boolean}
                     type: object
                   clusterCa:
                     description: The cluster CA, which signs the certificates of the Kafka nodes.
                     nullable: true
                     properties:
-                      generation:
-                        description: Change this number to rotate the operator-generated CA, including its private key.
-                        format: int64
-                        minimum: 0.0
-                        nullable: true
-                        type: integer
-                      leadSeconds:
-                        description: 'For a rotation that you request, the seconds for which the new CA is trusted before it starts signing. Default: `0`, or 180 days for a cluster CA that the previous CA cannot cross-sign.'
-                        format: int64
-                        minimum: 0.0
-                        nullable: true
-                        type: integer
-                      secretName:
-                        description: 'Name of a Secret with your own CA in `tls.crt` and `tls.key`. Use a CA that signs certificates only for this cluster. Default: the operator generates a CA.'
-                        maxLength: 253
-                        nullable: true
-                        pattern: ^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$
-                        type: string
-                      trustFormer:
-                        description: 'Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they expire.'
-                        nullable: true
-                        type: boolean
+                      generation: {description: "Change this number to rotate the operator-generated CA, including its private key.", format: int64, minimum: 0.0, nullable: true, type: integer}
+                      leadSeconds: {description: "For a rotation that you request, the seconds for which the new CA is trusted before it starts signing. Default: `0`, or 180 days for a cluster CA that the previous CA cannot cross-sign.", format: int64, minimum: 0.0, nullable: true, type: integer}
+                      secretName: {description: "Name of a Secret with your own CA in `tls.crt` and `tls.key`. Use a CA that signs certificates only for this cluster. Default: the operator generates a CA.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$", type: string}
+                      trustFormer: {description: "Set to `false` to stop trusting previous CAs. If left in the spec, it also applies to later rotations that you request, but not to automatic renewals. Default: `true`, which trusts previous CAs until they expire.", nullable: true, type: boolean}
                     type: object
-                  quietSeconds:
-                    description: 'Observation period of permissive mode, in seconds. Set it longer than the longest idle time of any client. Default: `3600`.'
-                    format: int64
-                    maximum: 7776000.0
-                    minimum: 5.0
-                    nullable: true
-                    type: integer
-                  target:
-                    description: 'How `tls`, `authentication` and `authorization` take effect when added to a running cluster. `trial` keeps them in permissive mode: clients that would be rejected are admitted and listed in `status.security`. `closed` starts in permissive mode and enforces each setting after `quietSeconds` without such a client. `open` returns all settings to permissive mode, including enforced ones. If unset, settings are enforced immediately.'
-                    enum: [open, trial, closed]
-                    nullable: true
-                    type: string
+                  quietSeconds: {description: "Observation period of permissive mode, in seconds. Set it longer than the longest idle time of any client. Default: `3600`.", format: int64, maximum: 7776000.0, minimum: 5.0, nullable: true, type: integer}
+                  target: {description: "How `tls`, `authentication` and `authorization` take effect when added to a running cluster. `trial` keeps them in permissive mode: clients that would be rejected are admitted and listed in `status.security`. `closed` starts in permissive mode and enforces each setting after `quietSeconds` without such a client. `open` returns all settings to permissive mode, including enforced ones. If unset, settings are enforced immediately.", enum: [open, trial, closed], nullable: true, type: string}
                 type: object
               tieredStorage:
                 description: 'Enables tiered storage for topics with `remote.storage.enable: true`. Changes cause a rolling restart. While a topic is tiered, the operator refuses to remove the store or to change its location.'
                 nullable: true
                 properties:
-                  keyPrefix:
-                    description: 'Exact start of all object keys, to adopt segments that were written with this `rsm.config.key.prefix`. It can be empty. Neither the store''s prefix nor a slash is added. Default: `PREFIX/CLUSTER_ID/tiered/`.'
-                    maxLength: 256
-                    nullable: true
-                    pattern: ^$|^[A-Za-z0-9_=-][A-Za-z0-9._=-]*(/[A-Za-z0-9_=-][A-Za-z0-9._=-]*)*/?$
-                    type: string
-                  store:
-                    description: Name of a `KafkaObjectStore` in the same namespace.
-                    maxLength: 253
-                    pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
-                    type: string
+                  keyPrefix: {description: "Exact start of all object keys, to adopt segments that were written with this `rsm.config.key.prefix`. It can be empty. Neither the store's prefix nor a slash is added. Default: `PREFIX/CLUSTER_ID/tiered/`.", maxLength: 256, nullable: true, pattern: "^$|^[A-Za-z0-9_=-][A-Za-z0-9._=-]*(/[A-Za-z0-9_=-][A-Za-z0-9._=-]*)*/?$", type: string}
+                  store: {description: "Name of a `KafkaObjectStore` in the same namespace.", maxLength: 253, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}
                 required: [store]
                 type: object
               topicDeletion:
                 description: Safeguard against deleting many topics by accident.
                 nullable: true
                 properties:
-                  maxUnconfirmed:
-                    description: 'Maximum number of topics that are deleted at once without confirmation. If more KafkaTopics are deleted, their topics are kept, and the event `TopicDeletionHeld` gives the command to confirm. `0` requires confirmation for every deletion. Deleting all of a cluster''s KafkaTopics at once always needs confirmation if there are several. Default: no limit.'
-                    format: int32
-                    maximum: 1000000.0
-                    minimum: 0.0
-                    nullable: true
-                    type: integer
+                  maxUnconfirmed: {description: "Maximum number of topics that are deleted at once without confirmation. If more KafkaTopics are deleted, their topics are kept, and the event `TopicDeletionHeld` gives the command to confirm. `0` requires confirmation for every deletion. Deleting all of a cluster's KafkaTopics at once always needs confirmation if there are several. Default: no limit.", format: int32, maximum: 1000000.0, minimum: 0.0, nullable: true, type: integer}
                 type: object
-              version:
-                description: 'Ottla version of the brokers, such as `0.1.0`, used as the tag of the broker image. Cannot be combined with `image`. Default: the operator''s version. After an operator upgrade, brokers move to the new default when the spec next changes or `status.plan` is approved.'
-                maxLength: 128
-                nullable: true
-                pattern: ^[A-Za-z0-9_][A-Za-z0-9_.-]*$
-                type: string
+              version: {description: "Ottla version of the brokers, such as `0.1.0`, used as the tag of the broker image. Cannot be combined with `image`. Default: the operator's version. After an operator upgrade, brokers move to the new default when the spec next changes or `status.plan` is approved.", maxLength: 128, nullable: true, pattern: "^[A-Za-z0-9_][A-Za-z0-9_.-]*$", type: string}
             required: [listeners, nodePools]
             type: object
             x-kubernetes-validations:
@@ -2039,68 +1268,73 @@ spec:
             description: Observed state of the Kafka cluster.
             nullable: true
             properties:
-              appliedBackup:
-                description: The operator's record of the last accepted backup and restore settings. Its format is internal.
-                nullable: true
-                type: string
-              appliedStore:
-                description: The operator's record of the last accepted `KafkaObjectStore`, without credentials. It stays in effect while the store is missing or a change is refused. Its format is internal.
-                nullable: true
-                type: string
+              appliedBackup: {description: "The operator's record of the last accepted backup and restore settings. Its format is internal.", nullable: true, type: string}
+              appliedStore: {description: "The operator's record of the last accepted `KafkaObjectStore`, without credentials. It stays in effect while the store is missing or a change is refused. Its format is internal.", nullable: true, type: string}
               backup:
                 description: State of the backup. Unset without `spec.backup`.
                 nullable: true
                 properties:
-                  lastDrill:
-                    description: When the last drill ended. The condition `DrillSucceeded` has its result.
-                    nullable: true
-                    type: string
-                  location:
-                    description: Bucket and key prefix of this cluster's backup.
-                    type: string
-                  newestPoint:
-                    description: The newest complete restore point, updated at least every five minutes.
-                    nullable: true
-                    type: string
-                  oldestPoint:
-                    description: The earliest time that can be restored.
-                    nullable: true
-                    type: string
-                  secrets:
-                    default: ''
-                    description: The CAs and the users' Secrets are not in the backup. `Exported` if `kubectl ottla backup export` has saved them, `ExportOutdated` if they have changed since, else `NotExported`.
-                    type: string
+                  lastDrill: {description: "When the last drill ended. The condition `DrillSucceeded` has its result.", nullable: true, type: string}
+                  location: {description: "Bucket and key prefix of this cluster's backup.", type: string}
+                  newestPoint: {description: "The newest complete restore point, updated at least every five minutes.", nullable: true, type: string}
+                  oldestPoint: {description: "The earliest time that can be restored.", nullable: true, type: string}
+                  secrets: {default: "", description: "The CAs and the users' Secrets are not in the backup. `Exported` if `kubectl ottla backup export` has saved them, `ExportOutdated` if they have changed since, else `NotExported`.", type: string}
                 required: [location]
                 type: object
-              clusterId:
-                description: Kafka cluster ID.
+              balance:
+                description: The measured load and the balancing proposal. Unset without `spec.reassignment.balance`.
                 nullable: true
-                type: string
+                properties:
+                  brokers:
+                    description: The load of each broker before and after the proposal.
+                    items:
+                      description: The load of one broker. Reassignments in progress count as complete.
+                      properties:
+                        capacityBytes: {default: 0, description: "Size of the broker's volumes.", format: int64, type: integer}
+                        diskBytes: {default: 0, description: "Size of the broker's replicas.", format: int64, type: integer}
+                        diskBytesAfter: {default: 0, description: "The same after the proposal.", format: int64, type: integer}
+                        id: {default: 0, description: "Node ID.", format: int32, type: integer}
+                        traffic: {default: 0, description: "Client bytes per second, in and out, of the partitions that prefer this broker as leader.", format: int64, type: integer}
+                        trafficAfter: {default: 0, description: "The same after the proposal.", format: int64, type: integer}
+                      type: object
+                    type: array
+                  day: {default: "", description: "The day (UTC) to which `movedBytes` refers.", type: string}
+                  diskSpreadPercent: {default: 0, description: "The largest difference between a broker's disk usage and its share.", format: int64, type: integer}
+                  leaderChanges: {default: 0, description: "Number of remaining leader changes.", format: int64, type: integer}
+                  message: {default: "", description: "Explains the state.", type: string}
+                  movedBytes: {default: 0, description: "Bytes counted against `maxMovedPerDay`.", format: int64, type: integer}
+                  remainingBytes: {default: 0, description: "Size of those replicas.", format: int64, type: integer}
+                  replicaMoves: {default: 0, description: "Number of remaining replica moves, including those in progress.", format: int64, type: integer}
+                  requested:
+                    description: The copies that were just requested. One that does not start is credited to the budget.
+                    items:
+                      description: A copy that has been charged to the budget.
+                      properties:
+                        broker: {default: 0, description: "The broker that gets the replica.", format: int32, type: integer}
+                        bytes: {default: 0, description: "Size of the replica.", format: int64, type: integer}
+                        partition: {default: 0, description: "Partition number.", format: int32, type: integer}
+                        topic: {default: "", description: "Topic name.", type: string}
+                      type: object
+                    type: array
+                  state: {default: "", description: "`Measuring`, `Balanced`, `Proposed`, `Moving`, `Waiting`, or `Limited` if no move can reach the tolerance.", type: string}
+                  steps:
+                    description: The first steps of the proposal.
+                    items: {type: string}
+                    type: array
+                  trafficSpreadPercent: {default: 0, description: "The largest difference between a broker's leader traffic and its share.", format: int64, type: integer}
+                type: object
+              clusterId: {description: "Kafka cluster ID.", nullable: true, type: string}
               conditions:
                 description: '`Ready`, `Progressing`, `Degraded`, `ListenersReady`, `ConfigurationApplied` and `VolumesReady`. `TransactionsEnding` (no hanging transactions) and `TopicsReplicated` (no single-replica topics in a multi-broker cluster) appear after they first become false. Tiered storage adds `StoreReachable` and `StoreFenced`. Backups add `BackupCurrent`, `DrillSucceeded` and `Restored`.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
-                    lastTransitionTime:
-                      description: lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.
-                      format: date-time
-                      type: string
-                    message:
-                      description: message is a human readable message indicating details about the transition. This may be an empty string.
-                      type: string
-                    observedGeneration:
-                      description: observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.
-                      format: int64
-                      type: integer
-                    reason:
-                      description: reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.
-                      type: string
-                    status:
-                      description: status of the condition, one of True, False, Unknown.
-                      type: string
-                    type:
-                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
-                      type: string
+                    lastTransitionTime: {description: "lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.", format: date-time, type: string}
+                    message: {description: "message is a human readable message indicating details about the transition. This may be an empty string.", type: string}
+                    observedGeneration: {description: "observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.", format: int64, type: integer}
+                    reason: {description: "reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.", type: string}
+                    status: {description: "status of the condition, one of True, False, Unknown.", type: string}
+                    type: {description: "type of condition in CamelCase or in foo.example.com/CamelCase.", type: string}
                   required: [lastTransitionTime, message, reason, status, type]
                   type: object
                 type: array
@@ -2110,78 +1344,34 @@ spec:
                 description: Pending upgrade of feature levels such as `metadata.version`, which prevents a rollback to releases without those levels. Unset if none is pending.
                 nullable: true
                 properties:
-                  at:
-                    description: Time at which the operator finalizes the levels. Unset if `spec.rollout.finalizeAfter` is `never`.
-                    format: date-time
-                    nullable: true
-                    type: string
-                  groupVersion:
-                    description: Target `group.version`. Unset if it does not change.
-                    format: int32
-                    nullable: true
-                    type: integer
-                  metadataVersion:
-                    description: Target `metadata.version`, such as `4.3-IV0`.
-                    type: string
-                  shareVersion:
-                    description: Target `share.version`. Unset if it does not change.
-                    format: int32
-                    nullable: true
-                    type: integer
-                  since:
-                    description: Time since which all nodes have supported these levels.
-                    format: date-time
-                    type: string
-                  streamsVersion:
-                    description: Target `streams.version`. Unset if it does not change.
-                    format: int32
-                    nullable: true
-                    type: integer
-                  transactionVersion:
-                    description: Target `transaction.version`. Unset if it does not change.
-                    format: int32
-                    nullable: true
-                    type: integer
+                  at: {description: "Time at which the operator finalizes the levels. Unset if `spec.rollout.finalizeAfter` is `never`.", format: date-time, nullable: true, type: string}
+                  groupVersion: {description: "Target `group.version`. Unset if it does not change.", format: int32, nullable: true, type: integer}
+                  metadataVersion: {description: "Target `metadata.version`, such as `4.3-IV0`.", type: string}
+                  shareVersion: {description: "Target `share.version`. Unset if it does not change.", format: int32, nullable: true, type: integer}
+                  since: {description: "Time since which all nodes have supported these levels.", format: date-time, type: string}
+                  streamsVersion: {description: "Target `streams.version`. Unset if it does not change.", format: int32, nullable: true, type: integer}
+                  transactionVersion: {description: "Target `transaction.version`. Unset if it does not change.", format: int32, nullable: true, type: integer}
                 required: [metadataVersion, since]
                 type: object
               lastValidSpecDigests:
                 description: SHA-256 digests of the last valid spec, two while it is being replaced. The operator ignores a record in the ConfigMap `CLUSTER.last-valid-spec` that matches none of them.
-                items:
-                  type: string
+                items: {type: string}
                 type: array
               listeners:
                 description: Connection details for each listener.
                 items:
                   description: Connection details for a listener.
                   properties:
-                    bootstrapServers:
-                      description: Value for the client property `bootstrap.servers`. Unset until the address is known.
-                      nullable: true
-                      type: string
-                    name:
-                      description: Listener name.
-                      type: string
+                    bootstrapServers: {description: "Value for the client property `bootstrap.servers`. Unset until the address is known.", nullable: true, type: string}
+                    name: {description: "Listener name.", type: string}
                     pending:
                       description: Reasons why clients cannot reach every broker yet, such as a load balancer without an address.
-                      items:
-                        type: string
+                      items: {type: string}
                       type: array
-                    saslMechanism:
-                      description: Value for the client property `sasl.mechanism`. If the listener has several, this is the strongest.
-                      nullable: true
-                      type: string
-                    securityProtocol:
-                      description: Value for the client property `security.protocol`.
-                      nullable: true
-                      type: string
-                    trustSecret:
-                      description: 'Name of the Secret with the CA certificates for clients: `ca.crt` (PEM), or the truststore `ca.p12` with `ca.password`.'
-                      nullable: true
-                      type: string
-                    type:
-                      description: Listener type.
-                      enum: [internal, cluster-ip, nodeport, loadbalancer, pod-ip]
-                      type: string
+                    saslMechanism: {description: "Value for the client property `sasl.mechanism`. If the listener has several, this is the strongest.", nullable: true, type: string}
+                    securityProtocol: {description: "Value for the client property `security.protocol`.", nullable: true, type: string}
+                    trustSecret: {description: "Name of the Secret with the CA certificates for clients: `ca.crt` (PEM), or the truststore `ca.p12` with `ca.password`.", nullable: true, type: string}
+                    type: {description: "Listener type.", enum: [internal, cluster-ip, gateway, nodeport, loadbalancer, pod-ip], type: string}
                   required: [name, type]
                   type: object
                 type: array
@@ -2192,22 +1382,18 @@ spec:
                 properties:
                   config:
                     description: Names of the dynamic broker properties.
-                    items:
-                      type: string
+                    items: {type: string}
                     type: array
                     x-kubernetes-list-type: set
                   loggers:
                     description: Names of the loggers.
-                    items:
-                      type: string
+                    items: {type: string}
                     type: array
                     x-kubernetes-list-type: set
                 type: object
               nodeIds:
                 description: IDs of the Kafka nodes.
-                items:
-                  format: int32
-                  type: integer
+                items: {format: int32, type: integer}
                 type: array
                 x-kubernetes-list-type: set
               nodes:
@@ -2215,147 +1401,86 @@ spec:
                 items:
                   description: State of a Kafka node.
                   properties:
-                    id:
-                      description: Kafka's `node.id`.
-                      format: int32
-                      type: integer
-                    name:
-                      description: Name of the node's StatefulSet and Service.
-                      type: string
-                    pending:
-                      description: Pending operation on this node, and what blocks it.
-                      nullable: true
-                      type: string
-                    pool:
-                      description: Name of the node pool.
-                      type: string
-                    rack:
-                      description: The `broker.rack` that the pod started with.
-                      nullable: true
-                      type: string
-                    ready:
-                      description: Whether the node's pod is ready.
-                      type: boolean
+                    id: {description: "Kafka's `node.id`.", format: int32, type: integer}
+                    name: {description: "Name of the node's StatefulSet and Service.", type: string}
+                    pending: {description: "Pending operation on this node, and what blocks it.", nullable: true, type: string}
+                    pool: {description: "Name of the node pool.", type: string}
+                    rack: {description: "The `broker.rack` that the pod started with.", nullable: true, type: string}
+                    ready: {description: "Whether the node's pod is ready.", type: boolean}
                   required: [id, name, pool, ready]
                   type: object
                 type: array
                 x-kubernetes-list-map-keys: [id]
                 x-kubernetes-list-type: map
-              observedGeneration:
-                description: The `metadata.generation` that this status describes.
-                format: int64
-                nullable: true
-                type: integer
-              operator:
-                description: Namespace and name of the Lease of the operator that manages this cluster. Unset if it is unmanaged.
-                nullable: true
-                type: string
+              observedGeneration: {description: "The `metadata.generation` that this status describes.", format: int64, nullable: true, type: integer}
+              operator: {description: "Namespace and name of the Lease of the operator that manages this cluster. Unset if it is unmanaged.", nullable: true, type: string}
               plan:
                 description: Pending restarts and their causes. Unset if no node needs a restart.
                 nullable: true
                 properties:
-                  approved:
-                    description: Whether the plan is approved. The approval lasts until the plan completes, even if the annotation is removed.
-                    type: boolean
-                  id:
-                    description: ID of the plan, derived from the desired state of all nodes. To approve the plan, set the annotation `ottla.dev/approve` to this value.
-                    type: string
+                  approved: {description: "Whether the plan is approved. The approval lasts until the plan completes, even if the annotation is removed.", type: boolean}
+                  id: {description: "ID of the plan, derived from the desired state of all nodes. To approve the plan, set the annotation `ottla.dev/approve` to this value.", type: string}
                   nodes:
                     description: Nodes to restart, in order. `spec.rollout.maxUnavailable` may let some restart together.
                     items:
                       description: A pending restart of one node.
                       properties:
-                        atRisk:
-                          description: The partition or quorum that is unavailable during the restart. Unset if there is none.
-                          nullable: true
-                          type: string
+                        atRisk: {description: "The partition or quorum that is unavailable during the restart. Unset if there is none.", nullable: true, type: string}
                         changes:
                           description: Changes that the restart applies.
-                          items:
-                            type: string
+                          items: {type: string}
                           type: array
-                        node:
-                          description: Node ID.
-                          format: int32
-                          type: integer
+                        node: {description: "Node ID.", format: int32, type: integer}
                       required: [changes, node]
                       type: object
                     type: array
-                  restart:
-                    description: Value of the `ottla.dev/restart` annotation that requested this restart. The request lasts until the plan completes, even if the annotation is removed.
-                    nullable: true
-                    type: string
+                  restart: {description: "Value of the `ottla.dev/restart` annotation that requested this restart. The request lasts until the plan completes, even if the annotation is removed.", nullable: true, type: string}
                 required: [id, nodes]
                 type: object
               reassignment:
                 description: Partition reassignments started by the operator. Unset if none are pending.
                 properties:
+                  balancing: {description: "Whether those partitions move to balance the load.", type: boolean}
                   cordoned:
                     description: IDs of brokers that get no new replicas because they are being removed.
-                    items:
-                      format: int32
-                      type: integer
+                    items: {format: int32, type: integer}
                     type: array
                   filling:
                     description: IDs of new brokers that have not received their share of replicas yet.
-                    items:
-                      format: int32
-                      type: integer
+                    items: {format: int32, type: integer}
                     type: array
-                  metadataOffset:
-                    description: Metadata log offset that includes all changes listed here.
-                    format: int64
-                    type: integer
+                  metadataOffset: {description: "Metadata log offset that includes all changes listed here.", format: int64, type: integer}
                   partitions:
                     description: Partitions that the operator is reassigning, as `topic-partition`.
-                    items:
-                      type: string
+                    items: {type: string}
                     type: array
                   throttledBrokers:
                     description: IDs of brokers on which the operator has set a replication throttle.
-                    items:
-                      format: int32
-                      type: integer
+                    items: {format: int32, type: integer}
                     type: array
                   throttledTopics:
                     description: Topics on which the operator has set throttled replicas.
-                    items:
-                      type: string
+                    items: {type: string}
                     type: array
                 type: object
               replicationDefaults:
                 description: Cluster size from which the default replication factors and `min.insync.replicas` are derived.
                 nullable: true
                 properties:
-                  brokers:
-                    description: Number of brokers, capped at 3.
-                    format: int32
-                    type: integer
-                  pending:
-                    description: Whether some nodes still use the defaults for the previous size.
-                    type: boolean
+                  brokers: {description: "Number of brokers, capped at 3.", format: int32, type: integer}
+                  pending: {description: "Whether some nodes still use the defaults for the previous size.", type: boolean}
                 required: [brokers, pending]
                 type: object
               restore:
                 description: State of the restore. Set with `spec.restore`, and while a restored topic is downloaded.
                 nullable: true
                 properties:
-                  downloadingTopics:
-                    description: Number of restored topics that brokers are still downloading.
-                    format: int32
-                    type: integer
-                  point:
-                    description: The point that the whole cluster was restored to.
-                    nullable: true
-                    type: string
-                  remainingBytes:
-                    description: Bytes that all replicas together have left to download.
-                    format: int64
-                    type: integer
+                  downloadingTopics: {description: "Number of restored topics that brokers are still downloading.", format: int32, type: integer}
+                  point: {description: "The point that the whole cluster was restored to.", nullable: true, type: string}
+                  remainingBytes: {description: "Bytes that all replicas together have left to download.", format: int64, type: integer}
                   revoked:
                     description: Passwords and ACLs that were revoked after the point, and came back with the restore.
-                    items:
-                      type: string
+                    items: {type: string}
                     type: array
                 required: [downloadingTopics, remainingBytes]
                 type: object
@@ -2363,19 +1488,9 @@ spec:
                 description: Progress of the rolling restart. Unset once the last node is ready again.
                 nullable: true
                 properties:
-                  node:
-                    description: ID of the node that is restarting or restarts next.
-                    format: int32
-                    nullable: true
-                    type: integer
-                  reason:
-                    description: Reason why the rollout is waiting or blocked.
-                    nullable: true
-                    type: string
-                  state:
-                    description: '`Restarting`: a node is restarting. `Waiting`: the next restart starts as soon as it is safe. `Held`: the rollout is blocked, for example by a pause, a missing approval or a maintenance window.'
-                    enum: [Restarting, Waiting, Held]
-                    type: string
+                  node: {description: "ID of the node that is restarting or restarts next.", format: int32, nullable: true, type: integer}
+                  reason: {description: "Reason why the rollout is waiting or blocked.", nullable: true, type: string}
+                  state: {description: "`Restarting`: a node is restarting. `Waiting`: the next restart starts as soon as it is safe. `Held`: the rollout is blocked, for example by a pause, a missing approval or a maintenance window.", enum: [Restarting, Waiting, Held], type: string}
                 required: [state]
                 type: object
               security:
@@ -2387,39 +1502,24 @@ spec:
                     items:
                       description: State of a CA.
                       properties:
-                        name:
-                          description: '`clusterCa` or `clientsCa`.'
-                          type: string
-                        nextSignsAt:
-                          description: Time at which the next CA starts signing, once all nodes trust it. Unset if no rotation is pending.
-                          format: date-time
-                          nullable: true
-                          type: string
-                        notAfter:
-                          description: Expiry time of the CA that currently signs certificates.
-                          format: date-time
-                          type: string
-                        trustsFormer:
-                          description: Whether previous CAs are still trusted.
-                          type: boolean
+                        name: {description: "`clusterCa` or `clientsCa`.", type: string}
+                        nextSignsAt: {description: "Time at which the next CA starts signing, once all nodes trust it. Unset if no rotation is pending.", format: date-time, nullable: true, type: string}
+                        notAfter: {description: "Expiry time of the CA that currently signs certificates.", format: date-time, type: string}
+                        trustsFormer: {description: "Whether previous CAs are still trusted.", type: boolean}
                       required: [name, notAfter, trustsFormer]
                       type: object
                     type: array
                   openClients:
                     description: Clients that connected without TLS or without authentication in the last `quietSeconds`.
-                    items:
-                      type: string
+                    items: {type: string}
                     type: array
                   overrides:
                     description: Broker properties that change the effect of a security setting, each with its field and effect.
-                    items:
-                      type: string
+                    items: {type: string}
                     type: array
                   pendingNodes:
                     description: IDs of ready nodes that have not loaded the latest security settings and certificates yet.
-                    items:
-                      format: int32
-                      type: integer
+                    items: {format: int32, type: integer}
                     type: array
                   proposedAcls:
                     additionalProperties:
@@ -2428,19 +1528,13 @@ spec:
                         properties:
                           operations:
                             description: Operations that would have been denied.
-                            items:
-                              type: string
+                            items: {type: string}
                             type: array
                           resource:
                             description: Resource that was accessed.
                             properties:
-                              name:
-                                description: Resource name. Unset for type `cluster`.
-                                nullable: true
-                                type: string
-                              type:
-                                description: Resource type, such as `topic`, `group` or `cluster`.
-                                type: string
+                              name: {description: "Resource name. Unset for type `cluster`.", nullable: true, type: string}
+                              type: {description: "Resource type, such as `topic`, `group` or `cluster`.", type: string}
                             required: [type]
                             type: object
                         required: [operations, resource]
@@ -2449,62 +1543,40 @@ spec:
                     description: Per user, the ACLs needed for requests that would have been denied in the last `quietSeconds`. The format is that of `spec.authorization.acls` in a KafkaUser.
                     type: object
                   protections:
-                    additionalProperties:
-                      description: 'State of a security setting: `Absent` (not configured), `Trial` (permissive mode) or `Enforced`.'
-                      enum: [Absent, Trial, Enforced]
-                      type: string
+                    additionalProperties: {description: "State of a security setting: `Absent` (not configured), `Trial` (permissive mode) or `Enforced`.", enum: [Absent, Trial, Enforced], type: string}
                     default: {}
                     description: State of each security setting. The keys are `LISTENER.tls`, `LISTENER.authentication`, `authorization` and `nodes` (TLS between Kafka nodes).
                     type: object
-                  trialSince:
-                    description: Time since which all nodes have run the settings that are in permissive mode.
-                    format: date-time
-                    nullable: true
-                    type: string
+                  trialSince: {description: "Time since which all nodes have run the settings that are in permissive mode.", format: date-time, nullable: true, type: string}
                   waiting:
                     description: For each setting in permissive mode, the reason why it is not enforced yet.
-                    items:
-                      type: string
+                    items: {type: string}
                     type: array
                 type: object
               tieredStorage:
                 description: State of tiered storage. Unset if the cluster has no object store.
                 nullable: true
                 properties:
-                  location:
-                    description: Bucket and key prefix of the remote segments.
-                    type: string
+                  location: {description: "Bucket and key prefix of the remote segments.", type: string}
                   usage:
                     description: Remote size and upload lag, updated every five minutes. Unset until the brokers have reported them.
                     nullable: true
                     properties:
-                      copyLagBytes:
-                        description: Bytes of closed segments that are not uploaded yet.
-                        format: int64
-                        type: integer
-                      copyLagSegments:
-                        description: Number of closed segments that are not uploaded yet.
-                        format: int64
-                        type: integer
-                      remoteBytes:
-                        description: Bytes in the object store.
-                        format: int64
-                        type: integer
+                      copyLagBytes: {description: "Bytes of closed segments that are not uploaded yet.", format: int64, type: integer}
+                      copyLagSegments: {description: "Number of closed segments that are not uploaded yet.", format: int64, type: integer}
+                      remoteBytes: {description: "Bytes in the object store.", format: int64, type: integer}
                     required: [copyLagBytes, copyLagSegments, remoteBytes]
                     type: object
                 required: [location]
                 type: object
               voters:
                 description: IDs of the voters in the KRaft quorum, as last reported by the active controller.
-                items:
-                  format: int32
-                  type: integer
+                items: {format: int32, type: integer}
                 type: array
                 x-kubernetes-list-type: set
               warnings:
                 description: Warnings about settings that work but are not recommended.
-                items:
-                  type: string
+                items: {type: string}
                 type: array
             type: object
         required: [spec]

@@ -8,22 +8,16 @@ metadata:
 spec:
   group: ottla.dev
   names:
-    categories:
-    - ottla
+    categories: [ottla]
     kind: KafkaObjectStore
     plural: kafkaobjectstores
-    shortNames:
-    - kos
+    shortNames: [kos]
     singular: kafkaobjectstore
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: .spec.credentials.secret
-      name: Secret
-      type: string
-    - jsonPath: .metadata.creationTimestamp
-      name: Age
-      type: date
+    - {jsonPath: ".spec.credentials.secret", name: Secret, type: string}
+    - {jsonPath: ".metadata.creationTimestamp", name: Age, type: date}
     name: v1alpha1
     schema:
       openAPIV3Schema:
@@ -36,41 +30,17 @@ spec:
                 description: A container in Azure Blob Storage.
                 nullable: true
                 properties:
-                  account:
-                    description: Name of the storage account.
-                    maxLength: 63
-                    pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
-                    type: string
-                  container:
-                    description: Name of an existing container.
-                    maxLength: 63
-                    pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
-                    type: string
-                  endpoint:
-                    description: 'URL of the blob service. Default: `https://ACCOUNT.blob.core.windows.net`.'
-                    maxLength: 512
-                    nullable: true
-                    pattern: ^https?://([A-Za-z0-9][A-Za-z0-9._-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$
-                    type: string
-                  useSasToken:
-                    default: false
-                    description: 'Whether `credentials.secret` has a shared access signature (`sas-token`) instead of an `account-key`. Default: `false`.'
-                    type: boolean
+                  account: {description: "Name of the storage account.", maxLength: 63, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]*$", type: string}
+                  container: {description: "Name of an existing container.", maxLength: 63, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]*$", type: string}
+                  endpoint: {description: "URL of the blob service. Default: `https://ACCOUNT.blob.core.windows.net`.", maxLength: 512, nullable: true, pattern: "^https?://([A-Za-z0-9][A-Za-z0-9._-]*|\\[[0-9A-Fa-f:]+\\])(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$", type: string}
+                  useSasToken: {default: false, description: "Whether `credentials.secret` has a shared access signature (`sas-token`) instead of an `account-key`. Default: `false`.", type: boolean}
                 required: [account, container]
                 type: object
               credentials:
                 description: How brokers authenticate. Set exactly one of `secret` and `workloadIdentity`.
                 properties:
-                  secret:
-                    description: Name of a Secret with the keys `access-key-id` and `secret-access-key` (S3), `service-account.json` (GCS), or `account-key` or `sas-token` (Azure). Changing its values needs no restart.
-                    maxLength: 253
-                    nullable: true
-                    pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
-                    type: string
-                  workloadIdentity:
-                    description: 'Set to `{}` to use the cloud identity of the cluster''s `spec.pods.serviceAccountName`: IRSA, EKS Pod Identity, GKE Workload Identity or Microsoft Entra Workload ID.'
-                    nullable: true
-                    type: object
+                  secret: {description: "Name of a Secret with the keys `access-key-id` and `secret-access-key` (S3), `service-account.json` (GCS), or `account-key` or `sas-token` (Azure). Changing its values needs no restart.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}
+                  workloadIdentity: {description: "Set to `{}` to use the cloud identity of the cluster's `spec.pods.serviceAccountName`: IRSA, EKS Pod Identity, GKE Workload Identity or Microsoft Entra Workload ID.", nullable: true, type: object}
                 type: object
                 x-kubernetes-validations:
                 - message: 'spec.credentials: set exactly one of secret and workloadIdentity'
@@ -79,62 +49,21 @@ spec:
                 description: A bucket in Google Cloud Storage.
                 nullable: true
                 properties:
-                  bucket:
-                    description: Name of an existing bucket.
-                    maxLength: 255
-                    pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
-                    type: string
-                  endpoint:
-                    description: 'URL of the XML API. Default: `https://storage.googleapis.com`.'
-                    maxLength: 512
-                    nullable: true
-                    pattern: ^https?://([A-Za-z0-9][A-Za-z0-9._-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$
-                    type: string
+                  bucket: {description: "Name of an existing bucket.", maxLength: 255, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]*$", type: string}
+                  endpoint: {description: "URL of the XML API. Default: `https://storage.googleapis.com`.", maxLength: 512, nullable: true, pattern: "^https?://([A-Za-z0-9][A-Za-z0-9._-]*|\\[[0-9A-Fa-f:]+\\])(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$", type: string}
                 required: [bucket]
                 type: object
-              prefix:
-                description: 'Directory in the bucket, such as `kafka/prod`. Each cluster writes under `PREFIX/CLUSTER_ID/`, so clusters can share a store. Default: the root of the bucket.'
-                maxLength: 256
-                nullable: true
-                pattern: ^[A-Za-z0-9_=-][A-Za-z0-9._=-]*(/[A-Za-z0-9_=-][A-Za-z0-9._=-]*)*/?$
-                type: string
+              prefix: {description: "Directory in the bucket, such as `kafka/prod`. Each cluster writes under `PREFIX/CLUSTER_ID/`, so clusters can share a store. Default: the root of the bucket.", maxLength: 256, nullable: true, pattern: "^[A-Za-z0-9_=-][A-Za-z0-9._=-]*(/[A-Za-z0-9_=-][A-Za-z0-9._=-]*)*/?$", type: string}
               s3:
                 description: A bucket in Amazon S3 or on a compatible server.
                 nullable: true
                 properties:
-                  bucket:
-                    description: Name of an existing bucket.
-                    maxLength: 255
-                    pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
-                    type: string
-                  caSecret:
-                    description: Name of a Secret whose key `ca.crt` has the server's CA certificates (PEM, at most 16 KiB). Brokers trust them in addition to the public CAs. Changing the certificates causes a rolling restart.
-                    maxLength: 253
-                    nullable: true
-                    pattern: ^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$
-                    type: string
-                  endpoint:
-                    description: 'URL of a compatible server, such as `https://minio.example.com:9000`. Default: Amazon S3.'
-                    maxLength: 512
-                    nullable: true
-                    pattern: ^https?://([A-Za-z0-9][A-Za-z0-9._-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$
-                    type: string
-                  pathStyle:
-                    description: 'Puts the bucket in the URL''s path instead of its host name. Default: `true` with an `endpoint`, or if the bucket name is not one DNS label.'
-                    nullable: true
-                    type: boolean
-                  region:
-                    description: 'Region of the bucket. Required for Amazon S3. Default with an `endpoint`: `us-east-1`.'
-                    maxLength: 63
-                    nullable: true
-                    pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
-                    type: string
-                  storageClass:
-                    description: 'Storage class of new objects, such as `INTELLIGENT_TIERING`. Default: the server''s.'
-                    maxLength: 63
-                    nullable: true
-                    pattern: ^[A-Za-z0-9][A-Za-z0-9._-]*$
-                    type: string
+                  bucket: {description: "Name of an existing bucket.", maxLength: 255, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]*$", type: string}
+                  caSecret: {description: "Name of a Secret whose key `ca.crt` has the server's CA certificates (PEM, at most 16 KiB). Brokers trust them in addition to the public CAs. Changing the certificates causes a rolling restart.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}
+                  endpoint: {description: "URL of a compatible server, such as `https://minio.example.com:9000`. Default: Amazon S3.", maxLength: 512, nullable: true, pattern: "^https?://([A-Za-z0-9][A-Za-z0-9._-]*|\\[[0-9A-Fa-f:]+\\])(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$", type: string}
+                  pathStyle: {description: "Puts the bucket in the URL's path instead of its host name. Default: `true` with an `endpoint`, or if the bucket name is not one DNS label.", nullable: true, type: boolean}
+                  region: {description: "Region of the bucket. Required for Amazon S3. Default with an `endpoint`: `us-east-1`.", maxLength: 63, nullable: true, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]*$", type: string}
+                  storageClass: {description: "Storage class of new objects, such as `INTELLIGENT_TIERING`. Default: the server's.", maxLength: 63, nullable: true, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]*$", type: string}
                 required: [bucket]
                 type: object
                 x-kubernetes-validations:

@@ -8,106 +8,56 @@ metadata:
 spec:
   group: ottla.dev
   names:
-    categories:
-    - ottla
+    categories: [ottla]
     kind: KafkaTopic
     plural: kafkatopics
-    shortNames:
-    - kt
+    shortNames: [kt]
     singular: kafkatopic
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: .spec.cluster
-      name: Cluster
-      type: string
-    - jsonPath: .status.topicName
-      name: Topic
-      type: string
-    - jsonPath: .status.partitions
-      name: Partitions
-      type: integer
-    - jsonPath: .status.conditions[?(@.type=="Ready")].status
-      name: Ready
-      type: string
-    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
-      name: Reason
-      type: string
-    - jsonPath: .status.topicId
-      name: Topic-Id
-      priority: 1
-      type: string
-    - jsonPath: .metadata.creationTimestamp
-      name: Age
-      type: date
+    - {jsonPath: ".spec.cluster", name: Cluster, type: string}
+    - {jsonPath: ".status.topicName", name: Topic, type: string}
+    - {jsonPath: ".status.partitions", name: Partitions, type: integer}
+    - {jsonPath: ".status.conditions[?(@.type==\"Ready\")].status", name: Ready, type: string}
+    - {jsonPath: ".status.conditions[?(@.type==\"Ready\")].reason", name: Reason, type: string}
+    - {jsonPath: ".status.topicId", name: Topic-Id, priority: 1, type: string}
+    - {jsonPath: ".metadata.creationTimestamp", name: Age, type: date}
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A topic of a KafkaCluster in the same namespace.
+        description: A topic of a KafkaCluster.
         properties:
           spec:
             description: Desired state of the topic. If the topic already exists, the operator adopts it.
             properties:
               cluster:
-                description: Name of the KafkaCluster in the same namespace. Cannot be changed.
+                description: Name of the KafkaCluster. Cannot be changed.
                 maxLength: 63
                 minLength: 1
                 type: string
                 x-kubernetes-validations:
                 - message: spec.cluster cannot be changed
                   rule: self == oldSelf
-              config:
-                description: Topic properties under their Kafka names, such as `retention.ms`. The operator reverts manual changes. A property that is neither here nor in `status.adoptedConfig` has the cluster's default.
-                type: object
-                x-kubernetes-preserve-unknown-fields: true
-              deletionPolicy:
-                default: Delete
-                description: '`Delete` deletes the topic and its records when this resource is deleted. `Retain` keeps the topic. Default: `Delete`.'
-                enum: [Retain, Delete]
-                type: string
-              partitions:
-                description: 'Number of partitions. Can be increased but not decreased. Default: the broker''s `num.partitions`.'
-                format: int32
-                maximum: 100000.0
-                minimum: 1.0
-                nullable: true
-                type: integer
-              replicas:
-                description: 'Replication factor. Changing it adds or removes replicas while the topic stays online. Default: the broker''s `default.replication.factor`.'
-                format: int16
-                maximum: 32767.0
-                minimum: 1.0
-                nullable: true
-                type: integer
+              clusterNamespace: {description: "Namespace of the KafkaCluster. Another namespace must grant access with a KafkaTenant. Cannot be changed. Default: this resource's namespace.", maxLength: 63, nullable: true, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$", type: string}
+              config: {description: "Topic properties under their Kafka names, such as `retention.ms`. The operator reverts manual changes. A property that is neither here nor in `status.adoptedConfig` has the cluster's default.", type: object, x-kubernetes-preserve-unknown-fields: true}
+              deletionPolicy: {default: Delete, description: "`Delete` deletes the topic and its records when this resource is deleted. `Retain` keeps the topic. Default: `Delete`.", enum: [Retain, Delete], type: string}
+              partitions: {description: "Number of partitions. Can be increased but not decreased. Default: the broker's `num.partitions`.", format: int32, maximum: 100000.0, minimum: 1.0, nullable: true, type: integer}
+              readers:
+                description: Names of the KafkaTenants whose users may have the ACLs `Read` and `Describe` on this topic. Removing a name removes these ACLs.
+                items: {maxLength: 253, minLength: 1, type: string}
+                maxItems: 256
+                type: array
+              replicas: {description: "Replication factor. Changing it adds or removes replicas while the topic stays online. Default: the broker's `default.replication.factor`.", format: int16, maximum: 32767.0, minimum: 1.0, nullable: true, type: integer}
               restore:
                 description: Restores the topic from the cluster's backup whenever it is missing, instead of creating it empty. An existing topic is neither overwritten nor adopted.
                 nullable: true
                 properties:
-                  allowPartial:
-                    default: false
-                    description: Also accepts a point in which partitions are behind. Its transactions can be incomplete.
-                    type: boolean
-                  clusterId:
-                    description: Uses the backup of another cluster, such as the one that this cluster was restored from.
-                    maxLength: 64
-                    nullable: true
-                    pattern: ^[A-Za-z0-9_-]+$
-                    type: string
-                  groupOffsets:
-                    default: false
-                    description: Also restores the committed offsets of the consumer groups that have no members now.
-                    type: boolean
-                  time:
-                    description: 'Restores the last point up to this time, such as `2026-12-01T09:30:00Z`. Default: the last point that has the topic.'
-                    maxLength: 64
-                    nullable: true
-                    type: string
-                  topic:
-                    description: 'The topic''s name in the backup. It may have been deleted. Default: this topic''s name.'
-                    maxLength: 249
-                    nullable: true
-                    pattern: ^[a-zA-Z0-9._-]+$
-                    type: string
+                  allowPartial: {default: false, description: "Also accepts a point in which partitions are behind. Its transactions can be incomplete.", type: boolean}
+                  clusterId: {description: "Uses the backup of another cluster, such as the one that this cluster was restored from.", maxLength: 64, nullable: true, pattern: "^[A-Za-z0-9_-]+$", type: string}
+                  groupOffsets: {default: false, description: "Also restores the committed offsets of the consumer groups that have no members now.", type: boolean}
+                  time: {description: "Restores the last point up to this time, such as `2026-12-01T09:30:00Z`. Default: the last point that has the topic.", maxLength: 64, nullable: true, type: string}
+                  topic: {description: "The topic's name in the backup. It may have been deleted. Default: this topic's name.", maxLength: 249, nullable: true, pattern: "^[a-zA-Z0-9._-]+$", type: string}
                 type: object
               topicName:
                 description: 'Topic name in Kafka. Cannot be changed. Default: `metadata.name`.'
@@ -126,13 +76,14 @@ spec:
               rule: has(self.topicName) == has(oldSelf.topicName) && (!has(self.topicName) || self.topicName == oldSelf.topicName)
             - message: spec.partitions cannot be decreased or unset, because Kafka cannot remove partitions
               rule: '!has(oldSelf.partitions) || (has(self.partitions) && self.partitions >= oldSelf.partitions)'
+            - message: spec.clusterNamespace cannot be changed
+              rule: has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)
           status:
             description: Observed state of the topic.
             nullable: true
             properties:
               adoptedConfig:
-                additionalProperties:
-                  type: string
+                additionalProperties: {type: string}
                 description: Overrides that protect data, such as `cleanup.policy` and `retention.ms`, which the topic had when this resource adopted it. The operator maintains each one until `spec.config` sets the same property.
                 type: object
               conditions:
@@ -140,53 +91,22 @@ spec:
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
-                    lastTransitionTime:
-                      description: lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.
-                      format: date-time
-                      type: string
-                    message:
-                      description: message is a human readable message indicating details about the transition. This may be an empty string.
-                      type: string
-                    observedGeneration:
-                      description: observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.
-                      format: int64
-                      type: integer
-                    reason:
-                      description: reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.
-                      type: string
-                    status:
-                      description: status of the condition, one of True, False, Unknown.
-                      type: string
-                    type:
-                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
-                      type: string
+                    lastTransitionTime: {description: "lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.", format: date-time, type: string}
+                    message: {description: "message is a human readable message indicating details about the transition. This may be an empty string.", type: string}
+                    observedGeneration: {description: "observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.", format: int64, type: integer}
+                    reason: {description: "reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.", type: string}
+                    status: {description: "status of the condition, one of True, False, Unknown.", type: string}
+                    type: {description: "type of condition in CamelCase or in foo.example.com/CamelCase.", type: string}
                   required: [lastTransitionTime, message, reason, status, type]
                   type: object
                 type: array
                 x-kubernetes-list-map-keys: [type]
                 x-kubernetes-list-type: map
-              observedGeneration:
-                description: The `metadata.generation` that this status describes.
-                format: int64
-                nullable: true
-                type: integer
-              partitions:
-                description: Current number of partitions.
-                format: int32
-                nullable: true
-                type: integer
-              resourceUid:
-                description: UID of the resource that this status was written for. The operator ignores the status of another UID.
-                nullable: true
-                type: string
-              topicId:
-                description: Topic ID in Kafka.
-                nullable: true
-                type: string
-              topicName:
-                description: Topic name in Kafka.
-                nullable: true
-                type: string
+              observedGeneration: {description: "The `metadata.generation` that this status describes.", format: int64, nullable: true, type: integer}
+              partitions: {description: "Current number of partitions.", format: int32, nullable: true, type: integer}
+              resourceUid: {description: "UID of the resource that this status was written for. The operator ignores the status of another UID.", nullable: true, type: string}
+              topicId: {description: "Topic ID in Kafka.", nullable: true, type: string}
+              topicName: {description: "Topic name in Kafka.", nullable: true, type: string}
             type: object
         required: [spec]
         title: KafkaTopic

@@ -8,42 +8,25 @@ metadata:
 spec:
   group: ottla.dev
   names:
-    categories:
-    - ottla
+    categories: [ottla]
     kind: KafkaUser
     plural: kafkausers
-    shortNames:
-    - ku
+    shortNames: [ku]
     singular: kafkauser
   scope: Namespaced
   versions:
   - additionalPrinterColumns:
-    - jsonPath: .spec.cluster
-      name: Cluster
-      type: string
-    - jsonPath: .status.username
-      name: User
-      type: string
-    - jsonPath: .spec.authentication.type
-      name: Authentication
-      type: string
-    - jsonPath: .status.conditions[?(@.type=="Ready")].status
-      name: Ready
-      type: string
-    - jsonPath: .status.conditions[?(@.type=="Ready")].reason
-      name: Reason
-      type: string
-    - jsonPath: .status.secret
-      name: Secret
-      priority: 1
-      type: string
-    - jsonPath: .metadata.creationTimestamp
-      name: Age
-      type: date
+    - {jsonPath: ".spec.cluster", name: Cluster, type: string}
+    - {jsonPath: ".status.username", name: User, type: string}
+    - {jsonPath: ".spec.authentication.type", name: Authentication, type: string}
+    - {jsonPath: ".status.conditions[?(@.type==\"Ready\")].status", name: Ready, type: string}
+    - {jsonPath: ".status.conditions[?(@.type==\"Ready\")].reason", name: Reason, type: string}
+    - {jsonPath: ".status.secret", name: Secret, priority: 1, type: string}
+    - {jsonPath: ".metadata.creationTimestamp", name: Age, type: date}
     name: v1alpha1
     schema:
       openAPIV3Schema:
-        description: A user of a KafkaCluster in the same namespace.
+        description: A user of a KafkaCluster.
         properties:
           spec:
             description: Desired credentials, ACLs and quotas of the user.
@@ -62,40 +45,17 @@ spec:
                           secretKeyRef:
                             description: A key of a Secret in the same namespace.
                             properties:
-                              key:
-                                description: Key that contains the password.
-                                maxLength: 253
-                                minLength: 1
-                                type: string
-                              name:
-                                description: Secret name.
-                                maxLength: 253
-                                minLength: 1
-                                type: string
+                              key: {description: "Key that contains the password.", maxLength: 253, minLength: 1, type: string}
+                              name: {description: "Secret name.", maxLength: 253, minLength: 1, type: string}
                             required: [key, name]
                             type: object
                         required: [secretKeyRef]
                         type: object
                     required: [valueFrom]
                     type: object
-                  renewalDays:
-                    description: 'Number of days before expiry at which the certificate is renewed. Must be less than `validityDays`. Default: `30`.'
-                    format: int32
-                    maximum: 3649.0
-                    minimum: 1.0
-                    nullable: true
-                    type: integer
-                  type:
-                    description: '`scram-sha-512` or `scram-sha-256` for a password, `tls` for a client certificate that the operator issues (mutual TLS), or `tls-external` for a certificate with the subject `CN=NAME` that you issue.'
-                    enum: [scram-sha-512, scram-sha-256, tls, tls-external]
-                    type: string
-                  validityDays:
-                    description: 'Validity of the certificate in days, for type `tls`. Set it together with `renewalDays`. Default: `365`.'
-                    format: int32
-                    maximum: 3650.0
-                    minimum: 2.0
-                    nullable: true
-                    type: integer
+                  renewalDays: {description: "Number of days before expiry at which the certificate is renewed. Must be less than `validityDays`. Default: `30`.", format: int32, maximum: 3649.0, minimum: 1.0, nullable: true, type: integer}
+                  type: {description: "`scram-sha-512` or `scram-sha-256` for a password, `tls` for a client certificate that the operator issues (mutual TLS), or `tls-external` for a certificate with the subject `CN=NAME` that you issue.", enum: [scram-sha-512, scram-sha-256, tls, tls-external], type: string}
+                  validityDays: {description: "Validity of the certificate in days, for type `tls`. Set it together with `renewalDays`. Default: `365`.", format: int32, maximum: 3650.0, minimum: 2.0, nullable: true, type: integer}
                 required: [type]
                 type: object
                 x-kubernetes-validations:
@@ -114,95 +74,48 @@ spec:
                     items:
                       description: A rule that allows or denies operations on a resource.
                       properties:
-                        host:
-                          default: '*'
-                          description: 'Client IP address that the rule applies to. Default: `*`, which matches all hosts.'
-                          maxLength: 64
-                          minLength: 1
-                          pattern: ^[^\s]+$
-                          type: string
+                        host: {default: "*", description: "Client IP address that the rule applies to. Default: `*`, which matches all hosts.", maxLength: 64, minLength: 1, pattern: "^[^\\s]+$", type: string}
                         operations:
                           description: Operations to allow or deny.
-                          items:
-                            description: A Kafka ACL operation.
-                            enum: [All, Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]
-                            type: string
+                          items: {description: "A Kafka ACL operation.", enum: [All, Read, Write, Create, Delete, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite], type: string}
                           maxItems: 16
                           minItems: 1
                           type: array
                         resource:
                           description: Resource that the rule applies to.
                           properties:
-                            name:
-                              description: Resource name or prefix. The literal name `*` matches all resources. Required except for type `cluster`.
-                              maxLength: 249
-                              minLength: 1
-                              nullable: true
-                              type: string
-                            patternType:
-                              default: literal
-                              description: '`literal` matches the exact name. `prefix` matches all names that start with `name`. Default: `literal`.'
-                              enum: [literal, prefix]
-                              type: string
-                            type:
-                              description: Resource type.
-                              enum: [topic, group, cluster, transactionalId]
-                              type: string
+                            name: {description: "Resource name or prefix. The literal name `*` matches all resources. Required except for type `cluster`.", maxLength: 249, minLength: 1, nullable: true, type: string}
+                            patternType: {default: literal, description: "`literal` matches the exact name. `prefix` matches all names that start with `name`. Default: `literal`.", enum: [literal, prefix], type: string}
+                            type: {description: "Resource type.", enum: [topic, group, cluster, transactionalId], type: string}
                           required: [type]
                           type: object
                           x-kubernetes-validations:
                           - message: spec.authorization.acls[].resource.name is required, except for type cluster, where it must be omitted or kafka-cluster
                             rule: 'self.type == ''cluster'' ? !has(self.name) || self.name == ''kafka-cluster'' : has(self.name)'
-                        type:
-                          default: allow
-                          description: '`allow` or `deny`. A `deny` rule takes precedence. Default: `allow`.'
-                          enum: [allow, deny]
-                          type: string
+                        type: {default: allow, description: "`allow` or `deny`. A `deny` rule takes precedence. Default: `allow`.", enum: [allow, deny], type: string}
                       required: [operations, resource]
                       type: object
                     maxItems: 500
                     type: array
-                  type:
-                    description: Authorizer type. `simple` means Kafka ACLs.
-                    enum: [simple]
-                    type: string
+                  type: {description: "Authorizer type. `simple` means Kafka ACLs.", enum: [simple], type: string}
                 required: [acls, type]
                 type: object
               cluster:
-                description: Name of the KafkaCluster in the same namespace. Cannot be changed.
+                description: Name of the KafkaCluster. Cannot be changed.
                 maxLength: 63
                 minLength: 1
                 type: string
                 x-kubernetes-validations:
                 - message: spec.cluster cannot be changed
                   rule: self == oldSelf
+              clusterNamespace: {description: "Namespace of the KafkaCluster. Another namespace must grant access with a KafkaTenant. Cannot be changed. Default: this resource's namespace.", maxLength: 63, nullable: true, pattern: "^[a-z0-9]([-a-z0-9]*[a-z0-9])?$", type: string}
               quotas:
                 description: Client quotas of the user, per broker. For an unset quota, the cluster's default applies.
                 properties:
-                  consumerByteRate:
-                    description: Maximum fetch rate, in bytes per second per broker.
-                    format: int64
-                    minimum: 1.0
-                    nullable: true
-                    type: integer
-                  controllerMutationRate:
-                    description: Maximum number of partitions created or deleted per second.
-                    format: double
-                    minimum: 0.0
-                    nullable: true
-                    type: number
-                  producerByteRate:
-                    description: Maximum produce rate, in bytes per second per broker.
-                    format: int64
-                    minimum: 1.0
-                    nullable: true
-                    type: integer
-                  requestPercentage:
-                    description: Maximum request handling time per broker, as a percentage of one thread.
-                    format: double
-                    minimum: 0.0
-                    nullable: true
-                    type: number
+                  consumerByteRate: {description: "Maximum fetch rate, in bytes per second per broker.", format: int64, minimum: 1.0, nullable: true, type: integer}
+                  controllerMutationRate: {description: "Maximum number of partitions created or deleted per second.", format: double, minimum: 0.0, nullable: true, type: number}
+                  producerByteRate: {description: "Maximum produce rate, in bytes per second per broker.", format: int64, minimum: 1.0, nullable: true, type: integer}
+                  requestPercentage: {description: "Maximum request handling time per broker, as a percentage of one thread.", format: double, minimum: 0.0, nullable: true, type: number}
                 type: object
               template:
                 description: Customizes the objects that the operator creates for the user.
@@ -214,17 +127,12 @@ spec:
                         description: Labels and annotations for the Secret.
                         properties:
                           annotations:
-                            additionalProperties:
-                              maxLength: 8192
-                              type: string
+                            additionalProperties: {maxLength: 8192, type: string}
                             description: Additional annotations.
                             maxProperties: 32
                             type: object
                           labels:
-                            additionalProperties:
-                              maxLength: 63
-                              pattern: ^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$
-                              type: string
+                            additionalProperties: {maxLength: 63, pattern: "^(([A-Za-z0-9][-A-Za-z0-9_.]*)?[A-Za-z0-9])?$", type: string}
                             description: Additional labels.
                             maxProperties: 32
                             type: object
@@ -236,51 +144,30 @@ spec:
                           rule: '!has(self.annotations) || self.annotations.all(k, !k.startsWith(''ottla.dev/''))'
                     type: object
                 type: object
-              userName:
-                description: 'User name in Kafka. Cannot be changed. Default: `metadata.name`.'
-                maxLength: 253
-                minLength: 1
-                nullable: true
-                pattern: ^[a-zA-Z0-9._@-]+$
-                type: string
+              userName: {description: "User name in Kafka. Cannot be changed. Default: `metadata.name`.", maxLength: 253, minLength: 1, nullable: true, pattern: "^[a-zA-Z0-9._@-]+$", type: string}
             required: [cluster]
             type: object
             x-kubernetes-validations:
             - message: spec.userName cannot be changed; create another KafkaUser
               rule: has(self.userName) == has(oldSelf.userName) && (!has(self.userName) || self.userName == oldSelf.userName)
+            - message: spec.clusterNamespace cannot be changed
+              rule: has(self.clusterNamespace) == has(oldSelf.clusterNamespace) && (!has(self.clusterNamespace) || self.clusterNamespace == oldSelf.clusterNamespace)
           status:
             description: Observed state of the user.
             nullable: true
             properties:
-              certificateNotAfter:
-                description: Expiry time of the user's certificate.
-                nullable: true
-                type: string
+              certificateNotAfter: {description: "Expiry time of the user's certificate.", nullable: true, type: string}
               conditions:
                 description: The conditions `Ready`, `Progressing` and `Degraded`.
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
-                    lastTransitionTime:
-                      description: lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.
-                      format: date-time
-                      type: string
-                    message:
-                      description: message is a human readable message indicating details about the transition. This may be an empty string.
-                      type: string
-                    observedGeneration:
-                      description: observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.
-                      format: int64
-                      type: integer
-                    reason:
-                      description: reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.
-                      type: string
-                    status:
-                      description: status of the condition, one of True, False, Unknown.
-                      type: string
-                    type:
-                      description: type of condition in CamelCase or in foo.example.com/CamelCase.
-                      type: string
+                    lastTransitionTime: {description: "lastTransitionTime is the last time the condition transitioned from one status to another. This should be when the underlying condition changed.  If that is not known, then using the time when the API field changed is acceptable.", format: date-time, type: string}
+                    message: {description: "message is a human readable message indicating details about the transition. This may be an empty string.", type: string}
+                    observedGeneration: {description: "observedGeneration represents the .metadata.generation that the condition was set based upon. For instance, if .metadata.generation is currently 12, but the .status.conditions[x].observedGeneration is 9, the condition is out of date with respect to the current state of the instance.", format: int64, type: integer}
+                    reason: {description: "reason contains a programmatic identifier indicating the reason for the condition's last transition. Producers of specific condition types may define expected values and meanings for this field, and whether the values are considered a guaranteed API. The value should be a CamelCase string. This field may not be empty.", type: string}
+                    status: {description: "status of the condition, one of True, False, Unknown.", type: string}
+                    type: {description: "type of condition in CamelCase or in foo.example.com/CamelCase.", type: string}
                   required: [lastTransitionTime, message, reason, status, type]
                   type: object
                 type: array
@@ -291,40 +178,24 @@ spec:
                 properties:
                   acls:
                     description: ACLs, each as permission, operation, resource type, pattern type, host and resource name.
-                    items:
-                      type: string
+                    items: {type: string}
                     type: array
                   passwords:
                     description: SCRAM mechanisms for which the user has a password.
-                    items:
-                      description: Authentication mechanism of a user.
-                      enum: [scram-sha-512, scram-sha-256, tls, tls-external]
-                      type: string
+                    items: {description: "Authentication mechanism of a user.", enum: [scram-sha-512, scram-sha-256, tls, tls-external], type: string}
                     type: array
                   quotas:
                     description: Kafka names of the quotas.
-                    items:
-                      type: string
+                    items: {type: string}
                     type: array
                 type: object
-              observedGeneration:
-                description: The `metadata.generation` that this status describes.
-                format: int64
-                nullable: true
-                type: integer
+              observedGeneration: {description: "The `metadata.generation` that this status describes.", format: int64, nullable: true, type: integer}
               otherAcls:
                 description: ACLs of this user that were created outside this resource. They are in effect, and the operator does not change them.
-                items:
-                  type: string
+                items: {type: string}
                 type: array
-              secret:
-                description: Name of the Secret with the user's credentials and connection settings.
-                nullable: true
-                type: string
-              username:
-                description: 'Kafka principal without the `User:` prefix: `ada` for SASL, `CN=ada` for mutual TLS.'
-                nullable: true
-                type: string
+              secret: {description: "Name of the Secret with the user's credentials and connection settings.", nullable: true, type: string}
+              username: {description: "Kafka principal without the `User:` prefix: `ada` for SASL, `CN=ada` for mutual TLS.", nullable: true, type: string}
             type: object
         required: [spec]
         title: KafkaUser

@@ -11,7 +11,7 @@ use crate::{
     context::Context,
     crd::{
         KafkaCluster,
-        cluster::{Mode, SecurityStatus},
+        cluster::{KafkaClusterStatus, Mode},
     },
     ids::NodeId,
     names,
@@ -39,16 +39,17 @@ pub struct Foundation {
     pub certificates: Certificates,
 }
 
-/// Applies what pods depend on: claims, Services, NetworkPolicies and certificates.
+/// Applies what pods depend on: claims, Services, routes, NetworkPolicies and certificates.
 ///
 /// # Errors
 /// The first write that fails.
 pub async fn foundation(
     cluster: &ValidatedCluster,
     observed: &Observed,
-    security: Option<&SecurityStatus>,
+    status: Option<&KafkaClusterStatus>,
     context: &Context,
 ) -> Result<Foundation, WriteError> {
+    let security = status.and_then(|it| it.security.as_ref());
     let namespace = cluster.namespace.as_str();
     let build::Foundation { claims, services } = build::foundation(cluster, observed);
     // To the end, whatever becomes of the others, so that of several errors it is always the same that is
@@ -60,7 +61,8 @@ pub async fn foundation(
     );
     let (services, policies) = (claims.and(services)?, policies?);
     // For the addresses that the Services have by now.
-    let addresses = Addresses::of(&services, observed.kube_nodes.clone());
+    let mut addresses = Addresses::of(&services, observed.kube_nodes.clone());
+    addresses.routes = Box::pin(super::routes::carry_out(cluster, observed, status, context)).await?;
     let mut certificates = certificates::carry_out(cluster, observed, &addresses, security, context).await?;
     certificates.warnings.extend(super::inherited::carry_out(cluster, &addresses, context).await?);
     Ok(Foundation { services, policies, addresses, certificates })

@@ -20,6 +20,7 @@ mod prune;
 mod reassignment;
 mod restart;
 pub mod resume;
+mod routes;
 mod scale_down;
 pub mod security;
 pub mod spec_record;
@@ -109,7 +110,7 @@ pub async fn carry_out(
     context: &Context,
 ) -> Result<Done, WriteError> {
     let security = resource.status.as_ref().and_then(|it| it.security.as_ref());
-    let applied = apply::foundation(cluster, observed, security, context).await?;
+    let applied = apply::foundation(cluster, observed, resource.status.as_ref(), context).await?;
     let secured = Secured::of(cluster, security, &applied.certificates);
     context.kafka.identities.expect_id(&cluster.key(), &cluster.cluster_id.to_string());
     let own = applied.certificates.operator.as_ref();
@@ -154,7 +155,7 @@ pub async fn carry_out(
         Box::pin(ephemeral::start_pods(&asking, &waiting, resource, context)).await?;
     }
     Box::pin(lost_partitions::reset(cluster, &answers, resource, context)).await;
-    let moves = reassignment::carry_out(cluster, observed, &answers, &restart, &leaving, context).await?;
+    let moves = reassignment::carry_out(&asking, addresses, &restart, &leaving, context).await?;
     if moves.refused.is_none() {
         restart.awaits_scaling |= reassignment::set_min_isr(cluster, observed, &answers, context).await;
     }

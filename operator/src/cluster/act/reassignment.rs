@@ -1,8 +1,9 @@
 //! Notes in the status which replicas are to move, then asks the brokers to move them.
 
-use super::brokers;
+use super::{brokers, restart::Asking};
 use crate::{
     cluster::{
+        build::address::Addresses,
         observe::{KafkaState, Observed, resource},
         plan::{
             reassignment::{Move, Plan, Situation, plan, settings},
@@ -25,19 +26,20 @@ use ottla_wire::Str;
 /// # Errors
 /// What the API server says. What the brokers refuse is part of the plan, and tried again.
 pub async fn carry_out(
-    cluster: &ValidatedCluster,
-    observed: &Observed,
-    answers: &KafkaState,
+    asking: &Asking<'_>,
+    addresses: &Addresses,
     restart: &restart::Plan,
     leaving: &[LeavingNode],
     context: &Context,
 ) -> Result<Plan, WriteError> {
+    let Asking { cluster, observed, answers, .. } = *asking;
     let unknown = MetadataImage::default();
     let image = answers.image.as_deref();
     let asked = context.requested_replication.of(&cluster.key());
     let are_topics_known = asked.is_some();
     let asked = asked.unwrap_or_default();
     let mut situation = Situation::new(cluster, observed, restart, leaving, asked, image.unwrap_or(&unknown));
+    situation.unreachable = addresses.unreachable(cluster);
     let staying = situation.staying.clone();
     situation.given.note_added(&staying, situation.image);
     let first = plan(&situation);
@@ -50,31 +52,24 @@ pub async fn carry_out(
     situation.given.recall(&status);
     situation.given.note_added(&staying, situation.image);
     if image.is_none() {
-        return Ok(Plan::waiting(
-            &situation.given.record,
-            "the operator has not loaded the cluster's metadata yet",
-        ));
+        return Ok(Plan::waiting(&situation.given, "the operator has not loaded the cluster's metadata yet"));
     }
     if !cluster.stranded.is_empty() {
         // They would count as staying, which would cancel the moves away from them.
-        return Ok(Plan::waiting(
-            &situation.given.record,
-            "brokers that are being removed are started first",
-        ));
+        return Ok(Plan::waiting(&situation.given, "brokers that are being removed are started first"));
     }
     if !are_topics_known {
         // An operator that has just started would take back what is under way for them.
-        return Ok(Plan::waiting(
-            &situation.given.record,
-            "the operator has not reconciled the KafkaTopics yet",
-        ));
+        return Ok(Plan::waiting(&situation.given, "the operator has not reconciled the KafkaTopics yet"));
     }
+    situation.load = context.readings.read(&cluster.key(), |it| it.load.clone()).flatten();
     let mut plan = plan(&situation);
     if !plan.has_requests() {
         return Ok(plan);
     }
-    if plan.record != status.reassignment {
-        let noted = KafkaClusterStatus { reassignment: plan.record.clone(), ..status };
+    if plan.record != status.reassignment || plan.balance != status.balance {
+        let noted =
+            KafkaClusterStatus { reassignment: plan.record.clone(), balance: plan.balance.clone(), ..status };
         context.writer.status::<KafkaCluster>(&cluster.namespace, &cluster.name, &noted).await?;
     }
     if let Err(error) = ask(cluster, &plan, context).await {

@@ -1,7 +1,7 @@
 //! Under which address a broker is told to clients, listener by listener: what Kubernetes assigned to its
 //! Services, what its pod and its machine have, or what the user says in their place.
 
-use super::names;
+use super::{names, routes::RouteStates};
 use crate::{
     cluster::{
         observe::Observed,
@@ -25,6 +25,8 @@ const BOOTSTRAP_HOSTS: usize = 3;
 pub struct Addresses {
     services: BTreeMap<String, Assigned>,
     kube_nodes: Option<KubeNodes>,
+    /// The routes that do not work yet.
+    pub routes: RouteStates,
 }
 
 /// What Kubernetes assigned to a Service.
@@ -67,7 +69,7 @@ impl Addresses {
     /// Reads them from applied Services.
     pub fn of(services: &[Service], kube_nodes: Option<KubeNodes>) -> Self {
         let services = services.iter().map(|s| (s.name_any(), assigned(s))).collect();
-        Self { services, kube_nodes }
+        Self { services, kube_nodes, routes: RouteStates::default() }
     }
 
     /// The node port of a Service.
@@ -93,18 +95,21 @@ impl Addresses {
         when: When<'_>,
     ) -> Option<Address> {
         let service = names::node_listener(&node.name, &listener.name);
+        if let Some(previous) = self.routes.unadvertised.get(&service) {
+            return previous.clone();
+        }
         let own = || match listener.type_ {
             ListenerType::Internal => Some(names::service_host(&node.name, &cluster.namespace)),
-            ListenerType::ClusterIp => self.cluster_ip(&service),
+            ListenerType::ClusterIp | ListenerType::Gateway => self.cluster_ip(&service),
             ListenerType::Loadbalancer => self.ingress(&service),
             ListenerType::Nodeport => self.machine(listener, when),
             ListenerType::PodIp => when.own(names::POD_IP, |s| s.pod_ip.as_ref()),
         };
         let given = ValidatedCluster::advertised(listener, node.id);
-        let host = given.and_then(|g| g.host.as_deref()).map(unbracketed).or_else(own)?;
+        let host = listener.host_of(node.id).or_else(own)?;
         let port = match listener.type_ {
             ListenerType::Nodeport => self.node_port(&service),
-            _ => Some(listener.port),
+            _ => Some(listener.hosts.as_ref().map_or(listener.port, |it| it.port)),
         };
         let port = given.and_then(|g| g.port).or(port)?;
         Some(Address { host, port: u16::try_from(port).ok()? })
@@ -135,9 +140,12 @@ impl Addresses {
         let port = u16::try_from(listener.port).ok()?;
         let pods = || observed.pods.iter().filter(|p| p.labels().contains_key(names::BROKER)).map(When::Now);
         let at = |host, port| Address { host, port }.to_string();
+        if let Some(hosts) = &listener.hosts {
+            return Some(at(hosts.bootstrap.clone(), u16::try_from(hosts.port).ok()?));
+        }
         let own = || match listener.type_ {
             ListenerType::Internal => Some(at(names::service_host(&service, &cluster.namespace), port)),
-            ListenerType::ClusterIp => Some(at(self.cluster_ip(&service)?, port)),
+            ListenerType::ClusterIp | ListenerType::Gateway => Some(at(self.cluster_ip(&service)?, port)),
             ListenerType::Loadbalancer => Some(at(self.ingress(&service)?, port)),
             ListenerType::Nodeport => {
                 let port = u16::try_from(self.node_port(&service)?).ok()?;
@@ -161,6 +169,9 @@ impl Addresses {
         if !listener.type_.has_node_services() {
             return Vec::new();
         }
+        if listener.type_ == ListenerType::Gateway {
+            return abridged(self.routes.of_listener(cluster, listener), "TLSRoutes");
+        }
         let is_unknown = |node: &&Node| self.told(cluster, listener, node, When::Start(None)).is_none();
         let nodes =
             cluster.brokers().filter(is_unknown).map(|n| names::node_listener(&n.name, &listener.name));
@@ -178,9 +189,22 @@ impl Addresses {
         };
         let all: Vec<_> =
             bootstrap.into_iter().chain(nodes).map(|name| format!("Service {name}: {what}")).collect();
-        let more = all.len().saturating_sub(AT_MOST);
-        let more = (more > 0).then(|| format!("{more} more Services"));
-        all.into_iter().take(AT_MOST).chain(more).collect()
+        abridged(all, "Services")
+    }
+
+    /// The brokers that clients cannot reach on a listener that works for others, each with that listener.
+    pub fn unreachable(&self, cluster: &ValidatedCluster) -> BTreeMap<i32, String> {
+        let mut found = BTreeMap::new();
+        for listener in &cluster.listeners {
+            let is_reachable = |node: &&Node| {
+                !self.routes.problems.contains_key(&names::node_listener(&node.name, &listener.name))
+                    && self.told(cluster, listener, node, When::Start(None)).is_some()
+            };
+            let (reachable, others): (Vec<_>, Vec<_>) = cluster.brokers().partition(is_reachable);
+            let others = others.into_iter().filter(|_| !reachable.is_empty());
+            found.extend(others.map(|node| (node.id.0, listener.name.clone())));
+        }
+        found
     }
 
     /// Preferences that come to nothing.
@@ -224,8 +248,9 @@ fn assigned(service: &Service) -> Assigned {
     }
 }
 
-fn unbracketed(host: &str) -> String {
-    host.trim_start_matches('[').trim_end_matches(']').to_owned()
+fn abridged(all: Vec<String>, kind: &str) -> Vec<String> {
+    let more = all.len().saturating_sub(AT_MOST);
+    all.into_iter().take(AT_MOST).chain((more > 0).then(|| format!("{more} more {kind}"))).collect()
 }
 
 fn joined(addresses: impl Iterator<Item = String>) -> Option<String> {
@@ -239,7 +264,7 @@ impl Addresses {
         let assigned = |port| Assigned { node_port: Some(port), ..Assigned::default() };
         let services =
             ports.into_iter().map(|(service, port)| (service.to_owned(), assigned(port))).collect();
-        Self { services, kube_nodes: None }
+        Self { services, ..Self::default() }
     }
 }
 

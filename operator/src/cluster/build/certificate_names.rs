@@ -58,6 +58,13 @@ fn of_listener(
         false => node.name.clone(),
     };
     let mut all = listener.alternative_names.clone();
+    // Before the route is accepted, so that the broker has the certificate by then.
+    all.extend(
+        listener
+            .hosts
+            .iter()
+            .flat_map(|it| [it.bootstrap.clone()].into_iter().chain(listener.host_of(node.id))),
+    );
     for service in [&bootstrap, &own] {
         let names = names_of_service(service, &cluster.namespace);
         all.push(format!("{}.{CLUSTER_DOMAIN}", names[2]));

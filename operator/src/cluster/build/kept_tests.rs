@@ -124,7 +124,11 @@ fn a_node_that_is_not_released_finds_the_controllers_of_today_and_keeps_the_addr
         data.insert(names::CONFIG_FILE.into(), text.replace("process.roles=broker,controller", role));
         data.insert(names::ADDRESSES.into(), "of today".into());
         let nodes = vec![NodeWorkload { config_map: map, ..main.clone() }];
-        let maps = Workload { nodes }.config_maps(&BTreeSet::new(), &BTreeMap::new(), &observed);
+        let maps = Workload { nodes, unrouted: BTreeSet::new() }.config_maps(
+            &BTreeSet::new(),
+            &BTreeMap::new(),
+            &observed,
+        );
         maps.into_iter().next().unwrap().data.unwrap()
     };
     let present = before.nodes[0].config_map.data.as_ref().unwrap();

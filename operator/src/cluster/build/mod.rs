@@ -14,6 +14,7 @@ pub mod pod_details;
 pub mod properties;
 pub mod pvc;
 mod requests;
+pub mod routes;
 pub mod security;
 pub mod service;
 pub mod stateful_set;
@@ -36,7 +37,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kube::ResourceExt;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What stands before the pods.
 #[derive(Clone, Debug, Default)]
@@ -52,6 +53,8 @@ pub struct Foundation {
 pub struct Workload {
     /// In the order of the cluster's nodes.
     pub nodes: Vec<NodeWorkload>,
+    /// New brokers that wait for their route. They are not started, and no restart waits for them.
+    pub unrouted: BTreeSet<NodeId>,
 }
 
 /// What one node consists of, beside its claims and Services.
@@ -99,7 +102,10 @@ pub fn workload(cluster: &ValidatedCluster, observed: &Observed, addresses: &Add
         }
         made
     };
-    Workload { nodes: cluster.nodes.iter().map(node).collect() }
+    Workload {
+        nodes: cluster.nodes.iter().map(node).collect(),
+        unrouted: addresses.routes.held.keys().copied().collect(),
+    }
 }
 
 /// Whether nothing but the replication defaults of another cluster size sets a node's StatefulSet apart from

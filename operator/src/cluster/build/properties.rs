@@ -15,6 +15,7 @@ use ottla_client::admin::Address;
 const OFFSETS_REPLICAS: &str = "offsets.topic.replication.factor";
 const TRANSACTIONS_REPLICAS: &str = "transaction.state.log.replication.factor";
 const SHARE_STATE_REPLICAS: &str = "share.coordinator.state.topic.replication.factor";
+const REPLICA_SELECTOR: &str = "replica.selector.class";
 /// Replicas of a partition, unless there are fewer brokers.
 const REPLICAS: usize = 3;
 
@@ -61,7 +62,11 @@ fn for_size(cluster: &ValidatedCluster, node: &Node, brokers: usize) -> String {
     let latch = security::LATCH.into_iter().filter(|_| cluster.is_protected()).map(str::to_owned);
     let defaults = defaults(brokers).into_iter().filter(|(key, _)| !asked.contains_key(*key));
     let defaults = defaults.map(|(key, value)| line(key, &value.to_string()));
-    let asked = asked.iter().map(|(key, value)| line(key, value));
+    let selects = cluster.rack.is_some() && node.is_broker() && !asked.contains_key(REPLICA_SELECTOR);
+    let defaults = defaults.chain(selects.then(|| line(REPLICA_SELECTOR, ottla_config::RACK_AWARE)));
+    // An empty selector turns the default off. Brokers of earlier releases reject it.
+    let asked = asked.iter().filter(|(key, value)| **key != REPLICA_SELECTOR || !value.is_empty());
+    let asked = asked.map(|(key, value)| line(key, value));
     let defaults =
         defaults.chain(transaction_defaults(cluster, node)).chain(tiered_storage(cluster, node, brokers));
     let backup = cluster.backup.properties().into_iter().filter(|_| node.is_broker());

@@ -114,7 +114,9 @@ fn of_listener(
 
 fn service_type(listener: &Listener) -> &'static str {
     match listener.type_ {
-        ListenerType::Internal | ListenerType::ClusterIp | ListenerType::PodIp => "ClusterIP",
+        ListenerType::Internal | ListenerType::ClusterIp | ListenerType::Gateway | ListenerType::PodIp => {
+            "ClusterIP"
+        }
         ListenerType::Nodeport => "NodePort",
         ListenerType::Loadbalancer => "LoadBalancer",
     }

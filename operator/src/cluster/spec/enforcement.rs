@@ -16,6 +16,11 @@ const PERMISSIVE: &str = "to allow such clients temporarily, set spec.security.t
 const ANONYMOUS: &str = "ottla.anonymous.enable";
 const PLAINTEXT: &str = "ottla.plaintext.enable";
 const SUPER_USERS: &str = "super.users";
+const ALLOWS_WITHOUT_ACL: &str = "brokers allow every client to use a resource that has no ACL; to deny that, \
+    grant ACLs and remove the property";
+const IGNORES_ACLS: &str =
+    "brokers allow every request regardless of the ACLs; set spec.security.target instead";
+const REPLACES_SUPER_USERS: &str = "replaces spec.authorization.superUsers on these nodes";
 /// Set from `authentication.oauth`.
 const OAUTH_KEYS: [&str; 5] = [
     "sasl.oauthbearer.expected.issuer",
@@ -67,6 +72,11 @@ pub fn check(
         overrides.extend(effect(spec, key, value, is_config).map(|effect| format!("{field}: {effect}")));
     }
     Ok(overrides.into_iter().collect())
+}
+
+/// Whether an override from [`check`] gives access that neither an ACL nor the spec's super users have.
+pub fn weakens_acls(reported: &str) -> bool {
+    [ALLOWS_WITHOUT_ACL, IGNORES_ACLS, REPLACES_SUPER_USERS].iter().any(|it| reported.ends_with(it))
 }
 
 pub(super) fn of_node<'a>(spec: &KafkaClusterSpec, node: &'a Node) -> Vec<Setting<'a>> {
@@ -161,13 +171,9 @@ fn of_listener(listener: &Listener, key: &str, value: Option<&str>) -> Option<St
 fn effect(spec: &KafkaClusterSpec, key: &str, value: Option<&str>, is_config: bool) -> Option<String> {
     let authorizes = spec.authorization.is_some();
     let effect = match key {
-        "allow.everyone.if.no.acl.found" if authorizes && !is(value, "false") => {
-            "brokers allow every client to use a resource that has no ACL; to deny that, grant ACLs and remove the property"
-        }
-        "ottla.authorizer.trial.enable" if authorizes && !is(value, "false") => {
-            "brokers allow every request regardless of the ACLs; set spec.security.target instead"
-        }
-        SUPER_USERS if authorizes && is_config => "replaces spec.authorization.superUsers on these nodes",
+        "allow.everyone.if.no.acl.found" if authorizes && !is(value, "false") => ALLOWS_WITHOUT_ACL,
+        "ottla.authorizer.trial.enable" if authorizes && !is(value, "false") => IGNORES_ACLS,
+        SUPER_USERS if authorizes && is_config => REPLACES_SUPER_USERS,
         _ => {
             let mut listeners = spec.listeners.iter().filter(|_| is_config);
             return listeners.find_map(|it| effect_on_listener(it, key.strip_prefix(&prefix(it))?, value));

@@ -2,9 +2,11 @@
 
 mod adoption;
 pub mod backup;
+mod client_racks;
 pub mod configuration;
-mod enforcement;
+pub mod enforcement;
 mod ephemeral;
+mod hosts;
 pub mod identity;
 pub mod last_valid;
 pub mod object_store;

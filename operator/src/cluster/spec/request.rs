@@ -35,7 +35,7 @@ pub fn digest_of(cluster: &KafkaCluster, pool: &NodePool, own: &Entries, volumes
         serde_json::json!(restart),
     ];
     // Last, and only where it is: without it the digest is that of the releases that did not know it.
-    asked.extend(spec.rack.as_ref().map(|rack| serde_json::json!(rack)));
+    asked.extend(spec.rack.as_ref().map(|rack| serde_json::json!({ "topologyKey": rack.topology_key })));
     asked.extend(size_limit.map(|size| serde_json::json!({ "sizeLimit": size })));
     asked.extend(spec.version.as_ref().map(|version| serde_json::json!({ "version": version })));
     asked.extend(spec.authorization.as_ref().map(|it| serde_json::json!({ "authorization": it })));
@@ -56,6 +56,7 @@ fn told_to_pods(listener: &Listener) -> Listener {
     told.advertised.iter_mut().for_each(|a| a.annotations.clear());
     told.advertised.retain(|a| a.host.is_some() || a.port.is_some() || a.node_port.is_some());
     told.alternative_names.clear();
+    (told.hosts, told.parent_refs) = (None, Vec::new());
     let (metadata, allow_from, preferred_address_types, external_traffic_policy) = Default::default();
     Listener { metadata, allow_from, preferred_address_types, external_traffic_policy, ..told }
 }

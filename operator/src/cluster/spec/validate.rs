@@ -52,6 +52,7 @@ pub fn validate(
     identity.note_formatted(&observed.pods);
     let nodes = nodes(cluster, &identity, observed)?;
     nodes.iter().try_for_each(|node| name_lengths(node, &cluster.spec.listeners))?;
+    super::hosts::check(&cluster.spec.listeners, &nodes)?;
     super::adoption::check(cluster, &nodes, observed)?;
     let security_overrides = enforcement::check(&cluster.spec, &config, &nodes)?;
     let image = cluster.spec.image.clone();
@@ -60,14 +61,14 @@ pub fn validate(
     let version = cluster.spec.version.as_deref();
     let closes_nodes = security::closes_nodes(cluster, &image, &nodes, observed);
     let image_is_chosen = version.is_some() || cluster.spec.image.is_some() || nodes.iter().any(chooses);
-    Ok(ValidatedCluster {
+    let mut validated = ValidatedCluster {
         name: cluster.name_any(),
         namespace: cluster.namespace().unwrap_or_default(),
         owner: cluster.controller_owner_ref(&()).ok_or_else(|| spec("metadata.uid", "is missing"))?,
         mode: cluster.spec.mode,
         cluster_id: ephemeral::cluster_id(&nodes, observed).unwrap_or(identity.cluster_id),
         first_voters: first_voters(cluster, &identity),
-        reassignment: reassignment::Reassignment::of(cluster),
+        reassignment: reassignment::Reassignment::of(cluster)?,
         replication_defaults: replication_defaults(cluster, &nodes, &config, observed),
         adoption: cluster.spec.adoption.clone(),
         stranded: Vec::new(),
@@ -96,7 +97,9 @@ pub fn validate(
         security: cluster.spec.security.clone().unwrap_or_default(),
         protections: protections::of(cluster, closes_nodes),
         image,
-    })
+    };
+    super::client_racks::apply(&mut validated, cluster.spec.rack.as_ref(), observed.kube_nodes.as_ref())?;
+    Ok(validated)
 }
 
 /// A status of an earlier release has no size, so that upgrading the operator restarts no node.

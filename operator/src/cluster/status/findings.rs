@@ -120,6 +120,7 @@ impl<'a> Findings<'a> {
             nodes: self.nodes.clone(),
             voters: self.voters.clone(),
             reassignment: done.moves.record.clone(),
+            balance: done.moves.balance.clone(),
             plan: done.restart.to_come.clone(),
             rollout: done.restart.rollout.clone(),
             finalization: None,

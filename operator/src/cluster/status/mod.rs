@@ -167,7 +167,7 @@ fn unreachable(status: &KafkaClusterStatus, found: &Findings<'_>) -> Option<(&'s
     let pending: Vec<_> =
         pending.map(|it| format!("listener {}: {}", it.name, it.pending.join(", "))).collect();
     if !pending.is_empty() {
-        return Some(("AddressPending", pending.join("; ")));
+        return Some((found.done.addresses.routes.reason().unwrap_or("AddressPending"), pending.join("; ")));
     }
     let untold = |(id, why): (&NodeId, &String)| {
         format!("failed to update the advertised listeners of node {id}: {why}; will retry")

@@ -18,14 +18,14 @@ pub const UNSCHEDULABLE: &str = "PodUnschedulable";
 /// The first node's claim that has no volume, where that does not mend itself.
 pub fn volume_not_bound(found: &Findings<'_>) -> Option<Outcome> {
     let Observed { claims, storage_classes, .. } = found.observed;
-    found.cluster.nodes.iter().find_map(|node| claim_problem(node, claims, storage_classes.as_ref()))
+    started(found).find_map(|node| claim_problem(node, claims, storage_classes.as_ref()))
 }
 
 /// The first node that does not serve, and how many others do not. Nodes that are away to take a change are
 /// waited for: the others serve meanwhile.
 pub fn pod_not_ready(found: &Findings<'_>) -> Option<Outcome> {
     let away = &found.done.restart.away;
-    let others = found.cluster.nodes.iter().filter(|node| !away.contains(&node.id));
+    let others = started(found).filter(|node| !away.contains(&node.id));
     let mut problems = others.filter_map(|node| pod_problem(node, found.observed));
     let mut first = problems.next()?;
     match problems.count() {
@@ -34,6 +34,11 @@ pub fn pod_not_ready(found: &Findings<'_>) -> Option<Outcome> {
         others => first.message += &format!("; {others} other pods are not ready"),
     }
     Some(first)
+}
+
+/// Without the new brokers that wait for their route.
+fn started<'a>(found: &'a Findings<'_>) -> impl Iterator<Item = &'a Node> {
+    found.cluster.nodes.iter().filter(|node| !found.done.addresses.routes.held.contains_key(&node.id))
 }
 
 fn claim_problem(

@@ -29,12 +29,13 @@ use std::collections::BTreeSet;
 type Finding = fn(&Findings<'_>) -> Option<Outcome>;
 
 /// From what keeps a cluster from serving at all to what changes while it serves.
-const ORDER: [Finding; 15] = [
+const ORDER: [Finding; 16] = [
     paused,
     ephemeral::quorum_lost,
     quorum_lost,
     volume_not_bound,
     pod_not_ready,
+    route_pending,
     foreign_claim,
     scale_down_blocked,
     quorum_changing,
@@ -91,6 +92,15 @@ fn quorum_lost(found: &Findings<'_>) -> Option<Outcome> {
         cause.message
     );
     is_failure.then(|| Outcome::degraded("QuorumLost", message, false))
+}
+
+fn route_pending(found: &Findings<'_>) -> Option<Outcome> {
+    let (id, problem) = found.done.addresses.routes.held.iter().next()?;
+    let message = format!("broker {id} starts once its route is accepted: {}", problem.message);
+    Some(match problem.reason {
+        "RoutePending" => progressing(problem.reason, message),
+        reason => Outcome::degraded(reason, message, true),
+    })
 }
 
 fn foreign_claim(found: &Findings<'_>) -> Option<Outcome> {

@@ -1,7 +1,10 @@
 //! `spec.listeners`: client listeners and their advertised addresses.
 
-use super::{Authentication, AuthenticationType, SaslMechanism};
-use crate::crd::{network::Peer, pods::Metadata};
+use super::{Authentication, AuthenticationType, ListenerHosts, ParentRef, SaslMechanism};
+use crate::{
+    crd::{network::Peer, pods::Metadata},
+    ids::NodeId,
+};
 use kube::KubeSchema;
 use ottla_config::SecurityProtocol;
 use schemars::JsonSchema;
@@ -24,8 +27,8 @@ use std::collections::BTreeMap;
         .message("spec.listeners[].preferredAddressTypes is only allowed for type nodeport"),
     validation = Rule::new("self.type in ['nodeport', 'loadbalancer'] || !has(self.externalTrafficPolicy)")
         .message("spec.listeners[].externalTrafficPolicy is only allowed for types nodeport and loadbalancer"),
-    validation = Rule::new("self.type in ['cluster-ip', 'nodeport', 'loadbalancer'] || !has(self.advertised) || self.advertised.all(a, !has(a.annotations))")
-        .message("spec.listeners[].advertised[].annotations is only allowed for types with a Service per broker: cluster-ip, nodeport and loadbalancer"),
+    validation = Rule::new("self.type in ['cluster-ip', 'gateway', 'nodeport', 'loadbalancer'] || !has(self.advertised) || self.advertised.all(a, !has(a.annotations))")
+        .message("spec.listeners[].advertised[].annotations is only allowed for types with a Service per broker: cluster-ip, gateway, nodeport and loadbalancer"),
     validation = Rule::new("!has(self.nodePort) || !has(self.advertised) || self.advertised.all(a, !has(a.nodePort) || a.nodePort != self.nodePort)")
         .message("spec.listeners[].nodePort: the bootstrap Service and a broker cannot share a node port"),
     validation = Rule::new("!has(self.authentication) || self.authentication.type != 'tls' || (has(self.tls) && self.tls)")
@@ -34,6 +37,12 @@ use std::collections::BTreeMap;
         .message("spec.listeners[].alternativeNames requires tls: true"),
     validation = Rule::new("!has(self.certificateSecret) || (has(self.tls) && self.tls)")
         .message("spec.listeners[].certificateSecret requires tls: true"),
+    validation = Rule::new("self.type != 'gateway' || (has(self.hosts) && has(self.parentRefs))")
+        .message("spec.listeners[]: type gateway requires hosts and parentRefs"),
+    validation = Rule::new("self.type == 'gateway' || !has(self.parentRefs)")
+        .message("spec.listeners[].parentRefs is only allowed for type gateway"),
+    validation = Rule::new("!has(self.hosts) || (self.type in ['gateway', 'cluster-ip'] && has(self.tls) && self.tls)")
+        .message("spec.listeners[].hosts requires tls: true, and type gateway or cluster-ip"),
 )]
 pub struct Listener {
     /// Listener name, unique in the cluster. Kafka uses it in upper case. `controller`, `replication`, `http`
@@ -47,7 +56,8 @@ pub struct Listener {
 
     /// How the listener is exposed. `internal` advertises each broker's Service DNS name. `cluster-ip`,
     /// `nodeport` and `loadbalancer` create a Service of that type for each broker, plus one for bootstrap.
-    /// `pod-ip` advertises pod IPs. Changing it causes a rolling restart.
+    /// `gateway` adds a Gateway API TLSRoute to each Service of `cluster-ip`. `pod-ip` advertises pod IPs.
+    /// Changing it causes a rolling restart.
     #[serde(rename = "type")]
     pub type_: ListenerType,
 
@@ -80,6 +90,16 @@ pub struct Listener {
     )]
     pub alternative_names: Vec<String>,
 
+    /// Host names behind a proxy that routes by SNI. Required for type `gateway`, and allowed for
+    /// `cluster-ip`. Requires `tls`. Changes need no restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hosts: Option<ListenerHosts>,
+
+    /// Gateways that the TLSRoutes attach to, for type `gateway`. Changes need no restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 1, max = 8))]
+    pub parent_refs: Vec<ParentRef>,
+
     /// Node port of the bootstrap Service, for type `nodeport`. Default: assigned by Kubernetes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(range(min = 1, max = 65535))]
@@ -109,7 +129,7 @@ pub struct Listener {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub external_traffic_policy: Option<ExternalTrafficPolicy>,
 
-    /// Labels and annotations for the listener's Services. Changes need no restart.
+    /// Labels and annotations for the listener's Services and TLSRoutes. Changes need no restart.
     #[serde(default, skip_serializing_if = "Metadata::is_empty")]
     pub metadata: Metadata,
 }
@@ -122,6 +142,8 @@ pub enum ListenerType {
     Internal,
     /// By the IP of a per-broker Service, or through a proxy that `advertised` names.
     ClusterIp,
+    /// Outside Kubernetes, through one address of a Gateway.
+    Gateway,
     /// Outside Kubernetes, through node ports.
     Nodeport,
     /// Outside Kubernetes, through one load balancer per broker and one for bootstrap.
@@ -137,6 +159,7 @@ impl ListenerType {
         match self {
             Self::Internal => "internal",
             Self::ClusterIp => "cluster-ip",
+            Self::Gateway => "gateway",
             Self::Nodeport => "nodeport",
             Self::Loadbalancer => "loadbalancer",
             Self::PodIp => "pod-ip",
@@ -145,7 +168,7 @@ impl ListenerType {
 
     /// Each broker has a Service for it.
     pub fn has_node_services(self) -> bool {
-        matches!(self, Self::ClusterIp | Self::Nodeport | Self::Loadbalancer)
+        matches!(self, Self::ClusterIp | Self::Gateway | Self::Nodeport | Self::Loadbalancer)
     }
 }
 
@@ -203,6 +226,13 @@ impl AddressType {
 }
 
 impl Listener {
+    /// The host that the spec gives a broker, in `advertised` or by `hosts`.
+    pub fn host_of(&self, node: NodeId) -> Option<String> {
+        let own = self.advertised.iter().find(|it| it.node == node.0).and_then(|it| it.host.as_deref());
+        let own = own.map(|it| it.trim_start_matches('[').trim_end_matches(']').to_owned());
+        own.or_else(|| Some(self.hosts.as_ref()?.of(node)))
+    }
+
     /// Kafka's security protocol.
     pub fn security_protocol(&self) -> SecurityProtocol {
         let sasl = self.authentication.as_ref().filter(|it| it.type_ != AuthenticationType::Tls);

@@ -3,8 +3,10 @@
 mod adoption;
 mod authentication;
 mod backup;
+mod gateway;
 mod listener;
 mod pool;
+mod rack;
 mod security;
 mod status;
 mod tiered_storage;
@@ -12,8 +14,10 @@ mod tiered_storage;
 pub use adoption::{AdoptedNode, AdoptedNodeState, Adoption, AdoptionPhase};
 pub use authentication::{Authentication, AuthenticationType, OAuth, SaslMechanism};
 pub use backup::{BackupSpec, CLUSTER_ID, ClusterBackupStatus, DrillSpec, RestoreSpec, RestoreStatus};
+pub use gateway::{ListenerHosts, ParentRef};
 pub use listener::{AddressType, Advertised, ExternalTrafficPolicy, Listener, ListenerType, Protocol};
 pub use pool::{AutoGrow, NodePool, Role, Storage, StorageType, Volume};
+pub use rack::{ClientRacksSpec, Rack, TopologyKey};
 pub use security::{
     AuthoritySpec, AuthorityStatus, Authorization, AuthorizationType, ProposedAcl, ProposedResource,
     Security, SecurityStatus, Stage, Target,
@@ -150,7 +154,8 @@ pub struct KafkaClusterSpec {
     #[serde(default, skip_serializing_if = "PodSettings::is_empty")]
     pub pods: PodSettings,
 
-    /// Controls partition reassignment when brokers are added or removed. Changes need no restart.
+    /// Controls partition reassignment when brokers are added or removed, and balancing by load. Changes need
+    /// no restart.
     #[serde(default, skip_serializing_if = "Reassignment::is_default")]
     pub reassignment: Reassignment,
 
@@ -246,38 +251,6 @@ impl LogLevel {
             Self::Warn => "WARN",
             Self::Error => "ERROR",
             Self::Fatal => "FATAL",
-        }
-    }
-}
-
-/// Rack awareness settings.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "camelCase")]
-pub struct Rack {
-    /// Label of the Kubernetes node whose value becomes `broker.rack`. Requires Kubernetes 1.35 or later,
-    /// which copies the zone and region labels to pods. Default: `topology.kubernetes.io/zone`.
-    #[serde(default)]
-    pub topology_key: TopologyKey,
-}
-
-/// A node label that Kubernetes copies to pods.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub enum TopologyKey {
-    /// The zone.
-    #[default]
-    #[serde(rename = "topology.kubernetes.io/zone")]
-    Zone,
-    /// The region.
-    #[serde(rename = "topology.kubernetes.io/region")]
-    Region,
-}
-
-impl TopologyKey {
-    /// The label.
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Zone => "topology.kubernetes.io/zone",
-            Self::Region => "topology.kubernetes.io/region",
         }
     }
 }

@@ -2,6 +2,7 @@
 
 use super::{ClusterBackupStatus, ListenerType, RestoreStatus, SecurityStatus, TieredStorageStatus};
 use crate::crd::{
+    balance::BalanceStatus,
     reassignment::ReassignmentStatus,
     rollout::{FinalizationStatus, PlanStatus, RolloutStatus},
 };
@@ -52,6 +53,10 @@ pub struct KafkaClusterStatus {
     /// Partition reassignments started by the operator. Unset if none are pending.
     #[serde(default, skip_serializing_if = "ReassignmentStatus::is_empty")]
     pub reassignment: ReassignmentStatus,
+
+    /// The measured load and the balancing proposal. Unset without `spec.reassignment.balance`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub balance: Option<BalanceStatus>,
 
     /// Pending restarts and their causes. Unset if no node needs a restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -177,6 +177,7 @@ impl World {
         let verb = if call.parameter("watch") == "true" { "WATCH" } else { call.method.as_str() };
         *self.requests.entry(format!("{verb} {}", call.key.kind)).or_default() += 1;
         let body = match call.method {
+            _ if call.key.kind == super::ROUTES && self.gateway.is_crd_missing => Err(not_found(&call.key)),
             Method::GET if verb == "WATCH" => Ok(self.cache.watch(call, self.now)),
             Method::GET => self.read(call).map(Body::from),
             _ if call.key.kind == "events" => {

@@ -53,6 +53,7 @@ impl Kafka {
             ("GET", admin::STATE) => json!(self.state(id)),
             _ if !node.config.roles.broker => return (404, Value::Null),
             ("GET", admin::ACTIVITY) => json!(Activity::default()),
+            ("GET", admin::LOAD) => json!(admin::LoadReport::default()),
             ("GET", admin::TIERING) => json!(self.store_report(node)),
             ("GET", admin::ADDRESSES) => json!(node.addresses),
             ("PUT", admin::ADDRESSES) => {

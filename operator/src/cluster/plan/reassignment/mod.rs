@@ -1,11 +1,12 @@
 //! Decides which replicas move: off brokers that leave, to brokers that come, and until topics have as many
-//! as they ask for. It depends on the cluster's metadata, on who stays and leaves, and on what the operator
-//! has noted in the status.
+//! as they ask for, and for balance. It depends on the cluster's metadata, on who stays and leaves, and on
+//! what the operator has noted in the status.
 //!
 //! What moves is read from the metadata, never remembered. Before the operator begins a move it notes that in
 //! the status. All other moves are a user's, and are waited for. An operator that is killed at any point goes
 //! on from there.
 
+mod balance;
 mod empty;
 mod fill;
 mod layout;
@@ -21,8 +22,12 @@ pub use resize::headed_for;
 pub use situation::Situation;
 
 use crate::{
+    cluster::spec::reassignment::Reassignment,
     context::ReplicationFactors,
-    crd::reassignment::{ReassignmentStatus, Rebalance},
+    crd::{
+        balance::BalanceStatus,
+        reassignment::{ReassignmentStatus, Rebalance},
+    },
     kafka::Setting,
     metadata,
 };
@@ -52,13 +57,16 @@ pub struct Plan {
     pub waits: Option<String>,
     /// More is to follow, and soon.
     pub is_under_way: bool,
+    /// For `status.balance`. It is written with the record, because it has the spent budget.
+    pub balance: Option<BalanceStatus>,
 }
 
 impl Plan {
     /// Nothing is done, and what was noted stays.
-    pub fn waiting(record: &ReassignmentStatus, why: impl Into<String>) -> Self {
-        let is_under_way = !record.is_empty();
-        Self { record: record.clone(), waits: Some(why.into()), is_under_way, ..Self::default() }
+    pub fn waiting(given: &Reassignment, why: impl Into<String>) -> Self {
+        let (record, is_under_way) = (given.record.clone(), !given.record.is_empty());
+        let balance = given.balance.as_ref().and(given.balance_status.clone());
+        Self { record, waits: Some(why.into()), is_under_way, balance, ..Self::default() }
     }
 
     /// Whether brokers are to be asked for something.
@@ -76,6 +84,10 @@ impl Plan {
 
     /// What becomes of replicas, for people; none where they stay where they are.
     pub fn told(&self, wish: Rebalance) -> Option<String> {
+        if let Some(status) = self.balance.as_ref().filter(|_| self.record.balancing) {
+            let error = self.waits.as_ref().map(|why| format!("; waiting: {why}")).unwrap_or_default();
+            return Some(format!("balancing the load; {}{error}", status.message));
+        }
         let new: Vec<_> = self.record.filling.iter().map(ToString::to_string).collect();
         if new.is_empty() || wish == Rebalance::Never {
             let count = self.record.partitions.len();
@@ -99,11 +111,11 @@ pub fn plan(situation: &Situation<'_>) -> Plan {
     let Situation { image, given, .. } = situation;
     let record = &given.record;
     let is_resized = resize::is_due(image, &situation.sizes(&situation.leaving));
-    if record.is_empty() && situation.leaving.is_empty() && !is_resized {
+    if record.is_empty() && situation.leaving.is_empty() && !is_resized && given.balance.is_none() {
         return Plan::default();
     }
     if image.offset().saturating_add(1) < record.metadata_offset {
-        return Plan::waiting(record, "the operator's metadata does not show its latest reassignments yet");
+        return Plan::waiting(given, "the operator's metadata does not show its latest reassignments yet");
     }
     let refused = misfit(situation);
     let leaving = if refused.is_some() { BTreeSet::new() } else { situation.leaving.clone() };
@@ -111,12 +123,21 @@ pub fn plan(situation: &Situation<'_>) -> Plan {
     let mut filling: BTreeSet<i32> =
         record.filling.iter().copied().filter(|id| situation.staying.contains(id)).collect();
 
-    let under_way = UnderWay::new(image, &record.partitions, &leaving, &filling, &sizes);
+    let is_filling = |filling: &BTreeSet<i32>| !filling.is_empty() && given.rebalance == Rebalance::Auto;
+    let is_shrinking_or_resized = is_resized || !situation.leaving.is_empty();
+    let is_balancing = balance::is_active(situation, is_shrinking_or_resized || is_filling(&filling));
+    // A balancing move to a new broker is not one that fills it.
+    let filled = if record.balancing { &BTreeSet::new() } else { &filling };
+    let under_way = UnderWay::new(image, &record.partitions, &leaving, filled, &sizes, is_balancing);
     let elect = elections(image, &record.partitions);
-    let next = next(situation, &leaving, &filling, &sizes, &under_way, elect.is_empty());
+    let mut next = next(situation, &leaving, &filling, &sizes, &under_way, elect.is_empty());
     if next.is_filled {
         filling.clear();
     }
+    let is_filling = is_filling(&filling);
+    let is_scaling = is_filling || is_shrinking_or_resized || !next.begin.is_empty();
+    let balance = balance::plan(situation, &under_way, !elect.is_empty(), is_scaling);
+    next.begin.extend(balance.begin);
     let moves = [under_way.going, next.begin.clone()].concat();
     let named = moves.iter().map(|it| name(&it.topic, it.partition));
     let others = under_way.obsolete.iter().chain(&elect).map(|(topic, index)| name(topic, *index));
@@ -125,6 +146,7 @@ pub fn plan(situation: &Situation<'_>) -> Plan {
             filling: filling.into_iter().collect(),
             partitions: named.chain(others).collect::<BTreeSet<_>>().into_iter().collect(),
             metadata_offset: record.metadata_offset,
+            balancing: balance.is_active,
             ..ReassignmentStatus::default()
         },
         begin: next.begin,
@@ -132,13 +154,13 @@ pub fn plan(situation: &Situation<'_>) -> Plan {
         elect,
         refused,
         waits: next.waits,
+        balance: balance.status,
         ..Plan::default()
     };
     set(situation, &leaving, &moves, &mut plan);
     if plan.record.is_empty() {
         plan.record.metadata_offset = 0;
     }
-    let is_filling = !plan.record.filling.is_empty() && given.rebalance == Rebalance::Auto;
     let rest = ReassignmentStatus { filling: Vec::new(), ..plan.record.clone() };
     plan.is_under_way = is_filling || !rest.is_empty();
     plan

@@ -56,7 +56,12 @@ impl Room {
 
     /// It is begun.
     pub fn take(&mut self, begun: &Move) {
+        self.take_copies(begun.added());
+    }
+
+    /// Counts one partition whose copies go to `brokers`.
+    pub fn take_copies(&mut self, brokers: impl Iterator<Item = i32>) {
         self.partitions = self.partitions.saturating_sub(1);
-        begun.added().for_each(|broker| *self.taking.entry(broker).or_default() += 1);
+        brokers.for_each(|broker| *self.taking.entry(broker).or_default() += 1);
     }
 }

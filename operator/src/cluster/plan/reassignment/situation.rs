@@ -8,13 +8,16 @@ use crate::{
         plan::{restart, scale_down::LeavingNode},
         spec::{ValidatedCluster, reassignment::Reassignment, tiering::INTERNAL_TOPICS},
     },
-    context::ReplicationFactors,
+    context::{ReplicationFactors, load::ClusterLoad},
     crd::reassignment::Rebalance,
     names,
 };
 use kube::ResourceExt;
 use ottla_quorum::MetadataImage;
-use std::collections::BTreeSet;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 /// The topic with the offsets of groups. How many replicas it gets when it is made depends on the brokers
 /// that there are.
@@ -49,6 +52,14 @@ pub struct Situation<'a> {
     pub tiering: usize,
     /// What comes before moving replicas.
     pub busy: Option<String>,
+    /// Brokers that clients cannot reach, each with the listener.
+    pub unreachable: BTreeMap<i32, String>,
+    /// Whether a pod waits to leave a Kubernetes node that is being drained.
+    pub is_draining: bool,
+    /// The measured load, if it is known.
+    pub load: Option<Arc<ClusterLoad>>,
+    /// The date in UTC, for the daily budget.
+    pub today: String,
 }
 
 impl<'a> Situation<'a> {
@@ -74,6 +85,10 @@ impl<'a> Situation<'a> {
             staying: cluster.brokers().map(|node| node.id.0).collect(),
             leaving: brokers().map(|node| node.id.0).collect(),
             stopped: stopped.map(|node| node.id.0).collect(),
+            unreachable: BTreeMap::new(),
+            is_draining: restart::is_drain_wished(observed),
+            load: None,
+            today: observed.at.strftime("%F").to_string(),
             busy: busy(cluster, observed).or_else(|| {
                 let is_first = restart.is_asked && !brokers().any(|node| lags(image, node.id.0));
                 is_first.then(|| "a rolling restart must finish first".to_owned())
@@ -114,7 +129,15 @@ impl<'a> Situation<'a> {
     /// Why nothing may begin now.
     pub fn waits(&self) -> Option<String> {
         let absent = || self.staying.iter().find(|id| self.image.active_broker(**id).is_none());
-        self.busy.clone().or_else(|| absent().map(|id| format!("broker {id} is not active yet")))
+        let unreachable = || {
+            let (id, listener) =
+                self.unreachable.iter().find(|(id, _)| self.given.record.filling.contains(id))?;
+            Some(format!("clients cannot reach broker {id} on listener {listener} yet"))
+        };
+        self.busy
+            .clone()
+            .or_else(|| absent().map(|id| format!("broker {id} is not active yet")))
+            .or_else(unreachable)
     }
 }
 
@@ -174,6 +197,18 @@ mod tests {
             world.settled();
             assert_eq!(world.partition(topic, 1).replicas.len(), 2, "{topic}");
         }
+    }
+
+    #[test]
+    fn a_new_broker_gets_no_replicas_while_clients_cannot_reach_it() {
+        let mut world = World::new(&[(0, None)]);
+        world.topic("orders", &[&[0], &[0]]);
+        world.added(1, None);
+        let unreachable = [(1, "edge".to_owned())].into();
+        let plan = super::super::plan(&Situation { unreachable, ..world.situation() });
+        assert_eq!((plan.begin.len(), plan.record.filling), (0, vec![1]));
+        assert_eq!(plan.waits.unwrap(), "clients cannot reach broker 1 on listener edge yet");
+        assert_eq!(world.plan().begin.len(), 1);
     }
 
     #[test]

@@ -206,7 +206,7 @@ fn brokers_are_new_where_the_cluster_was_there_before_them() {
     let mut resource = fixtures::cluster(|_| {});
     let brokers = BTreeSet::from([0, 1]);
     let filling = |resource: &crate::crd::KafkaCluster, image: &MetadataImage| {
-        let mut given = Reassignment::of(resource);
+        let mut given = Reassignment::of(resource).unwrap();
         given.note_added(&brokers, image);
         given.record.filling
     };
@@ -221,5 +221,5 @@ fn brokers_are_new_where_the_cluster_was_there_before_them() {
     let status = crate::crd::KafkaClusterStatus { node_ids: vec![0], ..Default::default() };
     resource.status = Some(status);
     assert_eq!(filling(&resource, &MetadataImage::default()), [1]);
-    assert_eq!(Reassignment::of(&resource).throttle, 50 << 20);
+    assert_eq!(Reassignment::of(&resource).unwrap().throttle, 50 << 20);
 }

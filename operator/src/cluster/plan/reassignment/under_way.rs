@@ -26,6 +26,7 @@ impl UnderWay {
         leaving: &BTreeSet<i32>,
         filling: &BTreeSet<i32>,
         sizes: &ReplicationFactors,
+        is_balancing: bool,
     ) -> Self {
         let noted: BTreeSet<&str> = noted.iter().map(String::as_str).collect();
         let mut found = Self::default();
@@ -35,7 +36,7 @@ impl UnderWay {
                 let name = name(&topic.name, *index);
                 if !noted.contains(name.as_str()) {
                     found.other.get_or_insert(name);
-                } else if is_obsolete(partition, leaving, filling, size) {
+                } else if is_obsolete(partition, leaving, filling, size, is_balancing) {
                     found.obsolete.push((topic.name.clone(), *index));
                 } else {
                     found.going.push(as_move(&topic.name, *index, partition));
@@ -52,7 +53,8 @@ fn as_move(topic: &Str, partition: i32, image: &PartitionImage) -> Move {
     Move { topic: topic.clone(), partition, from, to }
 }
 
-/// It takes nothing off a broker that leaves, gives nothing to a new one and not the topic its `size`; or it
+/// It takes nothing off a broker that leaves, gives nothing to a new one and not the topic its `size`, and
+/// balances nothing; or it
 /// goes to one that leaves: the spec has changed. One whose only copies in sync are new goes on, there is no
 /// way back.
 fn is_obsolete(
@@ -60,10 +62,12 @@ fn is_obsolete(
     leaving: &BTreeSet<i32>,
     filling: &BTreeSet<i32>,
     size: Option<usize>,
+    is_balancing: bool,
 ) -> bool {
     let has = |ids: &[i32], set: &BTreeSet<i32>| ids.iter().any(|id| set.contains(id));
     let (adding, removing) = (&partition.adding_replicas, &partition.removing_replicas);
     let is_resized = adding.len() != removing.len() && size.is_none_or(|size| size == headed_for(partition));
-    let is_wanted = !has(adding, leaving) && (has(removing, leaving) || has(adding, filling) || is_resized);
+    let is_wanted = !has(adding, leaving)
+        && (has(removing, leaving) || has(adding, filling) || is_resized || is_balancing);
     !is_wanted && partition.isr.iter().any(|id| !adding.contains(id))
 }

@@ -1,7 +1,11 @@
 //! For tests: a cluster's metadata that takes what a plan asks for, as the controller does.
 
 use super::{Plan, Situation, layout::Move, plan};
-use crate::{cluster::spec::reassignment::Reassignment, context::ReplicationFactors, kafka::Setting};
+use crate::{
+    cluster::spec::reassignment::Reassignment,
+    context::{ReplicationFactors, load::ClusterLoad},
+    kafka::Setting,
+};
 use ottla_quorum::{
     MetadataImage, MetadataRecord,
     image::{ConfigResource, PartitionImage},
@@ -25,6 +29,8 @@ pub struct World {
     pub transactions: usize,
     pub share_state: usize,
     pub busy: Option<String>,
+    pub load: Option<Arc<ClusterLoad>>,
+    pub today: String,
 }
 
 impl World {
@@ -41,6 +47,8 @@ impl World {
             transactions: 1,
             share_state: 1,
             busy: None,
+            load: None,
+            today: "2027-01-01".to_owned(),
         };
         brokers.iter().for_each(|(id, rack)| world.broker(*id, *rack));
         world
@@ -115,6 +123,10 @@ impl World {
             share_state: self.share_state,
             tiering: 1,
             busy: self.busy.clone(),
+            unreachable: Default::default(),
+            is_draining: false,
+            load: self.load.clone(),
+            today: self.today.clone(),
         }
     }
 
@@ -125,6 +137,7 @@ impl World {
     /// The note is written, and all is done.
     pub fn take(&mut self, plan: &Plan) {
         self.given.record = plan.record.clone();
+        self.given.balance_status = plan.balance.clone();
         plan.settings.iter().for_each(|it| self.take_setting(it));
         plan.cancel.iter().for_each(|(topic, index)| self.cancel(topic, *index));
         plan.begin.iter().for_each(|it| self.begin(it));

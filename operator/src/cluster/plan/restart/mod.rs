@@ -19,6 +19,8 @@ mod risk;
 mod turn;
 mod view;
 
+pub use drain::is_wished as is_drain_wished;
+
 use super::{roles, size_defaults};
 use crate::{
     cluster::{

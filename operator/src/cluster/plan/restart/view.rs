@@ -79,6 +79,7 @@ pub fn views<'a>(
         .nodes
         .iter()
         .zip(&workload.nodes)
+        .filter(|(node, _)| !workload.unrouted.contains(&node.id))
         .map(|(node, rendered)| View::new(node, rendered, observed))
         .map(|view| View { rack: view.pod.and_then(|pod| cluster.rack_of(pod)), ..view })
         .collect()

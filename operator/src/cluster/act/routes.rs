@@ -1,0 +1,79 @@
+//! Writes and prunes the TLSRoutes of `gateway` listeners. Other clusters need neither the CRD nor the
+//! permission.
+
+use crate::{
+    cluster::{
+        build::routes::{self, RouteStates},
+        observe::{self, Observed},
+        spec::ValidatedCluster,
+    },
+    context::Context,
+    crd::{
+        cluster::{KafkaClusterStatus, ListenerType},
+        tls_route::{RouteProblem, TlsRoute},
+    },
+    names,
+    write::{self, WriteError},
+};
+use kube::ResourceExt;
+
+/// Applies the routes. If the API server does not allow that, the rest of the cluster is still reconciled.
+///
+/// # Errors
+/// The API server does not respond.
+pub async fn carry_out(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    status: Option<&KafkaClusterStatus>,
+    context: &Context,
+) -> Result<RouteStates, WriteError> {
+    let reported = status.iter().flat_map(|it| &it.listeners).map(|it| it.type_);
+    if !cluster.listeners.iter().map(|it| it.type_).chain(reported).any(|it| it == ListenerType::Gateway) {
+        return Ok(RouteStates::default());
+    }
+    let applied = match apply(cluster, observed, context).await {
+        Ok(applied) => Ok(applied),
+        Err(error) => Err(lasting_problem(&error).ok_or(error)?),
+    };
+    Ok(RouteStates::of(cluster, observed, applied.as_deref()))
+}
+
+async fn apply(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    context: &Context,
+) -> Result<Vec<TlsRoute>, WriteError> {
+    let (writer, namespace) = (&context.writer, &cluster.namespace);
+    let present = observe::list::<TlsRoute>(writer.client(), namespace, &cluster.name).await;
+    let present = present.map_err(|error| write::failed::<TlsRoute>(&cluster.name, error))?;
+    let wanted =
+        routes::build(cluster, observed, &present, context.metadata.image(&cluster.key()).as_deref());
+    let applied = writer.apply(namespace, &wanted, &present).await?;
+    // A broker that is being removed keeps its route for as long as its Service.
+    let is_leaving = |route: &&TlsRoute| {
+        names::pool_and_id(*route).is_some_and(|(_, id)| cluster.nodes.iter().all(|it| it.id != id))
+            && observed.services.iter().any(|it| it.name_any() == route.name_any())
+    };
+    let kept: Vec<_> =
+        wanted.iter().chain(present.iter().filter(is_leaving)).map(ResourceExt::name_any).collect();
+    writer.prune(namespace, &cluster.owner.uid, &present, &kept).await?;
+    Ok(applied)
+}
+
+fn lasting_problem(error: &WriteError) -> Option<RouteProblem> {
+    let (reason, message) = match error.status() {
+        Some(404) => {
+            let fix = "install the Gateway API 1.5 or later";
+            (
+                "GatewayApiMissing",
+                format!("the CRD tlsroutes.gateway.networking.k8s.io/v1 does not exist; {fix}"),
+            )
+        }
+        Some(403) if error.to_string().contains("tlsroutes\" in API group") => (
+            "RouteForbidden",
+            "the operator may not manage TLSRoutes; set the Helm value gatewayRoutes: true".to_owned(),
+        ),
+        _ => ("RouteRejected", error.refusal()?),
+    };
+    Some(RouteProblem { reason, message, is_accepted: false })
+}

@@ -1,0 +1,204 @@
+//! Partitions and brokers with their load, as they will be when all reassignments are complete.
+
+use super::super::{Situation, leading};
+use crate::{
+    cluster::spec::reassignment::BalanceSettings,
+    context::load::{BrokerSpace, ClusterLoad, PartitionLoad},
+};
+use ottla_wire::Str;
+use std::collections::BTreeMap;
+
+/// What is balanced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Goal {
+    /// Client traffic, by changing preferred leaders.
+    Traffic,
+    /// Disk usage as a share of capacity, by moving replicas.
+    Disk,
+}
+
+impl Goal {
+    /// How much a partition weighs.
+    pub fn weight(self, load: PartitionLoad) -> u64 {
+        if self == Self::Traffic { load.traffic() } else { load.size }
+    }
+
+    /// A smaller difference is never worth a change, so that a nearly idle cluster is left alone.
+    pub fn floor(self) -> f64 {
+        f64::from(if self == Self::Traffic { 64 << 10 } else { 64 << 20 })
+    }
+}
+
+/// One leader change or replica move.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BalanceStep {
+    pub goal: Goal,
+    /// An index into [`LoadModel::partitions`].
+    pub partition: usize,
+    pub from: i32,
+    pub to: i32,
+}
+
+#[derive(Clone, Debug)]
+pub struct PartitionModel {
+    pub topic: Str,
+    pub index: i32,
+    /// The preferred leader comes first.
+    pub replicas: Vec<i32>,
+    pub load: PartitionLoad,
+    /// Whether it is excluded or internal.
+    pub is_fixed: bool,
+}
+
+impl PartitionModel {
+    /// What a copy must exceed to catch up. The leader's throttle also counts the in-sync followers.
+    pub fn replication_rate(&self) -> u64 {
+        self.load.rate_in.saturating_mul(self.replicas.len() as u64)
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub struct BrokerModel {
+    pub space: BrokerSpace,
+    pub traffic: u64,
+    pub disk: u64,
+    /// The partitions of which it has a replica.
+    pub partitions: Vec<usize>,
+}
+
+impl BrokerModel {
+    /// The measured free space may be older than the last batch of copies.
+    fn limit_headroom(&mut self) {
+        let allowed = self.space.capacity - self.space.capacity / 100 * BrokerSpace::FREE_PERCENT;
+        let planned = allowed.saturating_sub(self.disk) / self.space.file_systems.max(1);
+        self.space.headroom = self.space.headroom.min(planned);
+    }
+}
+
+/// A broker's load beside its share.
+#[derive(Clone, Copy, Debug)]
+pub struct LoadLevel {
+    pub id: i32,
+    pub load: f64,
+    pub share: f64,
+}
+
+impl LoadLevel {
+    pub fn ratio(self) -> f64 {
+        self.load / self.share
+    }
+}
+
+#[derive(Clone, Debug)]
+pub struct LoadModel {
+    pub partitions: Vec<PartitionModel>,
+    /// The brokers that may get replicas. Others keep what they have.
+    pub brokers: BTreeMap<i32, BrokerModel>,
+    racks: BTreeMap<i32, Option<Str>>,
+}
+
+impl LoadModel {
+    /// `None` if a broker has not been measured.
+    pub fn new(situation: &Situation<'_>, settings: &BalanceSettings, load: &ClusterLoad) -> Option<Self> {
+        let broker = |id| {
+            Some((
+                id,
+                BrokerModel {
+                    space: *load.space.get(&id).filter(|it| it.capacity > 0)?,
+                    ..BrokerModel::default()
+                },
+            ))
+        };
+        let mut model = Self {
+            partitions: Vec::new(),
+            brokers: situation.takers().into_iter().map(broker).collect::<Option<_>>()?,
+            racks: situation.image.cluster.brokers.iter().map(|(id, it)| (*id, it.rack.clone())).collect(),
+        };
+        for topic in situation.image.topics.iter() {
+            let (loads, is_fixed) = (load.partitions.get(&*topic.name), settings.excludes(&topic.name));
+            for (index, partition) in &topic.partitions {
+                let stays = |id: &i32| !partition.removing_replicas.contains(id);
+                model.partitions.push(PartitionModel {
+                    topic: topic.name.clone(),
+                    index: *index,
+                    replicas: partition.replicas.iter().copied().filter(stays).collect(),
+                    load: loads.and_then(|it| it.get(index)).copied().unwrap_or_default(),
+                    is_fixed,
+                });
+                model.count(model.partitions.len() - 1, true);
+            }
+        }
+        model.brokers.values_mut().for_each(BrokerModel::limit_headroom);
+        Some(model)
+    }
+
+    fn count(&mut self, number: usize, is_added: bool) {
+        let Some(partition) = self.partitions.get(number) else { return };
+        let change = if is_added { u64::saturating_add } else { u64::saturating_sub };
+        for (place, id) in partition.replicas.iter().enumerate() {
+            let Some(broker) = self.brokers.get_mut(id) else { continue };
+            broker.disk = change(broker.disk, partition.load.size);
+            broker.traffic = change(broker.traffic, if place == 0 { partition.load.traffic() } else { 0 });
+            match is_added {
+                true => broker.partitions.push(number),
+                false => broker.partitions.retain(|it| *it != number),
+            }
+        }
+    }
+
+    pub fn apply(&mut self, step: BalanceStep) {
+        self.count(step.partition, false);
+        if let Some(PartitionModel { replicas, .. }) = self.partitions.get_mut(step.partition) {
+            match step.goal {
+                Goal::Traffic => leading::lead(replicas, step.to),
+                Goal::Disk => replicas.iter_mut().filter(|id| **id == step.from).for_each(|id| *id = step.to),
+            }
+        }
+        self.count(step.partition, true);
+    }
+
+    /// Each broker's load and what it weighs in the shares: all are equal for traffic.
+    fn loads(&self, goal: Goal) -> impl Iterator<Item = (i32, u64, u64)> {
+        self.brokers.iter().map(move |(id, it)| match goal {
+            Goal::Traffic => (*id, it.traffic, 1),
+            Goal::Disk => (*id, it.disk, it.space.capacity.max(1)),
+        })
+    }
+
+    fn totals(&self, goal: Goal) -> (u128, u128) {
+        let add =
+            |(loads, weights), (_, load, weight)| (loads + u128::from(load), weights + u128::from(weight));
+        self.loads(goal).fold((0, 0), add)
+    }
+
+    /// The most loaded broker comes first.
+    pub fn levels(&self, goal: Goal) -> Vec<LoadLevel> {
+        let (total, weights) = self.totals(goal);
+        let share = |weight: u64| (total as f64 * weight as f64 / weights as f64).max(1.0);
+        let level =
+            |(id, load, weight): (i32, u64, u64)| LoadLevel { id, load: load as f64, share: share(weight) };
+        let mut levels: Vec<_> = self.loads(goal).map(level).collect();
+        levels.sort_by(|one, other| other.ratio().total_cmp(&one.ratio()));
+        levels
+    }
+
+    /// The largest difference between a broker's load and its share.
+    pub fn spread_percent(&self, goal: Goal) -> i64 {
+        let (total, weights) = self.totals(goal);
+        let percent = |(_, load, weight): (i32, u64, u64)| {
+            let share = total.saturating_mul(weight.into()) / weights;
+            (share.abs_diff(load.into()) * 100).checked_div(share)
+        };
+        self.loads(goal).filter_map(percent).max().unwrap_or(0).try_into().unwrap_or(i64::MAX)
+    }
+
+    pub fn have_same_rack(&self, one: i32, other: i32) -> bool {
+        self.racks.get(&one) == self.racks.get(&other)
+    }
+
+    /// Whether a replica can move without making the spread over racks less even.
+    pub fn keeps_racks(&self, replicas: &[i32], from: i32, to: i32) -> bool {
+        let in_rack_of = |broker| replicas.iter().filter(|id| self.have_same_rack(**id, broker)).count();
+        self.have_same_rack(from, to) || in_rack_of(to) < in_rack_of(from)
+    }
+}

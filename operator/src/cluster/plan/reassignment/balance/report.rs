@@ -1,0 +1,154 @@
+//! Fills `status.balance`.
+
+use super::{
+    super::{Move, Situation, name},
+    model::{BalanceStep, Goal, LoadModel, PartitionModel},
+    search::BalanceSearch,
+};
+use crate::{
+    cluster::spec::reassignment::BalanceSettings,
+    crd::balance::{BalanceStatus, BrokerBalance, RequestedCopy},
+};
+
+const LISTED_STEPS: usize = 20;
+
+fn signed(number: impl TryInto<i64>) -> i64 {
+    number.try_into().unwrap_or(i64::MAX)
+}
+
+fn mebibytes(bytes: impl TryInto<i64>) -> String {
+    format!("{} MiB", signed(bytes) >> 20)
+}
+
+/// An empty status with what was moved today.
+pub fn with_budget(situation: &Situation<'_>) -> BalanceStatus {
+    let spent = situation.given.balance_status.as_ref().filter(|it| it.day == situation.today);
+    let has_started = |copy: &&RequestedCopy| {
+        situation
+            .image
+            .partition(&copy.topic, copy.partition)
+            .is_some_and(|it| it.replicas.contains(&copy.broker))
+    };
+    let failed = spent.iter().flat_map(|it| &it.requested).filter(|it| !has_started(it));
+    let moved_bytes =
+        failed.fold(spent.map_or(0, |it| it.moved_bytes), |sum, it| sum.saturating_sub(it.bytes)).max(0);
+    BalanceStatus { day: situation.today.clone(), moved_bytes, ..BalanceStatus::default() }
+}
+
+pub fn measuring(status: &mut BalanceStatus, settings: &BalanceSettings) {
+    "Measuring".clone_into(&mut status.state);
+    status.message = format!(
+        "the operator needs {} minute(s) of load reports from all brokers; brokers of an earlier release \
+         send none",
+        settings.window_minutes
+    );
+}
+
+/// Charges the copies of a batch to the budget.
+pub fn charge(status: &mut BalanceStatus, model: &LoadModel, steps: &[BalanceStep]) {
+    let requested = steps.iter().filter(|it| it.goal == Goal::Disk).filter_map(|step| {
+        let it = model.partitions.get(step.partition)?;
+        Some(RequestedCopy {
+            topic: it.topic.to_string(),
+            partition: it.index,
+            broker: step.to,
+            bytes: signed(it.load.size),
+        })
+    });
+    status.requested = requested.collect();
+    status.moved_bytes = status.moved_bytes.saturating_add(copied_bytes(model, steps));
+}
+
+fn copied_bytes(model: &LoadModel, steps: &[BalanceStep]) -> i64 {
+    let copies = steps.iter().filter(|it| it.goal == Goal::Disk);
+    signed(
+        copies
+            .filter_map(|it| model.partitions.get(it.partition))
+            .map(|it| u128::from(it.load.size))
+            .sum::<u128>(),
+    )
+}
+
+/// Adds the loads and the proposal. `going` are the moves in progress.
+pub fn describe(
+    status: &mut BalanceStatus,
+    (before, after): (&LoadModel, &LoadModel),
+    steps: &[BalanceStep],
+    going: &[Move],
+) {
+    let is_going =
+        |it: &&PartitionModel| going.iter().any(|one| one.partition == it.index && one.topic == it.topic);
+    let going_bytes: u128 =
+        before.partitions.iter().filter(is_going).map(|it| u128::from(it.load.size)).sum();
+    let leader_changes = steps.iter().filter(|it| it.goal == Goal::Traffic).count();
+    status.traffic_spread_percent = before.spread_percent(Goal::Traffic);
+    status.disk_spread_percent = before.spread_percent(Goal::Disk);
+    status.leader_changes = signed(leader_changes);
+    status.replica_moves = signed(steps.len() - leader_changes + going.len());
+    status.remaining_bytes = copied_bytes(before, steps).saturating_add(signed(going_bytes));
+    let brokers = before.brokers.iter().zip(after.brokers.values()).map(|((id, old), new)| BrokerBalance {
+        id: *id,
+        traffic: signed(old.traffic),
+        traffic_after: signed(new.traffic),
+        disk_bytes: signed(old.disk),
+        disk_bytes_after: signed(new.disk),
+        capacity_bytes: signed(old.space.capacity),
+    });
+    status.brokers = brokers.collect();
+    status.steps = steps.iter().take(LISTED_STEPS).filter_map(|it| step(before, it)).collect();
+}
+
+fn step(model: &LoadModel, BalanceStep { goal, partition, from, to }: &BalanceStep) -> Option<String> {
+    let partition = model.partitions.get(*partition)?;
+    let name = name(&partition.topic, partition.index);
+    Some(match goal {
+        Goal::Traffic => format!("{name}: change the leader from broker {from} to {to}"),
+        Goal::Disk => format!("{name}: move {} from broker {from} to {to}", mebibytes(partition.load.size)),
+    })
+}
+
+pub fn remaining(status: &BalanceStatus) -> String {
+    let BalanceStatus { leader_changes, replica_moves, remaining_bytes, .. } = status;
+    let bytes = mebibytes(*remaining_bytes);
+    format!("{leader_changes} leader change(s) and {replica_moves} replica move(s) of {bytes} remain")
+}
+
+pub fn over_budget(status: &BalanceStatus, settings: &BalanceSettings) -> String {
+    format!(
+        "no further replica fits into maxMovedPerDay: {} of {} were used today (UTC)",
+        mebibytes(status.moved_bytes),
+        mebibytes(settings.max_moved_per_day)
+    )
+}
+
+/// The state and message when there is no step.
+pub fn settled(search: &BalanceSearch, settings: &BalanceSettings, throttle: u64) -> (&'static str, String) {
+    let Some(goal) = [Goal::Traffic, Goal::Disk].into_iter().find(|it| !search.is_balanced(*it)) else {
+        let percent = settings.tolerance_percent;
+        return (
+            "Balanced",
+            format!("all brokers are within {percent}% of their share, or differ too little to matter"),
+        );
+    };
+    let model = &search.model;
+    let fullest = model.levels(goal).first().copied();
+    let held = fullest.and_then(|it| model.brokers.get(&it.id)).into_iter().flat_map(|it| &it.partitions);
+    let held = held.filter_map(|it| model.partitions.get(*it));
+    let counts =
+        |it: &&PartitionModel| goal == Goal::Disk || it.replicas.first() == fullest.as_ref().map(|it| &it.id);
+    let largest = held.filter(counts).max_by_key(|it| goal.weight(it.load));
+    let is_dominant =
+        |it: &PartitionModel| fullest.is_some_and(|level| goal.weight(it.load) as f64 > level.share / 2.0);
+    let cause = match largest.map(|it| (it, name(&it.topic, it.index))) {
+        Some((it, name)) if is_dominant(it) => {
+            format!("partition {name} dominates its broker; add partitions")
+        }
+        Some((it, name)) if goal == Goal::Disk && it.replication_rate() > throttle / 2 => {
+            format!("partition {name} is written too fast to be copied; raise spec.reassignment.throttle")
+        }
+        _ if goal == Goal::Disk => "racks, free space or excluded topics allow no further move".to_owned(),
+        _ => "the other partitions are excluded, or have no replica on a less loaded broker".to_owned(),
+    };
+    let subject = if goal == Goal::Disk { "disk usage" } else { "traffic" };
+    ("Limited", format!("{subject} is beyond the tolerance: {cause}"))
+}

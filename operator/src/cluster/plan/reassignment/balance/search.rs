@@ -1,0 +1,209 @@
+//! A greedy search for the steps that bring all brokers close to their share.
+//!
+//! It converges: each replica move lowers the squared deviations of disk usage by a margin, and each leader
+//! change lowers those of traffic without changing disk usage.
+
+use super::{
+    super::room::Room,
+    model::{BalanceStep, Goal, LoadLevel, LoadModel, PartitionModel},
+};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// A step must be smaller than this part of the one that would merely swap the loads of two brokers.
+const MARGIN: f64 = 0.9;
+/// A partition below this part of the source's average is not worth a step.
+const SMALLEST: f64 = 0.05;
+/// Limits the time that a proposal takes.
+const MAX_STEPS: usize = 5000;
+/// A leader with less traffic than this moves like a follower.
+const IDLE_BYTES_PER_SECOND: u64 = 1024;
+
+/// The limits of the steps that start now. A proposal has none of them.
+#[derive(Debug)]
+pub struct BatchLimits {
+    pub room: Room,
+    /// What is left of the daily budget.
+    pub budget: u64,
+    /// The partitions that have a step.
+    pub taken: BTreeSet<usize>,
+}
+
+#[derive(Debug)]
+pub struct BalanceSearch {
+    pub model: LoadModel,
+    /// Limits the search to one batch.
+    pub batch: Option<BatchLimits>,
+    tolerance: f64,
+    /// A copy catches up only if the throttle is well above the partition's replication rate.
+    max_rate: u64,
+    /// The bytes that each broker gets.
+    received: BTreeMap<i32, u64>,
+    /// The replication rate of the partitions that each broker sends or gets in this batch.
+    copied_rate: BTreeMap<i32, u64>,
+}
+
+/// How far loads may differ from their shares.
+#[derive(Clone, Copy)]
+struct Band {
+    goal: Goal,
+    width: f64,
+}
+
+impl Band {
+    fn slack(self, level: LoadLevel) -> f64 {
+        (level.share * self.width).max(self.goal.floor())
+    }
+
+    fn excess(self, level: LoadLevel) -> f64 {
+        level.load - level.share - self.slack(level)
+    }
+
+    fn deficit(self, level: LoadLevel) -> f64 {
+        level.share - self.slack(level) - level.load
+    }
+
+    /// Without the condition on the gap, one dominant partition would make all other brokers level each
+    /// other.
+    fn calls_for_step(self, source: LoadLevel, target: LoadLevel) -> bool {
+        let gap = (source.ratio() - target.ratio()) * target.share;
+        (self.excess(source) > 0.0 || self.deficit(target) > 0.0) && gap > self.slack(target) / 2.0
+    }
+}
+
+impl BalanceSearch {
+    pub fn new(model: LoadModel, tolerance: f64, throttle: u64) -> Self {
+        let (received, copied_rate) = Default::default();
+        Self { model, batch: None, tolerance, max_rate: throttle / 2, received, copied_rate }
+    }
+
+    /// Whether all brokers are within the tolerance.
+    pub fn is_balanced(&self, goal: Goal) -> bool {
+        let band = Band { goal, width: self.tolerance };
+        self.model.levels(goal).iter().all(|it| band.excess(*it) <= 0.0 && band.deficit(*it) <= 0.0)
+    }
+
+    /// Whether a step would help a broker that is beyond the tolerance.
+    pub fn is_due(&self, goal: Goal) -> bool {
+        self.next(Band { goal, width: self.tolerance }, &mut BTreeSet::new()).is_some()
+    }
+
+    /// Balancing goes further than the tolerance, so that noise does not start it again. Leader changes are
+    /// free, so they go much further than copies.
+    fn final_band(&self, goal: Goal) -> Band {
+        Band { goal, width: self.tolerance * if goal == Goal::Traffic { 0.5 } else { 0.95 } }
+    }
+
+    /// Applies steps to the model until none helps.
+    pub fn run(&mut self, goal: Goal) -> Vec<BalanceStep> {
+        let (mut steps, mut stuck) = (Vec::new(), BTreeSet::new());
+        while steps.len() < MAX_STEPS
+            && self.batch.as_ref().is_none_or(|it| it.room.is_left())
+            && let Some(step) = self.next(self.final_band(goal), &mut stuck)
+        {
+            self.take(step);
+            steps.push(step);
+        }
+        steps
+    }
+
+    fn take(&mut self, step: BalanceStep) {
+        let Some(partition) = self.model.partitions.get(step.partition) else { return };
+        let copy = (step.goal == Goal::Disk).then_some(partition.load);
+        if let Some(load) = copy {
+            *self.received.entry(step.to).or_default() += load.size;
+        }
+        if let Some(batch) = &mut self.batch {
+            batch.taken.insert(step.partition);
+            batch.room.take_copies(copy.map(|_| step.to).into_iter());
+            if let Some(load) = copy {
+                batch.budget = batch.budget.saturating_sub(load.size);
+                for id in partition.replicas.first().into_iter().chain([&step.to]) {
+                    *self.copied_rate.entry(*id).or_default() += partition.replication_rate();
+                }
+            }
+        }
+        self.model.apply(step);
+    }
+
+    /// `stuck` has the pairs of brokers between which nothing can move.
+    fn next(&self, band: Band, stuck: &mut BTreeSet<(i32, i32)>) -> Option<BalanceStep> {
+        let levels = self.model.levels(band.goal);
+        for source in &levels {
+            let mut targets: Vec<_> =
+                levels.iter().rev().filter(|it| band.calls_for_step(*source, **it)).collect();
+            // Traffic between racks costs money.
+            targets.sort_by_key(|it| {
+                (band.deficit(**it) <= 0.0, it.ratio() >= 1.0, !self.model.have_same_rack(source.id, it.id))
+            });
+            for target in targets {
+                if stuck.contains(&(source.id, target.id)) {
+                    continue;
+                }
+                if let Some(partition) = self.best(band, *source, *target) {
+                    return Some(BalanceStep { goal: band.goal, partition, from: source.id, to: target.id });
+                }
+                stuck.insert((source.id, target.id));
+            }
+        }
+        None
+    }
+
+    /// The partition that comes closest to what the two brokers need. Followers are moved before leaders.
+    fn best(&self, band: Band, source: LoadLevel, target: LoadLevel) -> Option<usize> {
+        let leveling = (source.ratio() - target.ratio()) / (1.0 / source.share + 1.0 / target.share);
+        let needs = [band.excess(source), band.deficit(target)];
+        let ideal = needs.into_iter().filter(|it| *it > 0.0).fold(leveling, f64::min);
+        let held = &self.model.brokers.get(&source.id)?.partitions;
+        let useful = (SMALLEST * source.load / held.len() as f64).max(1.0)..=2.0 * leveling * MARGIN;
+        let spare_traffic = self.spare_traffic(source.id, target.id);
+        let mut best: Option<((bool, f64), usize)> = None;
+        for number in held {
+            let partition = self.model.partitions.get(*number)?;
+            let weight = band.goal.weight(partition.load) as f64;
+            let is_leader = partition.replicas.first() == Some(&source.id);
+            let cost = (is_leader, (weight - ideal).abs());
+            let is_free =
+                || !partition.is_fixed && self.batch.as_ref().is_none_or(|it| !it.taken.contains(number));
+            let is_possible = || match band.goal {
+                Goal::Traffic => is_leader && partition.replicas.contains(&target.id),
+                Goal::Disk => {
+                    (!is_leader || partition.load.traffic() as f64 <= spare_traffic)
+                        && self.can_copy(partition, source.id, target.id)
+                }
+            };
+            if useful.contains(&weight) && best.is_none_or(|it| cost < it.0) && is_free() && is_possible() {
+                best = Some((cost, *number));
+            }
+        }
+        best.map(|(_, number)| number)
+    }
+
+    /// The traffic that can go from one broker to the other without unbalancing either.
+    fn spare_traffic(&self, from: i32, to: i32) -> f64 {
+        let (band, levels) = (self.final_band(Goal::Traffic), self.model.levels(Goal::Traffic));
+        let source = levels.iter().find(|it| it.id == from).map_or(0.0, |it| -band.deficit(*it));
+        let target = levels.iter().find(|it| it.id == to).map_or(0.0, |it| -band.excess(*it));
+        source.min(target).max(IDLE_BYTES_PER_SECOND as f64)
+    }
+
+    fn can_copy(&self, partition: &PartitionModel, from: i32, to: i32) -> bool {
+        let Some(space) = self.model.brokers.get(&to).map(|it| it.space) else { return false };
+        let (load, received) = (partition.load, self.received.get(&to).copied().unwrap_or_default());
+        let keeps_up =
+            |id: &i32| self.copied_rate.get(id).unwrap_or(&0) + partition.replication_rate() <= self.max_rate;
+        let fits = match &self.batch {
+            Some(batch) => {
+                received + load.size <= space.headroom
+                    && load.size <= batch.budget
+                    && batch.room.is_left_on(to)
+            }
+            None => {
+                load.size <= space.headroom
+                    && received + load.size <= space.headroom.saturating_mul(space.file_systems)
+            }
+        };
+        fits && !partition.replicas.contains(&to)
+            && partition.replicas.first().into_iter().chain([&to]).all(keeps_up)
+            && self.model.keeps_racks(&partition.replicas, from, to)
+    }
+}

@@ -1,0 +1,284 @@
+use super::super::{Plan, Situation, world::World};
+use crate::{
+    cluster::spec::reassignment::BalanceSettings,
+    context::load::{BrokerSpace, ClusterLoad, PartitionLoad},
+    crd::balance::{BalanceMode, BalanceStatus},
+};
+use serde_json::{Value, json};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+const MIB: u64 = 1 << 20;
+const GIB: u64 = 1 << 30;
+const RACKS: [&str; 3] = ["a", "b", "c"];
+
+fn world(brokers: i32, has_racks: bool, settings: Value) -> World {
+    let racks = RACKS.iter().cycle().map(|it| has_racks.then_some(*it));
+    let mut world = World::new(&(0..brokers).zip(racks).collect::<Vec<_>>());
+    world.given.throttle = 50 * MIB;
+    world.given.balance = Some(BalanceSettings::of(&serde_json::from_value(settings).unwrap()).unwrap());
+    let space = BrokerSpace { capacity: 8000 * GIB, headroom: 4000 * GIB, file_systems: 1 };
+    let space = (0..brokers).map(|id| (id, space)).collect();
+    world.load = Some(Arc::new(ClusterLoad { space, ..ClusterLoad::default() }));
+    world
+}
+
+fn load(world: &mut World) -> &mut ClusterLoad {
+    Arc::make_mut(world.load.as_mut().unwrap())
+}
+
+/// Each partition is given as its replicas, size and produced bytes per second.
+fn topic(world: &mut World, name: &str, partitions: &[(&[i32], u64, u64)]) {
+    world.topic(name, &partitions.iter().map(|it| it.0).collect::<Vec<_>>());
+    let loads =
+        partitions.iter().map(|&(_, size, rate_in)| PartitionLoad { size, rate_in, rate_out: rate_in });
+    load(world).partitions.insert(name.to_owned(), (0..).zip(loads).collect());
+}
+
+fn status(world: &World) -> BalanceStatus {
+    world.plan().balance.unwrap()
+}
+
+/// Disk usage and traffic by broker, computed from the metadata and independently of the planner.
+fn loads(world: &World) -> [BTreeMap<i32, f64>; 2] {
+    let [mut disk, mut traffic] =
+        [(); 2].map(|()| world.staying.iter().map(|id| (*id, 0.0)).collect::<BTreeMap<_, _>>());
+    for (topic, index, partition) in world.partitions() {
+        let load = world.load.as_ref().unwrap().partitions[&**topic][&index];
+        partition.replicas.iter().for_each(|id| *disk.get_mut(id).unwrap() += load.size as f64);
+        *traffic.get_mut(&partition.leader).unwrap() += load.traffic() as f64;
+    }
+    [disk, traffic]
+}
+
+/// The least amount that must move to bring all loads within 20% of the mean.
+fn necessary(loads: &BTreeMap<i32, f64>) -> f64 {
+    let mean = loads.values().sum::<f64>() / loads.len() as f64;
+    let excess: f64 = loads.values().map(|it| (it - 1.2 * mean).max(0.0)).sum();
+    excess.max(loads.values().map(|it| (0.8 * mean - it).max(0.0)).sum())
+}
+
+/// Reconciles until nothing is requested, and returns the bytes copied. `is_killed` stops an operator after
+/// it has written the status.
+fn settle(world: &mut World, mut is_killed: impl FnMut() -> bool) -> u64 {
+    let mut copied = 0;
+    for _ in 0..1000 {
+        let plan = world.plan();
+        if is_killed() {
+            world.take(&Plan { record: plan.record, balance: plan.balance, ..Plan::default() });
+            continue;
+        }
+        for it in plan.begin.iter().filter(|it| it.added().next().is_some()) {
+            copied += world.load.as_ref().unwrap().partitions[&*it.topic][&it.partition].size;
+        }
+        world.take(&plan);
+        world.finish_all();
+        if !plan.has_requests() && !plan.is_under_way {
+            return copied;
+        }
+    }
+    panic!("balancing does not end: {:?}", status(world));
+}
+
+/// Topics of 20 partitions with one replica per rack. Sizes and rates have a long tail, and low broker IDs
+/// get more replicas.
+fn skewed(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> World {
+    let mut world = world(brokers, true, json!({"mode": "auto", "maxMovedPerDay": "900Ti"}));
+    for number in 0..topics {
+        let (size, rate) = ((128 * MIB) << random.u32(0..7), 1024 << random.u32(0..9));
+        let mut partition = || {
+            let mut pick = |rack| random.i32(0..brokers / 3).min(random.i32(0..brokers / 2)) * 3 + rack;
+            let mut replicas = [pick(0), pick(1), pick(2)];
+            replicas.rotate_left(random.usize(0..3).min(random.usize(0..4)));
+            (replicas, size + random.u64(0..size), rate + random.u64(0..rate))
+        };
+        let partitions: Vec<_> = (0..20).map(|_| partition()).collect();
+        let partitions: Vec<_> = partitions.iter().map(|it| (it.0.as_slice(), it.1, it.2)).collect();
+        topic(&mut world, &format!("t{number}"), &partitions);
+    }
+    world
+}
+
+fn assert_converges(world: &mut World, seed: u64, is_killed: impl FnMut() -> bool) {
+    let needed = necessary(&loads(world)[0]);
+    let copied = settle(world, is_killed) as f64;
+    assert_eq!(loads(world).map(|it| necessary(&it)), [0.0; 2], "seed {seed}: {:?}", status(world));
+    println!("seed {seed}: copied {:.3} times the necessary bytes", copied / needed);
+    assert!(copied <= 1.3 * needed, "seed {seed}: copied {copied} bytes, needed {needed}");
+    for (topic, index, partition) in world.partitions() {
+        let racks: BTreeSet<_> = partition.replicas.iter().map(|id| id % 3).collect();
+        assert_eq!((racks.len(), partition.replicas.len()), (3, 3), "seed {seed}: {topic}-{index}");
+    }
+    assert!(world.given.record.is_empty() && world.image.configs.iter().all(|(_, it)| it.is_empty()));
+
+    let mut random = fastrand::Rng::with_seed(seed);
+    for it in load(world).partitions.values_mut().flat_map(|it| it.values_mut()) {
+        (it.size, it.rate_out) =
+            (it.size / 100 * random.u64(99..=101), it.rate_out / 100 * random.u64(95..=105));
+    }
+    let after = world.plan();
+    assert!(!after.has_requests(), "seed {seed}: noise starts balancing again");
+    assert_eq!(after.balance.unwrap().state, "Balanced", "seed {seed}");
+}
+
+#[test]
+fn thirty_brokers_with_ten_thousand_partitions_converge() {
+    let mut world = skewed(30, 500, &mut fastrand::Rng::with_seed(1));
+    let timed = |_| {
+        let start = tokio::time::Instant::now();
+        let status = status(&world);
+        assert!(status.disk_spread_percent > 50 && status.traffic_spread_percent > 50, "{status:?}");
+        start.elapsed()
+    };
+    let fastest = (0..3).map(timed).min().unwrap();
+    println!("a plan takes {fastest:?}");
+    assert_converges(&mut world, 1, || false);
+    assert!(cfg!(debug_assertions) || fastest.as_secs() < 1, "{fastest:?}");
+}
+
+#[test]
+fn balancing_converges_although_the_operator_is_killed() {
+    for seed in 0..10 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        assert_converges(&mut skewed(12, 40, &mut random), seed, || random.u8(0..4) == 0);
+    }
+}
+
+/// Brokers 0 and 1 have all data, and broker 0 has all traffic.
+fn uneven(settings: Value) -> World {
+    let mut world = world(3, false, settings);
+    topic(&mut world, "orders", &[(&[0, 1][..], GIB, MIB); 12]);
+    world
+}
+
+#[test]
+fn a_proposal_changes_nothing_and_shows_the_load_before_and_after() {
+    let plan = uneven(json!({})).plan();
+    assert!(!plan.has_requests() && !plan.is_under_way && plan.record.is_empty());
+    let status = plan.balance.unwrap();
+    assert_eq!(
+        (&*status.state, status.traffic_spread_percent, status.disk_spread_percent),
+        ("Proposed", 200, 100)
+    );
+    let traffic: Vec<_> =
+        status.brokers.iter().map(|it| (it.traffic >> 21, it.traffic_after >> 21)).collect();
+    assert_eq!(traffic, [(12, 4), (0, 4), (0, 4)]);
+    assert_eq!((status.replica_moves, status.brokers[2].disk_bytes_after >> 30), (7, 7));
+}
+
+#[test]
+fn leaders_change_first_and_copies_are_throttled() {
+    let mut world = uneven(json!({"mode": "auto"}));
+    let first = world.plan();
+    assert!(first.settings.is_empty() && first.begin.iter().all(|it| it.to == [1, 0]), "{first:?}");
+    while world.plan().begin.iter().all(|it| it.added().next().is_none()) {
+        assert!(world.plan().has_requests());
+        world.take(&world.plan());
+    }
+    let copying = world.plan();
+    assert_eq!(copying.record.throttled_brokers, [0, 1, 2]);
+    world.take(&copying);
+    let running = world.plan();
+    assert!(running.begin.is_empty() && running.cancel.is_empty() && running.is_under_way);
+    assert!(running.told(world.given.rebalance).unwrap().contains("7 replica move(s) of 7168 MiB remain"));
+
+    let cancelled = |situation: Situation<'_>| super::super::plan(&situation).cancel.len();
+    assert_eq!(cancelled(Situation { is_draining: true, ..world.situation() }), 7);
+    assert_eq!(cancelled(Situation { busy: Some("a rolling restart".to_owned()), ..world.situation() }), 7);
+    let mut faster = (*world.load.clone().unwrap()).clone();
+    faster.partitions.values_mut().flat_map(|it| it.values_mut()).for_each(|it| it.rate_in = 25 * MIB);
+    assert_eq!(cancelled(Situation { load: Some(Arc::new(faster)), ..world.situation() }), 7);
+
+    world.given.balance.as_mut().unwrap().mode = BalanceMode::Propose;
+    assert_eq!(world.plan().cancel.len(), 7, "leaving the mode auto cancels the copies");
+}
+
+#[test]
+fn the_budget_lasts_for_one_day() {
+    let mut world = uneven(json!({"mode": "auto", "maxMovedPerDay": "4Gi"}));
+    let mut random = fastrand::Rng::with_seed(0);
+    assert_eq!(settle(&mut world, || random.u8(0..4) > 0), 4 * GIB, "a request that fails costs nothing");
+    let waiting = status(&world);
+    assert!(waiting.state == "Waiting" && waiting.message.contains("4096 MiB of 4096 MiB"), "{waiting:?}");
+    world.today = "2027-01-02".to_owned();
+    assert_eq!(settle(&mut world, || false), 3 * GIB);
+    assert_eq!(status(&world).state, "Balanced");
+}
+
+#[test]
+fn everything_else_comes_first() {
+    type Change = fn(&mut World);
+    let cases: [(Change, &str); 5] = [
+        (|it| it.busy = Some("a rolling restart must finish first".to_owned()), "rolling restart"),
+        (|it| it.in_sync("orders", 3, &[0]), "orders-3 is under-replicated"),
+        (
+            |it| {
+                it.begin(&super::Move { topic: "orders".into(), partition: 1, from: vec![], to: vec![0, 2] });
+            },
+            "did not start",
+        ),
+        (|it| it.asked = [("orders".into(), 3)].into(), "replication factor change"),
+        (|it| load(it).space.retain(|id, _| *id != 2), "load reports from all brokers"),
+    ];
+    for (change, expected) in cases {
+        let mut world = uneven(json!({"mode": "auto"}));
+        change(&mut world);
+        let plan = world.plan();
+        assert!(!plan.record.balancing && plan.begin.iter().all(|it| it.to.len() == 3), "{expected}");
+        assert!(plan.balance.as_ref().unwrap().message.contains(expected), "{:?}", plan.balance);
+    }
+}
+
+#[test]
+fn what_cannot_or_must_not_move_stays_and_is_named() {
+    let limited = |mut world: World| {
+        assert_eq!(settle(&mut world, || false), 0);
+        let status = status(&world);
+        assert_eq!(status.state, "Limited");
+        status.message
+    };
+    assert!(limited(uneven(json!({"mode": "auto", "excludeTopics": ["ord.*"]}))).contains("excluded"));
+
+    let mut full = world(2, false, json!({"mode": "auto"}));
+    topic(&mut full, "archive", &[(&[0][..], GIB, 0); 12]);
+    load(&mut full).space.get_mut(&1).unwrap().headroom = GIB - 1;
+    assert!(limited(full).contains("free space"));
+
+    let mut fast = world(3, false, json!({"mode": "auto"}));
+    topic(&mut fast, "firehose", &[(&[0, 1][..], GIB, 30 * MIB); 12]);
+    topic(&mut fast, "relay", &[(&[2][..], 0, 30 * MIB); 6]);
+    assert!(limited(fast).contains("raise spec.reassignment.throttle"));
+
+    let mut dominated = world(3, false, json!({"mode": "auto"}));
+    topic(&mut dominated, "hot", &[(&[0, 1, 2], 0, 20 * MIB), (&[1, 0, 2], 0, MIB), (&[2, 0, 1], 0, MIB)]);
+    assert!(!dominated.plan().has_requests());
+    assert!(limited(dominated).contains("partition hot-0 dominates"));
+}
+
+#[test]
+fn disk_usage_follows_capacity_and_an_idle_cluster_is_left_alone() {
+    let mut uneven = world(2, false, json!({"mode": "auto"}));
+    topic(&mut uneven, "one", &[(&[0][..], GIB, 0); 20]);
+    topic(&mut uneven, "two", &[(&[1][..], GIB, 0); 20]);
+    load(&mut uneven).space.get_mut(&1).unwrap().capacity *= 3;
+    settle(&mut uneven, || false);
+    assert_eq!(uneven.has(0).0, 11);
+
+    let mut idle = world(3, false, json!({"mode": "auto"}));
+    topic(&mut idle, "small", &[(&[0, 1][..], MIB, 100); 12]);
+    assert_eq!(status(&idle).state, "Balanced");
+}
+
+#[test]
+fn four_replicas_in_two_racks_stay_two_and_two() {
+    let racks = ["a", "a", "b", "b", "b", "b"].map(Some);
+    let mut world = World {
+        image: World::new(&Vec::from_iter((0..).zip(racks))).image,
+        ..world(6, false, json!({"mode": "auto"}))
+    };
+    topic(&mut world, "wide", &[(&[0, 1, 2, 3][..], GIB, 0); 12]);
+    assert!(settle(&mut world, || false) > 0);
+    assert_eq!((world.has(0).0, world.has(1).0), (12, 12));
+}

@@ -1,0 +1,129 @@
+//! The Gateway API's `TLSRoute`, as far as the operator writes and reads it. Its CRD is not Ottla's.
+
+use super::cluster::ParentRef;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use kube::{CustomResource, ResourceExt};
+use serde::{Deserialize, Serialize};
+
+/// Routes TLS connections to a Service by their server name.
+#[derive(CustomResource, Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[kube(
+    group = "gateway.networking.k8s.io",
+    version = "v1",
+    kind = "TLSRoute",
+    root = "TlsRoute",
+    namespaced,
+    status = "TlsRouteStatus",
+    schema = "disabled",
+    doc = "A route of the Gateway API."
+)]
+#[serde(default, rename_all = "camelCase")]
+pub struct TlsRouteSpec {
+    /// The Gateways that it attaches to.
+    pub parent_refs: Vec<ParentRef>,
+    /// The server names that it matches.
+    pub hostnames: Vec<String>,
+    /// One rule with the Service.
+    pub rules: Vec<serde_json::Value>,
+}
+
+/// What the Gateways' controllers report.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TlsRouteStatus {
+    parents: Vec<ParentStatus>,
+}
+
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct ParentStatus {
+    parent_ref: ParentRef,
+    conditions: Vec<Condition>,
+}
+
+/// Why a route does not work yet.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RouteProblem {
+    /// The reason of the condition `ListenersReady`.
+    pub reason: &'static str,
+    /// The cause, in the Gateway's own words if it has any.
+    pub message: String,
+    /// Whether all Gateways have accepted the route, and only its Service is not resolved.
+    pub is_accepted: bool,
+}
+
+impl TlsRoute {
+    /// `None` if every parent reports `Accepted` and `ResolvedRefs` for the current generation.
+    pub fn problem(&self) -> Option<RouteProblem> {
+        let of_type = |type_| self.spec.parent_refs.iter().find_map(|parent| self.unmet(parent, type_));
+        let unaccepted = of_type("Accepted");
+        let is_accepted = unaccepted.is_none();
+        let (reason, message) = unaccepted.or_else(|| of_type("ResolvedRefs"))?;
+        Some(RouteProblem {
+            reason,
+            message: format!("TLSRoute {}: {message}", self.name_any()),
+            is_accepted,
+        })
+    }
+
+    fn unmet(&self, parent: &ParentRef, type_: &str) -> Option<(&'static str, String)> {
+        // Controllers may fill in defaults when they repeat the reference.
+        let identity = |it: &ParentRef| {
+            let kind = it.kind.clone().unwrap_or_else(|| "Gateway".to_owned());
+            (
+                kind,
+                it.namespace.clone().or_else(|| self.namespace()),
+                it.name.clone(),
+                it.section_name.clone(),
+            )
+        };
+        let is_it = |it: &&ParentStatus| {
+            identity(&it.parent_ref) == identity(parent)
+                && it.parent_ref.port.is_none_or(|port| parent.port.is_none_or(|it| it == port))
+        };
+        let reports = self.status.iter().flat_map(|it| &it.parents).filter(is_it);
+        let is_current =
+            |it: &&Condition| it.observed_generation.is_none_or(|it| Some(it) == self.metadata.generation);
+        let found = reports.flat_map(|it| &it.conditions).filter(is_current).find(|it| it.type_ == type_);
+        let (kind, namespace, name, _) = identity(parent);
+        let parent = format!("{kind} {}/{name}", namespace.unwrap_or_default());
+        match found.map(|it| (it.status.as_str(), it)) {
+            Some(("True", _)) => None,
+            Some(("False", it)) if it.reason != "Pending" => Some((
+                "RouteRejected",
+                format!("{parent} reports {type_}=False ({}: {})", it.reason, it.message),
+            )),
+            _ => Some(("RoutePending", format!("waiting for {parent} to report {type_}"))),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn problem(parent: &Value, conditions: &[(&str, &str, i64)]) -> Option<(&'static str, bool)> {
+        let condition = |(type_, status, generation): &(&str, &str, i64)| {
+            json!({"type": type_, "status": status, "observedGeneration": generation, "reason": "Why",
+                "message": "", "lastTransitionTime": "2030-01-01T00:00:00Z"})
+        };
+        let conditions: Vec<_> = conditions.iter().map(condition).collect();
+        let route = json!({"apiVersion": "gateway.networking.k8s.io/v1", "kind": "TLSRoute",
+            "metadata": {"name": "r", "namespace": "shop", "generation": 2},
+            "spec": {"parentRefs": [{"name": "edge"}]},
+            "status": {"parents": [{"parentRef": parent, "conditions": conditions}]}});
+        serde_json::from_value::<TlsRoute>(route).unwrap().problem().map(|it| (it.reason, it.is_accepted))
+    }
+
+    #[test]
+    fn a_route_works_once_its_own_parent_has_confirmed_the_current_generation() {
+        let edge = json!({"name": "edge", "namespace": "shop", "kind": "Gateway", "group": "gateway.networking.k8s.io"});
+        let (accepted, resolved) = (("Accepted", "True", 2), ("ResolvedRefs", "True", 2));
+        assert_eq!(problem(&edge, &[accepted, resolved]), None);
+        assert_eq!(problem(&edge, &[("Accepted", "True", 1), resolved]), Some(("RoutePending", false)));
+        assert_eq!(problem(&json!({"name": "other"}), &[accepted, resolved]), Some(("RoutePending", false)));
+        assert_eq!(problem(&edge, &[("Accepted", "False", 2), resolved]), Some(("RouteRejected", false)));
+        assert_eq!(problem(&edge, &[accepted, ("ResolvedRefs", "False", 2)]), Some(("RouteRejected", true)));
+    }
+}

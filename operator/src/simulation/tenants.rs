@@ -1,0 +1,407 @@
+//! Histories of a cluster that two teams use from their own namespaces.
+
+use super::{
+    api::{Actor, CLUSTERS, CONFIG_MAPS, Key, NAMESPACES, SECRETS, TENANTS, TOPICS, USERS, text},
+    harness::Verdict,
+    history::{History, Step},
+    invariants::has_access,
+    manifests::{self, CLUSTER, NAMESPACE, TOPIC_NAMES, key},
+    play::{Player, ensure},
+    script,
+    world::World,
+};
+use crate::certificates;
+use ottla_testkit::{Rng, seeds};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const TEAMS: [&str; 2] = ["red", "blue"];
+/// Each team's users. The second authenticates with a certificate.
+const APPS: [&str; 2] = ["app", "job"];
+const TEAM_TOPICS: [&str; 3] = ["a", "b", "c"];
+
+/// Runs a script once both teams have their topics and users.
+fn simulate(seed: u64, run: impl FnOnce(&mut Player) -> Verdict + Send) {
+    script(seed, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |player| {
+        player.converge()?;
+        for team in TEAMS {
+            player.grant(team, &json!({}));
+            player.apply_team(team);
+        }
+        TEAMS.iter().try_for_each(|team| player.await_ready(team))?;
+        run(player)
+    });
+}
+
+fn of_team(kind: &str, team: &str, name: &str) -> Key {
+    Key::new(kind, team, &format!("{team}.{name}"))
+}
+
+fn user(type_: &str, acls: &Value) -> Value {
+    json!({"authentication": {"type": type_}, "authorization": {"type": "simple", "acls": acls}})
+}
+
+fn acl(pattern: &str, topic: &str, operation: &str) -> Value {
+    json!({"resource": {"type": "topic", "patternType": pattern, "name": topic}, "operations": [operation]})
+}
+
+fn team_topics(world: &World, team: &str) -> usize {
+    world.kafka().unwrap().image.topics.with_prefix(&format!("{team}.")).count()
+}
+
+fn acls_on(world: &World, name: &str) -> usize {
+    world.kafka().unwrap().image.security.acls.values().filter(|it| *it.resource_name == *name).count()
+}
+
+impl Player {
+    fn put(&self, key: &Key, kind: &str, mut spec: Value) {
+        spec["cluster"] = json!(CLUSTER);
+        if key.namespace != NAMESPACE {
+            spec["clusterNamespace"] = json!(NAMESPACE);
+        }
+        let store = &mut self.harness.world.lock().store;
+        if store.update(key, Actor::User, |it| it["spec"] = spec.clone()).is_err() {
+            store.create(key, manifests::resource(kind, &spec), Actor::User).unwrap();
+        }
+    }
+
+    fn remove(&self, key: &Key) {
+        drop(self.harness.world.lock().store.delete(key, Actor::User));
+    }
+
+    fn grant(&self, team: &str, limits: &Value) {
+        let spec = json!({"namespaces": [team], "prefix": format!("{team}."), "limits": limits});
+        self.put(&key(TENANTS, team), "KafkaTenant", spec);
+    }
+
+    fn apply_team(&self, team: &str) {
+        if self.harness.world.lock().store.get(&Key::new(NAMESPACES, "", team)).is_none() {
+            self.harness.create_namespace(team);
+        }
+        for name in TEAM_TOPICS {
+            self.put(&of_team(TOPICS, team, name), "KafkaTopic", json!({"partitions": 1}));
+        }
+        let acls = json!([acl("prefix", &format!("{team}."), "Write")]);
+        for (name, type_) in APPS.into_iter().zip(["scram-sha-512", "tls"]) {
+            self.put(&of_team(USERS, team, name), "KafkaUser", user(type_, &acls));
+        }
+    }
+
+    fn await_reason_of(&mut self, key: &Key, reason: &str) -> Verdict {
+        self.harness.run_until(200, |world| {
+            let object = world.store.get(key).ok_or(format!("{key} is missing"))?;
+            let is_current = object["status"]["observedGeneration"] == object["metadata"]["generation"];
+            let ready = object.condition("Ready");
+            ensure(is_current && ready["reason"] == reason, format!("{key} is not {reason}: {ready}"))
+        })
+    }
+
+    fn await_ready(&mut self, team: &str) -> Verdict {
+        let topics = TEAM_TOPICS.map(|name| of_team(TOPICS, team, name));
+        let users = APPS.map(|name| of_team(USERS, team, name));
+        let tenant = key(TENANTS, team);
+        topics
+            .iter()
+            .chain(&users)
+            .chain([&tenant])
+            .try_for_each(|key| self.await_reason_of(key, "Ready"))?;
+        self.harness.run_until(200, |world| {
+            let kafka = world.kafka().unwrap();
+            ensure(APPS.iter().all(|it| has_access(kafka, &format!("{team}.{it}"))), "a user has no access")?;
+            let certificate =
+                secret_text(world, &of_team(SECRETS, team, APPS[1]), "user.crt").ok_or("no Secret")?;
+            ensure(kafka.nodes.values().all(|it| it.accepts(&certificate)), "the certificate is rejected")
+        })
+    }
+
+    /// Lets the invariants accept that the team's passwords go, and returns its certificate.
+    fn expect_revocation(&self, team: &str) -> Option<String> {
+        let mut world = self.harness.world.lock();
+        world.ledger.revoked_tenant_users.extend(APPS.map(|it| format!("{team}.{it}")));
+        secret_text(&world, &of_team(SECRETS, team, APPS[1]), "user.crt")
+    }
+
+    fn await_revoked(&mut self, team: &str, certificate: Option<&str>) -> Verdict {
+        self.harness.run_until(300, |world| {
+            let kafka = world.kafka().unwrap();
+            ensure(!APPS.iter().any(|it| has_access(kafka, &format!("{team}.{it}"))), "a user keeps access")?;
+            let is_accepted = certificate.is_some_and(|it| kafka.nodes.values().any(|node| node.accepts(it)));
+            ensure(!is_accepted, "the certificate is still accepted")
+        })
+    }
+
+    fn delete_namespace(&mut self, team: &str) -> Verdict {
+        let namespace = Key::new(NAMESPACES, "", team);
+        self.remove(&namespace);
+        self.harness
+            .run_until(200, |world| ensure(world.store.get(&namespace).is_none(), "it is terminating"))
+    }
+
+    fn await_topics(&mut self, team: &str, count: usize) -> Verdict {
+        self.harness.run_for(20)?;
+        self.harness
+            .run_until(60, |world| ensure(team_topics(world, team) == count, "wrong number of topics"))
+    }
+}
+
+fn secret_text(world: &World, key: &Key, entry: &str) -> Option<String> {
+    certificates::text(&world.store.get(key)?.secret(), entry).map(str::to_owned)
+}
+
+#[test]
+fn a_removed_grant_revokes_access_and_keeps_data_and_a_new_one_restores_the_same_password() {
+    simulate(0, |player| {
+        let password = |player: &Player| {
+            secret_text(&player.harness.world.lock(), &of_team(SECRETS, "red", "app"), "password").unwrap()
+        };
+        let (before, certificate) = (password(player), player.expect_revocation("red"));
+        player.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
+        player.remove(&key(TENANTS, "red"));
+        player.await_revoked("red", certificate.as_deref())?;
+        player.await_reason_of(&of_team(USERS, "red", "app"), "NotPermitted")?;
+        player.harness.world.lock().faults.crashed_after = None;
+        player.await_reason_of(&of_team(TOPICS, "red", "b"), "NotPermitted")?;
+        player.remove(&of_team(TOPICS, "red", "a"));
+        player.await_topics("red", 3)?;
+        player.grant("red", &json!({}));
+        player.await_topics("red", 3)?;
+        player.apply_team("red");
+        TEAMS.iter().try_for_each(|team| player.await_ready(team))?;
+        ensure(password(player) == before, "the password has changed")?;
+        player.await_silence()
+    });
+}
+
+#[test]
+fn a_deleted_namespace_revokes_access_and_keeps_data_even_with_one_topic() {
+    simulate(0, |player| {
+        for name in ["a", "b"] {
+            player.harness.world.lock().ledger.deleted_topics.insert(format!("red.{name}"));
+            player.remove(&of_team(TOPICS, "red", name));
+        }
+        player.await_topics("red", 1)?;
+        let certificate = player.expect_revocation("red");
+        player.delete_namespace("red")?;
+        player.await_revoked("red", certificate.as_deref())?;
+        player.await_topics("red", 1)?;
+        player.await_ready("blue")
+    });
+}
+
+#[test]
+fn deleting_all_topics_of_one_namespace_needs_confirmation() {
+    simulate(0, |player| {
+        TEAM_TOPICS.iter().for_each(|name| player.remove(&of_team(TOPICS, "red", name)));
+        TOPIC_NAMES.iter().for_each(|name| player.remove(&key(TOPICS, name)));
+        player.await_topics("red", 3)?;
+        let world = player.harness.world.lock();
+        let held = |name| world.trace.iter().any(|it| it.contains("TopicDeletionHeld") && it.contains(name));
+        ensure(held("red.a") && held("orders"), "a deletion was not reported")
+    });
+}
+
+#[test]
+fn a_user_that_is_removed_without_its_finalizer_while_the_operator_is_down_is_revoked() {
+    simulate(0, |player| {
+        let certificate = player.expect_revocation("red");
+        player.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
+        player.harness.run_for(1)?;
+        for user in APPS.map(|name| of_team(USERS, "red", name)) {
+            let patch = json!({"metadata": {"finalizers": null}});
+            player.harness.world.lock().store.patch(&user, Actor::User, &patch).unwrap();
+            player.remove(&user);
+        }
+        player.await_revoked("red", certificate.as_deref())
+    });
+}
+
+#[test]
+fn resources_without_a_grant_change_nothing_even_when_they_are_deleted() {
+    simulate(0, |player| {
+        player.harness.create_namespace("green");
+        let foreign = [("green", "ada"), ("red", "ada"), ("red", "blue.app")]
+            .map(|(at, name)| Key::new(USERS, at, name));
+        let topics = [("green", "orders"), ("red", "blue.a")].map(|(at, name)| Key::new(TOPICS, at, name));
+        foreign.iter().for_each(|it| player.put(it, "KafkaUser", user("scram-sha-512", &json!([]))));
+        topics.iter().for_each(|it| player.put(it, "KafkaTopic", json!({"partitions": 9})));
+        for key in foreign.iter().chain(&topics) {
+            player.await_reason_of(key, "NotPermitted")?;
+            let patch =
+                json!({"metadata": {"finalizers": (key.kind == USERS).then_some(["ottla.dev/user"])}});
+            player.harness.world.lock().store.patch(key, Actor::User, &patch).unwrap();
+            player.remove(key);
+        }
+        player.await_topics("blue", 3)?;
+        ensure(
+            foreign.iter().all(|it| player.harness.world.lock().store.get(it).is_none()),
+            "a user is stuck",
+        )?;
+        player.await_ready("blue")?;
+        player.converge()
+    });
+}
+
+#[test]
+fn a_reader_has_its_acl_only_while_the_owner_lists_it() {
+    simulate(0, |player| {
+        let (reader, topic) = (of_team(USERS, "red", "app"), of_team(TOPICS, "blue", "a"));
+        let acls = json!([acl("prefix", "red.", "Write"), acl("literal", "blue.a", "Read")]);
+        player.put(&reader, "KafkaUser", user("scram-sha-512", &acls));
+        for (readers, reason, count) in
+            [(json!([]), "NotPermitted", 0), (json!(["red"]), "Ready", 1)].iter().cycle().take(3)
+        {
+            player.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": readers}));
+            player.await_reason_of(&reader, reason)?;
+            player.take(Step::Crash { after_writes: 0, down_seconds: 1 })?;
+            player.harness.run_for(40)?;
+            let world = player.harness.world.lock();
+            ensure((acls_on(&world, "blue.a"), acls_on(&world, "red.")) == (*count, 2), "wrong ACLs")?;
+        }
+        Ok(())
+    });
+}
+
+#[test]
+fn lowered_limits_reach_the_controller_and_delete_nothing() {
+    simulate(0, |player| {
+        player.grant("red", &json!({"topics": 1, "partitions": 1, "users": 1}));
+        player.await_reason_of(&key(TENANTS, "red"), "LimitExceeded")?;
+        player.put(&of_team(TOPICS, "red", "d"), "KafkaTopic", json!({}));
+        player.put(&of_team(USERS, "red", "more"), "KafkaUser", user("scram-sha-512", &json!([])));
+        player.await_reason_of(&of_team(TOPICS, "red", "d"), "LimitExceeded")?;
+        player.await_reason_of(&of_team(USERS, "red", "more"), "LimitExceeded")?;
+        player.await_topics("red", 3)?;
+        let limits = |player: &Player| {
+            let configs = player.harness.world.lock().kafka().unwrap().image.configs.default_broker();
+            configs.get(ottla_config::PARTITION_LIMITS).map(ToString::to_string)
+        };
+        ensure(limits(player).as_deref() == Some("red.:1"), "the limit is not set")?;
+        let usage =
+            player.harness.world.lock().store.get(&key(TENANTS, "red")).unwrap()["status"]["usage"].clone();
+        ensure(usage == json!({"topics": 3, "partitions": 3, "users": 2}), usage.to_string())?;
+        player.await_silence()?;
+        player.grant("red", &json!({}));
+        player.await_reason_of(&of_team(TOPICS, "red", "d"), "Ready")?;
+        player.await_reason_of(&of_team(USERS, "red", "more"), "Ready")?;
+        ensure(limits(player).is_none(), "the limit stays")
+    });
+}
+
+/// Takes one team's access away in a random way, under random faults, and gives it back.
+fn random_round(player: &mut Player, rng: &mut Rng) -> Verdict {
+    let (team, seconds) = (TEAMS[rng.below(2)], [2, 10, 40][rng.below(3)]);
+    player.take(match rng.below(5) {
+        0 => Step::Crash { after_writes: rng.below(8), down_seconds: seconds },
+        1 => Step::StaleCache { kind: [TENANTS, TOPICS, USERS][rng.below(3)], seconds },
+        2 => Step::RejectWrites { seconds },
+        3 => Step::Partition { seconds },
+        _ => Step::DropWatches,
+    })?;
+    let certificate = player.expect_revocation(team);
+    match rng.below(4) {
+        0 => player.delete_namespace(team)?,
+        1 => APPS.iter().for_each(|name| player.remove(&of_team(USERS, team, name))),
+        2 => player.put(
+            &key(TENANTS, team),
+            "KafkaTenant",
+            json!({"namespaces": [], "prefix": format!("{team}.")}),
+        ),
+        _ => {
+            player.remove(&key(TENANTS, team));
+            player.remove(&of_team(TOPICS, team, "a"));
+        }
+    }
+    player.await_revoked(team, certificate.as_deref())?;
+    player.harness.run_for(60)?;
+    player.harness.world.lock().faults.crash_after_writes = None;
+    player.harness.run_until(200, |world| {
+        let users = world.store.list(USERS, team);
+        ensure(users.iter().all(|it| !it.is_terminating()), "a user is stuck")
+    })?;
+    player.grant(team, &json!({}));
+    player.apply_team(team);
+    TEAMS.iter().try_for_each(|team| player.await_ready(team))?;
+    player.harness.world.lock().ledger.revoked_tenant_users.clear();
+    Ok(())
+}
+
+#[test]
+fn random_revocations_under_faults_lose_no_topic_and_spare_the_other_team() {
+    let count = seeds::asked("OTTLA_OPERATOR_SEEDS").unwrap_or(super::HISTORIES) / 10;
+    for seed in seeds::asked("OTTLA_OPERATOR_SEED").map_or(0..count, |it| it..it + 1) {
+        simulate(seed, |player| {
+            let rng = &mut Rng::new(seed);
+            (0..3).try_for_each(|_| random_round(player, rng))?;
+            player.await_silence()
+        });
+    }
+}
+
+#[test]
+fn a_reader_loses_its_acl_although_its_secret_keeps_it_from_being_reconciled() {
+    simulate(0, |player| {
+        let (reader, topic) = (of_team(USERS, "red", "app"), of_team(TOPICS, "blue", "a"));
+        player.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
+        player.put(&reader, "KafkaUser", user("scram-sha-512", &json!([acl("literal", "blue.a", "Read")])));
+        player.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 1, "the ACL is missing"))?;
+        player.await_reason_of(&reader, "Ready")?;
+        let unlabeled = json!({"metadata": {"labels": null, "ownerReferences": null}});
+        player
+            .harness
+            .world
+            .lock()
+            .store
+            .patch(&of_team(SECRETS, "red", "app"), Actor::User, &unlabeled)
+            .unwrap();
+        player.await_reason_of(&reader, "NameTaken")?;
+        player.put(&topic, "KafkaTopic", json!({"partitions": 1}));
+        player.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 0, "the ACL stays"))
+    });
+}
+
+#[test]
+fn a_certificate_is_revoked_although_a_user_with_the_same_name_follows_unseen() {
+    simulate(0, |player| {
+        let certificate = player.expect_revocation("red").unwrap();
+        player.take(Step::Crash { after_writes: 0, down_seconds: 30 })?;
+        player.harness.run_for(1)?;
+        let user = of_team(USERS, "red", APPS[1]);
+        let patch = json!({"metadata": {"finalizers": null}});
+        player.harness.world.lock().store.patch(&user, Actor::User, &patch).unwrap();
+        player.remove(&user);
+        player.apply_team("red");
+        player.harness.run_until(300, |world| {
+            ensure(
+                !world.kafka().unwrap().nodes.values().any(|it| it.accepts(&certificate)),
+                "it is accepted",
+            )
+        })?;
+        player.await_ready("red")
+    });
+}
+
+#[test]
+fn after_a_restore_users_keep_their_access_until_their_resources_return_or_the_grant_goes() {
+    simulate(0, |player| {
+        player.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
+        player.harness.run_for(1)?;
+        // The exported record names another KafkaCluster, and the teams have not applied their users yet.
+        let mut world = player.harness.world.lock();
+        let uid = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["metadata"]["uid"].to_string();
+        let record = key(CONFIG_MAPS, &crate::names::tenant_user_record(CLUSTER));
+        let users = text(&world.store.get(&record).unwrap()["data"]["users"]).replace(&uid, "\"lost\"");
+        world.store.patch(&record, Actor::User, &json!({"data": {"users": users}})).unwrap();
+        for user in TEAMS.into_iter().flat_map(|team| APPS.map(|name| of_team(USERS, team, name))) {
+            world.store.patch(&user, Actor::User, &json!({"metadata": {"finalizers": null}})).unwrap();
+            drop(world.store.delete(&user, Actor::User));
+        }
+        drop(world);
+        player.harness.run_for(120)?;
+        ensure(has_access(player.harness.world.lock().kafka().unwrap(), "red.job"), "a user was revoked")?;
+        player.apply_team("blue");
+        player.await_ready("blue")?;
+        let certificate = player.expect_revocation("red");
+        player.remove(&key(TENANTS, "red"));
+        player.await_revoked("red", certificate.as_deref())
+    });
+}

@@ -1,0 +1,172 @@
+//! Watches `KafkaTenant`s, and schedules the reconciliations that depend on them.
+
+use super::reconcile::reconcile;
+use crate::{
+    cluster::observe::api,
+    context::{
+        Context, RECONCILE_DEADLINE, report,
+        tenants::{GuardedTenant, cluster_of},
+    },
+    crd::{Guarded, KafkaTenant},
+    triggers::ClusterKey,
+};
+use futures::{StreamExt, future, stream};
+use kube::{
+    ResourceExt,
+    core::DeserializeGuard,
+    runtime::{
+        WatchStreamExt,
+        reflector::{self, ObjectRef, Store},
+        watcher::{self, Event, watcher},
+    },
+};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Reconciliations at the same time.
+const AT_ONCE: usize = 4;
+const RESYNC: Duration = Duration::from_secs(60);
+const DEBOUNCE: Duration = Duration::from_millis(200);
+/// Usage changes with every new topic, and is in no hurry.
+const METADATA_DEBOUNCE: Duration = Duration::from_secs(3);
+
+/// Runs until `stop`.
+pub async fn run(
+    context: Arc<Context>,
+    clusters: Vec<Store<Guarded>>,
+    scopes: Vec<Option<String>>,
+    stop: CancellationToken,
+) {
+    let watched = scopes.iter().flatten().cloned().collect();
+    let controller = TenantController { context, clusters, watched };
+    let watches = future::join_all(scopes.iter().map(|scope| controller.watch(scope.as_deref())));
+    stop.run_until_cancelled(future::join(watches, controller.schedule())).await;
+}
+
+struct TenantController {
+    context: Arc<Context>,
+    clusters: Vec<Store<Guarded>>,
+    watched: Vec<String>,
+}
+
+impl TenantController {
+    async fn watch(&self, scope: Option<&str>) {
+        let (store, writer) = reflector::store();
+        let api = api::<GuardedTenant>(self.context.writer.client(), scope);
+        let events = watcher(api, watcher::Config::default().page_size(100)).default_backoff();
+        let mut events = events.modify(|it| it.managed_fields_mut().clear()).reflect(writer).boxed();
+        let mut last_error = None;
+        while let Some(event) = events.next().await {
+            match event {
+                Ok(Event::InitDone) => {
+                    last_error = None;
+                    self.listed(scope, &store);
+                }
+                Ok(event) => self.changed(event).await,
+                Err(error) if last_error.replace(error.to_string()) == Some(error.to_string()) => {}
+                Err(watcher::Error::InitialListFailed(kube::Error::Api(status))) if status.code == 404 => {
+                    tracing::info!("the KafkaTenant CRD is not installed, so there are no tenants");
+                    self.listed(scope, &store);
+                }
+                Err(error) => tracing::warn!(%error, "watch of KafkaTenants failed; will retry"),
+            }
+        }
+    }
+
+    fn listed(&self, scope: Option<&str>, store: &Store<GuardedTenant>) {
+        self.context.tenants.set_store(scope, store.clone());
+        self.all_keys().into_iter().for_each(|key| self.reconcile_members(key));
+    }
+
+    async fn changed(&self, event: Event<GuardedTenant>) {
+        match event {
+            // The operator's own status writes change no grant.
+            Event::Apply(DeserializeGuard(Ok(tenant))) if is_reconciled(&tenant) => {
+                self.context.tenants.tenant_triggers.call(cluster_of(&tenant), METADATA_DEBOUNCE);
+            }
+            Event::Apply(DeserializeGuard(Ok(tenant))) | Event::Delete(DeserializeGuard(Ok(tenant))) => {
+                self.reconcile_members(cluster_of(&tenant));
+            }
+            Event::Apply(DeserializeGuard(Err(invalid)))
+            | Event::InitApply(DeserializeGuard(Err(invalid)))
+                if self.context.writer.is_leading().is_ok() =>
+            {
+                if let Err(error) = report::invalid::<KafkaTenant>(&invalid, &self.context).await {
+                    let tenant = invalid.metadata.name;
+                    tracing::warn!(tenant, %error, "failed to update the status of an invalid KafkaTenant");
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Has a cluster's tenants, topics and users reconciled.
+    fn reconcile_members(&self, key: ClusterKey) {
+        let Context { triggers, tenants, .. } = &*self.context;
+        triggers.call(key.clone(), DEBOUNCE);
+        tenants.user_triggers.call(key.clone(), DEBOUNCE);
+        tenants.tenant_triggers.call(key, DEBOUNCE);
+    }
+
+    fn all_keys(&self) -> BTreeSet<ClusterKey> {
+        let clusters = self.clusters.iter().flat_map(Store::state).map(|it| ClusterKey::of(&*it));
+        clusters.chain(self.context.tenants.clusters()).collect()
+    }
+
+    async fn schedule(&self) {
+        // A cluster that is missing from a partial list is not gone.
+        future::join_all(self.clusters.iter().map(Store::wait_until_ready)).await;
+        let triggers = &self.context.tenants.tenant_triggers;
+        let mut metadata = Box::pin(self.context.metadata.changes(None));
+        let mut resync = tokio::time::interval(RESYNC);
+        let mut running = stream::FuturesUnordered::new();
+        loop {
+            running.extend(std::iter::from_fn(|| triggers.start(AT_ONCE)).map(|key| self.work(key)));
+            tokio::select! {
+                biased;
+                _ = resync.tick() => self.all_keys().into_iter().for_each(|key| triggers.call(key, Duration::ZERO)),
+                Some(key) = running.next() => triggers.finish(&key),
+                Some(key) = metadata.next() => triggers.call(key, METADATA_DEBOUNCE),
+                () = triggers.due(), if running.len() < AT_ONCE => {}
+            }
+        }
+    }
+
+    async fn work(&self, key: ClusterKey) -> ClusterKey {
+        let context = &*self.context;
+        if context.writer.is_leading().is_err() {
+            return key;
+        }
+        let reference = ObjectRef::new(&key.name).within(&key.namespace);
+        let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
+        let cluster = cluster.and_then(|it| context.substitutes.resolve(&it));
+        let (start, name) = (Instant::now(), format!("KafkaTenant/{}/{}", key.namespace, key.name));
+        let result =
+            tokio::time::timeout(RECONCILE_DEADLINE, reconcile(&key, cluster, &self.watched, context));
+        let error =
+            result.await.map_or_else(|late| Some(late.to_string()), |it| it.err().map(|e| e.to_string()));
+        context.metrics.reconciled(
+            "KafkaTenant",
+            if error.is_some() { "failed" } else { "ok" },
+            start.elapsed(),
+        );
+        match error {
+            None => context.backoff.succeeded(&name),
+            Some(error) => {
+                let delay = context.backoff.failed(&name);
+                tracing::warn!(
+                    cluster = key.name, namespace = key.namespace, error, retry_in = ?delay,
+                    "failed to reconcile KafkaTenants; will retry"
+                );
+                context.tenants.tenant_triggers.call(key.clone(), delay);
+            }
+        }
+        key
+    }
+}
+
+fn is_reconciled(tenant: &KafkaTenant) -> bool {
+    let observed = tenant.status.as_ref().and_then(|it| it.observed_generation);
+    observed == tenant.metadata.generation && tenant.metadata.deletion_timestamp.is_none()
+}

@@ -1,0 +1,106 @@
+//! The status of a tenant, and the partition limits that Kafka is to enforce. Pure.
+
+use super::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED};
+use crate::crd::{KafkaTenant, conditions::Outcome, tenant::TenantUsage};
+use kube::ResourceExt;
+
+/// The value of the broker property with the limits. `None` if no tenant has one.
+pub fn partition_limits(grants: &Grants) -> Option<String> {
+    let limit = |it: &KafkaTenant| Some(format!("{}:{}", it.spec.prefix, it.limits().partitions?));
+    Some(Vec::from_iter(grants.tenants().filter_map(limit)).join(",")).filter(|it| !it.is_empty())
+}
+
+/// What applies to all tenants of a cluster.
+pub struct ClusterFacts<'a> {
+    /// The tenants.
+    pub grants: &'a Grants,
+    /// The namespaces that the operator watches. Empty means all.
+    pub watched: &'a [String],
+    /// Why Kafka does not enforce the partition limits.
+    pub limits_error: Option<String>,
+}
+
+/// The condition of a tenant that is in effect.
+pub fn outcome(tenant: &KafkaTenant, usage: TenantUsage, facts: &ClusterFacts<'_>) -> Outcome {
+    if let Some(why) = &facts.grants.suspension {
+        return Outcome::degraded(NOT_ENFORCED, why, false);
+    }
+    let unenforced = facts.limits_error.as_ref().filter(|_| tenant.limits().partitions.is_some());
+    let unenforced = unenforced.map(|error| {
+        let message = format!(
+            "spec.limits.partitions does not apply to Kafka clients, because the brokers rejected it: {error}. \
+             Upgrade the brokers if they run an earlier release"
+        );
+        ("LimitNotEnforced", message)
+    });
+    let problem = unenforced.or_else(|| wrong_namespace(tenant, facts)).or_else(|| excess(tenant, usage));
+    match problem {
+        Some((reason, message)) => Outcome::degraded(reason, message, true),
+        None => Outcome::ready(format!("the tenant can use names that start with {}", tenant.spec.prefix)),
+    }
+}
+
+fn wrong_namespace(tenant: &KafkaTenant, facts: &ClusterFacts<'_>) -> Option<(&'static str, String)> {
+    tenant.spec.namespaces.iter().find_map(|name| {
+        let problem = if tenant.namespace().as_ref() == Some(name) {
+            "is the cluster's own namespace, where the prefix and the limits restrict no resource; remove it"
+        } else if !facts.watched.is_empty() && !facts.watched.contains(name) {
+            "is not watched by the operator; add it to the Helm value watchNamespaces"
+        } else {
+            return None;
+        };
+        Some(("InvalidNamespace", format!("spec.namespaces: {name} {problem}")))
+    })
+}
+
+fn excess(tenant: &KafkaTenant, usage: TenantUsage) -> Option<(&'static str, String)> {
+    let limits = tenant.limits();
+    let all = [
+        ("topics", usage.topics, limits.topics),
+        ("partitions", usage.partitions, limits.partitions),
+        ("users", usage.users, limits.users),
+    ];
+    all.into_iter().find_map(|(name, used, limit)| {
+        let limit = limit.filter(|limit| used > *limit)?;
+        let message = format!(
+            "spec.limits.{name}: the tenant has {used} {name}, and the limit is {limit}. They stay, but no \
+             more are added"
+        );
+        Some((LIMIT_EXCEEDED, message))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        crd::conditions::State,
+        fixtures::{secured_cluster, tenant},
+    };
+    use serde_json::json;
+
+    #[test]
+    fn only_tenants_in_effect_have_a_partition_limit() {
+        let limited =
+            |name, age, prefix| tenant(name, age, &json!({"prefix": prefix, "limits": {"partitions": age}}));
+        let of = |tenants| partition_limits(&Grants::new(&secured_cluster(), tenants));
+        let tenants = vec![limited("b", 3, "b."), limited("a", 2, "a-"), limited("c", 1, "b.c.")];
+        assert_eq!(of(tenants).as_deref(), Some("a-:2,b.:3"));
+        assert_eq!(of(vec![tenant("a", 0, &json!({}))]), None);
+    }
+
+    #[test]
+    fn a_tenant_reports_what_keeps_its_spec_from_taking_effect() {
+        let red = tenant("red", 0, &json!({"limits": {"partitions": 4}}));
+        let grants = Grants::new(&secured_cluster(), vec![red.clone()]);
+        let found = |partitions, watched: &[String], limits_error| {
+            let facts = ClusterFacts { grants: &grants, watched, limits_error };
+            let outcome = outcome(&red, TenantUsage { partitions, ..TenantUsage::default() }, &facts);
+            (outcome.reason, outcome.state)
+        };
+        assert_eq!(found(4, &[], None), ("Ready", State::Ready));
+        assert_eq!(found(5, &[], None), (LIMIT_EXCEEDED, State::ReadyDegraded));
+        assert_eq!(found(4, &["shop".into()], None).0, "InvalidNamespace");
+        assert_eq!(found(4, &[], Some("unknown property".into())).0, "LimitNotEnforced");
+    }
+}

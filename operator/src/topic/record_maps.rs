@@ -1,0 +1,73 @@
+//! Reads and writes the ConfigMaps of a [`Record`].
+
+use super::record::{Data, PARTS, Record};
+use crate::{context::Context, crd::KafkaCluster, names, write::WriteError};
+use k8s_openapi::{api::core::v1::ConfigMap, apimachinery::pkg::apis::meta::v1::ObjectMeta};
+use kube::{Api, Resource, ResourceExt};
+
+/// The ConfigMaps of one record. They are all in the cluster's namespace.
+pub struct RecordMaps<'a> {
+    pub cluster: &'a KafkaCluster,
+    /// The namespace of the resources, unless it is the cluster's.
+    pub tenant_namespace: Option<&'a str>,
+    pub context: &'a Context,
+}
+
+impl RecordMaps<'_> {
+    pub async fn read(&self) -> Result<Record, kube::Error> {
+        let namespace = self.cluster.namespace().unwrap_or_default();
+        let api: Api<ConfigMap> = Api::namespaced(self.context.writer.client().clone(), &namespace);
+        let mut maps = Vec::from_iter(api.get_opt(&self.name(0)).await?);
+        if maps.first().is_some_and(Record::goes_on) {
+            for place in 1..=PARTS {
+                maps.extend(api.get_opt(&self.name(place)).await?);
+            }
+        }
+        Ok(Record::read(&maps))
+    }
+
+    /// Writes the ConfigMaps that differ. The first one comes last, because it says whether the others count.
+    pub async fn save(&self, before: &Record, record: &Record) -> Result<(), WriteError> {
+        if before == record {
+            return Ok(());
+        }
+        let (before, namespace) = (before.data(), self.cluster.namespace().unwrap_or_default());
+        let changed =
+            record.data().into_iter().enumerate().filter(|(at, data)| before.get(*at) != Some(data));
+        let (first, parts): (Vec<_>, Vec<_>) = changed.partition(|(place, _)| *place == 0);
+        for changed in [parts, first] {
+            let maps: Vec<_> = changed.into_iter().map(|(place, data)| self.map(place, data)).collect();
+            self.context.writer.apply(&namespace, &maps, &[]).await?;
+        }
+        Ok(())
+    }
+
+    /// No node's ConfigMap has a name with a dot.
+    fn name(&self, place: usize) -> String {
+        let cluster = self.cluster.name_any();
+        let first = match self.tenant_namespace {
+            Some(namespace) => names::tenant_topic_record(&cluster, namespace),
+            None => names::topic_record(&cluster),
+        };
+        place.checked_sub(1).map_or_else(|| first.clone(), |part| format!("{first}.{part}"))
+    }
+
+    fn map(&self, place: usize, data: Data) -> ConfigMap {
+        let mut labels = names::labels(&self.cluster.name_any());
+        if place > 0 || self.tenant_namespace.is_some() {
+            // The cluster's reconciliation reads all objects with this label, and these can be large or many.
+            labels.remove(names::CLUSTER);
+        }
+        ConfigMap {
+            metadata: ObjectMeta {
+                name: Some(self.name(place)),
+                namespace: self.cluster.namespace(),
+                labels: Some(labels),
+                owner_references: self.cluster.controller_owner_ref(&()).map(|o| vec![o]),
+                ..ObjectMeta::default()
+            },
+            data: Some(data),
+            ..ConfigMap::default()
+        }
+    }
+}

@@ -1,0 +1,147 @@
+//! Admits the `KafkaTopic`s of other namespaces. Pure.
+//!
+//! A resource without a grant for its topic name is rejected, and claims no topic. One that breaks another
+//! rule of its tenant keeps its claim, so that its topic is neither changed nor deleted.
+
+use super::{
+    plan::{self, Claims, Refusal},
+    resource::Topic,
+};
+use crate::{
+    context::tenants::Readers,
+    crd::{KafkaCluster, KafkaTenant, tenant::TenantUsage},
+    tenant::grants::{self, Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
+};
+use kube::ResourceExt;
+use ottla_quorum::MetadataImage;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// Whether the resource may manage its topic. No resource of another namespace may while `grants` is unknown.
+pub fn is_granted(topic: &Topic, grants: Option<&Grants>) -> bool {
+    topic.tenant_namespace().is_none() || grants.is_some_and(|it| tenant_of(topic, it).is_some())
+}
+
+fn tenant_of<'a>(topic: &Topic, grants: &'a Grants) -> Option<&'a KafkaTenant> {
+    grants.find(topic.tenant_namespace()?, topic.topic_name())
+}
+
+/// Groups the granted resources by topic. Limits are checked only with an `image`, without which no topic is
+/// changed either.
+pub fn claims<'a>(
+    topics: &'a [Arc<Topic>],
+    grants: Option<&Grants>,
+    image: Option<&MetadataImage>,
+    default_partitions: i64,
+) -> Claims<'a> {
+    let mut claims = plan::claimants(topics.iter().map(AsRef::as_ref).filter(|it| is_granted(it, grants)));
+    let Some(grants) = grants else { return claims };
+    let mut owned: Vec<_> =
+        claims.values_mut().filter_map(|claim| Some((tenant_of(claim.owner, grants)?, claim))).collect();
+    owned.sort_by_key(|(_, claim)| claim.owner.created);
+    let mut usages = BTreeMap::new();
+    for (tenant, claim) in owned {
+        let (topic, prefix) = (claim.owner, &tenant.spec.prefix);
+        let suspended = grants.suspension.clone().map(|message| Refusal { reason: NOT_ENFORCED, message });
+        let forbidden = || {
+            let message = forbidden_restore(topic, tenant).or_else(|| forbidden_config(topic, tenant))?;
+            Some(Refusal { reason: NOT_PERMITTED, message })
+        };
+        let exceeding = || {
+            let image = image?;
+            let usage = usages.entry(prefix).or_insert_with(|| grants::topic_usage(image, prefix));
+            let message = reserve(growth(topic, image, default_partitions), usage, tenant).err()?;
+            Some(Refusal { reason: LIMIT_EXCEEDED, message })
+        };
+        claim.refusal = suspended.or_else(forbidden).or_else(exceeding).map(Box::new);
+    }
+    claims
+}
+
+/// `num.partitions`. If it is set elsewhere than in `spec.config`, the Kafka controller still keeps the
+/// limit.
+pub fn default_partitions(cluster: &KafkaCluster) -> i64 {
+    let config = cluster.spec.config.rendered().unwrap_or_default();
+    config.get("num.partitions").and_then(|it| it.trim().parse().ok()).unwrap_or(1)
+}
+
+/// `spec.readers` of the resources that own a topic.
+pub fn readers(claims: &Claims<'_>) -> Readers {
+    let shared = claims.iter().filter(|(_, claim)| !claim.owner.readers.is_empty());
+    shared.map(|(name, claim)| ((*name).to_owned(), claim.owner.readers.iter().cloned().collect())).collect()
+}
+
+fn forbidden_restore(topic: &Topic, tenant: &KafkaTenant) -> Option<String> {
+    let (restore, prefix) = (topic.restore.as_ref()?, &tenant.spec.prefix);
+    let (field, problem) = match &restore.topic {
+        Some(source) if !source.starts_with(prefix) => {
+            ("topic", format!("{source} does not start with {prefix}"))
+        }
+        _ if restore.cluster_id.is_some() => {
+            ("clusterId", "the tenant has no grant for another cluster".into())
+        }
+        _ if restore.group_offsets => ("groupOffsets", "it also resets the groups of other tenants".into()),
+        _ => return None,
+    };
+    Some(format!(
+        "spec.restore.{field}: {problem}; remove it, or ask the cluster's owner to restore the topic"
+    ))
+}
+
+fn forbidden_config(topic: &Topic, tenant: &KafkaTenant) -> Option<String> {
+    let (policy, name) = (tenant.spec.topic_config.as_ref()?, tenant.name_any());
+    topic.config.as_ref().ok()?.iter().find_map(|(key, value)| match policy.max.get(&**key) {
+        Some(max) => {
+            let is_within =
+                value.trim().parse::<i64>().is_ok_and(|it| (0..=*max).contains(&it) || inherits(key, it));
+            (!is_within).then(|| {
+                format!("spec.config[{key}]: KafkaTenant {name} allows at most {max}, not {value}; lower it")
+            })
+        }
+        None => {
+            let allowed = policy.allowed.as_ref().filter(|all| all.iter().all(|it| **it != **key))?;
+            let all = Vec::from_iter(allowed.iter().chain(policy.max.keys()).map(String::as_str)).join(", ");
+            Some(format!("spec.config[{key}]: KafkaTenant {name} allows only these properties: [{all}]"))
+        }
+    })
+}
+
+/// `local.retention.*` is then the same as `retention.*`. Other negative values mean unlimited.
+fn inherits(key: &str, value: i64) -> bool {
+    value == -2 && key.starts_with("local.retention.")
+}
+
+/// What applying the resource would add to its tenant's usage.
+fn growth(topic: &Topic, image: &MetadataImage, default_partitions: i64) -> TenantUsage {
+    let wanted = topic.partitions.map(i64::from);
+    let (topics, partitions) = match image.topics.by_name(topic.topic_name()) {
+        None => (1, wanted.unwrap_or(default_partitions)),
+        Some(it) => (0, wanted.unwrap_or(0) - i64::try_from(it.partitions.len()).unwrap_or_default()),
+    };
+    TenantUsage { topics, partitions: partitions.max(0), users: 0 }
+}
+
+/// Adds `more` to `usage` if it fits.
+fn reserve(more: TenantUsage, usage: &mut TenantUsage, tenant: &KafkaTenant) -> Result<(), String> {
+    let limits = tenant.limits();
+    let all = [
+        ("topics", more.topics, usage.topics, limits.topics),
+        ("partitions", more.partitions, usage.partitions, limits.partitions),
+    ];
+    for (what, more, used, limit) in all {
+        // The usage is left out, or every new topic would rewrite the status of all that wait.
+        if let Some(limit) = limit.filter(|limit| more > 0 && used.saturating_add(more) > *limit) {
+            return Err(format!(
+                "KafkaTenant {} is limited to {limit} {what}, and has no room for {more} more; delete unused \
+                 topics, or ask the cluster's owner to raise spec.limits.{what}",
+                tenant.name_any()
+            ));
+        }
+    }
+    usage.topics += more.topics;
+    usage.partitions = usage.partitions.saturating_add(more.partitions);
+    Ok(())
+}
+
+#[cfg(test)]
+#[path = "tenancy_tests.rs"]
+mod tests;

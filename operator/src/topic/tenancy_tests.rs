@@ -1,0 +1,113 @@
+//! Which topics a tenant may create, change and restore.
+
+use super::*;
+use crate::fixtures::{self, Dice, parsed_topic, secured_cluster, tenant, tenant_resource};
+use ottla_wire::{
+    Uuid,
+    records::metadata::{PartitionRecord, TopicRecord},
+};
+use serde_json::{Value, json};
+
+fn topic(namespace: &str, name: &str, age: i64, spec: &Value) -> Arc<Topic> {
+    Arc::new(parsed_topic(tenant_resource("KafkaTopic", namespace, name, age, spec)))
+}
+
+fn image(topics: &[(&str, i32)]) -> MetadataImage {
+    let mut image = MetadataImage::default();
+    for ((name, partitions), id) in topics.iter().zip(1..) {
+        let topic_id = Uuid::from_bytes([id; 16]);
+        image.apply(&TopicRecord { name: (*name).into(), topic_id, ..Default::default() }.into()).unwrap();
+        for partition_id in 0..*partitions {
+            image.apply(&PartitionRecord { topic_id, partition_id, ..Default::default() }.into()).unwrap();
+        }
+    }
+    image
+}
+
+/// The reason for each claimed topic, or "" if it is applied.
+fn reasons(spec: &Value, topics: &[Arc<Topic>], existing: &[(&str, i32)]) -> Vec<&'static str> {
+    let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, spec)]);
+    let claims = claims(topics, Some(&grants), Some(&image(existing)), 1);
+    claims.values().map(|it| it.refusal.as_ref().map_or("", |it| it.reason)).collect()
+}
+
+#[test]
+fn the_older_of_two_topics_gets_the_last_partitions() {
+    let sized = |name, age, partitions| topic("red", name, age, &json!({"partitions": partitions}));
+    let topics = [sized("red.a", 1, 3), sized("red.b", 2, 3), sized("red.c", 0, 1)];
+    let limits = json!({"limits": {"partitions": 6}});
+    assert_eq!(reasons(&limits, &topics, &[("red.by-client", 2), ("other", 9)]), [LIMIT_EXCEEDED, "", ""]);
+    assert_eq!(
+        reasons(&json!({"limits": {"topics": 1}}), &topics, &[]),
+        [LIMIT_EXCEEDED, "", LIMIT_EXCEEDED]
+    );
+}
+
+#[test]
+fn a_lowered_limit_blocks_only_growth() {
+    let topics = [
+        topic("red", "red.a", 0, &json!({"partitions": 3})),
+        topic("red", "red.b", 0, &json!({"partitions": 4})),
+    ];
+    let limits = json!({"limits": {"topics": 0, "partitions": 0}});
+    assert_eq!(reasons(&limits, &topics, &[("red.a", 3), ("red.b", 3)]), ["", LIMIT_EXCEEDED]);
+}
+
+#[test]
+fn only_allowed_properties_within_their_maximum_are_applied() {
+    let policy = json!({"topicConfig": {"allowed": ["cleanup.policy"], "max": {"retention.ms": 1000}}});
+    let reason = |config| reasons(&policy, &[topic("red", "red.a", 0, &json!({"config": config}))], &[])[0];
+    assert_eq!(reason(json!({"cleanup.policy": "compact", "retention.ms": " 1000"})), "");
+    for value in [json!(1001), json!(-1), json!("-01"), json!("long")] {
+        assert_eq!(reason(json!({"retention.ms": value})), NOT_PERMITTED, "{value}");
+    }
+    assert_eq!(reason(json!({"min.insync.replicas": 1})), NOT_PERMITTED);
+}
+
+#[test]
+fn the_clusters_own_namespace_wins_a_conflict_and_decides_on_readers() {
+    let own = Arc::new(fixtures::topic("red.a", 0, &json!({"readers": ["blue"]})));
+    let topics = [topic("red", "red.a", 9, &json!({"readers": ["green"]})), own];
+    let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))]);
+    let claims = claims(&topics, Some(&grants), None, 1);
+    assert_eq!(readers(&claims), [("red.a".to_owned(), ["blue".to_owned()].into())].into());
+}
+
+#[test]
+fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
+    const PREFIXES: [&str; 6] = ["a.", "a_", "a.b.", "a-", "b.", "ab."];
+    const NAMESPACES: [&str; 3] = ["red", "blue", "green"];
+    let mut applied = 0;
+    for seed in 0..2_000 {
+        let dice = &mut Dice::new(seed);
+        let name =
+            |dice: &mut Dice| format!("{}{}", PREFIXES[dice.below(6)], ["", "x", "b.x"][dice.below(3)]);
+        let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[dice.below(6)]}));
+        let tenants: Vec<_> = [("red", 2), ("blue", 1)].map(grant).into();
+        let resource = |index| {
+            let mut spec = json!({"topicName": name(dice), "readers": ["green"]});
+            if dice.one_in(2) {
+                spec["restore"] = json!({"topic": dice.one_in(2).then(|| name(dice)), "groupOffsets": dice.one_in(4),
+                    "clusterId": dice.one_in(4).then_some("4L6g3nShT-eMCtK--X86sw")});
+            }
+            topic(NAMESPACES[dice.below(3)], &format!("t{index}"), 0, &spec)
+        };
+        let topics: Vec<_> = (0..8).map(resource).collect();
+        let claims = claims(&topics, Some(&Grants::new(&secured_cluster(), tenants.clone())), None, 1);
+        // A name belongs to the oldest tenant whose prefix it has, if `.` and `_` are the same.
+        let owns = |topic: &Topic, name: &str| {
+            let unified = |text: &str| text.replace('_', ".");
+            let first = tenants.iter().find(|it| unified(name).starts_with(&unified(&it.spec.prefix)));
+            first.is_some_and(|it| it.metadata.name.as_deref() == topic.tenant_namespace())
+        };
+        for (name, claim) in &claims {
+            assert!(claim.others.iter().chain([&claim.owner]).all(|it| owns(it, name)), "seed {seed}");
+            if let Some(restore) = claim.owner.restore.as_ref().filter(|_| claim.refusal.is_none()) {
+                applied += 1;
+                assert!(owns(claim.owner, restore.topic.as_deref().unwrap_or(name)), "seed {seed}");
+                assert!(!restore.group_offsets && restore.cluster_id.is_none(), "seed {seed}");
+            }
+        }
+    }
+    assert!(applied > 100, "only {applied} restores were admitted");
+}

@@ -1,0 +1,218 @@
+//! Admits the `KafkaUser`s of other namespaces. Pure.
+//!
+//! A user whose name has no grant is rejected, and loses any access that it had. A user that has access and
+//! then breaks another rule keeps the permitted part of that access, and its changes are not applied.
+
+use super::{
+    acl,
+    plan::{self, Present, Wanted},
+    tenant_record::TenantUserRecord,
+    work::Restriction,
+};
+use crate::{
+    context::tenants::{Readers, UserCounts},
+    crd::{KafkaTenant, KafkaUser, conditions::Outcome},
+    kafka::AclEntry,
+    tenant::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
+};
+use kube::ResourceExt;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The decision about one resource.
+#[derive(Clone, Debug, PartialEq)]
+pub enum UserVerdict {
+    /// It is applied as it is.
+    Admitted,
+    /// It keeps its credentials, with these ACLs and quotas instead of those in its spec.
+    Restricted(Restriction),
+    /// It has no access.
+    Rejected(Outcome),
+    /// The readers of topics are not known yet, so nothing changes.
+    Pending,
+}
+
+/// The input of the decisions about one cluster's users.
+pub struct UserAdmission<'a> {
+    /// The cluster's tenants.
+    pub grants: &'a Grants,
+    /// The user names of the resources in the cluster's own namespace, without `CN=`.
+    pub reserved: BTreeSet<String>,
+    /// The users that have access.
+    pub record: &'a TenantUserRecord,
+    /// The UID of the `KafkaCluster`.
+    pub cluster_uid: &'a str,
+    /// What Kafka has.
+    pub present: &'a Present<'a>,
+    /// `spec.readers` of the cluster's topics.
+    pub readers: Option<&'a Readers>,
+}
+
+/// What the users of one tenant have been given.
+#[derive(Default)]
+struct Allocation {
+    users: i64,
+    quotas: BTreeMap<&'static str, f64>,
+}
+
+/// A condition's reason and message.
+type Problem = (&'static str, String);
+
+impl UserAdmission<'_> {
+    /// The verdicts by qualified name, and the number of users of each tenant. Users that have access come
+    /// first, and then the oldest.
+    pub fn judge(&self, users: &[&KafkaUser]) -> (BTreeMap<String, UserVerdict>, UserCounts) {
+        let (mut verdicts, mut granted) = (BTreeMap::new(), Vec::new());
+        for user in users {
+            match self.tenant_of(user) {
+                Ok(tenant) => granted.push((*user, tenant)),
+                Err(outcome) => drop(verdicts.insert(user.qualified_name(), UserVerdict::Rejected(outcome))),
+            }
+        }
+        granted.sort_by_cached_key(|(it, _)| {
+            (!self.has_access(it), it.creation_timestamp(), it.qualified_name())
+        });
+        let mut allocations = BTreeMap::<_, Allocation>::new();
+        for (user, tenant) in granted.iter().filter(|(user, _)| self.has_access(user)) {
+            let allocation = allocations.entry(tenant.name_any()).or_default();
+            allocation.add(1, &self.present.held(&user.username()).quotas, &BTreeMap::new());
+        }
+        let mut owners = BTreeMap::<_, &KafkaUser>::new();
+        for (user, tenant) in granted {
+            let verdict = match owners.get(&user.username()) {
+                Some(owner) => UserVerdict::Rejected(plan::conflict(owner)),
+                None => self.verdict(user, tenant, allocations.entry(tenant.name_any()).or_default()),
+            };
+            if !matches!(verdict, UserVerdict::Rejected(_)) {
+                owners.insert(user.username(), user);
+            }
+            verdicts.insert(user.qualified_name(), verdict);
+        }
+        (verdicts, allocations.into_iter().map(|(tenant, it)| (tenant, it.users)).collect())
+    }
+
+    /// Whether the record has this very resource.
+    pub fn has_access(&self, user: &KafkaUser) -> bool {
+        self.record.has(user, self.cluster_uid)
+    }
+
+    /// The allow ACLs that the user has in Kafka and may not have.
+    pub fn forbidden_acls(&self, user: &KafkaUser) -> Vec<AclEntry> {
+        let (Ok(tenant), Some(_)) = (self.tenant_of(user), self.readers) else { return Vec::new() };
+        let held = self.present.held(&user.username()).acls.into_iter();
+        held.filter(|it| it.permission != acl::DENY && self.forbidden(it, tenant).is_some()).collect()
+    }
+
+    fn tenant_of(&self, user: &KafkaUser) -> Result<&KafkaTenant, Outcome> {
+        let (namespace, name) = (user.namespace().unwrap_or_default(), user.common_name());
+        let tenant = self.grants.find(&namespace, &name);
+        let tenant = tenant.ok_or_else(|| self.grants.rejection(&namespace, &name, "spec.userName"))?;
+        // Both forms count, because a listener may map a certificate's subject to the plain name.
+        let owner = if self.grants.super_users.iter().any(|it| *it.strip_prefix("CN=").unwrap_or(it) == name)
+        {
+            "a super user of the cluster"
+        } else if self.reserved.contains(&name) {
+            "a KafkaUser in the cluster's namespace"
+        } else {
+            return Ok(tenant);
+        };
+        let message = format!("spec.userName: {name} is {owner}; create the KafkaUser with another name");
+        Err(Outcome::degraded(NOT_PERMITTED, message, false))
+    }
+
+    fn verdict(&self, user: &KafkaUser, tenant: &KafkaTenant, allocation: &mut Allocation) -> UserVerdict {
+        let (wanted, has_access) = (Wanted::of(user), self.has_access(user));
+        let mut held = if has_access { self.present.held(&user.username()) } else { Wanted::default() };
+        let mut acls = wanted.acls.iter().chain(&held.acls);
+        if self.readers.is_none() && acls.any(|it| is_read(it) && !it.name.starts_with(&tenant.spec.prefix)) {
+            return UserVerdict::Pending;
+        }
+        let forbidden = |entry: &AclEntry| Some((NOT_PERMITTED, self.forbidden(entry, tenant)?));
+        let problem = (self.grants.suspension.clone().map(|why| (NOT_ENFORCED, why)))
+            .or_else(|| wanted.acls.iter().find_map(forbidden))
+            .or_else(|| allocation.excess(!has_access, &wanted, &held, tenant));
+        let Some((reason, message)) = problem else {
+            allocation.add(i64::from(!has_access), &wanted.quotas, &held.quotas);
+            return UserVerdict::Admitted;
+        };
+        let outcome = Outcome::degraded(reason, message, has_access);
+        if !has_access {
+            return UserVerdict::Rejected(outcome);
+        }
+        held.acls.retain(|it| it.permission == acl::DENY || forbidden(it).is_none());
+        UserVerdict::Restricted(Restriction { outcome, acls: held.acls, quotas: held.quotas })
+    }
+
+    /// Why a user of this tenant may not have the ACL.
+    fn forbidden(&self, entry: &AclEntry, tenant: &KafkaTenant) -> Option<String> {
+        let (prefix, name) = (&tenant.spec.prefix, tenant.name_any());
+        let is_shared =
+            || self.readers.and_then(|it| it.get(&entry.name)).is_some_and(|it| it.contains(&name));
+        let problem = match entry.resource_type {
+            acl::CLUSTER if entry.operation == acl::IDEMPOTENT_WRITE => return None,
+            acl::CLUSTER => "a tenant may have only IdempotentWrite on the cluster".to_owned(),
+            _ if is_read(entry) && is_shared() => return None,
+            _ if is_read(entry) && entry.name != "*" && !entry.name.starts_with(prefix) => {
+                format!("the topic's owner must add {name} to spec.readers of its KafkaTopic")
+            }
+            _ if !entry.name.starts_with(prefix) => {
+                format!("KafkaTenant {name} allows only names that start with {prefix}")
+            }
+            // A group's config names the topic for its dead-letter queue, and no ACL guards that write.
+            acl::GROUP if matches!(entry.operation, acl::ALL | acl::ALTER_CONFIGS) => {
+                "a tenant may not change group configs; list the operations instead, such as Read".to_owned()
+            }
+            acl::TOPIC | acl::GROUP | acl::TRANSACTIONAL_ID => return None,
+            _ => "a tenant may not use this resource type".to_owned(),
+        };
+        Some(format!("spec.authorization.acls: \"{}\" is not permitted: {problem}", acl::text(entry)))
+    }
+}
+
+/// Whether `spec.readers` can permit this ACL.
+fn is_read(entry: &AclEntry) -> bool {
+    (entry.resource_type, entry.pattern_type) == (acl::TOPIC, acl::LITERAL)
+        && matches!(entry.operation, acl::READ | acl::DESCRIBE)
+}
+
+impl Allocation {
+    /// Adds users, and replaces the quotas `before` with `after`.
+    fn add(&mut self, users: i64, after: &BTreeMap<&'static str, f64>, before: &BTreeMap<&'static str, f64>) {
+        self.users += users;
+        let changes =
+            after.iter().map(|(key, it)| (key, *it)).chain(before.iter().map(|(key, it)| (key, -it)));
+        changes.for_each(|(key, change)| *self.quotas.entry(key).or_default() += change);
+    }
+
+    /// The limit that a user would exceed by going from `held` to `wanted`. Only an increase can exceed one.
+    #[expect(clippy::cast_precision_loss, reason = "Kafka stores quotas as doubles")]
+    fn excess(&self, is_new: bool, wanted: &Wanted, held: &Wanted, tenant: &KafkaTenant) -> Option<Problem> {
+        let (name, sums) = (tenant.name_any(), tenant.spec.quotas.unwrap_or_default());
+        let too_many = tenant.limits().users.filter(|limit| is_new && self.users >= *limit).map(|limit| {
+            format!(
+                "KafkaTenant {name} is limited to {limit} users; delete an unused one, or ask the cluster's \
+                 owner to raise spec.limits.users"
+            )
+        });
+        let quotas = [
+            ("producerByteRate", plan::PRODUCER_BYTE_RATE, sums.producer_byte_rate),
+            ("consumerByteRate", plan::CONSUMER_BYTE_RATE, sums.consumer_byte_rate),
+        ];
+        let too_fast = quotas.into_iter().find_map(|(field, key, limit)| {
+            let (limit, of) = (limit?, |it: &BTreeMap<&str, f64>| it.get(key).copied().unwrap_or(0.0));
+            let increase = of(&wanted.quotas) - of(&held.quotas);
+            let fix = match wanted.quotas.contains_key(key) {
+                false => "so each user must set it",
+                true if increase > 0.0 && of(&self.quotas) + increase > limit as f64 => "so lower it",
+                true => return None,
+            };
+            Some(format!(
+                "spec.quotas.{field}: KafkaTenant {name} limits the sum over its users to {limit}, {fix}"
+            ))
+        });
+        too_many.or(too_fast).map(|message| (LIMIT_EXCEEDED, message))
+    }
+}
+
+#[cfg(test)]
+#[path = "admission_tests.rs"]
+mod tests;

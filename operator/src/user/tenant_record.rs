@@ -1,0 +1,97 @@
+//! The record of the tenants' users that have access: a ConfigMap in the cluster's namespace.
+//!
+//! A user is recorded before it gets anything, and removed after its access is revoked. Tenants can remove
+//! finalizers and edit Secrets, so revocation relies on this record alone. It has no owner, because the users
+//! outlive a `KafkaCluster` whose PVCs are retained.
+
+use crate::{
+    context::Context,
+    crd::KafkaUser,
+    names,
+    triggers::ClusterKey,
+    write::{self, WriteError},
+};
+use k8s_openapi::{api::core::v1::ConfigMap, apimachinery::pkg::apis::meta::v1::ObjectMeta};
+use kube::{Api, ResourceExt};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+const USERS: &str = "users";
+
+/// The users, by their name in Kafka.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct TenantUserRecord(pub BTreeMap<String, RecordedUser>);
+
+/// One user.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RecordedUser {
+    /// Its resource, as `NAMESPACE/NAME`.
+    pub resource: String,
+    /// The UID of that resource.
+    #[serde(default)]
+    pub uid: String,
+    /// The UID of the `KafkaCluster` at the time. It differs after a restore, as do those of all resources.
+    #[serde(default)]
+    pub cluster: String,
+    /// Whether the resource was deleted while there was no cluster.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub deleted: bool,
+    /// When the last of its certificates expires, in Unix seconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub expires: Option<i64>,
+}
+
+impl TenantUserRecord {
+    /// Whether this resource has access under its current user name. A successor with the same name has
+    /// not, except after a restore.
+    pub fn has(&self, user: &KafkaUser, cluster_uid: &str) -> bool {
+        self.0.get(&user.username()).is_some_and(|it| {
+            let is_same = it.cluster != cluster_uid || Some(&it.uid) == user.metadata.uid.as_ref();
+            it.resource == user.qualified_name() && is_same && !it.deleted
+        })
+    }
+
+    /// Reads a cluster's record. A damaged one is rebuilt from the resources.
+    ///
+    /// # Errors
+    /// The API server does not respond.
+    pub async fn read(cluster: &ClusterKey, context: &Context) -> Result<Self, kube::Error> {
+        let map = api(cluster, context).get_opt(&names::tenant_user_record(&cluster.name)).await?;
+        let text = map.as_ref().and_then(|it| it.data.as_ref()?.get(USERS));
+        Ok(text.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default())
+    }
+
+    /// Writes it, or deletes the ConfigMap if it is empty.
+    ///
+    /// # Errors
+    /// The API server rejects the write.
+    pub async fn save(&self, cluster: &ClusterKey, context: &Context) -> Result<(), WriteError> {
+        let (namespace, name) = (&cluster.namespace, names::tenant_user_record(&cluster.name));
+        if self.0.is_empty() {
+            let found = api(cluster, context).get_metadata_opt(&name).await;
+            return match found.map_err(|it| write::failed::<ConfigMap>(&name, it))?.and_then(|it| it.uid()) {
+                Some(uid) => context.writer.delete::<ConfigMap>(namespace, &name, uid).await,
+                None => Ok(()),
+            };
+        }
+        let mut labels = names::labels(&cluster.name);
+        // The cluster's reconciliation reads all objects with this label.
+        labels.remove(names::CLUSTER);
+        // Argo CD can take an object with this label and no owner for its own, and prune it.
+        labels.remove(names::INSTANCE);
+        let metadata = ObjectMeta {
+            name: Some(name),
+            namespace: Some(namespace.clone()),
+            labels: Some(labels),
+            ..ObjectMeta::default()
+        };
+        let data = [(USERS.to_owned(), serde_json::json!(self).to_string())].into();
+        let map = ConfigMap { metadata, data: Some(data), ..ConfigMap::default() };
+        context.writer.apply(namespace, &[map], &[]).await.map(drop)
+    }
+}
+
+fn api(cluster: &ClusterKey, context: &Context) -> Api<ConfigMap> {
+    Api::namespaced(context.writer.client().clone(), &cluster.namespace)
+}

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use super::authentication;
+use super::{authentication, hosts};
 use crate::cluster::{Broker, Cluster, LOAD_BALANCER_CLASS, Listener, source_ranges};
 use crate::field::Field;
 use crate::output::put;
@@ -11,7 +11,7 @@ use crate::pods;
 const TYPES: [&str; 7] =
     ["internal", "cluster-ip", "nodeport", "loadbalancer", "ingress", "route", "tlsroute"];
 const ADDRESS_TYPES: [&str; 5] = ["ExternalDNS", "ExternalIP", "InternalDNS", "InternalIP", "Hostname"];
-const ROUTED_PORT: i64 = 443;
+pub const ROUTED_PORT: i64 = 443;
 
 pub fn convert(kafka: &Field<'_>, cluster: &mut Cluster) {
     let listeners = kafka.at("listeners");
@@ -25,7 +25,7 @@ pub fn convert(kafka: &Field<'_>, cluster: &mut Cluster) {
     }
 }
 
-/// Whether the type relies on an object that routes by host name, which the operator does not create.
+/// Whether the type relies on an object that routes by host name.
 fn is_routed(kind: &str) -> bool {
     matches!(kind, "ingress" | "route" | "tlsroute")
 }
@@ -45,12 +45,6 @@ fn listener(source: &Field<'_>, template: &Field<'_>, cluster: &Cluster) -> Opti
     let mut listener =
         cluster.new_listener(source, &name, if is_routed(kind) { "cluster-ip" } else { kind }, port);
     listener.source_name = format!("{name}-{port}");
-    if is_routed(kind) {
-        source.at("type").changed(&format!(
-            "became cluster-ip. For external clients, create a TLS passthrough {kind} for each of its \
-             Services, and check the hosts in advertised (docs/operations/listeners.md)"
-        ));
-    }
     put(&mut listener.spec, "authentication", authentication);
     put(
         &mut listener.spec,
@@ -67,6 +61,9 @@ fn listener(source: &Field<'_>, template: &Field<'_>, cluster: &Cluster) -> Opti
         broker_defaults(&configuration, kind, &broker, &mut listener);
     }
     broker_overrides(&configuration, kind, cluster, &mut listener);
+    if is_routed(kind) {
+        hosts::convert(source, kind, cluster, &mut listener);
+    }
     Some(listener)
 }
 
@@ -176,7 +173,10 @@ fn bootstrap_metadata(configuration: &Field<'_>, template: &Field<'_>, kind: &st
 }
 
 fn report_route_metadata(source: &Field<'_>) {
-    source.drop_all(&["annotations", "labels"], "set them on the Ingress or route that you create");
+    source.drop_all(
+        &["annotations", "labels"],
+        "set them on your Ingress or Route, or for TLSRoutes in the listener's metadata",
+    );
 }
 
 /// Applies the templates that cover all brokers.
@@ -186,7 +186,9 @@ fn broker_defaults(configuration: &Field<'_>, kind: &str, broker: &Broker<'_>, l
         |text: &str| text.replace("{nodeId}", &broker.source_id.to_string()).replace("{nodePodName}", &pod);
     let host = configuration.at("advertisedHostTemplate").or(configuration.at("hostTemplate"));
     if let Some(text) = host.text() {
-        host.changed("expanded for the current brokers. Add an entry to advertised for each new broker");
+        if !is_routed(kind) {
+            host.changed("expanded for the current brokers. Add an entry to advertised for each new broker");
+        }
         listener.advertise(broker, "host", advertised_host(&host, &expand(&text)));
         listener.advertise(broker, "port", is_routed(kind).then_some(ROUTED_PORT));
     }

@@ -2,6 +2,7 @@
 
 mod authentication;
 mod entities;
+mod hosts;
 mod kafka;
 mod listeners;
 mod pools;

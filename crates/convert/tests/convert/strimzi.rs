@@ -137,8 +137,24 @@ fn zookeeper_and_ingress_are_replaced() {
     check(&it, "/0/spec/nodePools/0/storage", "{type: ephemeral, size: 2Gi}");
     check(&it, "/0/spec/nodePools/1/roles", "[controller]");
     check(&it, "/0/spec/listeners/1/type", "cluster-ip");
-    check(&it, "/0/spec/listeners/1/advertised", "[{node: 0, host: trial-0.example.org, port: 443}]");
+    let hosts = "{bootstrap: trial.example.org, broker: 'trial-{id}.example.org', port: 443}";
+    check(&it, "/0/spec/listeners/1/hosts", hosts);
+    assert_eq!(it.resources[0].pointer("/spec/listeners/1/advertised"), None);
     assert!(it.report().contains("mirrormaker.md"));
+}
+
+#[test]
+fn a_tlsroute_listener_becomes_a_gateway_listener_with_the_same_hosts() {
+    let configuration = "parentRefs: [{name: edge, group: gateway.networking.k8s.io, sectionName: kafka}]
+          brokers: [{broker: 0, host: first.example.org, advertisedPort: 8443}]";
+    let text = ZOOKEEPER.replace("type: ingress", "type: tlsroute");
+    let it = converted(&text.replace(r#"hostTemplate: "trial-{nodeId}.example.org""#, configuration));
+    check(&it, "/0/spec/listeners/1/type", "gateway");
+    check(&it, "/0/spec/listeners/1/parentRefs", "[{name: edge, sectionName: kafka}]");
+    let hosts = "{bootstrap: trial.example.org, broker: 'b{id}-trial.example.org', port: 8443}";
+    check(&it, "/0/spec/listeners/1/hosts", hosts);
+    check(&it, "/0/spec/listeners/1/advertised", "[{node: 0, host: first.example.org}]");
+    assert!(it.report().contains("gatewayRoutes"));
 }
 
 #[test]

@@ -82,6 +82,7 @@ pub struct Status {
     pub warnings: Vec<String>,
     pub tiered_storage: Option<TieredStorage>,
     pub backup: Option<Backup>,
+    pub balance: Option<super::balance::BalanceStatus>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -178,8 +179,10 @@ pub struct Member {
 }
 
 #[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase")]
 struct MemberSpec {
     cluster: Option<String>,
+    cluster_namespace: Option<String>,
 }
 
 #[derive(Debug, Default, Deserialize)]
@@ -287,8 +290,10 @@ impl Cluster {
     /// Its topics and users that are not as their specs say, and those of the namespace that have no cluster.
     pub fn waiting_members(&self, kubectl: &Kubectl) -> anyhow::Result<(Vec<Member>, Vec<Member>)> {
         let waiting = kubectl.list::<Member>(&[MEMBERS])?.into_iter().filter(Member::waits);
-        let (own, mut others): (Vec<_>, Vec<_>) =
-            waiting.partition(|it| it.spec.cluster.as_ref().is_none_or(|name| *name == self.metadata.name));
+        let (own, mut others): (Vec<_>, Vec<_>) = waiting.partition(|it| {
+            it.spec.cluster.as_ref().is_none_or(|name| *name == self.metadata.name)
+                && it.spec.cluster_namespace.as_ref().is_none_or(|name| *name == self.metadata.namespace)
+        });
         others.retain(|it| it.status.conditions.iter().any(|it| it.reason == "ClusterNotFound"));
         Ok((own, others))
     }

@@ -13,6 +13,7 @@ use serde_json::{Value, json};
 use super::cluster::{Cluster, MEMBERS};
 use super::kubectl::Kubectl;
 
+const TENANT: &str = "KafkaTenant";
 const EXPORTED: &str = "ottla.dev/secrets-exported";
 /// These describe the old objects, or confirm something for the old cluster alone.
 const DROPPED_ANNOTATIONS: [&str; 4] = [
@@ -42,7 +43,11 @@ impl Export {
         })?;
         let resource = kubectl.get(&reference)?.context("the cluster has been deleted")?;
         // Users come before Secrets, so that no exported user lacks its Secret.
-        let others = kubectl.list(&[&format!("{MEMBERS},kafkaobjectstores.ottla.dev,secrets")])?;
+        let mut others = kubectl.list(&[&format!("{MEMBERS},kafkaobjectstores.ottla.dev,secrets")])?;
+        others.extend(tenants(kubectl)?);
+        if others.iter().any(|it| text(it, "/kind") == TENANT) {
+            others.extend(kubectl.get(&format!("configmap/{name}.tenant-users"))?);
+        }
         let items = select(resource, &others)
             .with_context(|| format!("KafkaCluster {name} has no backup; set spec.backup"))?;
         check_complete(cluster, &items)?;
@@ -70,14 +75,28 @@ impl Export {
     }
 }
 
-/// Prints the cluster, its topics and its users, for version control.
+/// Prints the cluster, its topics, users and tenants, for version control.
 pub fn print_manifests(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let resource = kubectl.get(&cluster.reference())?.context("the cluster has been deleted")?;
     let mut members: Vec<Value> = kubectl.list(&[MEMBERS])?;
-    members.retain(|it| text(it, "/spec/cluster") == name(&resource));
+    members.extend(tenants(kubectl)?);
+    members.retain(|it| is_member(it, &resource));
     let resources = [&resource].into_iter().chain(&members).map(portable).collect();
     let yaml = ottla_convert::Conversion { resources, findings: Vec::new() }.yaml();
     Ok(io::stdout().write_all(yaml.as_bytes())?)
+}
+
+/// The namespace's tenants. An earlier release has no such CRD.
+fn tenants(kubectl: &Kubectl) -> anyhow::Result<Vec<Value>> {
+    match kubectl.list(&["kafkatenants.ottla.dev"]) {
+        Err(error) if format!("{error:#}").contains("doesn't have a resource type") => Ok(Vec::new()),
+        tenants => tenants,
+    }
+}
+
+fn is_member(object: &Value, cluster: &Value) -> bool {
+    text(object, "/spec/cluster") == name(cluster)
+        && ["", text(cluster, "/metadata/namespace")].contains(&text(object, "/spec/clusterNamespace"))
 }
 
 /// The file must name the store that the brokers really write to.
@@ -131,9 +150,12 @@ fn select(mut cluster: Value, others: &[Value]) -> Option<Vec<Value>> {
     let of_kind = |kind| others.iter().filter(move |it| text(it, "/kind") == kind);
     let used = ["/spec/backup/store", "/spec/tieredStorage/store"].map(|it| text(&cluster, it));
     let stores = of_kind("KafkaObjectStore").filter(|it| used.contains(&name(it)));
-    let members = others.iter().filter(|it| text(it, "/spec/cluster") == name(&cluster));
+    let members = others.iter().filter(|it| is_member(it, &cluster));
     let members = members.filter(|it| it.pointer("/metadata/deletionTimestamp").is_none());
-    let resources: Vec<_> = stores.chain([&cluster]).chain(members).collect();
+    // The operator revokes the recorded users of a tenant that is missing when the cluster starts.
+    let (tenants, members): (Vec<_>, Vec<_>) = members.partition(|it| text(it, "/kind") == TENANT);
+    let resources: Vec<_> =
+        stores.chain(tenants).chain(of_kind("ConfigMap")).chain([&cluster]).chain(members).collect();
     let referenced: BTreeSet<_> =
         resources.iter().filter_map(|it| it.get("spec")).flat_map(|it| secret_names(it, false)).collect();
     let secrets =
@@ -170,6 +192,7 @@ fn portable(object: &Value) -> Value {
     for key in DROPPED_ANNOTATIONS {
         remove(&mut object, "/metadata/annotations", key);
     }
+    remove(&mut object, "/spec", "clusterNamespace");
     if text(&object, "/kind") == "KafkaTopic" {
         remove(&mut object, "/spec", "restore");
     }
@@ -203,6 +226,19 @@ mod tests {
         let spec = json!({"backup": {"store": "main"}, "adoption": {}, "listeners": [listener]});
         let spec = &select(object("KafkaCluster", "demo", &spec), &[]).unwrap()[0]["spec"];
         assert_eq!((spec.get("adoption"), &spec["listeners"]), (None, &json!([{"name": "tls"}])));
+    }
+
+    #[test]
+    fn tenants_are_restored_before_their_cluster_and_members_of_other_clusters_are_left_out() {
+        let others = [
+            object("KafkaTopic", "own", &json!({"cluster": "demo", "clusterNamespace": "shop"})),
+            object("KafkaTopic", "remote", &json!({"cluster": "demo", "clusterNamespace": "kafka"})),
+            object("KafkaTenant", "red", &json!({"cluster": "demo"})),
+            object("ConfigMap", "demo.tenant-users", &Value::Null),
+        ];
+        let items =
+            select(object("KafkaCluster", "demo", &json!({"backup": {"store": "main"}})), &others).unwrap();
+        assert_eq!(Vec::from_iter(items.iter().map(name)), ["red", "demo.tenant-users", "demo", "own"]);
     }
 
     #[test]

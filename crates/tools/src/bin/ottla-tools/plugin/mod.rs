@@ -2,6 +2,7 @@
 
 mod adopt;
 mod backup;
+mod balance;
 mod bundle;
 mod cluster;
 mod completion;
@@ -51,6 +52,8 @@ enum Command {
     Topics,
     /// List groups and their lag
     Groups,
+    /// Show the balancing proposal, with the load of each broker before and after
+    Balance,
     /// Print the records of a topic as they arrive
     Tail(records::Tail),
     /// Write each line of standard input to a topic
@@ -106,6 +109,7 @@ fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
         Command::Why => why::show(&kubectl, &cluster),
         Command::Topics => topics::list(&kubectl, &cluster),
         Command::Groups => groups::list(&kubectl, &cluster),
+        Command::Balance => balance::show(&cluster),
         Command::Tail(it) => it.run(&kubectl, &cluster),
         Command::Produce(it) => it.run(&kubectl, &cluster),
         Command::ResetOffsets(it) => it.run(&kubectl, &cluster),

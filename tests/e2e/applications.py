@@ -40,6 +40,8 @@ def kcat(settings: dict[str, str], *arguments: str, stdin: str = "") -> str:
 class Applications(contextlib.ExitStack):
     """They read the user's Secret once, as applications do. Without a user they come in plain text. Their topics are called after `home`."""
 
+    harmless, leaders_change = HARMLESS, False
+
     def __init__(self, cluster: str, user: str | None, home: Path, report):
         super().__init__()
         home.mkdir()
@@ -80,7 +82,7 @@ class Applications(contextlib.ExitStack):
             assert process.poll() is None, self.said(f"{name}.errors")
             process.terminate() if name == "java" else process.stdin.close()
             status, errors = process.wait(300), self.said(f"{name}.errors").splitlines()
-            assert status in (0, 143) and all(HARMLESS.search(line) for line in errors), errors or self.said(name)[-500:]
+            assert status in (0, 143) and all(self.harmless.search(line) for line in errors), errors or self.said(name)[-500:]
         return self.said(name).splitlines() if (self.home / name).exists() else []
 
     def judge(self) -> None:
@@ -88,7 +90,7 @@ class Applications(contextlib.ExitStack):
         assert {it["name"] for it in told} == {"producer_send_success"}
         acked = {it["value"] for it in told} | set(self.end("franz"))
         summary = json.loads(self.end("verify")[-1])
-        assert summary["acked"] and not wrong(summary), wrong(summary)
+        assert summary["acked"] and not wrong(summary, self.leaders_change), wrong(summary)
         stored = kcat(self.settings, "-C", "-t", self.topic, "-e", "-q").split()
         assert acked <= set(stored) and len(stored) == len(set(stored)), "a record is lost or duplicated"
-        self.report(f"{self.topic}: {summary['acked']} acked to librdkafka, {len(acked)} to Java and franz-go, 0 failed, 0 lost")
+        self.report(f"{self.topic}: {summary['acked']} acked to librdkafka, {len(acked)} to the other clients, 0 failed, 0 lost")

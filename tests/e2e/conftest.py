@@ -44,6 +44,7 @@ LONG = [
     "never_silent",
     "admin_certificates",
     "racks",
+    "balance",
     "pools_change",
     "consent_taken_back",
 ]

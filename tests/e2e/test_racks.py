@@ -1,9 +1,12 @@
 """Brokers in racks: replicas are spread over them, and those of one rack restart together."""
 
+import collections
+import re
+
 import kube
 import pytest
-from proof import FEW_REQUESTS, Load
-from replicated import described, status, until_whole
+from proof import BESIDE, FEW_REQUESTS, Load
+from replicated import described, of_three, status, until_whole
 
 pytestmark = pytest.mark.full
 
@@ -84,3 +87,24 @@ def test_a_rack_at_a_time_is_faster_than_one_broker_after_the_other(zones, repor
     cluster.load.ended().judged(600, leaders_change=True)
     assert max(map(len, alone)) == 1 and most >= 3
     assert slow / fast >= 2.5
+
+
+def fetched(cluster):
+    """The bytes that all brokers have sent to consumers, by locality."""
+    counts = collections.Counter()
+    for pod in kube.uids(cluster):
+        text = kube.kubectl("get", "--raw", f"/api/v1/namespaces/{kube.NAMESPACE}/pods/{pod}:9404/proxy/metrics")
+        counts.update(
+            {name: int(count) for name, count in re.findall(r'ottla_fetched_bytes_total{locality="(\w+)"} (\d+)', text)}
+        )
+    return +counts
+
+
+def test_a_consumer_without_settings_reads_from_its_own_zone(zones):
+    of_three("near", rack={"clients": {"listeners": ["internal"], "fromNodes": True}})
+    assert len({node["rack"] for node in status("near")["nodes"]}) == 3
+    load = Load("near", *BESIDE, "--seconds=20")
+    load.judged(120)
+    counts = fetched("near")
+    # A consumer reads from the leader until a follower has its offset.
+    assert counts["same_zone"] > 4 * counts["cross_zone"] and not counts["unknown"], counts

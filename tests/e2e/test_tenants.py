@@ -26,7 +26,7 @@ def tenants():
 
 def test_tenants_have_with_clusters_topics_and_users_the_rights_of_their_roles(tenants):
     kube.until("the roles are there", lambda: may("edit", "create", "kafkatopics"))
-    for resource in ("kafkaclusters", "kafkatopics", "kafkausers", "kafkaobjectstores"):
+    for resource in ("kafkaclusters", "kafkatopics", "kafkausers", "kafkaobjectstores", "kafkatenants"):
         rights = {
             user: [may(user, verb, resource) for verb in ("get", "watch", "create", "patch", "delete")]
             for user in ("view", "edit", "admin")

@@ -1,0 +1,112 @@
+"""Clients use one address, behind a proxy that routes by SNI, while the cluster grows and restarts."""
+
+import re
+
+import gateway
+import java
+import kube
+import plugin
+import pytest
+from applications import HARMLESS, Applications
+from replicated import described, status
+
+pytestmark = [pytest.mark.full, pytest.mark.alone]
+
+NAME, BOOTSTRAP = "routed", "kafka.example.org"
+EDGE = {
+    "name": "edge",
+    "port": 9094,
+    "type": "gateway",
+    "tls": True,
+    "authentication": {"type": "scram-sha-512"},
+    "hosts": {"bootstrap": BOOTSTRAP, "broker": f"b{{id}}.{BOOTSTRAP}", "port": gateway.PORT},
+    "parentRefs": [{"name": "edge", "namespace": "infra", "sectionName": "kafka"}],
+}
+
+
+class RoutedApplications(Applications):
+    """They resolve every host name of the listener to the proxy."""
+
+    # Clients log their retries when a leader moves or a broker restarts.
+    harmless = re.compile(
+        rf"{HARMLESS.pattern}|BrokerTransportFailure|AllBrokersDown| WARN \[Producer .*(retrying|request metadata update|Connection to node|disconnected)"
+    )
+    leaders_change = True
+
+    def commands(self) -> dict[str, list]:
+        hosts = self.home / "hosts"
+        hosts.write_text(f"{gateway.ADDRESS} localhost {BOOTSTRAP} {' '.join(f'b{id}.{BOOTSTRAP}' for id in range(4))}\n")
+        resolving = ["sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
+        # franz-go needs an option behind a proxy, as docs/operations/gateway.md says, which its test program lacks.
+        return {name: [*resolving, *command] for name, command in super().commands().items() if name != "franz"}
+
+    def judge(self) -> None:
+        self.settings = {"bootstrap.servers": kube.bootstrap(NAME)}  # the client pod does not resolve those names
+        super().judge()
+
+
+def allow_routes(is_allowed: str) -> None:
+    kube.helm("upgrade", "ottla", str(kube.ROOT / "charts/ottla"), "--reuse-values", f"--set=gatewayRoutes={is_allowed}")
+
+
+@pytest.fixture
+def without_gateway_api():
+    yield
+    kube.clear(*kube.KEPT)
+    kube.kubectl("delete", "crd", gateway.ROUTES, "--ignore-not-found")
+    allow_routes("false")
+
+
+def until_listeners(reason: str, words: str = "") -> None:
+    def reported():
+        found = kube.condition(kube.get("kafkacluster", NAME), "ListenersReady")
+        return found.get("reason") == reason and words in found["message"]
+
+    kube.until(f"ListenersReady has the reason {reason}", reported, 150)
+
+
+def scale(replicas: int) -> None:
+    kube.patch(NAME, nodePools=[kube.pool("main", ["broker", "controller"], 3), kube.pool("more", ["broker"], replicas)])
+
+
+@pytest.mark.warns("RouteForbidden", "GatewayApiMissing", "RoutePending", "RouteRejected")
+def test_clients_use_one_address_through_a_late_route_and_a_rolling_restart(without_gateway_api, tmp_path, report):
+    internal = {"name": "internal", "port": 9092, "type": "internal"}
+    kube.apply(kube.cluster(NAME, replicas=3, listeners=[internal, EDGE]))
+    kube.apply(kube.user("outside", NAME, authentication={"type": "scram-sha-512"}))
+    kube.until_served(NAME)
+    until_listeners("RouteForbidden", "gatewayRoutes")
+    allow_routes("true")
+    until_listeners("GatewayApiMissing")
+    gateway.install_crd()
+    until_listeners("RoutePending")
+
+    with java.inside(tmp_path) as as_pod, gateway.Gateway(tmp_path, as_pod) as proxy:
+        until_listeners("AsExpected")
+        assert kube.bootstrap(NAME, "edge") == f"{BOOTSTRAP}:{gateway.PORT}"
+        kube.until_ready("kafkauser", "outside")
+        with RoutedApplications(NAME, "outside", tmp_path / "clients", report) as clients:
+            assert clients.settings["bootstrap.servers"] == kube.bootstrap(NAME, "edge")
+            clients.start()
+            new = f"{NAME}-more-3"
+            proxy.delayed.add(f"{new}-edge")
+            scale(1)
+            until_listeners("RoutePending", f"{new}-edge")
+            proxy.rejected.add(f"{new}-edge")
+            proxy.delayed.clear()
+            until_listeners("RouteRejected", "NoMatchingListenerHostname")
+            plugin.why_names(NAME, "RouteRejected")
+            assert not kube.get("statefulset", new), "a broker that clients cannot reach must not start"
+
+            proxy.rejected.clear()
+            kube.until("broker 3 has replicas", lambda: any("3" in it[2] for it in described(NAME, clients.topic)), 300)
+            kube.until_settled(NAME, 300)
+            before = kube.uids(NAME)
+            plugin.ottla(NAME, "restart", seconds=600)
+            kube.until_restarted(NAME, before, 60)
+            kube.until_settled(NAME, 120)
+            clients.judge()
+
+        scale(0)
+        kube.until("the broker is removed", lambda: len(status(NAME)["nodes"]) == 3, 300)
+        kube.until("its route is deleted", lambda: len(gateway.routes()) == 4)

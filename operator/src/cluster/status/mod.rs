@@ -138,6 +138,10 @@ fn again(found: &Findings<'_>, outcome: &Outcome, resync: Duration) -> Duration 
         _ if done.voters.is_some() && found.minority().is_some() => ROLLING,
         // The voters could not be asked for, so nobody knows whether all is done.
         _ if done.voters.is_none() && found.cluster.nodes.len() > 1 => reporting::UNDER_WAY,
+        // No watch reports a new permission or CRD.
+        _ if matches!(done.addresses.routes.reason(), Some("RouteForbidden" | "GatewayApiMissing")) => {
+            reporting::UNDER_WAY
+        }
         State::Ready if done.configured.is_polled => CONFIGURED,
         State::Ready if done.told.unreached.is_empty() && done.not_in_effect().is_none() => resync,
         _ => reporting::UNDER_WAY,

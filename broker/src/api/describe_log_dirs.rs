@@ -119,7 +119,6 @@ fn future_row(future: &FutureReplica) -> DescribeLogDirsPartition {
 }
 
 /// The size of the file system, and how much of it can still be written, in bytes.
-/// The total and usable bytes of a file system.
 pub(crate) fn space(path: &Path) -> Option<(i64, i64)> {
     let stat = rustix::fs::statvfs(path)
         .inspect_err(|error| {

@@ -132,7 +132,7 @@ fn count(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
 fn count_consumed(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
     let (rack, limits) = (broker.config.rack.as_deref(), &fetch.limits);
     broker.metrics.locality.fetched(rack, &limits.rack, reading.bytes);
-    // A read within the rack stays on this broker whoever leads, so it is not traffic of the leader.
+    // A leader change does not move a same-rack read, so it does not count as leader traffic.
     if limits.prefers_own_rack(broker) && !limits.rack.is_empty() && rack == Some(&*limits.rack) {
         return;
     }

@@ -6,6 +6,7 @@ use ottla_client::{CallError, Connection, Options, Security, address};
 use ottla_quorum::{FetchOutcome, Observer, QuorumRequest, QuorumResponse};
 use ottla_wire::Str;
 use std::{sync::Arc, time::Duration};
+use tokio::time::Instant;
 
 /// Without news a controller answers after this time. Most write a record twice a second, so that there
 /// always are some.
@@ -17,13 +18,15 @@ const LONGEST_ANSWER: usize = 16 << 20;
 
 /// Delay before a cluster that was over the memory budget is read again.
 const RETRY_TOO_LARGE: Duration = Duration::from_secs(300);
+/// How often a failure that lasts is logged. The controllers of a new cluster usually start sooner.
+const LOG_INTERVAL: Duration = Duration::from_mins(1);
 
 /// Follows `cluster` for ever.
 pub(super) async fn run(cluster: Arc<Cluster>) {
     let new_observer = || Observer::new(cluster.id.as_str().into(), MAX_WAIT_MS);
     let (mut observer, limit) = (new_observer(), Usage::now().limit);
     let (mut route, mut way) = (Route::default(), None);
-    let mut is_followed = false;
+    let (mut is_followed, mut logged_at) = (false, Instant::now());
     loop {
         let controllers = cluster.controllers();
         let Some(to) = route.next(&controllers).map(str::to_owned) else { return };
@@ -57,7 +60,8 @@ pub(super) async fn run(cluster: Arc<Cluster>) {
             Ok(FetchOutcome::Elsewhere(Some((host, port)))) => route.redirected(address(&host, port)),
             Ok(FetchOutcome::Elsewhere(None)) => route.failed(),
             Err(error) => {
-                if is_followed {
+                if is_followed || logged_at.elapsed() >= LOG_INTERVAL {
+                    logged_at = Instant::now();
                     let name = cluster.key.name.as_str();
                     tracing::info!(
                         cluster = name,

@@ -36,7 +36,9 @@ impl Route {
 
     /// No answer, or one that is of no use: the next controller is asked after the time returned.
     pub fn failed(&mut self) -> Duration {
-        if self.leader.take().is_none() {
+        // A controller that names an unreachable leader would name it again, so its turn ends too.
+        let leader_had_responded = self.leader.take().is_some() && self.vain == 0;
+        if !leader_had_responded {
             self.turn = self.turn.wrapping_add(1);
         }
         self.vain = self.vain.saturating_add(1);
@@ -80,6 +82,16 @@ mod tests {
         route.answered();
         assert_eq!(route.failed(), FIRST);
         assert_eq!(route.next(&controllers()), Some("a"));
+    }
+
+    #[test]
+    fn another_controller_is_asked_when_the_named_leader_is_unreachable() {
+        let mut route = Route::default();
+        for expected in ["b", "c", "a"] {
+            route.redirected("unreachable".to_owned());
+            route.failed();
+            assert_eq!(route.next(&controllers()), Some(expected));
+        }
     }
 
     #[test]

@@ -327,6 +327,16 @@ pub fn replication_address(service: &str, namespace: &str) -> String {
     format!("{}:{REPLICATION_PORT}", service_host(service, namespace))
 }
 
+/// Puts a tenant's namespace before a name. Neither resources nor topics can have a slash in theirs.
+pub fn qualify(tenant_namespace: Option<&str>, name: &str) -> String {
+    tenant_namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"))
+}
+
+/// The inverse of [`qualify`].
+pub fn unqualify(name: &str) -> (Option<&str>, &str) {
+    name.split_once('/').map_or((None, name), |(namespace, name)| (Some(namespace), name))
+}
+
 /// Kafka's name of a listener.
 pub fn kafka_listener(name: &str) -> String {
     name.to_ascii_uppercase()

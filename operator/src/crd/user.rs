@@ -1,6 +1,7 @@
 //! `KafkaUser`: a user's credentials, ACLs and quotas. Field names follow Strimzi's v1 API.
 
 use super::{pods::Metadata, tenant::NAMESPACE};
+use crate::names;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema, ResourceExt};
 use schemars::JsonSchema;
@@ -393,10 +394,8 @@ impl KafkaUser {
 
     /// Unique among a cluster's users: `NAMESPACE/NAME` for a tenant's, and otherwise the name.
     pub fn qualified_name(&self) -> String {
-        match self.is_of_tenant() {
-            true => format!("{}/{}", self.namespace().unwrap_or_default(), self.name_any()),
-            false => self.name_any(),
-        }
+        let namespace = self.metadata.namespace.as_deref().filter(|_| self.is_of_tenant());
+        names::qualify(namespace, &self.name_any())
     }
 
     /// The user's name, as a certificate has it.

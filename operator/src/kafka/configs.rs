@@ -14,6 +14,9 @@ use ottla_wire::{
 };
 use std::{borrow::Borrow, collections::BTreeMap};
 
+/// Kafka's limit for the value of a topic config or a dynamic broker property.
+pub const MAX_VALUE_BYTES: usize = 32_767;
+
 /// `AlterConfigOp`.
 const SET: i8 = 0;
 const DELETE: i8 = 1;

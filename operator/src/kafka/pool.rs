@@ -50,6 +50,12 @@ impl Pool {
         Self { slots: Arc::default(), identities: Identities::default(), leadership, metrics }
     }
 
+    /// Any broker of the cluster, through the bootstrap Service of the replication listener.
+    pub fn any_broker(&self, cluster: &ClusterKey) -> Admin {
+        let service = names::bootstrap(&cluster.name, "replication");
+        self.admin(cluster, &names::replication_address(&service, &cluster.namespace))
+    }
+
     /// The node or nodes of the cluster that answer at `bootstrap`, a `host:port`.
     pub fn admin(&self, cluster: &ClusterKey, bootstrap: &str) -> Admin {
         let mut slots = self.slots.lock().unwrap_or_else(PoisonError::into_inner);

@@ -13,7 +13,6 @@ use crate::{
         tenant::{KafkaTenantStatus, TenantUsage},
     },
     kafka::KafkaError,
-    names,
     triggers::ClusterKey,
     write::WriteError,
 };
@@ -94,8 +93,7 @@ async fn set_limits(
     if image.configs.default_broker().get(PARTITION_LIMITS).map(|it| &**it) == wanted.as_deref() {
         return Ok(None);
     }
-    let service = names::bootstrap(&key.name, "replication");
-    let admin = context.kafka.admin(key, &names::replication_address(&service, &key.namespace));
+    let admin = context.kafka.any_broker(key);
     let change = [(PARTITION_LIMITS.to_owned(), wanted)];
     match admin.alter_configs(&ConfigResource::default_broker(), &change).await {
         Ok(()) => Ok(None),

@@ -7,7 +7,7 @@ use super::{
     due::{Due, REFUSED_FOR, Situation, Tried},
     final_policies::FinalPolicies,
     plan::{self, Claims},
-    resource::{Overrides, Topic, unqualify},
+    resource::{Overrides, Topic},
     restore,
     status::{Silent, Told, tell},
     status_update::{InKafka, StatusUpdate},
@@ -21,7 +21,7 @@ use crate::{
         conditions::{self, Outcome},
     },
     kafka::{Admin, KafkaError},
-    names,
+    names::unqualify,
     tenant::grants::{self, Grants},
     triggers::ClusterKey,
     write::{TOLD_AFTER, WriteError},
@@ -183,8 +183,7 @@ pub async fn pass(
         let outcome = input.key.not_ready(what);
         return tell_all(input, &outcome, |topic| !topic.is_carried_out(), memory, done, context).await;
     }
-    let service = names::bootstrap(&input.key.name, "replication");
-    let admin = context.kafka.admin(&input.key, &names::replication_address(&service, &input.key.namespace));
+    let admin = context.kafka.any_broker(&input.key);
     let pass = Pass { input, cluster, claims: &claims, admin, context };
     pass.reconcile(image.ok_or(PassError::Unknown)?, memory, done).await?;
     tell_each(input, |topic| rejection(topic, input), memory, done, context).await

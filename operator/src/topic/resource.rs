@@ -7,6 +7,8 @@ use crate::{
         ConfigValueError, DeletionPolicy, GROUP, KafkaTopic, KafkaTopicSpec, KafkaTopicStatus,
         topic::TopicRestoreSpec,
     },
+    kafka::configs::MAX_VALUE_BYTES,
+    names::{qualify, unqualify},
     triggers::ClusterKey,
 };
 use k8s_openapi::{
@@ -56,7 +58,7 @@ pub type Config = Result<Overrides, Box<ConfigValueError>>;
 
 /// A longer value cannot be encoded, which would fail the request for all topics in it.
 fn check_lengths(config: BTreeMap<String, String>) -> Result<BTreeMap<String, String>, ConfigValueError> {
-    match config.iter().find(|(_, value)| i16::try_from(value.len()).is_err()) {
+    match config.iter().find(|(_, value)| value.len() > MAX_VALUE_BYTES) {
         Some((key, _)) => Err(ConfigValueError {
             key: key.clone(),
             reason: "the value is longer than Kafka's limit of 32,767 bytes; shorten it",
@@ -124,16 +126,6 @@ impl Topic {
             ..ObjectReference::default()
         }
     }
-}
-
-/// Puts a tenant's namespace before a name. Neither resources nor topics can have a slash in theirs.
-pub fn qualify(tenant_namespace: Option<&str>, name: &str) -> String {
-    tenant_namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"))
-}
-
-/// The inverse of [`qualify`].
-pub fn unqualify(name: &str) -> (Option<&str>, &str) {
-    name.split_once('/').map_or((None, name), |(namespace, name)| (Some(namespace), name))
 }
 
 /// A `KafkaTopic` as a watch shows it: read at once for what is kept, or why it cannot be read.

@@ -2,10 +2,10 @@
 
 use super::{
     final_policies::ObservedDeletions,
-    resource::{Sighted, Topic, qualify},
+    resource::{Sighted, Topic},
     status_digest::StatusDigest,
 };
-use crate::triggers::ClusterKey;
+use crate::{names::qualify, triggers::ClusterKey};
 use kube::{core::error_boundary::InvalidObject, runtime::watcher::Event};
 use std::{
     borrow::Borrow,

@@ -246,8 +246,7 @@ async fn reconcile_users(
             .await
             .map(|()| None);
     }
-    let service = names::bootstrap(&input.key.name, "replication");
-    let admin = context.kafka.admin(&input.key, &names::replication_address(&service, &input.key.namespace));
+    let admin = context.kafka.any_broker(&input.key);
     let client_listeners = client_listeners::read(cluster, &mut memory.trust, context).await?;
     let signer = signer(input, &mut memory.clients_ca, context).await?;
     let revoked = certificates::revocation::read(memory.clients_ca.as_ref());

@@ -20,8 +20,7 @@ const DEADLINE: Duration = Duration::from_secs(5);
 
 /// Where the operator finds a broker of the cluster.
 pub fn admin(cluster: &ValidatedCluster, kafka: &Pool) -> Admin {
-    let service = names::bootstrap(&cluster.name, "replication");
-    kafka.admin(&cluster.key(), &names::replication_address(&service, &cluster.namespace))
+    kafka.any_broker(&cluster.key())
 }
 
 /// Asks a cluster of several nodes who votes. A node alone has nobody who would have to do without it.

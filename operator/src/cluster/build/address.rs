@@ -105,7 +105,7 @@ impl Addresses {
             ListenerType::Nodeport => self.machine(listener, when),
             ListenerType::PodIp => when.own(names::POD_IP, |s| s.pod_ip.as_ref()),
         };
-        let given = ValidatedCluster::advertised(listener, node.id);
+        let given = listener.advertised_by(node.id);
         let host = listener.host_of(node.id).or_else(own)?;
         let port = match listener.type_ {
             ListenerType::Nodeport => self.node_port(&service),
@@ -159,7 +159,7 @@ impl Addresses {
             }
         };
         let hosts = cluster.brokers().filter_map(|node| {
-            ValidatedCluster::advertised(listener, node.id)?.host.as_ref()?;
+            listener.advertised_by(node.id)?.host.as_ref()?;
             Some(self.told(cluster, listener, node, When::Start(None))?.to_string())
         });
         joined(hosts).or_else(own)

@@ -34,7 +34,7 @@ pub(super) fn old_controller_port(cluster: &ValidatedCluster, node: &Node) -> Op
 
 /// Whether an old load balancer serves this broker, so that it needs no second one.
 pub(super) fn has_load_balancer(cluster: &ValidatedCluster, listener: &Listener, node: &Node) -> bool {
-    let is_pinned = ValidatedCluster::advertised(listener, node.id).is_some_and(|it| it.host.is_some());
+    let is_pinned = listener.advertised_by(node.id).is_some_and(|it| it.host.is_some());
     listener.type_ == ListenerType::Loadbalancer && is_pinned && cluster.adopted(node).is_some()
 }
 

@@ -93,7 +93,7 @@ fn bootstrap(cluster: &ValidatedCluster, listener: &Listener) -> Service {
 fn node_listener(cluster: &ValidatedCluster, node: &Node, listener: &Listener) -> Service {
     let labels = names::node_labels(&cluster.name, &node.pool, node.id);
     let name = names::node_listener(&node.name, &listener.name);
-    let own = ValidatedCluster::advertised(listener, node.id);
+    let own = listener.advertised_by(node.id);
     let metadata = told(super::metadata(cluster, name, labels), listener, own);
     let ports = vec![port(&listener.name, listener.port, own.and_then(|a| a.node_port))];
     of_listener(listener, metadata, node_selector(cluster, node), ports)

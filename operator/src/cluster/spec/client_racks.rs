@@ -3,6 +3,7 @@
 use super::{Invalid, ValidatedCluster};
 use crate::{
     crd::cluster::{ClientRacksSpec, Rack, TopologyKey},
+    kafka::configs::MAX_VALUE_BYTES,
     kube_nodes::KubeNodes,
     names,
 };
@@ -10,8 +11,6 @@ use ipnet::IpNet;
 use ottla_config::{CLIENT_RACK_LISTENERS, CLIENT_RACK_SUBNETS};
 use std::collections::BTreeMap;
 
-/// Kafka's limit for the value of a dynamic property.
-const MAX_VALUE_BYTES: usize = 32_767;
 const FIELD: &str = "spec.rack.clients";
 
 /// Adds the properties to the cluster's configuration. `kube_nodes` is `None` without permission to read

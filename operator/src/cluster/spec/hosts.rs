@@ -12,7 +12,7 @@ pub fn check(listeners: &[Listener], nodes: &[Node]) -> Result<(), Invalid> {
         let field = |part: &str| format!("spec.listeners[{}].{part}", listener.name);
         let mut all = vec![(field("hosts.bootstrap"), hosts.bootstrap.clone(), hosts.port)];
         for node in nodes.iter().filter(|it| it.is_broker()) {
-            let own = listener.advertised.iter().find(|it| it.node == node.id.0);
+            let own = listener.advertised_by(node.id);
             let port = own.and_then(|it| it.port).unwrap_or(hosts.port);
             match own.and_then(|it| it.host.clone()) {
                 // The user's own proxy may route by port.

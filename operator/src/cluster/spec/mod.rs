@@ -27,8 +27,7 @@ use crate::{
     crd::{
         DeletionPolicy,
         cluster::{
-            Adoption, Advertised, Authorization, Listener, Mode, ReplicationDefaults, Role, Security, Stage,
-            TopologyKey,
+            Adoption, Authorization, Listener, Mode, ReplicationDefaults, Role, Security, Stage, TopologyKey,
         },
         network::NetworkPolicies,
         pods::{Metadata, Resources},
@@ -270,11 +269,6 @@ impl ValidatedCluster {
     /// By which it is known where there are many.
     pub fn key(&self) -> ClusterKey {
         ClusterKey { namespace: self.namespace.clone(), name: self.name.clone() }
-    }
-
-    /// A node's override on a listener.
-    pub fn advertised(listener: &Listener, node: NodeId) -> Option<&Advertised> {
-        listener.advertised.iter().find(|a| a.node == node.0)
     }
 
     /// Those that vote or are to vote.

@@ -230,8 +230,7 @@ fn note(volume: &Lost, blocker: &RebuildBlocker) -> Note {
 
 async fn ask(cluster: &KafkaCluster, context: &Context) -> Others {
     let key = ClusterKey::of(cluster);
-    let service = names::bootstrap(&key.name, "replication");
-    let admin = context.kafka.admin(&key, &names::replication_address(&service, &key.namespace));
+    let admin = context.kafka.any_broker(&key);
     let quorum = tokio::time::timeout(DEADLINE, admin.quorum()).await;
     let pools = &cluster.spec.node_pools;
     let controllers = pools.iter().filter(|p| p.roles.contains(&Role::Controller));

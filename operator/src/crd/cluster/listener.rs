@@ -226,9 +226,14 @@ impl AddressType {
 }
 
 impl Listener {
+    /// A node's entry in `advertised`.
+    pub fn advertised_by(&self, node: NodeId) -> Option<&Advertised> {
+        self.advertised.iter().find(|it| it.node == node.0)
+    }
+
     /// The host that the spec gives a broker, in `advertised` or by `hosts`.
     pub fn host_of(&self, node: NodeId) -> Option<String> {
-        let own = self.advertised.iter().find(|it| it.node == node.0).and_then(|it| it.host.as_deref());
+        let own = self.advertised_by(node).and_then(|it| it.host.as_deref());
         let own = own.map(|it| it.trim_start_matches('[').trim_end_matches(']').to_owned());
         own.or_else(|| Some(self.hosts.as_ref()?.of(node)))
     }

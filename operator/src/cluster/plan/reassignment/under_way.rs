@@ -53,10 +53,9 @@ fn as_move(topic: &Str, partition: i32, image: &PartitionImage) -> Move {
     Move { topic: topic.clone(), partition, from, to }
 }
 
-/// It takes nothing off a broker that leaves, gives nothing to a new one and not the topic its `size`, and
-/// balances nothing; or it
-/// goes to one that leaves: the spec has changed. One whose only copies in sync are new goes on, there is no
-/// way back.
+/// A reassignment is obsolete if it adds a replica to a leaving broker, or no longer serves to drain a
+/// broker, fill a new one, reach the topic's `size` or balance. One whose only in-sync replicas are new
+/// cannot be canceled, so it continues.
 fn is_obsolete(
     partition: &PartitionImage,
     leaving: &BTreeSet<i32>,

@@ -42,7 +42,7 @@ class Gateway(contextlib.ExitStack):
         super().__init__()
         self.file, self.as_pod = home / "haproxy.cfg", as_pod
         self.delayed: set[str] = set()
-        self.rejected: set[str] = set()
+        self.rejected: set[str] = set()  # names of routes or hosts
         self.proxies: list[subprocess.Popen] = []
         self.stop = threading.Event()
         thread = threading.Thread(target=self.control)
@@ -56,19 +56,22 @@ class Gateway(contextlib.ExitStack):
             # Like any controller, it tries again if an object has changed or is gone.
             with contextlib.suppress(kube.Refused):
                 seen = [it for it in routes() if it["metadata"]["name"] not in self.delayed]
-                self.forward([it for it in seen if it["metadata"]["name"] not in self.rejected])
+                self.forward([it for it in seen if not self.rejects(it)])
                 for route in seen:
                     self.report(route)
 
+    def rejects(self, route: dict) -> bool:
+        return not self.rejected.isdisjoint([route["metadata"]["name"], *route["spec"]["hostnames"]])
+
     def forward(self, accepted: list[dict]) -> None:
         addresses = {it["metadata"]["name"]: it["spec"]["clusterIP"] for it in kube.items("services")}
-        rules, backends = [], []
+        rules, backends = [], {}  # a previous host name has a route of its own to the same backend
         for route in accepted:
             (backend,) = route["spec"]["rules"][0]["backendRefs"]
             if name := backend["name"] in addresses and backend["name"]:
                 rules.append(f"  use_backend {name} if {{ req.ssl_sni -i {' '.join(route['spec']['hostnames'])} }}\n")
-                backends.append(f"backend {name}\n  server service {addresses[name]}:{backend['port']}\n")
-        config = "".join([FRONTEND, *rules, *backends])
+                backends[name] = f"backend {name}\n  server service {addresses[name]}:{backend['port']}\n"
+        config = "".join([FRONTEND, *rules, *backends.values()])
         if not self.file.exists() or self.file.read_text() != config:
             self.file.write_text(config)
             # The previous process keeps its connections.
@@ -79,7 +82,7 @@ class Gateway(contextlib.ExitStack):
 
     def report(self, route: dict) -> None:
         name, generation = route["metadata"]["name"], route["metadata"]["generation"]
-        status, reason = ("False", "NoMatchingListenerHostname") if name in self.rejected else ("True", "Accepted")
+        status, reason = ("False", "NoMatchingListenerHostname") if self.rejects(route) else ("True", "Accepted")
         accepted = {"type": "Accepted", "status": status, "reason": reason, "observedGeneration": generation}
         if any(accepted.items() <= it["conditions"][0].items() for it in route.get("status", {}).get("parents", [])):
             return

@@ -1,4 +1,4 @@
-"""Clients use one address, behind a proxy that routes by SNI, while the cluster grows and restarts."""
+"""Clients use one address, behind a proxy that routes by SNI, while the cluster grows, restarts and changes its host names."""
 
 import re
 
@@ -12,7 +12,8 @@ from replicated import described, status
 
 pytestmark = [pytest.mark.full, pytest.mark.alone]
 
-NAME, BOOTSTRAP = "routed", "kafka.example.org"
+NAME, BOOTSTRAP, RENAMED = "routed", "kafka.example.org", "kafka.example.net"
+INTERNAL = {"name": "internal", "port": 9092, "type": "internal"}
 EDGE = {
     "name": "edge",
     "port": 9094,
@@ -22,6 +23,10 @@ EDGE = {
     "hosts": {"bootstrap": BOOTSTRAP, "broker": f"b{{id}}.{BOOTSTRAP}", "port": gateway.PORT},
     "parentRefs": [{"name": "edge", "namespace": "infra", "sectionName": "kafka"}],
 }
+
+
+def host_names(bootstrap: str) -> set[str]:
+    return {bootstrap, *(f"b{id}.{bootstrap}" for id in range(4))}
 
 
 class RoutedApplications(Applications):
@@ -35,7 +40,7 @@ class RoutedApplications(Applications):
 
     def commands(self) -> dict[str, list]:
         hosts = self.home / "hosts"
-        hosts.write_text(f"{gateway.ADDRESS} localhost {BOOTSTRAP} {' '.join(f'b{id}.{BOOTSTRAP}' for id in range(4))}\n")
+        hosts.write_text(f"{gateway.ADDRESS} localhost {' '.join([*host_names(BOOTSTRAP), *host_names(RENAMED)])}\n")
         resolving = ["sh", "-c", 'mount --bind "$0" /etc/hosts && exec "$@"', hosts]
         # franz-go needs an option behind a proxy, as docs/operations/gateway.md says, which its test program lacks.
         return {name: [*resolving, *command] for name, command in super().commands().items() if name != "franz"}
@@ -69,10 +74,30 @@ def scale(replicas: int) -> None:
     kube.patch(NAME, nodePools=[kube.pool("main", ["broker", "controller"], 3), kube.pool("more", ["broker"], replicas)])
 
 
+def rename_hosts(proxy: gateway.Gateway) -> None:
+    """The Gateway rejects the new names at first, and the old ones stay in use meanwhile."""
+
+    def routed() -> set[str]:
+        return {host for it in gateway.routes() for host in it["spec"]["hostnames"]}
+
+    pods = kube.uids(NAME)
+    proxy.rejected |= host_names(RENAMED)
+    hosts = EDGE["hosts"] | {"bootstrap": RENAMED, "broker": f"b{{id}}.{RENAMED}"}
+    kube.patch(NAME, listeners=[INTERNAL, EDGE | {"hosts": hosts}])
+    until_listeners("RouteRejected", "NoMatchingListenerHostname")
+    kube.until("both sets of names have routes", lambda: routed() == host_names(BOOTSTRAP) | host_names(RENAMED))
+    assert kube.bootstrap(NAME, "edge") == f"{BOOTSTRAP}:{gateway.PORT}"
+
+    proxy.rejected.clear()
+    kube.until("only the new names have routes", lambda: routed() == host_names(RENAMED), 300)
+    kube.until_settled(NAME, 120)
+    assert kube.bootstrap(NAME, "edge") == f"{RENAMED}:{gateway.PORT}"
+    assert kube.uids(NAME) == pods
+
+
 @pytest.mark.warns("RouteForbidden", "GatewayApiMissing", "RoutePending", "RouteRejected")
 def test_clients_use_one_address_through_a_late_route_and_a_rolling_restart(without_gateway_api, tmp_path, report):
-    internal = {"name": "internal", "port": 9092, "type": "internal"}
-    kube.apply(kube.cluster(NAME, replicas=3, listeners=[internal, EDGE]))
+    kube.apply(kube.cluster(NAME, replicas=3, listeners=[INTERNAL, EDGE]))
     kube.apply(kube.user("outside", NAME, authentication={"type": "scram-sha-512"}))
     kube.until_served(NAME)
     until_listeners("RouteForbidden", "gatewayRoutes")
@@ -105,6 +130,7 @@ def test_clients_use_one_address_through_a_late_route_and_a_rolling_restart(with
             plugin.ottla(NAME, "restart", seconds=600)
             kube.until_restarted(NAME, before, 60)
             kube.until_settled(NAME, 120)
+            rename_hosts(proxy)
             clients.judge()
 
         scale(0)

@@ -13,6 +13,7 @@ from nodes import receive
 
 # Seconds after which a request is recorded as unanswered.
 RESPONSE_TIMEOUT = 5.0
+REQUEST_TIMED_OUT = 7
 UUID = re.compile(r"[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}")
 # The id of no topic.
 UNKNOWN_ID = "CQkJCQkJCQkJCQkJCQkJCQ"
@@ -34,11 +35,17 @@ class Step:
     outcome: dict | str
 
 
+def _has_timed_out(list_offsets: dict | str) -> bool:
+    topics = list_offsets["topics"] if isinstance(list_offsets, dict) else []
+    return any(it["error_code"] == REQUEST_TIMED_OUT for topic in topics for it in topic["partitions"])
+
+
 class Broker:
     """Connections to one node, what it serves, and the steps so far."""
 
     def __init__(self, name: str, port: int, sasl_port: int = 0):
         self.name, self.port, self.sasl_port = name, port, sasl_port
+        self.is_apache = name == "Apache"
         self.common: dict[str, range] = {}
         self.steps: list[Step] = []
         self.main = Connection(self)
@@ -181,6 +188,9 @@ class Connection:
         if self.broker.is_behind and api in LOOKS:
             self.broker.fence()
         outcome = self.exchange(api, version, body, patience)
+        if self.broker.is_apache and api == "ListOffsets" and _has_timed_out(outcome):
+            # A remote lookup that finishes while Apache Kafka checks on it is reported as timed out at once.
+            outcome = self.exchange(api, version, body, patience)
         self.broker.steps.append(Step(api, version, label, outcome))
         return outcome if isinstance(outcome, dict) else {}
 

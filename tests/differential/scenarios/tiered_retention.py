@@ -1,9 +1,12 @@
 """Uploads and deletions: copy lag, retention, DeleteRecords, disabling (KIP-950) and topic deletion."""
 
+import contextlib
 import time
+from collections.abc import Iterator
 
 from brokers import Broker
 
+from .configs import SET, TOPIC
 from .remote_log_metadata import DELETE_FINISHED, compare_metadata
 from .setup import gone
 from .tiered_topic import BATCH_BYTES, EARLIEST, EARLIEST_LOCAL, SEGMENT_BYTES, TieredTopic
@@ -64,6 +67,22 @@ def copy_lag(broker: Broker) -> None:
     _settle(topic, "by age", 0)
 
 
+@contextlib.contextmanager
+def _limit_lifted_in_apache(topic: TieredTopic, retention_bytes: int) -> Iterator[None]:
+    """Apache Kafka counts a segment twice if its upload ends during a retention check, and then deletes one too many."""
+
+    def limit(size: int) -> None:
+        if topic.broker.is_apache:
+            rows = [{"name": "retention.bytes", "config_operation": SET, "value": str(size)}]
+            body = {"resources": [{"resource_type": TOPIC, "resource_name": topic.name, "configs": rows}]}
+            assert topic.broker.main.exchange("IncrementalAlterConfigs", 1, body)["responses"][0]["error_code"] == 0
+            topic.broker.fence()
+
+    limit(-1)
+    yield
+    limit(retention_bytes)
+
+
 def copy_disabled(broker: Broker) -> None:
     topic = TieredTopic.create(broker, "read-only").fill()
     topic.alter(remote_log_copy_disable="true", local_retention_bytes="-2")
@@ -71,8 +90,9 @@ def copy_disabled(broker: Broker) -> None:
     _settle(topic, "no uploads", 0, 0, 18, 30)
     topic.alter(retention_bytes=str(5 * SEGMENT_BYTES))
     _settle(topic, "remote segments expire", 1, 0, 6)
-    topic.alter(remote_log_copy_disable="false", local_retention_bytes="1000")
-    topic.until_tiered(30, 35)
+    with _limit_lifted_in_apache(topic, 5 * SEGMENT_BYTES):
+        topic.alter(remote_log_copy_disable="false", local_retention_bytes="1000")
+        topic.until_tiered(30, 35)
     _settle(topic, "uploads resume", 1, 6, 24)
 
 

@@ -134,4 +134,4 @@ def test_admin_calls(bootstrap, admin, name):
         alter("no.such.config", "1", AlterConfigOpType.SET)
 
     admin.delete_topics([name])[name].result(10)
-    assert name not in admin.list_topics(timeout=10).topics
+    soon(lambda: name not in admin.list_topics(timeout=10).topics, "the topic is gone")

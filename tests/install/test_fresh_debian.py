@@ -53,9 +53,10 @@ def test_the_programs_of_make_up_and_make_test_are_installed():
     assert shell("tools/prerequisites.sh test 2>&1") == "", "a second run installs again"
 
 
-def test_cargo_installs_the_broker_and_the_tools_from_git(tmp_path):
-    with_git = "--config net.git-fetch-with-cli=true"  # Debian 12's cargo-web cannot clone with its libgit2
-    shell(f"cd / && cargo install {with_git} {CARGO_OPTIONS} --root /usr/local --git file:///ottla ottla-broker ottla-tools")
+def test_cargo_installs_the_broker_and_the_tools_from_a_clone(tmp_path):
+    """As the manual says. Debian 12's cargo-web fails at `--git` with any repository, because of its libgit2."""
+    for package in ("broker", "crates/tools"):
+        shell(f"cargo install {CARGO_OPTIONS} --root /usr/local --path {package}")
     with broker("ottla-broker", tmp_path) as address:
         topic = f"--bootstrap-server {address} --topic orders"
         shell(f"ottla-tools topics {topic} --create && echo one | ottla-tools console-producer {topic}")

@@ -37,11 +37,10 @@ generated() { built ottla-wire-generator generate --check; }
 docs_tool() { build --quiet && "$(tests/setup.sh)/venv/bin/python" "tools/docs/$1.py" "$CARGO_TARGET_DIR/release" "${@:2}"; }
 
 python() { # also that pytest can load the tests, and that each has a tier
-  local bin suite; bin=$(tests/setup.sh)/venv/bin || return
+  local bin; bin=$(tests/setup.sh)/venv/bin || return
   "$bin/ruff" check --quiet --config tests/ruff.toml tests fuzz tools && "$bin/ruff" format --quiet --check --config tests/ruff.toml tests fuzz tools || return
-  for suite in docs blackbox differential cluster tools web_ui docker e2e install; do
-    "$bin/python" -m pytest -c tests/pytest.ini --collect-only -qq "tests/$suite" >/dev/null || return
-  done
+  printf 'tests/%s\n' docs blackbox differential cluster tools web_ui docker e2e install |
+    xargs -P "$(nproc)" -n 1 "$bin/python" -m pytest -c tests/pytest.ini --collect-only -qq >/dev/null
 }
 
 python_types() { # all source, except two scripts that are older than this check

@@ -9,8 +9,14 @@ pytestmark = pytest.mark.fast
 
 SHOWN = 200
 
+# Mutations are invalid requests, which real clients do not send.
+SCENARIOS = [
+    pytest.param(found, id=name, marks=[pytest.mark.full] if name.startswith("mutations-") else [])
+    for name, found in scenarios.all_of_them().items()
+]
 
-@pytest.mark.parametrize("scenario", [pytest.param(found, id=name) for name, found in scenarios.all_of_them().items()])
+
+@pytest.mark.parametrize("scenario", SCENARIOS)
 def test_same_answers(pair, scenario):
     judge(pair, scenario)
 
@@ -54,6 +60,7 @@ def test_every_version_that_we_serve_was_asked(pair):
     assert not missing
 
 
+@pytest.mark.full  # some occur only in the full tier
 def test_every_allowed_difference_occurs():
     unused = [f"{row.api} {row.label} {row.path}: {row.reason}" for row in allowed.TABLE if not row.seen and not row.sometimes]
     assert not unused

@@ -414,6 +414,15 @@ TIERED = [
         apache="24|1750000012000|1",
         ottla="18|1750000009000|0",
     ),
+    Allowed(
+        "Produce",
+        r".*\.log_start_offset",
+        "the same loss in Apache Kafka, if it happens before the writes end",
+        label="^fill disabled$",
+        apache="24",
+        ottla="18",
+        sometimes=True,
+    ),
 ]
 
 

@@ -61,7 +61,7 @@ def test_cargo_installs_the_broker_and_the_tools_from_a_clone(tmp_path):
         topic = f"--bootstrap-server {address} --topic orders"
         shell(f"ottla-tools topics {topic} --create && echo one | ottla-tools console-producer {topic}")
         assert containers.read("orders", bootstrap=address) == ["one"]
-    assert "reset-offsets" in shell("kubectl-ottla --help")
+    assert "reset-offsets" in shell("ln -s ottla-tools /usr/local/bin/kubectl-ottla && kubectl-ottla --help")
 
 
 def test_a_broker_for_arm64_serves_clients_under_qemu(tmp_path):

@@ -8,7 +8,7 @@ use crate::{
     },
     context::Context,
     crd::cluster::Mode,
-    kafka::{Admin, Placement, Pool, Quorum},
+    kafka::{Placement, Quorum},
     names,
 };
 use k8s_openapi::api::core::v1::Pod;
@@ -17,11 +17,6 @@ use std::time::Duration;
 
 /// For the DescribeQuorum request, which the next reconciliation repeats.
 const DEADLINE: Duration = Duration::from_secs(5);
-
-/// Where the operator finds a broker of the cluster.
-pub fn admin(cluster: &ValidatedCluster, kafka: &Pool) -> Admin {
-    kafka.any_broker(&cluster.key())
-}
 
 /// Asks a cluster of several nodes who votes. A node alone has nobody who would have to do without it.
 ///
@@ -59,7 +54,8 @@ pub(super) fn controllers(namespace: &str, observed: &Observed) -> Vec<String> {
 }
 
 async fn describe_quorum(cluster: &ValidatedCluster, context: &Context) -> Option<Quorum> {
-    let error = match tokio::time::timeout(DEADLINE, admin(cluster, &context.kafka).quorum()).await {
+    let error = match tokio::time::timeout(DEADLINE, context.kafka.any_broker(&cluster.key()).quorum()).await
+    {
         Ok(Ok(quorum)) => return Some(quorum),
         Ok(Err(error)) => error.to_string(),
         Err(_) => format!("timed out after {} s", DEADLINE.as_secs()),

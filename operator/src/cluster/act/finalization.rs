@@ -1,6 +1,5 @@
 //! Raises `metadata.version` and the [`finalization::FEATURES`] when their time has come.
 
-use super::brokers;
 use crate::{
     clock,
     cluster::{
@@ -46,7 +45,7 @@ pub async fn carry_out(
     }
     let mut news = Vec::new();
     for (feature, level, name, reason) in steps(levels) {
-        if let Err(error) = brokers::admin(cluster, &context.kafka).raise(feature, level).await {
+        if let Err(error) = context.kafka.any_broker(&cluster.key()).raise(feature, level).await {
             tracing::warn!(
                 cluster = cluster.name, feature, level, %error,
                 "failed to finalize a feature version; retrying at the next reconciliation"

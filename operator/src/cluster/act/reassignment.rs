@@ -1,6 +1,6 @@
 //! Notes in the status which replicas are to move, then asks the brokers to move them.
 
-use super::{brokers, restart::Asking};
+use super::restart::Asking;
 use crate::{
     cluster::{
         build::address::Addresses,
@@ -80,7 +80,7 @@ pub async fn carry_out(
         plan.waits = Some(error.to_string());
     }
     // Without an answer it is known to be later than what was seen.
-    let end = brokers::admin(cluster, &context.kafka).metadata_end().await;
+    let end = context.kafka.any_broker(&cluster.key()).metadata_end().await;
     plan.record.metadata_offset = end.unwrap_or_else(|_| situation.image.offset().saturating_add(2));
     Ok(plan)
 }
@@ -101,7 +101,7 @@ pub async fn set_min_isr(
     if settings.is_empty() {
         return false;
     }
-    match brokers::admin(cluster, &context.kafka).set(&settings).await {
+    match context.kafka.any_broker(&cluster.key()).set(&settings).await {
         Ok(()) => tracing::info!(
             cluster = cluster.name, changes = ?settings,
             "changed min.insync.replicas to suit the number of brokers"
@@ -129,7 +129,7 @@ async fn status(
 
 /// Throttles and cordons first: nothing moves without them.
 async fn ask(cluster: &ValidatedCluster, plan: &Plan, context: &Context) -> Result<(), KafkaError> {
-    let admin = brokers::admin(cluster, &context.kafka);
+    let admin = context.kafka.any_broker(&cluster.key());
     tracing::info!(
         cluster = cluster.name,
         config_changes = plan.settings.len(),

@@ -1,7 +1,7 @@
 //! Deletes the pods of nodes that restart, once the active controller permits it.
 
 use super::{
-    brokers, endpoints,
+    endpoints,
     permit::{self, StopPermit},
 };
 use crate::{
@@ -53,7 +53,7 @@ pub async fn lead(cluster: &ValidatedCluster, partitions: &[(Str, i32)], context
         return;
     }
     tracing::info!(cluster = cluster.name, partitions = partitions.len(), "electing preferred leaders");
-    if let Err(error) = brokers::admin(cluster, &context.kafka).elect_preferred(partitions).await {
+    if let Err(error) = context.kafka.any_broker(&cluster.key()).elect_preferred(partitions).await {
         tracing::warn!(
             cluster = cluster.name, %error,
             "failed to elect preferred leaders; the current leaders keep serving, and the operator retries \

@@ -1,9 +1,6 @@
 //! Stops and forgets nodes that the spec does not ask for any more.
 
-use super::{
-    brokers,
-    restart::{Asking, stop},
-};
+use super::restart::{Asking, stop};
 use crate::{cluster::plan::scale_down, context::Context, write::WriteError};
 use k8s_openapi::api::apps::v1::StatefulSet;
 
@@ -34,7 +31,7 @@ pub async fn carry_out(
         },
         Some(scale_down::Step::Forget { id, is_broker }) => {
             let forgotten = match is_broker {
-                true => brokers::admin(cluster, &context.kafka).unregister(id.0).await,
+                true => context.kafka.any_broker(&cluster.key()).unregister(id.0).await,
                 false => Ok(()),
             };
             match forgotten {

@@ -1,6 +1,5 @@
 //! Adds and removes voters of the metadata quorum (KIP-853).
 
-use super::brokers;
 use crate::{
     cluster::{
         observe::{KafkaState, Observed},
@@ -49,7 +48,7 @@ async fn take_step(
     step: quorum::Step,
     context: &Context,
 ) -> Result<(), KafkaError> {
-    let admin = brokers::admin(cluster, &context.kafka);
+    let admin = context.kafka.any_broker(&cluster.key());
     match step {
         quorum::Step::Remove { id, directory } => admin.remove_voter(cluster.cluster_id, id, directory).await,
         quorum::Step::Add { id, directory } => {

@@ -6,10 +6,9 @@ from collections.abc import Iterator
 
 from brokers import Broker
 
-from .configs import SET, TOPIC
 from .remote_log_metadata import DELETE_FINISHED, compare_metadata
 from .setup import gone
-from .tiered_topic import BATCH_BYTES, EARLIEST, EARLIEST_LOCAL, SEGMENT_BYTES, TieredTopic
+from .tiered_topic import BATCH_BYTES, EARLIEST, EARLIEST_LOCAL, SEGMENT_BYTES, TieredTopic, alter_body
 
 # The same for both brokers.
 RECENT_MS = int(time.time() - 600) * 1000
@@ -73,8 +72,7 @@ def _limit_lifted_in_apache(topic: TieredTopic, retention_bytes: int) -> Iterato
 
     def limit(size: int) -> None:
         if topic.broker.is_apache:
-            rows = [{"name": "retention.bytes", "config_operation": SET, "value": str(size)}]
-            body = {"resources": [{"resource_type": TOPIC, "resource_name": topic.name, "configs": rows}]}
+            body = alter_body(topic.name, {"retention.bytes": str(size)})
             assert topic.broker.main.exchange("IncrementalAlterConfigs", 1, body)["responses"][0]["error_code"] == 0
             topic.broker.fence()
 

@@ -61,10 +61,14 @@ def config_rows(configs: dict[str, str | None]) -> list[dict]:
     return [{"name": key.replace("_", "."), "value": value} for key, value in configs.items()]
 
 
-def alter(broker: Broker, name: str, configs: dict[str, str | None], kind: int = TOPIC, **more) -> dict:
+def alter_body(name: str, configs: dict[str, str | None], kind: int = TOPIC) -> dict:
     """None removes a config."""
     rows = [row | {"config_operation": DELETE if row["value"] is None else SET} for row in config_rows(configs)]
-    body = {"resources": [{"resource_type": kind, "resource_name": name, "configs": rows}]} | more
+    return {"resources": [{"resource_type": kind, "resource_name": name, "configs": rows}]}
+
+
+def alter(broker: Broker, name: str, configs: dict[str, str | None], kind: int = TOPIC, **more) -> dict:
+    body = alter_body(name, configs, kind) | more
     return broker.ask("IncrementalAlterConfigs", None, body, f"{name}: {configs}")["responses"][0]
 
 

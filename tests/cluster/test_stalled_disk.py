@@ -1,5 +1,7 @@
 """A frozen file system delays only the clients of its own partitions, which move to other brokers if it stays frozen."""
 
+import contextlib
+import socket
 import time
 import urllib.request
 from concurrent.futures import ThreadPoolExecutor
@@ -10,7 +12,7 @@ import pytest
 from batches import batch
 from cluster import BROKER, COMBINED, CONTROLLER, Cluster, Member
 from nodes import Ottla
-from wire import ask
+from wire import ask, send
 
 STORAGE_ERROR, COORDINATOR_LOAD_IN_PROGRESS, REBALANCE_IN_PROGRESS = 56, 14, 27
 # The stall timeout is half of this.
@@ -21,6 +23,12 @@ SHORT_LAG = {"replica.lag.time.max.ms": "10000"}
 def disk(tmp_path):
     with disks.mounted(tmp_path, "disk", 2048) as mounted:
         yield mounted
+
+
+def one_broker(tmp_path, disk, partitions=1):
+    cluster = Cluster(tmp_path, [Member(1, Ottla)], replication=1, disks={1: disk.path / "data"}).start()
+    cluster.create("t", [[1]] * partitions)
+    return cluster
 
 
 def two_directories(tmp_path, disk):
@@ -72,10 +80,40 @@ def group_member(cluster):
     return member
 
 
-def commit(cluster, member):
-    topics = [{"name": "t", "partitions": [{"partition_index": 0, "committed_offset": 1}]}]
+def commit_request(member, offset):
+    topics = [{"name": "t", "partitions": [{"partition_index": 0, "committed_offset": offset}]}]
     body = {"group_id": "g", "generation_id_or_member_epoch": member["generation_id"], "member_id": member["member_id"]}
-    return cluster.ask("OffsetCommit", 7, body | {"topics": topics})["topics"][0]["partitions"][0]["error_code"]
+    return "OffsetCommit", 7, body | {"topics": topics}
+
+
+def commit_error(response):
+    return response["topics"][0]["partitions"][0]["error_code"]
+
+
+def commit(cluster, member, offset=1):
+    return commit_error(cluster.ask(*commit_request(member, offset)))
+
+
+def offset_fetch_request():
+    return "OffsetFetch", 3, {"group_id": "g", "topics": [{"name": "t", "partition_indexes": [0]}]}
+
+
+def committed(cluster):
+    """The group's offset, or None if the coordinator returns an error."""
+    response = cluster.ask(*offset_fetch_request())
+    return None if response["error_code"] else response["topics"][0]["partitions"][0]["committed_offset"]
+
+
+def send_together(node, queues):
+    """Lets the node find all requests at once, each list of them on its own connection. Returns the responses."""
+    with contextlib.ExitStack() as stack:
+        connections = [stack.enter_context(socket.create_connection((node.host, node.port), 10)) for _ in queues]
+        for connection in connections:
+            send(connection, "ApiVersions", 0, {})()
+        node.pause()
+        pending = [send(connection, *it) for connection, queue in zip(connections, queues, strict=True) for it in queue]
+        node.resume()
+        return [response() for response in pending]
 
 
 def longest_wait(succeeds, seconds):
@@ -123,12 +161,12 @@ def test_the_other_disk_is_served_however_many_clients_wait(tmp_path, disk, repo
 
 @pytest.mark.fast
 def test_group_heartbeats_and_probes_go_on_while_the_only_disk_is_frozen(tmp_path, disk, report):
-    cluster = Cluster(tmp_path, [Member(1, Ottla)], replication=1, disks={1: disk.path / "data"}).start()
-    cluster.create("t", [[1]] * 8)
+    cluster = one_broker(tmp_path, disk, partitions=8)
     node, member = cluster.nodes[1], group_member(cluster)
 
     def commit_during_the_stall():
         until_stalled(cluster, node)
+        cluster.until("a coordinator that is not blocked serves reads", lambda: committed(cluster) == -1)
         return commit(cluster, member)
 
     blocked = [lambda at=at: produce(node, "t", [at % 8]) for at in range(100)]
@@ -144,17 +182,33 @@ def test_group_heartbeats_and_probes_go_on_while_the_only_disk_is_frozen(tmp_pat
 
 @pytest.mark.fast
 def test_heartbeats_go_on_while_their_own_coordinator_is_blocked(tmp_path, disk, report):
-    cluster = Cluster(tmp_path, [Member(1, Ottla)], replication=1, disks={1: disk.path / "data"}).start()
-    cluster.create("t", [[1]])
+    cluster = one_broker(tmp_path, disk)
     member = group_member(cluster)
     unaffected = {"heartbeat": lambda: cluster.ask("Heartbeat", 0, member)["error_code"] == 0}
-    assert freeze(disk, report, [lambda: commit(cluster, member)], unaffected) == [0]
+    assert freeze(disk, report, [lambda: commit(cluster, member)], unaffected) == [COORDINATOR_LOAD_IN_PROGRESS]
+    cluster.until("a commit succeeds", lambda: commit(cluster, member, 2) == 0)
+    assert committed(cluster) == 2
+
+
+@pytest.mark.fast
+def test_a_blocked_commit_holds_up_no_heartbeat_on_its_own_or_another_connection(tmp_path, disk):
+    cluster = one_broker(tmp_path, disk)
+    member = group_member(cluster)
+    beat = ("Heartbeat", 0, member)
+    others, own = [[beat]] * 4, [commit_request(member, 1), beat, commit_request(member, 2), beat]
+    with disk.stalled():
+        responses = send_together(cluster.nodes[1], [*others, own, *others])
+        responses += send_together(cluster.nodes[1], [[offset_fetch_request(), beat]])
+    errors = [it["error_code"] if "error_code" in it else commit_error(it) for it in responses]
+    rejected = [COORDINATOR_LOAD_IN_PROGRESS, 0]
+    assert errors == [0] * 4 + rejected * 2 + [0] * 4 + rejected
+    cluster.until("the coordinator continues", lambda: committed(cluster) is not None)
+    assert committed(cluster) == 1, "the blocked commit completes, and the one after it was never queued"
 
 
 @pytest.mark.fast
 def test_a_rebalance_on_a_frozen_disk_fails_with_an_error_that_clients_retry(tmp_path, disk):
-    cluster = Cluster(tmp_path, [Member(1, Ottla)], replication=1, disks={1: disk.path / "data"}).start()
-    cluster.create("t", [[1]])
+    cluster = one_broker(tmp_path, disk)
     node, member = cluster.nodes[1], joined_member(cluster)
     with ThreadPoolExecutor() as pool, disk.stalled():
         pool.submit(produce, node, "t", [0])

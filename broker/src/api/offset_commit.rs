@@ -34,8 +34,9 @@ pub async fn handle(
     context: &RequestContext,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    let write = |commit: Commit| {
-        broker.groups.decide(&commit.group.clone(), |shard, turn| shard.commit(commit, turn))
+    let write = |commit: Commit| async {
+        let group = commit.group.clone();
+        broker.groups.decide_unless_stalled(&group, |shard, turn| shard.commit(commit, turn)).await
     };
     examine_and_write(broker, context, request, context.api_version >= TOPIC_IDS, write).await
 }

@@ -56,10 +56,21 @@ pub fn cores() -> usize {
 
 /// Runs `work` on this thread. If it is a worker thread, another thread takes over its other tasks first.
 pub fn in_place<R>(work: impl FnOnce() -> R) -> R {
-    match Handle::try_current().map(|runtime| runtime.runtime_flavor()) {
-        Ok(RuntimeFlavor::MultiThread) => tokio::task::block_in_place(work),
-        _ => work(),
+    if multi_thread_runtime().is_some() { tokio::task::block_in_place(work) } else { work() }
+}
+
+/// Lets other workers run the task that this worker woke last, in case the caller is about to block.
+///
+/// Tokio keeps that task in the worker's LIFO slot, from which no other worker can steal. A new task takes
+/// the slot and moves it to the run queue.
+pub fn release_woken_task() {
+    if let Some(runtime) = multi_thread_runtime() {
+        runtime.spawn(async {});
     }
+}
+
+fn multi_thread_runtime() -> Option<Handle> {
+    Handle::try_current().ok().filter(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
 /// Runs a wait of less than a second: [`in_place`], unless many threads wait like that already.

@@ -37,8 +37,8 @@ impl PartitionLog {
         if self.partition.is_stalled() {
             return Err(ErrorCode::CoordinatorLoadInProgress);
         }
-        Ok(self.partition.context().run_appends(append).map_err(|error| self.refused(&error))?.last_offset.0
-            + 1)
+        let appended = self.partition.context().run_coordinator_appends(append);
+        Ok(appended.map_err(|error| self.refused(&error))?.last_offset.0 + 1)
     }
 
     fn refused(&self, error: &ProduceError) -> ErrorCode {
@@ -82,7 +82,7 @@ impl StateLog for PartitionLog {
             return;
         }
         let delete = || self.partition.delete_records(Some(Offset(offset)));
-        if let Err(error) = self.partition.context().run_appends(delete) {
+        if let Err(error) = self.partition.context().run_coordinator_appends(delete) {
             tracing::warn!(
                 partition = %self.partition.name(), %error,
                 "failed to delete old coordinator records; they keep using disk space until a later cleanup \

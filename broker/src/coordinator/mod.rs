@@ -8,11 +8,11 @@
 //!                            log
 //! ```
 
-#[expect(clippy::disallowed_methods, reason = "waits on behalf of request handlers")]
-mod heartbeat;
 #[expect(clippy::disallowed_methods, reason = "stamps what it appends")]
 pub(crate) mod log;
 mod routes;
+#[expect(clippy::disallowed_methods, reason = "waits on behalf of request handlers")]
+mod stall;
 #[expect(clippy::disallowed_methods, reason = "drives a runtime")]
 pub(crate) mod task;
 #[expect(clippy::disallowed_methods, reason = "warns only now and then")]

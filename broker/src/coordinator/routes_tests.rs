@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt as _;
 use ottla_common::clock;
 use ottla_coordinators::runtime::StateLog as _;
@@ -15,7 +16,7 @@ use tokio::sync::Notify;
 use super::*;
 use crate::config::Config;
 use crate::coordinator::task::on_tokio;
-use crate::partition::{LeaderBounds, LogDirectory};
+use crate::partition::{LeaderBounds, LogDirectory, ProduceError};
 use crate::storage::FileSystem;
 
 const TOPIC_ID: Uuid = Uuid::from_bytes([7; 16]);
@@ -104,6 +105,12 @@ async fn numbers(coordinator: &Coordinator<Counters>) -> Result<Vec<i64>, ErrorC
     coordinator.list(|counters, _| counters.numbers.values().copied().collect()).await
 }
 
+fn batch(base: i64, epoch: i32, records: usize) -> Bytes {
+    let mut batch = BatchBuilder::new(base).leader_epoch(epoch);
+    (0..records).for_each(|_| batch.push(Record { key: Some("k".into()), ..Record::default() }));
+    batch.build()
+}
+
 #[tokio::test]
 async fn nobody_is_answered_before_the_log_is_replayed_or_after_the_stop() {
     let (fixture, coordinator) = (Fixture::new(&[1]), coordinator());
@@ -158,11 +165,6 @@ async fn a_machine_is_loaded_anew_after_another_leader_and_not_after_another_epo
 /// (KAFKA-20634).
 #[tokio::test]
 async fn what_another_coordinator_wrote_confirms_nothing() {
-    let batch = |base: i64, epoch: i32, records: usize| {
-        let mut batch = BatchBuilder::new(base).leader_epoch(epoch);
-        (0..records).for_each(|_| batch.push(Record { key: Some("k".into()), ..Record::default() }));
-        batch.build()
-    };
     let mut fixture = Fixture::new(&[1, 2]);
     let partition = fixture.partitions.find(Counters::TOPIC, 0).unwrap();
     let log = PartitionLog { partition: Arc::clone(&partition), since: LeaderEpoch(0) };
@@ -196,4 +198,32 @@ async fn a_coordinator_that_never_saw_the_other_leader_takes_the_new_epoch() {
     fixture.elect(1);
     fixture.tell(&coordinator);
     assert_eq!(coordinator.log_of("any").unwrap().since, LeaderEpoch(2));
+}
+
+/// Runs `write` on a worker that has just woken a task. The worker then blocks, as on a stalled disk.
+async fn assert_the_woken_task_runs(write: impl Future<Output = ()> + Send + 'static) {
+    let (ran, has_run) = std::sync::mpsc::channel();
+    let blocked = tokio::spawn(async move {
+        // Like a woken task, a new one goes to this worker's LIFO slot.
+        tokio::spawn(async move { ran.send(()) });
+        write.await;
+        has_run.recv_timeout(Duration::from_secs(30))
+    });
+    assert_eq!(blocked.await.unwrap(), Ok(()));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_blocked_write_does_not_hold_up_the_client_that_was_answered_before_it() {
+    let fixture = Fixture::new(&[1]);
+    let partition = fixture.partitions.find(Counters::TOPIC, 0).unwrap();
+    let log = || PartitionLog { partition: Arc::clone(&partition), since: LeaderEpoch(0) };
+    let (appending, deleting) = (log(), log());
+    assert_the_woken_task_runs(async move { assert_eq!(appending.append(batch(0, 0, 1), None), Ok(1)) })
+        .await;
+    assert_the_woken_task_runs(async move { deleting.delete_before(1) }).await;
+    assert_the_woken_task_runs(async move {
+        let marker = partition.append_unless_stalled(|_| Err(ProduceError::NotLeader)).await;
+        assert!(matches!(marker, Err(ProduceError::NotLeader)));
+    })
+    .await;
 }

@@ -114,6 +114,15 @@ impl BrokerContext {
         if self.has_several_disks { blocking::in_place(appends) } else { blocking::short_write(appends) }
     }
 
+    /// Like [`Self::run_appends`], for a task that may have just answered a client. That client's connection
+    /// goes on too.
+    pub fn run_coordinator_appends<R>(&self, appends: impl FnOnce() -> R) -> R {
+        if !self.has_several_disks {
+            blocking::release_woken_task();
+        }
+        self.run_appends(appends)
+    }
+
     /// How long a write may take before its directory's replicas leave their ISRs. By default, the new
     /// leaders are elected before the clients' blocked requests time out.
     pub fn stall_timeout(&self) -> Duration {

@@ -108,7 +108,7 @@ impl Partition {
         let directory = self.directory();
         let _permit = directory.write_permit(false, || true).await.ok_or(ProduceError::Stalled)?;
         if !self.context.has_several_disks() {
-            return self.context.run_appends(|| append(self));
+            return self.context.run_coordinator_appends(|| append(self));
         }
         // The calling task may be a coordinator whose own log is on another disk.
         let partition = Arc::clone(self);

@@ -165,6 +165,11 @@ impl Partition {
         self.log.is_blocked() || self.log.directory().is_stalled()
     }
 
+    /// Whether it [is stalled](Self::is_stalled) with a write to its own log in progress.
+    pub fn has_stalled_write(&self) -> bool {
+        self.is_stalled() && self.log.is_being_written()
+    }
+
     /// Whether it lies in `directory`.
     pub fn lies_in(&self, directory: &LogDirectory) -> bool {
         std::ptr::eq(&raw const **self.log.directory(), directory)

@@ -72,7 +72,11 @@ impl StoredLog {
 
     /// Whether a wait for the lock has timed out, and it is still held for writing.
     pub(super) fn is_blocked(&self) -> bool {
-        self.is_blocked.load(Ordering::Relaxed) && self.log.is_locked_exclusive()
+        self.is_blocked.load(Ordering::Relaxed) && self.is_being_written()
+    }
+
+    pub(super) fn is_being_written(&self) -> bool {
+        self.log.is_locked_exclusive()
     }
 
     fn lock_shared(&self) -> RwLockReadGuard<'_, Option<Log>> {

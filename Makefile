@@ -17,6 +17,7 @@
 TARGET  := $(or $(CARGO_TARGET_DIR),target)
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 MDBOOK  := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ottla/mdbook
+RELEASE_IMAGES := broker desk operator tools
 # Includes the toolchains that tools/prerequisites.sh installs.
 export PATH := $(shell bash -c '. tools/toolchains.sh && echo "$$PATH"')
 
@@ -77,7 +78,8 @@ images:
 release:
 	tools/prerequisites.sh images
 	kind/engine.sh
-	OTTLA_PROFILE=release tools/images.sh $(TARGET) $(VERSION) broker desk operator tools
+	OTTLA_PROFILE=release tools/images.sh $(TARGET) $(VERSION) $(RELEASE_IMAGES)
+	tools/check-image-size.sh $(RELEASE_IMAGES:%=ottla-%:$(VERSION))
 	tools/release.py $(VERSION) $(TARGET)/ottla-$(VERSION)
 
 clean:

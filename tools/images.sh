@@ -1,6 +1,6 @@
 #!/bin/bash
-# images.sh TARGET VERSION [NAME...]: builds binaries with cargo and, from them, the images ottla-NAME:VERSION. Fails where one
-# is bigger than it may be. Names: broker, desk (the broker with a shell), operator, tools, verify (the load that proves); all where none is given.
+# images.sh TARGET VERSION [NAME...]: builds binaries with cargo and, from them, the images ottla-NAME:VERSION.
+# Names: broker, desk (the broker with a shell), operator, tools, verify (the tests' load generator). Default: all.
 # Where cargo cannot build for Linux, or the desk's programs cannot be had, an image is built from source.
 # BUILT=1: the binaries exist already. OTTLA_PROFILE=quick: compiles sooner, but the images are larger and slower.
 set -euo pipefail
@@ -8,7 +8,6 @@ cd "$(dirname "$0")/.."
 target=$1 version=$2 profile=${OTTLA_PROFILE:-release}; shift 2
 [ "$profile" != dist ] || profile=release # an alias
 names=("$@"); [ $# != 0 ] || names=(broker desk operator tools verify)
-limit_mb() { case $1-$profile in *-quick) echo 80 ;; desk-*) echo 51 ;; *) echo 45 ;; esac; } # desk is the broker plus a shell
 
 build() { cargo build --profile "$profile" --locked --target-dir "$target" "${@/#/--bin=ottla-}"; }
 
@@ -37,8 +36,5 @@ for name in "${names[@]}"; do
     install -m 644 LICENSE "$context/"
   fi
   docker build --quiet --build-arg "PROFILE=$profile" --file Dockerfile --target "$name$suffix" --tag "ottla-$name:$version" "$context" >/dev/null
-  bytes=$(docker image inspect --format '{{.Size}}' "ottla-$name:$version")
-  mb=$(( (bytes + 999999) / 1000000 ))
-  echo "image ottla-$name:$version: $mb MB (at most $(limit_mb "$name"))"
-  [ "$mb" -le "$(limit_mb "$name")" ]
+  echo "built the image ottla-$name:$version"
 done

@@ -57,16 +57,14 @@ def build(rust_image):
     subprocess.run(["docker", "rmi", *tags], capture_output=True)
 
 
-@pytest.mark.parametrize("target, limit_mb", [("broker", 45), ("desk", 51)])
-def test_a_broker_image_serves_clients_and_has_the_tools(build, target, limit_mb, report):
+@pytest.mark.parametrize("target", ["broker", "desk"])
+def test_a_broker_image_serves_clients_and_has_the_tools(build, target, report):
     image = build(target)
     containers.start(image)
     containers.write("orders", "one", "two")
     assert containers.read("orders") == ["one", "two"]
     assert docker("exec", NAME, "kafka-topics.sh", "--bootstrap-server", containers.HERE, "--list") == "orders\n"
-    mb = int(docker("inspect", "--format={{.Size}}", image)) / 1e6
-    report(f"{image}: {mb:.1f} MB")
-    assert mb <= limit_mb
+    report(run(ROOT / "tools/check-image-size.sh", image).strip())
 
 
 def test_the_operator_image_runs_and_has_the_crds_of_the_chart(build):

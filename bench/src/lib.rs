@@ -17,4 +17,5 @@ pub mod record;
 pub mod schedule;
 pub mod series;
 pub mod strain;
+pub mod targets;
 pub mod verify;

@@ -1,4 +1,4 @@
-"""How fast a node starts, and what it takes when idle. The bounds are five times what is aimed at: CI's machine is shared."""
+"""How fast a node starts, and what it takes when idle. The memory bound is five times what is aimed at: CI's machine is shared."""
 
 import statistics
 import time
@@ -15,7 +15,7 @@ STARTS = 20
 
 
 @pytest.mark.ours
-def test_start_to_first_acked_produce_and_idle_memory(tmp_path, report):
+def test_start_to_first_acked_produce_and_idle_memory(tmp_path, report, record_property):
     node = first_node(tmp_path / "node")
     node.start()
     create_topic(node)
@@ -37,7 +37,7 @@ def test_start_to_first_acked_produce_and_idle_memory(tmp_path, report):
     p50 = statistics.median(taken)
     report(f"start to first acked produce: p50 {p50:.0f} ms of {STARTS} (aim {AIM_MS}), most {max(taken):.0f} ms")
     report(f"resident memory when idle: {idle_mib:.1f} MiB (aim {AIM_MIB})")
-    assert p50 <= 5 * AIM_MS
+    record_property("speed.start.first_ack.p50_ms", p50)
     assert idle_mib <= 5 * AIM_MIB
 
 

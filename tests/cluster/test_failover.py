@@ -46,16 +46,17 @@ CASES = [
     Case("clean shutdown", "stop", active=False, rounds=int(os.environ.get("OTTLA_FAILOVER_STOPS", ROUNDS))),
     Case("clean shutdown, active controller", "stop", active=True),
 ]
-# Seconds: p50 and the longest, for stock clients; the longest for the probe by hand.
-LIMITS = {"kill": (1.5, 3.0, 3.0), "pause": (6.5, 6.5, 4.0), "stop": (0.2, 1.0, 1.0)}
-BY_HAND_ACTIVE_STOPPED = 6.0
+# The longest wait in seconds. A killed or paused broker is fenced before its 9 s session expires, and clients time out only once.
+# A graceful shutdown waits neither for missed heartbeats nor for the quorum's 2 s fetch timeout.
+LIMITS = {"kill": 3.0, "pause": 8.0, "stop": 1.5}
+CRASH_DETECTED = "fenced broker: its connection closed"
 # Only a combined node can both lead partitions and be the active controller.
 RUNS = [(kind, case) for kind in CHOSEN for case in CASES if not case.active or CLUSTERS[kind]()[0].roles == COMBINED]
 
 
 @pytest.mark.parametrize("kind, case", RUNS, ids=lambda it: getattr(it, "name", it))
 @pytest.mark.timeout(3600)
-def test_the_leader_goes(cluster, tmp_path, report, kind, case):
+def test_the_leader_goes(cluster, tmp_path, report, record_property, kind, case):
     waits: dict[str, list[float]] = {}
     cluster.create("t", [cluster.brokers] * PARTITIONS, min_insync_replicas="2")
     for _ in range(case.rounds):
@@ -65,12 +66,26 @@ def test_the_leader_goes(cluster, tmp_path, report, kind, case):
         report(f"{kind}: {case.name}: {client:>12}: {figures(seconds)}")
     assert all(len(seconds) == PARTITIONS * case.rounds for seconds in waits.values()), "some were never acknowledged again"
     if kind.startswith("ottla"):
-        p50, longest, by_hand = LIMITS[case.fault]
+        record_speed(record_property, case, waits)
         for client, seconds in waits.items():
-            if client == "by hand":
-                assert max(seconds) <= (BY_HAND_ACTIVE_STOPPED if case.fault == "pause" and case.active else by_hand)
-            else:
-                assert statistics.median(seconds) <= p50 and max(seconds) <= longest, client
+            assert max(seconds) <= LIMITS[case.fault], client
+        if case.fault == "stop":
+            logs = [node.log.read_text(errors="replace") for node in cluster.nodes.values()]
+            assert not any(CRASH_DETECTED in log for log in logs), "the broker exited without handing over its leadership"
+
+
+def record_speed(record_property, case: Case, waits: dict[str, list[float]]) -> None:
+    clients = [seconds for client, seconds in waits.items() if client != "by hand"]
+    median, longest, probe = max(map(statistics.median, clients)), max(map(max, clients)), max(waits["by hand"])
+
+    if case.fault == "kill":
+        record_property("speed.failover.kill.p50_s", median)
+    elif case.fault == "pause":
+        record_property("speed.failover.pause.max_s", longest)
+        record_property("speed.failover.pause_controller.probe_s" if case.active else "speed.failover.pause.probe_s", probe)
+    else:
+        record_property("speed.failover.shutdown.p50_s", median)
+        record_property("speed.failover.shutdown.max_s", max(longest, probe))
 
 
 def one_round(cluster: Cluster, home, case: Case) -> dict[str, list[float]]:

@@ -27,14 +27,14 @@ FAILURES = int(os.environ.get("OTTLA_FAILURES", "30"))
 PARTITIONS = 6
 # Seconds that a victim is away, and those from the moment at which it is in sync again to what comes next.
 AWAY, PAUSE = 10, 0.3
-# Seconds: the median and the longest gap.
-MEDIAN, LONGEST = 1.0, 3.0
+# Seconds. A longer gap means that the client waited for its reconnect backoff or for the broker's session timeout.
+LONGEST = 3.0
 # Seconds to wait for every partition to acknowledge writes again before the next failure.
 RECOVERY_TIMEOUT = 20
 
 
 @pytest.mark.timeout(3600)
-def test_leaders_are_killed_as_soon_as_the_last_victim_is_back(cluster, tmp_path, report, kind):
+def test_leaders_are_killed_as_soon_as_the_last_victim_is_back(cluster, tmp_path, report, record_property, kind):
     def fail() -> float:
         victim = cluster.leaders("t")[0]
         at = cluster.kill(victim)
@@ -44,11 +44,14 @@ def test_leaders_are_killed_as_soon_as_the_last_victim_is_back(cluster, tmp_path
         cluster.until_whole("t")
         return at
 
-    judge(report, f"{kind}: leaders killed {PAUSE} s after the last victim is in sync", gaps(cluster, tmp_path, fail), kind)
+    seconds = gaps(cluster, tmp_path, fail)
+    if kind.startswith("ottla"):
+        record_property("speed.failures_in_a_row.kill.p50_s", statistics.median(seconds))
+    judge(report, f"{kind}: leaders killed {PAUSE} s after the last victim is in sync", seconds, kind)
 
 
 @pytest.mark.timeout(3600)
-def test_leadership_is_given_back_as_soon_as_a_victim_is_back(cluster, tmp_path, report, kind):
+def test_leadership_is_given_back_as_soon_as_a_victim_is_back(cluster, tmp_path, report, record_property, kind):
     """As kafka-leader-election asks for it. What the controller gives back by itself goes by the same rule."""
     preferred = cluster.brokers[0]
 
@@ -64,7 +67,10 @@ def test_leadership_is_given_back_as_soon_as_a_victim_is_back(cluster, tmp_path,
         cluster.until("it leads again", lambda: set(cluster.leaders("t").values()) == {preferred})
         return at
 
-    judge(report, f"{kind}: leadership given back {PAUSE} s after a victim is in sync", gaps(cluster, tmp_path, fail), kind)
+    seconds = gaps(cluster, tmp_path, fail)
+    if kind.startswith("ottla"):
+        record_property("speed.failures_in_a_row.election.p50_s", statistics.median(seconds))
+    judge(report, f"{kind}: leadership given back {PAUSE} s after a victim is in sync", seconds, kind)
 
 
 def gaps(cluster: Cluster, home, fail: Callable[[], float]) -> list[float]:
@@ -102,4 +108,4 @@ def judge(report, what: str, seconds: list[float], kind: str) -> None:
     median, longest = statistics.median(seconds), max(seconds)
     report(f"{what}: p50 {median:.2f} s, max {longest:.2f} s, n {len(seconds)}: {' '.join(f'{it:.1f}' for it in seconds)}")
     if kind.startswith("ottla"):
-        assert median <= MEDIAN and longest <= LONGEST, seconds
+        assert longest <= LONGEST, seconds

@@ -16,8 +16,8 @@ pytestmark = [pytest.mark.full, pytest.mark.timeout(900)]
 PARTITIONS, ROUNDS, PAUSE = 16, 10, 25
 # The most that one of three Apache Kafka brokers leads in this scenario.
 MOST_LED = 11
-# Apache Kafka's longest outage in this scenario when the client does not stall itself, in seconds.
-LONGEST_OUTAGE = 13.2
+# Seconds. Writes must continue while the broker is still paused.
+LONGEST_OUTAGE = PAUSE - 5
 
 
 def longest_gap(client: Librdkafka, since: float) -> float:
@@ -25,7 +25,7 @@ def longest_gap(client: Librdkafka, since: float) -> float:
     return max(later - earlier for earlier, later in pairwise(acks))
 
 
-def test_no_broker_leads_everything_after_repeated_pauses(cluster, tmp_path, report, kind):
+def test_no_broker_leads_everything_after_repeated_pauses(cluster, tmp_path, report, record_property, kind):
     cluster.create_spread("t", PARTITIONS)
     # If the second client asks the paused broker for metadata, it stops all its writes until that broker resumes,
     # also on Apache Kafka. Its gaps are therefore reported, and those of the first client are asserted.
@@ -59,6 +59,7 @@ def test_no_broker_leads_everything_after_repeated_pauses(cluster, tmp_path, rep
     for name, gaps in outages.items():
         report(f"{kind}, {name}: longest time without any ack: {figures(gaps)}")
     if kind.startswith("ottla"):
+        record_property("speed.repeated_pauses.outage_s", max(outages["default settings"]))
         assert max(most_led) <= MOST_LED, most_led
         assert max(outages["default settings"]) < LONGEST_OUTAGE, outages
 

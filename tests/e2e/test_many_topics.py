@@ -15,6 +15,8 @@ pytestmark = [pytest.mark.full, pytest.mark.alone]
 # What docs/operations/topics.md says of 10,000 holds for fewer.
 COUNT = 10_000
 CLUSTER, BESIDE = "crowded", "beside"
+# Seconds between the operator's periodic reconciliations of topics.
+RESYNC = 60
 
 
 def name(place):
@@ -67,7 +69,7 @@ def crowded():
 
 
 @pytest.mark.warns("ClusterNotFound")  # The cluster is deleted before its topics.
-def test_thousands_of_topics_are_seen_to_while_clusters_are_looked_after(crowded, report):
+def test_thousands_of_topics_are_seen_to_while_clusters_are_looked_after(crowded, report, record_property):
     alone = mended(BESIDE)
     applied = [("POST", many.TOPICS, kube.topic(name(i), CLUSTER, partitions=1, replicas=1)) for i in range(COUNT)]
     began = time.monotonic()
@@ -86,7 +88,7 @@ def test_thousands_of_topics_are_seen_to_while_clusters_are_looked_after(crowded
     report(f"a lost node is back after {beside:.1f} s meanwhile, {alone:.1f} s without topics")
     in_mib = kube.process_rss_mib("ottla-operator")
     report(f"operator with {COUNT} topics: {in_mib:.1f} MiB resident")
-    assert taken <= 60
+    record_property("speed.many_topics.ready_s", taken)
     assert beside <= alone + 15
     assert in_mib <= 96
 
@@ -97,8 +99,10 @@ def test_thousands_of_topics_are_seen_to_while_clusters_are_looked_after(crowded
     last = [name(i) for i in range(some)]
     until_none_is_pending(60)
     kube.until("the last change told", lambda: kube.condition(kube.get("kafkatopic", last[-1])).get("status") == "True")
-    report(f"{some} changed: all in effect {time.monotonic() - changed:.1f} s after the last was accepted")
-    assert time.monotonic() - changed <= 15
+    taken = time.monotonic() - changed
+    report(f"{some} changed: all in effect {taken:.1f} s after the last was accepted")
+    record_property("speed.many_topics.changed_s", taken)
+    assert taken < RESYNC / 2, "the changes waited for a periodic reconciliation"
     restarts = kube.items("pods", "app.kubernetes.io/name=ottla-operator", namespace="ottla-system")[0]
     (container,) = restarts["status"]["containerStatuses"]
     assert container["restartCount"] <= 1, "killed once, by this test"

@@ -74,7 +74,7 @@ def test_brokers_of_one_rack_restart_together_while_clients_go_on(zones, report)
 
 
 @pytest.mark.alone
-def test_a_rack_at_a_time_is_faster_than_one_broker_after_the_other(zones, report):
+def test_a_rack_at_a_time_is_faster_than_one_broker_after_the_other(zones, report, record_property):
     cluster = Racks("many", controllers=3, brokers=12, at_once=1, seconds=420)
     slow, alone = cluster.roll(**{"num.partitions": 7})
     kube.until_settled(cluster.name, 120)
@@ -86,7 +86,8 @@ def test_a_rack_at_a_time_is_faster_than_one_broker_after_the_other(zones, repor
     )
     cluster.load.ended().judged(600, leaders_change=True)
     assert max(map(len, alone)) == 1 and most >= 3
-    assert slow / fast >= 2.5
+    record_property("speed.rack_restart.speedup", slow / fast)
+    assert fast < slow
 
 
 def fetched(cluster):

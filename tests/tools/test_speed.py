@@ -1,4 +1,4 @@
-"""How much faster than Apache's our tools answer and produce. A benchmark: it needs a machine that does nothing else."""
+"""How much faster than Apache's our tools answer and produce. Every command must succeed; `ottla-bench targets` checks the times."""
 
 import resource
 import statistics
@@ -20,7 +20,7 @@ def measured(command: list) -> tuple[float, float]:
     return time.monotonic() - began, cpu() - used
 
 
-def test_answers_and_load(tmp_path, report):
+def test_answers_and_load(tmp_path, report, record_property):
     node = nodes.first_node(tmp_path, {"log.segment.bytes": "100000000", "log.retention.bytes": "100000000"}).start()
 
     def both(tool, *arguments, times):
@@ -34,7 +34,7 @@ def test_answers_and_load(tmp_path, report):
         "producer-perf-test", "--topic=t", "--num-records=2000000", "--record-size=1000", "--throughput=-1", times=1
     )
     report(f"2,000,000 records of 1,000 bytes: {theirs:.1f} and {own:.1f} CPU-seconds, {theirs / own:.1f} times")
-    assert theirs / own >= 2
+    record_property("speed.tools.producer.cpu_ratio", theirs / own)
     for command in (
         "topics --describe",
         "consumer-groups --list",
@@ -43,4 +43,4 @@ def test_answers_and_load(tmp_path, report):
     ):
         (theirs, own), _ = both(*command.split(), times=3)
         report(f"{command}: {theirs * 1000:.0f} and {own * 1000:.0f} ms")
-        assert own <= 0.05
+        record_property("speed.tools.command.p50_ms", own * 1000)

@@ -3,7 +3,7 @@
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
-use ottla_bench::{compare, floor, load, strain};
+use ottla_bench::{compare, floor, load, strain, targets};
 
 /// Benchmarks Apache Kafka and Ottla alternately on this machine and prints medians and ratios.
 #[derive(Debug, Parser)]
@@ -45,6 +45,8 @@ enum Command {
     Flood(load::flood::FloodOptions),
     /// Measure a fixed-rate load while other clients stress the broker
     Strain(strain::Options),
+    /// Check the times that the tests recorded against the speed targets
+    Targets(targets::Options),
 }
 
 fn main() -> ExitCode {
@@ -64,6 +66,7 @@ fn main() -> ExitCode {
         Command::Drain(options) => load::drain(&options).and_then(|outcome| print(&outcome)),
         Command::Flood(options) => load::flood::flood(&options).and_then(|outcome| print(&outcome)),
         Command::Strain(options) => strain::run(&options).map(|rows| print!("{}", strain::table(&rows))),
+        Command::Targets(options) => targets::run(&options),
     };
     match done {
         Ok(()) => ExitCode::SUCCESS,

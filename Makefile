@@ -1,9 +1,11 @@
 # make up         a Kubernetes cluster (kind) with the operator, a Kafka cluster and a topic (OTTLA_PROFILE=release: for measuring)
 #                 STORE=1 adds MinIO and a tiered topic, and needs micromamba
+#                 CLUSTER=name PORT=32292 creates another cluster, on that port and the next three
 # make down       removes it
 # make run        one broker without Kubernetes, on port 9092, data in ./data
+# make check      rustfmt, clippy and the unit tests; needs only Rust and a C compiler
 # make test       the linters and the fast tier of the tests; CI runs this
-# make test-full  all tests (SUITE=e2e: one suite; CONTRIBUTING.md lists them)
+# make test-full  all tests, except the shards that have passed on this commit (SUITE=e2e: one suite; CONTRIBUTING.md lists them)
 # make conformance  Apache Kafka's integration tests against the broker (SUITE=core, clients or tools)
 # make lint       the linters alone
 # make docs       the manual as a website with search, in target/docs
@@ -17,26 +19,27 @@
 TARGET  := $(or $(CARGO_TARGET_DIR),target)
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 MDBOOK  := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ottla/mdbook
+CLUSTER := ottla
+PORT    := 32092
 RELEASE_IMAGES := broker desk operator tools
 # Includes the toolchains that tools/prerequisites.sh installs.
 export PATH := $(shell bash -c '. tools/toolchains.sh && echo "$$PATH"')
 
-.PHONY: up down run test test-full conformance bench bench-single lint docs reference images release clean
+.PHONY: up down run check test test-full conformance bench bench-single lint docs reference images release clean
 
 up:
-	tools/prerequisites.sh up
-	kind/engine.sh
-	OTTLA_PROFILE=$(or $(OTTLA_PROFILE),quick) tools/images.sh $(TARGET) $(VERSION) broker operator
-	VERSION=$(VERSION) kind/up.sh ottla kind/cluster.yaml
-	kind/demo.sh ottla
-	$(if $(filter 1,$(STORE)),kind/demo-store.sh ottla)
+	@kind/up.sh "$(TARGET)" $(VERSION) "$(CLUSTER)" "$(PORT)" "$(KIND_PATCHES)"
 
 down:
-	kind/down.sh ottla
+	kind/down.sh "$(CLUSTER)"
 
 run:
 	tools/prerequisites.sh build
-	cargo run --release --bin ottla-broker
+	cargo run --release --locked --bin ottla-broker
+
+check:
+	tools/prerequisites.sh check
+	tools/check.sh
 
 test:
 	TARGET="$(TARGET)" VERSION=$(VERSION) tools/test.sh fast "$(SUITE)"

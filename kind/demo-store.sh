@@ -1,8 +1,8 @@
 #!/bin/bash
-# demo-store.sh NAME: adds MinIO, tiered storage and a tiered topic to the cluster of demo.sh.
+# demo-store.sh NAME PORT: adds MinIO, tiered storage and a tiered topic to the cluster of demo.sh.
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
-name=$1
+name=$1 port=$2
 . "$("$here/tools.sh" -e)"
 k() { kubectl --context "kind-$name" "$@"; }
 
@@ -19,13 +19,13 @@ spec:
   partitions: 1
   config: {remote.storage.enable: true, segment.bytes: 1048576, local.retention.bytes: 2097152}
 X
-k wait kafkacluster/demo --for condition=StoreReachable --timeout 300s
-k wait kafkacluster/demo kafkatopic/archive --for condition=Ready --timeout 180s
+k wait kafkacluster/demo --for condition=StoreReachable --timeout 10m
+k wait kafkacluster/demo kafkatopic/archive --for condition=Ready --timeout 10m
 cat <<X
 
 The topic "archive" keeps about 2 MiB on the brokers and the rest in MinIO:
 
-  seq 1000000 | kcat -b 127.0.0.1:32092 -P -t archive
+  seq 1000000 | kcat -b 127.0.0.1:$port -P -t archive
   kubectl --context kind-$name exec demo-main-0-0 -- bin/kafka-get-offsets.sh --bootstrap-server localhost:9092 --topic archive --time earliest-local
-  kcat -b 127.0.0.1:32092 -C -t archive -o beginning -c 3
+  kcat -b 127.0.0.1:$port -C -t archive -o beginning -c 3
 X

@@ -3,6 +3,5 @@
 set -euo pipefail
 here=$(cd "$(dirname "$0")" && pwd)
 docker info >/dev/null 2>&1 || { echo "down: Docker is not running, so there is no cluster to delete" >&2; exit 0; }
-. "$("$here/tools.sh" -e)"
-kind delete cluster --name "$1"
+"$here/delete.sh" "$1"
 [ -n "$(docker ps -q)" ] || "$here/engine.sh" stop

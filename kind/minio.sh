@@ -23,4 +23,4 @@ printf '%s\n' 'FROM scratch' 'COPY minio /minio' 'ENTRYPOINT ["/minio"]' >"$cont
 docker build --quiet --tag ottla-minio:local "$context" >/dev/null
 kind load docker-image --name "$name" ottla-minio:local
 k apply -f "$here/minio.yaml"
-k rollout status deployment/minio --timeout 180s
+k rollout status deployment/minio --timeout 10m

@@ -34,6 +34,7 @@ preloaded_images() { # the images that kubeadm and kind expect a node to have, a
   local component
   for component in kube-apiserver kube-controller-manager kube-scheduler; do
     mkdir -p "$tmp/$component/usr/local/bin" && cp "$bin/$component" "$tmp/$component/usr/local/bin/"
+    stage "$tmp/$component" sh # for the dynamic loader, which starts conda-forge's programs
     archive "registry.k8s.io/$component:v$KUBERNETES" "$tmp/$component" 'ENV PATH=/usr/local/bin' "ENV $thrift"
   done
   mkdir -p "$tmp/proxy/usr/local/bin" "$tmp/proxy/tmp" "$tmp/proxy/run" "$tmp/proxy/etc" && cp "$bin/kube-proxy" "$tmp/proxy/usr/local/bin/"

@@ -1,30 +1,57 @@
 #!/bin/bash
-# up.sh NAME CONFIG: a kind cluster NAME (made from CONFIG if there is none), with our images (tag VERSION) and the chart in it.
-# Done again on a cluster that is there, it upgrades it.
+# up.sh TARGET VERSION NAME PORT [PATCHES]: the steps of `make up`. Run again, it upgrades the operator on the existing cluster.
+# TARGET and VERSION are as in tools/images.sh, the others as in cluster.sh. STORE=1 adds tiered storage.
 set -euo pipefail
-here=$(cd "$(dirname "$0")" && pwd)
-name=$1 config=$2 version=${VERSION:?the images\' tag}
-. "$("$here/tools.sh" -e)"
-say() { echo "up: $*" >&2; }
+cd "$(dirname "$0")/.."
+. kind/progress.sh
+target=$1 version=$2 name=$3 port=$4 patches=${5:-}
 
-if ! kind get clusters 2>/dev/null | grep -qx "$name"; then
-  say "creating the cluster $name"
-  kind create cluster --name "$name" ${KIND_NODE_IMAGE:+--image "$KIND_NODE_IMAGE"} --config "$config" --wait 180s
-fi
-kubectl --context "kind-$name" apply -f "$here/machines.yaml" >/dev/null
-"$here/policies.sh" "$name"
-"$here/storage.sh" "$name"
-say "loading the images"
-images=("ottla-broker:$version" "ottla-operator:$version")
-for image in "ottla-"{tools,verify}":$version"; do # for tests
-  [ -z "$(docker images --quiet "$image")" ] || images+=("$image")
-done
-kind load docker-image --name "$name" "${images[@]}" 2>&1 | grep -v 'not yet present' >&2 || true
+refuse() { echo "make up: $*" >&2; exit 2; }
 
-say "installing the chart"
-package=$(mktemp -d); trap 'rm -rf "$package"' EXIT
-helm package "$here/../charts/ottla" --destination "$package" >/dev/null # as a chart repository would serve it
-image=$(docker image inspect --format '{{.Id}}' "ottla-operator:$version") # another one under the same tag restarts the operator, too
-helm --kube-context "kind-$name" upgrade --install ottla "$package"/ottla-*.tgz --namespace ottla-system --create-namespace \
-  --set "image.tag=$version" --set "brokerImage.tag=$version" \
-  --set "podAnnotations.image=$image" --wait --timeout 180s >&2
+check_arguments() {
+  [[ $name =~ ^[a-z0-9]([a-z0-9.-]{0,47}[a-z0-9])?$ ]] ||
+    refuse "CLUSTER=$name is not a name for a kind cluster. Use up to 49 lower-case letters, digits and hyphens."
+  [[ $port =~ ^3[0-9]{4}$ ]] && [ "$port" -le 32764 ] ||
+    refuse "PORT=$port and the next three ports must be Kubernetes node ports. Choose one from 30000 to 32764."
+  [ "${STORE:-}" != 1 ] || command -v micromamba >/dev/null ||
+    refuse "STORE=1 downloads MinIO from conda-forge with micromamba, which is missing. Install it, or omit STORE=1."
+}
+
+build_images() {
+  CARGO_TERM_PROGRESS_WHEN=never OTTLA_PROFILE=${OTTLA_PROFILE:-quick} tools/images.sh "$target" "$version" broker operator ||
+    { log "failed to build the images"; return 1; }
+  log "the images are ready"
+}
+
+# The cluster gets the foreground, because its scripts may ask for sudo's password.
+build_images_and_cluster() {
+  set -m # a process group, so that the compilers stop with this script
+  build_images </dev/null &
+  build=$!
+  set +m
+  trap 'kill -- "-$build" 2>/dev/null' EXIT
+
+  kind/cluster.sh "$name" "$port" "$patches"
+  log "Kubernetes is ready"
+
+  wait "$build" || { log "failed to build the images. The error is in the output above."; exit 1; }
+  trap - EXIT
+}
+
+check_arguments
+
+log "step 1 of 4: checking the prerequisites"
+tools/prerequisites.sh up
+kind/engine.sh
+
+log "step 2 of 4: building the images and preparing Kubernetes"
+build_images_and_cluster
+
+log "step 3 of 4: installing the operator"
+kind/operator.sh "$name" "$version"
+
+log "step 4 of 4: starting Kafka"
+kind/demo.sh "$name" "$port"
+[ "${STORE:-}" != 1 ] || kind/demo-store.sh "$name" "$port"
+
+log "done"

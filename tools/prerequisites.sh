@@ -1,5 +1,5 @@
 #!/bin/bash
-# prerequisites.sh build|docs|engine|images|up|lint|test: checks that this machine has what the make target needs.
+# prerequisites.sh build|check|docs|engine|images|up|lint|test: checks that this machine has what the make target needs.
 # On Debian it installs what is missing. On other systems, or with OTTLA_INSTALL=0, it lists what to install and fails.
 # Runs on macOS's bash 3.2, too.
 set -eo pipefail
@@ -28,10 +28,13 @@ has_python() { python3 -c 'import ensurepip, tomllib, venv'; }
 has_jdk() { at_least 17 "$(javac -version 2>&1 | awk '$1 == "javac" {print $2}')"; }
 builds_kind() { [ "${OTTLA_KIND:-}" = build ] || { [ "${OTTLA_KIND:-}" != stock ] && ! has kind kubectl helm; }; }
 
-for_build() {
+for_rust() { # TOOLS CHECK
   need "a C compiler" "gcc libc6-dev" cc -E -include stdio.h -x c /dev/null
-  need_toolchain "Rust $RUST_VERSION or newer, with cargo, clippy and rustfmt: https://rustup.rs (Debian 12: rustc-web from bookworm-security)" install_rust has_rust
+  need_toolchain "Rust $RUST_VERSION or newer, with $1: https://rustup.rs (Debian 12: rustc-web from bookworm-security)" install_rust "$2"
 }
+
+for_build() { for_rust cargo has_rust; }
+for_check() { for_rust "cargo, clippy and rustfmt" has_rust_linters; }
 
 for_docs() { has micromamba || for_build; } # to install mdBook
 
@@ -57,7 +60,7 @@ for_kind() {
 }
 
 for_lint() { # includes what tests/setup.sh runs
-  for_build
+  for_check
   for_load_generator
   for_go
   need "git" git has git
@@ -114,7 +117,7 @@ check_privileges() {
 
 list_missing() { echo "prerequisites: $1" >&2; printf '  - %s\n' "${missing[@]}" >&2; }
 
-case $goal in build | docs | engine | images | up | lint | test) ;; *) fail "usage: $0 build|docs|engine|images|up|lint|test" ;; esac
+case $goal in build | check | docs | engine | images | up | lint | test) ;; *) fail "usage: $0 build|check|docs|engine|images|up|lint|test" ;; esac
 check_privileges
 "for_$goal"
 [ ${#missing[@]} != 0 ] || exit 0

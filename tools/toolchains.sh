@@ -16,7 +16,19 @@ has_go() { at_least "$GO_MINIMUM" "$(go_version)"; }
 
 has_rust() {
   local -x RUSTUP_AUTO_INSTALL=0
-  at_least "$RUST_VERSION" "$(rustc --version | cut -d' ' -f2)" && cargo clippy --version && cargo fmt --version
+  at_least "$RUST_VERSION" "$(rustc --version | cut -d' ' -f2)" && cargo --version
+}
+
+has_rust_linters() { has_rust && cargo clippy --version && cargo fmt --version; }
+
+# Each Rust release adds lints, so only the pinned one decides. Debian's own Rust ignores the pin.
+rust_warnings() {
+  if [[ $(rustc --version) = "rustc $RUST_VERSION "* ]]; then
+    echo --deny=warnings
+  else
+    echo "lint: this is not Rust $RUST_VERSION, so its warnings are shown but do not fail" >&2
+    echo --warn=warnings
+  fi
 }
 
 install_rust() {

@@ -1,6 +1,6 @@
 //! Apache's own tool reads what we write: `DumpLogSegments`, deep iteration and index checks.
 //!
-//! Runs if `OTTLA_KAFKA_LIBS` names the directory with Kafka's jars; then java must be there too. CI sets it.
+//! Needs Java, and `OTTLA_KAFKA_LIBS` set to the directory with Kafka's jars. `make test` provides both.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -18,10 +18,11 @@ use std::sync::Arc;
 
 const NOW: TimestampMs = TimestampMs(1_700_000_000_000);
 
-fn libs() -> Option<PathBuf> {
-    let libs = PathBuf::from(std::env::var_os("OTTLA_KAFKA_LIBS")?);
+fn libs() -> PathBuf {
+    let libs =
+        PathBuf::from(std::env::var_os("OTTLA_KAFKA_LIBS").expect("OTTLA_KAFKA_LIBS names Kafka's jars"));
     assert!(libs.is_dir(), "OTTLA_KAFKA_LIBS is no directory: {}", libs.display());
-    Some(libs)
+    libs
 }
 
 fn config() -> LogConfig {
@@ -146,11 +147,9 @@ fn dump(libs: &Path, dir: &Path, extensions: &[&str], options: &[&str]) -> Strin
 }
 
 #[test]
+#[ignore = "needs Java, and Kafka's jars in OTTLA_KAFKA_LIBS"]
 fn apache_reads_our_segments() {
-    let Some(libs) = libs() else {
-        eprintln!("not run: OTTLA_KAFKA_LIBS is not set");
-        return;
-    };
+    let libs = libs();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("topic-0");
     let mut log = open(&path, config(), false);
@@ -212,11 +211,9 @@ fn keyed(i: i64, codec: Compression) -> Bytes {
 }
 
 #[test]
+#[ignore = "needs Java, and Kafka's jars in OTTLA_KAFKA_LIBS"]
 fn apache_reads_what_the_cleaner_leaves() {
-    let Some(libs) = libs() else {
-        eprintln!("not run: OTTLA_KAFKA_LIBS is not set");
-        return;
-    };
+    let libs = libs();
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("topic-0");
     let compacted = LogConfig { compact: true, delete_retention_ms: 1000, ..config() };

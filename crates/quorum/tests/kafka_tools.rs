@@ -16,14 +16,6 @@ use ottla_wire::records::metadata::{ConfigRecord, PartitionRecord, ProducerIdsRe
 
 const NOW: i64 = 1_700_000_000_000;
 
-fn kafka_libs() -> Option<PathBuf> {
-    let libs = std::env::var_os("OTTLA_KAFKA_LIBS").map(PathBuf::from);
-    if libs.is_none() {
-        eprintln!("OTTLA_KAFKA_LIBS is not set: Apache's tool is not asked");
-    }
-    libs
-}
-
 fn dump(libs: &Path, file: &Path) -> String {
     let output = Command::new("java")
         .arg("-cp")
@@ -68,8 +60,10 @@ fn records() -> Vec<MetadataRecord> {
 }
 
 #[test]
+#[ignore = "needs Java, and Kafka's jars in OTTLA_KAFKA_LIBS"]
 fn dump_log_segments_reads_log_snapshots_and_bootstrap_file() {
-    let Some(libs) = kafka_libs() else { return };
+    let libs =
+        PathBuf::from(std::env::var_os("OTTLA_KAFKA_LIBS").expect("OTTLA_KAFKA_LIBS names Kafka's jars"));
     let dir = tempfile::tempdir().expect("temporary directory");
     let directory_id = Uuid::from_bytes([5; 16]);
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "localhost".into(), port: 9093 };

@@ -126,6 +126,7 @@ fn shell(directory: &std::path::Path, script: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs the openssl command"]
 fn cas_from_openssl_sign_and_are_cross_signed_whatever_their_names_and_key_files() {
     for (subject, key, key_file) in [
         ("/DC=com/DC=example/OU=a/OU=b/CN=Kafka", "genrsa -traditional 2048", "cat key"),

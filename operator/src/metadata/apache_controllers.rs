@@ -70,11 +70,9 @@ async fn until(metadata: &Metadata, key: &ClusterKey, is_so: impl Fn(&MetadataIm
 }
 
 #[tokio::test]
+#[ignore = "needs Java, and Kafka's jars in OTTLA_KAFKA_LIBS"]
 async fn what_apaches_controller_commits_is_known() {
-    let Some(libs) = std::env::var_os("OTTLA_KAFKA_LIBS") else {
-        eprintln!("OTTLA_KAFKA_LIBS is not set: Apache's controller is not followed");
-        return;
-    };
+    let libs = std::env::var_os("OTTLA_KAFKA_LIBS").expect("OTTLA_KAFKA_LIBS names Kafka's jars");
     let home = tempfile::tempdir().unwrap();
     let (broker, controller) = (free_port(), free_port());
     let _node = start(Path::new(&libs), home.path(), broker, controller);

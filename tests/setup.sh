@@ -7,6 +7,11 @@ here=$(cd "$(dirname "$0")" && pwd)
 cd "$here/.." && . tools/toolchains.sh
 cache=${XDG_CACHE_HOME:-$HOME/.cache}/ottla/peers
 retry() { "$here/../kind/retry.sh" "$@"; }
+# The compiler spends a third of its time on its garbage and on tables for debuggers.
+# With the same settings as kind/build.sh, the standard library is compiled once.
+go_compile() { # DIRECTORY COMMAND ARGUMENT...
+  CGO_ENABLED=0 GOGC=off GOMEMLIMIT=1GiB retry go -C "$here/$1" "$2" -mod=readonly -trimpath -gcflags=all=-dwarf=false -ldflags=-w "${@:3}" >&2
+}
 mkdir -p "$cache"
 exec 9>"$cache/.lock" && flock 9 # one at a time
 
@@ -58,12 +63,12 @@ fi
 if ! current "$here/franz-go/go.mod" "$cache/franz-go"; then
   echo "tests: building franz-go's tests" >&2
   rm -rf "$cache/franz-go"
-  retry go -C "$here/franz-go" test -mod=readonly -c -o "$cache/franz-go/kgo.test" github.com/twmb/franz-go/pkg/kgo >&2
+  go_compile franz-go test -vet=off -c -o "$cache/franz-go/kgo.test" github.com/twmb/franz-go/pkg/kgo
   mark "$here/franz-go/go.mod" "$cache/franz-go"
 fi
 if ! current <(cat "$here"/go-clients/*) "$cache/go-clients"; then
   echo "tests: building the programs on franz-go and Sarama" >&2
-  retry go -C "$here/go-clients" build -mod=readonly -buildvcs=false -o "$cache/go-clients/go-clients" . >&2
+  go_compile go-clients build -buildvcs=false -o "$cache/go-clients/go-clients" .
   cat "$here"/go-clients/* >"$cache/go-clients/.from"
 fi
 

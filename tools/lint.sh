@@ -6,9 +6,7 @@ cd "$(dirname "$0")/.."
 . tools/toolchains.sh
 [ "${1:-}" = --no-summary ] || new_results lint-results
 
-# Each Rust release adds lints, so only the pinned one decides. Debian's own Rust ignores the pin.
-warnings=--deny=warnings
-[[ $(rustc --version) = "rustc $RUST_VERSION "* ]] || { warnings=--warn=warnings; echo "lint: this is not Rust $RUST_VERSION, so its warnings are shown but do not fail"; }
+warnings=$(rust_warnings)
 
 file_lengths() { # no file written by hand is longer than 800 lines
   local long
@@ -39,7 +37,7 @@ docs_tool() { build --quiet && "$(tests/setup.sh)/venv/bin/python" "tools/docs/$
 python() { # also that pytest can load the tests, and that each has a tier
   local bin; bin=$(tests/setup.sh)/venv/bin || return
   "$bin/ruff" check --quiet --config tests/ruff.toml tests fuzz tools && "$bin/ruff" format --quiet --check --config tests/ruff.toml tests fuzz tools || return
-  printf 'tests/%s\n' docs blackbox differential cluster tools web_ui docker e2e install |
+  printf 'tests/%s\n' docs blackbox differential cluster tools web_ui docker e2e install readme |
     xargs -P "$(nproc)" -n 1 "$bin/python" -m pytest -c tests/pytest.ini --collect-only -qq >/dev/null
 }
 

@@ -1,46 +1,56 @@
 #!/bin/bash
-# test.sh fast|full [SUITE...]: runs one tier of the named suites, or of all. A failed suite does not stop the others.
-# Suites run one at a time, with at most one test per CPU. TARGET: cargo's directory; VERSION: the images' tag.
+# test.sh fast|full [NAME...]: runs one tier of the named suites or shards, or of all. A failed shard does not stop the others.
+# Shards run one at a time, with at most one test per CPU. The full tier skips those that have passed on this revision.
+# TARGET: cargo's directory; VERSION: the images' tag.
 set -uo pipefail
 cd "$(dirname "$0")/.."
 . tools/checks.sh
+. tools/suites.sh
 export CARGO_INCREMENTAL=0
 tier=$1; shift
-known=(lint docs rust blackbox differential cluster tools web_ui docker e2e install)
-read -ra suites <<<"${*//,/ }"
-[ ${#suites[@]} != 0 ] || suites=("${known[@]}")
-suites=("${suites[@]/#desk/docker}") # the suite's former name
-for suite in "${suites[@]}"; do
-  [[ " ${known[*]} " = *" $suite "* ]] || { echo "there is no suite '$suite'. Omit SUITE to run all, or choose from: ${known[*]}" >&2; exit 2; }
-done
-selected() { local suite; for suite; do [[ " ${suites[*]} " != *" $suite "* ]] || return 0; done; return 1; }
-releases=($(if [ "$tier" = fast ]; then tail -1; else cat; fi <tests/releases.txt)) # that the upgrade tests start from
-
-if selected e2e && ! git show --no-patch "${releases[@]}" -- >/dev/null 2>&1; then
-  echo "the upgrade tests need a clone with the commits of tests/releases.txt. Use git clone, or git fetch --unshallow in a shallow clone." >&2
-  exit 1
-fi
-echo "running the $tier tier of: ${suites[*]}"
-tools/prerequisites.sh "$(selected "${known[@]:3}" && echo test || echo lint)" || exit
+read -ra names <<<"${*//,/ }"
+[ ${#names[@]} != 0 ] || names=("${all_suites[@]}")
+names=("${names[@]/#desk/docker}") # the suite's former name
 
 workers=$(($(nproc) < 4 ? $(nproc) : 4)) # each has 2,000 ports, and a fifth would get Kubernetes' node ports
 declare -A running=()                    # process groups, by the names given to `begin`
 has_cluster=false can_run_kind=true
-had_engine=false; docker info >/dev/null 2>&1 && had_engine=true
-scratch=$(mktemp -d)
-new_results test-results
+
+select_shards() { # sets $shards, in the order of suites.sh
+  local name shard known
+  known=($(for name in "${all_suites[@]}"; do shards_of "$name"; done))
+
+  for name in "${names[@]}"; do
+    [[ " ${all_suites[*]} ${known[*]} " != *" $name "* ]] || continue
+    echo "there is no suite '$name'. Omit SUITE to run all, or choose from: ${all_suites[*]}" >&2
+    [ "$tier" = fast ] || echo "SUITE can also name shards: ${known[*]}" >&2
+    exit 2
+  done
+
+  shards=()
+  for shard in "${known[@]}"; do
+    [[ " ${names[*]} " != *" "@("$shard"|"${shard%%-*}")" "* ]] || shards+=("$shard")
+  done
+  [ ${#shards[@]} != 0 ] || { echo "the suite ${names[*]} has no fast tier. Run: make test-full SUITE=${names[*]}" >&2; exit 2; }
+}
+
+is_pending() { # PATTERN...: whether such a shard is still to run
+  local pattern shard
+  for pattern; do
+    for shard in "${pending[@]}"; do [[ $shard != $pattern ]] || return 0; done
+  done
+  return 1
+}
 
 finish() {
   local status=$?
-  trap - EXIT INT TERM
+  trap - EXIT INT TERM HUP
   [ ${#running[@]} = 0 ] || kill -- "${running[@]/#/-}" 2>/dev/null
   ! $has_cluster || remove_cluster
   $had_engine || kind/engine.sh stop 2>/dev/null
   rm -rf "$scratch"
   exit "$status"
 }
-trap finish EXIT
-trap 'exit 143' INT TERM
 
 begin() { # NAME COMMAND...: in the background, as a process group
   set -m; "${@:2}" </dev/null >"$scratch/$1.log" 2>&1 & running[$1]=$!; set +m
@@ -49,68 +59,80 @@ await() { # NAME: prints its output and returns its status
   wait "${running[$1]}"; local status=$?
   unset "running[$1]"; cat "$scratch/$1.log"; return $status
 }
-remove_cluster() { (. "$(kind/tools.sh -e)" && kind delete cluster --name "${OTTLA_E2E_CLUSTER:-ottla-e2e}") >/dev/null 2>&1; }
 
 fetch_peers() { tests/setup.sh >"$scratch/peers"; }
 images() { BUILT=1 OTTLA_PROFILE=release tools/images.sh "$CARGO_TARGET_DIR" "$VERSION"; }
-build_kind() { kind/tools.sh && xargs -n 1 tools/previous-release.sh <<<"${releases[*]}"; } >/dev/null
+previous_releases() { xargs -n 1 tools/previous-release.sh <tests/releases.txt >/dev/null; }
 
-prepare() { # everything is compiled before the first test starts
-  ! selected docker e2e install || check "docker engine" kind/engine.sh || return
+check_prerequisites() {
+  if is_pending 'e2e-alone-*' && ! git show --no-patch $(cat tests/releases.txt) -- >/dev/null 2>&1; then
+    echo "the upgrade tests need a clone with the commits of tests/releases.txt. Use git clone, or git fetch --unshallow in a shallow clone." >&2
+    return 1
+  fi
+  tools/prerequisites.sh "$(is_pending '!(lint|docs|rust*)' && echo test || echo lint)"
+}
+
+build_all() { # everything is compiled before the first test starts
+  ! is_pending docker 'e2e*' 'install*' || check "docker engine" kind/engine.sh || return
+
   # These download a lot, and use the CPU that cargo leaves idle while it waits for a single crate.
   begin peers fetch_peers
-  ! selected e2e || begin kind build_kind
-  check "build" build && check "clients and Apache Kafka" await peers || return
-  ! selected e2e || check "kind and previous releases" await kind || can_run_kind=false
-  ! selected docker e2e || check "images" images || return
-  OTTLA_PEERS=$(cat "$scratch/peers") OTTLA_BROKER=$(realpath "$CARGO_TARGET_DIR/release/ottla-broker")
+  ! is_pending 'e2e*' || begin kind kind/tools.sh
+  ! is_pending '!(readme*)' || check "build" build || return # readme builds in its own clone
+  check "clients and Apache Kafka" await peers || return
+
+  # After a failure here the other suites can still run.
+  ! is_pending 'e2e*' || check "kind" await kind || can_run_kind=false
+  ! is_pending 'e2e-alone-*' || check "previous releases" previous_releases || can_run_kind=false
+
+  ! is_pending docker 'e2e*' || check "images" images
+}
+
+prepare() {
+  echo "running the $tier tier of: ${pending[*]}"
+  check_prerequisites || exit
+
+  had_engine=false; docker info >/dev/null 2>&1 && had_engine=true
+  scratch=$(mktemp -d)
+  trap finish EXIT
+  trap 'exit 143' INT TERM HUP
+
+  new_results test-results
+  build_all || { summary; exit 1; }
+  OTTLA_PEERS=$(cat "$scratch/peers") OTTLA_BROKER=$(realpath -m "$CARGO_TARGET_DIR/release/ottla-broker")
   export OTTLA_PEERS OTTLA_BROKER OTTLA_VERSION=$VERSION
 }
 
-cargo_test() { OTTLA_KAFKA_LIBS=$OTTLA_PEERS/kafka cargo test --release --locked --workspace --no-fail-fast --quiet "$@"; }
+run_fast_tier() {
+  local shard
+  pending=("${shards[@]}")
+  prepare
 
-rust_tests() {
-  local commit # decides the random seeds, so that a failure repeats
-  commit=$(git rev-parse HEAD 2>/dev/null) &&
-    local -x OTTLA_FRESH_SEED=$((16#${commit::12})) PROPTEST_RNG_SEED=$((16#${commit::12}))
-  [ "$tier" = fast ] || local -x OTTLA_SIMULATION_SEEDS=${OTTLA_SIMULATION_SEEDS:-1000} OTTLA_REPLICATION_SEEDS=${OTTLA_REPLICATION_SEEDS:-500}
-  [ "$tier" = fast ] || local -x OTTLA_OPERATOR_SEEDS=${OTTLA_OPERATOR_SEEDS:-500} OTTLA_TIERING_SEEDS=${OTTLA_TIERING_SEEDS:-2000}
-  # Only libtest's unstable output has each test's time. The runner unlocks it for the test binaries, not for the compiler.
-  cargo_test --tests --config 'target."cfg(all())".runner = ["env", "RUSTC_BOOTSTRAP=1"]' -- \
-    -Z unstable-options --format json --report-time >"$RESULTS/rust.json"
+  for shard in "${pending[@]}"; do run_shard "$shard"; done
+  summary
 }
 
-pytests() { # NAME DIRECTORY [OPTION...]
-  COLUMNS=160 check "$1" "$OTTLA_PEERS/venv/bin/python" -m pytest -c tests/pytest.ini -p failures --tier "$tier" \
-    --basetemp "$scratch/$1" --junitxml "$RESULTS/$1.xml" "tests/$2" "${@:3}"
-  rm -rf "${scratch:?}/$1"
+shard_history() { python3 tools/shard_history.py "$CARGO_TARGET_DIR/test-full" "$revision" "$@"; }
+
+run_full_tier() {
+  local shard revision
+  revision=$(tools/revision.sh) || exit
+  # Python is a prerequisite, so it may be missing before the first run.
+  pending=("${shards[@]}")
+  [ ! -d "$CARGO_TARGET_DIR/test-full" ] || pending=($(shard_history pending "${shards[@]}")) || exit
+  [ ${#pending[@]} = 0 ] || prepare
+
+  for shard in "${pending[@]}"; do
+    RESULTS=$(shard_history start "$shard") || exit
+    run_shard "$shard"
+    if [ "$(tools/revision.sh)" != "$revision" ]; then
+      echo "the source changed during the run, so the result of $shard is not recorded. To edit meanwhile, run the tests in another git worktree." >&2
+      break
+    fi
+    shard_history finish "$shard" || exit
+  done
+  shard_history summary "${shards[@]}"
 }
 
-on_kind() {
-  local -x OTTLA_E2E_KEEP=1 # one cluster serves both halves
-  has_cluster=true
-  remove_cluster
-  pytests e2e e2e -m "not alone" -n "$workers" --dist loadgroup --no-loadscope-reorder
-  pytests e2e-alone e2e -m alone
-  remove_cluster
-  has_cluster=false
-}
-
-prepare || { summary; exit 1; }
-for suite in "${suites[@]}"; do
-  case $suite in
-    lint) tools/lint.sh --no-summary || check "lint" false ;;
-    rust) check "rust" rust_tests; check "rust doc examples" cargo_test --doc ;;
-    blackbox)
-      pytests blackbox blackbox -n "$workers" --dist loadfile
-      [ "$tier" = fast ] || OTTLA_BLACKBOX_NODES=3 pytests blackbox-3-nodes blackbox -n "$workers" --dist loadfile --tier fast ;;
-    cluster)
-      pytests cluster cluster -m "not alone" -n "$workers" --dist worksteal
-      [ "$tier" = fast ] || pytests cluster-alone cluster -m alone
-      [ "$tier" = fast ] || OTTLA_CLUSTERS=ottla-separate,ottla-controllers OTTLA_CLUSTER_ELR=1 \
-        pytests cluster-elr cluster -n "$workers" --dist worksteal --tier fast ;;
-    e2e) ! $can_run_kind || on_kind ;;
-    *) pytests "$suite" "$suite" ;;
-  esac
-done
-summary
+select_shards
+"run_${tier}_tier"

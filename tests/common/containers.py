@@ -19,6 +19,14 @@ def run(*command, stdin: str = "", seconds: float = 120, **options) -> str:
     return done.stdout
 
 
+def clone_source(directory: Path) -> Path:
+    changes = run("git", "status", "--short", "--untracked-files=no", cwd=ROOT)
+    assert not changes, f"this test runs in a clone, which would lack your changes. Commit them first:\n{changes}"
+
+    run("git", "clone", "--quiet", ROOT, directory)
+    return directory
+
+
 def docker(*arguments, **options) -> str:
     return run("docker", *arguments, **options)
 

@@ -18,6 +18,8 @@ def tier_of(item):
 def pytest_collection_modifyitems(config, items):
     if undeclared := [item.nodeid for item in items if not tier_of(item)]:
         raise pytest.UsageError(f"these tests have no tier; mark them pytest.mark.fast or pytest.mark.full: {undeclared}")
+    if unreachable := [item.nodeid for item in items if tier_of(item) == "fast" and item.get_closest_marker("alone")]:
+        raise pytest.UsageError(f"`make test` runs no test that is marked alone; move these to the full tier: {unreachable}")
     if config.getoption("tier") == "fast":
         config.hook.pytest_deselected(items=[item for item in items if tier_of(item) != "fast"])
         items[:] = [item for item in items if tier_of(item) == "fast"]

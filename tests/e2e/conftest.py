@@ -7,6 +7,7 @@ import tempfile
 from pathlib import Path
 
 import kube
+import make_up
 import pytest
 from reporting import pytest_runtest_logreport, pytest_terminal_summary, report
 
@@ -33,6 +34,7 @@ DEMO = kube.cluster(
 LONG = [
     "release_upgrade",  # also needs a Kubernetes cluster without any KafkaCluster
     "secured_cluster_lifecycle",
+    "rolling_upgrade",
     "disaster_recovery",
     "tiered_storage",
     "authorities",
@@ -65,12 +67,26 @@ def pytest_sessionstart(session):
     """A new kind cluster; with OTTLA_E2E_KEEP set one that is there is taken, and kept."""
     if not is_first(session):
         return
+
+    # With the user's kubeconfig, the tests would take the current context away from the cluster of `make up`.
+    directory = tempfile.TemporaryDirectory()
+    session.config.add_cleanup(directory.cleanup)
+    os.environ["KUBECONFIG"] = f"{directory.name}/kubeconfig"
+    readers_environment = dict(os.environ)
+
     settings = kube.run(str(kube.ROOT / "kind/tools.sh"), seconds=3600)
     for line in settings.splitlines():
         name, _, value = line.removeprefix("export ").partition("=")
         os.environ[name] = value.replace("$PATH", os.environ["PATH"])
+
     remove_cluster()
-    kube.install()
+    try:
+        make_up.create_cluster(readers_environment)
+    except AssertionError as failure:
+        pytest.exit(str(failure), pytest.ExitCode.TESTS_FAILED)
+
+    # The newest default counts. With kind's own, two pods of three would only make and remove directories.
+    kube.kubectl("annotate", "--overwrite", "storageclass", "directory", "storageclass.kubernetes.io/is-default-class=true")
     client_image()
 
 

@@ -16,7 +16,7 @@ VERSION = os.environ.get("OTTLA_VERSION", "0.1.0")
 NAMESPACE = "-".join(["e2e", *filter(None, [os.environ.get("PYTEST_XDIST_WORKER")])])  # one for each process of pytest-xdist
 CLUSTER = os.environ.get("OTTLA_E2E_CLUSTER", "ottla-e2e")
 KEPT = {"demo"}  # clusters that several tests share
-NODE_PORT, BROKER_PORT = 32192, 32193  # mapped to this machine by kind/tests.yaml
+NODE_PORT, BROKER_PORT = 32192, 32193  # mapped to this machine by `make up`
 AT_ONCE = "--grace-period=1"
 # What a container may do in the namespace of the tests.
 RESTRICTED = {
@@ -41,13 +41,6 @@ PATIENT = ("-m", "20")
 
 class Refused(AssertionError):
     """A command failed; its words."""
-
-
-def install() -> None:
-    """The kind cluster with our images and the chart, made or brought up to date."""
-    run(str(ROOT / "kind/up.sh"), CLUSTER, str(ROOT / "kind/tests.yaml"), seconds=1200, VERSION=VERSION)
-    # The newest default counts. With kind's own, two pods of three would only make and remove directories.
-    kubectl("annotate", "--overwrite", "storageclass", "directory", "storageclass.kubernetes.io/is-default-class=true")
 
 
 def command(*arguments: str, namespace: str = NAMESPACE) -> list[str]:

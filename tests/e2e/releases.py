@@ -3,10 +3,8 @@
 from pathlib import Path
 
 import kube
-import pytest
 
 RELEASES = (kube.ROOT / "tests/releases.txt").read_text().split()  # oldest first
-NEWEST_IS_FAST = [*RELEASES[:-1], pytest.param(RELEASES[-1], marks=pytest.mark.fast)]
 
 
 def load(release: str) -> Path:

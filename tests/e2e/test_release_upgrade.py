@@ -16,10 +16,6 @@ def images(tag):
     return "--set-string", f"image.tag={tag},brokerImage.tag={tag}"
 
 
-def broker_images():
-    return {pod["spec"]["containers"][0]["image"] for pod in kube.items("pods", f"ottla.dev/cluster={NAME}")}
-
-
 def owned_secrets():
     names = [f"{NAME}-{it}" for it in ("admin-ca", "clients-ca", "cluster-ca-cert")]
     return [it for it in names if kube.get("secret", it)["metadata"].get("ownerReferences")]
@@ -39,10 +35,10 @@ def released(release):
         kube.helm("upgrade", "--install", "ottla", str(kube.ROOT / "charts/ottla"), *images(kube.VERSION), "--wait")
 
 
-@pytest.mark.parametrize("release", releases.NEWEST_IS_FAST)
+@pytest.mark.parametrize("release", releases.RELEASES)
 def test_brokers_restart_only_after_approval_and_lose_nothing(release, released, report):
     cluster = ExampleCluster(released, NAME)
-    assert broker_images() == {f"ottla-broker:{release}"}
+    assert cluster.images() == {f"ottla-broker:{release}"}
     cluster.round_trip("released")
     load, running, pods, cluster_id = cluster.load(), processes(NAME), kube.uids(NAME), cluster.status()["clusterId"]
 
@@ -54,7 +50,7 @@ def test_brokers_restart_only_after_approval_and_lose_nothing(release, released,
     kube.kubectl("annotate", "kafkacluster", NAME, f"ottla.dev/approve={plan['id']}")
     seconds = kube.until_restarted(NAME, pods, 300)
     cluster.until_stable([0, 1, 2])
-    assert (broker_images(), cluster.status()["clusterId"]) == ({f"ottla-broker:{kube.VERSION}"}, cluster_id)
+    assert (cluster.images(), cluster.status()["clusterId"]) == ({f"ottla-broker:{kube.VERSION}"}, cluster_id)
     cluster.round_trip("new-brokers")
     acked = load.ended().judged(180, leaders_change=True)["acked"]
     report(f"upgrade from {release}: rolling restart in {seconds:.0f} s, {acked} records acknowledged, none lost")

@@ -6,7 +6,7 @@ import subprocess
 import containers
 import nodes
 import pytest
-from containers import NAME, ROOT, docker
+from containers import NAME, docker
 
 pytestmark = [pytest.mark.full, pytest.mark.timeout(3600)]
 
@@ -21,8 +21,7 @@ def shell(script, **options):
 
 @pytest.fixture(scope="module", autouse=True)
 def machine(debian, clean, tmp_path_factory):
-    clone = tmp_path_factory.mktemp("clone")
-    containers.run("git", "clone", "--quiet", ROOT, clone)
+    clone = containers.clone_source(tmp_path_factory.mktemp("clone"))
     docker("run", "--detach", "--name", NAME, "--network=host", f"--volume={clone}:/ottla", debian, "sleep", "7200")
     assert not shell("command -v cargo go kcat docker python3 java || true")
     shell("tools/prerequisites.sh up")

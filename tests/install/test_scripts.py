@@ -79,3 +79,23 @@ def test_only_a_duplicate_after_an_epoch_bump_is_tolerated():
     assert not verdict.wrong(resent, leaders_change=True) and verdict.wrong(resent)
     for change in ({"epoch_bumps": 0}, {"misplaced": 3}, {"lost": 1}):
         assert verdict.wrong(resent | change, leaders_change=True), change
+
+
+@pytest.mark.parametrize("variable", ["PORT=9092", "PORT=32765", "PORT=", "CLUSTER=My Cluster"])
+def test_make_up_refuses_a_bad_variable_before_its_first_step(variable):
+    done = attempt("make", "up", variable, cwd=ROOT)
+
+    assert done.returncode != 0 and f"make up: {variable} " in done.stderr and "step 1" not in done.stderr
+
+
+@pytest.mark.parametrize(
+    "name, size, status",
+    [("broker", 60_000_000, 0), ("broker", 60_000_001, 1), ("desk", 66_000_000, 0), ("desk", 66_000_001, 1)],
+)
+def test_an_image_above_its_limit_fails_the_size_check(tmp_path, name, size, status):
+    (tmp_path / "docker").write_text(f"#!/bin/sh\necho {size}\n")
+    (tmp_path / "docker").chmod(0o755)
+
+    done = attempt(ROOT / "tools/check-image-size.sh", f"ottla-{name}:1", env={"PATH": str(tmp_path)})
+
+    assert done.returncode == status

@@ -9,11 +9,15 @@ import try_it
 # The demo cluster is gone when the tests start, because they need its ports and its CPU.
 # This variable carries the results of the commands to test_readme.py, which may run in another process.
 RESULTS = "OTTLA_README_RESULTS"
+DEMO_PORTS = range(kube.NODE_PORT, kube.NODE_PORT + 4)
 
 
 def create_cluster(environment: dict[str, str]) -> None:
     """Brings an existing cluster up to date. `environment` is that of a reader's shell."""
     try_it.clean_up_when_terminated()
+    if kube.CLUSTER in kube.run("kind", "get", "clusters").split():
+        free_node_ports()
+
     variables = f"CLUSTER={kube.CLUSTER} PORT={kube.NODE_PORT} KIND_PATCHES=kind/tests.yaml VERSION={kube.VERSION}"
     command = f"BUILT=1 OTTLA_PROFILE=release {try_it.make_up(kube.ROOT)} {variables}"
     try_it.output_of(try_it.run(command, kube.ROOT, environment, seconds=1200))
@@ -21,16 +25,30 @@ def create_cluster(environment: dict[str, str]) -> None:
     results = [try_it.run(it, kube.ROOT, environment) for it in try_it.later_commands(kube.ROOT, kube.NODE_PORT)]
     os.environ[RESULTS] = json.dumps([it | {"output": it["output"][-8000:]} for it in results])
 
-    remove_demo()
+    remove_kafka("default")
 
 
-def remove_demo() -> None:
+def free_node_ports() -> None:
+    """An interrupted run leaves its Kafka clusters on a kept kind cluster, and one of them may have the demo's ports."""
+    # Starts the nodes if they are stopped, and fills this run's kubeconfig.
+    kube.run(str(kube.ROOT / "kind/cluster.sh"), kube.CLUSTER, str(kube.NODE_PORT), seconds=600)
+
+    services = json.loads(kube.kubectl("get", "services", "--all-namespaces", "-o", "json"))["items"]
+    for namespace in {it["metadata"]["namespace"] for it in services if has_demo_port(it)}:
+        remove_kafka(namespace)
+
+
+def has_demo_port(service: dict) -> bool:
+    return any(it.get("nodePort") in DEMO_PORTS for it in service["spec"].get("ports", []))
+
+
+def remove_kafka(namespace: str) -> None:
     for kind in ("kafkatopics", "kafkaclusters"):
-        kube.run(*kube.command("delete", kind, "--all", namespace="default"))
+        kube.run(*kube.command("delete", kind, "--all", namespace=namespace))
 
     leftovers = ("-l", "ottla.dev/cluster", "--ignore-not-found")
-    kube.run(*kube.command("delete", "statefulsets,services", *leftovers, namespace="default"))
-    kube.run(*kube.command("delete", "pods,pvc,secrets", *leftovers, kube.AT_ONCE, namespace="default"))
+    kube.run(*kube.command("delete", "statefulsets,services", *leftovers, namespace=namespace))
+    kube.run(*kube.command("delete", "pods,pvc,secrets", *leftovers, kube.AT_ONCE, namespace=namespace))
 
 
 def readme_results() -> list[dict]:

@@ -3,6 +3,7 @@
 set -uo pipefail
 cd "$(dirname "$0")/.."
 . tools/checks.sh
+. tools/suites.sh
 . tools/toolchains.sh
 [ "${1:-}" = --no-summary ] || new_results lint-results
 
@@ -37,7 +38,7 @@ docs_tool() { build --quiet && "$(tests/setup.sh)/venv/bin/python" "tools/docs/$
 python() { # also that pytest can load the tests, and that each has a tier
   local bin; bin=$(tests/setup.sh)/venv/bin || return
   "$bin/ruff" check --quiet --config tests/ruff.toml tests fuzz tools && "$bin/ruff" format --quiet --check --config tests/ruff.toml tests fuzz tools || return
-  printf 'tests/%s\n' docs blackbox differential cluster tools web_ui docker e2e install readme |
+  printf 'tests/%s\n' "${all_suites[@]}" | grep -vxE 'tests/(lint|rust)' |
     xargs -P "$(nproc)" -n 1 "$bin/python" -m pytest -c tests/pytest.ini --collect-only -qq >/dev/null
 }
 

@@ -1,4 +1,5 @@
 # The suites, their shards, and how each shard runs. Sourced by test.sh, which sets $tier, $workers and $scratch.
+# lint.sh uses only the list of suites.
 
 # readme comes last: its `make up` replaces the release images, and its `make down` may stop Docker.
 all_suites=(lint docs rust blackbox differential cluster tools web_ui docker e2e install readme)

@@ -35,7 +35,7 @@ class ExampleCluster:
         return kube.get("kafkacluster", self.name)["status"]
 
     def images(self) -> set[str]:
-        return {pod["spec"]["containers"][0]["image"] for pod in kube.items("pods", f"ottla.dev/cluster={self.name}")}
+        return kube.images(self.name)
 
     def partitions(self) -> list[dict]:
         return [it for topic in json.loads(kcat(self.admin, "-L", "-J"))["topics"] for it in topic["partitions"]]

@@ -92,6 +92,11 @@ def uids(cluster: str) -> dict[str, str]:
     return {pod["metadata"]["name"]: pod["metadata"]["uid"] for pod in items("pods", f"ottla.dev/cluster={cluster}")}
 
 
+def images(cluster: str) -> set[str]:
+    """The broker images of a cluster's pods."""
+    return {pod["spec"]["containers"][0]["image"] for pod in items("pods", f"ottla.dev/cluster={cluster}")}
+
+
 def reasons() -> set[str]:
     """Of all that the operator has told lately, in the namespace of the tests."""
     return {event["reason"] for event in items("events") if event.get("reportingComponent") == "ottla-operator"}

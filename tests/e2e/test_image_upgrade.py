@@ -150,5 +150,4 @@ def take(name, brokers, image, report):
     kube.until_settled(name)
     theirs, ours = watched.times()
     report(f"{brokers} nodes took {image} in {taken:.0f} s; each down {theirs:.1f} s until it ran, {ours:.1f} s until it served")
-    pods = kube.items("pods", f"ottla.dev/cluster={name}")
-    assert {pod["spec"]["containers"][0]["image"] for pod in pods} == {image}
+    assert kube.images(name) == {image}

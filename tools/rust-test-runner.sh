@@ -4,8 +4,14 @@
 set -eu
 [[ $CARGO_PKG_NAME == $PACKAGES ]] || exit 0
 
-# A test with a prerequisite is marked #[ignore]. `make test` provides them all, except a real object store.
-[ "$CARGO_PKG_NAME" = ottla-store ] || set -- "$@" --include-ignored
-
 # Only libtest's unstable output has each test's time. This unlocks it for the test binary, not for the compiler.
-RUSTC_BOOTSTRAP=1 exec "$@" -Z unstable-options --format json --report-time
+export RUSTC_BOOTSTRAP=1
+set -- "$@" -Z unstable-options --format json --report-time
+
+# A test with a prerequisite is marked #[ignore]. `make test` provides them all, except a real object store.
+if [ "$CARGO_PKG_NAME" = ottla-store ]; then
+  "$@" real_server # reports it as skipped, which --skip does not
+  set -- "$@" --skip real_server
+fi
+
+exec "$@" --include-ignored

@@ -62,7 +62,7 @@ await() { # NAME: prints its output and returns its status
 
 fetch_peers() { tests/setup.sh >"$scratch/peers"; }
 images() { BUILT=1 OTTLA_PROFILE=release tools/images.sh "$CARGO_TARGET_DIR" "$VERSION"; }
-previous_releases() { xargs -n 1 tools/previous-release.sh <tests/releases.txt >/dev/null; }
+previous_releases() { xargs tools/previous-release.sh <tests/releases.txt >/dev/null; }
 
 check_prerequisites() {
   if is_pending 'e2e-alone-*' && ! git show --no-patch $(cat tests/releases.txt) -- >/dev/null 2>&1; then

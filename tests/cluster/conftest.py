@@ -6,6 +6,7 @@
 
 import os
 
+import disks
 import network
 import nodes
 import pytest
@@ -51,6 +52,13 @@ def cluster(tmp_path, kind) -> Cluster:
 
 def started(home, kind: str, overrides: dict[str, str] | None = None) -> Cluster:
     return Cluster(home, CLUSTERS[kind](), overrides, elr=ELR, replication=4 if kind.endswith("-rf4") else 3).start()
+
+
+@pytest.fixture
+def disk(tmp_path):
+    """A file system to freeze or throttle."""
+    with disks.mounted(tmp_path, "disk", 2048) as mounted:
+        yield mounted
 
 
 @pytest.fixture

@@ -1,33 +1,27 @@
 """A frozen file system delays only the clients of its own partitions, which move to other brokers if it stays frozen."""
 
 import contextlib
-import socket
+import re
+import select
 import time
-import urllib.request
 from concurrent.futures import ThreadPoolExecutor
 
 import disks
 import faults
 import pytest
-from batches import batch
+from batches import TRANSACTIONAL, batch
 from cluster import BROKER, COMBINED, CONTROLLER, Cluster, Member
+from confluent_kafka import Consumer, TopicPartition
 from nodes import Ottla
-from wire import ask, send
+from traffic import SHORT_LAG, connect, create, fetch, get, produce, produce_errors, produce_request
+from wire import send
 
-STORAGE_ERROR, COORDINATOR_LOAD_IN_PROGRESS, REBALANCE_IN_PROGRESS = 56, 14, 27
-# The stall timeout is half of this.
-SHORT_LAG = {"replica.lag.time.max.ms": "10000"}
-
-
-@pytest.fixture
-def disk(tmp_path):
-    with disks.mounted(tmp_path, "disk", 2048) as mounted:
-        yield mounted
+NOT_LEADER_OR_FOLLOWER, REQUEST_TIMED_OUT, STORAGE_ERROR = 6, 7, 56
 
 
-def one_broker(tmp_path, disk, partitions=1):
-    cluster = Cluster(tmp_path, [Member(1, Ottla)], replication=1, disks={1: disk.path / "data"}).start()
-    cluster.create("t", [[1]] * partitions)
+def one_broker(tmp_path, disk, partitions=1, settings=None):
+    cluster = Cluster(tmp_path, [Member(1, Ottla)], settings, replication=1, disks={1: disk.path / "data"}).start()
+    create(cluster, "t", [[1]] * partitions)
     return cluster
 
 
@@ -42,33 +36,44 @@ def placement(disk, topic, count):
     return frozen, [index for index in range(count) if index not in frozen]
 
 
-def produce(node, topic, partitions, records=None, acks=-1):
-    data = [{"index": index, "records": records or batch(b"small")} for index in partitions]
-    body = {"acks": acks, "timeout_ms": 30_000, "topic_data": [{"name": topic, "partition_data": data}]}
-    response = ask((node.host, node.port), "Produce", 9, body, 60)
-    return [it["error_code"] for it in response["responses"][0]["partition_responses"]]
-
-
-def fetch(node, topic, partitions):
-    wanted = [{"partition": index, "fetch_offset": 0, "partition_max_bytes": 100} for index in partitions]
-    body = {"max_wait_ms": 100, "min_bytes": 1, "topics": [{"topic": topic, "partitions": wanted}]}
-    return ask((node.host, node.port), "Fetch", 12, body, 60)["responses"][0]["partitions"]
-
-
-def get(node, path):
-    with urllib.request.urlopen(f"http://{node.properties['ottla.http.listener']}{path}", timeout=60) as response:
-        return response.read().decode()
-
-
-def until_stalled(cluster, node):
-    stalled = f'ottla_disk_stalled{{logDirectory="{node.data}"}} 1'
+def until_stalled(cluster, node, disk):
+    stalled = f'ottla_disk_stalled{{logDirectory="{disk.path}/data"}} 1'
     cluster.until("the stall is reported", lambda: stalled in get(node, "/metrics"), 3)
+
+
+@contextlib.contextmanager
+def blocked_append(cluster, disk):
+    """Freezes the only broker's disk, with an append to t-0 blocked on it. That append must succeed afterwards."""
+    node = cluster.nodes[1]
+    with connect(node) as connection:
+        with disk.stalled():
+            response = send(connection, *produce_request("t", [0]))
+            until_stalled(cluster, node, disk)
+            yield
+        assert produce_errors(response()) == [0]
+
+
+def is_silent(connections, seconds):
+    return not select.select(connections, [], [], seconds)[0]
+
+
+def answer_after_a_stall(cluster, disk, *request):
+    """Sends a request during a stall, checks that it waits, and returns its response."""
+    with connect(cluster.nodes[1]) as connection:
+        with blocked_append(cluster, disk):
+            response = send(connection, *request)
+            assert is_silent([connection], 1), f"answered during the stall: {response()}"
+        return response()
+
+
+def until_coordinator_loaded(cluster):
+    cluster.until("a coordinator", lambda: cluster.ask("FindCoordinator", 1, {"key": "g"})["error_code"] == 0)
+    cluster.until("it is loaded", lambda: cluster.ask("OffsetFetch", 3, {"group_id": "g", "topics": []})["error_code"] == 0)
 
 
 def joined_member(cluster):
     """Joins a group, and returns the fields that identify the member."""
-    cluster.until("a coordinator", lambda: cluster.ask("FindCoordinator", 1, {"key": "g"})["error_code"] == 0)
-    cluster.until("it is loaded", lambda: cluster.ask("OffsetFetch", 3, {"group_id": "g", "topics": []})["error_code"] == 0)
+    until_coordinator_loaded(cluster)
     protocols = {"protocol_type": "test", "protocols": [{"name": "test", "metadata": b""}]}
     joined = cluster.ask("JoinGroup", 0, {"group_id": "g", "session_timeout_ms": 60_000} | protocols)
     return {"group_id": "g", "generation_id": joined["generation_id"], "member_id": joined["member_id"]}
@@ -91,7 +96,7 @@ def commit_error(response):
 
 
 def commit(cluster, member, offset=1):
-    return commit_error(cluster.ask(*commit_request(member, offset)))
+    return commit_error(cluster.ask(*commit_request(member, offset), seconds=60))
 
 
 def offset_fetch_request():
@@ -105,15 +110,13 @@ def committed(cluster):
 
 
 def send_together(node, queues):
-    """Lets the node find all requests at once, each list of them on its own connection. Returns the responses."""
-    with contextlib.ExitStack() as stack:
-        connections = [stack.enter_context(socket.create_connection((node.host, node.port), 10)) for _ in queues]
-        for connection in connections:
-            send(connection, "ApiVersions", 0, {})()
-        node.pause()
-        pending = [send(connection, *it) for connection, queue in zip(connections, queues, strict=True) for it in queue]
-        node.resume()
-        return [response() for response in pending]
+    """Lets the node find all requests at once. Takes them by connection, and returns their pending responses likewise."""
+    for connection in queues:
+        send(connection, "ApiVersions", 0, {})()
+    node.pause()
+    pending = {connection: [send(connection, *it) for it in queue] for connection, queue in queues.items()}
+    node.resume()
+    return pending
 
 
 def longest_wait(succeeds, seconds):
@@ -150,7 +153,7 @@ def test_the_other_disk_is_served_however_many_clients_wait(tmp_path, disk, repo
     blocked = [lambda at=at: produce(node, "t", [frozen[at % len(frozen)]], records)[0] for at in range(100)]
     unaffected = {
         "produce": lambda: produce(node, "t", healthy[:1], records) == [0],
-        "fetch from both disks": lambda: fetch(node, "t", [*frozen, healthy[1]])[-1]["records"],
+        "fetch from both disks": lambda: all(it["records"] for it in fetch(node, "t", [*frozen, healthy[1]])),
         "/livez": lambda: get(node, "/livez") == "ok\n",
         "/metrics": lambda: "kafka_log_log_size" in get(node, "/metrics"),
     }
@@ -165,7 +168,7 @@ def test_group_heartbeats_and_probes_go_on_while_the_only_disk_is_frozen(tmp_pat
     node, member = cluster.nodes[1], group_member(cluster)
 
     def commit_during_the_stall():
-        until_stalled(cluster, node)
+        until_stalled(cluster, node, disk)
         cluster.until("a coordinator that is not blocked serves reads", lambda: committed(cluster) == -1)
         return commit(cluster, member)
 
@@ -176,7 +179,8 @@ def test_group_heartbeats_and_probes_go_on_while_the_only_disk_is_frozen(tmp_pat
         "/readyz": lambda: get(node, "/readyz") == "ok\n",
     }
     results = freeze(disk, report, [*blocked, commit_during_the_stall], unaffected)
-    assert results == [[0]] * 100 + [COORDINATOR_LOAD_IN_PROGRESS]
+    assert results == [[0]] * 100 + [0]
+    assert committed(cluster) == 1
     assert commit(cluster, member) == 0
 
 
@@ -185,35 +189,121 @@ def test_heartbeats_go_on_while_their_own_coordinator_is_blocked(tmp_path, disk,
     cluster = one_broker(tmp_path, disk)
     member = group_member(cluster)
     unaffected = {"heartbeat": lambda: cluster.ask("Heartbeat", 0, member)["error_code"] == 0}
-    assert freeze(disk, report, [lambda: commit(cluster, member)], unaffected) == [COORDINATOR_LOAD_IN_PROGRESS]
-    cluster.until("a commit succeeds", lambda: commit(cluster, member, 2) == 0)
+    assert freeze(disk, report, [lambda: commit(cluster, member)], unaffected) == [0]
+    assert committed(cluster) == 1
+    assert commit(cluster, member, 2) == 0
     assert committed(cluster) == 2
 
 
 @pytest.mark.fast
-def test_a_blocked_commit_holds_up_no_heartbeat_on_its_own_or_another_connection(tmp_path, disk):
+def test_a_blocked_commit_holds_up_heartbeats_only_on_its_own_connection(tmp_path, disk):
     cluster = one_broker(tmp_path, disk)
-    member = group_member(cluster)
+    node, member = cluster.nodes[1], group_member(cluster)
     beat = ("Heartbeat", 0, member)
-    others, own = [[beat]] * 4, [commit_request(member, 1), beat, commit_request(member, 2), beat]
-    with disk.stalled():
-        responses = send_together(cluster.nodes[1], [*others, own, *others])
-        responses += send_together(cluster.nodes[1], [[offset_fetch_request(), beat]])
-    errors = [it["error_code"] if "error_code" in it else commit_error(it) for it in responses]
-    rejected = [COORDINATOR_LOAD_IN_PROGRESS, 0]
-    assert errors == [0] * 4 + rejected * 2 + [0] * 4 + rejected
-    cluster.until("the coordinator continues", lambda: committed(cluster) is not None)
-    assert committed(cluster) == 1, "the blocked commit completes, and the one after it was never queued"
+    with contextlib.ExitStack() as stack:
+        own, reader, *others = [stack.enter_context(connect(node)) for _ in range(10)]
+        commits = {own: [commit_request(member, 1), beat, commit_request(member, 2), beat]}
+        with disk.stalled():
+            pending = send_together(node, {it: [beat] for it in others[:4]} | commits | {it: [beat] for it in others[4:]})
+            began = time.monotonic()
+            assert [pending[it][0]()["error_code"] for it in others] == [0] * 8
+            assert time.monotonic() - began < 1
+            until_stalled(cluster, node, disk)
+            pending |= send_together(node, {reader: [offset_fetch_request(), beat]})
+            assert is_silent([own, reader], 1), "the commit and the offset fetch must wait"
+        responses = [response() for response in pending[own] + pending[reader]]
+    assert [it["error_code"] if "error_code" in it else commit_error(it) for it in responses] == [0] * 6
+    assert responses[4]["topics"][0]["partitions"][0]["committed_offset"] in (1, 2)
+    assert committed(cluster) == 2
+
+
+@pytest.mark.full
+def test_a_synchronous_commit_of_librdkafka_outlasts_a_pause(tmp_path, disk):
+    cluster = one_broker(tmp_path, disk)
+    until_coordinator_loaded(cluster)
+    settings = {"bootstrap.servers": cluster.bootstrap, "group.id": "g", "enable.auto.commit": False}
+    with contextlib.closing(Consumer(settings)) as consumer, ThreadPoolExecutor() as pool:
+        consumer.commit(offsets=[TopicPartition("t", 0, 1)], asynchronous=False)
+        with disk.stalled():
+            pending = pool.submit(consumer.commit, offsets=[TopicPartition("t", 0, 2)], asynchronous=False)
+            time.sleep(2.5)
+        assert pending.result()[0].error is None
+    assert committed(cluster) == 2
 
 
 @pytest.mark.fast
-def test_a_rebalance_on_a_frozen_disk_fails_with_an_error_that_clients_retry(tmp_path, disk):
+def test_a_rebalance_waits_for_the_disk(tmp_path, disk):
     cluster = one_broker(tmp_path, disk)
-    node, member = cluster.nodes[1], joined_member(cluster)
-    with ThreadPoolExecutor() as pool, disk.stalled():
-        pool.submit(produce, node, "t", [0])
-        until_stalled(cluster, node)
-        assert cluster.ask("SyncGroup", 0, member)["error_code"] == REBALANCE_IN_PROGRESS
+    assert answer_after_a_stall(cluster, disk, "SyncGroup", 0, joined_member(cluster))["error_code"] == 0
+
+
+@pytest.mark.full
+def test_a_transactional_write_waits_for_the_disk(tmp_path, disk):
+    cluster, producer = one_broker(tmp_path, disk), {"transactional_id": "x"}
+
+    def initialized():
+        response = cluster.ask("InitProducerId", 1, {"transactional_id": "x", "transaction_timeout_ms": 60_000})
+        producer.update(producer_id=response["producer_id"], producer_epoch=response["producer_epoch"])
+        return response["error_code"] == 0
+
+    cluster.until("a coordinator", lambda: cluster.ask("FindCoordinator", 1, {"key": "x", "key_type": 1})["error_code"] == 0)
+    cluster.until("a producer ID", initialized)
+    addition = producer | {"topics": [{"name": "t", "partitions": [0]}]}
+    added = cluster.ask("AddPartitionsToTxn", 3, {f"v3_and_below_{name}": value for name, value in addition.items()})
+    assert added["results_by_topic_v3_and_below"][0]["results_by_partition"][0]["partition_error_code"] == 0
+    records = batch(b"x", attributes=TRANSACTIONAL, producer=(producer["producer_id"], producer["producer_epoch"], 0))
+    request = produce_request("t", [0], records, transactional_id="x")
+    assert produce_errors(answer_after_a_stall(cluster, disk, *request)) == [0]
+    assert cluster.ask("EndTxn", 3, producer | {"committed": True})["error_code"] == 0
+
+
+@pytest.mark.full
+def test_deleting_records_waits_for_the_disk(tmp_path, disk):
+    cluster = one_broker(tmp_path, disk)
+    assert produce(cluster.nodes[1], "t", [0]) == [0]
+    body = {"topics": [{"name": "t", "partitions": [{"partition_index": 0, "offset": 1}]}], "timeout_ms": 30_000}
+    (deleted,) = answer_after_a_stall(cluster, disk, "DeleteRecords", 2, body)["topics"][0]["partitions"]
+    assert (deleted["error_code"], deleted["low_watermark"]) == (0, 1)
+    assert cluster.offset("t", 0, -2) == 1
+
+
+@pytest.mark.fast
+def test_readers_do_not_wait_for_a_blocked_append(tmp_path, disk):
+    cluster = one_broker(tmp_path, disk)
+    node = cluster.nodes[1]
+    assert produce(node, "t", [0], batch(b"before")) == [0]
+    with blocked_append(cluster, disk):
+        began = time.monotonic()
+        (fetched,) = fetch(node, "t", [0])
+        assert fetched["error_code"] == 0
+        assert b"before" in fetched["records"]
+        assert (cluster.offset("t", 0, -2), cluster.offset("t", 0, -1)) == (0, 1)
+        assert time.monotonic() - began < 1
+
+
+@pytest.mark.fast
+def test_a_queued_write_fails_at_its_own_timeout(tmp_path, disk):
+    cluster = one_broker(tmp_path, disk)
+    with blocked_append(cluster, disk):
+        began = time.monotonic()
+        assert produce(cluster.nodes[1], "t", [0], timeout_ms=1000) == [REQUEST_TIMED_OUT]
+        assert 0.9 < time.monotonic() - began < 10, "neither at once nor at the stall timeout of 15 s"
+
+
+@pytest.mark.full
+@pytest.mark.parametrize("acks", [0, 1])
+def test_without_a_successor_writes_outlast_the_stall_timeout_in_order(tmp_path, disk, acks):
+    cluster = one_broker(tmp_path, disk, settings=SHORT_LAG)
+    node, values, pending = cluster.nodes[1], [b"<%d>" % it for it in range(14)], []
+    with connect(node) as connection:
+        with blocked_append(cluster, disk):
+            for value in values:
+                pending.append(send(connection, *produce_request("t", [0], batch(value), acks=acks)))
+                time.sleep(0.5)
+        if acks:
+            assert [produce_errors(response()) for response in pending] == [[0]] * len(values)
+        assert produce_errors(send(connection, *produce_request("t", [0]))()) == [0]
+    assert re.findall(rb"<\d+>", fetch(node, "t", [0], partition_max_bytes=disks.MIB)[0]["records"]) == values
 
 
 def three_brokers(tmp_path, first, **more):
@@ -267,3 +357,41 @@ def test_a_disk_that_stays_frozen_hands_over_its_partitions_and_rejoins(tmp_path
         cluster.until("it leads again", lambda: {it.leader for it in cluster.describe("led", 11).values()} == {11})
         assert produce(cluster.nodes[11], "led", range(4)) == [0] * 4
         assert [cluster.offset("led", index, -1) for index in range(4)] == [2] * 4
+
+
+@pytest.mark.full
+def test_a_queued_write_is_rejected_when_another_replica_takes_over(tmp_path, disk):
+    cluster = three_brokers(tmp_path, (), disks={11: disk.path / "data"})
+    create(cluster, "t", [[11, 12, 13]])
+    node = cluster.nodes[11]
+    assert produce(node, "t", [0]) == [0]
+    with ThreadPoolExecutor() as pool, disk.stalled():
+        began = time.monotonic()
+        pool.submit(produce, node, "t", [0])
+        until_stalled(cluster, node, disk)
+        assert produce(node, "t", [0]) == [STORAGE_ERROR]
+        assert 4 < time.monotonic() - began < 25, "after the stall timeout of 5 s, and before the request's 30 s"
+        cluster.until("the handover", lambda: cluster.describe("t", 12)[0].leader in (12, 13), 10)
+
+
+@pytest.mark.full
+def test_a_former_leader_acknowledges_nothing_before_its_metadata_catches_up(tmp_path, disk):
+    cluster = three_brokers(tmp_path, (), disks={11: disk.path / "data"})
+    create(cluster, "t", [[11, 12, 13]])
+    controller, former = cluster.nodes[1], cluster.nodes[11]
+    assert produce(former, "t", [0]) == [0]
+    with ThreadPoolExecutor(11) as pool:
+        with disk.stalled():
+            writes = [pool.submit(produce, former, "t", [0], acks=1)]
+            # The metadata log blocks on this change, so the broker cannot fetch the handover before the controller pauses.
+            topic = {"name": "unrelated", "num_partitions": 1, "replication_factor": 1}
+            cluster.ask("CreateTopics", 5, {"topics": [topic], "timeout_ms": 20_000}, 12, 25)
+            cluster.until("the handover", lambda: cluster.describe("t", 12)[0].leader in (12, 13), 30)
+            controller.pause()
+        for _ in range(10):
+            writes.append(pool.submit(produce, former, "t", [0], acks=1))
+            time.sleep(0.15)
+        controller.resume()
+    errors = [it.result()[0] for it in writes]
+    assert set(errors) <= {NOT_LEADER_OR_FOLLOWER, STORAGE_ERROR}, f"the new leader has none of these records: {errors}"
+    cluster.until("it rejoins", lambda: 11 in cluster.describe("t", 12)[0].isr, 60)

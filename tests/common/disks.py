@@ -12,6 +12,9 @@ MIB = 1 << 20
 EXT4_IOC_SHUTDOWN, NO_LOG_FLUSH = 0x8004587D, 2
 # _IOWR('X', 119, int) and the one after: whoever writes waits from the one to the other.
 FIFREEZE, FITHAW = 0xC0045877, 0xC0045878
+CGROUPS = Path("/sys/fs/cgroup")
+# The limits of `io.max` in cgroup v2, and their names in v1.
+V1_LIMITS = {"rbps": "read_bps", "wbps": "write_bps", "riops": "read_iops", "wiops": "write_iops"}
 
 
 class Disk:
@@ -42,6 +45,31 @@ class Disk:
             yield
         finally:
             self._ask(FITHAW, 0)
+
+    @contextlib.contextmanager
+    def throttled(self, pid: int, **limits: int):
+        """Limits the bytes (`rbps`, `wbps`) or operations (`riops`, `wiops`) per second of one process on this disk.
+        Under cgroup v1, writes count only if the process syncs them itself."""
+        number = self.path.stat().st_dev
+        device = f"{os.major(number)}:{os.minor(number)}"
+        with io_cgroup(pid) as group:
+            try:
+                for name, value in limits.items():
+                    set_io_limit(group, device, name, value)
+                yield
+            finally:
+                # Releases the I/O that is still queued.
+                for name in limits:
+                    set_io_limit(group, device, name, None)
+
+    def evict(self, pattern: str) -> None:
+        """Drops the matching files from the page cache."""
+        paths = list(self.path.glob(pattern))
+        assert paths, f"no file matches {pattern}"
+        for path in paths:
+            with path.open("rb") as file:
+                os.fsync(file.fileno())
+                os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
 
     def fill(self) -> Path:
         """No byte is left. The file that holds them; again where something was freed meanwhile."""
@@ -74,6 +102,33 @@ def mounted(home: Path, name: str, mib: int):
         yield disk
     finally:
         disk.unmount("-l")
+
+
+@contextlib.contextmanager
+def io_cgroup(pid: int):
+    """Moves a process into a new cgroup with the I/O controller, and back at the end."""
+    memberships = dict(line.split(":", 2)[1:] for line in Path(f"/proc/{pid}/cgroup").read_text().splitlines())
+    controller = "blkio" if "blkio" in memberships else ""
+    root = CGROUPS / controller
+    if not controller and "io" not in (root / "cgroup.subtree_control").read_text().split():
+        (root / "cgroup.subtree_control").write_text("+io")
+    origin, group = root / memberships[controller].lstrip("/"), root / f"ottla-test-{pid}"
+    group.mkdir()
+    try:
+        (group / "cgroup.procs").write_text(str(pid))
+        yield group
+    finally:
+        with contextlib.suppress(ProcessLookupError):
+            # A container without a cgroup namespace has its own cgroup mounted as the root.
+            ((origin if origin.exists() else root) / "cgroup.procs").write_text(str(pid))
+        group.rmdir()
+
+
+def set_io_limit(group: Path, device: str, name: str, value: int | None) -> None:
+    if (group / "io.max").exists():
+        (group / "io.max").write_text(f"{device} {name}={value or 'max'}")
+    else:
+        (group / f"blkio.throttle.{V1_LIMITS[name]}_device").write_text(f"{device} {value or 0}")
 
 
 def run(*command: str) -> None:

@@ -108,8 +108,8 @@ fn look(log: &Log, damaged: bool) {
         offset = slice.next_offset;
     }
     for at in [0, 1, 1_000, NOW.0, i64::MAX] {
-        let _ = log.offset_for_timestamp(TimestampMs(at));
+        let _ = log.view().offset_for_timestamp(TimestampMs(at));
     }
-    let _ = log.offset_of_max_timestamp();
+    let _ = log.view().offset_of_max_timestamp();
     let _ = log.aborted_transactions(log.start_offset(), Offset::MAX);
 }

@@ -43,7 +43,7 @@ pub(super) fn load(broker: &Broker) -> LoadReport {
     }
     let (replicas, all_fit) = fitting(replicas, 2 * ROOM);
     let directories = broker.partitions.directories();
-    let working: Vec<_> = directories.iter().filter(|it| !it.is_offline() && !it.is_stalled()).collect();
+    let working: Vec<_> = directories.iter().filter(|it| !it.is_offline() && !it.is_paused()).collect();
     let by_device: BTreeMap<_, _> = working.iter().map(|it| (it.file_system().device(), it.path())).collect();
     let space = |path: &&Path| {
         let (total, usable) = crate::api::describe_log_dirs::space(path)?;

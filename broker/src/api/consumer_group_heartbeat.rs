@@ -65,7 +65,7 @@ async fn beat(
     let decided = broker
         .groups
         .decide(&request.group_id, move |shard, turn| Ok(shard.consumer_heartbeat(&id, heartbeat, turn)));
-    Ok(broker.groups.unless_stalled(&request.group_id, decided).await??)
+    Ok(broker.groups.until_handover(&request.group_id, decided).await??)
 }
 
 fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), Refused> {

@@ -42,7 +42,7 @@ pub async fn handle(
         for (index, offset) in offsets {
             let start = match refused {
                 Some(code) => Err(code),
-                None => delete(broker, &name, index, offset).await,
+                None => delete(broker, &name, index, offset, deadline).await,
             };
             moved.extend(start.and_then(|_| broker.find_partition(&name, index)));
             partitions.push(row(index, start));
@@ -76,15 +76,25 @@ fn refusal(broker: &Broker, context: &RequestContext, topic: &Str) -> Option<Err
     }
 }
 
-async fn delete(broker: &Broker, topic: &Str, index: i32, offset: i64) -> Result<Offset, ErrorCode> {
+async fn delete(
+    broker: &Broker,
+    topic: &Str,
+    index: i32,
+    offset: i64,
+    deadline: tokio::time::Instant,
+) -> Result<Offset, ErrorCode> {
     if is_internal(topic) && broker.image().partition(topic, index).is_some() {
         return Err(ErrorCode::InvalidTopicException);
     }
     let partition = broker.find_partition(topic, index)?;
     let before = (offset != HIGH_WATERMARK).then_some(Offset(offset));
-    let directory = partition.directory();
-    let _permit = directory.write_permit(false, || true).await.ok_or(ErrorCode::KafkaStorageError)?;
-    partition.context().run_appends(|| partition.delete_records(before)).map_err(|error| error.code())
+
+    let gives_up = || partition.has_other_leader() || deadline <= tokio::time::Instant::now();
+    match partition.run_when_unlocked(gives_up, move |it| it.delete_records(before)).await {
+        Some(deleted) => deleted.map_err(|error| error.code()),
+        None if partition.has_other_leader() => Err(ErrorCode::NotLeaderOrFollower),
+        None => Err(ErrorCode::RequestTimedOut),
+    }
 }
 
 /// Waits until no live replica has records below `start`.

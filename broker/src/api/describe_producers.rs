@@ -24,14 +24,14 @@ pub async fn handle(
     let mut topics = Vec::with_capacity(request.topics.len());
     for topic in request.topics {
         let refused = refusal(broker, context, &topic.name);
-        let describe = |index: &i32| {
+        let mut partitions = Vec::with_capacity(topic.partition_indexes.len());
+        for index in &topic.partition_indexes {
             let found = match &refused {
                 Some(refusal) => Err(refusal.clone()),
-                None => producers(broker, &topic.name, *index).map_err(|code| (code, None)),
+                None => producers(broker, &topic.name, *index).await.map_err(|code| (code, None)),
             };
-            row(*index, found)
-        };
-        let partitions = topic.partition_indexes.iter().map(describe).collect();
+            partitions.push(row(*index, found));
+        }
         topics.push(TopicResponse { name: topic.name, partitions, ..Default::default() });
     }
     DescribeProducersResponse { topics, ..Default::default() }
@@ -51,9 +51,10 @@ fn refusal(broker: &Broker, context: &RequestContext, topic: &Str) -> Option<Ref
     Some((code, Some(Str::from(code.to_string()))))
 }
 
-fn producers(broker: &Broker, topic: &Str, index: i32) -> Result<Vec<ActiveProducer>, ErrorCode> {
+async fn producers(broker: &Broker, topic: &Str, index: i32) -> Result<Vec<ActiveProducer>, ErrorCode> {
     let partition = broker.find_partition(topic, index)?;
-    partition.active_producers().map_err(|error| error.code())
+    let producers = partition.run_when_unlocked(|| partition.is_handed_over(), |it| it.active_producers());
+    producers.await.ok_or(ErrorCode::KafkaStorageError)?.map_err(|error| error.code())
 }
 
 fn row(partition_index: i32, found: Result<Vec<ActiveProducer>, Refusal>) -> PartitionResponse {

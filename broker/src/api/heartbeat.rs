@@ -40,7 +40,7 @@ async fn beat(
         let from = Identity { member_id: &member_id, instance_id: group_instance_id.as_ref() };
         reply.send(shard.heartbeat(&group, from, generation_id, turn));
     });
-    match broker.groups.unless_stalled(&request.group_id, answer).await {
+    match broker.groups.unless_blocked(&request.group_id, answer).await {
         // All sessions start anew once the group is loaded, so no heartbeat is missed now.
         Err(ErrorCode::CoordinatorLoadInProgress) => Ok(()),
         answer => answer,

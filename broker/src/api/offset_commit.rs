@@ -36,7 +36,8 @@ pub async fn handle(
 ) -> OffsetCommitResponse {
     let write = |commit: Commit| async {
         let group = commit.group.clone();
-        broker.groups.decide_unless_stalled(&group, |shard, turn| shard.commit(commit, turn)).await
+        let committed = broker.groups.decide(&group, |shard, turn| shard.commit(commit, turn));
+        broker.groups.until_handover(&group, committed).await
     };
     examine_and_write(broker, context, request, context.api_version >= TOPIC_IDS, write).await
 }

@@ -120,10 +120,8 @@ async fn ask(
     let (member_id, member_epoch) = (request.member_id.as_ref().map(owned), request.member_epoch);
     let fetch = Fetch { group: group.clone(), member_id, member_epoch, topics, require_stable };
     let log = require_stable.then(|| broker.groups.log_of(&group));
-    let fetched = broker
-        .groups
-        .read_unless_blocked(&group, move |shard, turn, reply| shard.fetch(&fetch, reply, turn))
-        .await?;
+    let fetched = broker.groups.ask(&group, move |shard, turn, reply| shard.fetch(&fetch, reply, turn));
+    let fetched = broker.groups.until_handover(&group, fetched).await?;
     if let Some(log) = log {
         // With an old offset, an application would process again what it has committed.
         broker.leadership_check.confirm(log).await?;

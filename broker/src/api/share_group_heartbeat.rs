@@ -95,7 +95,7 @@ async fn beat(
     let decided = broker
         .groups
         .decide(&request.group_id, move |shard, turn| Ok(shard.share_heartbeat(&id, heartbeat, turn)));
-    let (beat, initialisation) = broker.groups.unless_stalled(&request.group_id, decided).await??;
+    let (beat, initialisation) = broker.groups.until_handover(&request.group_id, decided).await??;
     if let Some(asked) = initialisation {
         let (broker, group) = (Arc::clone(broker), owned(&request.group_id));
         tokio::spawn(async move { drop(initialise(&broker, &group, asked).await) });

@@ -60,7 +60,7 @@ async fn beat(broker: &Broker, context: &RequestContext, request: &Request) -> R
     let decided = broker
         .groups
         .decide(&request.group_id, move |shard, turn| Ok(shard.streams_heartbeat(&id, heartbeat, turn)));
-    Ok(broker.groups.unless_stalled(&request.group_id, decided).await??)
+    Ok(broker.groups.until_handover(&request.group_id, decided).await??)
 }
 
 fn check(request: &Request) -> Result<(), Refused> {

@@ -75,7 +75,7 @@ async fn write(
         turn.in_transaction(writer);
         shard.commit(commit, turn)
     });
-    fates.await
+    broker.groups.until_handover(&request.group_id, fates).await
 }
 
 /// Asks the coordinator of the transaction, unless the group's partition is in it already.
@@ -87,7 +87,11 @@ async fn verify(
     let index = broker.groups.partition_for(&request.group_id).ok_or(ErrorCode::NotCoordinator)?;
     let partition = broker.partitions.find(OFFSETS_TOPIC, index).ok_or(ErrorCode::NotCoordinator)?;
     let (id, epoch, adds) = (request.producer_id, request.producer_epoch, context.api_version >= ADDS_FROM);
-    let guard = partition.begin_verification(id, epoch, NO_SEQUENCE, adds, clock::now());
+    let guard = partition.run_when_unlocked(
+        || partition.has_other_leader(),
+        move |it| it.begin_verification(id, epoch, NO_SEQUENCE, adds, clock::now()),
+    );
+    let guard = guard.await.ok_or(ErrorCode::NotCoordinator)?;
     let guard = guard.map_err(|error| unverified(error.code()))?;
     if guard.is_none() || !broker.verifier.asks(!adds) {
         return Ok(guard);

@@ -171,7 +171,7 @@ async fn append(
     is_current: impl Fn(i32) -> bool + Send + 'static,
 ) -> ErrorCode {
     let appended = partition
-        .append_unless_stalled(move |it| it.append_marker_if(marker, &is_current, clock::now()))
+        .append_unless_blocked(move |it| it.append_marker_if(marker, &is_current, clock::now()))
         .await;
     let replicated = match appended {
         Ok(appended) => {

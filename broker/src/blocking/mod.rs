@@ -73,15 +73,6 @@ fn multi_thread_runtime() -> Option<Handle> {
     Handle::try_current().ok().filter(|runtime| runtime.runtime_flavor() == RuntimeFlavor::MultiThread)
 }
 
-/// Runs a wait of less than a second: [`in_place`], unless many threads wait like that already.
-pub fn bounded_wait<R>(wait: impl FnOnce() -> R) -> R {
-    static WAITERS: Semaphore = Semaphore::const_new(64);
-    match WAITERS.try_acquire() {
-        Ok(_permit) => in_place(wait),
-        Err(_) => wait(),
-    }
-}
-
 /// Runs a write to the page cache, which takes microseconds unless the disk stalls. Up to half of the worker
 /// threads skip the cost of [`in_place`], so the other half keeps serving during a stall.
 pub fn short_write<R>(write: impl FnOnce() -> R) -> R {
@@ -170,6 +161,21 @@ async fn run<R: Send + 'static>(
 /// The node is stopping, or it panicked.
 pub async fn permitted<R: Send + 'static>(work: impl FnOnce() -> R + Send + 'static) -> io::Result<R> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)
+}
+
+/// Runs work that keeps `permit` until it ends, even if the caller stops waiting for it.
+///
+/// # Errors
+/// The node is stopping, or it panicked.
+pub async fn holding<R: Send + 'static>(
+    permit: impl Send + 'static,
+    work: impl FnOnce() -> R + Send + 'static,
+) -> io::Result<R> {
+    permitted(move || {
+        let _permit = permit;
+        work()
+    })
+    .await
 }
 
 /// Reads the bytes `from..to`, which brings them into the page cache.

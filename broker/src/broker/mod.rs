@@ -220,7 +220,7 @@ impl Broker {
     pub(crate) fn apply_delayed(&self) {
         let image = self.image();
         self.partitions.create_missing(&image, clock::now());
-        self.partitions.apply_deferred(&image);
+        self.partitions.forget_applied_updates();
         self.replication.apply(&MetadataImage::empty(image.cluster_id.clone()), &image);
         self.groups.apply(&image, &self.partitions);
         self.transactions.apply(&image, &self.partitions);

@@ -32,11 +32,6 @@ impl PartitionLog {
     fn write(&self, append: impl FnOnce() -> Result<Appended, ProduceError>) -> Result<i64, ErrorCode> {
         // After another leader, the log may lack records on which the decision rests.
         self.committed().ok_or(ErrorCode::NotCoordinator)?;
-        // A blocked write would hold up the heartbeats of all groups in this partition. The error is that of
-        // a full disk, for the same reason.
-        if self.partition.is_stalled() {
-            return Err(ErrorCode::CoordinatorLoadInProgress);
-        }
         let appended = self.partition.context().run_coordinator_appends(append);
         Ok(appended.map_err(|error| self.refused(&error))?.last_offset.0 + 1)
     }
@@ -78,7 +73,7 @@ impl StateLog for PartitionLog {
     }
 
     fn delete_before(&self, offset: i64) {
-        if self.partition.is_stalled() {
+        if self.partition.is_paused() {
             return;
         }
         let delete = || self.partition.delete_records(Some(Offset(offset)));

@@ -222,7 +222,7 @@ async fn a_blocked_write_does_not_hold_up_the_client_that_was_answered_before_it
         .await;
     assert_the_woken_task_runs(async move { deleting.delete_before(1) }).await;
     assert_the_woken_task_runs(async move {
-        let marker = partition.append_unless_stalled(|_| Err(ProduceError::NotLeader)).await;
+        let marker = partition.append_unless_blocked(|_| Err(ProduceError::NotLeader)).await;
         assert!(matches!(marker, Err(ProduceError::NotLeader)));
     })
     .await;

@@ -52,7 +52,7 @@ pub struct Wanted {
 }
 
 /// A partition to read, after its lookup and authorization.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct FetchTarget {
     /// What the client wants of it.
     pub wanted: Wanted,

@@ -1,4 +1,4 @@
-//! Watches the log directories for stalls, and reports unresponsive ones to the controller (decision 34). It
+//! Watches the log directories for stalls, and reports stalled ones to the controller (decision 34). It
 //! runs on the control runtime, which never waits for a log directory.
 
 use std::sync::Arc;
@@ -22,8 +22,8 @@ pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle) {
                 // If the blocked worker was the last to poll the sockets, no other does until it is woken.
                 workers.spawn(async {});
             }
-            let unresponsive = directories.iter().filter(|it| it.is_unresponsive());
-            broker.lifecycle.set_stalled_directories(unresponsive.map(|it| it.id()).collect());
+            let stalled = directories.iter().filter(|it| it.is_stalled());
+            broker.lifecycle.set_stalled_directories(stalled.map(|it| it.id()).collect());
             broker.partitions.check_deferred();
         }
     };
@@ -31,12 +31,12 @@ pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle) {
 }
 
 fn tick(directory: &LogDirectory, timeout: Duration) {
-    let was_unresponsive = directory.is_unresponsive();
-    directory.stalls().tick(timeout);
-    match (was_unresponsive, directory.is_unresponsive()) {
+    let was_stalled = directory.is_stalled();
+    directory.stalls().tick(timeout, || sectors_written(directory.file_system().device()));
+    match (was_stalled, directory.is_stalled()) {
         (false, true) => error!(
             directory = %directory.path().display(), ?timeout,
-            "log directory is stalled: a write has not completed within the timeout. Asking the controller to \
+            "log directory is stalled: its writes made no progress within the timeout. Asking the controller to \
              move its partitions' leadership to other in-sync replicas. Check the disk (see \
              docs/operations/failures.md#a-disk-stalls)"
         ),
@@ -46,4 +46,12 @@ fn tick(directory: &LogDirectory, timeout: Duration) {
         ),
         _ => {}
     }
+}
+
+/// The kernel's count for a block device. Network and virtual file systems have none, and it stays 0 if the
+/// device's statistics are off.
+fn sectors_written(device: u64) -> Option<u64> {
+    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let fields = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
+    fields.split_whitespace().nth(6)?.parse().ok().filter(|sectors| *sectors > 0)
 }

@@ -56,11 +56,11 @@ impl DueWork {
         let queued = std::mem::take(&mut *self.queues.of(task).lock());
         queued.into_iter().filter_map(|partition| partition.upgrade()).filter(move |partition| {
             partition.due.is_queued.of(task).store(false, Ordering::SeqCst);
-            let is_stalled = partition.is_stalled();
-            if is_stalled {
+            let is_paused = partition.is_paused();
+            if is_paused {
                 partition.mark_due(task);
             }
-            !is_stalled
+            !is_paused
         })
     }
 

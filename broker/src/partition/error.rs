@@ -24,9 +24,15 @@ pub enum PartitionError {
     /// The log directory is offline, or the log failed right now.
     #[error("storage error: {0}")]
     Storage(String),
-    /// The log is locked by a write that waits for the disk.
-    #[error("the partition's log is waiting for a stalled disk; retry the request")]
+    /// The disk is stalled, and another replica takes over.
+    #[error("the partition's disk is stalled; retry the request with the new leader")]
     Stalled,
+    /// The read must be repeated on a thread that may wait for the disk. Clients never see this.
+    #[error("the read needs the disk")]
+    NeedsDisk,
+    /// The read must be repeated with a newer view of the log. Clients never see this.
+    #[error("the log changed during the read")]
+    Outdated,
     /// The records on disk are damaged.
     #[error("{0}")]
     Corrupt(String),
@@ -53,7 +59,9 @@ impl PartitionError {
             Self::RemotePending | Self::RemoteNotReady => ErrorCode::ReplicaNotAvailable,
             Self::Compacted => ErrorCode::PolicyViolation,
             Self::Corrupt(_) => ErrorCode::CorruptMessage,
-            Self::Storage(_) | Self::Stalled => ErrorCode::KafkaStorageError,
+            Self::Storage(_) | Self::Stalled | Self::NeedsDisk | Self::Outdated => {
+                ErrorCode::KafkaStorageError
+            }
         }
     }
 }
@@ -68,6 +76,8 @@ impl From<ReadError> for PartitionError {
     fn from(error: ReadError) -> Self {
         match error {
             ReadError::OffsetOutOfRange { offset, .. } => Self::OffsetOutOfRange(offset),
+            ReadError::NeedsDisk => Self::NeedsDisk,
+            ReadError::Outdated => Self::Outdated,
             other => Self::Storage(other.to_string()),
         }
     }
@@ -105,6 +115,12 @@ pub enum ProduceError {
     /// The log directory's disk completes no writes.
     #[error("the partition's disk is stalled, so the batch was not written; retry the request")]
     Stalled,
+    /// The request's timeout ended while it waited for the log.
+    #[error("the request timed out waiting for the partition's disk, so the batch was not written; retry it")]
+    TimedOut,
+    /// The append must be repeated on a thread that may wait for the disk. Clients never see this.
+    #[error("the append would wait for the disk")]
+    WouldBlock,
     /// The disk is full up to what is kept back.
     #[error("disk is full: the last {reserve} bytes are reserved (ottla.disk.reserve.bytes)")]
     NoSpace {
@@ -120,6 +136,7 @@ impl ProduceError {
             Self::NotLeader => ErrorCode::NotLeaderOrFollower,
             Self::NotEnoughReplicas { .. } | Self::Unverified => ErrorCode::NotEnoughReplicas,
             Self::NotEnoughReplicasAfterAppend => ErrorCode::NotEnoughReplicasAfterAppend,
+            Self::TimedOut | Self::WouldBlock => ErrorCode::RequestTimedOut,
             Self::Offline | Self::Stalled | Self::NoSpace { .. } => ErrorCode::KafkaStorageError,
             Self::Append(error) => ErrorCode::try_from(error.code()).unwrap_or(ErrorCode::UnknownServerError),
         }

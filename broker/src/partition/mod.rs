@@ -23,15 +23,15 @@ mod tests;
 
 pub use context::{BrokerContext, Work};
 pub use directory::{
-    Checkpoints, DiskState, LogDirectory, Opening, STALL_TICK, StallDetector, flush_together,
+    Checkpoints, DiskState, LogDirectory, Opening, STALL_TICK, StallDetector, WriteKind, flush_together,
 };
 pub use error::{PartitionError, ProduceError};
 pub use proposals::{Answer, IsrChangeCounts, IsrChanges, IsrProposals, Proposal};
 pub use replica::{
-    ChangeFeed, FollowError, FollowerError, FollowerFetch, FollowerPosition, Isolation, LastFetchTime,
-    LeaderBounds, LeaderEnd, Leadership, MAX_REMOTE_BYTES, NO_BROKER_EPOCH, Partition, PartitionReader, Read,
-    ReadableReplica, RemoteFetch, RemoteSlice, RemoteTier, Replicas, RequiredAcks, Subscription, Throttled,
-    Waiter, WakeupCount,
+    AppendMode, ChangeFeed, FollowError, FollowerError, FollowerFetch, FollowerPosition, Isolation,
+    LastFetchTime, LeaderBounds, LeaderEnd, Leadership, MAX_REMOTE_BYTES, NO_BROKER_EPOCH, Partition,
+    PartitionReader, Read, ReadableReplica, RemoteFetch, RemoteSlice, RemoteTier, Replicas, RequiredAcks,
+    Subscription, Throttled, Verification, Waiter, WakeupCount,
 };
 pub(crate) use replica_manager::{Assigner, BackgroundTask, topic_config};
 pub use replica_manager::{FutureReplica, MoveError, MoveMetrics, Placement, ReplicaManager};

@@ -461,7 +461,7 @@ fn who_leads_as_before_is_not_waited_for_while_its_log_is_cut() {
     let same = Arc::clone(&partition);
     let while_it_is_cut = |_: &mut ottla_log::Log| {
         std::thread::spawn(move || {
-            same.set_leadership((*same.leadership()).clone());
+            same.update(None, (*same.leadership()).clone());
             told.send(()).unwrap();
         });
         done.recv_timeout(std::time::Duration::from_secs(20)).unwrap();

@@ -52,7 +52,14 @@ impl ServedFetch {
     }
 
     fn read_targets(&self, targets: &[FetchTarget]) -> Reading {
-        reading::pass(&self.context, |_, _| None, targets, &self.pending.limits, None)
+        let (mut reading, mut access) = (reading::Reading::of(targets), reading::DiskAccess::None);
+        loop {
+            let rows = targets.iter().skip(reading.answers.len()).map(|target| (target, None));
+            match reading::pass(&mut reading, rows, &self.pending.limits, access) {
+                Some(device) => access = reading::DiskAccess::Device(device),
+                None => return reading,
+            }
+        }
     }
 
     /// Whether the client has sent a later request in this session.

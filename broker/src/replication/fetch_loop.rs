@@ -116,7 +116,7 @@ impl FetchLoop {
     /// The next thing to do. Leaders know by `broker_epoch` which start of this broker fetches.
     pub(crate) fn turn(&mut self, broker_epoch: i64, now: Millis) -> Output {
         self.deadline = None;
-        if self.directory.as_ref().is_some_and(|it| it.is_unresponsive()) {
+        if self.directory.as_ref().is_some_and(|it| it.is_stalled()) {
             self.deadline = Some(now.plus(STALL_BACKOFF_MS));
             return Output::Wait;
         }

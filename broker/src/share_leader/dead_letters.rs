@@ -167,7 +167,7 @@ impl Sharing {
         let here = self.partitions.find(topic, partition).ok_or(ErrorCode::NotLeaderOrFollower)?;
         let epoch = LeaderEpoch(here.leadership().epoch);
         let append = here
-            .append_unless_stalled(|it| it.append(batch, Origin::Client, RequiredAcks::All, clock::now()));
+            .append_unless_blocked(|it| it.append(batch, Origin::Client, RequiredAcks::All, clock::now()));
         let appended = append.await.map_err(|it| it.code())?;
         here.wait_committed_under(epoch, appended.last_offset.plus(1)).await.map_err(|it| it.code())
     }

@@ -89,7 +89,7 @@ impl Hosted {
         (next < self.readable_end(limits)?).then_some(next)
     }
 
-    /// The offset below which the group may read. `None` while the log is blocked.
+    /// The offset below which the group may read. `None` if the log is closed or offline.
     pub(super) fn readable_end(&self, limits: &Limits) -> Option<i64> {
         let end = if limits.reads_committed {
             self.partition.reader().ok()?.last_stable_offset()
@@ -107,13 +107,12 @@ impl Hosted {
         (max_bytes, min_one): (usize, bool),
         take: impl FnOnce(Read) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
-        self.partition.reader().map(drop).map_err(|error| error.code())?;
         let (partition, isolation) = (Arc::clone(&self.partition), isolation(limits));
         let max_bytes =
             if partition.is_remote(Offset(from)) { max_bytes.min(REMOTE_BYTES) } else { max_bytes };
         let read = move || {
             // Finds damage, which the read reports.
-            drop(partition.lookup(Offset(from)).map(|lookup| lookup.run(max_bytes)));
+            drop(partition.reader().map(|reader| reader.look_up(Offset(from), max_bytes)));
             match partition.read(Offset(from), max_bytes, isolation, min_one) {
                 Ok(read) => take(read).map(Ok),
                 Err(PartitionError::OffsetOutOfRange(_)) => Ok(Ok(T::default())),

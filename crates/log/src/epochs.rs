@@ -24,7 +24,8 @@ pub struct EpochStart {
 pub(crate) struct Epochs {
     path: PathBuf,
     disk: Arc<dyn Disk>,
-    entries: Vec<EpochStart>,
+    /// Shared with views, and copied on a change.
+    entries: Arc<Vec<EpochStart>>,
     written: Vec<EpochStart>,
     staged: bool,
 }
@@ -46,7 +47,8 @@ impl Epochs {
             other => other?,
         };
         let written = read.unwrap_or_default();
-        let mut epochs = Self { path, disk, entries: Vec::new(), written: written.clone(), staged: false };
+        let mut epochs =
+            Self { path, disk, entries: Arc::default(), written: written.clone(), staged: false };
         written.into_iter().for_each(|entry| epochs.note(entry.epoch, entry.start));
         Ok(epochs)
     }
@@ -64,17 +66,17 @@ impl Epochs {
             last.epoch > epoch || last.start > start || (last.start == start && last.epoch != epoch)
         };
         while self.last().is_some_and(conflicts) {
-            self.entries.pop();
+            Arc::make_mut(&mut self.entries).pop();
         }
         if self.last().is_some_and(|last| last.epoch == epoch) {
             return;
         }
-        self.entries.push(EpochStart { epoch, start });
+        Arc::make_mut(&mut self.entries).push(EpochStart { epoch, start });
     }
 
     /// Replaces the file, durably, if the epochs changed since it was written.
     pub(crate) fn save(&mut self) -> Result<(), LogError> {
-        if self.entries == self.written && !self.staged {
+        if *self.entries == self.written && !self.staged {
             return Ok(());
         }
         let text = render(&self.entries);
@@ -104,7 +106,7 @@ impl Epochs {
     /// Writes the new content beside the file, if the epochs changed. The caller makes it durable and then
     /// calls [`Epochs::publish`].
     pub(crate) fn stage(&mut self) -> Result<(), LogError> {
-        if self.entries == self.written {
+        if *self.entries == self.written {
             return Ok(());
         }
         checkpoint::stage(&*self.disk, &self.path, render(&self.entries).as_bytes())?;
@@ -131,7 +133,7 @@ impl Epochs {
     /// Puts older epochs before the known ones, in memory.
     pub(crate) fn prepend(&mut self, older: &[EpochStart]) {
         let known = std::mem::take(&mut self.entries);
-        older.iter().chain(&known).for_each(|entry| self.note(entry.epoch, entry.start));
+        older.iter().chain(known.iter()).for_each(|entry| self.note(entry.epoch, entry.start));
     }
 
     /// Newest epoch.
@@ -149,18 +151,12 @@ impl Epochs {
     ///
     /// For an epoch older than all known ones this is that epoch itself, and the start of the oldest.
     pub(crate) fn end_of(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
-        if self.last()?.epoch == epoch {
-            return Some((epoch, log_end));
-        }
-        let after = self.entries.iter().position(|entry| entry.epoch > epoch)?;
-        let end = self.entries.get(after)?.start;
-        let floor = after.checked_sub(1).and_then(|at| self.entries.get(at));
-        Some((floor.map_or(epoch, |entry| entry.epoch), end))
+        end_of(&self.entries, epoch, log_end)
     }
 
     /// Epoch of the batch at `offset`.
     pub(crate) fn at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.entries.iter().rev().find(|entry| entry.start <= offset).map(|entry| entry.epoch)
+        at(&self.entries, offset)
     }
 
     /// The epochs of the offsets in `from..to`. None of them starts below `from`.
@@ -172,15 +168,15 @@ impl Epochs {
 
     /// Drops what begins at or after `end`.
     pub(crate) fn truncate_from_end(&mut self, end: Offset) {
-        self.entries.retain(|entry| entry.start < end);
+        Arc::make_mut(&mut self.entries).retain(|entry| entry.start < end);
     }
 
     /// Lets the oldest remaining epoch begin at `start`.
     pub(crate) fn truncate_from_start(&mut self, start: Offset) {
         let below = self.entries.iter().take_while(|entry| entry.start <= start).count();
         if let Some(floor) = below.checked_sub(1) {
-            self.entries.drain(..floor);
-            if let Some(first) = self.entries.first_mut() {
+            Arc::make_mut(&mut self.entries).drain(..floor);
+            if let Some(first) = Arc::make_mut(&mut self.entries).first_mut() {
                 first.start = start;
             }
         }
@@ -196,6 +192,32 @@ impl Epochs {
     pub(crate) fn entries(&self) -> &[EpochStart] {
         &self.entries
     }
+
+    /// The same, for a view of the log.
+    pub(crate) fn shared(&self) -> Arc<Vec<EpochStart>> {
+        Arc::clone(&self.entries)
+    }
+}
+
+/// See [`Epochs::end_of`].
+pub(crate) fn end_of(
+    entries: &[EpochStart],
+    epoch: LeaderEpoch,
+    log_end: Offset,
+) -> Option<(LeaderEpoch, Offset)> {
+    if entries.last()?.epoch == epoch {
+        return Some((epoch, log_end));
+    }
+
+    let after = entries.iter().position(|entry| entry.epoch > epoch)?;
+    let end = entries.get(after)?.start;
+    let floor = after.checked_sub(1).and_then(|at| entries.get(at));
+    Some((floor.map_or(epoch, |entry| entry.epoch), end))
+}
+
+/// Epoch of the batch at `offset`.
+pub(crate) fn at(entries: &[EpochStart], offset: Offset) -> Option<LeaderEpoch> {
+    entries.iter().rev().find(|entry| entry.start <= offset).map(|entry| entry.epoch)
 }
 
 pub(crate) fn render(entries: &[EpochStart]) -> String {

@@ -56,6 +56,12 @@ impl LogError {
         matches!(self, Self::NoSpace { .. })
     }
 
+    /// Whether an index is damaged or missing, so that its segment must be searched without it.
+    pub(crate) fn is_unusable_index(&self) -> bool {
+        matches!(self, Self::Corrupt { .. })
+            || matches!(self, Self::Io { source, .. } if source.kind() == io::ErrorKind::NotFound)
+    }
+
     /// Wraps the error of a sync. What is on disk is unknown then, so even a full disk is not
     /// [`LogError::NoSpace`].
     pub(crate) fn sync(path: impl Into<PathBuf>, source: io::Error) -> Self {
@@ -233,6 +239,12 @@ pub enum ReadError {
         /// Log end offset.
         end: Offset,
     },
+    /// The read needs files, and was not allowed to wait for the disk.
+    #[error("the records must be looked up on the disk; retry the read with file access")]
+    NeedsDisk,
+    /// A segment was truncated, replaced or deleted after the view was taken.
+    #[error("the log changed during the read; retry it")]
+    Outdated,
     /// The log itself failed.
     #[error(transparent)]
     Log(#[from] LogError),
@@ -244,7 +256,7 @@ impl ReadError {
     pub fn error_code(&self) -> ErrorCode {
         match self {
             Self::OffsetOutOfRange { .. } => ErrorCode::OffsetOutOfRange,
-            Self::Log(_) => ErrorCode::KafkaStorageError,
+            Self::NeedsDisk | Self::Outdated | Self::Log(_) => ErrorCode::KafkaStorageError,
         }
     }
 

@@ -3,6 +3,7 @@
 //! Synchronous, without a clock: the time is a parameter. All file access goes through [`disk::Disk`].
 //!
 //! - [`Log`] is what others use; `segment` and `index` are the files it is made of.
+//! - [`LogView`] is what readers use without the log's lock.
 //! - `validate` checks what clients send. `producer` keeps the state of idempotent producers, `epochs` the
 //!   start of each leader epoch.
 //! - [`cleaner`] removes records that later ones supersede.
@@ -36,8 +37,9 @@ pub use config::{CompressionLevels, CompressionType, LogConfig, TieringConfig};
 pub use epochs::EpochStart;
 pub use error::{AppendError, LogError, ReadError, RecordError};
 pub use log::{
-    AbortedTxn, ActiveProducer, Appended, Flush, LocalSegment, Log, Lookup, Names, Opening, Origin, Purge,
-    RemotePrefix, RestoredPrefix, SealedPrefix, SegmentExport, SegmentIndexes, Slice, TimestampOffset,
+    AbortedTxn, ActiveProducer, Appended, FileAccess, Flush, LocalSegment, Log, LogView, Lookup, Names,
+    Opening, Origin, Purge, ReadLimits, RemotePrefix, RestoredPrefix, SealedPrefix, SegmentExport,
+    SegmentIndexes, Slice, TimestampOffset, ValidatedBatch,
 };
 pub use producer::Standing;
 pub use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};

@@ -132,7 +132,7 @@ fn both_directories_open_with_all_records() {
         let (_dir, path) = fixture(name);
         let log = open(&path, clean);
         check_content(&log);
-        let found = log.offset_for_timestamp(TimestampMs(T0 + 150_500)).unwrap().unwrap();
+        let found = log.view().offset_for_timestamp(TimestampMs(T0 + 150_500)).unwrap().unwrap();
         assert_eq!((found.timestamp.0, found.offset), (T0 + 151_000, Offset(151)));
         let aborted = log.aborted_transactions(Offset(0), END).unwrap();
         assert_eq!(aborted.len(), 1, "{name}");
@@ -274,7 +274,7 @@ fn what_apache_wrote_is_not_taken_for_damage() {
         let mut log = Log::open(path, config(), Arc::new(StdDisk), opening, NOW).unwrap();
         assert!(log.take_lost_segments().is_empty(), "{name}");
         for offset in (0..log.end_offset().0).map(Offset) {
-            log.check_offsets(offset, 1 << 20).unwrap();
+            log.view().check_offsets(offset, 1 << 20).unwrap();
             assert!(!log.read(offset, 1 << 20, Offset::MAX, true).unwrap().records.is_empty(), "{name}");
         }
     }

@@ -1,7 +1,7 @@
 //! A replica's leader epoch history. After an unclean election, the store can hold other records for the
 //! same offsets, and only this history tells them apart.
 
-use ottla_log::{EpochStart, LeaderEpoch, Log, Offset};
+use ottla_log::{EpochStart, LeaderEpoch, LogView, Offset};
 
 use crate::RemoteSegment;
 
@@ -16,14 +16,14 @@ pub struct Lineage {
     pub end: Offset,
     /// Oldest first.
     pub epochs: Vec<EpochStart>,
-    /// [`Log::generation`].
+    /// [`LogView::generation`].
     pub generation: u64,
 }
 
 impl Lineage {
     /// The current state of `log`.
     #[must_use]
-    pub fn of(log: &Log) -> Self {
+    pub fn of(log: &LogView) -> Self {
         Self {
             start: log.start_offset(),
             local_start: log.local_start_offset(),

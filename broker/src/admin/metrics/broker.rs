@@ -257,7 +257,7 @@ const DIRECTORY_FLAGS: [DirectoryFlag; 2] = [
         "1 if the log directory is cordoned and receives no new partitions",
         LogDirectory::is_cordoned,
     ),
-    ("ottla_disk_stalled", "1 while the log directory's disk completes no writes", LogDirectory::is_stalled),
+    ("ottla_disk_stalled", "1 while the log directory's disk completes no writes", LogDirectory::is_paused),
 ];
 
 fn directory_flags(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {

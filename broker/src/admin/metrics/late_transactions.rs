@@ -29,7 +29,7 @@ pub fn late_transactions(broker: &Broker) -> Vec<LateTransaction> {
     let is_late = |written| is_late(written, now, longest);
     let held =
         all.iter().filter(|it| it.leadership().here && it.oldest_transaction_time().is_some_and(is_late));
-    let late = held.flat_map(|partition| {
+    let late = held.filter(|it| !it.is_write_blocked()).flat_map(|partition| {
         let named = move |producer: ActiveProducer| {
             Some(LateTransaction {
                 start_offset: producer.txn_start.filter(|_| is_late(producer.last_timestamp))?.0,

@@ -1,5 +1,6 @@
 //! Fetch (1): sends whole batches as regions of log files, in sessions and with long polls.
 
+mod disk_reads;
 mod gathering;
 pub(crate) mod pending;
 mod preferred;
@@ -152,7 +153,7 @@ async fn poll(
     mut deadline: Option<tokio::time::Instant>,
     mut gathering: Option<Gathering>,
 ) -> Reading {
-    let mut reading = reading::read(broker, context, &fetch.targets, &fetch.limits).await;
+    let mut reading = disk_reads::read(broker, context, &fetch.targets, &fetch.limits).await;
     if let (Some(tiering), Some(0)) = (&broker.tiering, reading.remote_bytes) {
         // Any records end this wait, so that a slow store does not delay the local partitions.
         fetch.limits.min_bytes = 1;
@@ -195,9 +196,9 @@ async fn read_again(
     let mut find = reading::finder(broker, context, fetch.limits.replica.is_some());
     let Some(outdated) = fetch.outdated(&last, &mut find) else {
         fetch.refresh(find);
-        return reading::read(broker, context, &fetch.targets, &fetch.limits).await;
+        return disk_reads::read(broker, context, &fetch.targets, &fetch.limits).await;
     };
-    let newer = reading::read(broker, context, &outdated.1, &fetch.limits).await;
+    let newer = disk_reads::read(broker, context, &outdated.1, &fetch.limits).await;
     fetch.merge(&mut last, outdated, newer);
     last
 }

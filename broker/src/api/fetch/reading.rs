@@ -1,23 +1,20 @@
 //! Reads all requested partitions once.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_log::{LeaderEpoch, Lookup, Offset};
+use ottla_log::{FileAccess, LeaderEpoch, Offset};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::FetchRequest;
 use ottla_wire::messages::fetch_response::{AbortedTransaction, EpochEndOffset, PartitionData};
 use ottla_wire::{ErrorCode, Records, Str, Uuid};
 
 use super::super::RequestContext;
-use super::preferred;
 use super::replica::{self, Replica};
-use crate::blocking;
 use crate::broker::Broker;
 use crate::fetch_session::{FetchTarget, PartitionKey, SessionReader, Wanted};
 use crate::partition::{
-    BrokerContext, Isolation, MAX_REMOTE_BYTES, Partition, PartitionError, PartitionReader, WakeupCount,
+    Isolation, MAX_REMOTE_BYTES, Partition, PartitionError, PartitionReader, Read, WakeupCount,
 };
 use crate::quota::QuotaKind;
 
@@ -28,11 +25,15 @@ const FROM_ANY_FROM: i16 = 11;
 /// the leader forever, because it ignores a redirect unless it has sent a rack.
 const DERIVED_RACK_FROM: i16 = 12;
 
-/// The file searches that a fetch needs on each device, with the most bytes that each may read.
-type Lookups = BTreeMap<u64, Vec<(Lookup, usize)>>;
+/// The disks for which the reading thread may wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DiskAccess {
+    None,
+    Device(u64),
+}
 
 /// What a request allows, within the limits of the broker and of the client's quota.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Limits {
     pub(crate) max_wait: Option<Duration>,
     pub(super) min_bytes: usize,
@@ -117,9 +118,34 @@ pub(crate) struct Reading {
     pub(super) urgent: bool,
     /// The bytes from tiered storage, if any partition is read from there.
     pub(super) remote_bytes: Option<usize>,
+    /// The limit of the whole response has cut a read short. No more files are searched for what may fit.
+    is_full: bool,
+    /// Some partitions are on a disk that is not paused. They must not wait for one that is.
+    skips_paused_disks: bool,
 }
 
+/// The answer for one partition, and whether a limit has left readable records out of it.
+type PartitionAnswer = (PartitionData, bool);
+
 impl Reading {
+    /// The start of a pass over `targets`.
+    pub(crate) fn of(targets: &[FetchTarget]) -> Self {
+        let mut partitions = targets.iter().filter_map(|target| target.partition.as_ref().ok());
+        Self {
+            answers: Vec::with_capacity(targets.len()),
+            wakeups: Vec::with_capacity(targets.len()),
+            skips_paused_disks: partitions.any(|partition| !partition.is_paused()),
+            ..Self::default()
+        }
+    }
+
+    /// The same error for all `targets`.
+    pub(super) fn failed(targets: &[FetchTarget], error: ErrorCode) -> Self {
+        let answer = |it: &FetchTarget| (it.wanted.key.clone(), failed(it.wanted.key.partition, error));
+        let (answers, wakeups) = (targets.iter().map(answer).collect(), vec![None; targets.len()]);
+        Self { answers, wakeups, urgent: true, ..Self::default() }
+    }
+
     /// Whether the answer should go out now: enough bytes, or something that the client must know.
     pub(crate) fn is_enough(&self, limits: &Limits) -> bool {
         self.urgent || self.bytes >= limits.min_bytes
@@ -135,116 +161,64 @@ impl Reading {
         }
     }
 
-    fn add(&mut self, target: &FetchTarget, data: PartitionData, is_remote: bool) {
+    fn add(&mut self, target: &FetchTarget, (data, has_more): PartitionAnswer, is_remote: bool) {
         let bytes = data.records.as_ref().map_or(0, Records::len);
         self.bytes += bytes;
         if is_remote {
             *self.remote_bytes.get_or_insert(0) += bytes;
         }
         // Clients would retry at once, and the disk or the store may recover while the request waits.
-        let is_slow = |it: &Arc<Partition>| !it.directory().is_offline() && (is_remote || it.is_stalled());
+        let is_slow = |it: &Arc<Partition>| !it.directory().is_offline() && (is_remote || it.is_paused());
         let may_recover = [ErrorCode::KafkaStorageError, ErrorCode::ReplicaNotAvailable]
             .map(ErrorCode::code)
             .contains(&data.error_code)
             && target.partition.as_ref().is_ok_and(is_slow);
         self.urgent |= (data.error_code != 0 && !may_recover)
             || (is_remote && bytes > 0)
+            // Waiting for `min_bytes` would throttle a client with a backlog.
+            || (has_more && self.bytes > 0)
             || data.diverging_epoch.end_offset >= 0
             || data.preferred_read_replica >= 0;
         self.answers.push((target.wanted.key.clone(), data));
     }
 }
 
-/// Reads the partitions in the order of the request. The first one with records returns at least one batch,
-/// whatever its size. The others return only what still fits. If files must be searched first, that happens
-/// on the blocking pool.
-pub(super) async fn read(
-    broker: &Broker,
-    context: &RequestContext,
-    targets: &[FetchTarget],
+/// Adds `rows` to `reading`: partitions, each with the replica from which a consumer should read instead. It
+/// stops before a partition that needs a disk to which it has no `access`, and returns that disk.
+pub(crate) fn pass<'a>(
+    reading: &mut Reading,
+    rows: impl Iterator<Item = (&'a FetchTarget, Option<i32>)>,
     limits: &Limits,
-) -> Reading {
-    let pass = |lookups: Option<&mut Lookups>| {
-        let preferred = |partition: &Partition, offset| {
-            let choose = || preferred::replica(broker, context, partition, offset, &limits.rack);
-            limits.prefers_own_rack(broker).then(choose)?
-        };
-        pass(broker.partitions.context(), preferred, targets, limits, lookups)
-    };
-    let mut lookups = Lookups::new();
-    let reading = pass(Some(&mut lookups));
-    if lookups.is_empty() {
-        return reading;
-    }
-    let left = limits.max_bytes;
-    for (device, lookups) in lookups {
-        let look_up = move || {
-            look_up(&lookups, left);
-            Ok(())
-        };
-        // An error here occurs again when the partition is read, and is reported there.
-        let _ = match limits.replica {
-            Some(_) => blocking::followers_read(device, look_up).await,
-            None => blocking::disk_read(device, look_up).await,
-        };
-    }
-    pass(None)
-}
-
-/// Runs the lookups until the response would be full.
-fn look_up(lookups: &[(Lookup, usize)], mut left: usize) {
-    for (lookup, max_bytes) in lookups {
-        left = left.saturating_sub(lookup.run((*max_bytes).min(left)).unwrap_or(0));
-        if left == 0 {
-            return;
-        }
-    }
-}
-
-/// Reads the partitions. With `lookups`, partitions whose files must be searched first are only added there.
-/// `preferred` names the replica from which a consumer should read an offset instead.
-pub(crate) fn pass(
-    context: &BrokerContext,
-    preferred: impl Fn(&Partition, i64) -> Option<i32>,
-    targets: &[FetchTarget],
-    limits: &Limits,
-    mut lookups: Option<&mut Lookups>,
-) -> Reading {
-    let (answers, wakeups) = (Vec::with_capacity(targets.len()), Vec::with_capacity(targets.len()));
-    let mut reading = Reading { answers, wakeups, ..Reading::default() };
-    for target @ FetchTarget { wanted, partition: found } in targets {
-        // First check whether the partition may be read here. A log that is being truncated to match a new
-        // leader's is locked.
-        if let (Ok(partition), Some(lookups)) = (found, &mut lookups)
-            && wanted.offset < partition.log_end_offset().0
-            && check(partition, wanted, limits).is_ok()
-            && !partition.is_stalled()
-            && let Some(lookup) = partition.lookup(Offset(wanted.offset))
-        {
-            lookups
-                .entry(partition.device())
-                .or_default()
-                .push((lookup, usize::try_from(wanted.max_bytes).unwrap_or(0)));
-            continue;
-        }
-        reading.wakeups.push(found.as_ref().ok().map(|partition| partition.told(limits.isolation)));
+    access: DiskAccess,
+) -> Option<u64> {
+    for (target, preferred) in rows {
+        let FetchTarget { wanted, partition: found } = target;
+        let wakeups = found.as_ref().ok().map(|partition| partition.told(limits.isolation));
         let is_remote = found.as_ref().is_ok_and(|it| it.is_remote(Offset(wanted.offset)));
-        let data = match found {
-            Ok(partition) => {
-                let left = reading.room(limits, is_remote);
-                let data = if limits.negative || wanted.max_bytes < 0 {
-                    Err(ErrorCode::InvalidRequest)
-                } else {
-                    read_or_send(context, &preferred, partition, wanted, limits, (left, reading.bytes == 0))
-                };
-                data.unwrap_or_else(|error| failed(wanted.key.partition, error))
+        let (index, room) = (wanted.key.partition, reading.room(limits, is_remote));
+        let asked = usize::try_from(wanted.max_bytes).unwrap_or(0);
+
+        let answer = match found {
+            Ok(_) if limits.negative || wanted.max_bytes < 0 => {
+                (failed(index, ErrorCode::InvalidRequest), false)
             }
-            Err(error @ ErrorCode::NotLeaderOrFollower) => failed(wanted.key.partition, *error),
-            Err(error) => not_read(wanted.key.partition, *error),
+            Ok(partition) => {
+                let size = (asked.min(room), reading.bytes == 0);
+                match (PartitionFetch { partition, wanted, limits, preferred, size }).run(reading, access) {
+                    Err(PartitionError::NeedsDisk) => return Some(partition.device()),
+                    answer => answer.unwrap_or_else(|error| (failed(index, error.code()), false)),
+                }
+            }
+            Err(error @ ErrorCode::NotLeaderOrFollower) => (failed(index, *error), false),
+            Err(error) => (not_read(index, *error), false),
         };
-        reading.add(target, data, is_remote);
+
+        let is_cut_by_room = answer.1 && room <= asked;
+        reading.wakeups.push(wakeups);
+        reading.add(target, answer, is_remote);
+        reading.is_full |= is_cut_by_room && reading.bytes > 0;
     }
-    reading
+    None
 }
 
 /// Looks up partitions in the current metadata. Successive partitions of a topic share one authorization.
@@ -274,73 +248,90 @@ pub(super) fn finder<'a>(
     }
 }
 
-/// Reads the partition, unless the consumer should read from another replica.
-fn read_or_send(
-    context: &BrokerContext,
-    preferred: impl Fn(&Partition, i64) -> Option<i32>,
-    partition: &Partition,
-    wanted: &Wanted,
-    limits: &Limits,
-    (left, min_one): (usize, bool),
-) -> Result<PartitionData, ErrorCode> {
-    check(partition, wanted, limits)?;
-    let preferred = preferred(partition, wanted.offset);
-    if preferred.is_none() && partition.is_stalled() && partition.lookup(Offset(wanted.offset)).is_some() {
-        return Err(ErrorCode::KafkaStorageError);
+/// The read of one partition.
+#[derive(Clone, Copy)]
+struct PartitionFetch<'a> {
+    partition: &'a Partition,
+    wanted: &'a Wanted,
+    limits: &'a Limits,
+    preferred: Option<i32>,
+    /// The most bytes, and whether a larger first batch is returned too.
+    size: (usize, bool),
+}
+
+impl PartitionFetch<'_> {
+    /// Reads from memory if it can, and else from the disk.
+    fn run(self, reading: &Reading, access: DiskAccess) -> Result<PartitionAnswer, PartitionError> {
+        match self.read(FileAccess::Denied) {
+            Err(PartitionError::NeedsDisk | PartitionError::Outdated) => {}
+            answer => return answer,
+        }
+
+        if reading.is_full || (reading.skips_paused_disks && self.partition.is_paused()) {
+            Self { size: (0, false), ..self }.read(FileAccess::Denied)
+        } else if access == DiskAccess::Device(self.partition.device()) {
+            self.partition.retry_outdated(|| self.read(FileAccess::Allowed))
+        } else {
+            Err(PartitionError::NeedsDisk)
+        }
     }
-    let reader = partition.reader().map_err(|error| error.code())?;
-    if let Some(replica) = preferred {
-        return Ok(PartitionData { preferred_read_replica: replica, ..bounds(partition, &reader, wanted) });
+
+    fn read(self, files: FileAccess) -> Result<PartitionAnswer, PartitionError> {
+        let Self { partition, wanted, limits, .. } = self;
+        check(partition, wanted, limits)?;
+        let reader = partition.reader()?;
+        let empty = || bounds(partition, &reader, wanted);
+
+        if let Some(replica) = self.preferred {
+            return Ok((PartitionData { preferred_read_replica: replica, ..empty() }, false));
+        }
+        if let Some((epoch, end)) = diverging(&reader, wanted)? {
+            let diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end.0, ..Default::default() };
+            return Ok((PartitionData { diverging_epoch, ..empty() }, false));
+        }
+
+        let is_throttled =
+            limits.replica.is_some_and(|it| replica::is_held(partition.context(), partition, it));
+        let size = if is_throttled { (0, false) } else { self.size };
+        if files == FileAccess::Allowed {
+            reader.look_up(Offset(wanted.offset), size.0);
+        }
+
+        match reader.read(Offset(wanted.offset), size, limits.isolation, files) {
+            Ok(read) => {
+                let has_more = read.has_more && !is_throttled;
+                Ok((with_records(read, wanted, limits.isolation), has_more))
+            }
+            Err(PartitionError::RemotePending) => Ok((empty(), false)),
+            // Apache Kafka's followers take the log start offset from this response.
+            Err(error @ PartitionError::MovedToTieredStorage(_)) => Ok((
+                PartitionData { error_code: error.code().code(), last_stable_offset: -1, ..empty() },
+                false,
+            )),
+            Err(error) => Err(error),
+        }
     }
-    if let Some((epoch, end)) = diverging(&reader, wanted)? {
-        let diverging_epoch = EpochEndOffset { epoch: epoch.0, end_offset: end.0, ..Default::default() };
-        return Ok(PartitionData { diverging_epoch, ..bounds(partition, &reader, wanted) });
-    }
-    let mut data = match read_one(&reader, wanted, limits.isolation, left, min_one) {
-        Err(PartitionError::RemotePending) => bounds(partition, &reader, wanted),
-        // Apache Kafka's followers take the log start offset from this response.
-        Err(error @ PartitionError::MovedToTieredStorage(_)) => PartitionData {
-            error_code: error.code().code(),
-            last_stable_offset: -1,
-            ..bounds(partition, &reader, wanted)
-        },
-        read => read.map_err(|error| error.code())?,
-    };
-    drop(reader);
-    if limits.replica.is_some_and(|replica| replica::is_held(context, partition, replica)) {
-        data.records = Some(Records::default());
-    }
-    Ok(data)
 }
 
 /// Whether this broker may answer for the partition.
-fn check(partition: &Partition, wanted: &Wanted, limits: &Limits) -> Result<(), ErrorCode> {
+fn check(partition: &Partition, wanted: &Wanted, limits: &Limits) -> Result<(), PartitionError> {
     // In Fetch, unlike in ListOffsets, any negative epoch means none.
     let epoch = wanted.leader_epoch.max(-1);
-    let checked =
-        if limits.from_any { partition.check_replica(epoch) } else { partition.check_leader(epoch) };
-    checked.map_err(|error| error.code())?;
-    match &limits.replica {
-        Some(replica) => replica.check(partition, epoch),
-        None => Ok(()),
+    if limits.from_any {
+        return partition.check_replica(epoch);
     }
+
+    partition.check_leader(epoch)?;
+    limits.replica.map_or(Ok(()), |replica| replica.check(partition, epoch))
 }
 
-fn read_one(
-    reader: &PartitionReader<'_>,
-    wanted: &Wanted,
-    isolation: Isolation,
-    left: usize,
-    min_one: bool,
-) -> Result<PartitionData, PartitionError> {
-    let max_bytes = usize::try_from(wanted.max_bytes).unwrap_or(0).min(left);
-    let read = reader.read(Offset(wanted.offset), max_bytes, isolation, min_one)?;
+fn with_records(read: Read, wanted: &Wanted, isolation: Isolation) -> PartitionData {
     let aborted = |txn: &ottla_log::AbortedTxn| AbortedTransaction {
         producer_id: txn.producer_id,
         first_offset: txn.first_offset.0,
         ..Default::default()
     };
-    Ok(PartitionData {
+    PartitionData {
         partition_index: wanted.key.partition,
         high_watermark: read.high_watermark.0,
         last_stable_offset: read.last_stable_offset.0,
@@ -349,20 +340,20 @@ fn read_one(
             .then(|| read.aborted.iter().map(aborted).collect()),
         records: Some(read.records),
         ..Default::default()
-    })
+    }
 }
 
 /// Where the reader's log diverges from this one, if it does (KIP-595).
 pub(super) fn diverging(
     reader: &PartitionReader<'_>,
     wanted: &Wanted,
-) -> Result<Option<(LeaderEpoch, Offset)>, ErrorCode> {
+) -> Result<Option<(LeaderEpoch, Offset)>, PartitionError> {
     if wanted.last_fetched_epoch < 0 {
         return Ok(None);
     }
     let end = reader.end_offset_for_epoch(LeaderEpoch(wanted.last_fetched_epoch));
     // This broker has not seen the epoch yet.
-    let (epoch, end) = end.ok_or(ErrorCode::OffsetOutOfRange)?;
+    let (epoch, end) = end.ok_or(PartitionError::OffsetOutOfRange(Offset(wanted.offset)))?;
     Ok((epoch.0 < wanted.last_fetched_epoch || end.0 < wanted.offset).then_some((epoch, end)))
 }
 

@@ -11,7 +11,7 @@ use ottla_wire::{ErrorCode, Records};
 use super::reading::{self, Reading};
 use crate::broker::Broker;
 use crate::fetch_session::{FetchTarget, PartitionKey, Wanted, has_records};
-use crate::partition::{BrokerContext, FollowerFetch, NO_BROKER_EPOCH, Partition};
+use crate::partition::{BrokerContext, FollowerFetch, NO_BROKER_EPOCH, Partition, PartitionError};
 
 /// From this version on, followers send their broker epoch (KIP-903).
 const BROKER_EPOCH_FROM: i16 = 15;
@@ -41,9 +41,8 @@ impl Replica {
     }
 
     /// Whether the follower may fetch from the partition.
-    pub(super) fn check(self, partition: &Partition, leader_epoch: i32) -> Result<(), ErrorCode> {
-        let checked = partition.check_follower(self.id, self.broker_epoch, leader_epoch >= 0);
-        checked.map_err(|error| error.code())
+    pub(super) fn check(self, partition: &Partition, leader_epoch: i32) -> Result<(), PartitionError> {
+        partition.check_follower(self.id, self.broker_epoch, leader_epoch >= 0)
     }
 }
 
@@ -98,7 +97,7 @@ pub(super) fn note_sent(asked_again: &[(PartitionKey, Arc<Partition>)], reading:
 fn note_one(partition: &Arc<Partition>, wanted: &Wanted, replica: Replica, at: Millis) -> bool {
     let epoch = wanted.leader_epoch.max(-1);
     let is_answered = partition.check_leader(epoch).is_ok()
-        && partition.reader().is_ok_and(|reader| reading::diverging(&reader, wanted) == Ok(None));
+        && partition.reader().is_ok_and(|reader| matches!(reading::diverging(&reader, wanted), Ok(None)));
     is_answered && partition.follower_fetched(&replica.fetch(wanted, at), epoch)
 }
 

@@ -6,8 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_common::clock;
-use ottla_common::transaction::Guard;
-use ottla_log::{Appended, Origin};
+use ottla_log::Appended;
 use ottla_quorum::image::MetadataImage;
 use ottla_security::{Operation, Resource};
 use ottla_wire::batch::{BatchHeader, Compression};
@@ -21,7 +20,9 @@ use super::IDS_FROM;
 use super::failure::Failure;
 use super::pending::{PartitionProduction, PendingProduce, TopicProduction};
 use crate::broker::Broker;
-use crate::partition::{LogDirectory, Partition, RequiredAcks};
+use crate::partition::{
+    AppendMode, LogDirectory, Partition, ProduceError, RequiredAcks, STALL_TICK, Verification,
+};
 use crate::request::RequestContext;
 
 /// From this version on, zstd is allowed (KIP-110).
@@ -33,8 +34,8 @@ const ADMIN_CLIENT: &str = "__admin_client";
 pub(super) struct Batches {
     acks: Option<RequiredAcks>,
     timeout: Duration,
-    /// The end of the wait for a stalled disk.
-    pub(super) deadline: Instant,
+    /// The end of the wait for a slow disk.
+    pub(super) deadline: Option<Instant>,
     topics: Vec<TopicBatches>,
 }
 
@@ -51,20 +52,21 @@ pub(super) struct Batch {
 }
 
 /// Records that nothing has refused so far.
+#[derive(Clone)]
 pub(super) struct Due {
     pub(super) partition: Arc<Partition>,
     pub(super) records: Bytes,
     pub(super) verification: Verification,
     acks: RequiredAcks,
-    appended: Option<Appended>,
+    progress: AppendProgress,
 }
 
-/// What was found out about a batch's transaction.
-pub(super) enum Verification {
-    /// It has none, or nobody is asked.
-    Skipped,
-    /// The coordinator has confirmed it under this guard. Without a guard it was open in the partition.
-    Passed(Option<Guard>),
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum AppendProgress {
+    Untried,
+    /// It must wait in its partition's queue.
+    Postponed,
+    Done(Appended),
 }
 
 impl Batches {
@@ -96,10 +98,12 @@ impl Batches {
             TopicBatches { name, id: topic.topic_id, batches }
         };
         let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+        // No client retries with acks=0. Kafka appends whatever the timeout, so a tiny one must not fail.
+        let can_time_out = acks != Some(RequiredAcks::None) && timeout > STALL_TICK;
         Self {
             acks,
             timeout,
-            deadline: Instant::now() + timeout,
+            deadline: can_time_out.then(|| Instant::now() + timeout),
             topics: without_repeats(request.topic_data).into_iter().map(sorted).collect(),
         }
     }
@@ -109,45 +113,43 @@ impl Batches {
         self.topics.iter_mut().flat_map(|topic| &mut topic.batches)
     }
 
-    /// A log directory with batches to append. Stalled directories come last.
+    /// The batches for which no append was attempted yet.
+    pub(super) fn untried(&self) -> impl Iterator<Item = &Due> {
+        self.topics.iter().flat_map(|topic| &topic.batches).filter_map(Batch::untried)
+    }
+
+    /// A log directory with untried batches. Paused directories come last.
     pub(super) fn next_directory(&self) -> Option<Arc<LogDirectory>> {
-        let mut unwritten = self.topics.iter().flat_map(|topic| &topic.batches).filter_map(Batch::unwritten);
-        let next = unwritten.clone().find(|due| !due.partition.is_stalled()).or_else(|| unwritten.next());
+        let next = self.untried().find(|due| !due.partition.is_paused()).or_else(|| self.untried().next());
         next.map(|due| due.partition.directory())
     }
 
-    /// Appends the batches whose partitions are in `directory`.
+    /// The compressed bytes, weighted by how slow their codec is.
+    pub(super) fn decompression_cost(&self) -> usize {
+        let cost = |due: &Due| match BatchHeader::parse(&due.records).map(|header| header.compression()) {
+            Ok(Ok(Compression::Gzip)) => 8 * due.records.len(),
+            Ok(Ok(Compression::None)) | Err(_) => 0,
+            Ok(_) => due.records.len(),
+        };
+        self.untried().map(cost).sum()
+    }
+
+    /// Appends or postpones the batches whose partitions are in `directory`.
     pub(super) fn append_in(mut self, directory: &LogDirectory) -> Self {
-        self.complete_in(directory, Due::append);
+        self.try_each(|due| due.partition.lies_in(directory).then(|| due.append(AppendMode::Quick)));
         self
     }
 
-    /// Rejects the batches whose partitions are in the stalled `directory`.
-    pub(super) fn reject_in(&mut self, directory: &LogDirectory) {
-        self.complete_in(directory, |due| {
-            Err(due.partition.reject_stalled(&due.records, clock::now()).into())
-        });
-    }
-
-    fn complete_in(
-        &mut self,
-        directory: &LogDirectory,
-        outcome: impl Fn(&mut Due) -> Result<Appended, Failure>,
-    ) {
+    /// Gives each untried batch the outcome that `attempt` returns for it, if any.
+    pub(super) fn try_each(&mut self, attempt: impl Fn(&Due) -> Option<Result<Appended, ProduceError>>) {
         for batch in self.iter_mut() {
-            if let Ok(due) = &mut batch.due
-                && due.appended.is_none()
-                && due.partition.lies_in(directory)
-            {
-                match outcome(due) {
-                    Ok(appended) => due.appended = Some(appended),
-                    Err(failure) => batch.due = Err(failure),
-                }
+            if let Some(outcome) = batch.untried().and_then(&attempt) {
+                batch.complete(outcome);
             }
         }
     }
 
-    /// Collects the outcomes, once there is no [`Self::next_directory`].
+    /// Collects the outcomes, once no batch is untried or postponed.
     pub(super) fn into_pending(self, broker: &Broker) -> PendingProduce {
         let appended = |topic: TopicBatches| TopicProduction {
             partitions: topic.batches.into_iter().map(|batch| batch.finish(broker, &topic.name)).collect(),
@@ -164,8 +166,22 @@ impl Batches {
 }
 
 impl Batch {
-    fn unwritten(&self) -> Option<&Due> {
-        self.due.as_ref().ok().filter(|due| due.appended.is_none())
+    fn untried(&self) -> Option<&Due> {
+        self.due.as_ref().ok().filter(|due| due.progress == AppendProgress::Untried)
+    }
+
+    pub(super) fn is_postponed(&self) -> bool {
+        self.due.as_ref().is_ok_and(|due| due.progress == AppendProgress::Postponed)
+    }
+
+    /// Records the outcome of an attempt to append it.
+    pub(super) fn complete(&mut self, outcome: Result<Appended, ProduceError>) {
+        let Ok(due) = &mut self.due else { return };
+        match outcome {
+            Ok(appended) => due.progress = AppendProgress::Done(appended),
+            Err(ProduceError::WouldBlock) => due.progress = AppendProgress::Postponed,
+            Err(error) => self.due = Err(Failure::of_append(&due.partition, error)),
+        }
     }
 
     fn finish(self, broker: &Broker, topic: &Str) -> PartitionProduction {
@@ -197,25 +213,30 @@ impl Due {
         {
             return Err(ErrorCode::UnsupportedCompressionType);
         }
-        Ok(Self { partition, records, verification: Verification::Skipped, acks, appended: None })
+        Ok(Self {
+            partition,
+            records,
+            verification: Verification::Skipped,
+            acks,
+            progress: AppendProgress::Untried,
+        })
     }
 
-    fn append(&mut self) -> Result<Appended, Failure> {
-        let (partition, records, acks, now) =
-            (&self.partition, std::mem::take(&mut self.records), self.acks, clock::now());
-        let appended = match self.verification {
-            Verification::Skipped => partition.append(records, Origin::Client, acks, now),
-            Verification::Passed(guard) => {
-                partition.append_verified(records, Origin::Client, acks, guard, now)
-            }
-        };
-        appended.map_err(|error| Failure::of_append(partition, error))
+    pub(super) fn append(&self, mode: AppendMode) -> Result<Appended, ProduceError> {
+        self.partition.append_from_client(
+            self.records.clone(),
+            self.acks,
+            self.verification,
+            mode,
+            clock::now(),
+        )
     }
 
     /// Returns the partition, too, if its replicas must be waited for.
     fn outcome(self) -> Result<(Appended, Option<Arc<Partition>>), Failure> {
-        let Self { partition, acks, appended, .. } = self;
-        let appended = appended.ok_or(ErrorCode::UnknownServerError)?;
+        let Self { partition, acks, progress: AppendProgress::Done(appended), .. } = self else {
+            return Err(ErrorCode::UnknownServerError.into());
+        };
         partition.count_bytes_in(if appended.duplicate { 0 } else { appended.size });
         let waits = acks == RequiredAcks::All && !partition.is_committed_alone(&appended);
         Ok((appended, waits.then_some(partition)))

@@ -41,8 +41,13 @@ impl From<ProduceError> for Failure {
             ..Default::default()
         };
         let records = error.record_errors().iter().map(row).collect();
-        let told =
-            matches!(error, ProduceError::Append(_) | ProduceError::NoSpace { .. } | ProduceError::Stalled);
+        let told = matches!(
+            error,
+            ProduceError::Append(_)
+                | ProduceError::NoSpace { .. }
+                | ProduceError::Stalled
+                | ProduceError::TimedOut
+        );
         let message = told.then(|| Str::from(error.to_string()));
         Self { code: error.code(), log_start_offset: -1, message, records }
     }

@@ -4,6 +4,7 @@
 //! A request is sorted into `batches`, its `transaction` is verified if it has one, its batches are appended,
 //! and the `pending` is answered. The connection reads its next request only after the appends.
 
+mod appending;
 mod batches;
 mod failure;
 mod pending;
@@ -16,7 +17,6 @@ use ottla_wire::messages::ProduceRequest;
 use ottla_wire::{Decoder, ErrorCode};
 
 use self::batches::Batches;
-use self::pending::PendingProduce;
 use super::call::Call;
 use super::{Refusal, RequestContext};
 use crate::blocking;
@@ -44,7 +44,8 @@ pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Resul
         } else {
             sort(&broker, context, size, request, None).await?
         };
-        let (mut pending, appending) = append(&broker, batches, size).await?;
+        let (batches, appending) = appending::append(&broker, batches, size).await?;
+        let mut pending = batches.into_pending(&broker);
         pending.throttle_time_ms = throttle(&broker, &call.context, call.size());
         if pending.acks == Some(RequiredAcks::None) {
             return pending.unacknowledged();
@@ -77,7 +78,7 @@ async fn verified_batches(
     let refused = transaction::refusal(broker, context, id.as_deref());
     let (mut batches, sorting) = sort(broker, context, size, request, refused).await?;
     if let Some(id) = id {
-        transaction::verify(&broker.verifier, &id, context.api_version, &mut batches).await;
+        transaction::verify(broker, &id, context.api_version, &mut batches).await;
     }
     Ok((batches, sorting))
 }
@@ -97,38 +98,6 @@ async fn sort(
     let (broker, context) = (Arc::clone(broker), context.clone());
     let sorted = blocking::large_request(move || timed(|| Batches::of(&broker, &context, request, refused)));
     sorted.await.map_err(|_| Refusal::Stopping)
-}
-
-/// Appends the batches, one log directory at a time, and returns the time that it spent on them. The request
-/// waits for a stalled disk until its timeout, unless requests for other disks may need its memory.
-async fn append(
-    broker: &Broker,
-    mut batches: Batches,
-    size: usize,
-) -> Result<(PendingProduce, Duration), Refusal> {
-    let (deadline, is_large, mut spent) = (batches.deadline, size >= LARGE, Duration::ZERO);
-    let resources = &broker.resources;
-    let gives_up = || {
-        (resources.memory.is_contended() && broker.partitions.context().has_several_disks())
-            || resources.stopping.is_cancelled()
-            || deadline <= tokio::time::Instant::now()
-    };
-    while let Some(directory) = batches.next_directory() {
-        let Some(_permit) = directory.write_permit(is_large, gives_up).await else {
-            batches.reject_in(&directory);
-            continue;
-        };
-        let took;
-        (batches, took) = if is_large {
-            let directory = Arc::clone(&directory);
-            let appended = blocking::permitted(move || timed(|| batches.append_in(&directory)));
-            appended.await.map_err(|_| Refusal::Stopping)?
-        } else {
-            broker.partitions.context().run_appends(|| timed(|| batches.append_in(&directory)))
-        };
-        spent += took;
-    }
-    Ok((batches.into_pending(broker), spent))
 }
 
 fn timed<T>(job: impl FnOnce() -> T) -> (T, Duration) {

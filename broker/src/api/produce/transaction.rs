@@ -7,12 +7,12 @@ use ottla_wire::batch::BatchHeader;
 use ottla_wire::messages::ProduceRequest;
 use ottla_wire::{ErrorCode, Records, Str};
 
-use super::batches::{Batch, Batches, Verification};
+use super::appending::WaitLimit;
+use super::batches::{Batch, Batches};
 use super::failure::Failure;
 use crate::broker::Broker;
-use crate::partition::ProduceError;
+use crate::partition::Verification;
 use crate::request::RequestContext;
-use crate::transaction_rpc::Verifier;
 
 /// From this version on, clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_FROM: i16 = 11;
@@ -39,7 +39,7 @@ pub(super) fn refusal(broker: &Broker, context: &RequestContext, id: Option<&str
 
 /// Asks the coordinator about the partitions in which the transaction is not open yet. Their batches get a
 /// guard, or fail. The other batches of the request are appended all the same.
-pub(super) async fn verify(verifier: &Verifier, id: &Str, version: i16, batches: &mut Batches) {
+pub(super) async fn verify(broker: &Broker, id: &Str, version: i16, batches: &mut Batches) {
     let producers: Vec<_> =
         batches.iter_mut().filter_map(|batch| header(batch).as_ref().map(producer)).collect();
     let Some(first @ (producer_id, epoch)) = producers.first().copied() else { return };
@@ -51,12 +51,20 @@ pub(super) async fn verify(verifier: &Verifier, id: &Str, version: i16, batches:
         return;
     }
     let adds = version >= ADDS_FROM;
-    if !verifier.asks(!adds) {
+    if !broker.verifier.asks(!adds) {
         return;
     }
-    let guarded = batches.iter_mut().filter_map(|batch| Some((guard(batch, adds)?, batch)));
-    let (partitions, guarded): (Vec<_>, Vec<_>) = guarded.unzip();
-    let codes = verifier.verify(id, producer_id, epoch, !adds, partitions).await;
+
+    let limit = WaitLimit::of(broker, batches);
+    let (mut partitions, mut guarded) = (Vec::new(), Vec::new());
+    for batch in batches.iter_mut() {
+        if let Some(partition) = guard(batch, adds, limit).await {
+            partitions.push(partition);
+            guarded.push(batch);
+        }
+    }
+
+    let codes = broker.verifier.verify(id, producer_id, epoch, !adds, partitions).await;
     for (batch, code) in guarded.into_iter().zip(codes).filter(|(_, code)| *code != ErrorCode::None) {
         refuse(batch, failure(code, version));
     }
@@ -73,18 +81,19 @@ fn producer(header: &BatchHeader) -> (i64, i16) {
 }
 
 /// Takes a guard for the batch if it needs one. Returns its partition then, which is to be asked about.
-fn guard(batch: &mut Batch, adds: bool) -> Option<(Str, i32)> {
+async fn guard(batch: &mut Batch, adds: bool, limit: WaitLimit<'_>) -> Option<(Str, i32)> {
     let BatchHeader { producer_id, producer_epoch, base_sequence, .. } = header(batch)?;
     let due = batch.due.as_mut().ok()?;
-    match due.partition.begin_verification(producer_id, producer_epoch, base_sequence, adds, clock::now()) {
+
+    let begun = due.partition.run_when_unlocked(
+        || limit.is_reached(&due.partition),
+        move |it| it.begin_verification(producer_id, producer_epoch, base_sequence, adds, clock::now()),
+    );
+    match begun.await.unwrap_or_else(|| Err(limit.reject(due))) {
         Ok(guard) => {
             due.verification = Verification::Passed(guard);
             let name = due.partition.name();
             guard.map(|_| (name.topic.clone(), name.partition))
-        }
-        Err(ProduceError::Stalled) => {
-            batch.due = Err(due.partition.reject_stalled(&due.records, clock::now()).into());
-            None
         }
         Err(error) => {
             batch.due = Err(error.into());

@@ -174,7 +174,6 @@ impl LogDirectory {
 
     /// Those of this directory with one sync, where `tree` is given.
     fn flush_all(&self, round: &[Waiting], tree: Option<&dyn DiskTree>, now: TimestampMs) {
-        let _tracked = self.stalls.track_long_write();
         let partitions: Vec<_> = round.iter().map(|one| &one.partition).collect();
         // From here on an append asks for the next round.
         partitions.iter().for_each(|partition| partition.take_up_flush());

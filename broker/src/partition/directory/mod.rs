@@ -12,6 +12,7 @@ mod group_commit;
 pub(super) mod partition_dir;
 mod stall;
 mod sync_costs;
+mod watched_disk;
 #[expect(clippy::disallowed_methods, reason = "runs on the blocking pool")]
 mod write_back;
 #[expect(clippy::disallowed_methods, reason = "waits only while other threads write")]
@@ -20,6 +21,8 @@ mod write_queue;
 pub use checkpoints::Checkpoints;
 pub use group_commit::flush_together;
 pub use stall::{DiskState, STALL_TICK, StallDetector};
+pub use write_queue::WriteKind;
+pub(super) use write_queue::acquire_unless;
 
 #[cfg(test)]
 pub(crate) use partition_dir::count_names;
@@ -60,7 +63,7 @@ pub struct LogDirectory {
     commits: GroupCommit,
     write_back: WriteBack,
     write_queue: WriteQueue,
-    stalls: StallDetector,
+    stalls: Arc<StallDetector>,
 }
 
 /// The opening of the logs in a directory when the node starts.
@@ -106,6 +109,7 @@ impl LogDirectory {
         offline: bool,
     ) -> Self {
         let (cordoned, hosted, commits, write_back, write_queue, stalls) = Default::default();
+        let disk: Arc<dyn Disk> = watched_disk::WatchedDisk::new(disk, &stalls);
         let tree = disk.tree(&path).ok();
         let offline = offline.into();
         Self {
@@ -213,14 +217,14 @@ impl LogDirectory {
         &self.stalls
     }
 
-    /// Whether its disk is [`DiskState::Stalled`] or worse.
-    pub fn is_stalled(&self) -> bool {
-        self.stalls.state() >= DiskState::Stalled
+    /// Whether its disk is [`DiskState::Paused`] or worse.
+    pub fn is_paused(&self) -> bool {
+        self.stalls.state() >= DiskState::Paused
     }
 
-    /// Whether its disk is [`DiskState::Unresponsive`].
-    pub fn is_unresponsive(&self) -> bool {
-        self.stalls.state() == DiskState::Unresponsive
+    /// Whether its disk is [`DiskState::Stalled`].
+    pub fn is_stalled(&self) -> bool {
+        self.stalls.state() == DiskState::Stalled
     }
 
     /// Decides what an error means: a full disk passes, everything else fences the directory.

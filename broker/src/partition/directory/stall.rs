@@ -3,35 +3,39 @@
 //! Time is counted in ticks of a watchdog and not read from a clock, so a pause of the whole process does not
 //! look like a stalled disk.
 
-use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 /// The interval between calls of [`StallDetector::tick`].
 pub const STALL_TICK: Duration = Duration::from_millis(100);
-/// A directory is stalled after this many ticks with an append in progress and none completed.
-const STALLED_TICKS: u32 = 3;
+/// A directory is paused after this many ticks with a write in progress and no progress.
+const PAUSED_TICKS: u32 = 3;
 
 /// How a log directory's disk responds, from best to worst.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskState {
-    /// Nothing has been in progress for a whole tick.
+    /// No write to the page cache has been in progress for a whole tick.
     Healthy,
-    /// An append has been in progress for a whole tick.
+    /// One has.
     Slow,
-    /// No append completes. Work that others share avoids the directory.
+    /// No such write completes. Requests wait, and work that other disks share avoids the directory.
+    Paused,
+    /// Pending writes or syncs have made no progress for the stall timeout. The directory's replicas leave
+    /// their ISRs.
     Stalled,
-    /// An append, or other work that producers wait for, has exceeded the stall timeout. The directory's
-    /// replicas leave their ISRs.
-    Unresponsive,
 }
 
-/// Tracks the writes in progress in one log directory.
+/// Tracks the writes in progress in one log directory. Reads and waits for locks do not count.
 #[derive(Debug, Default)]
 pub struct StallDetector {
-    appends: Operations,
+    writes: Operations,
     long_writes: Operations,
-    ticks_without_progress: AtomicU32,
-    is_unresponsive: AtomicBool,
+    /// Ticks since any write completed, or the device wrote.
+    ticks_since_write: AtomicU32,
+    /// The same without writes to the page cache, which accepts them even if the device hangs.
+    ticks_since_device_write: AtomicU32,
+    sectors_written: AtomicU64,
+    is_stalled: AtomicBool,
 }
 
 /// Measures the age of the oldest operation with two counters. New operations count in one of them, and the
@@ -46,7 +50,7 @@ struct Operations {
 
 /// An operation that is in progress until this is dropped.
 #[derive(Debug)]
-pub(in crate::partition) struct TrackedWrite<'a>(&'a AtomicUsize);
+pub(crate) struct TrackedWrite<'a>(&'a AtomicUsize);
 
 impl Drop for TrackedWrite<'_> {
     fn drop(&mut self) {
@@ -80,90 +84,124 @@ impl Operations {
 }
 
 impl StallDetector {
-    /// Tracks an append, including its wait for the log's lock.
-    pub(in crate::partition) fn track_append(&self) -> TrackedWrite<'_> {
-        self.appends.begin()
+    /// Counts a write as pending until the result is dropped.
+    pub(crate) fn begin_write(&self) -> TrackedWrite<'_> {
+        self.writes.begin()
     }
 
-    /// Tracks other work that producers wait for, such as a sync. A healthy disk can take seconds for it.
-    pub(in crate::partition) fn track_long_write(&self) -> TrackedWrite<'_> {
-        self.long_writes.begin()
+    /// Opens a file for writing. That can block, but its success is no progress.
+    pub(super) fn track_open<R>(&self, open: impl FnOnce() -> R) -> R {
+        let _pending = self.begin_write();
+        open()
     }
 
-    /// Records that an append has written to a file.
-    pub(in crate::partition) fn record_progress(&self) {
-        self.ticks_without_progress.store(0, Ordering::Relaxed);
+    /// Runs a write to the page cache, which takes microseconds on a healthy disk.
+    pub(super) fn track_write<R>(&self, write: impl FnOnce() -> R) -> R {
+        let _pending = self.begin_write();
+        let result = write();
+        self.ticks_since_write.store(0, Ordering::Relaxed);
+        result
     }
 
-    /// Advances the time by [`STALL_TICK`]. Only one thread may call this.
-    pub fn tick(&self, timeout: Duration) {
-        let ticks = &self.ticks_without_progress;
-        ticks.store((ticks.load(Ordering::Relaxed) + 1).min(STALLED_TICKS), Ordering::Relaxed);
-        let age = self.appends.tick().max(self.long_writes.tick());
-        self.is_unresponsive.store(STALL_TICK * age >= timeout, Ordering::Relaxed);
+    /// Runs a change that waits for the device, such as a sync. A healthy disk can take seconds for it.
+    pub(super) fn track_long_write<R>(&self, write: impl FnOnce() -> R) -> R {
+        let _pending = self.long_writes.begin();
+        let result = write();
+        self.record_device_progress();
+        result
     }
 
-    /// Whether an append is blocked. Appends to other logs may still complete.
-    pub(super) fn has_blocked_append(&self) -> bool {
-        self.appends.age.load(Ordering::Relaxed) >= STALLED_TICKS
+    fn record_device_progress(&self) {
+        self.ticks_since_write.store(0, Ordering::Relaxed);
+        self.ticks_since_device_write.store(0, Ordering::Relaxed);
+    }
+
+    /// Advances the time by [`STALL_TICK`]. Only one thread may call this. `sectors_written` reads the
+    /// device's counter, if it has one, which shows the progress of a long sync.
+    pub fn tick(&self, timeout: Duration, sectors_written: impl FnOnce() -> Option<u64>) {
+        self.ticks_since_write.fetch_add(1, Ordering::Relaxed);
+        self.ticks_since_device_write.fetch_add(1, Ordering::Relaxed);
+        let age = self.writes.tick().max(self.long_writes.tick());
+
+        let sectors = if age > 0 { sectors_written() } else { None };
+        if sectors.is_some_and(|now| self.sectors_written.swap(now, Ordering::Relaxed) != now) {
+            self.record_device_progress();
+        }
+
+        let quiet = if sectors.is_some() { &self.ticks_since_device_write } else { &self.ticks_since_write };
+        let without_progress = STALL_TICK * age.min(quiet.load(Ordering::Relaxed));
+        self.is_stalled.store(without_progress >= timeout, Ordering::Relaxed);
     }
 
     /// The state as of the last tick.
     pub fn state(&self) -> DiskState {
-        match self.appends.age.load(Ordering::Relaxed) {
-            _ if self.is_unresponsive.load(Ordering::Relaxed) => DiskState::Unresponsive,
+        match self.writes.age.load(Ordering::Relaxed) {
+            _ if self.is_stalled.load(Ordering::Relaxed) => DiskState::Stalled,
             0 => DiskState::Healthy,
-            age if age.min(self.ticks_without_progress.load(Ordering::Relaxed)) < STALLED_TICKS => {
-                DiskState::Slow
-            }
-            _ => DiskState::Stalled,
+            age if age.min(self.ticks_since_write.load(Ordering::Relaxed)) < PAUSED_TICKS => DiskState::Slow,
+            _ => DiskState::Paused,
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::DiskState::{Healthy, Slow, Stalled, Unresponsive};
+    use super::DiskState::{Healthy, Paused, Slow, Stalled};
     use super::*;
 
-    fn ticks<const N: usize>(detector: &StallDetector, mut before_each: impl FnMut()) -> [DiskState; N] {
+    /// `before_each` returns the device's counter.
+    fn ticks<const N: usize>(
+        detector: &StallDetector,
+        mut before_each: impl FnMut() -> Option<u64>,
+    ) -> [DiskState; N] {
         std::array::from_fn(|_| {
-            before_each();
-            detector.tick(STALL_TICK * 5);
+            let sectors = before_each();
+            detector.tick(STALL_TICK * 5, || sectors);
             detector.state()
         })
     }
 
     #[test]
-    fn a_blocked_append_stalls_the_directory_until_it_ends() {
+    fn a_blocked_write_stalls_the_directory_until_it_ends() {
         let detector = StallDetector::default();
-        assert_eq!(ticks(&detector, || ()), [Healthy; 7]);
-        let append = detector.track_append();
-        let rejected = || drop(detector.track_append());
-        assert_eq!(ticks(&detector, rejected), [Healthy, Slow, Slow, Stalled, Stalled, Unresponsive]);
-        drop(append);
-        assert_eq!(ticks(&detector, || ()), [Healthy]);
+        assert_eq!(ticks(&detector, || None), [Healthy; 7]);
+
+        let states = detector.track_write(|| ticks(&detector, || detector.track_open(|| None)));
+        assert_eq!(states, [Healthy, Slow, Slow, Paused, Paused, Stalled]);
+        assert_eq!(ticks(&detector, || None), [Healthy]);
     }
 
     #[test]
-    fn overlapping_short_appends_are_no_stall() {
+    fn overlapping_short_writes_are_no_stall() {
         let detector = StallDetector::default();
-        let mut append = detector.track_append();
-        assert_eq!(ticks(&detector, || append = detector.track_append()), [Healthy; 20]);
+        let mut write = detector.begin_write();
+        let next_write = || {
+            drop(std::mem::replace(&mut write, detector.begin_write()));
+            None
+        };
+        assert_eq!(ticks(&detector, next_write), [Healthy; 20]);
     }
 
     #[test]
-    fn one_blocked_log_counts_only_at_the_timeout_while_other_logs_are_written() {
-        let detector = StallDetector::default();
-        let _append = detector.track_append();
-        let states = ticks(&detector, || detector.record_progress());
-        assert_eq!(states, [Healthy, Slow, Slow, Slow, Slow, Unresponsive]);
+    fn a_long_sync_is_no_stall_while_the_device_writes() {
+        let (detector, mut sectors) = (StallDetector::default(), 1..);
+        assert_eq!(detector.track_long_write(|| ticks(&detector, || sectors.next())), [Healthy; 20]);
     }
 
     #[test]
-    fn a_sync_counts_only_at_the_timeout() {
+    fn the_page_cache_does_not_hide_a_device_that_hangs() {
         let detector = StallDetector::default();
-        let _sync = detector.track_long_write();
-        assert_eq!(ticks(&detector, || ()), [Healthy, Healthy, Healthy, Healthy, Healthy, Unresponsive]);
+        let states: [_; 7] =
+            detector.track_long_write(|| ticks(&detector, || detector.track_write(|| Some(1))));
+        assert_eq!(states[5..], [Healthy, Stalled]);
+    }
+
+    #[test]
+    fn without_a_device_counter_any_completed_write_is_progress() {
+        let detector = StallDetector::default();
+        detector.track_long_write(|| {
+            assert_eq!(ticks(&detector, || detector.track_write(|| None)), [Healthy; 20]);
+            assert_eq!(ticks(&detector, || None), [Healthy, Healthy, Healthy, Stalled]);
+        });
     }
 }

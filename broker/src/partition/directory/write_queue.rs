@@ -1,58 +1,86 @@
 //! Limits the threads that write clients' requests to one log directory. Further requests wait without a
-//! thread, so a stalled disk holds only a few threads, however many clients wait for it.
+//! thread, so a blocked disk holds a bounded number of threads, however many clients wait for it.
 
 use std::pin::pin;
+use std::sync::Arc;
 
-use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-use super::{DiskState, LogDirectory, STALL_TICK};
+use super::{LogDirectory, STALL_TICK};
 use crate::blocking;
+
+/// Slow writes mostly wait for syncs, which a disk can merge.
+const SLOW_WRITES: usize = 64;
+
+/// Each kind of write has its own queue, so that ordinary appends never wait behind the others.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum WriteKind {
+    /// Takes microseconds, and runs on the worker thread.
+    Ordinary,
+    /// Keeps a core busy with decompression.
+    Compressed,
+    /// Keeps a core busy with copies and checksums.
+    Large,
+    /// Waits for the disk, as a roll does.
+    Slow,
+}
 
 #[derive(Debug)]
 pub(super) struct WriteQueue {
-    ordinary: Semaphore,
-    /// Large requests keep a core busy with copies and checksums, so they get a quarter of the cores.
-    large: Semaphore,
+    ordinary: Arc<Semaphore>,
+    compressed: Arc<Semaphore>,
+    large: Arc<Semaphore>,
+    slow: Arc<Semaphore>,
 }
 
 impl Default for WriteQueue {
     fn default() -> Self {
         let cores = blocking::cores();
-        Self { ordinary: Semaphore::new(cores.clamp(4, 16)), large: Semaphore::new(cores.div_ceil(4).min(4)) }
+        Self {
+            ordinary: Arc::new(Semaphore::new(cores.clamp(4, 16))),
+            compressed: Arc::new(Semaphore::new(cores.clamp(2, 16))),
+            large: Arc::new(Semaphore::new(cores.div_ceil(4).min(4))),
+            slow: Arc::new(Semaphore::new(SLOW_WRITES)),
+        }
     }
 }
 
 impl LogDirectory {
-    /// Waits for the right to write. Returns `None` if the disk is unresponsive, or if it blocks and
-    /// `gives_up` returns true.
+    /// Waits for the right to write. Returns `None` if `gives_up` returns true during the wait.
     pub async fn write_permit(
         &self,
-        is_large: bool,
+        kind: WriteKind,
         gives_up: impl Fn() -> bool,
-    ) -> Option<SemaphorePermit<'_>> {
-        let permits = if is_large { &self.write_queue.large } else { &self.write_queue.ordinary };
-        let mut queued = pin!(permits.acquire());
-        loop {
-            match self.stalls.state() {
-                DiskState::Unresponsive => return None,
-                DiskState::Stalled if gives_up() => return None,
-                // Not even with a free permit: a request cannot be answered once its write has blocked.
-                DiskState::Stalled => {
-                    queued.set(permits.acquire());
-                    tokio::time::sleep(STALL_TICK).await;
-                }
-                DiskState::Healthy | DiskState::Slow => {
-                    if let Ok(permit) = permits.try_acquire() {
-                        return Some(permit);
-                    }
-                    if self.stalls.has_blocked_append() && gives_up() {
-                        return None;
-                    }
-                    if let Ok(permit) = tokio::time::timeout(STALL_TICK, queued.as_mut()).await {
-                        return permit.ok();
-                    }
-                }
-            }
+    ) -> Option<OwnedSemaphorePermit> {
+        // A request cannot be answered once its write has blocked.
+        if self.is_paused() && gives_up() {
+            return None;
+        }
+
+        let permits = match kind {
+            WriteKind::Ordinary => &self.write_queue.ordinary,
+            WriteKind::Compressed => &self.write_queue.compressed,
+            WriteKind::Large => &self.write_queue.large,
+            WriteKind::Slow => &self.write_queue.slow,
+        };
+        acquire_unless(permits, gives_up).await
+    }
+}
+
+/// Waits for a permit, and asks `gives_up` regularly without losing its place in the queue.
+pub(in crate::partition) async fn acquire_unless(
+    permits: &Arc<Semaphore>,
+    gives_up: impl Fn() -> bool,
+) -> Option<OwnedSemaphorePermit> {
+    if let Ok(permit) = Arc::clone(permits).try_acquire_owned() {
+        return Some(permit);
+    }
+
+    let mut queued = pin!(Arc::clone(permits).acquire_owned());
+    while !gives_up() {
+        if let Ok(permit) = tokio::time::timeout(STALL_TICK, queued.as_mut()).await {
+            return permit.ok();
         }
     }
+    None
 }

@@ -4,12 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_common::transaction::Guard;
-use ottla_log::{AppendError, Appended, LeaderEpoch, Log, Offset, Origin, Standing, TimestampMs};
+use ottla_log::{
+    AppendError, Appended, LeaderEpoch, Log, Offset, Origin, Standing, TimestampMs, ValidatedBatch,
+};
 use ottla_wire::batch::BatchHeader;
 
 use super::{Leadership, Partition};
-use crate::blocking;
-use crate::partition::{PartitionError, ProduceError, has_tiering_state};
+use crate::partition::{PartitionError, ProduceError, WriteKind, has_tiering_state};
 use crate::storage::Writer;
 
 /// `acks` of a produce request.
@@ -23,6 +24,34 @@ pub enum RequiredAcks {
     All,
 }
 
+/// Whether an append may wait for the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AppendMode {
+    /// It only writes to the page cache. If the log is locked for long or must roll, it fails with
+    /// [`ProduceError::WouldBlock`], and the caller repeats it with [`Partition::run_queued`].
+    Quick,
+    /// It waits for the log's lock and for syncs.
+    MayBlock,
+}
+
+/// What was found out about a batch's transaction.
+#[derive(Debug, Clone, Copy)]
+pub enum Verification {
+    /// It has none, or nobody is asked.
+    Skipped,
+    /// The coordinator has confirmed it under this guard. Without a guard it was open in the partition.
+    Passed(Option<Guard>),
+}
+
+/// A batch that a leader is asked to append.
+pub(super) struct LeaderAppend<'a> {
+    pub(super) records: Bytes,
+    pub(super) origin: Origin,
+    pub(super) acks: RequiredAcks,
+    pub(super) claim: Claim<'a>,
+    pub(super) now: TimestampMs,
+}
+
 /// What entitles a batch to begin or end a transaction.
 #[derive(Clone, Copy)]
 pub(super) enum Claim<'a> {
@@ -32,6 +61,16 @@ pub(super) enum Claim<'a> {
     Guard(Guard),
     /// A marker, if `is_current` accepts the leader epoch when the log is locked.
     Marker { standing: Standing, is_current: &'a dyn Fn(i32) -> bool },
+}
+
+impl From<Verification> for Claim<'_> {
+    fn from(verification: Verification) -> Self {
+        match verification {
+            Verification::Skipped => Self::Standing(Standing::Trusted),
+            Verification::Passed(None) => Self::Standing(Standing::Unverified),
+            Verification::Passed(Some(guard)) => Self::Guard(guard),
+        }
+    }
 }
 
 impl Partition {
@@ -48,84 +87,123 @@ impl Partition {
         acks: RequiredAcks,
         now: TimestampMs,
     ) -> Result<Appended, ProduceError> {
-        self.append_claiming(records, origin, acks, Claim::Standing(Standing::Trusted), now)
+        let claim = Verification::Skipped.into();
+        self.append_as_leader(&LeaderAppend { records, origin, acks, claim, now }, AppendMode::MayBlock)
     }
 
-    pub(super) fn append_claiming(
+    /// As [`Self::append`] or [`Self::append_verified`], for a produce request.
+    ///
+    /// # Errors
+    /// As those, or [`ProduceError::WouldBlock`].
+    pub fn append_from_client(
         self: &Arc<Self>,
         records: Bytes,
-        origin: Origin,
         acks: RequiredAcks,
-        claim: Claim,
+        verification: Verification,
+        mode: AppendMode,
         now: TimestampMs,
     ) -> Result<Appended, ProduceError> {
-        if !self.leadership_state.leadership().here && !self.log.is_offline() {
-            // Without the lock: a follower that cuts the log holds it for long.
+        let (origin, claim) = (Origin::Client, verification.into());
+        self.append_as_leader(&LeaderAppend { records, origin, acks, claim, now }, mode)
+    }
+
+    pub(super) fn append_as_leader(
+        self: &Arc<Self>,
+        append: &LeaderAppend<'_>,
+        mode: AppendMode,
+    ) -> Result<Appended, ProduceError> {
+        // Before the lock, too: a follower that truncates the log holds it for long.
+        let leadership = self.leadership_state.leadership();
+        self.check_may_append(&leadership, RequiredAcks::Leader)?;
+
+        let view = self.log.view().map_err(|_| ProduceError::NotLeader)?;
+        let epoch = LeaderEpoch(leadership.epoch);
+        let batch = ValidatedBatch::new(&append.records, view.config(), epoch, append.origin, append.now);
+
+        let mut locked = match mode {
+            AppendMode::Quick => self.lock_briefly().ok_or(ProduceError::WouldBlock)?,
+            AppendMode::MayBlock => self.log.write(),
+        };
+        let log = locked.as_mut().ok_or(ProduceError::NotLeader)?;
+        let is_slow = batch.as_ref().is_ok_and(|batch| log.is_slow_append(batch, append.now));
+        if is_slow && mode == AppendMode::Quick {
+            return Err(ProduceError::WouldBlock);
+        }
+
+        let appended = self.slow_writes.track(is_slow, || self.append_in_order(log, append, batch))?;
+        // The write may have blocked until another broker took over. Only acks=all would notice later.
+        if append.acks == RequiredAcks::Leader && self.has_other_leader() {
             return Err(ProduceError::NotLeader);
         }
-        let directory = self.log.directory();
-        let _tracked = directory.stalls().track_append();
-        let mut log = self.log.write();
-        let header = BatchHeader::parse(&records).ok();
-        let standing = self.standing(claim, header.as_ref())?;
-        let batch = header.filter(|_| origin == Origin::Client);
+        Ok(appended)
+    }
+
+    /// Appends unless an earlier batch of the producer must come first, and records the outcome.
+    fn append_in_order(
+        self: &Arc<Self>,
+        log: &mut Log,
+        append: &LeaderAppend<'_>,
+        batch: Result<ValidatedBatch, AppendError>,
+    ) -> Result<Appended, ProduceError> {
+        let header = BatchHeader::parse(&append.records).ok();
+        let standing = self.standing(append.claim, header.as_ref())?;
+        let of_client = header.filter(|_| append.origin == Origin::Client);
         let leader_epoch = self.leadership_state.leadership().epoch;
-        if let Some(batch) = &batch {
-            self.refusals.lock().check(batch, leader_epoch, now)?;
+        if let Some(header) = &of_client {
+            self.refusals.lock().check(header, leader_epoch, append.now)?;
         }
-        let outcome = self.append_in_turn(log.as_mut(), records, origin, acks, standing, now);
+
+        let outcome = self.write_batch(log, append, batch, standing);
+
         if let Some(header) = header.filter(BatchHeader::is_transactional)
-            && let (Ok(Appended { duplicate: false, .. }), Some(log)) = (&outcome, log.as_mut())
+            && let Ok(Appended { duplicate: false, .. }) = outcome
         {
             self.guards.lock().appended(&header);
             log.forget_replicated(self.high_watermark());
         }
-        if let Some(batch) = &batch {
+        if let Some(header) = &of_client {
             let mut refusals = self.refusals.lock();
             if outcome.is_err() || !refusals.is_empty() {
-                refusals.note(batch, &outcome, leader_epoch, now);
+                refusals.note(header, &outcome, leader_epoch, append.now);
             }
-        }
-        // The write may have blocked until another broker took over. Only acks=all would notice later.
-        if acks == RequiredAcks::Leader && (!self.leadership_state.leadership().here || self.is_handed_over())
-        {
-            return outcome.and(Err(ProduceError::NotLeader));
         }
         outcome
     }
 
-    /// Runs an append that the broker itself retries, so it fails instead of waiting for a stalled disk.
+    /// Runs an append that a broker retries, such as a marker. It fails instead of waiting for a blocked log,
+    /// because its sender's connection also carries the appends for all other partitions.
     ///
     /// # Errors
-    /// The append's own, or the disk is stalled.
-    pub async fn append_unless_stalled(
+    /// The append's own, or the log is blocked.
+    pub async fn append_unless_blocked(
         self: &Arc<Self>,
         append: impl FnOnce(&Arc<Self>) -> Result<Appended, ProduceError> + Send + 'static,
     ) -> Result<Appended, ProduceError> {
-        if self.is_stalled() {
-            return Err(if self.leadership().here { ProduceError::Stalled } else { ProduceError::NotLeader });
+        let is_blocked = || self.is_paused() || self.is_write_blocked();
+        let blocked = || if self.leadership().here { ProduceError::Stalled } else { ProduceError::NotLeader };
+
+        // With several disks, the calling task may be a coordinator whose own log is on another one.
+        if self.context.has_several_disks() || self.lock_briefly().is_none() {
+            return self.run_queued(is_blocked, append).await.ok_or_else(blocked)?;
         }
-        let directory = self.directory();
-        let _permit = directory.write_permit(false, || true).await.ok_or(ProduceError::Stalled)?;
-        if !self.context.has_several_disks() {
-            return self.context.run_coordinator_appends(|| append(self));
-        }
-        // The calling task may be a coordinator whose own log is on another disk.
-        let partition = Arc::clone(self);
-        blocking::permitted(move || append(&partition)).await.unwrap_or(Err(ProduceError::NotLeader))
+
+        let _permit =
+            self.directory().write_permit(WriteKind::Ordinary, is_blocked).await.ok_or_else(blocked)?;
+        self.context.run_coordinator_appends(|| append(self))
     }
 
-    /// Rejects a client's batch because the disk is stalled. The producer's later batches are rejected too,
-    /// until it resends this one.
-    pub fn reject_stalled(&self, records: &Bytes, now: TimestampMs) -> ProduceError {
+    /// Rejects a client's batch that has stopped waiting for the disk. The producer's later batches are
+    /// rejected too, until it resends this one.
+    pub fn reject(&self, records: &Bytes, error: ProduceError, now: TimestampMs) -> ProduceError {
         let leadership = self.leadership_state.leadership();
         if !leadership.here {
             return ProduceError::NotLeader;
         }
+
         if let Ok(batch) = BatchHeader::parse(records) {
             self.refusals.lock().note(&batch, &Err::<(), _>(ProduceError::Stalled), leadership.epoch, now);
         }
-        ProduceError::Stalled
+        error
     }
 
     fn standing(&self, claim: Claim, batch: Option<&BatchHeader>) -> Result<Standing, ProduceError> {
@@ -145,29 +223,28 @@ impl Partition {
         }
     }
 
-    fn append_in_turn(
+    /// An invalid batch is reported only here, because Kafka checks the leadership and the ISR first.
+    fn write_batch(
         self: &Arc<Self>,
-        log: Option<&mut Log>,
-        records: Bytes,
-        origin: Origin,
-        acks: RequiredAcks,
+        log: &mut Log,
+        append: &LeaderAppend<'_>,
+        batch: Result<ValidatedBatch, AppendError>,
         standing: Standing,
-        now: TimestampMs,
     ) -> Result<Appended, ProduceError> {
         let leadership = self.leadership_state.leadership();
-        self.check_may_append(&leadership, acks)?;
-        let log = log.ok_or(ProduceError::NotLeader)?;
-        self.take_room(records.len(), origin)?;
-        let epoch = LeaderEpoch(leadership.epoch);
-        let mut appended = log
-            .append_with_standing(records, epoch, origin, standing, now)
+        self.check_may_append(&leadership, append.acks)?;
+        self.take_room(append.records.len(), append.origin)?;
+
+        let (epoch, now) = (LeaderEpoch(leadership.epoch), append.now);
+        let mut appended = batch
+            .and_then(|batch| log.append_validated(batch, epoch, standing, now))
             .inspect_err(|error| self.judge_append(error))
             .map_err(ProduceError::Append)?;
+
         if appended.duplicate {
             // The log has it, whoever appended it: it counts under this epoch.
             appended.leader_epoch = epoch;
         } else {
-            self.log.directory().stalls().record_progress();
             self.advance(log, appended.size);
             if log.should_flush(now) {
                 self.flush_soon();
@@ -221,8 +298,6 @@ impl Partition {
     /// This broker does not lead, the topic is only compacted, or the offset is not in `0..=` the high
     /// watermark.
     pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, PartitionError> {
-        let directory = self.log.directory();
-        let _tracked = directory.stalls().track_append();
         let mut guard = self.log.write();
         self.check_leader(-1)?;
         let log = guard.as_mut().ok_or(PartitionError::NotLeader)?;

@@ -6,7 +6,10 @@ use bytes::Bytes;
 use ottla_backup::PartitionKey;
 use ottla_backup::protocol::PartitionSample;
 use ottla_common::fault_injection::{Invariant, is_enforced};
-use ottla_log::{LeaderEpoch, Log, Offset, ReadError, RestoredPrefix, SealedPrefix, Slice, TimestampMs};
+use ottla_log::{
+    FileAccess, LeaderEpoch, Log, LogView, Offset, ReadError, ReadLimits, RestoredPrefix, SealedPrefix,
+    Slice, TimestampMs,
+};
 
 use super::{Isolation, Partition};
 use crate::partition::PartitionError;
@@ -22,7 +25,10 @@ impl Partition {
     /// `None` unless this broker leads, with a high watermark that covers what former leaders committed.
     pub fn backup_sample(&self) -> Option<PartitionSample> {
         self.check_leader(-1).ok()?;
-        let log = self.log.try_read().ok()?;
+        self.inspect(|log| self.sample(log))?
+    }
+
+    fn sample(&self, log: &LogView) -> Option<PartitionSample> {
         let leadership = self.leadership();
         let is_settled = self.is_settled() || !is_enforced(Invariant::SampleSettled);
         (leadership.here && is_settled).then(|| PartitionSample {
@@ -44,11 +50,21 @@ impl Partition {
         offsets: &Range<Offset>,
         allows_gaps: &dyn Fn() -> bool,
     ) -> Result<(Bytes, u64), PartitionError> {
-        self.check_offsets(offsets.start, READ_BYTES);
-        let log = self.log.try_read()?;
-        let (read, cleanings) =
-            (log.read_retained(offsets.start, READ_BYTES, offsets.end, true), log.cleanings());
-        drop(log);
+        let limits = ReadLimits {
+            max_bytes: READ_BYTES,
+            up_to: offsets.end,
+            min_one: true,
+            files: FileAccess::Allowed,
+        };
+        let (read, cleanings) = self.retry_outdated(|| {
+            self.check_offsets(offsets.start, READ_BYTES);
+            let log = self.log.view()?;
+            match log.read_retained(offsets.start, limits) {
+                Err(ReadError::Outdated) => Err(PartitionError::Outdated),
+                read => Ok((read, log.cleanings())),
+            }
+        })?;
+
         let records = match read {
             Err(ReadError::OffsetOutOfRange { .. }) => {
                 self.read(offsets.start, READ_BYTES, Isolation::ReadUncommitted, true)?.records

@@ -7,7 +7,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use ottla_log::{Log, Offset};
+use ottla_log::{LogView, Offset};
 
 /// A low watermark that is not known.
 const UNKNOWN: i64 = -1;
@@ -122,8 +122,8 @@ impl Bounds {
     }
 
     /// Up to where consumers read `log` now.
-    pub(super) fn readable(&self, log: &Log) -> Readable {
-        let high_watermark = self.high_watermark();
+    pub(super) fn readable(&self, log: &LogView) -> Readable {
+        let high_watermark = self.high_watermark().min(log.end_offset());
         Readable::new(high_watermark, log.first_unstable_offset(high_watermark))
     }
 

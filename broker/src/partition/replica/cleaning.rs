@@ -50,9 +50,9 @@ impl Partition {
         self.look(Log::cleaned_up_to).flatten()
     }
 
-    /// Whether its topic is compacted. False while the log is blocked or closed.
+    /// Whether its topic is compacted. False once the partition is closed.
     pub fn is_compacted(&self) -> bool {
-        self.log.try_look(|log| log.is_some_and(|log| log.config().compact)).unwrap_or(false)
+        self.inspect(|log| log.config().compact).unwrap_or(false)
     }
 
     /// Whether a cleaning found the log to be damaged.
@@ -75,7 +75,7 @@ impl Partition {
         let cleanable = self.look(|log| {
             let compact = log.config().compact && !log.is_restoring();
             compact
-                .then(|| log.cleanable(self.bounds.readable(log).last_stable_offset.min(limit), now))
+                .then(|| log.cleanable(self.bounds.readable(&log.view()).last_stable_offset.min(limit), now))
                 .transpose()
         });
         cleanable.unwrap_or(Ok(None))

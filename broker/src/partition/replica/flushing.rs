@@ -120,7 +120,7 @@ impl Partition {
     /// Whether only what is on disk counts, and the log has more.
     pub(in crate::partition) fn has_to_flush(&self) -> bool {
         self.leadership_state.leadership().flushed
-            && self.look(|log| log.recovery_point() < log.end_offset()).unwrap_or(false)
+            && self.inspect(|log| log.recovery_point() < log.end_offset()).unwrap_or(false)
     }
 }
 

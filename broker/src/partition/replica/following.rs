@@ -95,8 +95,6 @@ impl Partition {
         leader: LeaderBounds,
         now: TimestampMs,
     ) -> Result<(), FollowError> {
-        let directory = self.log.directory();
-        let _tracked = directory.stalls().track_append();
         let mut guard = self.log.write();
         let leadership = self.leadership();
         let log = self.followed(&mut guard, &leadership, leader_epoch)?;
@@ -125,7 +123,6 @@ impl Partition {
             let appended = log.append_as_follower(records, now);
             let appended = appended.inspect_err(|error| self.judge_append(error));
             let size = appended.map_err(FollowError::Append)?.map_or(0, |appended| appended.size);
-            directory.stalls().record_progress();
             self.advance(log, size);
             due = !leadership.flushed && log.should_flush(now);
         }
@@ -250,8 +247,6 @@ impl Partition {
         let mut guard = self.log.write();
         let leadership = self.leadership();
         let log = self.followed(&mut guard, &leadership, leader_epoch)?;
-        let directory = self.log.directory();
-        let _tracked = directory.stalls().track_long_write();
         self.pending_truncation.make(|| work(log)).inspect_err(|error| self.judge(error))?;
         self.pending_truncation.reached(log.end_offset());
         self.cut_high_watermark(log);

@@ -142,17 +142,22 @@ impl Partition {
         match client_epoch {
             e if e != -1 && e < leadership.epoch => Err(PartitionError::FencedLeaderEpoch(e)),
             e if e > leadership.epoch => Err(PartitionError::UnknownLeaderEpoch(e)),
-            // A reader would wait for the log, and with it all others on the same thread.
+            // A reader would wait until the truncation has published a new view.
             _ if self.pending_truncation.is_under_way() => Err(PartitionError::NotLeader),
             _ if self.is_handed_over() => Err(PartitionError::Stalled),
             _ => Ok(()),
         }
     }
 
-    /// Whether the controller is asked to take this replica out of service because its disk is unresponsive.
+    /// Whether another replica leads or is taking over, so that a write need not wait for this one.
+    pub fn has_other_leader(&self) -> bool {
+        !self.leadership_state.leadership().here || self.is_handed_over()
+    }
+
+    /// Whether the controller is asked to take this replica out of service because its disk is stalled.
     /// The broker may not learn the outcome, as its metadata log can be on the same disk.
     pub fn is_handed_over(&self) -> bool {
-        self.log.directory().is_unresponsive() && self.isr().iter().any(|id| *id != self.context.node_id)
+        self.log.directory().is_stalled() && self.isr().iter().any(|id| *id != self.context.node_id)
     }
 }
 

@@ -6,7 +6,7 @@
 //! machine. `pending_truncation` and `flushing` keep the files on disk consistent. `commit` and `waiters`
 //! wake waiting requests. `transactions` and `guards` decide who may begin and end a transaction.
 //!
-//! Locks are taken in this order: the turn to flush, the log, the role.
+//! Locks are taken in this order: the turn to flush, the log, its published view, the role.
 
 mod appending;
 mod arrivals;
@@ -21,18 +21,20 @@ mod gaps;
 mod guards;
 mod leadership;
 mod leading;
+mod metadata_update;
 mod pending_truncation;
 mod reading;
 mod refusals;
 mod replicas;
 mod role;
+mod slow_writes;
 mod stored_log;
 mod tiering;
 mod traffic;
 mod transactions;
 mod waiters;
 
-pub use appending::RequiredAcks;
+pub use appending::{AppendMode, RequiredAcks, Verification};
 pub use follower::LastFetchTime;
 pub use following::{FollowError, FollowerPosition, LeaderBounds};
 pub use leadership::{Leadership, Throttled};
@@ -45,9 +47,9 @@ pub use waiters::{ChangeFeed, Subscription, Waiter, WakeupCount};
 pub(super) use flushing::FlushTurn;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::AtomicU64;
 
-use ottla_log::{LeaderEpoch, Log, LogConfig, LogError, Offset, Purge, TimestampMs};
+use ottla_log::{Log, LogError, LogView, Offset, Purge, TimestampMs};
 use ottla_wire::Uuid;
 use parking_lot::Mutex;
 
@@ -60,9 +62,11 @@ use flushing::Flushing;
 use gaps::Followed;
 use guards::Guards;
 use leadership::LeadershipState;
+use metadata_update::PendingUpdate;
 use pending_truncation::PendingTruncation;
 use refusals::Refusals;
 use role::Role;
+use slow_writes::SlowWrites;
 use stored_log::StoredLog;
 use tiering::TierLink;
 use waiters::{Waiters, WakeUp};
@@ -91,7 +95,8 @@ pub struct Partition {
     pub(super) due: DueMarks,
     failed_reads: AtomicU64,
     traffic: traffic::LeaderTraffic,
-    last_known_size: AtomicU64,
+    slow_writes: SlowWrites,
+    pending_update: Mutex<Option<Box<PendingUpdate>>>,
 }
 
 impl Partition {
@@ -108,7 +113,7 @@ impl Partition {
     ) -> Arc<Self> {
         let bounds =
             Bounds::new(log.start_offset(), log.end_offset(), checkpointed.max(log.local_start_offset()));
-        let leadership_state = LeadershipState::new(leadership);
+        let leadership_state = LeadershipState::new(leadership.clone());
         let lost_segments = log.take_lost_segments();
         let partition = Arc::new_cyclic(|partition| Self {
             due: DueMarks::new(partition),
@@ -116,7 +121,8 @@ impl Partition {
             topic_id,
             context,
             recovered_end: log.end_offset(),
-            last_known_size: AtomicU64::new(log.size()),
+            slow_writes: SlowWrites::default(),
+            pending_update: Mutex::default(),
             log: StoredLog::new(log, directory),
             commits: Commits::new(bounds.high_watermark(), leadership_state.epochs_led()),
             bounds,
@@ -133,7 +139,7 @@ impl Partition {
             traffic: traffic::LeaderTraffic::default(),
             followed: Mutex::default(),
         });
-        partition.with_log(|log| partition.enter(log));
+        partition.with_log(|log| partition.enter(log, leadership));
         for lost in lost_segments {
             partition.report_damage(&lost);
         }
@@ -160,14 +166,9 @@ impl Partition {
         self.log.directory().file_system().device()
     }
 
-    /// Whether its directory's disk has stalled, or a write has held its log for long.
-    pub fn is_stalled(&self) -> bool {
-        self.log.is_blocked() || self.log.directory().is_stalled()
-    }
-
-    /// Whether it [is stalled](Self::is_stalled) with a write to its own log in progress.
-    pub fn has_stalled_write(&self) -> bool {
-        self.is_stalled() && self.log.is_being_written()
+    /// Whether its directory's disk completes no writes at the moment.
+    pub fn is_paused(&self) -> bool {
+        self.log.directory().is_paused()
     }
 
     /// Whether it lies in `directory`.
@@ -192,7 +193,7 @@ impl Partition {
 
     /// `read_committed` consumers see nothing at or above it.
     pub fn last_stable_offset(&self) -> Offset {
-        self.look(|log| self.bounds.readable(log).last_stable_offset).unwrap_or(Offset::ZERO)
+        self.inspect(|log| self.bounds.readable(log).last_stable_offset).unwrap_or(Offset::ZERO)
     }
 
     /// The first offset in the log.
@@ -213,77 +214,30 @@ impl Partition {
         self.bounds.low_watermark()
     }
 
-    /// Bytes of all segments; 0 when closed. While the log is blocked, this is the last known size.
+    /// Bytes of all segments; 0 when closed.
     pub fn size(&self) -> u64 {
-        let known = &self.last_known_size;
-        self.log.try_look(|log| known.store(log.map_or(0, Log::size), Ordering::Relaxed));
-        known.load(Ordering::Relaxed)
+        self.inspect(LogView::size).unwrap_or(0)
     }
 
     /// Bytes that a cleaning writes before it removes any: one segment.
     pub fn cleaning_bytes(&self) -> u64 {
-        self.look(|log| log.size().min(u64::from(log.config().segment_bytes))).unwrap_or(0)
+        self.inspect(|log| log.size().min(u64::from(log.config().segment_bytes))).unwrap_or(0)
     }
 
-    /// Number of segments; 0 when closed or blocked.
+    /// Number of segments; 0 when closed.
     pub fn segment_count(&self) -> usize {
-        self.log.try_look(|log| log.map(Log::segment_count)).flatten().unwrap_or(0)
+        self.inspect(LogView::segment_count).unwrap_or(0)
     }
 
-    /// Applies the leadership from a new metadata image, and wakes the waiters if it changed. Returns false
-    /// if the log is blocked: the caller must then try again later.
-    pub fn set_leadership(self: &Arc<Self>, leadership: Leadership) -> bool {
-        if **self.leadership_state.leadership() == leadership {
-            return true;
-        }
-        let Some(mut guard) = self.log.try_write() else {
-            if !leadership.here {
-                self.step_down();
-            }
-            return false;
-        };
-        if !leadership.continues(&self.leadership_state.leadership()) {
-            // Another leader may take the markers that would void them.
-            self.guards.lock().clear();
-        }
-        let Some(new) = self.leadership_state.set(leadership) else { return true };
-        let mut unflushed = false;
-        if let Some(log) = guard.as_mut() {
-            self.enter(log);
-            self.advance(log, 0);
-            unflushed = log.recovery_point() < log.end_offset();
-        }
-        drop(guard);
-        self.tell_changed();
-        if unflushed && new.flushed && new.here {
-            self.flush_soon();
-        }
-        true
-    }
-
-    /// Stops leading without the log's lock, so that waiting requests fail and find the new leader. An append
-    /// that is in progress counts as one from before the leader change, and is never committed here.
-    fn step_down(&self) {
-        self.leadership_state.end();
-        self.tell_changed();
-    }
-
-    /// Takes up what the leadership says. A leader's epoch begins where the log ends when it is elected,
-    /// whether it appends or not (KIP-101).
-    fn enter(&self, log: &mut Log) {
-        let leadership = self.leadership_state.leadership();
-        if leadership.here {
-            log.begin_epoch(LeaderEpoch(leadership.epoch));
-        }
-        self.take_role(log, &leadership);
+    /// Runs `inspect`, which must not do I/O, on the published view; `None` when the partition is closed.
+    pub(super) fn inspect<R>(&self, inspect: impl FnOnce(&LogView) -> R) -> Option<R> {
+        self.log.inspect(inspect)
     }
 
     /// Runs `work` with the log locked for writing, and takes over the log's bounds after it; `None` when the
     /// partition is closed.
     pub(super) fn with_log<R>(&self, work: impl FnOnce(&mut Log) -> R) -> Option<R> {
         let mut guard = self.log.write();
-        let directory = self.log.directory();
-        let _tracked = directory.stalls().track_long_write();
         let log = guard.as_mut()?;
         let result = work(log);
         self.advance(log, 0);
@@ -300,17 +254,6 @@ impl Partition {
         self.with_log(|log| log.prepare_purge(now)).map_or(Ok(()), Purge::run)
     }
 
-    /// Applies new topic settings. Returns false if the log is blocked, as [`Self::set_leadership`] does.
-    pub(super) fn update_config(&self, config: LogConfig) -> bool {
-        let Some(mut guard) = self.log.try_write() else { return false };
-        if let Some(log) = guard.as_mut() {
-            log.update_config(config);
-            self.tier.wake();
-            self.advance(log, 0);
-        }
-        true
-    }
-
     /// Puts `copy`, which lies in `target`, in the log's place if `prepare` says so. It is given the copy and
     /// the original while nobody appends or flushes. Returns the log that is out of use: the original, or the
     /// copy where it was not exchanged.
@@ -325,6 +268,7 @@ impl Partition {
         let Some(original) = guard.as_mut() else { return (copy, Ok(false)) };
         let prepared = prepare(&mut copy, original);
         if !matches!(prepared, Ok(true)) {
+            self.advance(original, 0);
             return (copy, prepared);
         }
         let replaced = self.log.replace(original, copy, target);
@@ -336,7 +280,7 @@ impl Partition {
 
     /// Takes the log out: everything that is asked from now on gets NOT_LEADER_OR_FOLLOWER.
     pub(super) fn close(&self) -> Option<Log> {
-        let log = self.log.write().take();
+        let log = self.log.close();
         self.leadership_state.end();
         *self.role.lock() = Role::Alone;
         self.tell_changed();
@@ -350,13 +294,18 @@ impl Partition {
         self.waiters.tell_all(WakeUp::Changed);
     }
 
+    /// Shows readers the log as it is now, after `appended` bytes were added.
+    fn advance(&self, log: &Log, appended: usize) {
+        self.log.publish(log, || self.update_bounds(log, appended));
+    }
+
     /// Takes over the log's bounds; `appended` bytes were added. For a partition with one replica the high
     /// watermark is where the log ends; it does not move while the ISR is too small.
-    fn advance(&self, log: &Log, appended: usize) {
+    fn update_bounds(&self, log: &Log, appended: usize) {
         let leadership = self.leadership_state.leadership();
         self.bounds.set_transactions(log.first_open_offset(), log.last_marker());
         if log.start_offset() != self.log_start_offset() || log.end_offset() < self.log_end_offset() {
-            // Sessions see the new offsets, because their reads wait for the log's lock.
+            // Sessions see the new offsets, because their reads wait until the view is published.
             self.waiters.mark_all();
         }
         if log.has_files_to_purge() {

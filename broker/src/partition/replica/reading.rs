@@ -1,18 +1,18 @@
 //! Reading records, and looking for them by time or epoch.
 
 use std::fmt::Display;
-use std::ops::{ControlFlow, Range};
+use std::ops::Range;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 
 use ottla_log::{
-    AbortedTxn, ActiveProducer, LeaderEpoch, Log, LogError, Lookup, Offset, ReadError, TimestampMs,
-    TimestampOffset,
+    AbortedTxn, ActiveProducer, FileAccess, LeaderEpoch, LogError, LogView, Offset, ReadError, ReadLimits,
+    TimestampMs, TimestampOffset,
 };
 use ottla_wire::Records;
-use parking_lot::MappedRwLockReadGuard;
 
+use super::bounds::Readable;
 use super::waiters::{ChangeFeed, Subscription, Waiter, WakeupCount};
 use super::{Partition, RemoteFetch, RemoteSlice};
 use crate::partition::PartitionError;
@@ -41,33 +41,36 @@ pub struct Read {
     pub log_start_offset: Offset,
     /// Aborted transactions in the range, for [`Isolation::ReadCommitted`].
     pub aborted: Vec<AbortedTxn>,
+    /// Whether the size limit or the end of a segment has left readable local records out.
+    pub has_more: bool,
 }
 
-/// A partition whose log is locked for reading. Its holder must not lock the log again.
+/// A partition as its readers see it at one moment. It holds no lock.
 #[derive(Debug)]
 pub struct PartitionReader<'a> {
     partition: &'a Partition,
-    log: MappedRwLockReadGuard<'a, Log>,
+    log: Arc<LogView>,
+    readable: Readable,
 }
 
 impl PartitionReader<'_> {
     /// As [`Partition::read`].
     ///
     /// # Errors
-    /// Out of range, or the storage failed.
+    /// Out of range, the storage failed, `files` are needed, or this reader is outdated.
     pub fn read(
         &self,
         mut offset: Offset,
-        max_bytes: usize,
+        (max_bytes, min_one): (usize, bool),
         isolation: Isolation,
-        min_one: bool,
+        files: FileAccess,
     ) -> Result<Read, PartitionError> {
-        let Self { partition, log } = self;
-        let readable = partition.bounds.readable(log);
+        let Self { log, readable, .. } = self;
         let log_start_offset = log.start_offset();
         if offset < log_start_offset || offset > log.end_offset() {
             return Err(PartitionError::OffsetOutOfRange(offset));
         }
+
         let up_to = match isolation {
             Isolation::ReadUncommitted => readable.high_watermark,
             Isolation::ReadCommitted => readable.last_stable_offset,
@@ -79,7 +82,9 @@ impl PartitionReader<'_> {
             last_stable_offset: readable.last_stable_offset,
             log_start_offset,
             aborted: Vec::new(),
+            has_more: false,
         };
+
         while offset < log.local_start_offset().min(up_to) {
             match self.read_remote(offset..up_to, max_bytes, isolation, min_one)? {
                 RemoteSlice::Records(records, aborted) => {
@@ -89,21 +94,43 @@ impl PartitionReader<'_> {
                 RemoteSlice::Gap(_) => return Ok(read),
             }
         }
+
         if offset < up_to {
-            let slice = log.read(offset, max_bytes, up_to, min_one).map_err(|error| match error {
-                ReadError::Log(error) => partition.read_failed(error),
-                other => other.into(),
-            })?;
-            if let Some(missing) = &slice.missing {
-                partition.count_failed_read(missing);
-            }
-            if isolation == Isolation::ReadCommitted {
-                let aborted = log.aborted_transactions(offset, slice.next_offset);
-                read.aborted = aborted.inspect_err(|error| partition.judge(error))?;
-            }
-            read.records = slice.records;
+            self.read_local(&mut read, offset, ReadLimits { max_bytes, up_to, min_one, files }, isolation)?;
         }
         Ok(read)
+    }
+
+    fn read_local(
+        &self,
+        read: &mut Read,
+        offset: Offset,
+        limits: ReadLimits,
+        isolation: Isolation,
+    ) -> Result<(), PartitionError> {
+        let slice = self.log.read(offset, limits).map_err(|error| self.partition.read_failed(error))?;
+        if let Some(missing) = &slice.missing {
+            self.partition.count_failed_read(missing);
+        }
+
+        if isolation == Isolation::ReadCommitted && slice.next_offset > offset {
+            let aborted = self.log.aborted_transactions(offset, slice.next_offset, limits.files);
+            if let Err(ReadError::Log(error)) = &aborted {
+                self.partition.judge(error);
+            }
+            read.aborted = aborted?;
+        }
+
+        (read.records, read.has_more) = (slice.records, slice.next_offset < limits.up_to);
+        Ok(())
+    }
+
+    /// Looks for damage where a read of `max_bytes` begins, so that the read reports it. Waits for the disk.
+    pub fn look_up(&self, offset: Offset, max_bytes: usize) {
+        if let Ok(Some(lookup)) = self.log.lookup(offset) {
+            // An error occurs again in the read, and is reported there.
+            drop(lookup.run(max_bytes));
+        }
     }
 
     fn read_remote(
@@ -128,7 +155,7 @@ impl PartitionReader<'_> {
 
     /// As [`Partition::last_stable_offset`].
     pub fn last_stable_offset(&self) -> Offset {
-        self.partition.bounds.readable(&self.log).last_stable_offset
+        self.readable.last_stable_offset
     }
 
     /// The largest epoch at or below `epoch`, and where it ends.
@@ -150,15 +177,36 @@ impl Partition {
         isolation: Isolation,
         min_one: bool,
     ) -> Result<Read, PartitionError> {
-        PartitionReader { partition: self, log: self.log.read()? }.read(offset, max_bytes, isolation, min_one)
+        self.retry_outdated(|| {
+            self.reader()?.read(offset, (max_bytes, min_one), isolation, FileAccess::Allowed)
+        })
     }
 
-    /// Locks the log for a request that must not wait for a stalled disk.
+    /// The partition as it is now. This never waits for a writer's I/O.
     ///
     /// # Errors
-    /// The log is blocked or closed, or its directory has failed.
+    /// The partition is closed, or its directory has failed.
     pub fn reader(&self) -> Result<PartitionReader<'_>, PartitionError> {
-        Ok(PartitionReader { partition: self, log: self.log.try_read()? })
+        let log = self.log.view()?;
+        Ok(PartitionReader { partition: self, readable: self.bounds.readable(&log), log })
+    }
+
+    /// Repeats `read` while it meets a segment that is being truncated, replaced or deleted. Only then does a
+    /// reader wait for the log's lock.
+    ///
+    /// # Errors
+    /// Those of `read`, except [`PartitionError::Outdated`].
+    pub fn retry_outdated<T>(
+        &self,
+        read: impl Fn() -> Result<T, PartitionError>,
+    ) -> Result<T, PartitionError> {
+        loop {
+            match read() {
+                // A writer that failed has not published its changes.
+                Err(PartitionError::Outdated) => self.log.publish(&*self.log.read()?, || ()),
+                other => return other,
+            }
+        }
     }
 
     /// How many reads have met damaged or missing records or an I/O error.
@@ -174,12 +222,12 @@ impl Partition {
     /// Makes the next [`Partition::read`] from `offset` on stop at any wrong base offset. Waits for the disk.
     pub fn check_offsets(&self, offset: Offset, max_bytes: usize) {
         // An error here occurs again in the read, and is reported there.
-        self.look(|log| log.check_offsets(offset, max_bytes).ok());
+        drop(self.log.view().map(|log| log.check_offsets(offset, max_bytes)));
     }
 
     /// The file and the position at which a read from `offset` on begins. Waits for the disk.
     pub fn position_of(&self, offset: Offset) -> Option<(PathBuf, u64)> {
-        self.look(|log| log.position_of(offset)).flatten()
+        self.log.view().ok()?.position_of(offset)
     }
 
     fn count_failed_read(&self, error: &dyn Display) {
@@ -194,7 +242,9 @@ impl Partition {
         tracing::error!(partition = %self.name, %error, count, "failed to read the log: restore this replica from another broker (see docs/operations/disks.md)");
     }
 
-    fn read_failed(&self, error: LogError) -> PartitionError {
+    fn read_failed(&self, error: ReadError) -> PartitionError {
+        let ReadError::Log(error) = error else { return error.into() };
+
         self.count_failed_read(&error);
         match error {
             LogError::Corrupt { .. } => PartitionError::Corrupt(error.to_string()),
@@ -203,17 +253,13 @@ impl Partition {
     }
 
     /// One damaged batch is no reason to take the whole directory offline.
-    fn search_failed(&self, error: LogError) -> PartitionError {
-        if !matches!(error, LogError::Corrupt { .. }) {
-            self.judge(&error);
+    fn search_failed(&self, error: ReadError) -> PartitionError {
+        if let ReadError::Log(error) = &error
+            && !matches!(error, LogError::Corrupt { .. })
+        {
+            self.judge(error);
         }
         self.read_failed(error)
-    }
-
-    /// What to read from files before [`Partition::read`] from `offset` on, away from the threads that serve
-    /// connections. `None` where that reads nothing from files, or fails anyway.
-    pub fn lookup(&self, offset: Offset) -> Option<Lookup> {
-        self.log.try_read().ok()?.lookup(offset).ok().flatten()
     }
 
     /// How much those who read that far were told by now. To be remembered before the partition is read, for
@@ -233,20 +279,14 @@ impl Partition {
         self.waiters.of(isolation).subscribe(feed, id)
     }
 
-    /// First record at `at` or later. Lets go of the log after every segment: otherwise producers would wait
-    /// for the disk, too.
+    /// First record at `at` or later. Waits for the disk.
     ///
     /// # Errors
     /// The storage failed.
     pub fn offset_for_timestamp(&self, at: TimestampMs) -> Result<Option<TimestampOffset>, PartitionError> {
-        let mut next = Offset::ZERO;
-        loop {
-            let sought = self.log.read()?.seek_time(at, next);
-            match sought.map_err(|error| self.search_failed(error))? {
-                ControlFlow::Break(found) => return Ok(found),
-                ControlFlow::Continue(further) => next = further,
-            }
-        }
+        self.retry_outdated(|| {
+            self.log.view()?.offset_for_timestamp(at).map_err(|error| self.search_failed(error))
+        })
     }
 
     /// First record with the largest timestamp.
@@ -254,33 +294,32 @@ impl Partition {
     /// # Errors
     /// The storage failed.
     pub fn offset_of_max_timestamp(&self) -> Result<Option<TimestampOffset>, PartitionError> {
-        // Afterwards every segment's largest timestamp is in memory.
-        self.offset_for_timestamp(TimestampMs(i64::MAX))?;
-        let found = self.log.read()?.offset_of_max_timestamp();
-        found.map_err(|error| self.search_failed(error))
+        self.retry_outdated(|| {
+            self.log.view()?.offset_of_max_timestamp().map_err(|error| self.search_failed(error))
+        })
     }
 
     /// The leader epoch of the batch at the log's end, or of its start when it is empty.
     pub fn last_epoch(&self) -> Option<LeaderEpoch> {
-        self.look(Log::last_epoch).flatten()
+        self.inspect(|log| log.leader_epochs().last().map(|last| last.epoch)).flatten()
     }
 
     /// The leader epoch of the batch with `offset`.
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
-        self.look(|log| log.epoch_at(offset)).flatten()
+        self.inspect(|log| log.epoch_at(offset)).flatten()
     }
 
     /// Largest epoch at or below `epoch`, and where it ends.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
-        self.look(|log| log.end_offset_for_epoch(epoch)).flatten()
+        self.inspect(|log| log.end_offset_for_epoch(epoch)).flatten()
     }
 
     /// The producers that the log remembers, on a follower too: `kafka-transactions find-hanging` asks a
-    /// broker about all its replicas.
+    /// broker about all its replicas. Waits for the log's lock.
     ///
     /// # Errors
     /// The directory failed.
     pub fn active_producers(&self) -> Result<Vec<ActiveProducer>, PartitionError> {
-        Ok(self.log.try_read()?.active_producers())
+        Ok(self.log.read()?.active_producers())
     }
 }

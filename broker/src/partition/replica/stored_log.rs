@@ -1,42 +1,37 @@
-//! A partition's log and the directory that it lies in.
+//! A partition's log, the view of it that readers use, and its log directory.
 //!
-//! Both change together, under the log's lock: whoever holds the lock finds the log in that directory.
-//!
-//! A write holds the lock for as long as its disk stalls. The `try_` methods then give up, and the other
-//! reads release their worker thread. Writers must run under `BrokerContext::run_appends` or on the blocking
-//! pool.
+//! Writers and maintenance lock the log, and may hold that lock while they wait for the disk. Readers take
+//! the published view, whose lock is never held during I/O. The directory changes only under the log's lock.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::{ArcSwap, Guard};
-use ottla_log::Log;
+use ottla_log::{Log, LogView};
 use parking_lot::{MappedRwLockReadGuard, RwLock, RwLockReadGuard, RwLockWriteGuard};
 
 use crate::blocking;
 use crate::partition::{LogDirectory, PartitionError};
 
-/// The log counts as blocked after this many attempts to lock it, or earlier if its directory has stalled.
-const LOCK_POLLS: usize = 40;
-/// How long each attempt waits.
-const LOCK_POLL: Duration = Duration::from_millis(10);
+/// Ordinary appends release the lock within this time. A longer wait continues off the worker thread.
+pub(super) const BRIEF_WAIT: Duration = Duration::from_millis(5);
+
+/// The locked log, which is `None` once the partition is closed.
+pub(super) type LockedLog<'a> = RwLockWriteGuard<'a, Option<Log>>;
 
 #[derive(Debug)]
 pub(super) struct StoredLog {
-    /// `None` once the partition is closed.
     log: RwLock<Option<Log>>,
+    view: RwLock<Option<Arc<LogView>>>,
     directory: ArcSwap<LogDirectory>,
-    /// A wait for the lock has timed out, and nobody has taken the lock since.
-    is_blocked: AtomicBool,
 }
 
 impl StoredLog {
     pub(super) fn new(log: Log, directory: Arc<LogDirectory>) -> Self {
         Self {
+            view: RwLock::new(Some(Arc::new(log.view()))),
             log: RwLock::new(Some(log)),
             directory: ArcSwap::new(directory),
-            is_blocked: AtomicBool::new(false),
         }
     }
 
@@ -57,51 +52,40 @@ impl StoredLog {
         Ok(())
     }
 
+    /// The published view.
+    ///
+    /// # Errors
+    /// The directory was fenced, or the partition is closed.
+    pub(super) fn view(&self) -> Result<Arc<LogView>, PartitionError> {
+        self.check_online()?;
+        self.view.read().clone().ok_or(PartitionError::NotLeader)
+    }
+
+    /// Runs `inspect`, which must not do I/O, while nothing is published. `None` once the partition is closed.
+    pub(super) fn inspect<R>(&self, inspect: impl FnOnce(&LogView) -> R) -> Option<R> {
+        self.view.read().as_deref().map(inspect)
+    }
+
+    /// Publishes the state of `log`. Readers see it together with the changes of `update`, which must neither
+    /// do I/O nor take the view.
+    pub(super) fn publish(&self, log: &Log, update: impl FnOnce()) {
+        let view = Arc::new(log.view());
+
+        let mut published = self.view.write();
+        let previous = published.replace(view);
+        update();
+
+        // The previous view may be the last to hold a file open.
+        drop(published);
+        drop(previous);
+    }
+
     /// Locks the log for reading.
     ///
     /// # Errors
     /// The directory was fenced, or the partition is closed.
     pub(super) fn read(&self) -> Result<MappedRwLockReadGuard<'_, Log>, PartitionError> {
-        self.usable(self.lock_shared())
-    }
-
-    /// As [`Self::read`], but fails if the log is blocked.
-    pub(super) fn try_read(&self) -> Result<MappedRwLockReadGuard<'_, Log>, PartitionError> {
-        self.usable(self.try_lock_shared().ok_or(PartitionError::Stalled)?)
-    }
-
-    /// Whether a wait for the lock has timed out, and it is still held for writing.
-    pub(super) fn is_blocked(&self) -> bool {
-        self.is_blocked.load(Ordering::Relaxed) && self.is_being_written()
-    }
-
-    pub(super) fn is_being_written(&self) -> bool {
-        self.log.is_locked_exclusive()
-    }
-
-    fn lock_shared(&self) -> RwLockReadGuard<'_, Option<Log>> {
-        self.try_lock_shared().unwrap_or_else(|| blocking::in_place(|| self.log.read()))
-    }
-
-    fn try_lock_shared(&self) -> Option<RwLockReadGuard<'_, Option<Log>>> {
-        self.unless_blocked(self.log.try_read(), || self.log.try_read_for(LOCK_POLL))
-    }
-
-    fn unless_blocked<G>(&self, guard: Option<G>, poll: impl Fn() -> Option<G>) -> Option<G> {
-        let is_blocked = || self.is_blocked.load(Ordering::Relaxed);
-        if guard.is_none() && is_blocked() {
-            return None;
-        }
-        let polls = || (1..LOCK_POLLS).take_while(|_| !is_blocked() && !self.directory().is_stalled());
-        let guard = guard.or_else(&poll).or_else(|| blocking::bounded_wait(|| polls().find_map(|_| poll())));
-        self.is_blocked.store(guard.is_none(), Ordering::Relaxed);
-        guard
-    }
-
-    fn usable<'a>(
-        &self,
-        log: RwLockReadGuard<'a, Option<Log>>,
-    ) -> Result<MappedRwLockReadGuard<'a, Log>, PartitionError> {
+        let log = self.lock_shared();
         self.check_online()?;
         RwLockReadGuard::try_map(log, Option::as_ref).map_err(|_| PartitionError::NotLeader)
     }
@@ -111,21 +95,22 @@ impl StoredLog {
         self.lock_shared().as_ref().map(look)
     }
 
-    /// As [`Self::look`], unless the log is blocked. `look` gets `None` once the partition is closed.
-    pub(super) fn try_look<R>(&self, look: impl FnOnce(Option<&Log>) -> R) -> Option<R> {
-        self.try_lock_shared().map(|log| look(log.as_ref()))
+    fn lock_shared(&self) -> RwLockReadGuard<'_, Option<Log>> {
+        self.log.try_read_for(BRIEF_WAIT).unwrap_or_else(|| blocking::in_place(|| self.log.read()))
     }
 
     /// Locks the log for writing, whatever the state of its directory.
-    pub(super) fn write(&self) -> RwLockWriteGuard<'_, Option<Log>> {
-        let log = self.log.write();
-        self.is_blocked.store(false, Ordering::Relaxed);
-        log
+    pub(super) fn write(&self) -> LockedLog<'_> {
+        self.write_within(BRIEF_WAIT).unwrap_or_else(|| blocking::in_place(|| self.log.write()))
     }
 
-    /// As [`Self::write`], unless the log is blocked.
-    pub(super) fn try_write(&self) -> Option<RwLockWriteGuard<'_, Option<Log>>> {
-        self.unless_blocked(self.log.try_write(), || self.log.try_write_for(LOCK_POLL))
+    /// As [`Self::write`], but blocks this thread for at most `wait`.
+    pub(super) fn write_within(&self, wait: Duration) -> Option<LockedLog<'_>> {
+        self.log.try_write_for(wait)
+    }
+
+    pub(super) fn is_locked(&self) -> bool {
+        self.log.is_locked()
     }
 
     /// Puts `copy`, which lies in `target`, in the place of `log`, whose lock is held. Returns the original.
@@ -133,5 +118,12 @@ impl StoredLog {
         let original = std::mem::replace(log, copy);
         self.directory.store(Arc::clone(target));
         original
+    }
+
+    /// Takes the log out, and withdraws its view.
+    pub(super) fn close(&self) -> Option<Log> {
+        let log = self.write().take();
+        self.view.write().take();
+        log
     }
 }

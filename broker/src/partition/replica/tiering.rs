@@ -10,7 +10,8 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_log::{
-    AbortedTxn, EpochStart, LeaderEpoch, Log, LogError, Offset, SegmentExport, TimestampMs, TimestampOffset,
+    AbortedTxn, EpochStart, FileAccess, LeaderEpoch, Log, LogError, Offset, SegmentExport, TimestampMs,
+    TimestampOffset,
 };
 use ottla_tiering::plan::LeaderView;
 use ottla_tiering::{Lineage, RemoteLog};
@@ -131,15 +132,15 @@ impl Partition {
 
     /// Whether the topic uses tiered storage. `None` once the partition is closed.
     pub fn is_tiered(&self) -> Option<bool> {
-        self.look(|log| log.config().tiering.is_some())
+        self.inspect(|log| log.config().tiering.is_some())
     }
 
     /// The log's offsets and leader epochs.
     ///
     /// # Errors
-    /// The log is blocked or closed, or its directory has failed.
+    /// The partition is closed, or its directory has failed.
     pub fn lineage(&self) -> Result<Lineage, PartitionError> {
-        Ok(Lineage::of(&*self.log.try_read()?))
+        Ok(Lineage::of(&*self.log.view()?))
     }
 
     /// The last offset in tiered storage, if there is one.
@@ -193,15 +194,19 @@ impl Partition {
         from: Offset,
         up_to: Offset,
     ) -> Result<Option<Vec<AbortedTxn>>, PartitionError> {
-        let log = self.log.try_read()?;
-        Ok((from >= log.local_start_offset()).then(|| log.aborted_transactions(from, up_to)).transpose()?)
+        self.retry_outdated(|| {
+            let log = self.log.view()?;
+            let is_local = from >= log.local_start_offset();
+            Ok(is_local.then(|| log.aborted_transactions(from, up_to, FileAccess::Allowed)).transpose()?)
+        })
     }
 
     /// Restores lost leader epochs, and lets local retention delete what is below `uploaded_end`.
     pub fn apply_remote_state(&self, generation: u64, missing_epochs: &[EpochStart], uploaded_end: Offset) {
-        if let Some(log) = self.log.try_write().as_deref_mut().and_then(Option::as_mut) {
+        if let Some(log) = self.log.write().as_mut() {
             log.prepend_epochs(generation, missing_epochs);
             log.set_uploaded_end(generation, uploaded_end);
+            self.log.publish(log, || ());
         }
     }
 
@@ -216,11 +221,11 @@ impl Partition {
         now: TimestampMs,
     ) -> Result<Option<LeaderView>, PartitionError> {
         let uploaded_end = remote.uploaded_end(&lineage);
-        let log = self.log.try_read()?;
+        let log = self.log.read()?;
         if self.check_leader(-1).is_err() || log.generation() != lineage.generation {
             return Ok(None);
         }
-        let readable = self.bounds.readable(&log);
+        let readable = self.bounds.readable(&log.view());
         Ok(Some(LeaderView {
             lineage,
             remote,

@@ -7,10 +7,10 @@ use ottla_common::transaction::{Guard, Marker};
 use ottla_log::{Appended, Origin, Standing, TimestampMs};
 use ottla_wire::batch::BatchHeader;
 
-use super::appending::Claim;
+use super::appending::{AppendMode, Claim, LeaderAppend, Verification};
 use super::guards::FirstBatch;
 use super::{Partition, RequiredAcks};
-use crate::partition::{PartitionError, ProduceError};
+use crate::partition::ProduceError;
 
 impl Partition {
     /// Appends a marker as with acks=all; the caller waits with [`Partition::wait_committed_under`]. It may
@@ -38,15 +38,17 @@ impl Partition {
     ) -> Result<Appended, ProduceError> {
         let standing = if marker.has_own_epoch() { Standing::BumpingMarker } else { Standing::Trusted };
         let claim = Claim::Marker { standing, is_current };
-        self.append_claiming(marker.batch(now), Origin::Coordinator, RequiredAcks::All, claim, now)
+        let (records, origin, acks) = (marker.batch(now), Origin::Coordinator, RequiredAcks::All);
+        self.append_as_leader(&LeaderAppend { records, origin, acks, claim, now }, AppendMode::MayBlock)
     }
 
     /// To be called before a batch of a transaction is appended. With a guard, the caller asks the
     /// coordinator and then presents the guard to [`Partition::append_verified`]. `None`: the transaction is
     /// open here already. `bumps_epoch` says that the request follows version 2 of transactions.
+    /// It waits for the log's lock, so requests call it through [`Partition::run_when_unlocked`].
     ///
     /// # Errors
-    /// This broker does not lead, the log is blocked, or it knows a higher epoch of the producer.
+    /// This broker does not lead, or the log knows a higher epoch of the producer.
     pub fn begin_verification(
         &self,
         producer_id: i64,
@@ -57,10 +59,7 @@ impl Partition {
     ) -> Result<Option<Guard>, ProduceError> {
         // Before the lock, too: a follower that cuts the log holds it for long.
         self.check_may_append(&self.leadership_state.leadership(), RequiredAcks::Leader)?;
-        let log = self.log.try_read().map_err(|error| match error {
-            PartitionError::Stalled => ProduceError::Stalled,
-            _ => ProduceError::NotLeader,
-        })?;
+        let log = self.log.read().map_err(|_| ProduceError::NotLeader)?;
         let leadership = self.leadership_state.leadership();
         self.check_may_append(&leadership, RequiredAcks::Leader)?;
         if log.is_in_transaction(producer_id, producer_epoch).map_err(ProduceError::Append)? {
@@ -82,8 +81,8 @@ impl Partition {
         guard: Option<Guard>,
         now: TimestampMs,
     ) -> Result<Appended, ProduceError> {
-        let claim = guard.map_or(Claim::Standing(Standing::Unverified), Claim::Guard);
-        self.append_claiming(records, origin, acks, claim, now)
+        let claim = Verification::Passed(guard).into();
+        self.append_as_leader(&LeaderAppend { records, origin, acks, claim, now }, AppendMode::MayBlock)
     }
 
     /// No coordinator could be asked about this batch, and its producer will send it again. Until then its
@@ -93,8 +92,8 @@ impl Partition {
         self.refusals.lock().note(batch, &outcome, self.leadership_state.leadership().epoch, now);
     }
 
-    /// When the producer of the oldest open transaction last wrote. `None` too while the log is blocked.
+    /// When the producer of the oldest open transaction last wrote.
     pub fn oldest_transaction_time(&self) -> Option<TimestampMs> {
-        self.log.try_read().ok()?.oldest_transaction_time()
+        self.log.view().ok()?.oldest_transaction_time()
     }
 }

@@ -99,7 +99,7 @@ impl ReplicaManager {
             );
             return false;
         };
-        if directory.is_stalled() {
+        if directory.is_paused() {
             // Retried as on a full disk.
             self.shortage.note();
             return false;

@@ -136,7 +136,7 @@ impl ReplicaManager {
             let is_outdated =
                 |kind: &Kind| here.iter().any(|(partition, _)| self.tells_too_much(*kind, partition));
             let mut outdated = Kind::ALL.into_iter().filter(is_outdated);
-            if !directory.is_stalled() && outdated.all(|kind| self.checkpoint_in(directory, kind).is_ok()) {
+            if !directory.is_paused() && outdated.all(|kind| self.checkpoint_in(directory, kind).is_ok()) {
                 here.iter().for_each(|(partition, cuts)| partition.cuts_are_noted(*cuts));
             } else {
                 noted &= here.is_empty();
@@ -188,7 +188,7 @@ impl ReplicaManager {
         let is_moving = !self.moves.all().is_empty();
         if self.context.due.take_high_watermarks() || is_moving {
             let write = |it: &Arc<LogDirectory>| {
-                !it.is_stalled() && self.checkpoint_in(it, Kind::HighWatermark).is_ok()
+                !it.is_paused() && self.checkpoint_in(it, Kind::HighWatermark).is_ok()
             };
             if self.directories.iter().filter(|it| !write(it)).count() > 0 || is_moving {
                 self.context.due.mark_high_watermarks();
@@ -208,7 +208,7 @@ impl ReplicaManager {
     /// # Errors
     /// The error of the first directory that failed.
     pub(super) fn checkpoint(&self, kind: Kind) -> Result<(), LogError> {
-        let responsive = self.directories.iter().filter(|directory| !directory.is_stalled());
+        let responsive = self.directories.iter().filter(|directory| !directory.is_paused());
         let written: Vec<_> = responsive.map(|directory| self.checkpoint_in(directory, kind)).collect();
         written.into_iter().collect()
     }

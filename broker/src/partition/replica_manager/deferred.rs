@@ -1,16 +1,14 @@
-//! Defers metadata changes to partitions whose logs are blocked by a stalled disk, so that the changes to all
-//! other partitions go on. Such a partition is like one on a broker whose metadata lags.
+//! Remembers the partitions whose metadata update waits for a blocked log. Such a partition is like one on a
+//! broker whose metadata lags: its fetcher or coordinator starts once the update is applied.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_log::LogConfig;
-use ottla_quorum::image::MetadataImage;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::ReplicaManager;
-use super::assignment::{leadership, topic_config};
 use crate::partition::{Leadership, Partition, TopicPartition};
 
 #[derive(Debug, Default)]
@@ -28,8 +26,7 @@ impl ReplicaManager {
         config: Option<&LogConfig>,
         leadership: Leadership,
     ) {
-        let is_configured = config.is_none_or(|config| partition.update_config(config.clone()));
-        if !partition.set_leadership(leadership) || !is_configured {
+        if !partition.update(config, leadership) {
             self.deferred.partitions.lock().insert(partition.name().clone());
         }
     }
@@ -39,33 +36,25 @@ impl ReplicaManager {
         self.deferred.partitions.lock().contains(name)
     }
 
-    /// Wakes [`Self::deferred_unblocked`] if there is something to apply. It never waits for a disk.
+    /// Wakes [`Self::deferred_unblocked`] if an update has been applied. It never waits for a disk.
     pub fn check_deferred(&self) {
-        if self.deferred.partitions.lock().iter().any(|name| self.get(name).is_none_or(|it| !it.is_stalled()))
-        {
+        if self.deferred.partitions.lock().iter().any(|name| !self.has_pending_update(name)) {
             self.deferred.unblocked.notify_one();
         }
     }
 
-    /// Returns when [`Self::apply_deferred`] is due.
+    /// Returns when [`Self::forget_applied_updates`] is due.
     pub async fn deferred_unblocked(&self) {
         self.deferred.unblocked.notified().await;
     }
 
-    /// Brings the deferred partitions up to `image`, which must be the last one that was applied.
-    pub fn apply_deferred(&self, image: &MetadataImage) {
-        let deferred = std::mem::take(&mut *self.deferred.partitions.lock());
-        for name in deferred {
-            if let (Some(partition), Some(state)) =
-                (self.get(&name), image.partition(&name.topic, name.partition))
-            {
-                let config = topic_config(&self.config, image, &name.topic);
-                self.update(
-                    &partition,
-                    Some(&config.log),
-                    leadership(&self.config, (name.partition, state), &config),
-                );
-            }
-        }
+    /// Ends the deferral of the partitions that are up to date. The caller starts their fetchers and
+    /// coordinators.
+    pub fn forget_applied_updates(&self) {
+        self.deferred.partitions.lock().retain(|name| self.has_pending_update(name));
+    }
+
+    fn has_pending_update(&self, name: &TopicPartition) -> bool {
+        self.get(name).is_some_and(|partition| partition.has_pending_update())
     }
 }

@@ -134,7 +134,7 @@ impl ReplicaManager {
 
 impl SpoolDirectories for ReplicaManager {
     fn usable(&self) -> Vec<(PathBuf, Arc<FileSystem>)> {
-        let online = self.directories.iter().filter(|it| !it.is_offline() && !it.is_stalled());
+        let online = self.directories.iter().filter(|it| !it.is_offline() && !it.is_paused());
         online.map(|it| (it.path().to_owned(), Arc::clone(it.file_system()))).collect()
     }
 }

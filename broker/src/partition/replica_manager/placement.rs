@@ -45,7 +45,7 @@ impl ReplicaManager {
         let order = |directory: &Arc<LogDirectory>| {
             (
                 directory.is_cordoned(),
-                directory.is_stalled(),
+                directory.is_paused(),
                 directory.file_system().is_low(),
                 directory.hosted(),
             )

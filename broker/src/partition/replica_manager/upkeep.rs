@@ -89,7 +89,7 @@ fn visit(
     work: impl Fn(&Arc<Partition>) -> Result<(), LogError>,
 ) {
     for partition in partitions {
-        if partition.directory().is_offline() || partition.is_stalled() {
+        if partition.directory().is_offline() || partition.is_paused() {
             continue;
         }
         if let Err(error) = work(&partition) {

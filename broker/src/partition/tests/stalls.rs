@@ -1,19 +1,51 @@
-//! Partitions whose logs are locked by a write that waits for a stalled disk.
+//! Partitions whose logs are locked by a write that waits for the disk.
+
+use ottla_log::FileAccess;
 
 use super::*;
 
+fn idempotent_batch(sequence: i32) -> bytes::Bytes {
+    let mut batch = BatchBuilder::new(0).producer(7, 0, sequence);
+    batch.push(Record { timestamp: clock::now().0, ..Record::default() });
+    batch.build()
+}
+
+fn produce(partition: &Arc<Partition>, sequence: i32, mode: AppendMode) -> Result<i64, ProduceError> {
+    let (records, acks) = (idempotent_batch(sequence), RequiredAcks::All);
+    let appended = partition.append_from_client(records, acks, Verification::Skipped, mode, clock::now());
+    appended.map(|it| it.base_offset.0)
+}
+
 #[test]
-fn readers_give_up_on_a_blocked_log_until_it_is_released() {
+fn readers_do_not_wait_for_a_locked_log() {
     let partition = Fixture::new(1, &[]).create(0);
-    append(&partition, 3).unwrap();
-    let size = partition.size();
+    let size = append(&partition, 3).unwrap().size;
+
     partition.with_log(|_| {
-        assert!(matches!(partition.reader(), Err(PartitionError::Stalled)));
-        assert!(partition.is_stalled());
-        assert_eq!((partition.size(), partition.segment_count()), (size, 0));
+        let reader = partition.reader().unwrap();
+        let read = reader.read(Offset::ZERO, (size, false), Isolation::ReadUncommitted, FileAccess::Denied);
+        assert_eq!(read.unwrap().records.len(), size);
+        assert_eq!(partition.last_stable_offset(), Offset(3));
+        assert_eq!((partition.size(), partition.segment_count()), (size as u64, 1));
+        assert!(partition.offset_of_max_timestamp().unwrap().is_some());
     });
-    assert!(!partition.is_stalled());
-    assert_eq!(partition.reader().unwrap().last_stable_offset(), Offset(3));
+}
+
+#[test]
+fn a_quick_append_leaves_a_locked_log_and_a_roll_to_the_queue() {
+    let partition = Fixture::new(1, &[]).create(0);
+    let would_block =
+        |sequence| matches!(produce(&partition, sequence, AppendMode::Quick), Err(ProduceError::WouldBlock));
+
+    partition.with_log(|log| {
+        assert!(would_block(0));
+        log.update_config(ottla_log::LogConfig { segment_bytes: 100, ..log.config().clone() });
+    });
+    assert_eq!(produce(&partition, 0, AppendMode::Quick).unwrap(), 0);
+
+    assert!(would_block(1));
+    assert_eq!(produce(&partition, 1, AppendMode::MayBlock).unwrap(), 1);
+    assert_eq!(partition.segment_count(), 2);
 }
 
 #[test]
@@ -27,9 +59,14 @@ fn a_blocked_leader_steps_down_at_once_and_applies_its_metadata_later() {
         fixture.elect(NODE);
         assert!(matches!(append(&partition, 1), Err(ProduceError::NotLeader)));
         append(&fixture.create(1), 1).unwrap();
+        fixture.partitions.forget_applied_updates();
     });
     assert!(fixture.partitions.is_deferred(partition.name()));
-    fixture.partitions.apply_deferred(&fixture.image);
+
+    while partition.has_pending_update() {
+        std::thread::yield_now();
+    }
+    fixture.partitions.forget_applied_updates();
     assert!(!fixture.partitions.is_deferred(partition.name()));
     assert_eq!(append(&partition, 1).unwrap().leader_epoch, LeaderEpoch(2));
     assert_eq!(partition.committed_under(appended.leader_epoch), None);
@@ -37,16 +74,12 @@ fn a_blocked_leader_steps_down_at_once_and_applies_its_metadata_later() {
 
 #[test]
 fn the_batches_behind_a_rejected_one_wait_for_its_retry() {
-    let (partition, now) = (Fixture::new(1, &[]).create(0), clock::now());
-    let batch = |sequence| {
-        let mut batch = BatchBuilder::new(0).producer(7, 0, sequence);
-        batch.push(Record { timestamp: now.0, ..Record::default() });
-        batch.build()
-    };
-    partition.reject_stalled(&batch(0), now);
-    let offset = |sequence| {
-        let appended = partition.append(batch(sequence), Origin::Client, RequiredAcks::All, now);
-        appended.map(|it| it.base_offset.0).map_err(|error| error.code())
-    };
-    assert_eq!([1, 0, 1].map(offset), [Err(ErrorCode::KafkaStorageError), Ok(0), Ok(1)]);
+    for error in [ProduceError::Stalled, ProduceError::TimedOut] {
+        let partition = Fixture::new(1, &[]).create(0);
+        partition.reject(&idempotent_batch(0), error, clock::now());
+
+        let offset =
+            |sequence| produce(&partition, sequence, AppendMode::MayBlock).map_err(|error| error.code());
+        assert_eq!([1, 0, 1].map(offset), [Err(ErrorCode::KafkaStorageError), Ok(0), Ok(1)]);
+    }
 }

@@ -131,7 +131,7 @@ fn a_guard_does_not_outlive_a_leader_that_this_broker_never_saw() {
     let before = guard(&partition, 0, 0, false);
     let mut later = crate::partition::Leadership::clone(&partition.leadership());
     later.epoch += 2;
-    partition.set_leadership(later);
+    partition.update(None, later);
     assert_eq!(write(&partition, 0, 0, before), ErrorCode::NotLeaderOrFollower);
     begin(&partition);
 }

@@ -132,7 +132,7 @@ impl Model {
             }
             let time =
                 TimestampMs(i64::try_from(rng.below(usize::try_from(self.now).unwrap() + 60)).unwrap());
-            let found = log.log(|log| log.offset_for_timestamp(time).unwrap());
+            let found = log.log(|log| log.view().offset_for_timestamp(time).unwrap());
             let first = seen.iter().find(|record| record.timestamp >= time.0);
             assert_eq!(found.map(|found| found.offset.0), first.map(|first| first.offset), "at {time}");
         }

@@ -99,7 +99,7 @@ impl LockedLog {
         self.log(|log| {
             let mut at = log.start_offset();
             while at < log.end_offset() {
-                log.check_offsets(at, 1 << 20).unwrap();
+                log.view().check_offsets(at, 1 << 20).unwrap();
                 let slice = log.read(at, 1 << 20, Offset::MAX, true).unwrap();
                 if slice.records.is_empty() {
                     break;

@@ -122,6 +122,15 @@ impl FileSlot {
         Ok(file)
     }
 
+    /// The file, unless getting it could wait for the disk.
+    pub(crate) fn get_if_open(&self) -> Option<Arc<dyn DiskFile>> {
+        self.used.store(true, Ordering::Relaxed);
+        match &*self.state.try_lock()? {
+            FileState::Open(file) => Some(Arc::clone(file)),
+            FileState::Closed | FileState::Failed(_) => None,
+        }
+    }
+
     fn count(self: &Arc<Self>, disk: &dyn Disk) {
         if let Some(open) = disk.open_files() {
             open.add(self);

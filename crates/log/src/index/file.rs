@@ -6,7 +6,7 @@
 use super::Entry;
 use crate::disk::{self, Disk, DiskFile, OpenMode};
 use crate::error::LogError;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,15 +20,16 @@ const CHUNK: usize = 340;
 /// An index; opens its file when it is needed.
 #[derive(Debug)]
 pub(crate) struct IndexFile<E> {
-    path: PathBuf,
+    path: Arc<Path>,
     disk: Arc<dyn Disk>,
-    state: Mutex<IndexState<E>>,
+    /// Only the writer creates a missing file.
+    mode: OpenMode,
+    /// Shared with read-only copies, so it is never locked during I/O.
+    state: Arc<Mutex<IndexState<E>>>,
 }
 
 #[derive(Debug)]
 struct IndexState<E> {
-    /// Open during an operation.
-    file: Option<Arc<dyn DiskFile>>,
     /// Entries in the file; `None` until it was looked at.
     stored: Option<usize>,
     last: Option<E>,
@@ -121,15 +122,26 @@ fn read_entries<E: Entry>(
 impl<E: Entry> IndexFile<E> {
     /// An index whose file is there already; it is not opened yet.
     pub(crate) fn existing(disk: Arc<dyn Disk>, path: PathBuf) -> Self {
-        let state = IndexState { file: None, stored: None, last: None, tail: Vec::new(), synced: true };
-        Self { path, disk, state: Mutex::new(state) }
+        let state = IndexState { stored: None, last: None, tail: Vec::new(), synced: true };
+        Self { path: path.into(), disk, mode: OpenMode::Create, state: Arc::new(Mutex::new(state)) }
     }
 
     /// A new, empty file.
     pub(crate) fn create(disk: Arc<dyn Disk>, path: PathBuf) -> Result<Self, LogError> {
         open(&*disk, &path, OpenMode::Truncate)?;
-        let state = IndexState { file: None, stored: Some(0), last: None, tail: Vec::new(), synced: false };
-        Ok(Self { path, disk, state: Mutex::new(state) })
+        let index = Self::existing(disk, path);
+        *index.state.lock() = IndexState { stored: Some(0), last: None, tail: Vec::new(), synced: false };
+        Ok(index)
+    }
+
+    /// A copy for readers that do not hold the log's lock. It also sees the entries that are added later.
+    pub(crate) fn read_only(&self) -> Self {
+        Self {
+            path: Arc::clone(&self.path),
+            disk: Arc::clone(&self.disk),
+            mode: OpenMode::Read,
+            state: Arc::clone(&self.state),
+        }
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -138,48 +150,57 @@ impl<E: Entry> IndexFile<E> {
 
     /// After the file was renamed.
     pub(crate) fn set_path(&mut self, path: PathBuf) {
-        self.path = path;
+        self.path = path.into();
     }
 
     /// Number of entries.
     pub(crate) fn len(&self) -> Result<usize, LogError> {
-        self.with(|state| Ok(self.load(state)? + state.tail.len()))
+        let (state, stored) = self.loaded()?;
+        Ok(stored + state.tail.len())
     }
 
     /// The newest entry.
     pub(crate) fn last(&self) -> Result<Option<E>, LogError> {
-        self.with(|state| self.load(state).map(|_| state.last))
+        Ok(self.loaded()?.0.last)
     }
 
     /// Adds an entry behind all others. Entries that cannot be written now (full disk) wait in memory.
     pub(crate) fn push(&mut self, entry: E) -> Result<(), LogError> {
-        self.with(|state| {
-            self.load(state)?;
-            state.tail.push(entry);
-            state.last = Some(entry);
-            state.synced = false;
-            if !state.tail.len().is_multiple_of(SPILL_AT) {
-                return Ok(());
-            }
-            match self.spill(state) {
-                Err(LogError::NoSpace { .. }) => Ok(()),
-                other => other,
-            }
-        })
+        let (mut state, _) = self.loaded()?;
+        state.tail.push(entry);
+        state.last = Some(entry);
+        state.synced = false;
+        if !state.tail.len().is_multiple_of(SPILL_AT) {
+            return Ok(());
+        }
+
+        drop(state);
+        match self.spill() {
+            Err(LogError::NoSpace { .. }) => Ok(()),
+            other => other,
+        }
     }
 
     /// The entries as they are now, to be searched without a lock.
     pub(crate) fn view(&self) -> Result<IndexView<E>, LogError> {
-        self.with(|state| self.viewed(state))
+        let (state, stored) = self.loaded()?;
+        let (last, tail) = (state.last, state.tail.clone());
+        drop(state);
+
+        let file = if stored > 0 { Some(self.file()?) } else { None };
+        Ok(IndexView { path: self.path().to_owned(), file, stored, last, tail })
     }
 
     /// Keeps the entries for which `keep` holds; it must hold for a prefix of them.
     pub(crate) fn truncate_where(&mut self, keep: impl Fn(&E) -> bool) -> Result<(), LogError> {
-        self.with(|state| {
-            let view = self.viewed(state)?;
-            let (count, _) = view.search(view.stored, &keep)?;
-            self.truncate_to(state, count)
-        })
+        let view = self.view()?;
+        let (count, last) = view.search(view.stored, &keep)?;
+        let Some(in_tail) = count.checked_sub(view.stored) else { return self.truncate_file(count) };
+
+        let mut state = self.state.lock();
+        state.tail.truncate(in_tail);
+        (state.last, state.synced) = (last, false);
+        Ok(())
     }
 
     /// Removes all entries, whatever the file holds.
@@ -189,23 +210,17 @@ impl<E: Entry> IndexFile<E> {
 
     /// Keeps the entries in the first `size` bytes of the file, whatever follows them.
     pub(crate) fn keep_bytes(&mut self, size: u64) -> Result<(), LogError> {
-        self.with(|state| {
-            // Cuts off the rest, even half an entry.
-            state.stored = Some(usize::MAX);
-            self.truncate_to(state, usize::try_from(size).unwrap_or(usize::MAX) / E::SIZE)
-        })
+        self.truncate_file(usize::try_from(size).unwrap_or(usize::MAX) / E::SIZE)
     }
 
     /// Writes what waits in memory, without making it durable. Frees the buffer, which a finished segment
     /// would otherwise keep for its lifetime.
-    pub(crate) fn write_out(&self) -> Result<(), LogError> {
-        self.with(|state| {
-            if !state.tail.is_empty() {
-                self.spill(state)?;
-            }
-            state.tail = Vec::new();
-            Ok(())
-        })
+    pub(crate) fn write_out(&mut self) -> Result<(), LogError> {
+        if self.is_waiting() {
+            self.spill()?;
+        }
+        self.state.lock().tail = Vec::new();
+        Ok(())
     }
 
     /// Whether some entries are in memory only.
@@ -215,53 +230,49 @@ impl<E: Entry> IndexFile<E> {
 
     /// The file, if the caller must sync it; from now on it counts as durable. `None` also while a full disk
     /// keeps entries in memory: they can be made again from the log.
-    pub(crate) fn dirty_file(&self) -> Result<Option<Arc<dyn DiskFile>>, LogError> {
+    pub(crate) fn dirty_file(&mut self) -> Result<Option<Arc<dyn DiskFile>>, LogError> {
         match self.write_out() {
             Err(LogError::NoSpace { .. }) => return Ok(None),
             other => other?,
         }
-        self.with(|state| {
-            if state.synced {
-                return Ok(None);
-            }
-            state.synced = true;
-            self.file(state).map(Some)
-        })
+
+        let was_synced = std::mem::replace(&mut self.state.lock().synced, true);
+        if was_synced { Ok(None) } else { self.file().map(Some) }
     }
 
     /// All entries.
     #[cfg(test)]
     pub(crate) fn all(&self) -> Vec<E> {
+        let view = self.view().unwrap();
+        [view.read(0, view.stored).unwrap(), view.tail].concat()
+    }
+
+    fn file(&self) -> Result<Arc<dyn DiskFile>, LogError> {
+        open(&*self.disk, &self.path, self.mode)
+    }
+
+    /// The state, and the number of entries in the file. The first call also checks the file.
+    fn loaded(&self) -> Result<(MutexGuard<'_, IndexState<E>>, usize), LogError> {
         let mut state = self.state.lock();
-        let stored = self.load(&mut state).unwrap();
-        let mut all = self.entries(&mut state, 0, stored).unwrap();
-        all.extend_from_slice(&state.tail);
-        all
-    }
-
-    /// Runs an operation, and closes the file after it.
-    fn with<R>(&self, work: impl FnOnce(&mut IndexState<E>) -> Result<R, LogError>) -> Result<R, LogError> {
-        let mut state = self.state.lock();
-        let result = work(&mut state);
-        state.file = None;
-        result
-    }
-
-    fn file(&self, state: &mut IndexState<E>) -> Result<Arc<dyn DiskFile>, LogError> {
-        if let Some(file) = &state.file {
-            return Ok(file.clone());
-        }
-        let file = open(&*self.disk, &self.path, OpenMode::Create)?;
-        state.file = Some(file.clone());
-        Ok(file)
-    }
-
-    /// Number of entries in the file. The first call also checks the file and reads the last entry.
-    fn load(&self, state: &mut IndexState<E>) -> Result<usize, LogError> {
         if let Some(stored) = state.stored {
-            return Ok(stored);
+            return Ok((state, stored));
         }
-        let len = self.file(state)?.len().map_err(|e| LogError::io("stat", &self.path, e))?;
+
+        let found = MutexGuard::unlocked(&mut state, || self.inspect_file());
+        // The writer may have loaded and changed the file meanwhile.
+        if let Some(stored) = state.stored {
+            return Ok((state, stored));
+        }
+
+        let (stored, last) = found?;
+        (state.stored, state.last) = (Some(stored), last);
+        Ok((state, stored))
+    }
+
+    /// Checks the file, and returns its number of entries and the last one.
+    fn inspect_file(&self) -> Result<(usize, Option<E>), LogError> {
+        let file = self.file()?;
+        let len = file.len().map_err(|e| LogError::io("stat", self.path(), e))?;
         let len = usize::try_from(len).unwrap_or(usize::MAX);
         if len % E::SIZE != 0 {
             return Err(self.corrupt(format!(
@@ -269,75 +280,47 @@ impl<E: Entry> IndexFile<E> {
                 E::SIZE
             )));
         }
+
         let stored = len / E::SIZE;
-        state.stored = Some(stored);
-        if let Some(at) = stored.checked_sub(1) {
-            let last = self.entry(state, at)?;
-            let first = self.entry(state, 0)?;
-            if last.relative_offset() < 0
-                || last.relative_offset() < first.relative_offset()
-                || last.key() < first.key()
-            {
-                state.stored = None;
-                return Err(self.corrupt(format!(
-                    "index is out of order: last entry {last:?} is below the first, {first:?}"
-                )));
-            }
-            state.last = Some(last);
+        let Some(at) = stored.checked_sub(1) else { return Ok((0, None)) };
+        let (last, first) = (self.entry(&*file, at)?, self.entry(&*file, 0)?);
+        if last.relative_offset() < first.relative_offset().max(0) || last.key() < first.key() {
+            let reason = format!("index is out of order: last entry {last:?} is below the first, {first:?}");
+            return Err(self.corrupt(reason));
         }
-        Ok(stored)
+        Ok((stored, Some(last)))
     }
 
     fn corrupt(&self, reason: String) -> LogError {
-        LogError::Corrupt { path: self.path.clone(), reason }
+        LogError::Corrupt { path: self.path().to_owned(), reason }
     }
 
-    fn entry(&self, state: &mut IndexState<E>, at: usize) -> Result<E, LogError> {
-        let stored = state.stored.unwrap_or_default();
-        if let Some(in_tail) = at.checked_sub(stored) {
-            let entry = state.tail.get(in_tail).copied();
-            return entry.ok_or_else(|| self.corrupt(format!("damaged index: no entry {at}")));
-        }
-        let entries = self.entries(state, at, 1)?;
-        entries.first().copied().ok_or_else(|| self.corrupt(format!("damaged index: no entry {at}")))
+    fn entry(&self, file: &dyn DiskFile, at: usize) -> Result<E, LogError> {
+        let entry = read_entries(file, &self.path, at, 1)?.pop();
+        entry.ok_or_else(|| self.corrupt(format!("damaged index: no entry {at}")))
     }
 
-    fn viewed(&self, state: &mut IndexState<E>) -> Result<IndexView<E>, LogError> {
-        let stored = self.load(state)?;
-        let file = if stored > 0 { Some(self.file(state)?) } else { None };
-        Ok(IndexView { path: self.path.clone(), file, stored, last: state.last, tail: state.tail.clone() })
-    }
+    /// Keeps the first `count` entries of the file, and none in memory.
+    fn truncate_file(&mut self, count: usize) -> Result<(), LogError> {
+        let file = self.file()?;
+        let len = u64::try_from(count * E::SIZE).unwrap_or(u64::MAX);
+        file.set_len(len).map_err(|e| LogError::io("truncate", self.path(), e))?;
 
-    fn entries(&self, state: &mut IndexState<E>, at: usize, count: usize) -> Result<Vec<E>, LogError> {
-        read_entries(&*self.file(state)?, &self.path, at, count)
-    }
-
-    fn truncate_to(&self, state: &mut IndexState<E>, count: usize) -> Result<(), LogError> {
-        let stored = state.stored.unwrap_or_default();
-        if count < stored {
-            state.tail.clear();
-            let len = u64::try_from(count * E::SIZE).unwrap_or(u64::MAX);
-            self.file(state)?.set_len(len).map_err(|e| LogError::io("truncate", &self.path, e))?;
-            state.stored = Some(count);
-        } else {
-            state.tail.truncate(count - stored);
-        }
-        state.synced = false;
-        state.last = match count.checked_sub(1) {
-            Some(at) => Some(self.entry(state, at)?),
-            None => None,
-        };
+        let last = count.checked_sub(1).map(|at| self.entry(&*file, at)).transpose()?;
+        *self.state.lock() = IndexState { stored: Some(count), last, tail: Vec::new(), synced: false };
         Ok(())
     }
 
-    fn spill(&self, state: &mut IndexState<E>) -> Result<(), LogError> {
-        let stored = self.load(state)?;
+    fn spill(&mut self) -> Result<(), LogError> {
+        let (state, stored) = self.loaded()?;
         let mut raw = Vec::with_capacity(state.tail.len() * E::SIZE);
-        for entry in &state.tail {
-            entry.write(&mut raw);
-        }
+        state.tail.iter().for_each(|entry| entry.write(&mut raw));
+        drop(state);
+
         let offset = u64::try_from(stored * E::SIZE).unwrap_or(u64::MAX);
-        disk::append(&*self.file(state)?, &self.path, &[IoSlice::new(&raw)], offset)?;
+        disk::append(&*self.file()?, &self.path, &[IoSlice::new(&raw)], offset)?;
+
+        let mut state = self.state.lock();
         state.stored = Some(stored + state.tail.len());
         state.tail.clear();
         Ok(())

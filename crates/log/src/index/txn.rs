@@ -20,14 +20,15 @@ const PIECE: usize = 120;
 /// The aborted transactions of one segment.
 #[derive(Debug)]
 pub(crate) struct TxnIndex {
-    path: PathBuf,
+    path: Arc<Path>,
     disk: Arc<dyn Disk>,
     /// The file, from a write until the next sync. It counts toward the limit on open files.
     dirty: Option<Arc<FileSlot>>,
     /// Entries behind those of the file.
     waiting: Vec<AbortedTxn>,
-    /// Read when it is first needed; `None` within if there are no entries.
-    extent: OnceLock<Option<Extent>>,
+    /// Read when it is first needed; `None` within if there are no entries. Snapshots share it until the
+    /// file changes.
+    extent: Arc<OnceLock<Option<Extent>>>,
 }
 
 /// How far an index goes.
@@ -39,7 +40,23 @@ struct Extent {
 
 impl TxnIndex {
     pub(crate) fn new(disk: Arc<dyn Disk>, path: PathBuf) -> Self {
-        Self { path, disk, dirty: None, waiting: Vec::new(), extent: OnceLock::new() }
+        Self { path: path.into(), disk, dirty: None, waiting: Vec::new(), extent: Arc::default() }
+    }
+
+    /// The entries as they are now, to be read without the log's lock.
+    pub(crate) fn snapshot(&self) -> Self {
+        Self {
+            path: Arc::clone(&self.path),
+            disk: Arc::clone(&self.disk),
+            dirty: None,
+            waiting: self.waiting.clone(),
+            extent: Arc::clone(&self.extent),
+        }
+    }
+
+    /// Whether a [walk](Self::walk) from this offset accesses the file.
+    pub(crate) fn needs_file(&self, from: Offset) -> bool {
+        self.extent.get().is_none_or(|known| known.is_some_and(|extent| extent.last_marker >= from))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -47,7 +64,9 @@ impl TxnIndex {
     }
 
     pub(crate) fn set_path(&mut self, path: PathBuf) {
-        self.path = path;
+        self.path = path.into();
+        // An outdated snapshot may find no file under the old name.
+        self.extent = Arc::default();
     }
 
     /// Adds a transaction behind all others. A full disk is no error: the marker is in the log already.
@@ -59,12 +78,15 @@ impl TxnIndex {
     /// Writes what waits in memory, without making it durable.
     pub(crate) fn write_out(&mut self) -> Result<(), LogError> {
         let Some(last_marker) = self.waiting.last().map(|txn| txn.last_offset) else { return Ok(()) };
+        // Keeps snapshots from measuring the file during the write. Readers report a damaged file.
+        drop(self.extent());
+
         let file = self.writable()?;
-        let at = file.len().map_err(|e| LogError::io("stat", &self.path, e))?;
+        let at = file.len().map_err(|e| LogError::io("stat", self.path(), e))?;
         let raw: Vec<u8> = self.waiting.iter().flat_map(encode).collect();
         disk::append(&*file, &self.path, &[IoSlice::new(&raw)], at)?;
         let count = entries_in(at) + std::mem::take(&mut self.waiting).len();
-        self.extent = Some(Extent { count, last_marker }).into();
+        self.extent = Arc::new(Some(Extent { count, last_marker }).into());
         Ok(())
     }
 
@@ -90,11 +112,11 @@ impl TxnIndex {
     }
 
     fn read_file(&self) -> Result<Vec<AbortedTxn>, LogError> {
-        let len = self.disk.len(&self.path).map_err(|e| LogError::io("stat", &self.path, e))?;
+        let len = self.disk.len(&self.path).map_err(|e| LogError::io("stat", self.path(), e))?;
         if len.unwrap_or_default() == 0 {
             return Ok(Vec::new());
         }
-        let raw = self.disk.read(&self.path).map_err(|e| LogError::io("read", &self.path, e))?;
+        let raw = self.disk.read(&self.path).map_err(|e| LogError::io("read", self.path(), e))?;
         self.decode(&raw)
     }
 
@@ -138,7 +160,7 @@ impl TxnIndex {
         if let Some(known) = self.extent.get() {
             return Ok(*known);
         }
-        let len = self.disk.len(&self.path).map_err(|e| LogError::io("stat", &self.path, e))?;
+        let len = self.disk.len(&self.path).map_err(|e| LogError::io("stat", self.path(), e))?;
         let count = entries_in(len.unwrap_or_default());
         let last = match count.checked_sub(1) {
             Some(at) => self.entries(&*self.readable()?, at, 1)?.pop(),
@@ -168,7 +190,7 @@ impl TxnIndex {
     fn entries(&self, file: &dyn DiskFile, first: usize, count: usize) -> Result<Vec<AbortedTxn>, LogError> {
         let mut raw = vec![0; count * ENTRY_LEN];
         let at = u64::try_from(first * ENTRY_LEN).unwrap_or(u64::MAX);
-        let read = file.read_at(&mut raw, at).map_err(|e| LogError::io("read", &self.path, e))?;
+        let read = file.read_at(&mut raw, at).map_err(|e| LogError::io("read", self.path(), e))?;
         raw.truncate(read);
         self.decode(&raw)
     }
@@ -177,7 +199,7 @@ impl TxnIndex {
         let entries = raw.chunks_exact(ENTRY_LEN).map(decode);
         let entries: Option<Vec<_>> = entries.collect();
         let corrupt = || LogError::Corrupt {
-            path: self.path.clone(),
+            path: self.path().to_owned(),
             reason: "damaged transaction index: unknown entry version".into(),
         };
         entries.ok_or_else(corrupt)
@@ -208,18 +230,18 @@ impl TxnIndex {
     }
 
     fn set_entries(&mut self, count: usize) -> Result<(), LogError> {
-        self.extent.take();
-        if self.disk.len(&self.path).map_err(|e| LogError::io("stat", &self.path, e))?.is_none() {
+        self.extent = Arc::default();
+        if self.disk.len(&self.path).map_err(|e| LogError::io("stat", self.path(), e))?.is_none() {
             return Ok(());
         }
         let file = self.writable()?;
         let len = u64::try_from(count * ENTRY_LEN).unwrap_or_default();
-        file.set_len(len).map_err(|e| LogError::io("truncate", &self.path, e))?;
+        file.set_len(len).map_err(|e| LogError::io("truncate", self.path(), e))?;
         Ok(())
     }
 
     fn open(&self, mode: OpenMode) -> Result<Arc<dyn DiskFile>, LogError> {
-        self.disk.open(&self.path, mode).map_err(|e| LogError::io("open", &self.path, e))
+        self.disk.open(&self.path, mode).map_err(|e| LogError::io("open", self.path(), e))
     }
 }
 

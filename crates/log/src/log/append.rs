@@ -2,6 +2,7 @@
 //! decided.
 
 use super::{Appended, Log, Origin, no_segment};
+use crate::config::LogConfig;
 use crate::error::{AppendError, LogError};
 use crate::producer::{BatchMeta, Checked, Marker, Standing};
 use crate::segment::BatchInfo;
@@ -10,6 +11,30 @@ use crate::validate::{self, Terms, Valid};
 use bytes::Bytes;
 use ottla_wire::batch::{Batch, BatchError, BatchHeader, HEADER_LEN, TimestampType, batches};
 use std::io::IoSlice;
+
+/// A leader's batch that has passed all checks that need no lock on the log. It has no offsets yet.
+#[derive(Debug)]
+pub struct ValidatedBatch {
+    valid: Valid,
+    origin: Origin,
+}
+
+impl ValidatedBatch {
+    /// Checks the one batch in `records`, and recompresses it if the topic asks for that.
+    ///
+    /// # Errors
+    /// See [`AppendError`].
+    pub fn new(
+        records: &Bytes,
+        config: &LogConfig,
+        leader_epoch: LeaderEpoch,
+        origin: Origin,
+        now: TimestampMs,
+    ) -> Result<Self, AppendError> {
+        let terms = Terms { config, base_offset: Offset::ZERO, leader_epoch, origin, now };
+        Ok(Self { valid: validate::validate(records, &terms)?, origin })
+    }
+}
 
 impl Log {
     /// Validates one batch, gives it the next offsets and `epoch`, and writes it.
@@ -44,13 +69,55 @@ impl Log {
         now: TimestampMs,
     ) -> Result<Appended, AppendError> {
         self.check_usable()?;
-        let terms = Terms { config: &self.config, base_offset: self.end, leader_epoch: epoch, origin, now };
-        let valid = validate::validate(&records, &terms)?;
+        let batch = ValidatedBatch::new(&records, &self.config, epoch, origin, now)?;
+        self.append_validated(batch, epoch, standing, now)
+    }
+
+    /// Whether appending the batch rolls the log or searches it for a duplicate. Both can wait for the disk.
+    #[must_use]
+    pub fn is_slow_append(&self, batch: &ValidatedBatch, now: TimestampMs) -> bool {
+        let header = &batch.valid.header;
+        let last = self.end.plus(i64::from(header.last_offset_delta));
+        let rolls = self.must_roll(last, TimestampMs(header.max_timestamp), header.size_in_bytes(), now);
+        rolls.unwrap_or(true) || self.needs_duplicate_search(header, batch.origin)
+    }
+
+    /// Whether [`Log::append_as_follower`] rolls the log for these batches, which can wait for the disk.
+    #[must_use]
+    pub fn rolls_for_replicated(&self, records: &Bytes, now: TimestampMs) -> bool {
+        let (mut last, mut newest, mut size) = (self.end, i64::MIN, 0);
+        for batch in batches(records).map_while(Result::ok) {
+            last = Offset(batch.header.last_offset());
+            newest = newest.max(batch.header.max_timestamp);
+            size += batch.bytes.len();
+        }
+
+        let spans_segments = self.check_segment_size(size).is_err();
+        size > 0 && (spans_segments || self.must_roll(last, TimestampMs(newest), size, now).unwrap_or(true))
+    }
+
+    /// As [`Log::append_with_standing`], for a batch that was validated before the log was locked.
+    ///
+    /// # Errors
+    /// As [`Log::append_as_leader`].
+    pub fn append_validated(
+        &mut self,
+        ValidatedBatch { mut valid, origin }: ValidatedBatch,
+        epoch: LeaderEpoch,
+        standing: Standing,
+        now: TimestampMs,
+    ) -> Result<Appended, AppendError> {
+        self.check_usable()?;
+        // The checksum covers neither field.
+        valid.header.base_offset = self.end.0;
+        valid.header.partition_leader_epoch = epoch.0;
+
         self.check_segment_size(valid.header.size_in_bytes())?;
         let marker = marker_of(&valid.header, || valid.body.clone());
         if let Checked::Duplicate(first) = self.check_producer(&valid.header, marker, origin, standing)? {
             return Ok(self.repeated(&valid.header, first));
         }
+
         let info = info(&valid.header);
         self.prepare_for(&info, info.last_offset, info.max_timestamp, valid.header.size_in_bytes(), now)?;
         self.write(&valid, &info)?;
@@ -115,7 +182,7 @@ impl Log {
 
     fn write_parts(&mut self, parts: &[IoSlice<'_>], infos: &[BatchInfo]) -> Result<(), LogError> {
         let dir = &self.dir;
-        let active = self.segments.values_mut().next_back().ok_or_else(|| no_segment(dir))?;
+        let active = self.segments.active_mut().ok_or_else(|| no_segment(dir))?;
         let mut position = active.size();
         let written = active.append(parts, infos, &self.config);
         self.poison_on_error(written)?;

@@ -21,9 +21,13 @@ fn small(compact: bool, segment_bytes: u32) -> LogConfig {
 
 /// Some operations, a power cut, and the same once more on what is left.
 fn power_cut(seed: u64) {
+    power_cut_with(seed, false);
+}
+
+fn power_cut_with(seed: u64, compact: bool) {
     let mut rng = Rng::new(seed);
     let segment_bytes = 5_000 + u32::try_from(rng.below(5_000)).unwrap();
-    let mut world = World::new(small(false, segment_bytes));
+    let mut world = World::new(small(compact, segment_bytes));
     for _ in 0..2 {
         for _ in 0..10 + rng.below(50) {
             world.apply(&Op::random(&mut rng));
@@ -46,6 +50,14 @@ fn power_cuts_leave_a_prefix_with_everything_flushed() {
             scope.spawn(move || (first..SEEDS).step_by(4).for_each(replayable));
         }
     });
+}
+
+/// The recovery of a compacted log accepts gaps, so only the sync before each roll keeps it a prefix.
+#[test]
+fn power_cuts_leave_no_gap_in_a_compacted_log() {
+    for seed in 0..200 {
+        assert!(catch_unwind(|| power_cut_with(seed, true)).is_ok(), "failed with seed {seed}");
+    }
 }
 
 fn replayable(seed: u64) {

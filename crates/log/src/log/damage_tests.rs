@@ -15,7 +15,7 @@ use std::os::unix::fs::FileExt as _;
 fn consume(log: &Log, max_bytes: usize) -> (Vec<i64>, Option<String>) {
     let (mut offset, mut bases) = (log.start_offset(), Vec::new());
     while offset < log.end_offset() {
-        drop(log.lookup(offset).unwrap().map(|lookup| lookup.run(max_bytes)));
+        drop(log.view().lookup(offset).unwrap().map(|lookup| lookup.run(max_bytes)));
         let bytes = match log.read(offset, max_bytes, Offset::MAX, true) {
             Ok(slice) => bytes_of(&slice),
             Err(error) => return (bases, Some(error.to_string())),
@@ -86,8 +86,8 @@ fn a_reader_that_parses_batches_has_all_offsets_checked() {
     let fixture = Fixture::new();
     let log = fixture.filled(20);
     let file = fs::File::options().write(true).open(fixture.file(Offset(0), names::LOG)).unwrap();
-    file.write_all_at(&[1], log.position_of(Offset(30)).unwrap().1 + 5).unwrap();
-    log.check_offsets(Offset(3), 1 << 20).unwrap();
+    file.write_all_at(&[1], log.view().position_of(Offset(30)).unwrap().1 + 5).unwrap();
+    log.view().check_offsets(Offset(3), 1 << 20).unwrap();
     assert_eq!(log.read(Offset(3), 1 << 20, Offset::MAX, true).unwrap().next_offset, Offset(30));
     assert!(log.read(Offset(30), 1 << 20, Offset::MAX, true).is_err());
 }

@@ -156,7 +156,7 @@ impl Log {
         let active = self.active()?.base();
         self.unflushed_bytes = 0;
         let (mut files, mut unindexed) = (Vec::new(), None);
-        for (base, segment) in self.segments.range_mut(first..) {
+        for (base, segment) in self.segments.for_flush(first) {
             if *base == active {
                 files.extend(segment.take_dirty_log()?);
             } else {

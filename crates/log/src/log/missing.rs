@@ -29,16 +29,6 @@ impl Log {
         bases.into_iter().map(|base| format!("{}: {LOST_SEGMENT}", self.log_file(base).display())).collect()
     }
 
-    /// Describes the gap that a read from `offset` skips to reach the segment `found`, unless compaction
-    /// explains it.
-    pub(super) fn gap_before(&self, offset: Offset, found: Offset) -> Option<String> {
-        let was_cleaned = self.config.compact || self.cleaned_up_to.is_some_and(|cleaned| found <= cleaned);
-        (offset < found && !was_cleaned).then(|| {
-            let (path, last) = (self.log_file(found), found.plus(-1));
-            format!("offsets {offset} to {last} are missing before {}", path.display())
-        })
-    }
-
     /// Base offset of the first segment above `base`.
     pub(super) fn base_after(&self, base: Offset) -> Option<Offset> {
         self.segments.range(base.plus(1)..).next().map(|(base, _)| *base)

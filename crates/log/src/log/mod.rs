@@ -1,27 +1,27 @@
 //! One partition's log: an ordered list of segments, the last of which is appended to.
 //!
-//! The caller holds one lock per log: writers `&mut`, readers `&`. Nothing here knows the time; `now` is
-//! passed in.
+//! The caller holds one lock per log: writers `&mut`, others `&`. Readers use a [`LogView`] without that
+//! lock. Nothing here knows the time; `now` is passed in.
 
 mod append;
 mod export;
 mod flush;
-mod lookup;
 mod missing;
 mod open;
 mod places;
 mod producer_recovery;
-mod read;
 mod relocate;
 mod restore;
 mod resume;
 mod retain;
 mod roll;
+mod segments;
 mod swap;
 mod tail;
 mod tiering;
 mod transactions;
 mod truncate;
+mod view;
 
 #[cfg(test)]
 mod crash_tests;
@@ -40,12 +40,14 @@ mod tiering_tests;
 #[cfg(test)]
 mod world;
 
+pub use append::ValidatedBatch;
 pub use export::{SegmentExport, SegmentIndexes};
 pub use flush::{Flush, Names};
 pub use restore::{RestoredPrefix, SealedPrefix};
 pub use retain::Purge;
 pub(crate) use swap::swap;
 pub use tiering::{LocalSegment, RemotePrefix};
+pub use view::{FileAccess, LogView, Lookup, ReadLimits};
 
 use crate::config::LogConfig;
 use crate::disk::Disk;
@@ -56,12 +58,11 @@ use crate::segment::Segment;
 use crate::types::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::Records;
 use places::Places;
-use std::collections::{BTreeMap, VecDeque};
+use segments::Segments;
+use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tail::Tail;
-
-pub use lookup::Lookup;
 
 /// What the caller knows about a log before it is opened.
 #[derive(Clone, Copy, Debug, Default)]
@@ -177,10 +178,10 @@ pub struct ActiveProducer {
 #[derive(Debug)]
 pub struct Log {
     dir: PathBuf,
-    config: LogConfig,
+    config: Arc<LogConfig>,
     disk: Arc<dyn Disk>,
     /// Never empty; the last one is appended to.
-    segments: BTreeMap<Offset, Box<Segment>>,
+    segments: Segments,
     start: Offset,
     /// Equals `start`, unless the offsets in between are only in tiered storage or in a backup.
     local_start: Offset,
@@ -211,7 +212,8 @@ pub struct Log {
     producers: ProducerStates,
     snapshots: Snapshots,
     resume: resume::ResumeState,
-    tail: Tail,
+    /// Replaced, not emptied, because views share it.
+    tail: Arc<Tail>,
     /// Replaced, not emptied, when batches move: a look-up that is still running may write into the old one.
     places: Arc<Places>,
     /// Files to be removed, and when.
@@ -243,7 +245,7 @@ impl Log {
             self.start = self.local_start;
             self.epochs.truncate_from_start(self.start);
         }
-        self.config = config;
+        self.config = Arc::new(config);
     }
 
     /// First offset that clients can read, from the segments or from tiered storage.
@@ -387,7 +389,7 @@ impl Log {
 
     fn active_mut(&mut self) -> Result<&mut Segment, LogError> {
         let dir = &self.dir;
-        self.segments.values_mut().next_back().map(|active| &mut **active).ok_or_else(|| no_segment(dir))
+        self.segments.active_mut().ok_or_else(|| no_segment(dir))
     }
 
     /// Base of the segment that holds `offset`, or of the first one.

@@ -7,7 +7,7 @@
 use super::append::marker_of;
 use super::resume::{ResumePoint, ResumeState};
 use super::roll::spread;
-use super::tail::Tail;
+use super::segments::Segments;
 use super::{Log, Opening};
 use crate::config::LogConfig;
 use crate::disk::Disk;
@@ -45,7 +45,7 @@ impl Log {
         let mut log = Self {
             epochs: Epochs::open(disk.clone(), &dir)?,
             snapshots: Snapshots::new(disk.clone(), dir.clone(), found.snapshots),
-            segments: BTreeMap::new(),
+            segments: Segments::default(),
             start: opening.log_start_offset,
             local_start: opening.log_start_offset,
             uploaded_end: Offset::ZERO,
@@ -62,14 +62,14 @@ impl Log {
             cleanings: 0,
             producers: ProducerStates::default(),
             resume: ResumeState::default(),
-            tail: Tail::default(),
+            tail: Arc::default(),
             places: Arc::default(),
             deleted: VecDeque::new(),
             swap: None,
             poisoned: None,
             lost_segments: Vec::new(),
             dir,
-            config,
+            config: Arc::new(config),
             disk,
         };
         for (base, size) in found.logs {
@@ -297,14 +297,16 @@ impl Log {
         self.snapshots.remove_stray(&bases)
     }
 
-    /// The producers' state at `end`: from the newest snapshot below, and the batches since.
+    /// The producers' state at `end`: from the newest snapshot or resume point below, and the batches since.
     pub(super) fn replay_producers(
         &mut self,
         end: Offset,
         now: TimestampMs,
     ) -> Result<ProducerStates, LogError> {
         let first = self.segments.first_key_value().map_or(end, |(base, _)| *base);
-        let mut states = self.snapshots.load(first, end, now, self.config.producer_id_expiration_ms)?;
+        let snapshot = self.snapshots.load(first, end, now, self.config.producer_id_expiration_ms)?;
+        let mut states = self.producers_of_resume_point(snapshot.end().plus(1)..=end).unwrap_or(snapshot);
+
         let from = states.end();
         let floor = self.floor(from).unwrap_or_default();
         for segment in self.segments.range(floor..).map(|(_, segment)| segment) {

@@ -45,6 +45,15 @@ impl Log {
         self.producers.check(batch, marker, origin, standing)
     }
 
+    /// Whether [`Self::check_producer`] may search the segments for this batch.
+    pub(super) fn needs_duplicate_search(&self, batch: &BatchHeader, origin: Origin) -> bool {
+        self.producers.is_abridged(batch.producer_id)
+            && matches!(
+                self.producers.check(batch, None, origin, Standing::Trusted),
+                Err(AppendError::OutOfOrderSequence(_))
+            )
+    }
+
     /// The last batches of a batch's producer, read from the end of the log.
     fn last_batches(&self, batch: &BatchHeader) -> Result<ProducerEntry, LogError> {
         let mut found = ProducerEntry::new(batch.producer_id, batch.producer_epoch);

@@ -13,6 +13,7 @@ impl Log {
     /// # Errors
     /// When the directory cannot be renamed; the log is as it was then.
     pub fn rename(&mut self, to: &Path) -> Result<(), LogError> {
+        self.segments.values_mut().for_each(|segment| segment.outdate_snapshots());
         self.disk.rename(&self.dir, to).map_err(|e| LogError::io("rename", &self.dir, e))?;
         self.segments.values_mut().for_each(|segment| segment.set_dir(to));
         self.epochs.set_dir(to);
@@ -75,7 +76,7 @@ impl Log {
         if self.end != original.end {
             return Err(LogError::OutOfBounds { offset: original.end, start: self.start, end: self.end });
         }
-        self.update_config(original.config.clone());
+        self.update_config(original.config().clone());
         (self.generation, self.uploaded_end) = (original.generation + 1, Offset::ZERO);
         self.producers = original.producers.clone();
         self.epochs.succeed(&original.epochs);

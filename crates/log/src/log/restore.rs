@@ -110,7 +110,7 @@ impl Log {
         if !self.is_restoring() {
             return Ok(None);
         }
-        let config = LogConfig { preallocate: false, ..self.config.clone() };
+        let config = LogConfig { preallocate: false, ..self.config().clone() };
         let opening = Opening { log_start_offset: self.start, ..Opening::default() };
         let log = Self::open(dir, config, Arc::clone(&self.disk), opening, now)?;
         Ok(Some(RestoredPrefix { log, end: self.local_start, began: now, dirty_bytes: 0 }))

@@ -6,6 +6,7 @@ use crate::segment::{BatchInfo, Segment};
 use crate::types::{Offset, TimestampMs};
 use std::collections::hash_map::DefaultHasher;
 use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 
 impl Log {
     /// Begins a new segment at the log's end, unless the active one is empty.
@@ -33,7 +34,7 @@ impl Log {
         Ok(())
     }
 
-    fn must_roll(
+    pub(super) fn must_roll(
         &self,
         last: Offset,
         newest: TimestampMs,
@@ -103,7 +104,7 @@ impl Log {
         let old = self.active()?.base();
         self.segments.insert(base, Box::new(segment));
         self.unnamed = Some(base);
-        self.tail.clear();
+        self.tail = Arc::default();
         if empty && let Some(mut old) = self.segments.remove(&old) {
             self.sync_dir()?;
             old.remove()?;

@@ -135,7 +135,7 @@ impl Log {
         Ok(Cleaning {
             dir: self.dir.clone(),
             disk: self.disk.clone(),
-            config: self.config.clone(),
+            config: self.config().clone(),
             sources,
             aborted,
             producers: self.producers.traces(),

@@ -3,6 +3,7 @@
 
 use crate::segment::{BatchAt, BatchInfo};
 use crate::types::Offset;
+use parking_lot::Mutex;
 use std::collections::VecDeque;
 
 const BATCHES: usize = 64;
@@ -29,19 +30,16 @@ impl From<&BatchAt> for Place {
 
 /// The last batches of the active segment, without a gap up to its end.
 #[derive(Debug, Default)]
-pub(super) struct Tail(VecDeque<Place>);
+pub(super) struct Tail(Mutex<VecDeque<Place>>);
 
 impl Tail {
-    pub(super) fn clear(&mut self) {
-        self.0.clear();
-    }
-
     /// Notes a batch that was written at `position`.
-    pub(super) fn push(&mut self, batch: &BatchInfo, position: u64) {
-        if self.0.len() == BATCHES {
-            self.0.pop_front();
+    pub(super) fn push(&self, batch: &BatchInfo, position: u64) {
+        let mut batches = self.0.lock();
+        if batches.len() == BATCHES {
+            batches.pop_front();
         }
-        self.0.push_back(Place {
+        batches.push_back(Place {
             base_offset: batch.base_offset,
             last_offset: batch.last_offset,
             position,
@@ -51,15 +49,17 @@ impl Tail {
 
     /// The first batch whose last offset is `offset` or above, if it is known for sure.
     pub(super) fn find(&self, offset: Offset) -> Option<Place> {
-        if offset < self.0.front()?.base_offset {
+        let batches = self.0.lock();
+        if offset < batches.front()?.base_offset {
             return None;
         }
-        self.0.get(self.0.partition_point(|batch| batch.last_offset < offset)).copied()
+        batches.get(batches.partition_point(|batch| batch.last_offset < offset)).copied()
     }
 
     /// The first batch that ends after `position`, if it is known for sure.
     pub(super) fn across(&self, position: u64) -> Option<Place> {
-        let count = self.0.partition_point(|batch| batch.end <= position);
-        self.0.get(count).filter(|batch| batch.position <= position).copied()
+        let batches = self.0.lock();
+        let count = batches.partition_point(|batch| batch.end <= position);
+        batches.get(count).filter(|batch| batch.position <= position).copied()
     }
 }

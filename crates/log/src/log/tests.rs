@@ -311,7 +311,7 @@ fn truncation_cuts_batches_epochs_and_producers() {
     );
     assert_eq!(all_bases(&log), threes(50));
     assert_eq!(log.end_offset_for_epoch(LeaderEpoch(4)), Some((LeaderEpoch(4), Offset(150))));
-    assert_eq!(log.offset_of_max_timestamp().unwrap().unwrap().offset, Offset(149));
+    assert_eq!(log.view().offset_of_max_timestamp().unwrap().unwrap().offset, Offset(149));
     fixture.append(&mut log, 3);
     let mut log = fixture.reopen(log);
     assert_eq!(log.end_offset(), Offset(153));
@@ -392,7 +392,7 @@ fn offsets_are_found_by_time_in_compressed_batches_too() {
         fixture.append_raw(&mut log, raw);
     }
     let find = |log: &Log, at| {
-        log.offset_for_timestamp(TimestampMs(at)).unwrap().map(|f| (f.timestamp.0, f.offset.0))
+        log.view().offset_for_timestamp(TimestampMs(at)).unwrap().map(|f| (f.timestamp.0, f.offset.0))
     };
     for log in [log, fixture.fresh()] {
         assert_eq!(find(&log, 0), Some((2, 0)));
@@ -400,15 +400,8 @@ fn offsets_are_found_by_time_in_compressed_batches_too() {
         assert_eq!(find(&log, 503), Some((512, 153)));
         assert_eq!(find(&log, 1992), Some((1992, 597)));
         assert_eq!(find(&log, 1993), None);
-        let max = log.offset_of_max_timestamp().unwrap().unwrap();
+        let max = log.view().offset_of_max_timestamp().unwrap().unwrap();
         assert_eq!((max.timestamp.0, max.offset.0, max.leader_epoch), (1992, 597, EPOCH));
-        let within = log.seek_time(TimestampMs(0), Offset(153)).unwrap();
-        let found = |found: Option<TimestampOffset>| found.map(|it| it.offset.0);
-        assert_eq!(
-            within.break_value().and_then(found),
-            Some(153),
-            "segments before it were put into its own"
-        );
     }
 }
 
@@ -416,14 +409,14 @@ fn offsets_are_found_by_time_in_compressed_batches_too() {
 fn records_without_a_time_have_the_largest_there_is() {
     let fixture = Fixture::with(|_| ());
     let mut log = fixture.fresh();
-    assert!(log.offset_of_max_timestamp().unwrap().is_none());
+    assert!(log.view().offset_of_max_timestamp().unwrap().is_none());
     let mut builder = BatchBuilder::new(0);
     for _ in 0..2 {
         builder.push(Record { timestamp: -1, ..Default::default() });
     }
     fixture.append_raw(&mut log, builder.build());
     for log in [log, fixture.fresh()] {
-        let max = log.offset_of_max_timestamp().unwrap().unwrap();
+        let max = log.view().offset_of_max_timestamp().unwrap().unwrap();
         assert_eq!((max.timestamp.0, max.offset.0), (-1, 0));
     }
 }
@@ -582,8 +575,8 @@ fn after_a_lookup_a_read_and_the_next_one_look_into_no_file() {
     let before = read(first.plus(4));
     let next = before.next_offset;
     assert!(next < second, "the segment goes on after two batches");
-    log.lookup(first.plus(4)).unwrap().unwrap().run(two).unwrap();
-    log.lookup(next).unwrap().unwrap().run(two).unwrap();
+    log.view().lookup(first.plus(4)).unwrap().unwrap().run(two).unwrap();
+    log.view().lookup(next).unwrap().unwrap().run(two).unwrap();
     let after = read(next);
     // Whoever looks into the file from now on finds damage.
     let path = f.file(first, "log");
@@ -599,11 +592,11 @@ fn what_was_looked_up_is_forgotten_where_the_log_is_cut() {
     let f = Fixture::new();
     let mut log = f.filled(300);
     for offset in (0..800).map(Offset) {
-        if let Some(lookup) = log.lookup(offset).unwrap() {
+        if let Some(lookup) = log.view().lookup(offset).unwrap() {
             lookup.run(1000).unwrap();
         }
     }
-    let stale = log.lookup(Offset(790)).unwrap();
+    let stale = log.view().lookup(Offset(790)).unwrap();
     log.truncate_to(Offset(750), f.now).unwrap();
     stale.map(|lookup| lookup.run(1000));
     for _ in 0..100 {
@@ -620,7 +613,7 @@ fn a_lookup_reads_ahead_what_a_read_will_need() {
     let (end, segments) = (log.end_offset(), log.segment_count());
     assert!(segments > 5);
     for offset in [0, 1, 44, 100, 333, 599].map(Offset) {
-        let lookup = log.lookup(offset).unwrap().unwrap();
+        let lookup = log.view().lookup(offset).unwrap().unwrap();
         let slice = log.read(offset, usize::MAX, end, true).unwrap();
         assert_eq!(
             lookup.run(usize::MAX).unwrap(),
@@ -630,9 +623,9 @@ fn a_lookup_reads_ahead_what_a_read_will_need() {
         assert_eq!(lookup.run(100).unwrap().min(100), 100);
     }
     for known in [end, end.plus(-1), end.plus(7), Offset(-1)] {
-        assert!(log.lookup(known).unwrap().is_none(), "{known:?} needs no look into files");
+        assert!(log.view().lookup(known).unwrap().is_none(), "{known:?} needs no look into files");
     }
     let reopened = f.stop_and_start(log);
-    let last = reopened.lookup(end.plus(-1)).unwrap().unwrap();
+    let last = reopened.view().lookup(end.plus(-1)).unwrap().unwrap();
     assert!(last.run(1).unwrap() > 0);
 }

@@ -72,7 +72,7 @@ impl Log {
     pub fn local_segments(&self, from: Offset) -> Result<Vec<LocalSegment>, LogError> {
         let segments = self.segments.range(self.floor(from).unwrap_or_default()..);
         let described = segments.map(|(base, it)| {
-            let offsets = *base..self.end_of(it);
+            let offsets = *base..self.base_after(*base).unwrap_or(self.end);
             Ok(LocalSegment { offsets, size: it.size(), max_timestamp: it.retention_time()? })
         });
         described.collect()

@@ -1,9 +1,8 @@
 //! What a log tells of transactions: which are open, which hold back readers, which were aborted.
 
-use super::{AbortedTxn, Log};
-use crate::error::{AppendError, LogError};
+use super::{AbortedTxn, FileAccess, Log};
+use crate::error::{AppendError, ReadError};
 use crate::types::{Offset, TimestampMs};
-use std::ops::ControlFlow;
 
 impl Log {
     /// Whether the producer has an open transaction here under this epoch.
@@ -48,21 +47,7 @@ impl Log {
     ///
     /// # Errors
     /// When files cannot be read.
-    pub fn aborted_transactions(&self, from: Offset, up_to: Offset) -> Result<Vec<AbortedTxn>, LogError> {
-        let mut found = Vec::new();
-        let Some(floor) = self.floor(from) else { return Ok(found) };
-        let mut take = |txn: AbortedTxn| {
-            if txn.first_offset < up_to {
-                found.push(txn);
-            }
-            if txn.last_stable_offset >= up_to { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
-        };
-        // A transaction is listed where its marker is, which may be in a later segment.
-        for segment in self.segments.range(floor..).map(|(_, segment)| segment) {
-            if segment.txn_index().walk(from, &mut take)?.is_break() {
-                break;
-            }
-        }
-        Ok(found)
+    pub fn aborted_transactions(&self, from: Offset, up_to: Offset) -> Result<Vec<AbortedTxn>, ReadError> {
+        self.view().aborted_transactions(from, up_to, FileAccess::Allowed)
     }
 }

@@ -39,7 +39,7 @@ impl Log {
         self.truncations += 1;
         self.forget_uploads();
         self.abandon_swap()?;
-        self.tail.clear();
+        self.tail = Arc::default();
         self.places = Arc::default();
         self.remove_resume_point_above(offset)?;
         let cut = self.segments.split_off(&offset.plus(1));
@@ -106,17 +106,17 @@ impl Log {
         self.truncations += 1;
         self.forget_uploads();
         self.abandon_swap()?;
-        self.tail.clear();
+        self.tail = Arc::default();
         self.places = Arc::default();
         self.remove_resume_point_above(Offset::ZERO)?;
-        let all = std::mem::take(&mut self.segments);
+        let all = std::mem::take(&mut *self.segments);
         self.discard(all.into_values(), now)?;
         self.snapshots.remove_above(Offset(-1))
     }
 
     pub(super) fn create_first_segment(&mut self, offset: Offset, now: TimestampMs) -> Result<(), LogError> {
         // Reserves no space: on a full disk that would fail, and leave the log without any segment.
-        let config = LogConfig { preallocate: false, ..self.config.clone() };
+        let config = LogConfig { preallocate: false, ..self.config().clone() };
         let segment = Segment::create(&self.disk, &self.dir, offset, &config, now)?;
         self.segments.insert(offset, Box::new(segment));
         self.producers = ProducerStates::empty(offset);

@@ -15,6 +15,7 @@ mod tests;
 pub(crate) use entry::{BatchMeta, ProducerEntry};
 pub use rules::Standing;
 pub(crate) use snapshots::Snapshots;
+pub(crate) use unreplicated::UnstableOffsets;
 
 use crate::error::AppendError;
 use crate::log::{AbortedTxn, Origin};
@@ -206,8 +207,14 @@ impl ProducerStates {
 
     /// First offset of an open transaction, or of one whose marker is not below the high watermark.
     pub(crate) fn first_unstable_offset(&self, high_watermark: Offset) -> Option<Offset> {
-        let open = self.ongoing.keys().next().copied();
-        open.into_iter().chain(self.unreplicated.first_offset(high_watermark)).min()
+        self.unstable_offsets().first(high_watermark)
+    }
+
+    pub(crate) fn unstable_offsets(&self) -> UnstableOffsets {
+        UnstableOffsets {
+            first_open: self.ongoing.keys().next().copied(),
+            unreplicated: self.unreplicated.clone(),
+        }
     }
 
     /// Offset of the last marker that ended a transaction, until that is forgotten.

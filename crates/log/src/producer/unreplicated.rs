@@ -2,17 +2,33 @@
 
 use crate::types::Offset;
 use std::collections::VecDeque;
+use std::sync::Arc;
+
+/// The transactions that hold back the last stable offset, at one moment.
+#[derive(Debug)]
+pub(crate) struct UnstableOffsets {
+    pub(super) first_open: Option<Offset>,
+    pub(super) unreplicated: Unreplicated,
+}
+
+impl UnstableOffsets {
+    /// First offset of an open transaction, or of one whose marker is not below the high watermark.
+    pub(crate) fn first(&self, high_watermark: Offset) -> Option<Offset> {
+        self.first_open.into_iter().chain(self.unreplicated.first_offset(high_watermark)).min()
+    }
+}
 
 /// First offset and marker of each; both rise from front to back. A transaction is left out once another
 /// began before it and ended after it: that one holds back more, and for longer.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Unreplicated(VecDeque<(Offset, Offset)>);
+pub(super) struct Unreplicated(Arc<VecDeque<(Offset, Offset)>>);
 
 impl Unreplicated {
     /// Adds a transaction whose marker is the newest.
     pub(super) fn push(&mut self, first: Offset, marker: Offset) {
-        self.0.truncate(self.0.partition_point(|(earlier, _)| *earlier < first));
-        self.0.push_back((first, marker));
+        let kept = Arc::make_mut(&mut self.0);
+        kept.truncate(kept.partition_point(|(earlier, _)| *earlier < first));
+        kept.push_back((first, marker));
     }
 
     /// The least first offset of those whose marker is not below the high watermark.
@@ -30,9 +46,11 @@ impl Unreplicated {
 
     /// Forgets those whose marker is below the high watermark.
     pub(super) fn forget(&mut self, high_watermark: Offset) {
-        self.0.drain(..self.replicated(high_watermark));
-        // A recovery may have read millions of them.
-        self.0.shrink_to(self.0.len().max(8) * 4);
+        let replicated = self.replicated(high_watermark);
+        if replicated > 0 {
+            // Views share the old list. A recovery may have put millions of entries into it.
+            self.0 = Arc::new(self.0.iter().skip(replicated).copied().collect());
+        }
     }
 
     fn replicated(&self, high_watermark: Offset) -> usize {

@@ -20,7 +20,7 @@ impl Segment {
         }
         let file = self.file()?;
         self.file.take_unsynced();
-        Ok(Some((self.path.clone(), file)))
+        Ok(Some((self.path().to_owned(), file)))
     }
 
     /// Files that hold something that is not durable; they count as durable from now on.
@@ -80,6 +80,7 @@ impl Segment {
 
     /// Gives all files the suffix `.deleted`; returns their new paths. Open files stay readable.
     pub(crate) fn rename_to_deleted(&mut self) -> Result<Vec<PathBuf>, LogError> {
+        self.outdate_snapshots();
         let mut renamed = Vec::new();
         for path in self.paths() {
             if self.disk.len(&path).map_err(|e| LogError::io("stat", &path, e))?.is_some() {
@@ -91,13 +92,14 @@ impl Segment {
 
     /// Removes all files at once.
     pub(crate) fn remove(&mut self) -> Result<(), LogError> {
+        self.outdate_snapshots();
         self.paths().iter().try_for_each(|path| remove(&*self.disk, path))
     }
 
     /// The log file, its indexes and its aborted transactions, whether they are there or not.
     pub(crate) fn paths(&self) -> [PathBuf; 4] {
         [
-            self.path.clone(),
+            self.path().to_owned(),
             self.offset_index.path().to_path_buf(),
             self.time_index.path().to_path_buf(),
             self.txn_index.path().to_path_buf(),
@@ -106,7 +108,7 @@ impl Segment {
 
     /// When the log file was last changed.
     pub(crate) fn modified(&self) -> Result<TimestampMs, LogError> {
-        self.disk.modified_ms(&self.path).map(TimestampMs).map_err(|e| LogError::io("stat", &self.path, e))
+        self.disk.modified_ms(&self.path).map(TimestampMs).map_err(|e| LogError::io("stat", self.path(), e))
     }
 
     /// Bytes of the larger index.
@@ -119,7 +121,7 @@ impl Segment {
     /// After the directory was renamed.
     pub(crate) fn set_dir(&mut self, dir: &Path) {
         let moved = |extension| dir.join(names::file_name(self.base, extension));
-        self.path = moved(names::LOG);
+        self.path = moved(names::LOG).into();
         self.offset_index.set_path(moved(names::INDEX));
         self.time_index.set_path(moved(names::TIME_INDEX));
         self.txn_index.set_path(moved(names::TXN_INDEX));

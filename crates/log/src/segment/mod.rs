@@ -11,6 +11,7 @@ mod prefix;
 mod recover;
 mod scan;
 mod search;
+mod snapshot;
 mod view;
 
 #[cfg(test)]
@@ -29,11 +30,11 @@ use crate::error::LogError;
 use crate::index::{Entry, IndexFile, OffsetEntry, TimeEntry, TxnIndex};
 use crate::names;
 use crate::types::{Offset, TimestampMs};
-use ottla_wire::Records;
 use parking_lot::Mutex;
 use std::io::IoSlice;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
 /// What an append tells the indexes about each batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,7 +57,7 @@ pub(crate) struct MaxTimestamp {
 pub(crate) struct Segment {
     base: Offset,
     disk: Arc<dyn Disk>,
-    path: PathBuf,
+    path: Arc<Path>,
     file: Arc<FileSlot>,
     size: u64,
     /// Bytes that were in the file when it was opened, and that no truncation has removed since.
@@ -70,6 +71,8 @@ pub(crate) struct Segment {
     first_timestamp: Mutex<Option<TimestampMs>>,
     bytes_since_index_entry: u64,
     created: TimestampMs,
+    /// Shared with its snapshots.
+    is_outdated: Arc<AtomicBool>,
 }
 
 impl Segment {
@@ -84,7 +87,7 @@ impl Segment {
         let segment = Self::create_named(disk, dir, base, "", now)?;
         if config.preallocate {
             let reserved = segment.file()?.reserve(u64::from(config.segment_bytes));
-            reserved.map_err(|e| LogError::io("reserve", &segment.path, e))?;
+            reserved.map_err(|e| LogError::io("reserve", segment.path(), e))?;
         }
         Ok(segment)
     }
@@ -122,7 +125,8 @@ impl Segment {
             first_timestamp: Mutex::new(None),
             bytes_since_index_entry: 0,
             created: now,
-            path,
+            is_outdated: Arc::default(),
+            path: path.into(),
         })
     }
 
@@ -138,7 +142,7 @@ impl Segment {
         Self {
             base,
             disk: disk.clone(),
-            path: index(names::LOG),
+            path: index(names::LOG).into(),
             file: Arc::default(),
             size,
             size_at_open: size,
@@ -149,6 +153,7 @@ impl Segment {
             first_timestamp: Mutex::new(None),
             bytes_since_index_entry: 0,
             created: now,
+            is_outdated: Arc::default(),
         }
     }
 
@@ -171,10 +176,14 @@ impl Segment {
         self.file.get(&*self.disk, &self.path)
     }
 
-    /// A stretch of the log file, to be sent.
-    pub(crate) fn records(&self, position: u64, len: usize) -> Result<Records, LogError> {
-        let records = self.file()?.records(position, len);
-        records.map_err(|e| LogError::io("read", &self.path, e))
+    /// The log file, unless getting it could wait for the disk.
+    pub(crate) fn file_if_open(&self) -> Option<Arc<dyn DiskFile>> {
+        self.file.get_if_open()
+    }
+
+    /// The path of the log file.
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
     }
 
     /// Whether an offset fits into the 32-bit relative offsets of the indexes.
@@ -212,7 +221,7 @@ impl Segment {
         if let Err(error) = written {
             // Without this a power cut could bring back whole batches that were cut off, after another leader
             // has replaced them.
-            file.sync().map_err(|e| LogError::sync(&self.path, e))?;
+            file.sync().map_err(|e| LogError::sync(self.path(), e))?;
             return Err(error);
         }
         for batch in batches {
@@ -269,7 +278,7 @@ impl Segment {
             return Ok(max);
         }
         let last = match self.time_index.last() {
-            Err(LogError::Corrupt { .. }) => {
+            Err(error) if error.is_unusable_index() => {
                 let max = self.scan_max_timestamp()?;
                 *slot = Some(max);
                 return Ok(max);
@@ -305,7 +314,7 @@ impl Segment {
         if max >= TimestampMs(0) {
             return Ok(max);
         }
-        self.disk.modified_ms(&self.path).map(TimestampMs).map_err(|e| LogError::io("stat", &self.path, e))
+        self.disk.modified_ms(&self.path).map(TimestampMs).map_err(|e| LogError::io("stat", self.path(), e))
     }
 
     /// Max timestamp of the first batch, if it has one.
@@ -326,7 +335,7 @@ impl Segment {
 
     /// Frees the blocks that `preallocate` reserved beyond the last batch.
     pub(crate) fn release_unused_space(&self) -> Result<(), LogError> {
-        self.file()?.set_len(self.size).map_err(|e| LogError::io("truncate", &self.path, e))
+        self.file()?.set_len(self.size).map_err(|e| LogError::io("truncate", self.path(), e))
     }
 
     /// The aborted transactions.

@@ -125,7 +125,7 @@ impl Segment {
     fn header_at(&self, position: u64) -> Result<BatchHeader, LogError> {
         let mut raw = [0; HEADER_LEN];
         let read =
-            self.file()?.read_at(&mut raw, position).map_err(|e| LogError::io("read", &self.path, e))?;
+            self.file()?.read_at(&mut raw, position).map_err(|e| LogError::io("read", self.path(), e))?;
         BatchHeader::parse(raw.get(..read).unwrap_or_default())
             .map_err(|e| corrupt(&self.path, e.to_string()))
     }

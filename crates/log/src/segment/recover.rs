@@ -48,7 +48,7 @@ impl Segment {
         truncate: bool,
         mut each: impl FnMut(&mut Self, &Scanned) -> Result<(), LogError>,
     ) -> Result<Recovered, LogError> {
-        let file_len = self.file()?.len().map_err(|e| LogError::io("stat", &self.path, e))?;
+        let file_len = self.file()?.len().map_err(|e| LogError::io("stat", self.path(), e))?;
         self.rewind_to(skip)?;
         let mut scan = Scan { position: self.size, end: file_len, chunk: Vec::new(), chunk_at: 0 };
         let mut last = skip.map_or(self.base, Prefix::end).plus(-1);
@@ -72,9 +72,9 @@ impl Segment {
             self.size = file_len;
         } else if lost > 0 {
             let file = self.file()?;
-            file.set_len(self.size).map_err(|e| LogError::io("truncate", &self.path, e))?;
+            file.set_len(self.size).map_err(|e| LogError::io("truncate", self.path(), e))?;
             // Another power cut could bring back what was cut off, among newer batches.
-            file.sync().map_err(|e| LogError::sync(&self.path, e))?;
+            file.sync().map_err(|e| LogError::sync(self.path(), e))?;
         }
         self.size_at_open = self.size_at_open.min(self.size);
         self.file.set_unsynced();
@@ -87,7 +87,7 @@ impl Segment {
     pub(crate) fn rebuild_indexes(&mut self, config: &LogConfig) -> Result<(), LogError> {
         let size = self.size;
         self.reset_indexes()?;
-        let mut walk = super::HeaderWalk::new(self.path.clone(), self.file()?, 0, size);
+        let mut walk = super::HeaderWalk::new(self.path().to_owned(), self.file()?, 0, size);
         while let Some(batch) = walk.next()? {
             self.index_batch(&info(&batch.header), config)?;
         }
@@ -205,7 +205,7 @@ impl Scan {
             let want = usize::try_from(self.end.saturating_sub(at)).unwrap_or(CHUNK).min(CHUNK);
             self.chunk.resize(want, 0);
             let read = segment.file()?.read_at(&mut self.chunk, at);
-            self.chunk.truncate(read.map_err(|e| LogError::io("read", &segment.path, e))?);
+            self.chunk.truncate(read.map_err(|e| LogError::io("read", segment.path(), e))?);
             self.chunk_at = at;
         }
         let from = usize::try_from(at - self.chunk_at).unwrap_or(usize::MAX);

@@ -14,6 +14,9 @@ const WINDOW: usize = 4096;
 /// The same for a walk over a whole response. Small reads far apart would defeat the kernel's readahead.
 const LONG_WINDOW: usize = 128 << 10;
 
+/// A search from an index entry ends within this many reads. A longer walk is a scan of the segment.
+const SEARCH_READS: usize = 3;
+
 /// A batch and where it lies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct BatchAt {
@@ -37,18 +40,31 @@ pub(crate) struct HeaderWalk {
     end: u64,
     window: Vec<u8>,
     window_at: u64,
-    window_size: usize,
+    /// Set if the caller knows how far it walks.
+    window_size: Option<usize>,
+    reads: usize,
+    last_batch_size: usize,
 }
 
 impl HeaderWalk {
     pub(crate) fn new(path: PathBuf, file: Arc<dyn DiskFile>, position: u64, end: u64) -> Self {
-        Self { path, file, position, end, window: Vec::new(), window_at: 0, window_size: WINDOW }
+        Self {
+            path,
+            file,
+            position,
+            end,
+            window: Vec::new(),
+            window_at: 0,
+            window_size: None,
+            reads: 0,
+            last_batch_size: 0,
+        }
     }
 
     /// Reads in larger pieces if the walk will go far, up to `position`.
     pub(crate) fn expect_to_reach(&mut self, position: u64) {
         let ahead = usize::try_from(position.saturating_sub(self.position)).unwrap_or(usize::MAX);
-        self.window_size = ahead.saturating_add(HEADER_LEN).clamp(WINDOW, LONG_WINDOW);
+        self.window_size = Some(ahead.saturating_add(HEADER_LEN).clamp(WINDOW, LONG_WINDOW));
     }
 
     /// The next batch; `None` at the end. A batch that runs over the end is an error.
@@ -68,6 +84,7 @@ impl HeaderWalk {
             return Err(corrupt("batch extends past the end of the segment".into()));
         }
         self.position = batch.end();
+        self.last_batch_size = batch.header.size_in_bytes();
         Ok(Some(batch))
     }
 
@@ -88,7 +105,12 @@ impl HeaderWalk {
         if self.position >= self.window_at && header_end <= window_end {
             return Ok(());
         }
-        let len = usize::try_from(self.end - self.position).unwrap_or(usize::MAX).min(self.window_size);
+
+        let is_dense_scan = self.reads >= SEARCH_READS && self.last_batch_size < LONG_WINDOW;
+        let window_size = self.window_size.unwrap_or(if is_dense_scan { LONG_WINDOW } else { WINDOW });
+        self.reads += 1;
+
+        let len = usize::try_from(self.end - self.position).unwrap_or(usize::MAX).min(window_size);
         self.window.resize(len, 0);
         let read = self.file.read_at(&mut self.window, self.position);
         self.window.truncate(read.map_err(|e| LogError::io("read", &self.path, e))?);
@@ -100,16 +122,16 @@ impl HeaderWalk {
 impl Segment {
     /// Headers from a position that is a batch's start.
     pub(crate) fn walk_from(&self, position: u64) -> Result<HeaderWalk, LogError> {
-        Ok(HeaderWalk::new(self.path.clone(), self.file()?, position, self.size))
+        Ok(HeaderWalk::new(self.path().to_owned(), self.file()?, position, self.size))
     }
 
     /// All bytes of a batch.
     pub(crate) fn read_batch(&self, batch: &BatchAt) -> Result<Bytes, LogError> {
         let mut raw = vec![0; batch.header.size_in_bytes()];
         let read = self.file()?.read_at(&mut raw, batch.position);
-        if read.map_err(|e| LogError::io("read", &self.path, e))? < raw.len() {
+        if read.map_err(|e| LogError::io("read", self.path(), e))? < raw.len() {
             let reason = format!("batch at position {} is truncated", batch.position);
-            return Err(LogError::Corrupt { path: self.path.clone(), reason });
+            return Err(LogError::Corrupt { path: self.path().to_owned(), reason });
         }
         Ok(raw.into())
     }

@@ -27,7 +27,7 @@ impl Segment {
     pub(crate) fn find_time(&self, at: TimestampMs, from: Offset) -> Result<Option<BatchAt>, LogError> {
         let times = self.time_index.view();
         let entry = match times.and_then(|times| times.last_where((1, 2), |entry| entry.timestamp < at.0)) {
-            Err(LogError::Corrupt { .. }) => None,
+            Err(error) if error.is_unusable_index() => None,
             other => other?,
         };
         let known = entry.map_or(self.base, |entry| self.base.plus(i64::from(entry.relative_offset())));
@@ -62,9 +62,10 @@ impl Segment {
     /// Cuts off everything from the batch on that holds `offset`; returns the offset that now ends the
     /// segment.
     pub(crate) fn truncate_to(&mut self, offset: Offset, now: TimestampMs) -> Result<Offset, LogError> {
+        self.outdate_snapshots();
         let Some(cut) = self.find(offset)? else { return Ok(offset) };
         let end = offset.min(Offset(cut.header.base_offset)).max(self.base);
-        self.file()?.set_len(cut.position).map_err(|e| LogError::io("truncate", &self.path, e))?;
+        self.file()?.set_len(cut.position).map_err(|e| LogError::io("truncate", self.path(), e))?;
         self.size = cut.position;
         self.size_at_open = self.size_at_open.min(self.size);
         self.file.set_unsynced();

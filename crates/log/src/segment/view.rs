@@ -53,7 +53,7 @@ impl Segment {
         let index = unless_damaged(self.offset_index.view())?;
         Ok(SegmentView {
             base: self.base,
-            path: self.path.clone(),
+            path: self.path().to_owned(),
             file: self.file()?,
             size: self.size,
             size_at_open: self.size_at_open,
@@ -183,6 +183,7 @@ fn unless_damaged<T>(read: Result<T, LogError>) -> Result<Option<T>, LogError> {
                 "ignoring a damaged index; reading the segment without it");
             Ok(None)
         }
+        Err(error) if error.is_unusable_index() => Ok(None),
         other => other.map(Some),
     }
 }

@@ -8,7 +8,7 @@ use super::*;
 /// [`RemoteLog::missing_epochs`] of a replica that knows only this epoch, from this offset on.
 fn missing_epochs(tier: &Tier, log: &Log, (epoch, start): (i32, i64)) -> Vec<(i32, i64)> {
     let epochs = vec![EpochStart { epoch: LeaderEpoch(epoch), start: Offset(start) }];
-    let mut found = tier.remote.missing_epochs(&Lineage { epochs, ..Lineage::of(log) });
+    let mut found = tier.remote.missing_epochs(&Lineage { epochs, ..Lineage::of(&log.view()) });
     found.dedup_by_key(|it| it.epoch);
     found.iter().map(|it| (it.epoch.0, it.start.0)).collect()
 }
@@ -18,7 +18,7 @@ fn after_an_unclean_election_the_new_history_is_uploaded_and_the_old_one_is_neve
     let (mut tier, deposed) = Tier::of(&batches(0..30, 0), 10);
     let all = [batches(0..15, 0), batches(15..28, 1)].concat();
     let mut log = replica(&all, 7);
-    assert_eq!(tier.remote.highest_offset(&Lineage::of(&log)), Some(Offset(14)));
+    assert_eq!(tier.remote.highest_offset(&Lineage::of(&log.view())), Some(Offset(14)));
     assert_eq!(tier.offload(&mut log), [7, 14, 21]);
     for (offset, index) in (0..).zip(0..all.len()) {
         tier.assert_reads(&log, offset, &all[index..]);
@@ -36,7 +36,7 @@ fn after_an_unclean_election_the_new_history_is_uploaded_and_the_old_one_is_neve
 #[test]
 fn lost_epochs_are_restored_until_two_histories_would_fit() {
     let (mut tier, log) = Tier::of(&[batches(0..15, 0), batches(15..20, 2), batches(20..30, 5)].concat(), 10);
-    assert_eq!(tier.remote.missing_epochs(&Lineage::of(&log)), []);
+    assert_eq!(tier.remote.missing_epochs(&Lineage::of(&log.view())), []);
     assert_eq!(missing_epochs(&tier, &log, (5, 30)), [(0, 0), (2, 15), (5, 20)]);
     assert_eq!(missing_epochs(&tier, &log, (6, 30)), [(0, 0), (2, 15), (5, 20)]);
     assert_eq!(missing_epochs(&tier, &log, (4, 30)), []);

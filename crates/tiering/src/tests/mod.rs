@@ -125,7 +125,7 @@ impl Tier {
             self.upload(export(log, base.0));
             bases.push(base.0);
         }
-        log.set_uploaded_end(log.generation(), self.remote.uploaded_end(&Lineage::of(log)));
+        log.set_uploaded_end(log.generation(), self.remote.uploaded_end(&Lineage::of(&log.view())));
         log.retain(NOW, log.end_offset()).unwrap();
         assert_eq!(log.local_start_offset(), log.end_offset());
         bases
@@ -151,7 +151,7 @@ impl Tier {
     }
 
     fn view(&self, log: &Log) -> LeaderView {
-        let lineage = Lineage::of(log);
+        let lineage = Lineage::of(&log.view());
         LeaderView {
             pending: log.local_segments(self.remote.uploaded_end(&lineage)).unwrap(),
             lineage,
@@ -193,7 +193,7 @@ impl Tier {
     fn reader(&self, log: &Log) -> RemoteReader<'_> {
         RemoteReader {
             store: &self.segments,
-            lineage: Lineage::of(log),
+            lineage: Lineage::of(&log.view()),
             remote: Arc::new(self.remote.clone()),
         }
     }

@@ -4,7 +4,10 @@ use super::format::ResumePoint;
 use crate::checkpoint::{MAX_LEN, RESUME_POINT};
 use crate::error::LogError;
 use crate::log::{Log, Opening};
+use crate::producer::ProducerStates;
 use crate::segment::Prefix;
+use crate::types::Offset;
+use std::ops::RangeInclusive;
 
 impl Log {
     /// Returns the resume point if it is valid. An invalid one is deleted durably, so that it cannot match
@@ -50,6 +53,16 @@ impl Log {
         let has_epochs = point.epochs.first().is_some_and(|epoch| epoch.start <= first);
         // A clean start restores nothing from the file, so it need not read the indexes.
         Ok(has_epochs && (opening.clean || active.prefix_files(prefix)?.checksum()? == checksum))
+    }
+
+    /// The producers at the resume point, if its offset is `within` this range and its file is intact.
+    pub(in crate::log) fn producers_of_resume_point(
+        &self,
+        within: RangeInclusive<Offset>,
+    ) -> Option<ProducerStates> {
+        let offset = self.resume.offset.filter(|offset| within.contains(offset))?;
+        let (point, _) = ResumePoint::decode(&self.disk.read(&self.dir.join(RESUME_POINT)).ok()?)?;
+        (point.prefix.end() == offset).then_some(point.producers)
     }
 
     /// Restores the producers and epochs, and returns the part of the segment that the recovery skips.

@@ -235,11 +235,33 @@ fn an_index_that_was_damaged_before_the_resume_point_causes_a_full_recovery() {
 
 #[test]
 fn damage_that_fails_a_truncation_is_removed_by_the_next_recovery() {
-    let mut fixture = Fixture::with_kib(100);
+    let mut fixture = Fixture::with_kib(103);
     assert!(fixture.idle());
     fixture.append_kib(5);
-    let (checkpoints, (_, position)) = (fixture.checkpoints(), fixture.log.position_of(Offset(50)).unwrap());
+    // Below the resume point, but after the index entry from which the truncation searches.
+    let (checkpoints, (_, position)) =
+        (fixture.checkpoints(), fixture.log.view().position_of(Offset(101)).unwrap());
     fixture.overwrite(&first_segment(names::LOG), position, &[0xff; 20]);
-    assert!(fixture.log.truncate_to(Offset(102), NOW).is_err());
-    assert_eq!(open(&fixture.disk, checkpoints).end, Offset(50));
+    assert!(fixture.log.truncate_to(Offset(104), NOW).is_err());
+    assert_eq!(open(&fixture.disk, checkpoints).end, Offset(101));
+}
+
+#[test]
+fn a_truncation_replays_the_producers_from_the_resume_point() {
+    let mut fixture = Fixture::with_kib(0);
+    let append = |fixture: &mut Fixture, producer, sequence| {
+        fixture.append(BatchBuilder::new(0).producer(producer, 0, sequence), b"value", Origin::Client);
+    };
+    append(&mut fixture, 1, 0);
+    fixture.append_kib(4096);
+    assert!(fixture.idle());
+    append(&mut fixture, 2, 0);
+    let (end, producers) = (fixture.log.end, fixture.log.active_producers());
+    append(&mut fixture, 1, 1);
+
+    let before = fixture.disk.bytes_read();
+    fixture.log.truncate_to(end, NOW).unwrap();
+
+    assert!(fixture.disk.bytes_read() - before < fixture.log.size() / 20);
+    assert_eq!(fixture.log.active_producers(), producers);
 }

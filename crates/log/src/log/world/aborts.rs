@@ -15,7 +15,7 @@ impl World {
         self.transactions += 1;
         let of_producer = |sequence| BatchBuilder::new(0).producer(producer, 0, sequence).transactional(true);
         let (mut data, mut marker) = (of_producer(0), of_producer(-1).control(true));
-        data.push_at(0, NOW.0, None, Some(b"aborted"), &[]);
+        data.push_at(0, NOW.0, self.key().as_deref(), Some(b"aborted"), &[]);
         marker.push_at(0, NOW.0, Some(&[0; 4]), Some(&[0; 6]), &[]);
         let (data, marker) = (data.build(), marker.build());
         let append =

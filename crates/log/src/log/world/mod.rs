@@ -305,7 +305,7 @@ impl World {
         for i in 0..count {
             let value = vec![i; usize::from(size)].into();
             let timestamp = NOW.0 - 60_000 + i64::from(timestamp);
-            builder.push(Record { timestamp, value: Some(value), ..Record::default() });
+            builder.push(Record { timestamp, key: self.key(), value: Some(value), ..Record::default() });
         }
         let raw = builder.build();
         let epoch = LeaderEpoch(self.epoch);
@@ -319,6 +319,11 @@ impl World {
         self.note_appended(&raw);
     }
 
+    /// A compacted log rejects records without a key.
+    fn key(&self) -> Option<Bytes> {
+        self.config.compact.then(Bytes::new)
+    }
+
     fn note_appended(&mut self, raw: &Bytes) {
         let mut stored = raw.to_vec();
         patch_base_offset(&mut stored, self.end().0).unwrap();
@@ -330,7 +335,7 @@ impl World {
     fn append_while_full(&mut self, room: usize) {
         let mut builder = BatchBuilder::new(0);
         let value = Some(vec![7; 3_000].into());
-        builder.push(Record { timestamp: NOW.0 - 1, value, ..Record::default() });
+        builder.push(Record { timestamp: NOW.0 - 1, key: self.key(), value, ..Record::default() });
         self.disk.set_space_left(Some(room));
         let (epoch, end) = (LeaderEpoch(self.epoch), self.end());
         let refused = self.log_mut().append_as_leader(builder.build(), epoch, Origin::Client, NOW);
@@ -471,7 +476,7 @@ impl World {
         let mut all = Vec::new();
         let mut at = log.start_offset();
         while at < log.end_offset() {
-            log.check_offsets(at, 1 << 20).unwrap();
+            log.view().check_offsets(at, 1 << 20).unwrap();
             let slice = log.read(at, 1 << 20, Offset::MAX, true).unwrap();
             assert_eq!(slice.missing, None);
             let raw = bytes_of(&slice);

@@ -1,16 +1,15 @@
-//! Looking up an offset ahead of a read, so that a slow disk holds up neither the log's lock nor its caller's
-//! thread.
+//! Looks up an offset ahead of a read, and checks for damage there. Both wait for the disk.
 
-use super::Log;
-use super::places::Places;
-use super::tail::Place;
+use super::LogView;
 use crate::error::LogError;
+use crate::log::places::Places;
+use crate::log::tail::Place;
 use crate::segment::{BatchAt, Segment, SegmentView};
 use crate::types::Offset;
 use std::sync::Arc;
 
-/// Finds where in the segment a [`Log::read`] from an offset on begins and ends, and remembers that for the
-/// read. Needs no access to the log.
+/// Finds where in the segment a [`LogView::read`] from an offset on begins and ends, and remembers that for
+/// the read.
 #[derive(Debug)]
 pub struct Lookup {
     offset: Offset,
@@ -20,7 +19,7 @@ pub struct Lookup {
     places: Arc<Places>,
 }
 
-impl Log {
+impl LogView {
     /// The look-up to run before a read from `offset` on. `None` if the read finds its way from memory: at
     /// the end, among the newest batches, and out of range.
     ///
@@ -30,9 +29,7 @@ impl Log {
         if offset < self.local_start || offset >= self.end || self.tail.find(offset).is_some() {
             return Ok(None);
         }
-        let segment = self.floor(offset).and_then(|floor| self.segments.get(&floor));
-        let Some(segment) = segment else { return Ok(None) };
-        self.lookup_in(segment, offset).map(Some)
+        self.segments_from(offset).next().map(|segment| self.lookup_in(segment, offset)).transpose()
     }
 
     /// Checks the base offset of every batch that a read of `max_bytes` from `offset` on would return. The
@@ -41,7 +38,7 @@ impl Log {
     /// # Errors
     /// When files cannot be read. The read itself will report it.
     pub fn check_offsets(&self, offset: Offset, max_bytes: usize) -> Result<(), LogError> {
-        for (_, segment) in self.segments.range(self.floor(offset).unwrap_or_default()..) {
+        for segment in self.segments_from(offset) {
             let (lookup, first) = (self.lookup_in(segment, offset)?, segment.find(offset)?);
             lookup.check_offsets(
                 first.map_or(segment.size(), |it| limit(it.position, max_bytes).max(it.end())),

@@ -1,0 +1,100 @@
+//! Appends the batches of a request, and decides how long they wait for a slow disk (decision 34).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use ottla_common::clock;
+use tokio::time::Instant;
+
+use super::batches::{Batch, Batches, Due};
+use super::{LARGE, timed};
+use crate::blocking;
+use crate::broker::Broker;
+use crate::partition::{AppendMode, Partition, ProduceError, WriteKind};
+use crate::request::Refusal;
+
+/// From this [cost](Batches::decompression_cost) on, decompression would hold up a worker's other clients.
+const EXPENSIVE: usize = 256 * 1024;
+
+/// When a request stops waiting for a log.
+#[derive(Clone, Copy)]
+pub(super) struct WaitLimit<'a> {
+    broker: &'a Broker,
+    deadline: Option<Instant>,
+}
+
+impl<'a> WaitLimit<'a> {
+    pub(super) fn of(broker: &'a Broker, batches: &Batches) -> Self {
+        Self { broker, deadline: batches.deadline }
+    }
+
+    pub(super) fn is_reached(self, partition: &Partition) -> bool {
+        let resources = &self.broker.resources;
+        let starves_other_disks = resources.memory.is_contended() && partition.context().has_several_disks();
+
+        self.has_timed_out()
+            || partition.has_other_leader()
+            || (partition.is_paused() && (starves_other_disks || resources.stopping.is_cancelled()))
+    }
+
+    /// Rejects a batch that has stopped waiting.
+    pub(super) fn reject(self, due: &Due) -> ProduceError {
+        let error = if self.has_timed_out() { ProduceError::TimedOut } else { ProduceError::Stalled };
+        due.partition.reject(&due.records, error, clock::now())
+    }
+
+    fn has_timed_out(self) -> bool {
+        self.deadline.is_some_and(|deadline| deadline <= Instant::now())
+    }
+}
+
+/// Appends the batches of a request of `size` bytes: first the quick ones, one log directory at a time, and
+/// then all that must wait, at once. Also returns the time that the quick ones took.
+pub(super) async fn append(
+    broker: &Broker,
+    mut batches: Batches,
+    size: usize,
+) -> Result<(Batches, Duration), Refusal> {
+    let (limit, kind) = (WaitLimit::of(broker, &batches), write_kind(&batches, size));
+    let mut spent = Duration::ZERO;
+
+    while let Some(directory) = batches.next_directory() {
+        let gives_up = || batches.untried().any(|due| limit.is_reached(&due.partition));
+        let Some(permit) = directory.write_permit(kind, gives_up).await else {
+            batches.try_each(|due| limit.is_reached(&due.partition).then(|| Err(limit.reject(due))));
+            continue;
+        };
+
+        let append = move || timed(|| batches.append_in(&directory));
+        let took;
+        (batches, took) = match kind {
+            WriteKind::Ordinary => broker.partitions.context().run_appends(append),
+            _ => blocking::holding(permit, append).await.map_err(|_| Refusal::Stopping)?,
+        };
+        spent += took;
+    }
+
+    let postponed = batches.iter_mut().filter(|batch| batch.is_postponed());
+    join_all(postponed.map(|batch| append_queued(batch, limit))).await;
+    Ok((batches, spent))
+}
+
+fn write_kind(batches: &Batches, size: usize) -> WriteKind {
+    if size >= LARGE {
+        WriteKind::Large
+    } else if batches.decompression_cost() >= EXPENSIVE {
+        WriteKind::Compressed
+    } else {
+        WriteKind::Ordinary
+    }
+}
+
+async fn append_queued(batch: &mut Batch, limit: WaitLimit<'_>) {
+    let Ok(due) = &batch.due else { return };
+    let queued = due.clone();
+
+    let append = move |_: &Arc<Partition>| queued.append(AppendMode::MayBlock);
+    let outcome = due.partition.run_queued(|| limit.is_reached(&due.partition), append).await;
+    batch.complete(outcome.unwrap_or_else(|| Err(limit.reject(due))));
+}

@@ -1,0 +1,92 @@
+//! The queue for requests that find a log locked for long, or that would lock it for long.
+//!
+//! They wait here without a thread or a write permit, so they hold up no other partition.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tokio::sync::Semaphore;
+
+use super::Partition;
+use super::stored_log::{BRIEF_WAIT, LockedLog};
+use crate::blocking;
+use crate::partition::directory::acquire_unless;
+use crate::partition::{STALL_TICK, WriteKind};
+
+#[derive(Debug)]
+pub(super) struct SlowWrites {
+    queue: Arc<Semaphore>,
+    is_running: AtomicBool,
+}
+
+impl Default for SlowWrites {
+    fn default() -> Self {
+        Self { queue: Arc::new(Semaphore::new(1)), is_running: AtomicBool::new(false) }
+    }
+}
+
+impl SlowWrites {
+    /// Runs an append under the log's lock. `is_slow` says that it syncs or scans files.
+    pub(super) fn track<R>(&self, is_slow: bool, append: impl FnOnce() -> R) -> R {
+        self.is_running.store(is_slow, Ordering::Relaxed);
+        let result = append();
+        self.is_running.store(false, Ordering::Relaxed);
+        result
+    }
+}
+
+impl Partition {
+    /// Whether its log is locked by a roll, or by a write to a paused disk.
+    pub fn is_write_blocked(&self) -> bool {
+        self.slow_writes.is_running.load(Ordering::Relaxed) || (self.is_paused() && self.log.is_locked())
+    }
+
+    /// Runs `work`, which locks the log, on the blocking pool, after the work that was queued before.
+    /// Returns `None` if `gives_up` returns true during the wait, or if the node is stopping.
+    pub async fn run_queued<R: Send + 'static>(
+        self: &Arc<Self>,
+        gives_up: impl Fn() -> bool,
+        work: impl FnOnce(&Arc<Self>) -> R + Send + 'static,
+    ) -> Option<R> {
+        let turn = acquire_unless(&self.slow_writes.queue, &gives_up).await?;
+        self.wait_until_unlocked(&gives_up).await?;
+        let permit = self.directory().write_permit(WriteKind::Slow, &gives_up).await?;
+
+        let partition = Arc::clone(self);
+        blocking::holding((turn, permit), move || work(&partition)).await.ok()
+    }
+
+    /// Runs `work`, which locks the log but does no I/O: at once, or else as [`Self::run_queued`].
+    pub async fn run_when_unlocked<R: Send + 'static>(
+        self: &Arc<Self>,
+        gives_up: impl Fn() -> bool,
+        work: impl FnOnce(&Arc<Self>) -> R + Send + 'static,
+    ) -> Option<R> {
+        if !self.log.is_locked() || self.lock_briefly().is_some() {
+            return Some(work(self));
+        }
+        Box::pin(self.run_queued(gives_up, work)).await
+    }
+
+    /// Locks the log for writing, unless that takes longer than an ordinary append.
+    pub(super) fn lock_briefly(&self) -> Option<LockedLog<'_>> {
+        let has_queue = self.slow_writes.queue.available_permits() == 0;
+        let is_hopeless = has_queue || self.is_write_blocked();
+        self.log.write_within(if is_hopeless { Duration::ZERO } else { BRIEF_WAIT })
+    }
+
+    async fn wait_until_unlocked(self: &Arc<Self>, gives_up: impl Fn() -> bool) -> Option<()> {
+        while self.log.is_locked() {
+            if gives_up() {
+                return None;
+            }
+
+            let partition = Arc::clone(self);
+            if blocking::permitted(move || partition.log.write_within(STALL_TICK).is_some()).await.ok()? {
+                break;
+            }
+        }
+        Some(())
+    }
+}

@@ -1,0 +1,214 @@
+//! The state of a log at one moment, for readers that do not hold its lock (decision 34).
+//!
+//! Appends and rolls never invalidate a view, and hold no lock of its readers during I/O. After a truncation,
+//! retention, compaction or a rename, a read of an affected segment fails with [`ReadError::Outdated`].
+
+mod lookup;
+mod read;
+#[cfg(test)]
+mod tests;
+mod time_search;
+
+pub use lookup::Lookup;
+pub use read::{FileAccess, ReadLimits};
+
+use super::places::Places;
+use super::tail::Tail;
+use super::{Log, Slice};
+use crate::config::LogConfig;
+use crate::epochs::{self, EpochStart};
+use crate::error::ReadError;
+use crate::producer::UnstableOffsets;
+use crate::segment::Segment;
+use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use std::sync::Arc;
+
+/// What readers see of a [`Log`]. Methods that share a name with one of the log have the same meaning.
+#[derive(Debug)]
+pub struct LogView {
+    config: Arc<LogConfig>,
+    finished: Arc<[Segment]>,
+    /// `None` only after a failed truncation.
+    active: Option<Segment>,
+    start: Offset,
+    local_start: Offset,
+    end: Offset,
+    recovery_point: Offset,
+    recovery_checkpoint: Offset,
+    cleaned_up_to: Option<Offset>,
+    generation: u64,
+    cleanings: u64,
+    epochs: Arc<Vec<EpochStart>>,
+    unstable: UnstableOffsets,
+    oldest_transaction_time: Option<TimestampMs>,
+    /// Shared with the log, so it may also have batches beyond `end`.
+    tail: Arc<Tail>,
+    places: Arc<Places>,
+}
+
+impl Log {
+    /// The log as it is now. Does no I/O, and takes constant time unless the list of segments has changed.
+    #[must_use]
+    pub fn view(&self) -> LogView {
+        LogView {
+            config: Arc::clone(&self.config),
+            finished: self.segments.finished(),
+            active: self.active().ok().map(Segment::snapshot),
+            start: self.start,
+            local_start: self.local_start,
+            end: self.end,
+            recovery_point: self.recovery_point,
+            recovery_checkpoint: self.recovery_checkpoint(),
+            cleaned_up_to: self.cleaned_up_to(),
+            generation: self.generation,
+            cleanings: self.cleanings,
+            epochs: self.epochs.shared(),
+            unstable: self.producers.unstable_offsets(),
+            oldest_transaction_time: self.oldest_transaction_time(),
+            tail: Arc::clone(&self.tail),
+            places: Arc::clone(&self.places),
+        }
+    }
+
+    /// [`LogView::read`] for a caller that holds the log and may wait for the disk.
+    ///
+    /// # Errors
+    /// The offset is out of range, or files cannot be read.
+    pub fn read(
+        &self,
+        offset: Offset,
+        max_bytes: usize,
+        up_to: Offset,
+        min_one: bool,
+    ) -> Result<Slice, ReadError> {
+        self.view().read(offset, ReadLimits { max_bytes, up_to, min_one, files: FileAccess::Allowed })
+    }
+}
+
+impl LogView {
+    /// The settings in force.
+    #[must_use]
+    pub fn config(&self) -> &LogConfig {
+        &self.config
+    }
+
+    /// First offset that clients can read.
+    #[must_use]
+    pub fn start_offset(&self) -> Offset {
+        self.start
+    }
+
+    /// First offset in the segments.
+    #[must_use]
+    pub fn local_start_offset(&self) -> Offset {
+        self.local_start
+    }
+
+    /// Offset of the next record.
+    #[must_use]
+    pub fn end_offset(&self) -> Offset {
+        self.end
+    }
+
+    /// Everything below is durable.
+    #[must_use]
+    pub fn recovery_point(&self) -> Offset {
+        self.recovery_point
+    }
+
+    /// See [`Log::recovery_checkpoint`].
+    #[must_use]
+    pub fn recovery_checkpoint(&self) -> Offset {
+        self.recovery_checkpoint
+    }
+
+    /// See [`Log::cleaned_up_to`].
+    #[must_use]
+    pub fn cleaned_up_to(&self) -> Option<Offset> {
+        self.cleaned_up_to
+    }
+
+    /// See [`Log::generation`].
+    #[must_use]
+    pub fn generation(&self) -> u64 {
+        self.generation
+    }
+
+    /// See [`Log::cleanings`].
+    #[must_use]
+    pub fn cleanings(&self) -> u64 {
+        self.cleanings
+    }
+
+    /// See [`Log::is_restoring`].
+    #[must_use]
+    pub fn is_restoring(&self) -> bool {
+        self.start < self.local_start && self.config.tiering.is_none()
+    }
+
+    /// Bytes of all segments.
+    #[must_use]
+    pub fn size(&self) -> u64 {
+        self.segments_from(Offset::ZERO).map(Segment::size).sum()
+    }
+
+    /// Number of segments.
+    #[must_use]
+    pub fn segment_count(&self) -> usize {
+        self.finished.len() + usize::from(self.active.is_some())
+    }
+
+    /// Where each leader epoch starts, oldest first.
+    #[must_use]
+    pub fn leader_epochs(&self) -> &[EpochStart] {
+        &self.epochs
+    }
+
+    /// See [`Log::end_offset_for_epoch`].
+    #[must_use]
+    pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
+        epochs::end_of(&self.epochs, epoch, self.end)
+    }
+
+    /// Epoch under which the batch at `offset` was written.
+    #[must_use]
+    pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
+        epochs::at(&self.epochs, offset)
+    }
+
+    /// See [`Log::first_unstable_offset`]. Read the high watermark after taking the view, because the log
+    /// forgets transactions that ended below it.
+    #[must_use]
+    pub fn first_unstable_offset(&self, high_watermark: Offset) -> Option<Offset> {
+        self.unstable.first(high_watermark).map(|first| first.max(self.start))
+    }
+
+    /// When the producer of the oldest open transaction last wrote.
+    #[must_use]
+    pub fn oldest_transaction_time(&self) -> Option<TimestampMs> {
+        self.oldest_transaction_time
+    }
+
+    /// The segment that holds `offset`, or else the first one, and all later ones.
+    fn segments_from(&self, offset: Offset) -> impl Iterator<Item = &Segment> {
+        let first = match &self.active {
+            Some(active) if active.base() <= offset => self.finished.len(),
+            _ => self.finished.partition_point(|segment| segment.base() <= offset).saturating_sub(1),
+        };
+        self.finished.iter().skip(first).chain(&self.active)
+    }
+
+    /// Base offset of what follows the segment.
+    fn end_of(&self, segment: &Segment) -> Offset {
+        self.segments_from(segment.base()).nth(1).map_or(self.end, Segment::base)
+    }
+
+    fn is_active(&self, segment: &Segment) -> bool {
+        self.active.as_ref().is_some_and(|active| active.base() == segment.base())
+    }
+}
+
+/// The result of a read from `segment`, unless its files changed before the read ended.
+fn unless_outdated<T>(segment: &Segment, read: Result<T, impl Into<ReadError>>) -> Result<T, ReadError> {
+    if segment.is_outdated() { Err(ReadError::Outdated) } else { read.map_err(Into::into) }
+}

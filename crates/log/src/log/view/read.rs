@@ -1,0 +1,273 @@
+//! Reading whole batches as regions of segment files, and the aborted transactions among them.
+
+use super::{LogView, unless_outdated};
+use crate::error::{LogError, ReadError};
+use crate::log::tail::Place;
+use crate::log::{AbortedTxn, Slice};
+use crate::segment::Segment;
+use crate::types::Offset;
+use bytes::Bytes;
+use ottla_wire::Records;
+use ottla_wire::batch::HEADER_LEN;
+use std::ops::ControlFlow;
+use std::path::PathBuf;
+
+/// Whether a read may open and read files, and thus wait for the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FileAccess {
+    /// It may.
+    Allowed,
+    /// It fails with [`ReadError::NeedsDisk`] instead. The newest batches are found without files.
+    Denied,
+}
+
+/// How far a read goes.
+#[derive(Clone, Copy, Debug)]
+pub struct ReadLimits {
+    /// The most bytes.
+    pub max_bytes: usize,
+    /// All batches are below this offset.
+    pub up_to: Offset,
+    /// Whether the first batch is returned however large it is.
+    pub min_one: bool,
+    /// Whether it may wait for the disk.
+    pub files: FileAccess,
+}
+
+impl FileAccess {
+    fn check(self) -> Result<(), ReadError> {
+        if self == Self::Allowed { Ok(()) } else { Err(ReadError::NeedsDisk) }
+    }
+}
+
+impl LogView {
+    /// Whole batches from the one that contains `offset`. A slice never spans segments. Nothing to read is an
+    /// empty slice, not an error; that includes `offset` = log end.
+    ///
+    /// # Errors
+    /// See [`ReadError`]. The range of offsets starts at the local start offset.
+    pub fn read(&self, offset: Offset, limits: ReadLimits) -> Result<Slice, ReadError> {
+        if offset < self.local_start {
+            return Err(self.out_of_range(offset));
+        }
+        self.read_retained(offset, limits)
+    }
+
+    /// As [`Self::read`], but also below the log start offset, while those segments exist. A backup needs
+    /// the records that were deleted between its sample and its upload.
+    ///
+    /// # Errors
+    /// See [`ReadError`]. The range of offsets starts at the first segment.
+    pub fn read_retained(&self, offset: Offset, limits: ReadLimits) -> Result<Slice, ReadError> {
+        let is_deleted = || self.segments_from(offset).next().is_some_and(|first| first.base() > offset);
+        if (offset < self.local_start && is_deleted()) || offset > self.end {
+            return Err(self.out_of_range(offset));
+        }
+
+        let limits = ReadLimits { up_to: limits.up_to.min(self.end), ..limits };
+        let has_room = limits.min_one || limits.max_bytes >= HEADER_LEN;
+        if offset >= limits.up_to || !has_room {
+            return Ok(nothing(offset));
+        }
+
+        let Some((segment, first)) = self.locate(offset, limits.files)? else {
+            let missing = self.active.as_ref().and_then(|active| self.gap_before(offset, active));
+            return Ok(Slice { missing, ..nothing(offset) });
+        };
+        unless_outdated(segment, self.slice(segment, &first, offset, limits))
+    }
+
+    /// The file and the position at which a read from `offset` on begins. Waits for the disk.
+    #[must_use]
+    pub fn position_of(&self, offset: Offset) -> Option<(PathBuf, u64)> {
+        let (segment, first) = self.locate(offset, FileAccess::Allowed).ok()??;
+        Some((segment.path().to_owned(), first.position))
+    }
+
+    /// Aborted transactions with records in `[from, up_to)`, in the order of their markers.
+    ///
+    /// # Errors
+    /// See [`ReadError`].
+    pub fn aborted_transactions(
+        &self,
+        from: Offset,
+        up_to: Offset,
+        files: FileAccess,
+    ) -> Result<Vec<AbortedTxn>, ReadError> {
+        let mut found = Vec::new();
+        let mut take = |txn: AbortedTxn| {
+            if txn.first_offset < up_to {
+                found.push(txn);
+            }
+            if txn.last_stable_offset >= up_to { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        };
+
+        // A transaction is listed where its marker is, which may be in a later segment.
+        for segment in self.segments_from(from) {
+            if segment.txn_index().needs_file(from) {
+                files.check()?;
+            }
+            if unless_outdated(segment, segment.txn_index().walk(from, &mut take))?.is_break() {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    fn out_of_range(&self, offset: Offset) -> ReadError {
+        ReadError::OffsetOutOfRange { offset, start: self.local_start, end: self.end }
+    }
+
+    /// The batch that holds `offset` or the first one above it, and its segment.
+    fn locate(&self, offset: Offset, files: FileAccess) -> Result<Option<(&Segment, Place)>, ReadError> {
+        if let Some(place) = self.tail.find(offset).filter(|place| place.base_offset < self.end) {
+            return Ok(self.active.as_ref().map(|active| (active, place)));
+        }
+
+        files.check()?;
+        for segment in self.segments_from(offset) {
+            if let Some(place) = unless_outdated(segment, self.locate_in(segment, offset))? {
+                return Ok(Some((segment, place)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn locate_in(&self, segment: &Segment, offset: Offset) -> Result<Option<Place>, LogError> {
+        let base = segment.base();
+        if let Some(damage) = self.places.damage_hiding(base, offset.max(base)) {
+            return Err(damage.into());
+        }
+
+        let found = match self.places.holding(base, offset) {
+            Some(place) => Some(place),
+            None => segment.find(offset)?.as_ref().map(Place::from),
+        };
+        found.iter().try_for_each(|place| self.check_within(segment, place))?;
+        Ok(found)
+    }
+
+    fn check_within(&self, segment: &Segment, batch: &Place) -> Result<(), LogError> {
+        let Place { base_offset, last_offset, position, .. } = *batch;
+        let (first, last) = (segment.base(), self.end_of(segment).plus(-1));
+        if first <= base_offset && last_offset <= last {
+            return Ok(());
+        }
+
+        let reason = format!(
+            "at position {position}: the batch has offsets {base_offset} to {last_offset}, but must lie \
+             within {first} to {last}, so it is corrupt"
+        );
+        Err(LogError::Corrupt { path: segment.path().to_owned(), reason })
+    }
+
+    /// The batches from `first` on, up to any known damage.
+    fn slice(
+        &self,
+        segment: &Segment,
+        first: &Place,
+        offset: Offset,
+        limits: ReadLimits,
+    ) -> Result<Slice, ReadError> {
+        if first.last_offset >= limits.up_to {
+            let damage = self.places.damage(segment.base(), first.position..first.end);
+            return damage.map_or_else(|| Ok(nothing(offset)), |damage| Err(LogError::from(damage).into()));
+        }
+
+        let (end, next_offset) = self.extent(segment, first, limits)?;
+        let (end, next_offset) = match self.places.damage(segment.base(), first.position..end + 1) {
+            Some(damage) if damage.position == first.position => return Err(LogError::from(damage).into()),
+            Some(damage) => (damage.position, damage.offset),
+            None => (end, next_offset),
+        };
+        // It can be smaller if the file has changed under an outdated view.
+        if end <= first.position {
+            return Ok(nothing(offset));
+        }
+
+        let file = match limits.files {
+            FileAccess::Allowed => segment.file()?,
+            FileAccess::Denied => segment.file_if_open().ok_or(ReadError::NeedsDisk)?,
+        };
+        let len = usize::try_from(end - first.position).unwrap_or(usize::MAX);
+        let records =
+            file.records(first.position, len).map_err(|e| LogError::io("read", segment.path(), e))?;
+        let missing = self.gap_before(offset, segment);
+        Ok(Slice { records, first_offset: first.base_offset, next_offset, missing })
+    }
+
+    /// Position and offset after the last batch to be read.
+    fn extent(
+        &self,
+        segment: &Segment,
+        first: &Place,
+        limits: ReadLimits,
+    ) -> Result<(u64, Offset), ReadError> {
+        let (bound, next_offset) = self.bound(segment, limits)?;
+        let limit = first.position.saturating_add(u64::try_from(limits.max_bytes).unwrap_or(u64::MAX));
+        if bound <= limit {
+            return Ok((bound, next_offset));
+        }
+        if limit < first.end {
+            let end = if limits.min_one { first.end } else { first.position };
+            return Ok((end, first.last_offset.plus(1)));
+        }
+
+        match self.last_whole(segment, limit, limits.files) {
+            // Damage further on must not hide the intact batches before it.
+            Err(ReadError::Log(LogError::Corrupt { .. })) => Ok((first.end, first.last_offset.plus(1))),
+            found => found,
+        }
+    }
+
+    /// Where the batches below `up_to` end in this segment.
+    fn bound(&self, segment: &Segment, limits: ReadLimits) -> Result<(u64, Offset), ReadError> {
+        if limits.up_to >= self.end_of(segment) {
+            return Ok(self.end_before(segment, None));
+        }
+
+        let mut beyond = self.tail.find(limits.up_to).filter(|_| self.is_active(segment));
+        if beyond.is_none() {
+            limits.files.check()?;
+            beyond = segment.find(limits.up_to)?.as_ref().map(Place::from);
+        }
+        Ok(self.end_before(segment, beyond))
+    }
+
+    /// Position and offset after the last batch that ends at or before `limit`, a position within the
+    /// segment.
+    fn last_whole(
+        &self,
+        segment: &Segment,
+        limit: u64,
+        files: FileAccess,
+    ) -> Result<(u64, Offset), ReadError> {
+        let in_tail = self.tail.across(limit).filter(|_| self.is_active(segment));
+        let mut next = in_tail.or_else(|| self.places.across(segment.base(), limit));
+        if next.is_none() {
+            files.check()?;
+            next = segment.view()?.across(limit)?.as_ref().map(Place::from);
+        }
+        Ok(self.end_before(segment, next))
+    }
+
+    /// The position and offset at which `next` begins, or else at which the segment ends.
+    fn end_before(&self, segment: &Segment, next: Option<Place>) -> (u64, Offset) {
+        // A newer view may have found a batch that this one does not have.
+        let next = next.filter(|next| next.position < segment.size());
+        next.map_or_else(|| (segment.size(), self.end_of(segment)), |next| (next.position, next.base_offset))
+    }
+
+    /// Describes the gap that a read from `offset` skips to reach `segment`, unless compaction explains it.
+    fn gap_before(&self, offset: Offset, segment: &Segment) -> Option<String> {
+        let base = segment.base();
+        let was_cleaned = self.config.compact || self.cleaned_up_to.is_some_and(|cleaned| base <= cleaned);
+        (offset < base && !was_cleaned).then(|| {
+            format!("offsets {offset} to {} are missing before {}", base.plus(-1), segment.path().display())
+        })
+    }
+}
+
+fn nothing(offset: Offset) -> Slice {
+    Slice { records: Records::Bytes(Bytes::new()), first_offset: offset, next_offset: offset, missing: None }
+}

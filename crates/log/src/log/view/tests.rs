@@ -1,0 +1,136 @@
+use super::*;
+use crate::disk::StdDisk;
+use crate::log::tests::{Fixture, segments};
+use crate::log::world::bytes_of;
+use crate::testing::FaultyDisk;
+use crate::{Opening, Origin, disk::Disk, names};
+use ottla_wire::batch::BatchBuilder;
+
+const NOW: TimestampMs = TimestampMs(1_000_000);
+const COLD: ReadLimits =
+    ReadLimits { max_bytes: usize::MAX, up_to: Offset::MAX, min_one: true, files: FileAccess::Allowed };
+const CACHED: ReadLimits = ReadLimits { files: FileAccess::Denied, ..COLD };
+
+fn append(log: &mut Log, batches: usize) {
+    for _ in 0..batches {
+        let mut batch = BatchBuilder::new(0);
+        batch.push_at(0, NOW.0 + log.end.0, Some(b"key"), Some(&[7; 600]), &[]);
+        log.append_as_leader(batch.build(), LeaderEpoch(3), Origin::Client, NOW).unwrap();
+    }
+}
+
+fn in_memory(batches: usize) -> (FaultyDisk, Log) {
+    let disk = FaultyDisk::in_memory();
+    let config = LogConfig { compact: true, index_interval_bytes: 500, ..LogConfig::default() };
+    let mut log =
+        Log::open("/topic-0".into(), config, Arc::new(disk.clone()), Opening::default(), NOW).unwrap();
+    append(&mut log, batches);
+    (disk, log)
+}
+
+fn is_outdated<T>(read: &Result<T, ReadError>) -> bool {
+    matches!(read, Err(ReadError::Outdated))
+}
+
+#[test]
+fn appends_and_rolls_do_not_change_a_view() {
+    let (_, mut log) = in_memory(300);
+    let view = log.view();
+    let read_all = || {
+        let read =
+            |offset| bytes_of(&view.read(Offset(offset), ReadLimits { max_bytes: 2000, ..COLD }).unwrap());
+        (0..=300).map(read).collect::<Vec<_>>()
+    };
+    let before = read_all();
+
+    for batches in [1, 300, 300] {
+        append(&mut log, batches);
+        assert_eq!(read_all(), before);
+        assert_eq!(view.offset_of_max_timestamp().unwrap().unwrap().offset, Offset(299));
+        assert_eq!(view.offset_for_timestamp(TimestampMs(NOW.0 + 300)).unwrap(), None);
+        if batches > 1 {
+            log.roll(NOW).unwrap();
+        }
+    }
+}
+
+#[test]
+fn a_view_is_read_while_a_roll_waits_for_its_sync() {
+    let (disk, mut log) = in_memory(100);
+    let (view, log) = (log.view(), &mut log);
+
+    std::thread::scope(|threads| {
+        disk.while_syncs_wait(|| {
+            threads.spawn(move || log.roll(NOW).unwrap());
+            while disk.syncs_kept_waiting() == 0 {
+                std::thread::yield_now();
+            }
+
+            assert_eq!(view.read(Offset(99), CACHED).unwrap().next_offset, Offset(100));
+            assert_eq!(view.read(Offset(1), COLD).unwrap().next_offset, Offset(100));
+        });
+    });
+}
+
+#[test]
+fn a_read_without_file_access_or_without_room_reads_no_file() {
+    let (disk, log) = in_memory(300);
+    let (view, before) = (log.view(), disk.bytes_read());
+
+    assert!(matches!(view.read(Offset(1), CACHED), Err(ReadError::NeedsDisk)));
+    let no_room = ReadLimits { max_bytes: 0, min_one: false, ..COLD };
+    assert_eq!(view.read(Offset(1), no_room).unwrap().next_offset, Offset(1));
+    assert_eq!(disk.bytes_read(), before);
+}
+
+#[test]
+fn later_views_know_that_a_segment_has_no_aborted_transactions() {
+    let (_, mut log) = in_memory(1);
+    let aborted = |log: &Log, files| log.view().aborted_transactions(Offset(0), Offset(1), files);
+    assert!(matches!(aborted(&log, FileAccess::Denied), Err(ReadError::NeedsDisk)));
+    assert_eq!(aborted(&log, FileAccess::Allowed).unwrap(), []);
+
+    append(&mut log, 1);
+    assert_eq!(aborted(&log, FileAccess::Denied).unwrap(), []);
+}
+
+#[test]
+fn a_view_never_returns_the_records_that_replaced_truncated_ones() {
+    let (_, mut log) = in_memory(100);
+    let view = log.view();
+
+    log.truncate_to(Offset(10), NOW).unwrap();
+    append(&mut log, 100);
+
+    assert!(is_outdated(&view.read(Offset(99), CACHED)) && is_outdated(&view.read(Offset(20), COLD)));
+    assert!(is_outdated(&view.offset_for_timestamp(NOW)));
+    assert_eq!(log.view().read(Offset(20), COLD).unwrap().next_offset, Offset(110));
+}
+
+#[test]
+fn retention_outdates_only_the_deleted_segments_and_readers_create_no_files() {
+    let fixture = Fixture::with_small_segments();
+    fixture.filled(60).close_clean(NOW).unwrap();
+    let mut log = fixture.open(Opening { clean: true, ..Opening::default() });
+    let (view, second) = (log.view(), segments(&log)[1]);
+
+    log.advance_start_offset(second).unwrap();
+    assert_eq!(log.drop_below_start(NOW).unwrap(), 1);
+
+    assert!(is_outdated(&view.read(Offset::ZERO, COLD)));
+    assert!(is_outdated(&view.aborted_transactions(Offset::ZERO, second, FileAccess::Allowed)));
+    assert_eq!(view.read(second, COLD).unwrap().first_offset, second);
+    assert_eq!(StdDisk.len(&fixture.file(Offset::ZERO, names::INDEX)).unwrap(), None);
+}
+
+#[test]
+fn a_renamed_log_is_read_through_a_new_view() {
+    let fixture = Fixture::with_small_segments();
+    let mut log = fixture.filled(60);
+    let view = log.view();
+
+    log.rename(&fixture.path().with_file_name("other-0")).unwrap();
+
+    assert!(is_outdated(&view.read(Offset(3), COLD)));
+    assert_eq!(log.view().read(Offset(3), COLD).unwrap().first_offset, Offset(3));
+}

@@ -2,6 +2,7 @@
 
 use crate::types::Offset;
 use ottla_wire::ErrorCode;
+use rustix::io::Errno;
 use std::io;
 use std::path::PathBuf;
 
@@ -54,6 +55,13 @@ impl LogError {
     #[must_use]
     pub fn is_no_space(&self) -> bool {
         matches!(self, Self::NoSpace { .. })
+    }
+
+    /// Whether the process has run out of file descriptors or memory, which says nothing about the disk.
+    #[must_use]
+    pub fn is_out_of_resources(&self) -> bool {
+        let Self::Io { source, .. } = self else { return false };
+        matches!(Errno::from_io_error(source), Some(Errno::MFILE | Errno::NFILE | Errno::NOMEM))
     }
 
     /// Whether an index is damaged or missing, so that its segment must be searched without it.

@@ -1,7 +1,5 @@
-//! Decides on which thread a fetch reads. The worker thread reads the partitions that need no files. From the
-//! first one that does, the blocking pool continues in the same order, under a permit for that disk.
-
-use std::sync::Arc;
+//! Decides on which thread a fetch reads. The worker thread reads the partitions that need no files. At one
+//! that does, the blocking pool continues for a few partitions, under a permit for that disk.
 
 use ottla_wire::ErrorCode;
 
@@ -11,6 +9,9 @@ use super::reading::{DiskAccess, Limits, Reading, pass};
 use crate::blocking;
 use crate::broker::Broker;
 use crate::fetch_session::FetchTarget;
+
+/// Keeps a fetch of many uncached partitions from holding a disk's permit for long.
+const PARTITIONS_PER_PERMIT: usize = 8;
 
 /// Reads the partitions in the order of the request. The first one with records returns at least one batch,
 /// whatever its size. The others return only what still fits.
@@ -26,38 +27,38 @@ pub(super) async fn read(
     };
 
     let mut reading = Reading::of(targets);
-    let rows = targets.iter().map(|target| (target, preferred(target)));
-    let Some(device) = pass(&mut reading, rows, limits, DiskAccess::None) else { return reading };
+    loop {
+        let rest = |read| targets.iter().skip(read).map(|target| (target, preferred(target)));
+        let read_before = reading.answers.len();
+        let Some(device) = pass(&mut reading, rest(read_before), limits, DiskAccess::None) else {
+            return reading;
+        };
 
-    let rest = targets.iter().skip(reading.answers.len()).map(|target| (target.clone(), preferred(target)));
-    let read = read_from_disks(reading, Arc::new((rest.collect(), limits.clone())), device);
-    Box::pin(read).await.unwrap_or_else(|_| Reading::failed(targets, ErrorCode::KafkaStorageError))
+        let rows = rest(reading.answers.len()).take(PARTITIONS_PER_PERMIT);
+        let rows = rows.map(|(target, preferred)| (target.clone(), preferred)).collect();
+        match Box::pin(read_from_disk(reading, rows, limits.clone(), device)).await {
+            Ok(continued) => reading = continued,
+            Err(_) => return Reading::failed(targets, ErrorCode::KafkaStorageError),
+        }
+    }
 }
 
-/// The partitions that are still to be read, each with its preferred replica, and the request's limits.
-type RemainingFetch = (Vec<(FetchTarget, Option<i32>)>, Limits);
-
-async fn read_from_disks(
+async fn read_from_disk(
     mut reading: Reading,
-    rest: Arc<RemainingFetch>,
-    first: u64,
+    rows: Vec<(FetchTarget, Option<i32>)>,
+    limits: Limits,
+    device: u64,
 ) -> std::io::Result<Reading> {
-    let (read_before, is_follower) = (reading.answers.len(), rest.1.replica.is_some());
-    let mut next = Some(first);
+    let is_follower = limits.replica.is_some();
+    let read = move || {
+        let rows = rows.iter().map(|(target, preferred)| (target, *preferred));
+        pass(&mut reading, rows, &limits, DiskAccess::Device(device));
+        Ok(reading)
+    };
 
-    while let Some(device) = next {
-        let rest = Arc::clone(&rest);
-        let read = move || {
-            let (rows, limits) = &*rest;
-            let rows = rows.iter().skip(reading.answers.len() - read_before);
-            let rows = rows.map(|(target, preferred)| (target, *preferred));
-            Ok((pass(&mut reading, rows, limits, DiskAccess::Device(device)), reading))
-        };
-        (next, reading) = if is_follower {
-            blocking::followers_read(device, read).await?
-        } else {
-            blocking::disk_read(device, read).await?
-        };
+    if is_follower {
+        blocking::followers_read(device, read).await
+    } else {
+        blocking::disk_read(device, read).await
     }
-    Ok(reading)
 }

@@ -120,8 +120,6 @@ pub(crate) struct Reading {
     pub(super) remote_bytes: Option<usize>,
     /// The limit of the whole response has cut a read short. No more files are searched for what may fit.
     is_full: bool,
-    /// Some partitions are on a disk that is not paused. They must not wait for one that is.
-    skips_paused_disks: bool,
 }
 
 /// The answer for one partition, and whether a limit has left readable records out of it.
@@ -130,11 +128,9 @@ type PartitionAnswer = (PartitionData, bool);
 impl Reading {
     /// The start of a pass over `targets`.
     pub(crate) fn of(targets: &[FetchTarget]) -> Self {
-        let mut partitions = targets.iter().filter_map(|target| target.partition.as_ref().ok());
         Self {
             answers: Vec::with_capacity(targets.len()),
             wakeups: Vec::with_capacity(targets.len()),
-            skips_paused_disks: partitions.any(|partition| !partition.is_paused()),
             ..Self::default()
         }
     }
@@ -267,7 +263,9 @@ impl PartitionFetch<'_> {
             answer => return answer,
         }
 
-        if reading.is_full || (reading.skips_paused_disks && self.partition.is_paused()) {
+        // The request or its session may have partitions on other disks, which must not wait.
+        let is_skipped = self.partition.is_paused() && self.partition.context().has_several_disks();
+        if reading.is_full || is_skipped {
             Self { size: (0, false), ..self }.read(FileAccess::Denied)
         } else if access == DiskAccess::Device(self.partition.device()) {
             self.partition.retry_outdated(|| self.read(FileAccess::Allowed))

@@ -30,9 +30,9 @@ pub enum DiskState {
 pub struct StallDetector {
     writes: Operations,
     long_writes: Operations,
-    /// Ticks since any write completed, or the device wrote.
+    /// Ticks since any write or sync completed.
     ticks_since_write: AtomicU32,
-    /// The same without writes to the page cache, which accepts them even if the device hangs.
+    /// Ticks since a sync completed or the device wrote. The page cache accepts writes even if it hangs.
     ticks_since_device_write: AtomicU32,
     sectors_written: AtomicU64,
     is_stalled: AtomicBool,
@@ -89,7 +89,7 @@ impl StallDetector {
         self.writes.begin()
     }
 
-    /// Opens a file for writing. That can block, but its success is no progress.
+    /// Opens a file that may be new. That can block, but its success is no progress.
     pub(super) fn track_open<R>(&self, open: impl FnOnce() -> R) -> R {
         let _pending = self.begin_write();
         open()
@@ -107,13 +107,9 @@ impl StallDetector {
     pub(super) fn track_long_write<R>(&self, write: impl FnOnce() -> R) -> R {
         let _pending = self.long_writes.begin();
         let result = write();
-        self.record_device_progress();
-        result
-    }
-
-    fn record_device_progress(&self) {
         self.ticks_since_write.store(0, Ordering::Relaxed);
         self.ticks_since_device_write.store(0, Ordering::Relaxed);
+        result
     }
 
     /// Advances the time by [`STALL_TICK`]. Only one thread may call this. `sectors_written` reads the
@@ -125,7 +121,7 @@ impl StallDetector {
 
         let sectors = if age > 0 { sectors_written() } else { None };
         if sectors.is_some_and(|now| self.sectors_written.swap(now, Ordering::Relaxed) != now) {
-            self.record_device_progress();
+            self.ticks_since_device_write.store(0, Ordering::Relaxed);
         }
 
         let quiet = if sectors.is_some() { &self.ticks_since_device_write } else { &self.ticks_since_write };

@@ -33,8 +33,9 @@ impl<T: ?Sized> WatchedDisk<T> {
 impl Disk for WatchedDisk<dyn Disk> {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
         let file = match mode {
-            OpenMode::Read => self.inner.open(path, mode),
-            _ => self.stalls.track_open(|| self.inner.open(path, mode)),
+            // Readers open segments for writing, too.
+            OpenMode::Read | OpenMode::Write => self.inner.open(path, mode),
+            OpenMode::Create | OpenMode::Truncate => self.stalls.track_open(|| self.inner.open(path, mode)),
         };
         Ok(WatchedDisk::new(file?, &self.stalls))
     }

@@ -10,7 +10,7 @@ use ottla_log::{
 use ottla_wire::batch::BatchHeader;
 
 use super::{Leadership, Partition};
-use crate::partition::{PartitionError, ProduceError, WriteKind, has_tiering_state};
+use crate::partition::{PartitionError, ProduceError, has_tiering_state};
 use crate::storage::Writer;
 
 /// `acks` of a produce request.
@@ -187,8 +187,10 @@ impl Partition {
             return self.run_queued(is_blocked, append).await.ok_or_else(blocked)?;
         }
 
-        let _permit =
-            self.directory().write_permit(WriteKind::Ordinary, is_blocked).await.ok_or_else(blocked)?;
+        if is_blocked() {
+            return Err(blocked());
+        }
+        // It takes no write permit, which a roll would keep from producers. There are few such senders.
         self.context.run_coordinator_appends(|| append(self))
     }
 

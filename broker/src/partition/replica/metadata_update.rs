@@ -38,7 +38,8 @@ impl Partition {
         }
 
         let update = PendingUpdate { config: config.cloned(), leadership };
-        if let Some(log) = self.log.write_within(LOCK_WAIT) {
+        let wait = if self.is_write_blocked() { Duration::ZERO } else { LOCK_WAIT };
+        if let Some(log) = self.log.write_within(wait) {
             self.apply_update(log, update);
             return true;
         }

@@ -115,7 +115,9 @@ impl PartitionReader<'_> {
 
         if isolation == Isolation::ReadCommitted && slice.next_offset > offset {
             let aborted = self.log.aborted_transactions(offset, slice.next_offset, limits.files);
-            if let Err(ReadError::Log(error)) = &aborted {
+            if let Err(ReadError::Log(error)) = &aborted
+                && !error.is_out_of_resources()
+            {
                 self.partition.judge(error);
             }
             read.aborted = aborted?;
@@ -201,7 +203,9 @@ impl Partition {
         read: impl Fn() -> Result<T, PartitionError>,
     ) -> Result<T, PartitionError> {
         loop {
+            let before = self.log.view()?;
             match read() {
+                Err(PartitionError::Outdated) if !Arc::ptr_eq(&before, &self.log.view()?) => {}
                 // A writer that failed has not published its changes.
                 Err(PartitionError::Outdated) => self.log.publish(&*self.log.read()?, || ()),
                 other => return other,
@@ -256,6 +260,7 @@ impl Partition {
     fn search_failed(&self, error: ReadError) -> PartitionError {
         if let ReadError::Log(error) = &error
             && !matches!(error, LogError::Corrupt { .. })
+            && !error.is_out_of_resources()
         {
             self.judge(error);
         }

@@ -6,7 +6,7 @@
 
 use super::{Disk, DiskFile, OpenMode};
 use crate::error::LogError;
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -79,7 +79,7 @@ impl OpenFiles {
 /// The file of a segment, open or not.
 #[derive(Debug, Default)]
 pub(crate) struct FileSlot {
-    state: Mutex<FileState>,
+    state: RwLock<FileState>,
     used: AtomicBool,
     /// Whether the file has writes that are not durable.
     unsynced: AtomicBool,
@@ -98,7 +98,7 @@ impl FileSlot {
     /// A slot with a file that was just made.
     pub(crate) fn made(disk: &dyn Disk, file: Arc<dyn DiskFile>) -> Arc<Self> {
         let slot = Arc::new(Self {
-            state: Mutex::new(FileState::Open(file)),
+            state: RwLock::new(FileState::Open(file)),
             used: AtomicBool::new(true),
             unsynced: AtomicBool::new(true),
         });
@@ -108,8 +108,11 @@ impl FileSlot {
 
     /// The file, opened if it is not.
     pub(crate) fn get(self: &Arc<Self>, disk: &dyn Disk, path: &Path) -> Result<Arc<dyn DiskFile>, LogError> {
-        self.used.store(true, Ordering::Relaxed);
-        let mut state = self.state.lock();
+        if let Some(file) = self.get_if_open() {
+            return Ok(file);
+        }
+
+        let mut state = self.state.write();
         match &*state {
             FileState::Open(file) => return Ok(Arc::clone(file)),
             FileState::Failed(reason) => return Err(LogError::Poisoned(reason.clone())),
@@ -125,7 +128,7 @@ impl FileSlot {
     /// The file, unless getting it could wait for the disk.
     pub(crate) fn get_if_open(&self) -> Option<Arc<dyn DiskFile>> {
         self.used.store(true, Ordering::Relaxed);
-        match &*self.state.try_lock()? {
+        match &*self.state.try_read()? {
             FileState::Open(file) => Some(Arc::clone(file)),
             FileState::Closed | FileState::Failed(_) => None,
         }
@@ -155,7 +158,7 @@ impl FileSlot {
 
     /// Closes the file if nobody uses it; returns whether it is closed.
     fn close_if_idle(&self) -> bool {
-        let Some(mut state) = self.state.try_lock() else { return false };
+        let Some(mut state) = self.state.try_write() else { return false };
         let FileState::Open(file) = &*state else { return true };
         if self.used.swap(false, Ordering::Relaxed) || self.is_unsynced() || Arc::strong_count(file) > 1 {
             return false;
@@ -167,7 +170,7 @@ impl FileSlot {
     /// Syncs the file and closes it, if nobody uses it; returns whether its descriptor is free. Since nobody
     /// else holds the file, nothing is written to it meanwhile.
     fn sync_and_close(&self) -> bool {
-        let Some(mut state) = self.state.try_lock() else { return false };
+        let Some(mut state) = self.state.try_write() else { return false };
         let FileState::Open(file) = &*state else { return true };
         if Arc::strong_count(file) > 1 {
             return false;
@@ -223,7 +226,7 @@ mod tests {
     }
 
     fn is_open(slot: &FileSlot) -> bool {
-        matches!(&*slot.state.lock(), FileState::Open(_))
+        matches!(&*slot.state.read(), FileState::Open(_))
     }
 
     #[test]

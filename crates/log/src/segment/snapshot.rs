@@ -18,7 +18,7 @@ impl Segment {
             offset_index: self.offset_index.read_only(),
             time_index: self.time_index.read_only(),
             txn_index: self.txn_index.snapshot(),
-            max_timestamp: Mutex::new(self.max_timestamp.try_lock().and_then(|known| *known)),
+            max_timestamp: Mutex::new(*self.max_timestamp.lock()),
             first_timestamp: Mutex::new(None),
             is_outdated: Arc::clone(&self.is_outdated),
             ..*self

@@ -148,7 +148,7 @@ pub(crate) fn list_offsets(partitions: &ReplicaManager, request: &ListOffsetsReq
 
 /// Does the work as a follower that breaks a rule: it goes on where its log ends, whatever its history.
 pub(crate) fn run_without_cuts(work: LogWork, partitions: &ReplicaManager, now: TimestampMs) -> Positions {
-    let LogWork::CarryOut(commands) = work else { return work.run(partitions, now) };
+    let LogWork::Slow(commands) = work else { return work.run(partitions, now) };
     let is_cut = |command: &Command| matches!(command.action, Action::Truncate { .. });
     let (cuts, others): (Vec<_>, Vec<_>) = commands.into_iter().partition(is_cut);
     let mut reached = carry_out(partitions, others, now);
@@ -157,12 +157,12 @@ pub(crate) fn run_without_cuts(work: LogWork, partitions: &ReplicaManager, now: 
         position.iter_mut().for_each(|position| position.last_epoch = LeaderEpoch::NONE);
         reached.push((command, position));
     }
-    Positions::Reached(reached)
+    Positions::Finished(reached)
 }
 
-/// How many commands of the work have such an action.
+/// How many deferred commands of the work have such an action.
 pub(crate) fn count(work: &LogWork, is_such: impl Fn(&Action) -> bool) -> usize {
-    let LogWork::CarryOut(commands) = work else { return 0 };
+    let LogWork::Slow(commands) = work else { return 0 };
     commands.iter().filter(|command| is_such(&command.action)).count()
 }
 

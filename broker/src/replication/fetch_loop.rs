@@ -3,6 +3,7 @@
 //!
 //! A driver calls [`FetchLoop::turn`], carries out the [`Output`], and reports what came of it before the
 //! next turn. It may stop between any two steps: what was fetched and not appended is fetched again.
+//! Only [`Output::Background`] runs beside the loop.
 
 use std::mem::{replace, take};
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use tracing::{info, warn};
 use super::fetcher::{Action, Command, FetchSettings, Fetcher, Followed, Step};
 use super::follow::{LogWork, Positions};
 use super::session::FollowedKey;
-use crate::partition::{LogDirectory, ReplicaManager, TopicPartition};
+use super::slow_work::SlowWork;
+use crate::partition::{FollowerPosition, LogDirectory, ReplicaManager, TopicPartition};
 
 /// How long a fetch may still take once there is another partition to fetch, in ms. A leader without new
 /// records answers late.
@@ -62,7 +64,9 @@ pub(crate) enum Output {
     Bounds([ListOffsetsRequest; 2]),
     /// Run this, and call [`FetchLoop::worked`].
     Work(LogWork),
-    /// Wait for an order or for the deadline.
+    /// Start this on another thread, and go on. Call [`FetchLoop::worked`] before the first turn after its end.
+    Background(LogWork),
+    /// Wait for an order, for the end of background work, or for the deadline.
     Wait,
 }
 
@@ -82,8 +86,11 @@ pub(crate) struct FetchLoop {
     pub(crate) leader: i32,
     pub(crate) orders: Arc<Orders>,
     pub(crate) partitions: Arc<ReplicaManager>,
-    directory: Option<Arc<LogDirectory>>,
+    pub(crate) directory: Option<Arc<LogDirectory>>,
     fetcher: Fetcher,
+    slow_work: SlowWork,
+    /// Orders that wait for their partitions' background work, which changes where the logs end.
+    postponed: Vec<(FollowedKey, Option<Followed>)>,
     stage: Stage,
     deadline: Option<Millis>,
     connected: bool,
@@ -99,6 +106,8 @@ impl FetchLoop {
             orders: Arc::default(),
             partitions,
             directory: None,
+            slow_work: SlowWork::new(settings.max_bytes),
+            postponed: Vec::new(),
             fetcher: Fetcher::new(settings),
             stage: Stage::TakeOrders,
             deadline: None,
@@ -118,8 +127,15 @@ impl FetchLoop {
         self.deadline = None;
         if self.directory.as_ref().is_some_and(|it| it.is_stalled()) {
             self.deadline = Some(now.plus(STALL_BACKOFF_MS));
+            // This wait can consume the wakeup of an order.
+            self.take_orders_before_asking();
             return Output::Wait;
         }
+
+        if let Some(commands) = self.slow_work.start() {
+            return Output::Background(LogWork::Slow(commands));
+        }
+
         match take(&mut self.stage) {
             Stage::CarryOut(commands) if !commands.is_empty() => {
                 self.count_what_is_throttled(&commands, now);
@@ -163,7 +179,7 @@ impl FetchLoop {
         }
     }
 
-    /// Takes the outcome of [`Output::Work`].
+    /// Takes the outcome of [`Output::Work`] or [`Output::Background`].
     pub(crate) fn worked(&mut self, positions: Positions, now: Millis) {
         match positions {
             Positions::Found(found) => {
@@ -174,16 +190,35 @@ impl FetchLoop {
                     }
                 }
             }
-            Positions::Reached(reached) => {
-                for (command, position) in reached {
-                    self.fetcher.done(&command, position, now);
-                }
+            Positions::Reached { reached, deferred } => {
+                self.resume(reached, now);
+                self.slow_work.add(deferred, now);
+            }
+            Positions::Finished(reached) => {
+                self.slow_work.finish(reached.iter().map(|(command, _)| command));
+                self.resume(reached, now);
+                self.take_orders_before_asking();
             }
         }
     }
 
+    fn resume(&mut self, reached: Vec<(Command, Option<FollowerPosition>)>, now: Millis) {
+        for (command, position) in reached {
+            self.fetcher.done(&command, position, now);
+        }
+    }
+
+    fn take_orders_before_asking(&mut self) {
+        if matches!(self.stage, Stage::Ask) {
+            self.stage = Stage::TakeOrders;
+        }
+    }
+
     fn take_orders(&mut self) -> Option<Output> {
-        let changes = take(&mut *self.orders.changes.lock());
+        let all = take(&mut self.postponed).into_iter().chain(take(&mut *self.orders.changes.lock()));
+        let (postponed, changes): (Vec<_>, Vec<_>) = all.partition(|(key, _)| self.slow_work.contains(key));
+        self.postponed = postponed;
+
         if changes.is_empty() {
             return None;
         }
@@ -192,6 +227,11 @@ impl FetchLoop {
     }
 
     fn ask(&mut self, broker_epoch: i64, now: Millis) -> Output {
+        self.deadline = self.slow_work.grace_deadline(now);
+        if self.deadline.is_some() || self.slow_work.is_full() {
+            return Output::Wait;
+        }
+
         self.fetcher.set_broker_epoch(broker_epoch);
         let partitions = &self.partitions;
         match partitions.context().quotas.follower.is_exceeded(now) {
@@ -199,7 +239,10 @@ impl FetchLoop {
             false => self.fetcher.hold_nothing(),
         }
         match self.fetcher.step(now) {
-            Step::Fetch(request) => Output::Fetch(request),
+            Step::Fetch(mut request) => {
+                request.max_wait_ms = request.max_wait_ms.min(self.slow_work.max_wait_ms(now));
+                Output::Fetch(request)
+            }
             Step::Bounds { latest, earliest } => Output::Bounds([latest, earliest]),
             Step::Wait(until) => {
                 // `replica.fetch.backoff.ms` may be 0. The driver must sleep nevertheless.

@@ -8,7 +8,7 @@ use tracing::{debug, error, warn};
 use super::fetcher::{Action, Command, Followed};
 use super::session::FollowedKey;
 use crate::partition::{
-    FollowError, FollowerPosition, Partition, ReplicaManager, TopicPartition, flush_together,
+    AppendMode, FollowError, FollowerPosition, Partition, ReplicaManager, TopicPartition, flush_together,
 };
 
 /// More bytes than this are not appended on a thread that serves connections.
@@ -19,15 +19,18 @@ const LARGE: usize = 1 << 20;
 pub(crate) enum LogWork {
     /// Find where the logs of newly followed partitions end. Those with `None` are followed no more.
     Find(Vec<(FollowedKey, Option<Followed>)>),
-    /// Change logs as the leader has answered.
+    /// Change logs as the leader has answered, but defer the commands that could hold up the others.
     CarryOut(Vec<Command>),
+    /// Carry out deferred commands, however long that takes.
+    Slow(Vec<Command>),
 }
 
 /// From where to fetch each log after [`LogWork`]; `None` where that failed.
 #[derive(Debug)]
 pub(crate) enum Positions {
     Found(Vec<(FollowedKey, Option<(Followed, FollowerPosition)>)>),
-    Reached(Vec<(Command, Option<FollowerPosition>)>),
+    Reached { reached: Vec<(Command, Option<FollowerPosition>)>, deferred: Vec<Command> },
+    Finished(Vec<(Command, Option<FollowerPosition>)>),
 }
 
 impl LogWork {
@@ -52,7 +55,8 @@ impl LogWork {
         let found = |(key, followed): (_, Option<_>)| (key, followed.and_then(|it| position(key, it)));
         match self {
             Self::Find(changes) => Positions::Found(changes.into_iter().map(found).collect()),
-            Self::CarryOut(commands) => Positions::Reached(carry_out(partitions, commands, now)),
+            Self::CarryOut(commands) => append_quickly(partitions, commands, now),
+            Self::Slow(commands) => Positions::Finished(carry_out(partitions, commands, now)),
         }
     }
 }
@@ -60,6 +64,32 @@ impl LogWork {
 /// The partition, if it is the one of that topic.
 fn find(partitions: &ReplicaManager, key: &FollowedKey, name: &TopicPartition) -> Option<Arc<Partition>> {
     partitions.get(name).filter(|partition| partition.topic_id() == key.topic_id)
+}
+
+/// Carries out the appends that only write to the page cache, and defers the other commands.
+fn append_quickly(partitions: &ReplicaManager, commands: Vec<Command>, now: TimestampMs) -> Positions {
+    let (mut outcomes, mut deferred) = (Vec::with_capacity(commands.len()), Vec::new());
+    for command in commands {
+        let Action::Append { from, records, leader } = &command.action else {
+            deferred.push(command);
+            continue;
+        };
+
+        let partition = find(partitions, &command.key, &command.name);
+        let appended = partition.as_ref().map(|it| {
+            it.append_fetched(command.leader_epoch, *from, records.clone(), *leader, AppendMode::Quick, now)
+        });
+        match appended {
+            Some(Err(FollowError::WouldBlock)) => deferred.push(command),
+            Some(Err(error)) => {
+                tell(&command, &error);
+                outcomes.push((command, partition.filter(|_| matches!(error, FollowError::Moved { .. }))));
+            }
+            _ => outcomes.push((command, partition)),
+        }
+    }
+
+    Positions::Reached { reached: positions(outcomes, now), deferred }
 }
 
 /// Carries out all commands, and says from where to fetch each log then; `None` for those that failed. Cuts

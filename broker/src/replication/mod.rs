@@ -4,6 +4,7 @@
 //!   and what its answers mean. `session` keeps a leader from being told the same again with every request
 //!   (KIP-227).
 //! - `follow` does to the logs what a fetcher says; `fetch_loop` is the loop around both, in steps.
+//! - `slow_work` has the rolls and truncations that run beside that loop.
 //! - `supervisor` has a loop for each leader, or several, as the metadata wants it.
 //! - `isr` carries leaders' proposals to the controller, in steps.
 //! - `run` drives all those steps on tokio, over a [`Peer`](ottla_common::peer::Peer), which `connections`
@@ -25,6 +26,7 @@ mod run;
 mod session;
 #[cfg(test)]
 mod simulation;
+mod slow_work;
 mod supervisor;
 #[cfg(test)]
 mod tests;
@@ -36,7 +38,7 @@ pub use run::{Replication, propose};
 pub(crate) use {
     fetch_loop::{FetchLoop, Output},
     fetcher::Action,
-    follow::LogWork,
+    follow::{LogWork, Positions},
     isr::Proposer,
     supervisor::Supervisor,
 };

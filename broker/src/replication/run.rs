@@ -10,18 +10,19 @@ use ottla_common::peer::{AsksForIsrs, Connect, Peer};
 use ottla_quorum::image::MetadataImage;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::error;
 
 use super::fetch_loop::{FetchLoop, Output};
-use super::follow::LogWork;
+use super::follow::{LogWork, Positions};
 use super::isr::Proposer;
 use super::requests::fit;
 use super::supervisor::Supervisor;
 use crate::config::Config;
-use crate::partition::{BrokerContext, ReplicaManager};
-use crate::timer;
+use crate::partition::{BrokerContext, ReplicaManager, WriteKind};
+use crate::{blocking, timer};
 
 /// The fetchers of this broker.
 #[derive(Debug)]
@@ -80,7 +81,12 @@ impl<C: Connect> Replication<C> {
 }
 
 async fn fetch(mut steps: FetchLoop, mut peer: impl Peer, broker_epoch: Arc<AtomicI64>) {
+    let mut background: JoinSet<Option<Positions>> = JoinSet::new();
     loop {
+        while let Some(finished) = background.try_join_next() {
+            report(&mut steps, finished.ok().flatten());
+        }
+
         match steps.turn(broker_epoch.load(Ordering::Acquire), clock::monotonic()) {
             Output::Fetch(request) => {
                 let mut answer = pin!(peer.call(move |version| fit(request, version)));
@@ -100,7 +106,11 @@ async fn fetch(mut steps: FetchLoop, mut peer: impl Peer, broker_epoch: Arc<Atom
                 steps.bounded(answers.await, clock::monotonic());
             }
             Output::Work(work) => change_logs(&mut steps, work).await,
-            Output::Wait => timer::wait(steps.orders.given(), steps.next_deadline()).await,
+            Output::Background(work) => drop(background.spawn(in_background(&steps, work))),
+            Output::Wait => tokio::select! {
+                Some(finished) = background.join_next() => report(&mut steps, finished.ok().flatten()),
+                () = timer::wait(steps.orders.given(), steps.next_deadline()) => {}
+            },
         }
     }
 }
@@ -112,9 +122,25 @@ async fn change_logs(steps: &mut FetchLoop, work: LogWork) {
     } else {
         Ok(steps.partitions.context().run_appends(|| work.run(&steps.partitions, clock::now())))
     };
+    report(steps, positions.ok());
+}
+
+fn in_background(steps: &FetchLoop, work: LogWork) -> impl Future<Output = Option<Positions>> + use<> {
+    let (partitions, directory) = (Arc::clone(&steps.partitions), steps.directory.clone());
+    async move {
+        // The permit bounds the threads of all fetchers that wait for one disk.
+        let permit = match directory {
+            Some(directory) => directory.write_permit(WriteKind::Slow, || false).await,
+            None => None,
+        };
+        blocking::holding(permit, move || work.run(&partitions, clock::now())).await.ok()
+    }
+}
+
+fn report(steps: &mut FetchLoop, positions: Option<Positions>) {
     match positions {
-        Ok(positions) => steps.worked(positions, clock::monotonic()),
-        Err(_) => error!(
+        Some(positions) => steps.worked(positions, clock::monotonic()),
+        None => error!(
             leader = steps.leader,
             "internal error: a replica fetcher task panicked, so replication from this leader may stall. \
              Restart this broker and report this bug"

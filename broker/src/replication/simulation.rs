@@ -314,13 +314,14 @@ impl World {
                 steps
                     .bounded(leader.map(|up| both.map(|it| answers::list_offsets(&up.partitions, &it))), now);
             }
-            Flight::Sent(Output::Work(work)) => self.change_logs(&mut steps, work),
+            Flight::Sent(Output::Work(work) | Output::Background(work)) => self.change_logs(&mut steps, work),
             Flight::Sent(Output::Wait) | Flight::Nothing => {}
         }
         while matches!(next, Flight::Nothing) {
             match steps.turn(broker_epoch, now) {
                 // Now and then other events come between an answer and the work on the logs.
                 Output::Work(work) if !self.rng.one_in(4) => self.change_logs(&mut steps, work),
+                Output::Background(work) => self.change_logs(&mut steps, work),
                 Output::Wait => break,
                 output => next = Flight::Sent(output),
             }

@@ -36,6 +36,9 @@ use crate::fetch_session::Sessions;
 use crate::partition::{LeaderBounds, LogDirectory, Partition, ReplicaManager, RequiredAcks, TopicPartition};
 use crate::storage::FileSystem;
 
+#[path = "slow_work_tests.rs"]
+mod slow_work;
+
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
 
 /// Brokers 1 and 2; 1 leads and is in sync alone.
@@ -48,8 +51,13 @@ fn image() -> MetadataImage {
     }
     let topic = TopicRecord { name: "t".into(), topic_id: TOPIC, ..Default::default() };
     image.apply(&topic.into()).unwrap();
-    let partition = PartitionRecord {
-        partition_id: 0,
+    image.apply(&partition_record(0).into()).unwrap();
+    image
+}
+
+fn partition_record(partition_id: i32) -> PartitionRecord {
+    PartitionRecord {
+        partition_id,
         topic_id: TOPIC,
         replicas: vec![1, 2],
         isr: vec![1],
@@ -58,9 +66,7 @@ fn image() -> MetadataImage {
         partition_epoch: 0,
         directories: vec![Uuid::ZERO; 2],
         ..Default::default()
-    };
-    image.apply(&partition.into()).unwrap();
-    image
+    }
 }
 
 struct Node {

@@ -6,7 +6,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use futures::FutureExt as _;
-use ottla_common::clock;
+use ottla_common::clock::{self, Millis};
 use ottla_coordinators::group::shard::{Shard, ShardConfig};
 use ottla_coordinators::placement::TRANSACTIONS_TOPIC;
 use ottla_coordinators::share_state::ShareState;
@@ -158,7 +158,7 @@ impl Broker {
     /// Cleans what is to be compacted, now and then. Returns whether a log was cleaned.
     pub(super) fn clean(&mut self) -> bool {
         let mono = clock::monotonic_ms();
-        if self.clean_at > mono {
+        if self.clean_at.max(self.engine.disks.thaws_at().0) > mono {
             return false;
         }
         self.clean_at = mono + 2_000;
@@ -196,7 +196,7 @@ impl Broker {
     pub(super) fn turn(&mut self, newest: &Arc<MetadataImage>, slow: (i64, i64, i64)) -> Out {
         let mono = clock::monotonic_ms();
         if newest.offset() > self.image.offset() && self.apply_at.is_none() {
-            self.apply_at = Some(mono + slow.0);
+            self.apply_at = Some((mono + slow.0).max(self.engine.disks.thaws_at().0));
         }
         if self.apply_at.is_some_and(|at| at <= mono) {
             self.apply_at = None;
@@ -214,7 +214,7 @@ impl Broker {
             work.into_iter().for_each(|work| work());
         }
         if self.work_at.is_none() && !self.work.lock().is_empty() {
-            self.work_at = Some(mono + slow.1);
+            self.work_at = Some(self.engine.disks.delay(Millis(mono + slow.1)).0);
         }
         if self.groups_at <= mono {
             self.groups_at = i64::MAX;

@@ -227,6 +227,7 @@ impl World {
             format!("produce to {topic}-{index} on {id}: {appended:?}")
         });
         let Ok(appended) = appended else { return Ok(()) };
+        broker.map_or(Ok(()), |it| it.engine.disks.check_append(&partition, &appended))?;
         let (base, next) = (appended.base_offset.0, appended.last_offset.0 + 1);
         let name = (Str::from(topic), index);
         if self.settings.broken == Broken::AckAtOwnEnd {

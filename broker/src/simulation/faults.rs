@@ -27,6 +27,9 @@ impl World {
         }
         self.unplanned();
         let at = self.victim();
+        if self.settings.broken == Broken::NothingWithSlowDisks && self.rng.one_in(2) {
+            return self.slow_down_disk(at);
+        }
         let kind = self.rng.below(25);
         let id = self.nodes[at].id;
         self.trace.note(self.now, &[10, id.into(), i64::try_from(kind).unwrap()], || {
@@ -295,6 +298,9 @@ impl World {
         let end = active.controller.quorum().next_offset();
         for node in &self.nodes {
             let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
+            if broker.is_some_and(|it| !it.engine.disks.are_settled()) {
+                return Some(format!("a handover is still pending on node {}", node.id));
+            }
             let moves = broker.map_or(0, |broker| broker.partitions.future_replicas().len());
             if moves > 0 {
                 return Some(format!("{moves} replicas still move on node {}", node.id));

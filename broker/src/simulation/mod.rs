@@ -21,6 +21,7 @@ mod node;
 mod parcel;
 mod reassignments;
 mod senders;
+mod slow_disks;
 mod topics;
 mod world;
 
@@ -77,6 +78,8 @@ pub(crate) enum Broken {
     NothingWhileCoordinatorMoves,
     /// Nothing, in a world with transactions, a compacted topic and a backup.
     NothingWithBackup,
+    /// Nothing, in a world where half of the faults are slow or stalled disks.
+    NothingWithSlowDisks,
 }
 
 impl Broken {
@@ -176,6 +179,7 @@ ottla_testkit::counters! {
         doubled,
         voids,
         restored_points, complete_points,
+        fetches_during_slow_work, stall_handovers, stall_rejoins,
     }
 }
 
@@ -192,6 +196,9 @@ impl Counters {
             "redeliveries",
             "restored_points",
             "complete_points",
+            "fetches_during_slow_work",
+            "stall_handovers",
+            "stall_rejoins",
         ];
         !self.values().into_iter().filter(|(name, _)| !rare.contains(name)).any(|value| never(&value))
     }
@@ -247,6 +254,13 @@ fn run_seeds(world: Broken, schedules: u64) -> Counters {
     }
     println!("from seed {first} on: {total:?}");
     total
+}
+
+#[test]
+fn slow_and_stalled_disks_lose_nothing_and_their_replicas_rejoin() {
+    let total = run_seeds(Broken::NothingWithSlowDisks, SCHEDULES / 3);
+    let events = [total.fetches_during_slow_work, total.stall_handovers, total.stall_rejoins];
+    assert!(total.schedules < 100 || !events.contains(&0), "something never happens: {total:?}");
 }
 
 #[test]

@@ -17,7 +17,7 @@ use super::parcel::{Call, Caller, Kind, Parcel, Question, Reply};
 use super::topics::KEYED;
 use super::{Broken, Counters, EVENTS, Further, Settings};
 use crate::broker::member::{Beat, BrokerState};
-use crate::partition::count_names;
+use crate::partition::{MetadataBarrier, count_names};
 use crate::replication::answers;
 
 /// Between heartbeats, in ms.
@@ -79,7 +79,9 @@ impl World {
             _ if stalls => Further::Nothing,
             (0, _) if !is_calm => Further::Growing,
             (1, _) if !is_calm => Further::Compacted,
-            (2, Broken::Nothing | Broken::NothingInLargeCluster) => Further::Transactions,
+            (2, Broken::Nothing | Broken::NothingInLargeCluster | Broken::NothingWithSlowDisks) => {
+                Further::Transactions
+            }
             _ => Further::Nothing,
         };
         let cleans_markers = further == Further::Transactions && rng.one_in(2);
@@ -229,6 +231,9 @@ impl World {
             return Ok(());
         }
         self.send_requests_of_the_quorum(at);
+        if self.settings.broken == Broken::NothingWithSlowDisks {
+            self.watch_disks(at)?;
+        }
         self.join(at)?;
         self.serve(at, &mut replies)?;
         for (caller, vote, reply) in replies {
@@ -545,6 +550,12 @@ impl World {
                     Some(Reply::Beaten(response)) => Ok(*response),
                     _ => Err(gone()),
                 };
+                if let Some(broker) = &mut up.broker
+                    && answer.as_ref().is_ok_and(|it| it.error_code == 0)
+                {
+                    let (report, offset) = (wanted.stall_report, self.books.truth.offset());
+                    broker.engine.disks.barrier = Some(MetadataBarrier { report, offset });
+                }
                 let others = up.member.others_serve(&up.controller.handle().image());
                 up.member.beaten(answer, Beat { wanted: &wanted, sent: mono, others }, mono);
                 up.beating = false;

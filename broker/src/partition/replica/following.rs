@@ -8,12 +8,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_log::{AppendError, LeaderEpoch, Log, LogError, Offset, RemotePrefix, TimestampMs};
+use ottla_log::{AppendError, LeaderEpoch, Log, LogError, LogView, Offset, RemotePrefix, TimestampMs};
 use ottla_wire::batch::BatchHeader;
 use tracing::{info, warn};
 
 use super::{Leadership, Partition};
-use crate::partition::{PartitionError, has_tiering_state, is_internal};
+use crate::partition::{AppendMode, PartitionError, has_tiering_state, is_internal};
 use crate::storage::Writer;
 
 /// Where a follower's log goes on.
@@ -57,6 +57,9 @@ pub enum FollowError {
     /// An earlier truncation is not noted on disk.
     #[error("an earlier log truncation has not been written to the checkpoint files yet")]
     NotNoted,
+    /// A quick append found the log locked, or would have to roll it, truncate it or write checkpoints.
+    #[error("the append would have to wait for the disk")]
+    WouldBlock,
     /// The disk is full up to what is kept back.
     #[error("disk is full")]
     NoSpace,
@@ -78,8 +81,9 @@ impl Partition {
         if self.has_to_flush() {
             self.flush(now)?;
         }
-        let log = self.log.read()?;
-        Ok(position(&log, self.leadership_state.leadership().own_end(&log)))
+        let log = self.log.view()?;
+        let is_durable = self.leadership_state.leadership().flushed;
+        Ok(position(&log, if is_durable { log.recovery_point() } else { log.end_offset() }))
     }
 
     /// Appends what the leader sent for a fetch from `from` on, and takes over its bounds.
@@ -95,37 +99,51 @@ impl Partition {
         leader: LeaderBounds,
         now: TimestampMs,
     ) -> Result<(), FollowError> {
-        let mut guard = self.log.write();
+        self.append_fetched(leader_epoch, from, records, leader, AppendMode::MayBlock, now)
+    }
+
+    /// As [`Self::append_as_follower`], but in either mode.
+    ///
+    /// # Errors
+    /// Also [`FollowError::WouldBlock`] for a quick append, which then has changed nothing.
+    pub fn append_fetched(
+        self: &Arc<Self>,
+        leader_epoch: i32,
+        from: Offset,
+        records: Bytes,
+        leader: LeaderBounds,
+        mode: AppendMode,
+        now: TimestampMs,
+    ) -> Result<(), FollowError> {
+        let is_quick = matches!(mode, AppendMode::Quick);
+        let mut guard =
+            if is_quick { self.lock_briefly().ok_or(FollowError::WouldBlock)? } else { self.log.write() };
         let leadership = self.leadership();
         let log = self.followed(&mut guard, &leadership, leader_epoch)?;
         if log.end_offset() != from {
             return Err(FollowError::Moved { asked: from, end: log.end_offset() });
         }
+
         let mut due = false;
         if !records.is_empty() {
             if let Some(base) = begins_before(log, &records) {
-                return Err(FollowError::BeginsBefore(base));
+                return Err(if is_quick { FollowError::WouldBlock } else { FollowError::BeginsBefore(base) });
             }
             let doubted = self.followed.lock().doubts(log, leader_epoch, &records);
+            let truncates = doubted.is_some() || self.pending_truncation.unnoted().is_some();
+            if is_quick && (truncates || log.rolls_for_replicated(&records, now)) {
+                return Err(FollowError::WouldBlock);
+            }
             if let Some(first) = doubted {
                 drop(guard);
                 let end = self.give_up_transaction(leader_epoch, first, now)?;
                 return Err(FollowError::Moved { asked: from, end });
             }
-            if self.pending_truncation.unnoted().is_some() {
-                return Err(FollowError::NotNoted);
-            }
-            let uses_reserve = is_internal(&self.name.topic) || has_tiering_state(&self.name.topic);
-            let writer = if uses_reserve { Writer::Coordinator } else { Writer::Client };
-            if !self.log.directory().file_system().take(records.len(), writer) {
-                return Err(FollowError::NoSpace);
-            }
-            let appended = log.append_as_follower(records, now);
-            let appended = appended.inspect_err(|error| self.judge_append(error));
-            let size = appended.map_err(FollowError::Append)?.map_or(0, |appended| appended.size);
-            self.advance(log, size);
+
+            self.write_fetched(log, records, now)?;
             due = !leadership.flushed && log.should_flush(now);
         }
+
         self.follow_high_watermark(leader.high_watermark, log);
         log.forget_replicated(self.high_watermark());
         let start = leader.log_start.min(self.high_watermark());
@@ -138,6 +156,30 @@ impl Partition {
             self.flush_soon();
         }
         Ok(())
+    }
+
+    fn write_fetched(&self, log: &mut Log, records: Bytes, now: TimestampMs) -> Result<(), FollowError> {
+        if self.pending_truncation.unnoted().is_some() {
+            return Err(FollowError::NotNoted);
+        }
+
+        let uses_reserve = is_internal(&self.name.topic) || has_tiering_state(&self.name.topic);
+        let writer = if uses_reserve { Writer::Coordinator } else { Writer::Client };
+        if !self.log.directory().file_system().take(records.len(), writer) {
+            return Err(FollowError::NoSpace);
+        }
+
+        let appended = log.append_as_follower(records, now).inspect_err(|error| self.judge_append(error));
+        // A failed append may have written some batches, and the fetch position comes from the view.
+        self.advance(log, appended.as_ref().ok().and_then(Option::as_ref).map_or(0, |it| it.size));
+        appended.map(drop).map_err(FollowError::Append)
+    }
+
+    /// Runs `work` while the log is locked.
+    #[cfg(test)]
+    pub(crate) fn while_locked(&self, work: impl FnOnce()) {
+        let _locked = self.log.write();
+        work();
     }
 
     /// Cuts the log back to what the leader can have, too. `epoch` is the largest epoch that the leader knows
@@ -247,10 +289,13 @@ impl Partition {
         let mut guard = self.log.write();
         let leadership = self.leadership();
         let log = self.followed(&mut guard, &leadership, leader_epoch)?;
-        self.pending_truncation.make(|| work(log)).inspect_err(|error| self.judge(error))?;
+        let truncated = self.pending_truncation.make(|| work(log)).inspect_err(|error| self.judge(error));
+
+        // A failed truncation may have removed records too.
         self.pending_truncation.reached(log.end_offset());
         self.cut_high_watermark(log);
         self.advance(log, 0);
+        truncated?;
         Ok(log.end_offset())
     }
 
@@ -298,7 +343,7 @@ fn begins_before(log: &Log, records: &Bytes) -> Option<Offset> {
     around.then_some(Offset(first.base_offset))
 }
 
-fn position(log: &Log, end: Offset) -> FollowerPosition {
+fn position(log: &LogView, end: Offset) -> FollowerPosition {
     let last = (end > log.start_offset()).then(|| log.epoch_at(Offset(end.0 - 1))).flatten();
     FollowerPosition {
         offset: end,

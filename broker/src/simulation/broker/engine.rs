@@ -11,9 +11,10 @@ use ottla_quorum::image::MetadataImage;
 
 use crate::config::Config;
 use crate::partition::{Assigner, BackgroundTask, ReplicaManager, TopicPartition};
-use crate::replication::{Action, FetchLoop, LogWork, Output, Proposer, Supervisor, answers};
+use crate::replication::{Action, FetchLoop, LogWork, Output, Positions, Proposer, Supervisor, answers};
 use crate::simulation::Broken;
 use crate::simulation::parcel::{Asker, Question, Reply};
+use crate::simulation::slow_disks::SlowDisks;
 
 /// For which broker a question is (`None`: for the active controller), who asks, and what.
 pub(in crate::simulation) type Asked = (Option<i32>, Asker, Question);
@@ -28,7 +29,7 @@ pub(in crate::simulation) struct Moved {
 pub(in crate::simulation) struct Engine {
     partitions: Arc<ReplicaManager>,
     supervisor: Supervisor,
-    fetchers: Vec<(FetchLoop, Waits)>,
+    fetchers: Vec<(FetchLoop, Waits, Jobs)>,
     proposer: (Proposer, Waits),
     assigner: (Assigner, Waits),
     is_image_new: bool,
@@ -36,6 +37,16 @@ pub(in crate::simulation) struct Engine {
     requests: u64,
     broken: Broken,
     pub(in crate::simulation) truncations: u64,
+    pub(in crate::simulation) fetches_during_slow_work: u64,
+    pub(in crate::simulation) disks: SlowDisks,
+}
+
+/// A fetcher's background work.
+#[derive(Default)]
+struct Jobs {
+    /// Each with the time at which it ends.
+    running: Vec<(LogWork, Millis)>,
+    finished: Vec<Positions>,
 }
 
 /// What a loop waits for.
@@ -51,6 +62,8 @@ enum Waits {
     Answer(u64),
     /// The blocking pool, until then.
     Disk(LogWork, Millis),
+    /// It has stopped, but its background work has not.
+    Stopped,
 }
 
 struct RunningTask {
@@ -84,6 +97,8 @@ impl Engine {
             requests: 0,
             broken,
             truncations: 0,
+            fetches_during_slow_work: 0,
+            disks: SlowDisks::default(),
         };
         engine.follow(&MetadataImage::default(), image);
         engine
@@ -92,20 +107,23 @@ impl Engine {
     /// The partitions have taken over newer metadata.
     pub(super) fn follow(&mut self, old: &MetadataImage, new: &MetadataImage) {
         let started = self.supervisor.apply(old, new);
-        self.fetchers.extend(started.into_iter().map(|steps| (steps, Waits::Nothing)));
+        self.fetchers.extend(started.into_iter().map(|steps| (steps, Waits::Nothing, Jobs::default())));
         self.is_image_new = true;
     }
 
     /// Lets the loops go on that talk to other nodes. `slow`, from 1 to 15, says how slow disks are.
     pub(super) fn turn(&mut self, image: &MetadataImage, epoch: i64, slow: i64) -> Vec<Asked> {
         let (now, mut asked) = (clock::monotonic(), Vec::new());
-        for (mut steps, mut waits) in std::mem::take(&mut self.fetchers) {
-            while self.resume(&mut steps, &mut waits, now) && !steps.orders.stop.is_cancelled() {
-                waits = self.turn_fetcher(&mut steps, epoch, slow, &mut asked);
+        for (mut steps, mut waits, mut jobs) in std::mem::take(&mut self.fetchers) {
+            while self.resume(&mut steps, &mut waits, &mut jobs, now) && !steps.orders.stop.is_cancelled() {
+                jobs.finished.drain(..).for_each(|positions| steps.worked(positions, now));
+                waits = self.turn_fetcher(&mut steps, &mut jobs, epoch, slow, &mut asked);
             }
             // Work that the blocking pool has begun outlives its fetcher.
             if !steps.orders.stop.is_cancelled() || matches!(waits, Waits::Disk(..)) {
-                self.fetchers.push((steps, waits));
+                self.fetchers.push((steps, waits, jobs));
+            } else if !jobs.running.is_empty() {
+                self.fetchers.push((steps, Waits::Stopped, jobs));
             }
         }
         asked.extend(self.propose(epoch, now));
@@ -114,28 +132,33 @@ impl Engine {
     }
 
     /// Whether the fetcher's wait is over.
-    fn resume(&mut self, steps: &mut FetchLoop, waits: &mut Waits, now: Millis) -> bool {
+    fn resume(&mut self, steps: &mut FetchLoop, waits: &mut Waits, jobs: &mut Jobs, now: Millis) -> bool {
+        let due = jobs.running.extract_if(.., |(_, until)| *until <= now);
+        jobs.finished.extend(due.map(|(work, _)| self.change_logs(work)));
+
         let is_woken = |steps: &FetchLoop| is_woken(steps.orders.given(), steps.next_deadline(), now);
         match std::mem::take(waits) {
             Waits::Nothing => {}
-            Waits::Signal if is_woken(steps) => {}
+            Waits::Signal if !jobs.finished.is_empty() || is_woken(steps) => {}
             Waits::Fetch(_) if is_woken(steps) && steps.gives_up(now) => {}
-            Waits::Disk(work, until) if until <= now => {
-                self.truncations += answers::count(&work, |it| matches!(it, Action::Truncate { .. })) as u64;
-                let positions = match self.broken {
-                    Broken::NoTruncation => answers::run_without_cuts(work, &self.partitions, clock::now()),
-                    _ => work.run(&self.partitions, clock::now()),
-                };
-                steps.worked(positions, now);
-            }
+            Waits::Disk(work, until) if until <= now => steps.worked(self.change_logs(work), now),
             still => *waits = still,
         }
         matches!(waits, Waits::Nothing)
     }
 
+    fn change_logs(&mut self, work: LogWork) -> Positions {
+        self.truncations += answers::count(&work, |it| matches!(it, Action::Truncate { .. })) as u64;
+        match self.broken {
+            Broken::NoTruncation => answers::run_without_cuts(work, &self.partitions, clock::now()),
+            _ => work.run(&self.partitions, clock::now()),
+        }
+    }
+
     fn turn_fetcher(
         &mut self,
         steps: &mut FetchLoop,
+        jobs: &mut Jobs,
         epoch: i64,
         slow: i64,
         asked: &mut Vec<Asked>,
@@ -144,13 +167,21 @@ impl Engine {
         let (question, waits) = match steps.turn(epoch, now) {
             Output::Fetch(request) => (Question::Fetch(Box::new(request)), Waits::Fetch(number)),
             Output::Bounds(both) => (Question::Bounds(Box::new(both)), Waits::Answer(number)),
-            Output::Work(work) => {
-                let takes = if slow > 12 && work.may_block(&self.partitions) { slow } else { 0 };
-                return Waits::Disk(work, now.plus(takes));
+            Output::Work(work) if work.may_block(&self.partitions) => {
+                let due = now.plus(if slow > 12 { slow } else { 0 });
+                return Waits::Disk(work, self.disks.delay_in(steps.directory.as_ref(), due));
+            }
+            Output::Work(work) => return Waits::Disk(work, now),
+            Output::Background(work) => {
+                // Unequal durations let jobs overtake each other and the metadata.
+                let takes = if self.broken == Broken::NothingWithSlowDisks { slow * slow } else { 0 };
+                jobs.running.push((work, self.disks.delay_in(steps.directory.as_ref(), now.plus(takes))));
+                return Waits::Nothing;
             }
             Output::Wait => return Waits::Signal,
         };
         self.requests += 1;
+        self.fetches_during_slow_work += u64::from(!jobs.running.is_empty());
         asked.push((Some(steps.leader), Asker::Fetcher(number), question));
         waits
     }
@@ -202,7 +233,7 @@ impl Engine {
             Asker::Fetcher(number) => {
                 let asks =
                     |waits: &Waits| matches!(waits, Waits::Fetch(n) | Waits::Answer(n) if *n == number);
-                let Some((steps, waits)) = self.fetchers.iter_mut().find(|it| asks(&it.1)) else { return };
+                let Some((steps, waits, _)) = self.fetchers.iter_mut().find(|it| asks(&it.1)) else { return };
                 match (std::mem::take(waits), reply) {
                     (_, Some(Reply::Fetched(response))) => steps.fetched(Ok(*response), now),
                     (_, Some(Reply::Bounds(response))) => steps.bounded(Ok(*response), now),
@@ -224,6 +255,10 @@ impl Engine {
     /// books must have seen a record committed before retention deletes it.
     pub(in crate::simulation) fn run_background_tasks(&mut self, takes: i64) -> Vec<Moved> {
         let now = clock::monotonic();
+        if self.disks.thaws_at() > now {
+            return Vec::new();
+        }
+
         let moving = self.partitions.future_replicas().into_iter();
         let moving: Vec<_> = moving.map(|it| (it.partition.log_end_offset(), it)).collect();
         for task in self.background_tasks.iter_mut().filter(|task| task.due().is_some_and(|due| due <= now)) {
@@ -254,14 +289,16 @@ impl Engine {
         let of = |waits: &Waits, deadline| match waits {
             Waits::Nothing => Some(Millis(0)),
             Waits::Signal | Waits::Fetch(_) => deadline,
-            Waits::Answer(_) => None,
+            Waits::Answer(_) | Waits::Stopped => None,
             Waits::Disk(_, until) => Some(*until),
         };
         let (proposer, assigner) = (&self.proposer, &self.assigner);
-        let fetchers = self.fetchers.iter().map(|(steps, waits)| of(waits, steps.next_deadline()));
+        let fetchers = self.fetchers.iter().map(|(steps, waits, _)| of(waits, steps.next_deadline()));
         let others =
             [of(&proposer.1, proposer.0.next_deadline()), of(&assigner.1, assigner.0.next_deadline())];
-        let all = fetchers.chain(others).chain(self.background_tasks.iter().map(RunningTask::due));
+        let jobs = self.fetchers.iter().flat_map(|(.., jobs)| &jobs.running).map(|(_, until)| Some(*until));
+        let tasks = self.background_tasks.iter().map(|task| Some(task.due()?.max(self.disks.thaws_at())));
+        let all = fetchers.chain(others).chain(jobs).chain(tasks).chain([self.disks.next_deadline()]);
         all.flatten().min().map_or(i64::MAX, |due| due.0)
     }
 }

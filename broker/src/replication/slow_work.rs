@@ -1,0 +1,106 @@
+//! The commands of a fetcher that run in the background: rolls, truncations and appends to locked logs.
+//!
+//! Their partitions are left out of the fetches until they finish. Fetched records are kept and never
+//! requested twice, because a leader removes a follower from the ISR if it keeps repeating a fetch.
+
+use std::collections::{BTreeSet, VecDeque};
+
+use bytes::Bytes;
+use ottla_common::clock::Millis;
+
+use super::fetcher::{Action, Command};
+use super::session::FollowedKey;
+
+/// The most jobs of one fetcher that run at a time.
+pub(super) const MAX_RUNNING: usize = 16;
+/// How long the next fetch waits for new jobs, in ms. Quick ones then cost their partitions no round trip.
+const GRACE_MS: i64 = 20;
+
+/// Queues a fetcher's background jobs, and limits their threads and memory.
+#[derive(Debug, Default)]
+pub(super) struct SlowWork {
+    queued: VecDeque<Vec<Command>>,
+    running: usize,
+    /// The partitions with a queued or running command.
+    partitions: BTreeSet<FollowedKey>,
+    /// Those of them that were added at `added_at`.
+    latest: BTreeSet<FollowedKey>,
+    added_at: Millis,
+    bytes: usize,
+    max_bytes: usize,
+}
+
+impl SlowWork {
+    /// It is full once it holds more records than two responses.
+    pub(super) fn new(response_max_bytes: i32) -> Self {
+        Self { max_bytes: usize::try_from(response_max_bytes).unwrap_or(0) * 2, ..Self::default() }
+    }
+
+    /// Each append becomes a job. The truncations share one, so that the checkpoints are written once.
+    pub(super) fn add(&mut self, commands: Vec<Command>, now: Millis) {
+        if commands.is_empty() {
+            return;
+        }
+
+        self.added_at = now;
+        self.latest = commands.iter().map(|command| command.key).collect();
+        self.partitions.extend(&self.latest);
+
+        let mut truncations = Vec::new();
+        for mut command in commands {
+            if let Action::Append { records, .. } = &mut command.action {
+                // A slice would keep the whole response in memory.
+                *records = Bytes::copy_from_slice(records);
+                self.bytes += records.len();
+                self.queued.push_back(vec![command]);
+            } else {
+                truncations.push(command);
+            }
+        }
+        if !truncations.is_empty() {
+            self.queued.push_front(truncations);
+        }
+    }
+
+    /// The next job, if one may start.
+    pub(super) fn start(&mut self) -> Option<Vec<Command>> {
+        if self.running >= MAX_RUNNING {
+            return None;
+        }
+        self.queued.pop_front().inspect(|_| self.running += 1)
+    }
+
+    pub(super) fn finish<'a>(&mut self, job: impl Iterator<Item = &'a Command>) {
+        self.running -= 1;
+        for command in job {
+            self.partitions.remove(&command.key);
+            self.latest.remove(&command.key);
+            if let Action::Append { records, .. } = &command.action {
+                self.bytes -= records.len();
+            }
+        }
+    }
+
+    pub(super) fn contains(&self, key: &FollowedKey) -> bool {
+        self.partitions.contains(key)
+    }
+
+    /// Whether nothing more may be fetched until a job finishes.
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes > self.max_bytes
+    }
+
+    /// Until when the next fetch waits for the latest jobs.
+    pub(super) fn grace_deadline(&self, now: Millis) -> Option<Millis> {
+        Some(self.added_at.plus(GRACE_MS)).filter(|until| !self.latest.is_empty() && *until > now)
+    }
+
+    /// How long the leader may hold a fetch, in ms. A partition resumes only with the next fetch, and to
+    /// abandon one would close the connection. The wait is a fraction of what the jobs have taken so far.
+    pub(super) fn max_wait_ms(&self, now: Millis) -> i32 {
+        if self.partitions.is_empty() {
+            return i32::MAX;
+        }
+        i32::try_from(now.since(self.added_at) / 16).unwrap_or(i32::MAX).clamp(2, 100)
+    }
+}

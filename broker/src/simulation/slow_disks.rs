@@ -1,0 +1,207 @@
+//! Slow and stalled disks (decision 34).
+//!
+//! One thread cannot block, so a fault postpones the work that would wait for the disk, and shows the stall
+//! detector a pending write. Clients' appends still complete, as they do in the page cache.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use futures::FutureExt as _;
+use futures::future::LocalBoxFuture;
+use ottla_common::clock::{self, Millis};
+use ottla_log::Appended;
+use ottla_wire::Uuid;
+
+use super::books::{Violation, ensure};
+use super::world::{World, below};
+use crate::partition::{
+    Handover, HandoverProgress, LogDirectory, MetadataBarrier, Partition, ReplicaManager, STALL_TICK,
+    TopicPartition,
+};
+
+/// The disks of one broker, of which at most one has a fault.
+#[derive(Default)]
+pub(super) struct SlowDisks {
+    fault: Option<Fault>,
+    /// The partitions that the broker leads in a stalled directory.
+    stalled_leaders: BTreeSet<TopicPartition>,
+    /// Those whose ISRs it has left since.
+    handed_over: BTreeSet<TopicPartition>,
+    /// The latest epoch of another leader while the partition's directory was stalled.
+    successors: BTreeMap<(Uuid, TopicPartition), i32>,
+    handovers: BTreeMap<Uuid, Handover>,
+    /// The committed metadata when a heartbeat was last answered. A real broker asks the controller for it.
+    pub(super) barrier: Option<MetadataBarrier>,
+}
+
+struct Fault {
+    kind: FaultKind,
+    directory: Arc<LogDirectory>,
+    until: Millis,
+    next_tick: Millis,
+    pending_write: Option<LocalBoxFuture<'static, ()>>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum FaultKind {
+    /// Work that waits for the disk takes this many ms longer.
+    Slow(i64),
+    /// Flushes and the fetchers' work wait until the fault ends.
+    Stalled,
+    /// So do maintenance and metadata updates.
+    Frozen,
+}
+
+impl SlowDisks {
+    /// When work that waits for a disk ends, if it would normally end at `due`.
+    pub(super) fn delay(&self, due: Millis) -> Millis {
+        match &self.fault {
+            None => due,
+            Some(Fault { kind: FaultKind::Slow(ms), .. }) => due.plus(*ms),
+            Some(fault) => due.max(fault.until),
+        }
+    }
+
+    /// As [`Self::delay`], for work in one directory.
+    pub(super) fn delay_in(&self, directory: Option<&Arc<LogDirectory>>, due: Millis) -> Millis {
+        let both = self.fault.as_ref().zip(directory);
+        if both.is_some_and(|(fault, it)| Arc::ptr_eq(&fault.directory, it)) { self.delay(due) } else { due }
+    }
+
+    /// The earliest time for maintenance and metadata updates.
+    pub(super) fn thaws_at(&self) -> Millis {
+        self.fault.as_ref().filter(|it| it.kind == FaultKind::Frozen).map_or(Millis(i64::MIN), |it| it.until)
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Millis> {
+        self.fault.as_ref().map(|fault| fault.next_tick)
+    }
+
+    pub(super) fn are_settled(&self) -> bool {
+        self.fault.is_none() && self.handovers.values().all(|it| *it == Handover::Settled)
+    }
+
+    /// A leader that was replaced during a stall acknowledges nothing with acks=1.
+    pub(super) fn check_append(&self, partition: &Partition, appended: &Appended) -> Result<(), Violation> {
+        let successor = self.successors.get(&(partition.directory().id(), partition.name().clone()));
+        let is_replaced = successor.is_some_and(|epoch| *epoch > appended.leader_epoch.0);
+
+        // The only replica in an ISR loses its leadership by fencing, never by a handover.
+        let is_wrong = is_replaced && partition.isr().len() > 1 && partition.is_acknowledgeable(appended);
+        ensure(!is_wrong, || format!("{} acknowledges a batch after its handover", partition.name()))
+    }
+
+    fn advance_handovers(&mut self, partitions: &ReplicaManager, report: u64, applied_offset: i64) {
+        let progress = HandoverProgress { report, barrier: self.barrier, applied_offset };
+        for directory in partitions.directories() {
+            let handover = self.handovers.entry(directory.id()).or_default();
+            *handover = handover.next(directory.is_stalled(), progress);
+            directory.set_handover(*handover);
+        }
+    }
+
+    fn tick(&mut self, partitions: &ReplicaManager, now: Millis) -> Result<(), Violation> {
+        let Some(fault) = self.fault.as_mut().filter(|it| it.next_tick <= now) else { return Ok(()) };
+        fault.next_tick = now.plus(i64::try_from(STALL_TICK.as_millis()).unwrap());
+
+        let (is_over, is_slow) = (fault.until <= now, matches!(fault.kind, FaultKind::Slow(_)));
+        if is_over {
+            fault.pending_write.take();
+        }
+        let sectors_written = if is_slow { now.0.unsigned_abs() } else { 1 };
+        fault.directory.stalls().tick(partitions.context().stall_timeout(), || Some(sectors_written));
+
+        let is_misjudged =
+            (is_over && fault.directory.is_paused()) || (is_slow && fault.directory.is_stalled());
+        self.fault.take_if(|_| is_over);
+        ensure(!is_misjudged, || "a recovered disk is paused, or a slow one is stalled".to_owned())
+    }
+}
+
+impl World {
+    pub(super) fn slow_down_disk(&mut self, at: usize) -> Result<(), Violation> {
+        let node = &mut self.nodes[at];
+        node.set_clock(self.now);
+        let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
+        if broker.engine.disks.fault.is_some() || node.paused_until > self.now {
+            return Ok(());
+        }
+
+        let directories = broker.partitions.directories();
+        let directory = Arc::clone(&directories[self.rng.below(directories.len())]);
+        let kind = match self.rng.below(3) {
+            0 => FaultKind::Slow(10 + below(&mut self.rng, 1_500)),
+            1 => FaultKind::Stalled,
+            _ => FaultKind::Frozen,
+        };
+        let (now, lasts) = (clock::monotonic(), 300 + below(&mut self.rng, 14_000));
+        self.trace.note(self.now, &[40, node.id.into(), lasts], || {
+            format!("{} is {kind:?} for {lasts} ms", directory.path().display())
+        });
+
+        let pending_write = Some(begin_write(Arc::clone(&directory)));
+        broker.engine.disks.fault =
+            Some(Fault { kind, directory, until: now.plus(lasts), next_tick: now, pending_write });
+        self.touch(at)
+    }
+
+    /// Takes the place of the node's disk watchdog.
+    pub(super) fn watch_disks(&mut self, at: usize) -> Result<(), Violation> {
+        self.record_handovers(at);
+
+        let Some(up) = &mut self.nodes[at].up else { return Ok(()) };
+        let Some(broker) = up.broker.as_mut().filter(|it| !it.engine.disks.are_settled()) else {
+            return Ok(());
+        };
+        broker.engine.disks.tick(&broker.partitions, clock::monotonic())?;
+
+        let stalled = broker.partitions.directories().iter().filter(|it| it.is_stalled());
+        let stalled: BTreeSet<_> = stalled.map(|it| it.id()).collect();
+        if up.wanted.stalled != stalled {
+            (up.wanted.stalled, up.beat_at) = (stalled, 0);
+            up.wanted.stall_report += 1;
+        }
+        broker.engine.disks.advance_handovers(
+            &broker.partitions,
+            up.wanted.stall_report,
+            broker.image.offset(),
+        );
+
+        self.unplanned();
+        Ok(())
+    }
+
+    fn record_handovers(&mut self, at: usize) {
+        let (id, truth, counters) = (self.nodes[at].id, &self.books.truth, &mut self.books.counters);
+        let Some(broker) = self.nodes[at].up.as_mut().and_then(|up| up.broker.as_mut()) else { return };
+        let disks = &mut broker.engine.disks;
+        counters.fetches_during_slow_work += std::mem::take(&mut broker.engine.fetches_during_slow_work);
+
+        for partition in broker.partitions.all() {
+            let name = partition.name();
+            let Some(state) = truth.partition(&name.topic, name.partition) else { continue };
+            if state.leader != id && partition.directory().is_stalled() {
+                disks.successors.insert((partition.directory().id(), name.clone()), state.leader_epoch);
+            }
+
+            let has_led = disks.stalled_leaders.remove(name);
+            if state.leader == id && partition.directory().is_stalled() {
+                disks.stalled_leaders.insert(name.clone());
+            } else if state.isr.contains(&id) {
+                counters.stall_rejoins += u64::from(disks.handed_over.remove(name));
+            } else if has_led && state.replicas.contains(&id) && truth.active_broker(id).is_some() {
+                counters.stall_handovers += u64::from(disks.handed_over.insert(name.clone()));
+            }
+        }
+    }
+}
+
+/// The write is pending until the result is dropped. A future can own both the directory and its guard.
+fn begin_write(directory: Arc<LogDirectory>) -> LocalBoxFuture<'static, ()> {
+    let mut write = Box::pin(async move {
+        let _pending = directory.stalls().begin_write();
+        std::future::pending::<()>().await;
+    });
+    write.as_mut().now_or_never();
+    write
+}

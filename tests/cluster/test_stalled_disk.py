@@ -12,7 +12,7 @@ import pytest
 from batches import TRANSACTIONAL, batch
 from cluster import BROKER, COMBINED, CONTROLLER, Cluster, Member
 from confluent_kafka import Consumer, TopicPartition
-from nodes import Ottla
+from nodes import Apache, Ottla
 from traffic import SHORT_LAG, connect, create, fetch, get, produce, produce_errors, produce_request
 from wire import send
 
@@ -395,3 +395,24 @@ def test_a_former_leader_acknowledges_nothing_before_its_metadata_catches_up(tmp
     errors = [it.result()[0] for it in writes]
     assert set(errors) <= {NOT_LEADER_OR_FOLLOWER, STORAGE_ERROR}, f"the new leader has none of these records: {errors}"
     cluster.until("it rejoins", lambda: 11 in cluster.describe("t", 12)[0].isr, 60)
+
+
+@pytest.mark.full
+def test_acknowledgments_resume_if_the_controller_ignores_the_stall(tmp_path, disk):
+    members = [Member(1, Apache, CONTROLLER), *(Member(id, Ottla, BROKER) for id in (11, 12))]
+    cluster = Cluster(tmp_path, members, SHORT_LAG, replication=2, disks={11: disk.path / "data"}).start()
+    create(cluster, "t", [[11, 12]])
+    leader = cluster.nodes[11]
+    assert produce(leader, "t", [0]) == [0]
+    with ThreadPoolExecutor() as pool, disk.stalled():
+        blocked = pool.submit(produce, leader, "t", [0], acks=1)
+        cluster.until("the stall report", lambda: "log directory is stalled" in leader.log.read_text(), 20)
+    assert blocked.result() == [0]
+
+    # A committed batch is acknowledged in any case, so this one must not be replicated.
+    cluster.until("the outcome", lambda: "metadata has caught up after" in leader.log.read_text(), 20)
+    cluster.until("both are in sync", lambda: len(cluster.describe("t", 11)[0].isr) == 2, 30)
+    cluster.nodes[12].pause()
+    result, isr = produce(leader, "t", [0], acks=1), cluster.describe("t", 11)[0].isr
+    cluster.nodes[12].resume()
+    assert (result, len(isr)) == ([0], 2)

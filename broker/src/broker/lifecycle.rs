@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
 use ottla_common::clock;
@@ -39,6 +39,7 @@ struct Shared {
     standing: watch::Sender<BrokerState>,
     epoch: Arc<AtomicI64>,
     metadata_offset: AtomicI64,
+    answered_stall_report: AtomicU64,
     soon: Notify,
 }
 
@@ -60,6 +61,7 @@ impl Lifecycle {
             standing: watch::Sender::new(BrokerState::Unregistered),
             epoch: Arc::new(AtomicI64::new(-1)),
             metadata_offset: AtomicI64::new(-1),
+            answered_stall_report: AtomicU64::new(0),
             soon: Notify::new(),
         });
         let member = Member::new(registration);
@@ -104,11 +106,20 @@ impl Lifecycle {
         self.0.wanted.send_modify(|wanted| wanted.offline.extend(lost));
     }
 
-    /// Reports these log directories, and no others, as stalled.
-    pub fn set_stalled_directories(&self, stalled: BTreeSet<Uuid>) {
-        self.0
-            .wanted
-            .send_if_modified(|wanted| std::mem::replace(&mut wanted.stalled, stalled) != wanted.stalled);
+    /// Reports these log directories, and no others, as stalled. Returns the version of that report.
+    pub fn set_stalled_directories(&self, stalled: BTreeSet<Uuid>) -> u64 {
+        self.0.wanted.send_if_modified(|wanted| {
+            let changed = wanted.stalled != stalled;
+            wanted.stalled = stalled;
+            wanted.stall_report += u64::from(changed);
+            changed
+        });
+        self.0.wanted.borrow().stall_report
+    }
+
+    /// The version of the stall report in the last heartbeat that the controller accepted.
+    pub fn answered_stall_report(&self) -> u64 {
+        self.0.answered_stall_report.load(Ordering::Acquire)
     }
 
     /// Cordons these log directories and no others: they get no new partitions.
@@ -190,6 +201,9 @@ impl Task {
                 () = given_up(&self.member, beat, stopping) => Err(PeerError(
                     "request timed out waiting for the active controller".to_owned())),
             };
+            if answer.as_ref().is_ok_and(|response| response.error_code == 0) {
+                self.shared.answered_stall_report.store(now.stall_report, Ordering::Release);
+            }
             let standing = self.member.beaten(answer, beat, clock::monotonic());
             self.shared.standing.send_if_modified(|known| std::mem::replace(known, standing) != standing);
             if standing == BrokerState::MayStop {

@@ -35,6 +35,8 @@ pub(crate) struct Wanted {
     pub(crate) insists: bool,
     pub(crate) offline: BTreeSet<Uuid>,
     pub(crate) stalled: BTreeSet<Uuid>,
+    /// The version of `stalled`, which goes up with every change.
+    pub(crate) stall_report: u64,
     /// The cordoned log directories; `None` until they are known.
     pub(crate) cordoned: Option<BTreeSet<Uuid>>,
     /// The endpoints to advertise; `None` for those of the configuration.

@@ -4,16 +4,43 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::runtime::Handle;
+use tokio::sync::Notify;
 use tracing::{error, info};
 
 use crate::broker::Broker;
-use crate::partition::{DiskState, LogDirectory, STALL_TICK};
+use crate::partition::{DiskState, Handover, HandoverProgress, LogDirectory, MetadataBarrier, STALL_TICK};
+use crate::transaction_rpc::FreshMetadata;
+
+/// Reads barriers on request, so that no tick waits for the controller.
+#[derive(Default)]
+struct BarrierReader {
+    requested: Notify,
+    latest: Mutex<Option<MetadataBarrier>>,
+}
+
+impl BarrierReader {
+    async fn run(&self, broker: &Broker) {
+        let metadata = FreshMetadata::new(broker.controller.clone(), &broker.config);
+        loop {
+            self.requested.notified().await;
+
+            let report = broker.lifecycle.answered_stall_report();
+            if let Some(offset) = metadata.last_offset().await {
+                *self.latest.lock() = Some(MetadataBarrier { report, offset });
+            }
+        }
+    }
+}
 
 /// Runs until the broker stops. `workers` is the runtime that serves clients.
 pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle) {
     let (directories, timeout) =
         (broker.partitions.directories(), broker.partitions.context().stall_timeout());
+    let mut handovers = vec![Handover::Settled; directories.len()];
+    let barriers = BarrierReader::default();
+
     let watch = async {
         loop {
             tokio::time::sleep(STALL_TICK).await;
@@ -22,12 +49,39 @@ pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle) {
                 // If the blocked worker was the last to poll the sockets, no other does until it is woken.
                 workers.spawn(async {});
             }
-            let stalled = directories.iter().filter(|it| it.is_stalled());
-            broker.lifecycle.set_stalled_directories(stalled.map(|it| it.id()).collect());
+            advance_handovers(&broker, &mut handovers, &barriers);
             broker.partitions.check_deferred();
         }
     };
-    broker.resources.stopping.run_until_cancelled(watch).await;
+    broker.resources.stopping.run_until_cancelled(futures::future::join(watch, barriers.run(&broker))).await;
+}
+
+/// Reports the stalled directories, and releases the acknowledgments of those whose handover has settled.
+fn advance_handovers(broker: &Broker, handovers: &mut [Handover], barriers: &BarrierReader) {
+    let directories = broker.partitions.directories();
+    let stalled = directories.iter().filter(|it| it.is_stalled()).map(|it| it.id());
+    let progress = HandoverProgress {
+        report: broker.lifecycle.set_stalled_directories(stalled.collect()),
+        barrier: *barriers.latest.lock(),
+        applied_offset: broker.image().offset(),
+    };
+
+    for (directory, handover) in directories.iter().zip(handovers) {
+        *handover = handover.next(directory.is_stalled(), progress);
+        if matches!(handover, Handover::Withdrawn { .. }) {
+            barriers.requested.notify_one();
+        }
+
+        if directory.set_handover(*handover) {
+            info!(directory = %directory.path().display(), "metadata has caught up after the log directory's stall");
+            broker
+                .partitions
+                .all()
+                .iter()
+                .filter(|it| it.lies_in(directory))
+                .for_each(|it| it.tell_changed());
+        }
+    }
 }
 
 fn tick(directory: &LogDirectory, timeout: Duration) {

@@ -23,7 +23,8 @@ mod tests;
 
 pub use context::{BrokerContext, Work};
 pub use directory::{
-    Checkpoints, DiskState, LogDirectory, Opening, STALL_TICK, StallDetector, WriteKind, flush_together,
+    Checkpoints, DiskState, Handover, HandoverProgress, LogDirectory, MetadataBarrier, Opening, STALL_TICK,
+    StallDetector, WriteKind, flush_together,
 };
 pub use error::{PartitionError, ProduceError};
 pub use proposals::{Answer, IsrChangeCounts, IsrChanges, IsrProposals, Proposal};

@@ -70,6 +70,21 @@ impl FreshMetadata {
         }
     }
 
+    /// The last offset in the active controller's log. No majority confirms it, so it only covers the effects
+    /// of this broker's own requests, which went to that controller or an earlier one.
+    pub async fn last_offset(&self) -> Option<i64> {
+        let mut last = self.last.lock().await;
+        let described = timeout(DEADLINE, self.describe(&mut last.channel)).await.ok()??;
+        if described.error_code == ErrorCode::ClusterAuthorizationFailed.code() {
+            // Kafka's brokers need no Describe permission, and a retry would never succeed.
+            return Some(self.controller.image().offset());
+        }
+
+        let quorum = described.topics.first()?.partitions.first().filter(|it| it.error_code == 0)?;
+        let leader = quorum.current_voters.iter().find(|voter| voter.replica_id == quorum.leader_id)?;
+        (leader.log_end_offset > 0).then(|| leader.log_end_offset - 1)
+    }
+
     async fn catch_up(&self, channel: &mut ControllerChannel) -> Option<()> {
         let described = self.describe(channel).await?;
         let quorum = described.topics.first()?.partitions.first().filter(|it| it.error_code == 0)?;

@@ -232,13 +232,16 @@ impl Due {
         )
     }
 
-    /// Returns the partition, too, if its replicas must be waited for.
+    /// Returns the partition, too, if the batch must wait for replication or a handover.
     fn outcome(self) -> Result<(Appended, Option<Arc<Partition>>), Failure> {
         let Self { partition, acks, progress: AppendProgress::Done(appended), .. } = self else {
             return Err(ErrorCode::UnknownServerError.into());
         };
         partition.count_bytes_in(if appended.duplicate { 0 } else { appended.size });
-        let waits = acks == RequiredAcks::All && !partition.is_committed_alone(&appended);
+        let waits = match acks {
+            RequiredAcks::All => !partition.is_committed_alone(&appended),
+            RequiredAcks::Leader | RequiredAcks::None => !partition.is_acknowledgeable(&appended),
+        };
         Ok((appended, waits.then_some(partition)))
     }
 }

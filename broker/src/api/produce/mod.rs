@@ -48,6 +48,12 @@ pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Resul
         let mut pending = batches.into_pending(&broker);
         pending.throttle_time_ms = throttle(&broker, &call.context, call.size());
         if pending.acks == Some(RequiredAcks::None) {
+            if pending.is_waiting() {
+                // Back pressure keeps the client's backlog out of a log that may be truncated.
+                pending.release();
+                call.release();
+                Box::pin(broker.resources.stopping.run_until_cancelled(pending.wait())).await;
+            }
             return pending.unacknowledged();
         }
         let pause = call.context.throttle_time(&broker.quotas, sorting + appending);

@@ -39,7 +39,7 @@ pub(super) struct TopicProduction {
 
 pub(super) struct PartitionProduction {
     pub(super) index: i32,
-    /// The partition, if its replicas must have the batch before the answer.
+    /// The partition, if the batch must wait for replication or a handover.
     pub(super) awaited: Option<Arc<Partition>>,
     pub(super) outcome: Result<Appended, Failure>,
 }
@@ -64,18 +64,25 @@ impl PendingProduce {
         size_of::<Call>() + size_of_val(self) + self.topics.iter().map(of_topic).sum::<usize>()
     }
 
-    /// Waits until everything is replicated, or until the request's timeout. What was appended stays in
-    /// either case.
+    /// Waits until every batch may be acknowledged, or until the request's timeout. What was appended stays
+    /// in either case.
     pub(super) async fn wait(&mut self) {
         for partition in self.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
             let (Some(target), Ok(appended)) = (&partition.awaited, &partition.outcome) else {
                 continue;
             };
             let end = Offset(appended.last_offset.0 + 1);
-            let committed = target.wait_committed_under(appended.leader_epoch, end);
-            match tokio::time::timeout_at(self.deadline, committed).await {
+            let decided = async {
+                match self.acks {
+                    Some(RequiredAcks::All) => target.wait_committed_under(appended.leader_epoch, end).await,
+                    _ => target.wait_acknowledgeable(appended).await,
+                }
+            };
+            match tokio::time::timeout_at(self.deadline, decided).await {
                 Ok(Ok(())) => {}
                 Ok(Err(error)) => partition.outcome = Err(error.into()),
+                // An error would close the connection, and drop the requests behind this one.
+                Err(_) if self.acks == Some(RequiredAcks::None) => {}
                 Err(_) => partition.outcome = Err(ErrorCode::RequestTimedOut.into()),
             }
         }

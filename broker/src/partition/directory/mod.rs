@@ -3,12 +3,13 @@
 //! `found` is what a start finds in it, `partition_dir` where in it a partition lies, `checkpoints` are
 //! Kafka's files beside the logs. Logs that somebody waits for are flushed by `group_commit`, all others by
 //! `write_back`. `stall` detects a disk that has stopped, and `write_queue` limits the threads that wait for
-//! it.
+//! it. `handover` tracks the request to move its partitions' leadership.
 
 pub(super) mod checkpoints;
 pub(super) mod found;
 #[expect(clippy::disallowed_methods, reason = "times the syncs that it waits for")]
 mod group_commit;
+mod handover;
 pub(super) mod partition_dir;
 mod stall;
 mod sync_costs;
@@ -20,6 +21,7 @@ mod write_queue;
 
 pub use checkpoints::Checkpoints;
 pub use group_commit::flush_together;
+pub use handover::{Handover, HandoverProgress, MetadataBarrier};
 pub use stall::{DiskState, STALL_TICK, StallDetector};
 pub use write_queue::WriteKind;
 pub(super) use write_queue::acquire_unless;
@@ -64,6 +66,7 @@ pub struct LogDirectory {
     write_back: WriteBack,
     write_queue: WriteQueue,
     stalls: Arc<StallDetector>,
+    is_handover_pending: AtomicBool,
 }
 
 /// The opening of the logs in a directory when the node starts.
@@ -127,6 +130,7 @@ impl LogDirectory {
             write_back,
             write_queue,
             stalls,
+            is_handover_pending: AtomicBool::new(false),
         }
     }
 
@@ -225,6 +229,18 @@ impl LogDirectory {
     /// Whether its disk is [`DiskState::Stalled`].
     pub fn is_stalled(&self) -> bool {
         self.stalls.state() == DiskState::Stalled
+    }
+
+    /// Whether its [`Handover`] is not settled, so that its partitions may have other leaders by now.
+    pub fn is_handover_pending(&self) -> bool {
+        self.is_stalled() || self.is_handover_pending.load(Ordering::Acquire)
+    }
+
+    /// Publishes the state of its handover. Returns true if that has just settled: the caller must then wake
+    /// the requests that wait on its partitions.
+    pub fn set_handover(&self, handover: Handover) -> bool {
+        let is_pending = handover != Handover::Settled;
+        self.is_handover_pending.swap(is_pending, Ordering::AcqRel) && !is_pending
     }
 
     /// Decides what an error means: a full disk passes, everything else fences the directory.

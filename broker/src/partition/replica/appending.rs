@@ -131,8 +131,8 @@ impl Partition {
         }
 
         let appended = self.slow_writes.track(is_slow, || self.append_in_order(log, append, batch))?;
-        // The write may have blocked until another broker took over. Only acks=all would notice later.
-        if append.acks == RequiredAcks::Leader && self.has_other_leader() {
+        // The write may have blocked until another broker took over.
+        if append.acks == RequiredAcks::Leader && !self.leadership_state.leadership().here {
             return Err(ProduceError::NotLeader);
         }
         Ok(appended)

@@ -1,5 +1,5 @@
 //! Who waits for acks=all, until the high watermark has passed the batch; and for DeleteRecords, until the
-//! low watermark has.
+//! low watermark has. With acks=0 or 1, a batch waits only during a handover.
 
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_log::{Appended, LeaderEpoch, Offset};
@@ -88,6 +88,43 @@ impl Partition {
         } else {
             Err(ProduceError::NotEnoughReplicasAfterAppend)
         }
+    }
+
+    /// Whether a batch with acks=0 or 1 needs no wait: this broker still leads, and no stall report can have
+    /// changed that.
+    pub fn is_acknowledgeable(&self, appended: &Appended) -> bool {
+        // In this order, because a handover settles after the new leadership is applied.
+        let is_in_doubt =
+            self.log.directory().is_handover_pending() && !self.possible_successors().is_empty();
+        !is_in_doubt && self.still_leads(appended.leader_epoch)
+    }
+
+    /// Waits until the batch [is acknowledgeable](Self::is_acknowledgeable) or committed. Every possible
+    /// successor has a committed batch, so producers go on even if no controller is reachable.
+    ///
+    /// # Errors
+    /// Another broker has taken over, the partition is gone, or its directory failed.
+    pub async fn wait_acknowledgeable(&self, appended: &Appended) -> Result<(), ProduceError> {
+        let (epoch, end) = (appended.leader_epoch, Offset(appended.last_offset.0 + 1));
+        let mut changes = self.commits.0.subscribe();
+        loop {
+            let committed = *changes.borrow_and_update();
+            if committed.has(epoch.0, end) || self.is_acknowledgeable(appended) {
+                return Ok(());
+            }
+
+            if self.log.is_offline() {
+                return Err(ProduceError::Offline);
+            }
+            if !self.still_leads(epoch) || changes.changed().await.is_err() {
+                return Err(ProduceError::NotLeader);
+            }
+        }
+    }
+
+    /// Unlike [`Self::leads_since`], this takes no lock, and is current before waiters are woken.
+    fn still_leads(&self, epoch: LeaderEpoch) -> bool {
+        self.leadership_state.leadership().here && self.leadership_state.epochs_led().contains(epoch.0)
     }
 
     /// Waits until all replicas that live begin at `offset` or above; returns where the last of them does.

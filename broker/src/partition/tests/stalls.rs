@@ -1,5 +1,6 @@
 //! Partitions whose logs are locked by a write that waits for the disk.
 
+use futures::FutureExt as _;
 use ottla_log::FileAccess;
 
 use super::*;
@@ -82,4 +83,49 @@ fn the_batches_behind_a_rejected_one_wait_for_its_retry() {
             |sequence| produce(&partition, sequence, AppendMode::MayBlock).map_err(|error| error.code());
         assert_eq!([1, 0, 1].map(offset), [Err(ErrorCode::KafkaStorageError), Ok(0), Ok(1)]);
     }
+}
+
+/// The result for an acks=1 batch that waits for a handover when `event` happens.
+fn withheld_until(event: impl FnOnce(&mut Fixture, &Arc<Partition>)) -> Option<Result<(), ErrorCode>> {
+    let mut fixture = Fixture::new(1, &[]);
+    let (partition, both) = (fixture.create(0), Some(vec![NODE, 2]));
+    fixture.change(PartitionChangeRecord { replicas: both.clone(), isr: both, ..Default::default() });
+    partition.directory().set_handover(Handover::Withdrawn { report: 2, offset: None });
+
+    let appended = append(&partition, 1).unwrap();
+    let mut waiting = Box::pin(partition.wait_acknowledgeable(&appended));
+    assert!(waiting.as_mut().now_or_never().is_none());
+
+    event(&mut fixture, &partition);
+    waiting.now_or_never().map(|result| result.map_err(|error| error.code()))
+}
+
+#[test]
+fn a_pending_handover_withholds_acknowledgments_until_its_outcome_is_known() {
+    assert_eq!(withheld_until(|_, partition| partition.tell_changed()), None);
+
+    for (leader, expected) in [(NODE, Ok(())), (2, Err(ErrorCode::NotLeaderOrFollower))] {
+        let result = withheld_until(|fixture, partition| {
+            fixture.elect(leader);
+            assert!(partition.directory().set_handover(Handover::Settled));
+        });
+        assert_eq!(result, Some(expected));
+    }
+}
+
+#[test]
+fn a_pending_handover_does_not_withhold_what_no_successor_can_lose() {
+    let alone = PartitionChangeRecord { isr: Some(vec![NODE]), ..Default::default() };
+    let without_successor = withheld_until(|fixture, partition| {
+        fixture.change(alone);
+        assert!(partition.is_acknowledgeable(&append(partition, 1).unwrap()));
+    });
+    assert_eq!(without_successor, Some(Ok(())));
+
+    let (offset, log_start) = (Offset(1), Offset::ZERO);
+    let fetch = FollowerFetch { replica: 2, broker_epoch: NO_BROKER_EPOCH, offset, log_start, at: Millis(0) };
+    let committed = withheld_until(|_, partition| {
+        partition.follower_fetched(&fetch, -1);
+    });
+    assert_eq!(committed, Some(Ok(())));
 }

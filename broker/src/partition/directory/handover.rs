@@ -1,0 +1,108 @@
+//! Tracks a stall report until its outcome is known (decision 34).
+//!
+//! The controller does not say whether it has moved any leadership. But once it has answered a heartbeat
+//! without the report, all that it did is in its log. This also holds if it ignores stall reports.
+
+/// Whether a directory's partitions may have new leaders that this broker does not know.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Handover {
+    /// The applied metadata has the outcome of all reports.
+    #[default]
+    Settled,
+    /// Heartbeats report the directory as stalled.
+    Requested,
+    /// The disk has recovered.
+    Withdrawn {
+        /// The first version of the stall report without the directory.
+        report: u64,
+        /// The metadata up to this offset has the outcome.
+        offset: Option<i64>,
+    },
+}
+
+/// The last offset in the controller's log, read after it answered a heartbeat.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct MetadataBarrier {
+    /// The version of the stall report in that heartbeat.
+    pub report: u64,
+    /// The offset, which may not be committed yet.
+    pub offset: i64,
+}
+
+/// What the broker knows about its exchange with the controller.
+#[derive(Debug, Clone, Copy)]
+pub struct HandoverProgress {
+    /// The version of the stall report that heartbeats carry from now on.
+    pub report: u64,
+    /// The latest barrier.
+    pub barrier: Option<MetadataBarrier>,
+    /// The offset of the metadata that the partitions have applied.
+    pub applied_offset: i64,
+}
+
+impl Handover {
+    /// The next state. `is_reported` says whether the current stall report lists the directory.
+    #[must_use]
+    pub fn next(self, is_reported: bool, progress: HandoverProgress) -> Self {
+        let (report, offset) = match self {
+            _ if is_reported => return Self::Requested,
+            Self::Settled => return Self::Settled,
+            Self::Requested => (progress.report, None),
+            Self::Withdrawn { report, offset } => (report, offset),
+        };
+
+        // The lowest counts: a slow broker may never reach the latest, and a failover can shorten the log.
+        let latest = progress.barrier.filter(|it| it.report >= report).map(|it| it.offset);
+        match offset.into_iter().chain(latest).min() {
+            Some(offset) if offset <= progress.applied_offset => Self::Settled,
+            offset => Self::Withdrawn { report, offset },
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Handover::{Requested, Settled};
+    use super::*;
+
+    fn progress(report: u64, (answered, offset): (u64, i64), applied_offset: i64) -> HandoverProgress {
+        HandoverProgress {
+            report,
+            barrier: Some(MetadataBarrier { report: answered, offset }),
+            applied_offset,
+        }
+    }
+
+    #[test]
+    fn settles_when_the_withdrawal_is_answered_and_the_metadata_is_applied() {
+        assert_eq!(Settled.next(true, progress(1, (1, 10), 10)), Requested);
+
+        let unanswered = Requested.next(false, progress(2, (1, 10), 10));
+        assert_ne!(unanswered, Settled);
+        let behind = unanswered.next(false, progress(2, (2, 20), 19));
+        assert_ne!(behind, Settled);
+        assert_eq!(behind.next(false, progress(2, (2, 20), 20)), Settled);
+    }
+
+    #[test]
+    fn a_second_stall_needs_a_new_barrier() {
+        let behind = Requested.next(false, progress(2, (2, 20), 10));
+        let stalled = behind.next(true, progress(3, (2, 20), 20));
+        assert_ne!(stalled.next(false, progress(4, (2, 20), 30)), Settled);
+    }
+
+    #[test]
+    fn the_lowest_barrier_counts() {
+        let behind = Requested.next(false, progress(2, (2, 20), 10));
+        assert_eq!(behind.next(false, progress(2, (2, 30), 20)), Settled);
+        assert_eq!(behind.next(false, progress(2, (2, 15), 15)), Settled);
+    }
+
+    #[test]
+    fn reports_of_other_directories_do_not_matter() {
+        assert_eq!(Settled.next(false, progress(3, (2, 20), 10)), Settled);
+
+        let unanswered = Requested.next(false, progress(2, (1, 10), 10));
+        assert_eq!(unanswered.next(false, progress(3, (2, 20), 20)), Settled);
+    }
+}

@@ -37,6 +37,8 @@ pub struct BrokerContext {
     /// Whether logs are opened and flushed by the caller's thread alone.
     pub(super) is_one_thread: bool,
     pub(super) has_several_disks: bool,
+    /// Whether consumers read from followers (KIP-392), which must then learn the high watermark at once.
+    pub(super) has_follower_fetching: bool,
     clock: Box<dyn Fn() -> Millis + Send + Sync>,
     background: Box<dyn Fn(Work) + Send + Sync>,
 }
@@ -64,6 +66,7 @@ impl BrokerContext {
             piece: PIECE,
             is_one_thread: false,
             has_several_disks: false,
+            has_follower_fetching: false,
             clock: Box::new(clock::monotonic),
             background: Box::new(on_the_blocking_pool),
         }

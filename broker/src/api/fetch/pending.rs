@@ -101,7 +101,9 @@ impl PendingFetch {
 
     /// Whether to respond with `reading` before the deadline.
     pub(crate) fn is_complete(&self, reading: &Reading) -> bool {
-        reading.is_enough(&self.limits) || (self.since.is_none() && self.targets.is_empty())
+        reading.is_enough(&self.limits)
+            || (self.since.is_none() && self.targets.is_empty())
+            || self.limits.replica.is_some_and(|it| replica::needs_high_watermark(&self.targets, reading, it))
     }
 
     /// Returns a waiter for the bytes that `reading` lacks, and whether nothing has arrived since that read.
@@ -130,6 +132,7 @@ impl PendingFetch {
     ) -> (i32, Vec<(PartitionKey, PartitionData)>) {
         if let Some(replica) = self.limits.replica {
             replica::note_sent(&self.asked_again, &reading, replica);
+            replica::note_high_watermarks(&self.targets, &reading, replica);
         }
         if let Context::Incremental(session) = &self.session {
             let (rows, at) = (self.targets.iter().zip(&reading.answers), context.now());

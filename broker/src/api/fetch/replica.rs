@@ -94,6 +94,29 @@ pub(super) fn note_sent(asked_again: &[(PartitionKey, Arc<Partition>)], reading:
     }
 }
 
+/// Whether `reading` has a high watermark for which the follower's consumers may be waiting.
+pub(super) fn needs_high_watermark(targets: &[FetchTarget], reading: &Reading, replica: Replica) -> bool {
+    high_watermarks(targets, reading).any(|(it, offset)| it.follower_needs_high_watermark(replica.id, offset))
+}
+
+/// Records the high watermarks of a response, so that each ends only one long poll.
+pub(super) fn note_high_watermarks(targets: &[FetchTarget], reading: &Reading, replica: Replica) {
+    for (partition, offset) in high_watermarks(targets, reading) {
+        partition.follower_sent_high_watermark(replica.id, offset);
+    }
+}
+
+/// The high watermarks that a follower takes from `reading`. It ignores those with an error or a truncation.
+fn high_watermarks<'a>(
+    targets: &'a [FetchTarget],
+    reading: &'a Reading,
+) -> impl Iterator<Item = (&'a Arc<Partition>, Offset)> {
+    targets.iter().zip(&reading.answers).filter_map(|(target, (_, data))| {
+        let is_taken = data.error_code == 0 && data.diverging_epoch.end_offset < 0;
+        is_taken.then_some((target.partition.as_ref().ok()?, Offset(data.high_watermark)))
+    })
+}
+
 fn note_one(partition: &Arc<Partition>, wanted: &Wanted, replica: Replica, at: Millis) -> bool {
     let epoch = wanted.leader_epoch.max(-1);
     let is_answered = partition.check_leader(epoch).is_ok()

@@ -31,6 +31,8 @@ pub(super) struct Follower {
     /// When it last had all that the leader had; `None` is never.
     pub(super) caught_up: Option<Millis>,
     pub(super) asks_again: Option<AsksAgain>,
+    /// The high watermark in its last response. Tracked only if consumers read from followers.
+    pub(super) sent_high_watermark: Option<Offset>,
     /// It has the whole log, and this session skips the partition.
     pub(super) idle_in: Option<LastFetchTime>,
 }

@@ -163,6 +163,21 @@ impl Partition {
         }
     }
 
+    /// Whether the follower's consumers may be waiting for it to learn `high_watermark`.
+    pub fn follower_needs_high_watermark(&self, replica: i32, high_watermark: Offset) -> bool {
+        self.context.has_follower_fetching
+            && self.role.lock().replicas().is_some_and(|it| it.needs_high_watermark(replica, high_watermark))
+    }
+
+    /// Records the high watermark in a response to the follower.
+    pub fn follower_sent_high_watermark(&self, replica: i32, high_watermark: Offset) {
+        if self.context.has_follower_fetching
+            && let Role::Leading(replicas, _) = &mut *self.role.lock()
+        {
+            replicas.sent_high_watermark(replica, high_watermark);
+        }
+    }
+
     /// Proposes an ISR without those that lag too long.
     pub fn shrink_isr(self: &Arc<Self>) {
         let end = self.log_end_offset();
@@ -225,6 +240,9 @@ impl Partition {
         }
         if let Some(bytes) = readable {
             self.tell_consumers(before, bytes);
+            if self.context.has_follower_fetching {
+                self.waiters.followers.tell(WakeUp::Changed);
+            }
         }
     }
 

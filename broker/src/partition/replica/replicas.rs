@@ -256,6 +256,21 @@ impl Replicas {
         }
     }
 
+    /// Whether `high_watermark` commits records that the follower has, but does not know to be committed.
+    pub fn needs_high_watermark(&self, replica: i32, high_watermark: Offset) -> bool {
+        self.followers.get(&replica).is_some_and(|follower| {
+            let sent = follower.sent_high_watermark.unwrap_or(Offset::ZERO);
+            follower.end.is_some_and(|end| sent < high_watermark.min(end))
+        })
+    }
+
+    /// Records the high watermark in a response to the follower.
+    pub fn sent_high_watermark(&mut self, replica: i32, high_watermark: Offset) {
+        if let Some(follower) = self.followers.get_mut(&replica) {
+            follower.sent_high_watermark = Some(high_watermark);
+        }
+    }
+
     /// Proposes an ISR without the followers that have not had all of the leader's log for longer than
     /// `max_lag` ms.
     pub fn shrink(&mut self, leader_end: Offset, now: Millis, max_lag: i64) -> Option<Proposal> {

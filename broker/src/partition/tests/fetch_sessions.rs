@@ -126,3 +126,64 @@ fn a_consumers_session_misses_no_change_and_no_wakeup() {
     assert!(breaking(Invariant::WakeFetchSessions, run).unwrap_err().contains("not woken"));
     assert!(breaking(Invariant::MarkFetchSessions, run).unwrap_err().contains("skips"));
 }
+
+/// A follower that sends its fetches with or without a session.
+struct FollowerClient {
+    partition: Arc<Partition>,
+    sessions: Sessions,
+    request: FetchRequest,
+}
+
+impl FollowerClient {
+    fn new(partition: &Arc<Partition>, id: i32, session_epoch: i32) -> Self {
+        let mut request = FetchRequest { min_bytes: 1, session_epoch, ..Default::default() };
+        request.replica_state.replica_id = id;
+        Self { partition: Arc::clone(partition), sessions: Sessions::new(1, 0), request }
+    }
+
+    /// Runs `meanwhile` during the long poll. Returns whether the response comes before the deadline.
+    fn fetch(&mut self, offset: i64, meanwhile: impl FnOnce()) -> bool {
+        let find = |_: &PartitionKey| Ok(Arc::clone(&self.partition));
+        let mut request = self.request.clone();
+        self.request.topics = from(offset, -1);
+        let is_known = request.session_epoch > 0 && request.topics == self.request.topics;
+        request.topics = if is_known { Vec::new() } else { from(offset, -1) };
+
+        let mut fetch = ServedFetch::begin(find, &self.sessions, request, self.partition.context()).unwrap();
+        let mut reading = fetch.read();
+        let (waiter, _) = fetch.pending.watch(&reading);
+        meanwhile();
+        if waiter.woken().now_or_never().is_some() {
+            fetch.pending.refresh(find);
+            reading = fetch.read();
+        }
+
+        let is_prompt = fetch.pending.is_complete(&reading);
+        self.request.session_id = fetch.finish(&self.sessions, reading).session_id;
+        self.request.session_epoch += i32::from(self.request.session_epoch >= 0);
+        is_prompt
+    }
+}
+
+#[test]
+fn a_new_high_watermark_ends_one_poll_of_each_follower_if_consumers_read_from_them() {
+    for (is_on, session_epoch) in [(true, 0), (true, -1), (false, 0), (false, -1)] {
+        let selector = if is_on { ottla_config::RACK_AWARE } else { "" };
+        let mut fixture = Fixture::new(1, &[("replica.selector.class", selector)]);
+        let (partition, all) = (fixture.create(0), Some(vec![NODE, 2, 3, 4]));
+        fixture.change(PartitionChangeRecord { replicas: all.clone(), isr: all, ..Default::default() });
+        let mut followers = [2, 3, 4].map(|id| FollowerClient::new(&partition, id, session_epoch));
+
+        for end in 1..=3 {
+            append(&partition, 1).unwrap();
+            assert!(followers.iter_mut().all(|it| it.fetch(end - 1, || ())));
+
+            let [between_fetches, waiting, last] = &mut followers;
+            assert!(!between_fetches.fetch(end, || ()));
+            assert_eq!(waiting.fetch(end, || assert_eq!(last.fetch(end, || ()), is_on)), is_on);
+            assert_eq!(between_fetches.fetch(end, || ()), is_on);
+
+            assert!(!followers.iter_mut().any(|it| it.fetch(end, || ())), "no busy loop");
+        }
+    }
+}

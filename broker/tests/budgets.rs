@@ -289,3 +289,28 @@ async fn frames_of_all_sizes_follow_each_other() {
     }
     node.stop().await;
 }
+
+/// This runtime has one worker, and the test's synchronous I/O blocks it.
+#[tokio::test]
+async fn a_blocked_worker_holds_up_no_listener_and_no_probe() {
+    use std::io::{Read as _, Write as _};
+
+    let node = TestNode::start_with(&[("max.connections.per.ip", "1")]).await;
+    let connect = |address| {
+        let socket = std::net::TcpStream::connect(address).unwrap();
+        socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+        socket
+    };
+
+    // Only a running accept loop closes the connection that exceeds the limit.
+    let [_first, mut second] = [node.node.address("PLAINTEXT").unwrap(); 2].map(connect);
+    assert_eq!(second.read(&mut [0]).unwrap(), 0);
+
+    for path in ["/livez", "/readyz"] {
+        let (mut probe, mut response) = (connect(node.node.http_address().unwrap()), String::new());
+        write!(probe, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
+        probe.read_to_string(&mut response).unwrap();
+        assert!(response.ends_with("ok\n"), "{response}");
+    }
+    node.stop().await;
+}

@@ -34,7 +34,8 @@ def anonymous_mib(node):
     return int(re.search(r"RssAnon:\s+(\d+)", Path(f"/proc/{node.process.pid}/status").read_text())[1]) // 1024
 
 
-def test_tls_consumers_that_pause_keep_their_connections(tmp_path, sockets):
+def test_tls_consumers_that_pause_keep_their_connections(tmp_path, sockets, monkeypatch):
+    monkeypatch.setenv("TOKIO_WORKER_THREADS", "2")
     authority, port = Authority(tmp_path / "ca"), free_port()
     authority.issue("broker", SERVER)
     # Small socket buffers let a small response block.
@@ -44,6 +45,8 @@ def test_tls_consumers_that_pause_keep_their_connections(tmp_path, sockets):
         "ssl.keystore.type": "PEM",
         "ssl.keystore.location": authority.home / "broker.pem",
         "socket.send.buffer.bytes": str(buffer_bytes),
+        # The smallest default. The actual one follows the machine's memory.
+        "queued.max.request.bytes": str(128 * MIB),
     }
     cluster = Cluster(tmp_path, [Member(1, Ottla)], settings, replication=1)
     node, context = cluster.nodes[1], ssl.create_default_context(cafile=authority.certificate)
@@ -60,25 +63,29 @@ def test_tls_consumers_that_pause_keep_their_connections(tmp_path, sockets):
         connection.connect((node.host, port))
         return connection
 
-    # At 64 KiB each, their responses exceed half of the smallest default request memory.
+    # At 64 KiB each, their responses exceed half of the request memory.
     consumers, disconnected = [consumer() for _ in range(1200)], 0
+    idle = anonymous_mib(node)
     pending = [send(it, *fetch_request("t", [0], partition_max_bytes=MIB)) for it in consumers]
     time.sleep(3)
+    growth = anonymous_mib(node) - idle
     for response in pending:
         try:
             assert len(response()["responses"][0]["partitions"][0]["records"]) == len(records)
         except (ConnectionError, ssl.SSLEOFError):
             disconnected += 1
     assert disconnected == 0
+    assert growth < 64
 
 
-def test_small_requests_count_toward_the_request_memory(tmp_path, disk, sockets, monkeypatch):
+@pytest.mark.parametrize("size", [30_000, 40_000])
+def test_small_requests_count_toward_the_request_memory(tmp_path, disk, sockets, monkeypatch, size):
     # Each thread's allocator keeps some memory.
     monkeypatch.setenv("TOKIO_WORKER_THREADS", "2")
     settings = dict.fromkeys(("queued.max.request.bytes", "socket.request.max.bytes"), str(4 * MIB))
     cluster = Cluster(tmp_path, [Member(1, Ottla)], settings, replication=1, disks={1: disk.path / "data"}).start()
     create(cluster, "t", [[1]])
-    node, request, producers = cluster.nodes[1], produce_request("t", [0], batch(bytes(30_000)), timeout_ms=60_000), []
+    node, request, producers = cluster.nodes[1], produce_request("t", [0], batch(bytes(size)), timeout_ms=60_000), []
     for _ in range(2000):
         producers.append(sockets.enter_context(connect(node)))
         send(producers[-1], "ApiVersions", 0, {})()
@@ -87,6 +94,8 @@ def test_small_requests_count_toward_the_request_memory(tmp_path, disk, sockets,
         pending = [send(it, *request) for it in producers]
         time.sleep(2)
         growth = anonymous_mib(node) - idle
+        assert send(sockets.enter_context(connect(node)), "ApiVersions", 0, {})()["error_code"] == 0
     assert {produce_errors(response())[0] for response in pending} == {0}
     assert cluster.offset("t", 0, -1) == len(producers)
-    assert growth < 30, "the requests have 57 MiB, and the budget is 4 MiB"
+    assert growth < 30, "the requests have at least 57 MiB, and the budget is 4 MiB"
+    assert "slowing down clients" in node.log.read_text()

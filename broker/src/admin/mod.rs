@@ -19,6 +19,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use prometheus_client::registry::Registry;
 use tokio::net::TcpListener;
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
@@ -39,6 +40,8 @@ const OPEN_METRICS: &str = "application/openmetrics-text; version=1.0.0; charset
 pub struct Admin {
     is_ready: Box<dyn Fn() -> bool + Send + Sync>,
     registry: Registry,
+    /// Collectors run here, so that the tasks that they start do not share a thread with the probes.
+    workers: Handle,
 }
 
 impl Admin {
@@ -58,7 +61,7 @@ impl Admin {
             registry.register_collector(Box::new(ControllerState(Arc::clone(&broker.node))));
         }
         let broker = Arc::clone(broker);
-        Self { is_ready: Box::new(move || broker.is_ready()), registry }
+        Self { is_ready: Box::new(move || broker.is_ready()), registry, workers: Handle::current() }
     }
 
     /// The report of a controller without a broker. It is ready when it knows the quorum's leader.
@@ -67,7 +70,11 @@ impl Admin {
         let mut registry = node.metrics.registry();
         registry.register_collector(Box::new(AccessState(Arc::clone(node))));
         registry.register_collector(Box::new(ControllerState(Arc::clone(node))));
-        Self { is_ready: Box::new(move || leader.borrow().id.is_some()), registry }
+        Self {
+            is_ready: Box::new(move || leader.borrow().id.is_some()),
+            registry,
+            workers: Handle::current(),
+        }
     }
 }
 
@@ -133,7 +140,8 @@ async fn readyz(State(begun): State<Begun>) -> Response {
 
 /// Encoding looks at every partition and waits for the groups, so it runs on the blocking pool.
 async fn metrics(State(begun): State<Begun>) -> Response {
-    let written = tokio::task::spawn_blocking(move || written(&begun)).await;
+    let runtime = begun.get().map_or_else(Handle::current, |admin| admin.workers.clone());
+    let written = runtime.spawn_blocking(move || written(&begun)).await;
     written.unwrap_or_else(|error| (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response())
 }
 

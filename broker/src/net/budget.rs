@@ -5,11 +5,12 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
+use tracing::warn;
 
+use super::log_limit::LogLimit;
 use super::spool::{RequestSpool, SpoolDirectories, SpoolSpace};
 
-/// A frame asks for memory only after so many of its bytes were read. Smaller frames are not counted: the
-/// limit on connections bounds them.
+/// Frames up to this size are small. A larger one may read as much before it reserves memory.
 pub(super) const FREE: usize = 32 * 1024;
 /// The bytes that one permit stands for.
 const UNIT: usize = 4 * 1024;
@@ -20,6 +21,9 @@ const ORDINARY_PART: u32 = 4;
 const ORDINARY_FRAME_PART: u32 = 8;
 /// Unsent responses may hold as much as this part of the budget, beside it.
 const RESPONSES_PART: usize = 2;
+/// Small produce requests may hold this part of the budget, in addition to it. In a shared pool they would
+/// wait for slow senders and long polls, and a follower's large fetch would wait for them.
+const SMALL_PART: u32 = 8;
 
 /// The memory for requests, `queued.max.request.bytes` in all, and for responses that clients have not taken.
 ///
@@ -33,12 +37,16 @@ pub struct MemoryBudget(Arc<Pools>);
 struct Pools {
     ordinary: Pool,
     large: Pool,
+    small: Pool,
     spool: Option<RequestSpool>,
     waiting: AtomicUsize,
+    small_waiting: AtomicUsize,
     contended: Notify,
     responses: AtomicUsize,
     responses_limit: usize,
     squeezed: Notify,
+    requests_warning: LogLimit,
+    responses_warning: LogLimit,
 }
 
 #[derive(Debug)]
@@ -75,12 +83,16 @@ impl MemoryBudget {
         Self(Arc::new(Pools {
             ordinary: Pool::new(ordinary),
             large: Pool::new(total - ordinary),
+            small: Pool::new((total / SMALL_PART).max(units_of(FREE))),
             spool: directories.map(RequestSpool::new),
             waiting: AtomicUsize::new(0),
+            small_waiting: AtomicUsize::new(0),
             contended: Notify::new(),
             responses: AtomicUsize::new(0),
             responses_limit: bytes / RESPONSES_PART,
             squeezed: Notify::new(),
+            requests_warning: LogLimit::default(),
+            responses_warning: LogLimit::default(),
         }))
     }
 
@@ -88,7 +100,7 @@ impl MemoryBudget {
     /// up its place in the queue.
     pub fn take(&self, bytes: usize) -> impl Future<Output = MemoryPermit> + Send + 'static + use<> {
         let pools = Arc::clone(&self.0);
-        let units = u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX);
+        let units = units_of(bytes);
         async move {
             if pools.is_ordinary(bytes) {
                 return MemoryPermit { _permits: [pools.take_from_either(units).await, None] };
@@ -100,6 +112,21 @@ impl MemoryBudget {
         }
     }
 
+    /// Reserves up to [`FREE`] bytes for a small frame, unless it would have to wait.
+    pub(super) fn try_take_small(&self, bytes: usize) -> Option<MemoryPermit> {
+        let permit = Arc::clone(&self.0.small.units).try_acquire_many_owned(units_of(bytes)).ok()?;
+        Some(MemoryPermit { _permits: [Some(permit), None] })
+    }
+
+    /// Waits for the memory that [`Self::try_take_small`] did not get.
+    pub(super) async fn wait_for_small(&self, bytes: usize) -> MemoryPermit {
+        let _waiting = Waiting::begin(&self.0.small_waiting);
+        self.0.warn_of_waiting(bytes);
+
+        let permit = Arc::clone(&self.0.small.units).acquire_many_owned(units_of(bytes)).await;
+        MemoryPermit { _permits: [permit.ok(), None] }
+    }
+
     /// Reserves disk space for a slow frame. Only ordinary frames get it.
     pub(super) fn spool(&self, bytes: usize) -> Option<SpoolSpace> {
         self.0.spool.as_ref().filter(|_| self.0.is_ordinary(bytes))?.reserve(bytes)
@@ -107,29 +134,56 @@ impl MemoryBudget {
 
     /// Whether a request waits for memory.
     pub fn is_contended(&self) -> bool {
+        self.has_large_waiters() || self.0.small_waiting.load(Ordering::Acquire) > 0
+    }
+
+    /// Whether a request above [`FREE`] bytes waits for memory.
+    pub(super) fn has_large_waiters(&self) -> bool {
         self.0.waiting.load(Ordering::Acquire) > 0
     }
 
-    /// Returns as soon as a request waits for memory.
+    /// Returns as soon as a request above [`FREE`] bytes waits for memory.
     pub(super) async fn contended(&self) {
         loop {
             let contended = self.0.contended.notified();
-            if self.is_contended() {
+            if self.has_large_waiters() {
                 return;
             }
             contended.await;
         }
     }
 
-    /// The memory for all requests, in bytes.
+    /// The memory for requests in bytes, without the pool for small ones.
     pub fn size(&self) -> usize {
         (self.0.ordinary.total as usize + self.0.large.total as usize) * UNIT
     }
 
-    /// Bytes that requests hold now.
+    /// Bytes that requests hold now, including small ones.
     pub fn used(&self) -> usize {
-        let free = self.0.ordinary.units.available_permits() + self.0.large.units.available_permits();
-        self.size().saturating_sub(free * UNIT)
+        self.0.ordinary.used() + self.0.large.used() + self.0.small.used()
+    }
+
+    /// How many bytes of a response to copy and encrypt at once. A client that stops reading holds one such
+    /// piece. Smaller pieces cost more system calls, so they shrink only as unsent responses fill their
+    /// memory.
+    pub(super) fn response_piece(&self) -> usize {
+        let (unsent, limit) = (self.responses(), self.0.responses_limit);
+        if unsent <= limit / 8 {
+            return 64 * 1024;
+        }
+        if unsent <= limit / 2 {
+            return 16 * 1024;
+        }
+
+        if self.0.responses_warning.allows() {
+            warn!(
+                unsent,
+                limit,
+                "slowing down responses because many clients are not reading theirs. \
+                If this persists, raise queued.max.request.bytes"
+            );
+        }
+        UNIT
     }
 
     /// Counts bytes of responses that a client has not taken.
@@ -171,9 +225,27 @@ impl Pool {
     fn new(total: u32) -> Self {
         Self { units: Arc::new(Semaphore::new(total as usize)), total }
     }
+
+    fn used(&self) -> usize {
+        (self.total as usize).saturating_sub(self.units.available_permits()) * UNIT
+    }
+}
+
+fn units_of(bytes: usize) -> u32 {
+    u32::try_from(bytes.div_ceil(UNIT)).unwrap_or(u32::MAX)
 }
 
 impl Pools {
+    fn warn_of_waiting(&self, request_bytes: usize) {
+        if self.requests_warning.allows() {
+            warn!(
+                request_bytes,
+                "slowing down clients because the memory for requests is full. \
+                If this persists, check for a slow disk, or raise queued.max.request.bytes"
+            );
+        }
+    }
+
     fn is_ordinary(&self, bytes: usize) -> bool {
         bytes.div_ceil(UNIT) <= (self.ordinary.total / ORDINARY_FRAME_PART) as usize
     }
@@ -194,7 +266,10 @@ impl Pools {
         if let Ok(permit) = Arc::clone(&pool.units).try_acquire_many_owned(units) {
             return Some(permit);
         }
-        let _waiting = Waiting::begin(self);
+
+        let _waiting = Waiting::begin(&self.waiting);
+        self.contended.notify_waiters();
+        self.warn_of_waiting(units as usize * UNIT);
         Arc::clone(&pool.units).acquire_many_owned(units).await.ok()
     }
 }
@@ -203,10 +278,9 @@ impl Pools {
 struct Waiting<'a>(&'a AtomicUsize);
 
 impl<'a> Waiting<'a> {
-    fn begin(pools: &'a Pools) -> Self {
-        pools.waiting.fetch_add(1, Ordering::AcqRel);
-        pools.contended.notify_waiters();
-        Self(&pools.waiting)
+    fn begin(count: &'a AtomicUsize) -> Self {
+        count.fetch_add(1, Ordering::AcqRel);
+        Self(count)
     }
 }
 

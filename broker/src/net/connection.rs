@@ -9,13 +9,13 @@ use futures::future::BoxFuture;
 use ottla_security::{Authentication, RevocationWatch};
 use ottla_wire::{Parts, Str};
 use tokio::time::Instant;
-use tracing::{debug, info};
+use tracing::{debug, info, warn};
 
 use super::frame::{Frame, FrameError, FrameReader};
 use super::slots::Slot;
 use super::stream::Stream;
 use super::timed::timed;
-use super::writer::ResponseWriter;
+use super::writer::{ResponseMemoryFull, ResponseWriter};
 use super::{ConnectionContext, Handling, Service, SocketOptions};
 use crate::request::Refusal;
 use crate::telemetry::Timing;
@@ -186,7 +186,11 @@ impl<S: Service> Connection<S> {
         match ended {
             Ok(()) => debug!(%client, "connection closed"),
             Err(End::Idle) => debug!(%client, "idle connection closed"),
-            Err(End::Write(error)) => debug!(%client, %error, "connection lost"),
+            Err(End::Write(error)) => match error.downcast::<ResponseMemoryFull>() {
+                Ok(reason) => warn!(%client, listener = %self.peer.listener, %reason,
+                    "closing the client's connection"),
+                Err(error) => debug!(%client, %error, "connection lost"),
+            },
             Err(End::Frame(FrameError::Io(error))) => debug!(%client, %error, "connection lost"),
             Err(reason) => info!(%client, listener = %self.peer.listener, %reason,
                 "closing the client's connection"),

@@ -12,6 +12,7 @@ use ottla_security::Policy;
 use ottla_security::tls::InForce;
 use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
+use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
@@ -60,6 +61,8 @@ pub struct Reserved {
 pub struct Listener {
     name: ListenerName,
     socket: TcpListener,
+    /// The runtime that serves the connections.
+    workers: Handle,
     options: SocketOptions,
     protected: bool,
 }
@@ -104,11 +107,22 @@ impl Reserved {
     /// # Errors
     /// Another process has bound the same address and listened first.
     pub fn listen(self) -> Result<Listener, BindError> {
+        self.listen_on(&Handle::current())
+    }
+
+    /// Like [`Self::listen`], for a [`Listener::serve`] that runs on `acceptor`.
+    ///
+    /// # Errors
+    /// As [`Self::listen`].
+    pub fn listen_on(self, acceptor: &Handle) -> Result<Listener, BindError> {
+        let workers = Handle::current();
+        let _entered = acceptor.enter();
+
         let Self { name, socket, options, protected } = self;
         let address =
             socket.local_addr().map_or_else(|_| "its address".into(), |address| address.to_string());
         match socket.listen(options.backlog) {
-            Ok(socket) => Ok(Listener { name, socket, options, protected }),
+            Ok(socket) => Ok(Listener { name, socket, workers, options, protected }),
             Err(source) => Err(BindError { listener: name, address, source }),
         }
     }
@@ -146,7 +160,7 @@ impl Listener {
                         options: self.options.clone(),
                     };
                     let service = Arc::clone(&service);
-                    connections.spawn(async move {
+                    let connection = async move {
                         tokio::select! {
                             () = client.serve(service) => {}
                             () = evicted.cancelled() => {
@@ -154,7 +168,8 @@ impl Listener {
                             }
                         }
                         drop(gauge);
-                    });
+                    };
+                    connections.spawn_on(connection, &self.workers);
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -170,7 +185,7 @@ impl Listener {
         &self,
         service: &S,
         connections: &TaskTracker,
-    ) -> io::Result<Option<(TcpStream, SocketAddr, Slot)>> {
+    ) -> io::Result<Option<(std::net::TcpStream, SocketAddr, Slot)>> {
         let slots = &service.resources().connections;
         slots.free(self.protected).await;
         let (socket, address) = self.socket.accept().await?;
@@ -187,13 +202,14 @@ impl Listener {
             info!(client = %address.ip(), %error, "connection lost during setup");
             return Ok(None);
         }
-        Ok(Some((socket, address, slot)))
+        Ok(Some((socket.into_std()?, address, slot)))
     }
 }
 
 /// An accepted client.
 struct Client {
-    socket: TcpStream,
+    /// Not registered with a runtime, so that the workers poll it and the acceptor does not.
+    socket: std::net::TcpStream,
     context: ConnectionContext,
     slot: Slot,
     options: SocketOptions,
@@ -203,6 +219,13 @@ impl Client {
     /// Shakes hands, if the listener has TLS, and serves the client.
     async fn serve<S: Service>(self, service: Arc<S>) {
         let Self { socket, mut context, slot, options } = self;
+        let socket = match TcpStream::from_std(socket) {
+            Ok(socket) => socket,
+            Err(error) => {
+                return info!(client = %context.address, %error, "connection lost during setup");
+            }
+        };
+
         let accepted = encryption::accept(socket, &mut context, options.max_idle);
         let accepted = service.resources().stopping.run_until_cancelled(accepted).await;
         match accepted {

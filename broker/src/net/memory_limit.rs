@@ -1,4 +1,4 @@
-//! Sizes the memory for requests from the memory limit of the process's cgroup.
+//! Sizes the memory for requests from the memory limit of the process's cgroup, or else the machine's memory.
 
 use std::path::Path;
 
@@ -26,7 +26,14 @@ fn read_file(path: &Path) -> Option<String> {
 
 fn request_budget(read: impl Fn(&Path) -> Option<String>) -> usize {
     let quarter = |limit: u64| usize::try_from(limit / 4).unwrap_or(LARGEST).clamp(SMALLEST, LARGEST);
-    memory_limit(read).map_or(SMALLEST, quarter)
+    memory_limit(&read).into_iter().chain(machine_memory(&read)).min().map_or(SMALLEST, quarter)
+}
+
+/// The machine's physical memory, in bytes.
+fn machine_memory(read: impl Fn(&Path) -> Option<String>) -> Option<u64> {
+    let meminfo = read(Path::new("/proc/meminfo"))?;
+    let total = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"))?;
+    total.split_whitespace().next()?.parse::<u64>().ok()?.checked_mul(1024)
 }
 
 /// The lowest limit of this process's cgroup and its ancestors, in bytes.
@@ -52,19 +59,21 @@ mod tests {
     fn budget_mib(membership: &str, files: &[(&str, &str)]) -> usize {
         let read = |path: &Path| match path.strip_prefix("/sys/fs/cgroup") {
             Ok(name) => files.iter().find(|it| Path::new(it.0) == name).map(|it| format!("{}\n", it.1)),
+            Err(_) if path.ends_with("meminfo") => Some("MemTotal:  3145728 kB\nMemFree:  1 kB\n".to_owned()),
             Err(_) => Some(membership.to_owned()),
         };
         request_budget(read) >> 20
     }
 
     #[test]
-    fn the_budget_is_a_quarter_of_the_limit_within_bounds() {
+    fn the_budget_is_a_quarter_of_the_limit_or_the_machine_within_bounds() {
         for (limit, mib) in
-            [("max", 128), ("268435456", 128), ("2147483648", 512), ("68719476736", 1024), ("", 128)]
+            [("max", 768), ("268435456", 128), ("2147483648", 512), ("68719476736", 768), ("", 768)]
         {
             assert_eq!(budget_mib("0::/\n", &[("memory.max", limit)]), mib, "{limit}");
         }
         assert_eq!(request_budget(|_| None), SMALLEST);
+        assert_eq!(request_budget(|_| Some("MemTotal: 67108864 kB".to_owned())), LARGEST);
     }
 
     #[test]
@@ -76,7 +85,7 @@ mod tests {
     #[test]
     fn cgroup_v1_is_read_without_a_cgroup_namespace() {
         let membership = "5:cpu,cpuacct:/docker/1f\n4:memory:/docker/1f\n0::/\n";
-        for (limit, mib) in [("1073741824", 256), ("9223372036854771712", 128)] {
+        for (limit, mib) in [("1073741824", 256), ("9223372036854771712", 768)] {
             assert_eq!(budget_mib(membership, &[("memory/memory.limit_in_bytes", limit)]), mib);
         }
     }

@@ -12,6 +12,7 @@ mod encryption;
 mod frame;
 mod limits;
 mod listener;
+mod log_limit;
 mod low_water;
 mod memory_limit;
 mod read_ahead;

@@ -25,11 +25,13 @@ pub(super) struct ReadAhead {
     /// How many bytes the last read has brought. The next one is likely to bring as many.
     last: usize,
     low_water: LowWater,
+    /// While false, only what rustls asks for leaves the socket.
+    pub(super) is_enabled: bool,
 }
 
 impl ReadAhead {
     pub(super) fn new(socket: TcpStream) -> Self {
-        Self { socket, unread: BytesMut::new(), last: 0, low_water: LowWater::default() }
+        Self { socket, unread: BytesMut::new(), last: 0, low_water: LowWater::default(), is_enabled: true }
     }
 
     /// Lets the reader sleep until so much more plain text can be there. rustls must have none left. Returns
@@ -73,7 +75,8 @@ impl AsyncRead for ReadAhead {
     ) -> Poll<io::Result<()>> {
         let (this, before) = (self.get_mut(), buffer.filled().len());
         ready!(this.low_water.poll_lowered(&this.socket, context))?;
-        if this.unread.is_empty() && this.last < ASKED {
+        if this.unread.is_empty() && (this.last < ASKED || !this.is_enabled) {
+            this.unread = BytesMut::new();
             ready!(Pin::new(&mut this.socket).poll_read(context, buffer))?;
             this.last = buffer.filled().len() - before;
         } else {

@@ -10,9 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustix::fs::{FallocateFlags, Mode, OFlags};
+use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
+use crate::blocking;
 use crate::storage::{FileSystem, descriptors};
 
 /// The most that all files hold together, in bytes.
@@ -64,10 +66,10 @@ pub(super) struct SpoolSpace {
 
 /// The part of a request that has arrived. Its I/O blocks.
 pub(super) struct SpoolFile {
-    file: File,
+    /// With its reservation. `None` once it is closed.
+    file: Option<(File, [OwnedSemaphorePermit; 2])>,
     pub(super) written: usize,
     pub(super) length: usize,
-    _permits: [OwnedSemaphorePermit; 2],
 }
 
 impl SpoolFile {
@@ -79,19 +81,33 @@ impl SpoolFile {
             Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
             Err(error) => return Err(error.into()),
         }
-        let mut spooled = Self { file, written: 0, length, _permits: permits };
+        let mut spooled = Self { file: Some((file, permits)), written: 0, length };
         spooled.append(beginning)?;
         Ok(spooled)
     }
 
     pub(super) fn append(&mut self, bytes: &[u8]) -> io::Result<()> {
+        let (file, _) = self.file.as_mut().ok_or(io::ErrorKind::NotFound)?;
         self.written += bytes.len();
-        self.file.write_all(bytes)
+        file.write_all(bytes)
     }
 
     /// Fills `request`, which must have the request's length.
-    pub(super) fn read(self, request: &mut [u8]) -> io::Result<()> {
-        self.file.read_exact_at(request, 0)
+    pub(super) fn read(mut self, request: &mut [u8]) -> io::Result<()> {
+        let (file, _permits) = self.file.take().ok_or(io::ErrorKind::NotFound)?;
+        file.read_exact_at(request, 0)
+    }
+}
+
+impl Drop for SpoolFile {
+    /// Closing the file deletes it, which waits for the disk. A worker gets here when the client disconnects.
+    fn drop(&mut self) {
+        if let (Some(file), Ok(runtime)) = (self.file.take(), Handle::try_current()) {
+            runtime.spawn(blocking::spool_io(move || {
+                drop(file);
+                Ok(())
+            }));
+        }
     }
 }
 

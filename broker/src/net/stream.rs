@@ -40,13 +40,29 @@ impl Stream {
 
     /// Returns when [`Self::try_read`] may have something. The reader can do nothing before `missing` bytes
     /// have come, so this may wait for as many.
-    pub(super) async fn readable(&mut self, missing: usize) -> io::Result<()> {
+    pub(super) fn readable(&mut self, missing: usize) -> impl Future<Output = io::Result<()>> {
+        self.readable_with(missing, || true)
+    }
+
+    /// Like [`Self::readable`], but TLS buffers more than the next record only if `may_read_ahead`.
+    pub(super) async fn readable_with(
+        &mut self,
+        missing: usize,
+        may_read_ahead: impl Fn() -> bool,
+    ) -> io::Result<()> {
         match self {
             Self::Plain(socket) => socket.readable().await,
             Self::Tls(stream) => {
-                let filled = poll_fn(|context| match poll_plain_text(stream, context) {
-                    Poll::Pending if stream.get_mut().0.expect(missing) => poll_plain_text(stream, context),
-                    filled => filled,
+                let filled = poll_fn(|context| {
+                    stream.get_mut().0.is_enabled = may_read_ahead();
+                    let filled = match poll_plain_text(stream, context) {
+                        Poll::Pending if stream.get_mut().0.expect(missing) => {
+                            poll_plain_text(stream, context)
+                        }
+                        filled => filled,
+                    };
+                    stream.get_mut().0.is_enabled = true;
+                    filled
                 });
                 filled.await.or_else(left)
             }
@@ -78,7 +94,7 @@ impl Stream {
     }
 
     /// Sends a beginning of the slices, once the client takes something. `more` says that the rest of a
-    /// packet follows at once.
+    /// packet follows at once. With TLS, [`Self::drain`] must follow.
     pub(super) async fn send(&mut self, slices: &[IoSlice<'_>], more: bool) -> io::Result<usize> {
         match self {
             Self::Plain(socket) => {
@@ -88,23 +104,30 @@ impl Stream {
                 };
                 socket.async_io(Interest::WRITABLE, send).await
             }
-            Self::Tls(stream) => {
-                let sent = stream.write_vectored(slices).await?;
-                stream.flush().await?;
-                Ok(sent)
-            }
+            Self::Tls(stream) => stream.write_vectored(slices).await,
         }
     }
 
-    /// Sends a beginning of `length` bytes of a file, once the client takes something; 0 if the file ends
-    /// before. Only for a connection without TLS.
-    pub(super) async fn send_file(&mut self, file: &File, position: u64, length: usize) -> io::Result<usize> {
+    /// Waits until the socket has taken all encrypted bytes or, without TLS, until it can take more.
+    pub(super) async fn drain(&mut self) -> io::Result<()> {
+        match self {
+            Self::Plain(socket) => socket.writable().await,
+            Self::Tls(stream) => stream.flush().await,
+        }
+    }
+
+    /// Sends a beginning of `length` bytes of a file; 0 if the file ends before. Only for a connection
+    /// without TLS.
+    ///
+    /// # Errors
+    /// `WouldBlock` when the socket is full.
+    pub(super) fn try_send_file(&mut self, file: &File, position: u64, length: usize) -> io::Result<usize> {
         let Self::Plain(socket) = self else { return Err(io::ErrorKind::Unsupported.into()) };
         let send = || {
             let mut position = position;
             Ok(rustix::fs::sendfile(&*socket, file, Some(&mut position), length)?)
         };
-        socket.async_io(Interest::WRITABLE, send).await
+        socket.try_io(Interest::WRITABLE, send)
     }
 }
 

@@ -14,7 +14,8 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes, BytesMut};
 use ottla_wire::{FileRegion, Part, Parts};
 use rustix::fs::{AtFlags, StatxFlags, makedev, statx};
-use rustix::io::ReadWriteFlags;
+use rustix::io::{Errno, ReadWriteFlags};
+use tokio::time::Instant;
 
 use super::budget::MemoryBudget;
 use super::stream::Stream;
@@ -22,8 +23,6 @@ use crate::blocking;
 
 /// Regions up to this size are copied, in bytes.
 const COPY: usize = 16 * 1024;
-/// The most bytes that are gathered before they are sent.
-const GATHER: usize = 64 * 1024;
 /// The most slices in one system call.
 const SLICES: usize = 64;
 /// The most that one `sendfile` sends before other connections get their turn, in bytes.
@@ -32,6 +31,13 @@ const CHUNK: usize = 512 * 1024;
 const PROBE: usize = 128 * 1024;
 /// When unsent responses hold too much memory, clients that took nothing for so long lose their connection.
 const GRACE: Duration = Duration::from_secs(1);
+/// Responses that hold up to this many bytes never cost a client its connection, which itself takes more.
+const NEGLIGIBLE: usize = 8 * 1024;
+
+/// Why a write fails when its client's responses are dropped.
+#[derive(Debug, thiserror::Error)]
+#[error("the client stopped reading responses, and unsent responses exceed half of queued.max.request.bytes")]
+pub(super) struct ResponseMemoryFull;
 
 /// Writes whole responses to one socket.
 #[derive(Debug)]
@@ -76,7 +82,7 @@ impl ResponseWriter {
                     self.send_region(stream, region).await?;
                 }
             }
-            if self.size >= GATHER || self.gathered.len() >= SLICES {
+            if self.size >= self.budget.response_piece() || self.gathered.len() >= SLICES {
                 self.flush(stream, false).await?;
             }
         }
@@ -93,13 +99,16 @@ impl ResponseWriter {
 
     /// Gathers a region in pieces, and sends all but the last.
     async fn copy_region(&mut self, stream: &mut Stream, mut region: FileRegion) -> io::Result<()> {
-        let (mut left, is_large) = (region.len, region.len > COPY);
+        let mut left = region.len;
         while left > 0 {
-            if self.size >= GATHER {
+            let room = self.budget.response_piece().saturating_sub(self.size);
+            if room == 0 {
                 self.flush(stream, true).await?;
+                continue;
             }
-            region.len = left.min(GATHER - self.size);
-            self.gather(load(&region, left.min(CHUNK), is_large).await?);
+
+            region.len = left.min(room);
+            self.gather(load(&region, left.min(CHUNK)).await?);
             self.copied += region.len;
             region.position += region.len as u64;
             left -= region.len;
@@ -110,8 +119,13 @@ impl ResponseWriter {
     async fn flush(&mut self, stream: &mut Stream, more: bool) -> io::Result<()> {
         while !self.gathered.is_empty() {
             let slices: Vec<_> = self.gathered.iter().take(SLICES).map(|bytes| IoSlice::new(bytes)).collect();
-            let sent = self.taken(self.waiting + self.copied, stream.send(&slices, more)).await?;
+            let sent = self.taken(self.copied, stream.send(&slices, more)).await?;
             self.advance(sent);
+
+            // The copied bytes are freed by now, so a paused client holds only their ciphertext.
+            if stream.is_encrypted() {
+                self.taken(sent, stream.drain()).await?;
+            }
         }
         (self.size, self.copied) = (0, 0);
         Ok(())
@@ -138,7 +152,18 @@ impl ResponseWriter {
                 warm(&file, position, warm_until).await?;
             }
             let step = usize::try_from(warm_until - position).unwrap_or(CHUNK);
-            let sent = self.taken(self.waiting, stream.send_file(&file, position, step)).await?;
+            let sent = match stream.try_send_file(&file, position, step) {
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
+                    let blocked = Instant::now();
+                    self.taken(0, stream.drain()).await?;
+                    // The pages may have been evicted while the client paused.
+                    if blocked.elapsed() >= GRACE {
+                        warm_until = position;
+                    }
+                    continue;
+                }
+                sent => sent?,
+            };
             if sent == 0 {
                 return Err(io::Error::new(
                     io::ErrorKind::UnexpectedEof,
@@ -153,44 +178,55 @@ impl ResponseWriter {
     }
 
     /// Waits for `send`. Fails when the client takes nothing for `stall`, or for [`GRACE`] if others need the
-    /// `memory` that its responses hold.
-    async fn taken<R>(&self, memory: usize, send: impl Future<Output = io::Result<R>>) -> io::Result<R> {
+    /// memory that its responses hold. The `piece` in transit is counted, but is no reason to fail, because
+    /// [`MemoryBudget::response_piece`] bounds the sum of all pieces.
+    async fn taken<R>(&self, piece: usize, send: impl Future<Output = io::Result<R>>) -> io::Result<R> {
         let mut send = pin!(send);
         // Most clients take the bytes at once.
         if let Poll::Ready(sent) = futures::poll!(send.as_mut()) {
             return sent;
         }
-        let unsent = self.budget.unsent(memory);
+        let unsent = self.budget.unsent(self.waiting + piece);
         tokio::select! {
             biased;
             sent = send => sent,
             () = tokio::time::sleep(self.stall) => {
                 Err(io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading responses"))
             }
-            () = unsent.squeezed(GRACE) => {
-                Err(io::Error::new(io::ErrorKind::TimedOut, "the client stopped reading responses and their memory is needed"))
-            }
+            () = unsent.squeezed(GRACE), if self.waiting > NEGLIGIBLE => Err(io::Error::other(ResponseMemoryFull)),
         }
     }
 }
 
 /// Reads a piece of a region. If that waits for the disk, it brings `ahead` bytes into the page cache.
-async fn load(region: &FileRegion, ahead: usize, is_large: bool) -> io::Result<Bytes> {
+async fn load(region: &FileRegion, ahead: usize) -> io::Result<Bytes> {
     let mut bytes = BytesMut::zeroed(region.len);
-    let nowait = ReadWriteFlags::NOWAIT;
-    match rustix::io::preadv2(&*region.file, &mut [IoSliceMut::new(&mut bytes)], region.position, nowait) {
+    let ahead = match read_cached(&region.file, &mut bytes, region.position) {
         Ok(read) if read == region.len => return Ok(bytes.freeze()),
-        // The file system cannot tell. Large regions are assumed to be cached, as for `sendfile`.
-        Err(rustix::io::Errno::OPNOTSUPP) if is_large || is_on_tmpfs(&region.file) => return region.read(),
-        _ => {}
-    }
+        // The file system cannot tell what is cached, so the next piece goes to the blocking pool anyway.
+        Err(Errno::OPNOTSUPP) => 0,
+        _ => ahead,
+    };
+    drop(bytes);
+
     let region = region.clone();
     let (device, from) = (device(&region.file), region.position);
     let read = move || {
         let bytes = region.read()?;
-        blocking::touch(&region.file, from + region.len as u64, from + ahead as u64).map(|()| bytes)
+        if ahead > region.len {
+            blocking::touch(&region.file, from + region.len as u64, from + ahead as u64)?;
+        }
+        Ok(bytes)
     };
     blocking::disk_read(device, read).await
+}
+
+/// Reads only what needs no disk.
+fn read_cached(file: &std::fs::File, bytes: &mut [u8], position: u64) -> Result<usize, Errno> {
+    match rustix::io::preadv2(file, &mut [IoSliceMut::new(bytes)], position, ReadWriteFlags::NOWAIT) {
+        Err(Errno::OPNOTSUPP) if is_on_tmpfs(file) => rustix::io::pread(file, bytes, position),
+        read => read,
+    }
 }
 
 /// Only files in memory have seals. `fstatfs` could wait for a network file system.
@@ -201,7 +237,7 @@ fn is_on_tmpfs(file: &std::fs::File) -> bool {
 /// Brings `from..to` into the page cache, unless probes find it there.
 async fn warm(file: &Arc<std::fs::File>, from: u64, to: u64) -> io::Result<()> {
     let mut probes = (from..to).step_by(PROBE).chain(Some(to.saturating_sub(1)));
-    if probes.all(|position| cached(file, position)) {
+    if is_on_tmpfs(file) || probes.all(|position| read_cached(file, &mut [0], position).is_ok()) {
         return Ok(());
     }
     let file = Arc::clone(file);
@@ -212,11 +248,4 @@ async fn warm(file: &Arc<std::fs::File>, from: u64, to: u64) -> io::Result<()> {
 fn device(file: &std::fs::File) -> u64 {
     let status = statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::empty());
     status.map_or(0, |status| makedev(status.stx_dev_major, status.stx_dev_minor))
-}
-
-/// Whether the byte at `position` can be read without waiting. Assumes so if the file system cannot tell.
-fn cached(file: &std::fs::File, position: u64) -> bool {
-    let mut byte = [0];
-    let read = rustix::io::preadv2(file, &mut [IoSliceMut::new(&mut byte)], position, ReadWriteFlags::NOWAIT);
-    !matches!(read, Err(rustix::io::Errno::AGAIN))
 }

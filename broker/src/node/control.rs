@@ -1,43 +1,62 @@
-//! The runtime for what must not wait behind clients: the quorum's connections, the controller's listeners,
-//! heartbeats.
+//! The runtimes for what must not wait behind clients. A worker that blocks in a write also holds up the task
+//! that it woke last and those that it deferred, so these tasks never run on a worker.
 
 use std::io;
 
 use tokio::runtime::{Builder, Handle, Runtime};
 
-/// A runtime with one thread. Dropping this ends the runtime and all its tasks.
+/// Dropping this ends both runtimes.
 #[derive(Debug)]
 pub(super) struct Control {
+    quorum: SingleThread,
+    acceptor: SingleThread,
+}
+
+impl Control {
+    pub(super) fn new() -> io::Result<Self> {
+        Ok(Self { quorum: SingleThread::new("control")?, acceptor: SingleThread::new("acceptor")? })
+    }
+
+    /// Runs the quorum's connections, the controller's listeners and heartbeats.
+    pub(super) fn handle(&self) -> Handle {
+        self.quorum.handle.clone()
+    }
+
+    /// Runs the broker's accept loops and the HTTP server. A burst of connections there delays no heartbeat.
+    pub(super) fn acceptor(&self) -> &Handle {
+        &self.acceptor.handle
+    }
+}
+
+/// A runtime with one thread. Dropping this ends the runtime and all its tasks.
+#[derive(Debug)]
+struct SingleThread {
     /// Taken out only by `drop`.
     runtime: Option<Runtime>,
     handle: Handle,
 }
 
-impl Control {
+impl SingleThread {
     /// Stack of the thread, in bytes.
     const STACK: usize = 512 * 1024;
     /// Threads that wait for the name server. There are several, so that a slow lookup does not delay
     /// heartbeats to other addresses. Idle ones end.
     const RESOLVING: usize = 32;
 
-    pub(super) fn new() -> io::Result<Self> {
+    fn new(name: &str) -> io::Result<Self> {
         let runtime = Builder::new_multi_thread()
             .worker_threads(1)
             .max_blocking_threads(Self::RESOLVING)
-            .thread_name("control")
+            .thread_name(name)
             .thread_stack_size(Self::STACK)
             .enable_all()
             .build()?;
         let handle = runtime.handle().clone();
         Ok(Self { runtime: Some(runtime), handle })
     }
-
-    pub(super) fn handle(&self) -> Handle {
-        self.handle.clone()
-    }
 }
 
-impl Drop for Control {
+impl Drop for SingleThread {
     fn drop(&mut self) {
         // A task may drop this, and a task must not wait.
         if let Some(runtime) = self.runtime.take() {

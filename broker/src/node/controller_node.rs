@@ -58,7 +58,7 @@ async fn begin(config: Config, loggers: Arc<Loggers>) -> Result<ControllerNode, 
     let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
     if let Some(http) = http {
         let begun = Arc::default();
-        tasks.spawn(admin::serve(http, Arc::clone(&begun), stopping.clone()));
+        tasks.spawn_on(admin::serve(http, Arc::clone(&begun), stopping.clone()), control.acceptor());
         drop(begun.set(admin::Admin::of_controller(&context)));
     }
     if let Some(admin) = admin {

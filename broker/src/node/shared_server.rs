@@ -123,8 +123,8 @@ impl SharedServer {
         check_hosts(&config).await?;
         let access = Access::load(&config)?;
         let storage = prepare(&config, &disk)?;
-        let http = bind_http(&config).await.map_err(StartError::Http)?;
         let control = Control::new()?;
+        let http = bind_http(&config, &control).await.map_err(StartError::Http)?;
         let (config, listeners) = bind_controller(config, &control).await?;
         let config = Arc::new(config);
         let identity = storage.identity.clone();
@@ -194,9 +194,10 @@ impl NodeStorage {
 
 /// Binds the address for health and metrics. Two nodes on one machine have the same default port; the second
 /// one then goes without.
-async fn bind_http(config: &Config) -> std::io::Result<Option<tokio::net::TcpListener>> {
-    let bound = admin::bind(config.http.as_ref()).await;
-    match bound {
+async fn bind_http(config: &Config, control: &Control) -> std::io::Result<Option<tokio::net::TcpListener>> {
+    let address = config.http.clone();
+    let bound = control.acceptor().spawn(async move { admin::bind(address.as_ref()).await });
+    match bound.await.map_err(std::io::Error::other)? {
         Err(error) if config.default_ports.http => {
             let port = config.http.as_ref().map_or(0, |(_, port)| *port);
             warn!(%error, port, "health and metrics endpoints are disabled: set ottla.http.listener to a free port, or leave it empty");

@@ -49,8 +49,9 @@ impl Stage {
 
 impl LargeFrame {
     /// Takes over the bytes that were read before, including the length. They must not be the whole frame.
-    pub(super) fn new(beginning: BytesMut, length: usize, permit: MemoryPermit) -> io::Result<Self> {
+    pub(super) fn new(mut beginning: BytesMut, length: usize, permit: MemoryPermit) -> io::Result<Self> {
         let memory = if length < MAPPED {
+            beginning.reserve((LENGTH + length).saturating_sub(beginning.len()));
             Memory::Heap(beginning)
         } else {
             let mut pages = MmapMut::map_anon(length)?;

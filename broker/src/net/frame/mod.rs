@@ -1,11 +1,14 @@
 //! Reads requests from the socket: a length of four bytes, then so many bytes.
 
 mod large;
+#[cfg(test)]
+mod tests;
 
 use std::io;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use futures::future::BoxFuture;
+use ottla_wire::ApiKey;
 
 use self::large::LargeFrame;
 use super::budget::{FREE, MemoryBudget, MemoryPermit};
@@ -14,6 +17,8 @@ use super::stream::Stream;
 /// The least that one read asks for, in bytes.
 const SMALL: usize = 4 * 1024;
 const LENGTH: usize = 4;
+/// The length and the API key.
+const HEAD: usize = LENGTH + 2;
 /// Frames of at least this size get pages of their own, which return to the system with the frame, in bytes.
 const MAPPED: usize = 1024 * 1024;
 
@@ -67,8 +72,12 @@ pub struct Frame {
 
 /// Cuts the byte stream into frames.
 ///
-/// Memory grows with what has arrived, not with what a length promises. The first [`FREE`] bytes of a frame
-/// are read without asking. Then the frame waits until there is memory for all of it, and gets exactly that.
+/// Memory grows with what has arrived, not with what a length promises. A frame above [`FREE`] bytes reads
+/// its beginning, and then waits until there is memory for all of it.
+///
+/// Of the smaller frames, only produce requests above [`SMALL`] bytes wait for memory. A connection handles
+/// one request at a time, which bounds the rest. Heartbeats and fetches must not wait behind a slow disk, and
+/// long polls must not keep memory from producers.
 pub(super) struct FrameReader {
     buffer: BytesMut,
     large: Option<LargeFrame>,
@@ -98,14 +107,24 @@ impl FrameReader {
             let read = match self.length()? {
                 None => self.read(stream, LENGTH, LENGTH).await?,
                 Some(length) if self.buffer.len() >= LENGTH + length => return Ok(Some(self.cut(length))),
-                Some(length) if length > FREE && self.buffer.len() >= LENGTH + FREE => {
-                    self.grow(length).await?;
-                    continue;
+                Some(length) if length > FREE => {
+                    // A frame that will have to wait leaves its bytes in the socket.
+                    let will_wait = self.taking.is_some() || self.budget.has_large_waiters();
+                    let until = if will_wait { SMALL } else { LENGTH + FREE };
+                    if self.buffer.len() >= until {
+                        self.grow(length).await?;
+                        continue;
+                    }
+                    let space = if will_wait || length >= MAPPED { until } else { LENGTH + length };
+                    self.read(stream, until, space).await?
                 }
-                Some(length) if length < MAPPED => {
-                    self.read(stream, LENGTH + length.min(FREE), LENGTH + length).await?
+                Some(length) if length > SMALL && self.buffer.len() < HEAD => {
+                    self.read(stream, HEAD, HEAD).await?
                 }
-                Some(_) => self.read(stream, LENGTH + FREE, LENGTH + FREE).await?,
+                Some(length) if length > SMALL && self.is_produce() => {
+                    return self.read_small_produce(stream, length).await.map(Some);
+                }
+                Some(length) => self.read(stream, LENGTH + length, LENGTH + length).await?,
             };
             if read == 0 {
                 return if self.buffer.is_empty() { Ok(None) } else { Err(FrameError::Half) };
@@ -122,6 +141,40 @@ impl FrameReader {
         }
     }
 
+    fn is_produce(&self) -> bool {
+        self.buffer.get(LENGTH..HEAD).is_some_and(|key| key == ApiKey::Produce.code().to_be_bytes())
+    }
+
+    /// Reads the rest of a frame. It holds no reservation while it waits for the client, or after it is
+    /// cancelled, so slow clients cannot exhaust the pool.
+    async fn read_small_produce(&mut self, stream: &mut Stream, length: usize) -> Result<Frame, FrameError> {
+        let end = LENGTH + length;
+        loop {
+            self.readable(stream, end).await?;
+            let permit = self.reserve_small(length).await;
+
+            loop {
+                match self.try_read(stream, end, end) {
+                    Ok(0) => return Err(FrameError::Half),
+                    Ok(_) if self.buffer.len() < end => {}
+                    Ok(_) => return Ok(Frame { permit: Some(permit), ..self.cut(length) }),
+                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
+                    Err(error) => return Err(error.into()),
+                }
+            }
+        }
+    }
+
+    async fn reserve_small(&mut self, length: usize) -> MemoryPermit {
+        if let Some(permit) = self.budget.try_take_small(length) {
+            return permit;
+        }
+
+        // The buffer may still have the previous frame's allocation.
+        self.buffer = BytesMut::from(&*self.buffer);
+        self.budget.wait_for_small(length).await
+    }
+
     /// Gets memory for the whole frame. The frame keeps its place in the queue if this is cancelled.
     async fn grow(&mut self, length: usize) -> io::Result<()> {
         let taking = self.taking.get_or_insert_with(|| Box::pin(self.budget.take(length)));
@@ -135,16 +188,24 @@ impl FrameReader {
     /// no memory for what is not filled.
     async fn read(&mut self, stream: &mut Stream, until: usize, space: usize) -> io::Result<usize> {
         loop {
-            let have = self.buffer.len();
-            let missing = until.saturating_sub(have);
-            stream.readable(missing).await?;
-            let room = missing.max(SMALL);
-            self.buffer.reserve(space.saturating_sub(have).max(room));
-            match stream.try_read(&mut (&mut self.buffer).limit(room)) {
+            self.readable(stream, until).await?;
+            match self.try_read(stream, until, space) {
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {}
                 other => return other,
             }
         }
+    }
+
+    fn readable(&self, stream: &mut Stream, until: usize) -> impl Future<Output = io::Result<()>> {
+        let budget = &self.budget;
+        stream.readable_with(until.saturating_sub(self.buffer.len()), move || !budget.is_contended())
+    }
+
+    fn try_read(&mut self, stream: &mut Stream, until: usize, space: usize) -> io::Result<usize> {
+        let have = self.buffer.len();
+        let room = until.saturating_sub(have).max(SMALL);
+        self.buffer.reserve(space.saturating_sub(have).max(room));
+        stream.try_read(&mut (&mut self.buffer).limit(room))
     }
 
     fn cut(&mut self, length: usize) -> Frame {

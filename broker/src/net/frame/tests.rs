@@ -1,0 +1,97 @@
+use std::time::Duration;
+
+use futures::FutureExt as _;
+use tokio::io::AsyncWriteExt as _;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::timeout;
+
+use super::*;
+
+/// Its pool for small frames holds one of [`SIZE`] bytes.
+const BUDGET: usize = 256 * 1024;
+const SIZE: usize = 30_000;
+
+struct Peer {
+    client: TcpStream,
+    stream: Stream,
+    reader: FrameReader,
+}
+
+impl Peer {
+    async fn sending(budget: &MemoryBudget, bytes: &[u8]) -> Self {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let stream = Stream::new(listener.accept().await.unwrap().0);
+        client.write_all(bytes).await.unwrap();
+        Self { client, stream, reader: FrameReader::new(BUDGET, budget.clone()) }
+    }
+
+    async fn frame(&mut self) -> Frame {
+        timeout(Duration::from_secs(30), self.reader.next(&mut self.stream)).await.unwrap().unwrap().unwrap()
+    }
+}
+
+fn request(api: ApiKey, length: usize) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    bytes.put_i32(length.try_into().unwrap());
+    bytes.put_i16(api.code());
+    bytes.extend((0..251).cycle().take(length - 2));
+    bytes
+}
+
+async fn waits(frame: impl Future<Output = Frame>) -> bool {
+    timeout(Duration::from_millis(100), frame).await.is_err()
+}
+
+#[tokio::test]
+async fn a_small_produce_request_waits_in_its_socket_and_delays_no_other_api() {
+    let (budget, produce) = (MemoryBudget::new(BUDGET), request(ApiKey::Produce, SIZE));
+    let first = Peer::sending(&budget, &produce).await.frame().await;
+    let mut second = Peer::sending(&budget, &produce).await;
+    let mut waiting = Box::pin(second.frame());
+    assert!(waits(&mut waiting).await);
+    assert!(budget.is_contended(), "requests for a paused disk must learn of it");
+    assert!(budget.contended().now_or_never().is_none(), "evicting a large frame would not help");
+
+    for (api, length) in [(ApiKey::Heartbeat, 50), (ApiKey::Fetch, SIZE), (ApiKey::Fetch, 40_000)] {
+        Peer::sending(&budget, &request(api, length)).await.frame().await;
+    }
+
+    drop((waiting, first));
+    assert_eq!((second.reader.buffer.capacity(), budget.used()), (SMALL, 0));
+    assert_eq!(second.frame().await.bytes, produce[LENGTH..]);
+}
+
+#[tokio::test]
+async fn slow_senders_long_polls_and_large_requests_delay_no_small_produce_request() {
+    let (budget, produce) = (MemoryBudget::new(BUDGET), request(ApiKey::Produce, SIZE));
+    let _large = budget.take(BUDGET).await;
+    let _long_poll = Peer::sending(&budget, &request(ApiKey::Fetch, SIZE)).await.frame().await;
+
+    for sent in [LENGTH, HEAD, SIZE] {
+        let mut slow = Peer::sending(&budget, &produce[..sent]).await;
+        let mut waiting = Box::pin(slow.frame());
+        assert!(waits(&mut waiting).await);
+        Peer::sending(&budget, &produce).await.frame().await;
+        drop(waiting);
+
+        slow.client.write_all(&produce[sent..]).await.unwrap();
+        let frame = slow.frame().await;
+        assert!(frame.permit.is_some() && frame.bytes == produce[LENGTH..]);
+    }
+}
+
+#[tokio::test]
+async fn a_large_request_behind_others_waits_in_its_socket() {
+    let (budget, produce) = (MemoryBudget::new(BUDGET), request(ApiKey::Produce, 40_000));
+    let all = budget.take(BUDGET).await;
+    let mut ahead = Box::pin(budget.take(BUDGET));
+    assert!(ahead.as_mut().now_or_never().is_none());
+
+    let mut peer = Peer::sending(&budget, &produce).await;
+    assert!(waits(peer.frame()).await);
+    assert_eq!(peer.reader.buffer.capacity(), SMALL);
+
+    drop((ahead, all));
+    assert_eq!(peer.frame().await.bytes, produce[LENGTH..]);
+}

@@ -136,7 +136,8 @@ impl Deref for Broker {
 }
 
 impl Broker {
-    /// The metadata that this broker has put into effect. Every partition that it places here exists here.
+    /// The metadata that this broker has put into effect. Every partition that it places here exists here,
+    /// unless its disk has failed, is full or is blocked.
     pub fn image(&self) -> Arc<MetadataImage> {
         self.in_effect.image.load_full()
     }

@@ -29,7 +29,7 @@ impl LastRun {
     }
 }
 
-/// The last look at all logs.
+/// The last look at a disk's logs.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct LastLook {
     at: TimestampMs,
@@ -40,6 +40,14 @@ pub(super) struct LastLook {
 impl LastLook {
     pub(super) fn new(at: TimestampMs) -> Self {
         Self { at, dirty_percent: 0, overdue_seconds: 0 }
+    }
+
+    fn worst(self, other: Self) -> Self {
+        Self {
+            at: self.at.min(other.at),
+            dirty_percent: self.dirty_percent.max(other.dirty_percent),
+            overdue_seconds: self.overdue_seconds.max(other.overdue_seconds),
+        }
     }
 
     pub(super) fn saw(&mut self, cleanable: &Cleanable) {
@@ -67,7 +75,8 @@ impl LogCleaner {
     pub fn metrics(&self) -> Vec<CleanerMetric> {
         let runs = self.last_runs.lock();
         let most = |of: fn(&LastRun) -> i64| runs.iter().map(of).max().unwrap_or(0);
-        let look = *self.last_look.lock();
+        let looks = self.disks.iter().map(|disk| *disk.last_look.lock());
+        let look = looks.fold(LastLook::new(clock::now()), LastLook::worst);
         let dead = self.threads.lock().iter().filter(|thread| thread.is_finished()).count();
         vec![
             (

@@ -1,9 +1,13 @@
 //! The log cleaner: threads that compact the dirtiest log, one after the other, within a budget of memory and
 //! I/O.
 //!
+//! Each disk has `log.cleaner.threads` threads, so that none waits for another disk. They all share the one
+//! budget: see `memory`.
+//!
 //! A log that turns out to be damaged is left alone and counted as uncleanable; the others go on. The rules
 //! of cleaning itself are [`ottla_log::cleaner`]'s.
 
+mod memory;
 mod metrics;
 mod pace;
 mod run;
@@ -24,6 +28,7 @@ use tracing::{info, warn};
 
 use crate::config::Cleaner as Settings;
 use crate::partition::{ReplicaManager, TopicPartition};
+use crate::storage::FileSystem;
 
 use metrics::LastRun;
 pub use metrics::{CleanerMetric, Uncleanable};
@@ -40,6 +45,19 @@ pub struct LogCleaner {
     stopping: AtomicBool,
     threads: Mutex<Vec<JoinHandle<()>>>,
     last_runs: Mutex<Vec<LastRun>>,
+    /// Threads beyond a lowered `log.cleaner.threads`, which may still be blocked on their disk.
+    retired: Mutex<Vec<JoinHandle<()>>>,
+    /// Thread `index` serves disk `index % disks.len()`.
+    disks: Vec<Disk>,
+    memory: memory::SharedMemory,
+}
+
+/// A file system with log directories.
+#[derive(Debug)]
+struct Disk {
+    file_system: Arc<FileSystem>,
+    /// Held while a thread chooses a log, which can wait for the disk.
+    choosing: Mutex<()>,
     last_look: Mutex<metrics::LastLook>,
 }
 
@@ -47,6 +65,14 @@ impl LogCleaner {
     /// A cleaner that does nothing yet.
     pub fn new(partitions: Arc<ReplicaManager>, settings: Settings) -> Arc<Self> {
         let now = clock::now();
+        let mut disks: Vec<Disk> = Vec::new();
+        for file_system in partitions.directories().iter().map(|it| Arc::clone(it.file_system())) {
+            if !disks.iter().any(|disk| Arc::ptr_eq(&disk.file_system, &file_system)) {
+                let last_look = Mutex::new(metrics::LastLook::new(now));
+                disks.push(Disk { file_system, choosing: Mutex::default(), last_look });
+            }
+        }
+
         Arc::new(Self {
             partitions,
             bucket: Mutex::new(TokenBucket::new(settings.max_bytes_per_second, now.0)),
@@ -56,7 +82,9 @@ impl LogCleaner {
             stopping: AtomicBool::new(false),
             threads: Mutex::default(),
             last_runs: Mutex::default(),
-            last_look: Mutex::new(metrics::LastLook::new(now)),
+            retired: Mutex::default(),
+            disks,
+            memory: memory::SharedMemory::default(),
         })
     }
 
@@ -70,7 +98,7 @@ impl LogCleaner {
             return Ok(());
         }
         let mut threads = self.threads.lock();
-        for index in threads.len()..settings.threads {
+        for index in threads.len()..self.total_threads(&settings) {
             let cleaner = Arc::clone(self);
             let named = std::thread::Builder::new().name(format!("log-cleaner-{index}"));
             threads.push(named.spawn(move || cleaner.serve(index))?);
@@ -87,7 +115,7 @@ impl LogCleaner {
         if self.bucket.lock().rate().total_cmp(&settings.max_bytes_per_second).is_ne() {
             *self.bucket.lock() = TokenBucket::new(settings.max_bytes_per_second, clock::now().0);
         }
-        let fewer = settings.threads;
+        let fewer = self.total_threads(&settings);
         *self.settings.lock() = settings;
         self.changed.notify_all();
         let surplus: Vec<_> = {
@@ -95,7 +123,7 @@ impl LogCleaner {
             let from = fewer.min(threads.len());
             threads.drain(from..).collect()
         };
-        join(surplus);
+        self.retire(surplus);
         if let Err(error) = self.start() {
             warn!(%error, "failed to start a log cleaner thread; \
                  compaction runs with fewer threads than log.cleaner.threads");
@@ -110,7 +138,29 @@ impl LogCleaner {
         drop(self.settings.lock());
         self.changed.notify_all();
         let threads = std::mem::take(&mut *self.threads.lock());
+        let retired = std::mem::take(&mut *self.retired.lock());
         join(threads);
+        join(retired);
+    }
+
+    /// Joins only the threads that have ended, because the caller applies the broker's metadata.
+    fn retire(&self, surplus: Vec<JoinHandle<()>>) {
+        let mut retired = self.retired.lock();
+        retired.extend(surplus);
+        join(retired.extract_if(.., |thread| thread.is_finished()).collect());
+    }
+
+    /// Whether the calling thread must end even if its index is in use again.
+    fn is_retired(&self) -> bool {
+        self.retired.lock().iter().any(|it| it.thread().id() == std::thread::current().id())
+    }
+
+    fn disk_count(&self) -> usize {
+        self.disks.len().max(1)
+    }
+
+    fn total_threads(&self, settings: &Settings) -> usize {
+        settings.threads.saturating_mul(self.disk_count())
     }
 
     /// Threads that run.
@@ -118,10 +168,10 @@ impl LogCleaner {
         self.threads.lock().iter().filter(|thread| !thread.is_finished()).count()
     }
 
-    /// What a thread may use now; `None` if it is to end.
+    /// What a thread and its peers on the other disks may use now; `None` if it is to end.
     fn share(&self, index: usize) -> Option<(Buffers, Duration)> {
         let settings = self.settings.lock();
-        if self.stopping.load(Ordering::Acquire) || index >= settings.threads {
+        if self.stopping.load(Ordering::Acquire) || index >= self.total_threads(&settings) {
             return None;
         }
         let buffers = Buffers {
@@ -140,7 +190,7 @@ impl LogCleaner {
     /// Rests, or less long if the settings change or the cleaner stops.
     fn rest(&self, index: usize, time: Duration) {
         let mut settings = self.settings.lock();
-        if !self.stopping.load(Ordering::Acquire) && index < settings.threads {
+        if !self.stopping.load(Ordering::Acquire) && index < self.total_threads(&settings) {
             let _ = self.changed.wait_for(&mut settings, time);
         }
     }

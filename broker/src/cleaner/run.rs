@@ -8,9 +8,9 @@ use ottla_log::cleaner::{Buffers, CleanError, Cleanable, Cleaned, filthiest};
 use ottla_log::{LogError, TimestampMs};
 use tracing::{debug, info, warn};
 
-use super::LogCleaner;
 use super::metrics::{LastLook, LastRun};
 use super::pace::SharedPace;
+use super::{Disk, LogCleaner};
 use crate::partition::Partition;
 
 /// A log that a thread has taken for itself.
@@ -22,19 +22,27 @@ struct Taken {
 impl LogCleaner {
     /// Cleans the dirtiest log until there is none, rests, and looks again.
     pub(super) fn serve(&self, index: usize) {
-        while let Some((buffers, backoff)) = self.share(index) {
-            if !self.clean_filthiest(index, &buffers) {
+        let disk = self.disks.get(index % self.disk_count());
+        while let Some((buffers, backoff)) = self.share(index).filter(|_| !self.is_retired()) {
+            if !disk.is_some_and(|disk| self.clean_next(disk, index, &buffers)) {
                 self.rest(index, backoff);
             }
         }
     }
 
-    /// Cleans one log; false if nothing came of it.
+    /// Gives every disk one turn on the calling thread; false if nothing came of it.
+    #[cfg(test)]
     pub(crate) fn clean_filthiest(&self, index: usize, buffers: &Buffers) -> bool {
+        self.disks.iter().filter(|disk| self.clean_next(disk, index, buffers)).count() > 0
+    }
+
+    /// Cleans one log; false if nothing came of it.
+    fn clean_next(&self, disk: &Disk, index: usize, buffers: &Buffers) -> bool {
         let now = clock::now();
-        let Some(taken) = self.take_filthiest(now) else { return false };
+        let Some(taken) = self.take_filthiest(disk, now) else { return false };
         let began = Instant::now();
-        let result = self.clean(&taken, index, buffers, now);
+        let clean = |buffers: &Buffers| self.clean(&taken, index, buffers, now);
+        let result = self.memory.lend(index, self.disk_count(), buffers, clean);
         self.in_progress.lock().remove(taken.partition.name());
         match result {
             Ok(cleaned) => {
@@ -45,18 +53,19 @@ impl LogCleaner {
         }
     }
 
-    /// Looks at all logs that are to be compacted and nobody cleans. One thread at a time.
-    fn take_filthiest(&self, now: TimestampMs) -> Option<Taken> {
-        let mut in_progress = self.in_progress.lock();
+    /// Looks at the disk's logs that are to be compacted and nobody cleans. One thread at a time.
+    fn take_filthiest(&self, disk: &Disk, now: TimestampMs) -> Option<Taken> {
+        let _choosing = disk.choosing.lock();
         let mut look = LastLook::new(now);
         let mut candidates = Vec::new();
         for partition in self.partitions.all() {
-            let skipped = !partition.is_compacted()
+            let skipped = !Arc::ptr_eq(partition.directory().file_system(), &disk.file_system)
+                || !partition.is_compacted()
                 || partition.directory().is_offline()
                 || partition.is_cleaning_paused()
                 || partition.is_uncleanable()
                 || !partition.directory().file_system().has_room_for(partition.cleaning_bytes())
-                || in_progress.contains(partition.name());
+                || self.in_progress.lock().contains(partition.name());
             if skipped {
                 continue;
             }
@@ -71,10 +80,11 @@ impl LogCleaner {
                 }
             }
         }
-        *self.last_look.lock() = look;
+        *disk.last_look.lock() = look;
         let (partition, cleanable) = filthiest(candidates)?;
-        in_progress.insert(partition.name().clone());
-        Some(Taken { partition, cleanable })
+        // The log may have moved to another disk, and been taken there.
+        let is_free = self.in_progress.lock().insert(partition.name().clone());
+        is_free.then_some(Taken { partition, cleanable })
     }
 
     fn clean(
@@ -90,7 +100,7 @@ impl LogCleaner {
         let cleaned = cleaning.run(buffers, &mut pace, &partition, now);
         partition.end_cleaning();
         let cleaned = cleaned?;
-        self.partitions.checkpoint_cleaning();
+        self.partitions.checkpoint_cleaning(&partition.directory());
         Ok(cleaned)
     }
 

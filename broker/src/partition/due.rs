@@ -6,7 +6,7 @@ use std::sync::{Arc, Weak};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use super::Partition;
+use super::{LogDirectory, Partition};
 
 /// A task that visits only the partitions that have asked for it since its last visit.
 #[derive(Debug, Clone, Copy)]
@@ -50,8 +50,22 @@ pub(super) struct DueWork {
 }
 
 impl DueWork {
-    /// Takes the partitions that are due for `task`, and must be consumed. A partition stays due if its disk
-    /// is stalled when its turn comes.
+    /// Takes the partitions of one directory that are due for `task`.
+    pub(super) fn take_in(&self, directory: &LogDirectory, task: PeriodicTask) -> Vec<Arc<Partition>> {
+        let mut taken = Vec::new();
+        self.queues.of(task).lock().retain(|queued| match queued.upgrade() {
+            Some(partition) if partition.lies_in(directory) => {
+                partition.due.is_queued.of(task).store(false, Ordering::SeqCst);
+                taken.push(partition);
+                false
+            }
+            elsewhere => elsewhere.is_some(),
+        });
+        taken
+    }
+
+    /// Takes the partitions that are due for a task that all disks share, and must be consumed. A partition
+    /// stays due if its disk is paused when its turn comes.
     pub(super) fn take(&self, task: PeriodicTask) -> impl Iterator<Item = Arc<Partition>> {
         let queued = std::mem::take(&mut *self.queues.of(task).lock());
         queued.into_iter().filter_map(|partition| partition.upgrade()).filter(move |partition| {

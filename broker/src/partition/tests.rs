@@ -1,5 +1,6 @@
 //! Partitions over disks that fail: several log directories, durability, leader epochs.
 
+mod blocked_changes;
 mod due;
 mod fetch_sessions;
 mod group_commit;
@@ -249,7 +250,7 @@ fn the_names_of_few_new_partitions_survive_a_power_cut_once_they_are_settled() {
         let mut fixture = Fixture::new(1, &[]);
         let made: Vec<_> = (0..count).map(|index| fixture.create(index)).collect();
         if settled {
-            fixture.partitions.sync_new();
+            fixture.partitions.sync_new(&fixture.directories[0]);
         }
         made.iter().for_each(|partition| drop(partition.close()));
         fixture.disks[0].cut_power(seed).unwrap();
@@ -317,7 +318,8 @@ async fn with_flush_messages_1_a_second_flush_does_not_take_the_first_ones_word(
         append(&partition, 1).unwrap();
         a_moment();
         let partitions = Arc::clone(&fixture.partitions);
-        let second = std::thread::spawn(move || partitions.flush_due(clock::now()));
+        let second =
+            std::thread::spawn(move || partitions.flush_due(&partitions.directories()[0], clock::now()));
         a_moment();
         assert_eq!(partition.high_watermark(), Offset(1), "no fsync has come to its end");
         second
@@ -407,7 +409,7 @@ async fn a_partition_without_room_is_created_when_there_is_some() {
     assert!(!fixture.directories[0].path().join("t-0").exists(), "nothing is left of it");
     let look = |partitions: &ReplicaManager| {
         partitions.directories().iter().for_each(|directory| directory.file_system().look());
-        partitions.on_space(clock::now());
+        partitions.on_space(&partitions.directories()[0], clock::now());
     };
     look(&fixture.partitions);
     fixture.disks[0].set_space_left(None);

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_common::clock::Millis;
 use ottla_log::cleaner::{Cleanable, Cleaning, LogAccess};
-use ottla_log::{Log, LogError, Offset, TimestampMs};
+use ottla_log::{Log, LogError, LogView, Offset, TimestampMs};
 use parking_lot::Mutex;
 
 use super::Partition;
@@ -47,7 +47,7 @@ impl CleaningGate {
 impl Partition {
     /// Where its last cleaning ended, if there was one.
     pub fn cleaned_up_to(&self) -> Option<Offset> {
-        self.look(Log::cleaned_up_to).flatten()
+        self.inspect(LogView::cleaned_up_to).flatten()
     }
 
     /// Whether its topic is compacted. False once the partition is closed.

@@ -271,11 +271,20 @@ impl Partition {
             self.advance(original, 0);
             return (copy, prepared);
         }
+        // The view changes first, so that the target's checkpoints never get the original's offsets.
+        self.log.publish(&copy, || ());
         let replaced = self.log.replace(original, copy, target);
         self.advance(original, 0);
         drop(guard);
         self.waiters.tell_all(WakeUp::Changed);
         (replaced, prepared)
+    }
+
+    /// Ends the leadership for good and wakes waiting requests, without waiting for the log's lock.
+    pub(super) fn stop_serving(&self) {
+        self.pending_update.lock().take();
+        self.leadership_state.end();
+        self.tell_changed();
     }
 
     /// Takes the log out: everything that is asked from now on gets NOT_LEADER_OR_FOLLOWER.

@@ -1,36 +1,39 @@
 //! Applies a new metadata image: creates, reconfigures and deletes partitions.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_backup::state as backup_state;
 use ottla_log::{Offset, TimestampMs};
 use ottla_quorum::image::{MetadataImage, PartitionImage, TopicImage, resource_type};
-use ottla_wire::Uuid;
 use tracing::{debug, error, info};
 
 use super::ReplicaManager;
 use super::assignment::{leadership, topic_config};
+use super::changes::{Change, Creation, NewLog, Outcome};
 use super::placement::cordon;
 use crate::config::TopicConfig;
 use crate::configuration::current_config;
-use crate::partition::directory::partition_dir;
-use crate::partition::{Leadership, LogDirectory, Partition, TopicPartition};
+use crate::partition::{Partition, TopicPartition};
 
 impl ReplicaManager {
-    /// Makes this broker's partitions those of `new`; only what differs from `old` is touched. Does file I/O.
-    pub fn apply(&self, old: &MetadataImage, new: &MetadataImage, now: TimestampMs) {
+    /// Makes this broker's partitions those of `new`; only what differs from `old` is touched.
+    /// Waits for file I/O, but leaves replicas on a blocked disk to [`Self::create_missing`].
+    pub fn apply(self: &Arc<Self>, old: &MetadataImage, new: &MetadataImage, now: TimestampMs) {
         let brokers_changed = self.context.set_cluster(&new.cluster);
         let layers_changed = old.configs.default_broker() != new.configs.default_broker()
             || old.configs.broker(self.config.node_id) != new.configs.broker(self.config.node_id);
         if layers_changed {
             cordon(&self.directories, &current_config(&self.config, new));
         }
-        let mut renamed = Vec::new();
+
+        let has_backlog = self.changes.has_pending();
         for topic in new.topics.deleted_since(&old.topics) {
-            self.delete_topic(topic, &mut renamed, now);
+            self.delete_topic(topic, now);
         }
-        // Otherwise a start after a power cut could find deleted partitions beside new ones of the same name.
-        renamed.iter().for_each(|directory| directory.sync_entries());
+        // Placement must not count the deleted replicas.
+        self.run_changes();
+
         let topics = if layers_changed { new.topics.iter().collect() } else { changed_topics(old, new) };
         for topic in topics {
             let before = old.topics.by_name(&topic.name).filter(|before| before.id == topic.id);
@@ -40,6 +43,11 @@ impl ReplicaManager {
             let is_new = |index: i32| before.is_none_or(|before| !before.partitions.contains_key(&index));
             self.apply_topic(new, topic, &is_new, reconfigured, now);
         }
+        if self.finish_changes(new, now) && has_backlog {
+            // The caller starts fetchers only for what differs between the two images.
+            self.deferred.wake();
+        }
+
         self.moves.note_places(new, self.config.node_id);
         if brokers_changed {
             self.all().iter().for_each(|partition| partition.look_again());
@@ -56,7 +64,6 @@ impl ReplicaManager {
         now: TimestampMs,
     ) {
         let config = topic_config(&self.config, image, &topic.name);
-        let (mut created, mut renamed) = (0, Vec::new());
         for (index, state) in &topic.partitions {
             let name = TopicPartition::new(topic.name.clone(), *index);
             let hosted = self.get(&name).filter(|partition| partition.topic_id() == topic.id);
@@ -66,30 +73,33 @@ impl ReplicaManager {
                 Some(partition) if here => {
                     self.update(&partition, reconfigured.then_some(&config.log), leadership);
                 }
-                Some(_) => self.delete(&name, &mut renamed, now),
+                Some(_) => self.delete(name, now),
                 None if here && (is_new(*index) || !self.may_lie_offline(&name, state)) => {
-                    let restored = backup_state::restored_offsets(image, &topic.name, *index);
-                    let made = self.create(name, (topic.id, restored), state, &config, leadership, now);
-                    created += usize::from(made);
+                    self.create(name, image, &config, now);
                 }
                 None => {}
             }
         }
-        renamed.iter().for_each(|directory| directory.sync_entries());
-        if created > 0 {
-            info!(topic = %topic.name, partitions = created, "partitions created");
-        }
     }
 
-    fn create(
+    /// The partition's metadata, if it has a replica on this broker.
+    fn assigned<'a>(
         &self,
-        name: TopicPartition,
-        (topic_id, restored): (Uuid, Option<(Offset, Offset)>),
-        state: &PartitionImage,
-        config: &TopicConfig,
-        leadership: Leadership,
-        now: TimestampMs,
-    ) -> bool {
+        image: &'a MetadataImage,
+        name: &TopicPartition,
+    ) -> Option<(&'a TopicImage, &'a PartitionImage)> {
+        let topic: &TopicImage = image.topics.by_name(&name.topic)?;
+        let state: &PartitionImage = topic.partitions.get(&name.partition)?;
+        state.replicas.contains(&self.config.node_id).then_some((topic, state))
+    }
+
+    /// Queues the creation of a replica, if `image` assigns it to this broker.
+    fn create(&self, name: TopicPartition, image: &MetadataImage, config: &TopicConfig, now: TimestampMs) {
+        let Some((topic, state)) = self.assigned(image, &name) else { return };
+        if self.changes.postpone_creation(&name) {
+            return;
+        }
+
         let preferred = self.moves.take_preferred(&name);
         let Some(directory) = preferred.or_else(|| self.choose_directory(state)) else {
             error!(
@@ -97,48 +107,88 @@ impl ReplicaManager {
                 "cannot create the partition's replica: no log directory is online (see \
                  docs/operations/disks.md)"
             );
-            return false;
+            return;
         };
-        if directory.is_paused() {
-            // Retried as on a full disk.
-            self.shortage.note();
-            return false;
-        }
-        if !self.forget_older(&directory, &name) {
-            return false;
-        }
-        match partition_dir::create(&directory, &name, topic_id, config.log.clone(), restored, now) {
-            Ok(log) => {
-                debug!(partition = %name, directory = %directory.path().display(), "partition created");
-                let context = Arc::clone(&self.context);
-                let start = Offset::ZERO;
-                let partition = Partition::new(name, topic_id, directory, context, log, leadership, start);
-                self.new.note(Arc::clone(&partition));
-                self.insert(partition, Some(state));
-                true
-            }
-            Err(error) => {
-                if error.is_no_space() {
-                    self.shortage.note();
-                }
-                directory.judge(&name, &error);
-                false
-            }
-        }
+
+        directory.took();
+        let restored = backup_state::restored_offsets(image, &name.topic, name.partition);
+        let creation = Creation { directory, topic_id: topic.id, config: config.log.clone(), restored };
+        self.changes.push(name, Change::Create(Box::new(creation)), now);
     }
 
-    /// Creates what could not be created for want of space.
-    pub fn create_missing(&self, image: &MetadataImage, now: TimestampMs) {
+    /// Runs the queued changes and those that follow from them. Returns whether it added any replica.
+    fn finish_changes(self: &Arc<Self>, image: &MetadataImage, now: TimestampMs) -> bool {
+        let mut topics = BTreeMap::new();
+        loop {
+            self.run_changes();
+            let finished = self.changes.take_finished();
+            if finished.is_empty() {
+                break;
+            }
+
+            for (name, outcome, is_awaited) in finished {
+                let resolve = || (topic_config(&self.config, image, &name.topic), 0);
+                let (config, created) = topics.entry(name.topic.clone()).or_insert_with(resolve);
+                match outcome {
+                    Outcome::Created(new) => {
+                        *created += usize::from(self.host(name, new, image, config, now))
+                    }
+                    Outcome::Absent if !is_awaited => {}
+                    Outcome::Absent | Outcome::Skipped => self.create(name, image, config, now),
+                }
+            }
+        }
+
+        topics.retain(|_, (_, created)| *created > 0);
+        for (topic, (_, partitions)) in &topics {
+            info!(%topic, partitions, "partitions created");
+        }
+        !topics.is_empty()
+    }
+
+    /// Hosts a new log according to `image`, which may be newer than the one that it was created for.
+    /// Returns false if it is discarded instead.
+    fn host(
+        &self,
+        name: TopicPartition,
+        new: Box<NewLog>,
+        image: &MetadataImage,
+        config: &TopicConfig,
+        now: TimestampMs,
+    ) -> bool {
+        let Some((_, state)) = self.assigned(image, &name).filter(|(topic, _)| topic.id == new.topic_id)
+        else {
+            self.changes.push(name.clone(), Change::Discard(new), now);
+            self.create(name, image, config, now);
+            return false;
+        };
+
+        let NewLog { directory, topic_id, mut log } = *new;
+        debug!(partition = %name, directory = %directory.path().display(), "partition created");
+        if *log.config() != config.log {
+            log.update_config(config.log.clone());
+        }
+
+        let leadership = leadership(&self.config, (name.partition, state), config);
+        let context = Arc::clone(&self.context);
+        let partition = Partition::new(name, topic_id, directory, context, log, leadership, Offset::ZERO);
+        self.new.note(Arc::clone(&partition));
+        self.insert(partition, Some(state));
+        true
+    }
+
+    /// Adds the replicas that a full or blocked disk delayed. `image` is the one that was applied last.
+    pub fn create_missing(self: &Arc<Self>, image: &MetadataImage, now: TimestampMs) {
         if self.shortage.take() {
             for topic in image.topics.iter() {
                 self.apply_topic(image, topic, &|_| false, false, now);
             }
         }
+        self.finish_changes(image, now);
     }
 
     /// Hosts a partition from now on; `state` is what the metadata says of it.
     pub(super) fn insert(&self, partition: Arc<Partition>, state: Option<&PartitionImage>) {
-        partition.directory().took();
         let name = partition.name().clone();
         let hosted = Arc::clone(&partition);
         self.hosted.write().entry(name.topic).or_default().insert(name.partition, hosted);
@@ -146,16 +196,15 @@ impl ReplicaManager {
         self.note_place(&partition, state);
     }
 
-    fn delete_topic(&self, topic: &TopicImage, renamed: &mut Vec<Arc<LogDirectory>>, now: TimestampMs) {
+    fn delete_topic(&self, topic: &TopicImage, now: TimestampMs) {
         for index in topic.partitions.keys() {
-            self.delete(&TopicPartition::new(topic.name.clone(), *index), renamed, now);
+            self.delete(TopicPartition::new(topic.name.clone(), *index), now);
         }
         info!(topic = %topic.name, "topic deleted");
     }
 
-    /// Takes a partition away: waiters learn of it, the directory is renamed, and removed later. The new name
-    /// is durable once the directories in `renamed` are synced.
-    fn delete(&self, name: &TopicPartition, renamed: &mut Vec<Arc<LogDirectory>>, now: TimestampMs) {
+    /// Stops serving a replica, and queues the deletion of its log.
+    fn delete(&self, name: TopicPartition, now: TimestampMs) {
         let mut hosted = self.hosted.write();
         let Some(topic) = hosted.get_mut(&name.topic) else { return };
         let Some(partition) = topic.remove(&name.partition) else { return };
@@ -163,14 +212,10 @@ impl ReplicaManager {
             hosted.remove(&name.topic);
         }
         drop(hosted);
-        renamed.extend(self.end_move(name, now));
-        let directory = partition.directory();
-        directory.gave();
-        let Some(log) = partition.close() else { return };
-        let known = renamed.iter().any(|known| Arc::ptr_eq(known, &directory));
-        if self.retire(log, &directory, name, now) && !known {
-            renamed.push(directory);
-        }
+
+        partition.stop_serving();
+        let is_moving = self.moves.get(&name).is_some();
+        self.changes.push(name, Change::Delete { partition, is_moving }, now);
     }
 }
 

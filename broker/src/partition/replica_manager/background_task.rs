@@ -2,7 +2,7 @@
 //! between log directories. The scheduler does not block or read a clock, so both tokio (`run`) and the
 //! simulation can drive it.
 //!
-//! Each task has its own driver, so a slow task does not delay the others. The driver calls
+//! Each log directory has its own tasks, and each task its own driver, so none delays another. A driver calls
 //! [`BackgroundTask::turn`] at the deadline and when the task is notified. It runs the returned job on a
 //! thread that may block, and then calls [`BackgroundTask::done`].
 
@@ -15,6 +15,7 @@ use tokio::sync::watch;
 
 use super::ReplicaManager;
 use super::checkpoints::Kind;
+use crate::partition::LogDirectory;
 use crate::storage::FileSystem;
 
 /// How often deleted files whose delay is over are looked for.
@@ -29,6 +30,9 @@ pub(crate) type Job = Box<dyn FnOnce(TimestampMs) + Send>;
 
 type Task = Arc<dyn Fn(&ReplicaManager, TimestampMs) + Send + Sync>;
 
+/// A periodic task: its name, the time until its first run, the time between runs, and the work.
+type Periodic = (&'static str, Duration, Duration, Task);
+
 /// One kind of background work and its schedule.
 pub(crate) struct BackgroundTask {
     pub(crate) name: &'static str,
@@ -41,7 +45,7 @@ pub(crate) struct BackgroundTask {
 enum Schedule {
     /// The task runs again so many ms after it has ended.
     Repeat(Task, i64),
-    SyncNew(watch::Receiver<()>),
+    SyncNew(watch::Receiver<()>, Arc<LogDirectory>),
     Move(watch::Receiver<()>),
 }
 
@@ -53,13 +57,15 @@ impl BackgroundTask {
         now: Millis,
     ) -> Vec<Self> {
         let ms = |time: Duration| i64::try_from(time.as_millis()).unwrap_or(i64::MAX).max(1);
-        let repeated = upkeep(partitions, file_systems).into_iter().filter(|(_, _, every, _)| *every < NEVER);
+        let repeated = periodic(partitions, file_systems).filter(|(_, _, every, _)| *every < NEVER);
         let repeated = repeated.map(|(name, first, every, task)| {
             Self::new(name, partitions, Schedule::Repeat(task, ms(every)), now.plus(ms(first)))
         });
-        let sync_new = Schedule::SyncNew(partitions.new.noted.subscribe());
-        let sync_new = Self::new("new partitions", partitions, sync_new, now);
-        repeated.chain([sync_new]).chain(Self::movers(partitions, now)).collect()
+        let sync_new = partitions.directories.iter().map(|directory| {
+            let schedule = Schedule::SyncNew(partitions.new.noted.subscribe(), Arc::clone(directory));
+            Self::new("new partitions", partitions, schedule, now)
+        });
+        repeated.chain(sync_new).chain(Self::movers(partitions, now)).collect()
     }
 
     /// `num.replica.alter.log.dirs.threads` moves go on at a time.
@@ -83,7 +89,10 @@ impl BackgroundTask {
                 let task = Arc::clone(task);
                 Some(Box::new(move |wall| task(&partitions, wall)))
             }
-            Schedule::SyncNew(_) => Some(Box::new(move |_| partitions.sync_new())),
+            Schedule::SyncNew(_, directory) => {
+                let directory = Arc::clone(directory);
+                Some(Box::new(move |_| partitions.sync_new(&directory)))
+            }
             Schedule::Move(_) => match partitions.moves.take_one(now) {
                 Ok(moving) => Some(Box::new(move |wall| partitions.advance(&moving, wall, now))),
                 Err(rested) => {
@@ -98,7 +107,7 @@ impl BackgroundTask {
     pub(crate) fn done(&mut self, now: Millis) {
         self.deadline = match self.schedule {
             Schedule::Repeat(_, every) => Some(now.plus(every)),
-            Schedule::SyncNew(_) => None,
+            Schedule::SyncNew(..) => None,
             Schedule::Move(_) => Some(now),
         };
     }
@@ -113,40 +122,53 @@ impl BackgroundTask {
         match &mut self.schedule {
             Schedule::Repeat(..) => std::future::pending().await,
             // This cannot fail: the senders are in the partitions, which the background task keeps.
-            Schedule::SyncNew(calls) | Schedule::Move(calls) => drop(calls.changed().await),
+            Schedule::SyncNew(calls, _) | Schedule::Move(calls) => drop(calls.changed().await),
         }
     }
 }
 
-/// What is done again and again: its name, the time until its first run, the time between runs, the task.
-fn upkeep(
+fn periodic(
     partitions: &ReplicaManager,
     file_systems: Vec<Arc<FileSystem>>,
-) -> [(&'static str, Duration, Duration, Task); 9] {
+) -> impl Iterator<Item = Periodic> {
+    let half_lag = Duration::from_millis(partitions.context().max_lag_ms.unsigned_abs() / 2);
+    let isr_check: Periodic = ("lagging replicas", half_lag, half_lag, Arc::new(|it, _| it.shrink_isrs()));
+
+    let upkeep = partitions.directories.iter().flat_map(|directory| upkeep(partitions, directory));
+    file_systems.into_iter().map(space_check).chain(upkeep).chain([isr_check])
+}
+
+fn space_check(file_system: Arc<FileSystem>) -> Periodic {
+    let check: Task = Arc::new(move |partitions, now| {
+        file_system.look();
+        let directories =
+            partitions.directories.iter().filter(|it| Arc::ptr_eq(it.file_system(), &file_system));
+        directories.for_each(|directory| partitions.on_space(directory, now));
+    });
+    ("space", LOOK, LOOK, check)
+}
+
+/// The maintenance of one log directory.
+fn upkeep(partitions: &ReplicaManager, directory: &Arc<LogDirectory>) -> [Periodic; 7] {
     let (log, delay) = (&partitions.config.log, partitions.config.log.initial_delay);
     let producers = partitions.config.producers.expiration_check_interval;
-    let high_watermarks = log.high_watermark_checkpoint_interval;
-    let half_lag = Duration::from_millis(partitions.context().max_lag_ms.unsigned_abs() / 2);
-    let checkpoint = |kind| -> Task { Arc::new(move |partitions, _| drop(partitions.checkpoint(kind))) };
-    let recovery: Task = Arc::new(ReplicaManager::checkpoint_recovery);
-    let look: Task = Arc::new(move |partitions, now| {
-        file_systems.iter().for_each(|file_system| file_system.look());
-        partitions.on_space(now);
-    });
+    let often = log.high_watermark_checkpoint_interval;
+
+    let task = |work: fn(&ReplicaManager, &LogDirectory, TimestampMs)| -> Task {
+        let directory = Arc::clone(directory);
+        Arc::new(move |partitions, now| work(partitions, &directory, now))
+    };
+    let recovery_points = task(ReplicaManager::checkpoint_recovery);
+    let log_starts = task(|it, directory, _| drop(it.checkpoint_in(directory, Kind::LogStart)));
+    let high_watermarks = task(|it, directory, _| it.checkpoint_high_watermarks(directory));
+
     [
-        ("space", LOOK, LOOK, look),
-        ("retention", delay, log.retention_check_interval, Arc::new(ReplicaManager::retain)),
-        ("flush", delay, log.flush_check_interval, Arc::new(ReplicaManager::flush_due)),
-        ("purge", PURGE, PURGE, Arc::new(ReplicaManager::purge_files)),
-        ("producer expiry", producers, producers, Arc::new(ReplicaManager::expire_producers)),
-        ("recovery points", delay, log.recovery_checkpoint_interval, recovery),
-        ("log starts", delay, log.start_checkpoint_interval, checkpoint(Kind::LogStart)),
-        (
-            "high watermarks",
-            high_watermarks,
-            high_watermarks,
-            Arc::new(|it, _| it.checkpoint_high_watermarks()),
-        ),
-        ("lagging replicas", half_lag, half_lag, Arc::new(|partitions, _| partitions.shrink_isrs())),
+        ("retention", delay, log.retention_check_interval, task(ReplicaManager::retain_in)),
+        ("flush", delay, log.flush_check_interval, task(ReplicaManager::flush_due)),
+        ("purge", PURGE, PURGE, task(ReplicaManager::purge_files)),
+        ("producer expiry", producers, producers, task(ReplicaManager::expire_producers)),
+        ("recovery points", delay, log.recovery_checkpoint_interval, recovery_points),
+        ("log starts", delay, log.start_checkpoint_interval, log_starts),
+        ("high watermarks", often, often, high_watermarks),
     ]
 }

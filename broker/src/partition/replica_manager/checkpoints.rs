@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use ottla_log::{LogError, Offset};
+use ottla_log::{LogError, LogView, Offset};
 use parking_lot::{Mutex, MutexGuard};
 use tracing::{error, warn};
 
@@ -21,26 +21,39 @@ use crate::partition::{LogDirectory, Partition, TopicPartition};
 /// The checkpoints of all directories.
 #[derive(Debug)]
 pub(super) struct CheckpointFiles {
-    /// Each directory has its own lock, which is held for as long as its disk stalls.
-    files: Vec<(Arc<LogDirectory>, Mutex<Checkpoints>)>,
-    /// Some of them say more than the logs have, and could not be written.
-    are_outdated: AtomicBool,
+    directories: Vec<DirectoryFiles>,
     /// The logs are being closed, so only the shutdown still knows their offsets.
     pub(super) is_closing: AtomicBool,
 }
 
+#[derive(Debug)]
+struct DirectoryFiles {
+    directory: Arc<LogDirectory>,
+    /// This lock is held for as long as the disk stalls.
+    files: Mutex<Checkpoints>,
+    /// The files could not be rewritten after a truncation.
+    has_unnoted_cuts: AtomicBool,
+    are_high_watermarks_due: AtomicBool,
+}
+
 impl CheckpointFiles {
     pub(super) fn new(files: Vec<(Arc<LogDirectory>, Checkpoints)>) -> Self {
-        let files = files.into_iter().map(|(directory, files)| (directory, Mutex::new(files))).collect();
-        Self { files, are_outdated: AtomicBool::new(false), is_closing: AtomicBool::new(false) }
+        let directories = files.into_iter().map(|(directory, files)| DirectoryFiles {
+            directory,
+            files: Mutex::new(files),
+            has_unnoted_cuts: AtomicBool::new(false),
+            are_high_watermarks_due: AtomicBool::new(false),
+        });
+        Self { directories: directories.collect(), is_closing: AtomicBool::new(false) }
     }
 
     /// Locks the files of a directory. One that was offline at the start may have none.
     pub(super) fn lock(&self, directory: &LogDirectory) -> Option<MutexGuard<'_, Checkpoints>> {
-        self.files
-            .iter()
-            .find(|(of, _)| std::ptr::eq(&raw const **of, directory))
-            .map(|(_, files)| files.lock())
+        self.of(directory).map(|it| it.files.lock())
+    }
+
+    fn of(&self, directory: &LogDirectory) -> Option<&DirectoryFiles> {
+        self.directories.iter().find(|it| std::ptr::eq(Arc::as_ptr(&it.directory), directory))
     }
 }
 
@@ -58,7 +71,7 @@ impl Kind {
 
     fn of(self, partition: &Partition) -> Option<Offset> {
         match self {
-            Self::RecoveryPoint => partition.look(|log| log.recovery_checkpoint()),
+            Self::RecoveryPoint => partition.inspect(LogView::recovery_checkpoint),
             // Only a start that does not follow from the first segment needs to be written down.
             Self::LogStart => Some(partition.log_start_offset()).filter(|offset| *offset > Offset::ZERO),
             Self::HighWatermark => Some(partition.high_watermark()),
@@ -130,26 +143,33 @@ impl ReplicaManager {
     pub fn note_cuts_of(&self, partitions: impl IntoIterator<Item = Arc<Partition>>) -> bool {
         let unnoted = |partition: Arc<Partition>| partition.unnoted_cuts().map(|cuts| (partition, cuts));
         let cut: Vec<_> = partitions.into_iter().filter_map(unnoted).collect();
+
+        // A truncation is counted before its view is published. It holds the log's lock until then.
+        for (partition, _) in &cut {
+            partition.look(|_| ());
+        }
+
         let mut noted = true;
-        for directory in &self.directories {
+        for DirectoryFiles { directory, has_unnoted_cuts, .. } in &self.checkpoints.directories {
             let here: Vec<_> = cut.iter().filter(|(partition, _)| partition.lies_in(directory)).collect();
             let is_outdated =
                 |kind: &Kind| here.iter().any(|(partition, _)| self.tells_too_much(*kind, partition));
             let mut outdated = Kind::ALL.into_iter().filter(is_outdated);
-            if !directory.is_paused() && outdated.all(|kind| self.checkpoint_in(directory, kind).is_ok()) {
+            if outdated.all(|kind| self.checkpoint_in(directory, kind).is_ok()) {
                 here.iter().for_each(|(partition, cuts)| partition.cuts_are_noted(*cuts));
             } else {
-                noted &= here.is_empty();
+                has_unnoted_cuts.store(true, Ordering::Release);
+                noted = false;
             }
         }
-        self.checkpoints.are_outdated.fetch_or(!noted, Ordering::AcqRel);
         noted
     }
 
     /// Does that again if it did not work before: leaders of these partitions cannot append until then.
-    pub(super) fn note_cuts_again(&self) {
-        if self.checkpoints.are_outdated.swap(false, Ordering::AcqRel) {
-            self.note_cuts();
+    pub(super) fn note_cuts_again(&self, directory: &LogDirectory) {
+        if self.checkpoints.of(directory).is_some_and(|it| it.has_unnoted_cuts.swap(false, Ordering::AcqRel))
+        {
+            self.note_cuts_of(self.hosted_in(directory));
         }
     }
 
@@ -178,54 +198,47 @@ impl ReplicaManager {
     }
 
     /// Writes down how far each log was cleaned. Where that fails, more is cleaned again after a restart.
-    pub fn checkpoint_cleaning(&self) {
-        drop(self.checkpoint(Kind::Cleaner));
+    pub fn checkpoint_cleaning(&self, directory: &LogDirectory) {
+        drop(self.checkpoint_in(directory, Kind::Cleaner));
     }
 
-    /// Writes the high watermarks, unless none has changed.
-    pub(in crate::partition) fn checkpoint_high_watermarks(&self) {
+    /// Writes a directory's high watermarks, unless none on the broker has changed.
+    pub(in crate::partition) fn checkpoint_high_watermarks(&self, directory: &LogDirectory) {
+        if self.context.due.take_high_watermarks() {
+            for files in &self.checkpoints.directories {
+                files.are_high_watermarks_due.store(true, Ordering::SeqCst);
+            }
+        }
+
+        let Some(files) = self.checkpoints.of(directory) else { return };
         // A copy that is being moved does not report its changes.
         let is_moving = !self.moves.all().is_empty();
-        if self.context.due.take_high_watermarks() || is_moving {
-            let write = |it: &Arc<LogDirectory>| {
-                !it.is_paused() && self.checkpoint_in(it, Kind::HighWatermark).is_ok()
-            };
-            if self.directories.iter().filter(|it| !write(it)).count() > 0 || is_moving {
-                self.context.due.mark_high_watermarks();
-            }
+        if files.are_high_watermarks_due.swap(false, Ordering::SeqCst) || is_moving {
+            let has_failed = self.checkpoint_in(directory, Kind::HighWatermark).is_err();
+            files.are_high_watermarks_due.fetch_or(has_failed || is_moving, Ordering::SeqCst);
         }
     }
 
     /// Writes all checkpoints now.
     #[cfg(test)]
     pub(crate) fn checkpoint_all(&self) -> Result<(), LogError> {
-        let written = Kind::ALL.map(|kind| self.checkpoint(kind));
-        written.into_iter().collect()
-    }
-
-    /// Writes one of the files in every directory that is not stalled.
-    ///
-    /// # Errors
-    /// The error of the first directory that failed.
-    pub(super) fn checkpoint(&self, kind: Kind) -> Result<(), LogError> {
-        let responsive = self.directories.iter().filter(|directory| !directory.is_paused());
-        let written: Vec<_> = responsive.map(|directory| self.checkpoint_in(directory, kind)).collect();
+        let write = |kind| self.directories.iter().map(move |directory| self.checkpoint_in(directory, kind));
+        let written: Vec<_> = Kind::ALL.into_iter().flat_map(write).collect();
         written.into_iter().collect()
     }
 
     /// Writes one of the files in one directory, unless that is offline.
-    pub(super) fn checkpoint_in(&self, directory: &Arc<LogDirectory>, kind: Kind) -> Result<(), LogError> {
+    pub(super) fn checkpoint_in(&self, directory: &LogDirectory, kind: Kind) -> Result<(), LogError> {
         if directory.is_offline() {
             return Ok(());
         }
         let Some(mut files) = self.checkpoints.lock(directory) else { return Ok(()) };
         // The moves come first: one that ends in between is noted in both directories, never in none.
         let moves = self.moves.all();
-        let all = self.all();
-        let mine = all.iter().filter(|partition| partition.lies_in(directory));
-        let copies = moves.iter().filter(|moving| Arc::ptr_eq(moving.target(), directory));
+        let hosted = self.hosted_in(directory);
+        let copies = moves.iter().filter(|moving| std::ptr::eq(Arc::as_ptr(moving.target()), directory));
         let copies = copies.filter_map(|moving| Some((moving.partition(), kind.of_copy(moving)?)));
-        let mine = mine.filter_map(|partition| Some((partition, kind.of(partition)?)));
+        let mine = hosted.iter().filter_map(|partition| Some((partition, kind.of(partition)?)));
         let offsets = copies.chain(mine).map(|(partition, offset)| {
             let name = partition.name();
             ((name.topic.to_string(), name.partition), offset)

@@ -11,6 +11,7 @@ use tracing::warn;
 
 use super::ReplicaManager;
 use super::alter_log_dirs::Move;
+use super::changes::Outcome;
 use crate::partition::in_parallel::in_parallel;
 use crate::partition::{Checkpoints, LogDirectory, Partition};
 
@@ -25,10 +26,12 @@ impl ReplicaManager {
     /// Closes everything for good: flush, producer snapshots, checkpoints, and the mark of a clean shutdown
     /// where all of it worked. `threads` logs at a time.
     pub fn close(&self, broker_epoch: i64, threads: usize, now: TimestampMs) {
+        let unclean = Unclean::default();
+        self.close_unhosted(&unclean, now);
+
         self.checkpoints.is_closing.store(true, Ordering::SeqCst);
         let all = self.all();
         let mut offsets = Closed::before(&all);
-        let unclean = Unclean::default();
         offsets.rows.extend(self.moves.all().iter().filter_map(|moving| close_copy(moving, &unclean, now)));
         let unsynced = |partition: &&Arc<Partition>| partition.look(Log::is_unsynced).unwrap_or(false);
         if all.iter().filter(unsynced).count() > FEW {
@@ -48,6 +51,21 @@ impl ReplicaManager {
                     "failed to record a clean shutdown of the log directory; its logs will be recovered at \
                      the next start"
                 );
+            }
+        }
+    }
+
+    /// Lets pending creations and deletions finish, because a clean shutdown vouches for their files too.
+    fn close_unhosted(&self, unclean: &Unclean, now: TimestampMs) {
+        self.changes.wait_until_drained();
+
+        for (name, outcome, _) in self.changes.take_finished() {
+            if let Outcome::Created(new) = outcome
+                && !new.directory.is_offline()
+                && let Err(error) = new.log.close_clean(now)
+            {
+                new.directory.judge(&name, &error);
+                unclean.0.lock().push(new.directory);
             }
         }
     }

@@ -17,6 +17,12 @@ pub(super) struct DeferredUpdates {
     unblocked: Notify,
 }
 
+impl DeferredUpdates {
+    pub(super) fn wake(&self) {
+        self.unblocked.notify_one();
+    }
+}
+
 impl ReplicaManager {
     /// Gives a partition its new configuration, if any, and its leadership: now, or when its log is
     /// unblocked.
@@ -36,14 +42,18 @@ impl ReplicaManager {
         self.deferred.partitions.lock().contains(name)
     }
 
-    /// Wakes [`Self::deferred_unblocked`] if an update has been applied. It never waits for a disk.
+    /// Wakes [`Self::deferred_unblocked`] if an update, a creation or a deletion has finished. The disk
+    /// watchdog calls this at every tick. It never waits for a disk.
     pub fn check_deferred(&self) {
-        if self.deferred.partitions.lock().iter().any(|name| !self.has_pending_update(name)) {
-            self.deferred.unblocked.notify_one();
+        self.changes.tick();
+
+        let is_updated = self.deferred.partitions.lock().iter().any(|name| !self.has_pending_update(name));
+        if is_updated || self.changes.has_finished() {
+            self.deferred.wake();
         }
     }
 
-    /// Returns when [`Self::forget_applied_updates`] is due.
+    /// Returns when [`Self::create_missing`] and [`Self::forget_applied_updates`] are due.
     pub async fn deferred_unblocked(&self) {
         self.deferred.unblocked.notified().await;
     }

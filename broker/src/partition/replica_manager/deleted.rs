@@ -47,9 +47,10 @@ impl ReplicaManager {
         self.deleted.0.lock().push(DeletedLog { log, due });
     }
 
-    /// Removes the files of deleted partitions whose delay is over.
-    pub(super) fn remove_deleted(&self, now: TimestampMs) {
-        let due: Vec<_> = self.deleted.0.lock().extract_if(.., |deleted| deleted.due <= now).collect();
+    /// Removes the files of the directory's deleted partitions whose delay is over.
+    pub(super) fn remove_deleted(&self, directory: &LogDirectory, now: TimestampMs) {
+        let is_due = |it: &mut DeletedLog| it.due <= now && it.log.dir().parent() == Some(directory.path());
+        let due: Vec<_> = self.deleted.0.lock().extract_if(.., is_due).collect();
         for DeletedLog { log, .. } in due {
             let path = log.dir().to_owned();
             match log.delete() {

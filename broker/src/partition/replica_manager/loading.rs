@@ -65,6 +65,7 @@ impl ReplicaManager {
         let mut context = BrokerContext::new(config.node_id, max_lag_ms, Arc::clone(&image.cluster))
             .with_replication_quotas(quotas);
         let devices: BTreeSet<_> = directories.iter().map(|it| it.file_system().device()).collect();
+        context.has_follower_fetching = config.replication.rack_aware;
         context.has_several_disks = devices.len() > 1;
         Self::load_in(Arc::new(context), config, directories, image, now)
     }
@@ -122,6 +123,7 @@ impl ReplicaManager {
             directories,
             hosted: RwLock::default(),
             checkpoints: CheckpointFiles::new(checkpoints),
+            changes: Default::default(),
             deferred: Default::default(),
             deleted: Default::default(),
             shortage: Default::default(),
@@ -134,6 +136,7 @@ impl ReplicaManager {
     fn take_in(&self, partition: Arc<Partition>, copy: Option<Copy>, image: &MetadataImage) {
         let name = partition.name();
         let state = image.partition(&name.topic, name.partition);
+        partition.directory().took();
         self.insert(Arc::clone(&partition), state.map(|state| &**state));
         if let Some(copy) = copy {
             self.moves.resume(image, self.config.node_id, &partition, copy);

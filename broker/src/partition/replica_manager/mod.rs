@@ -4,13 +4,16 @@
 //! reconfigures and deletes them. `placement` chooses a log directory, `alter_log_dirs` moves a replica to
 //! another one, and `assigner` reports the directories to the controller. `checkpoints` writes the checkpoint
 //! files, and `close` writes them a last time at shutdown. `background_task` schedules `upkeep`, `space`,
-//! `new_partitions` and `alter_log_dirs`.
+//! `new_partitions` and `alter_log_dirs`. `change_queues` keeps a blocked disk from pausing the metadata.
 
 mod alter_log_dirs;
 mod applying;
 mod assigner;
 mod assignment;
 mod background_task;
+#[expect(clippy::disallowed_methods, reason = "starts the threads that wait for the disks")]
+mod change_queues;
+mod changes;
 mod checkpoints;
 mod close;
 mod deferred;
@@ -48,6 +51,7 @@ use crate::configuration::current_config;
 use crate::net::SpoolDirectories;
 use crate::storage::FileSystem;
 use alter_log_dirs::Moves;
+use change_queues::ChangeQueues;
 use checkpoints::CheckpointFiles;
 use deferred::DeferredUpdates;
 use deleted::DeletedLogs;
@@ -63,6 +67,7 @@ pub struct ReplicaManager {
     directories: Vec<Arc<LogDirectory>>,
     hosted: RwLock<BTreeMap<Str, BTreeMap<i32, Arc<Partition>>>>,
     checkpoints: CheckpointFiles,
+    changes: ChangeQueues,
     deferred: DeferredUpdates,
     deleted: DeletedLogs,
     shortage: Shortage,
@@ -85,6 +90,12 @@ impl ReplicaManager {
     /// All partitions hosted here.
     pub fn all(&self) -> Vec<Arc<Partition>> {
         self.hosted.read().values().flat_map(|topic| topic.values().cloned()).collect()
+    }
+
+    /// The partitions in one log directory.
+    fn hosted_in(&self, directory: &LogDirectory) -> Vec<Arc<Partition>> {
+        let hosted = self.hosted.read();
+        hosted.values().flat_map(BTreeMap::values).filter(|it| it.lies_in(directory)).cloned().collect()
     }
 
     /// What the partitions share.

@@ -8,6 +8,8 @@
 //! them, or the whole file system, would delay other writes for longer. A log's first flush always syncs its
 //! entries.
 
+use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_log::{Log, LogError};
@@ -17,21 +19,22 @@ use tokio::sync::watch;
 use super::ReplicaManager;
 use crate::partition::{LogDirectory, Partition};
 
-/// More new partitions than this at once are left to the kernel.
+/// More new partitions than this at once in a log directory are left to the kernel.
 pub(in crate::partition) const FEW: usize = 32;
 
 /// New partitions whose entries nobody has synced.
 #[derive(Debug, Default)]
 pub(super) struct NewPartitions {
-    unsynced: Mutex<Vec<Arc<Partition>>>,
-    /// Calls the background task that syncs them.
+    /// By the log directory in which they were created.
+    unsynced: Mutex<BTreeMap<PathBuf, Vec<Arc<Partition>>>>,
+    /// Calls the background tasks that sync them.
     pub(super) noted: watch::Sender<()>,
 }
 
 impl NewPartitions {
     /// One more.
     pub(super) fn note(&self, partition: Arc<Partition>) {
-        self.unsynced.lock().push(partition);
+        self.unsynced.lock().entry(partition.directory().path().to_owned()).or_default().push(partition);
         self.noted.send_replace(());
     }
 }
@@ -39,8 +42,8 @@ impl NewPartitions {
 impl ReplicaManager {
     /// Makes the partitions durable that were made since the last time, where these are few. Waits for the
     /// disk; what fails fences the directory.
-    pub(crate) fn sync_new(&self) {
-        let new = std::mem::take(&mut *self.new.unsynced.lock());
+    pub(crate) fn sync_new(&self, directory: &LogDirectory) {
+        let new = self.new.unsynced.lock().remove(directory.path()).unwrap_or_default();
         if new.len() <= FEW {
             new.iter().for_each(|partition| sync(&partition.directory(), partition));
         }

@@ -1,11 +1,15 @@
 //! Handles a full disk: runs retention immediately, and creates missing partitions once there is space.
 
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use ottla_log::TimestampMs;
+use parking_lot::Mutex;
 use tokio::sync::Notify;
 
 use super::ReplicaManager;
+use crate::partition::LogDirectory;
 
 /// How often retention runs while a disk is full, whatever `log.retention.check.interval.ms` says.
 const RETENTION_MS: i64 = 2_000;
@@ -15,7 +19,8 @@ const RETENTION_MS: i64 = 2_000;
 pub(super) struct Shortage {
     missing: AtomicBool,
     over: Notify,
-    retained: AtomicI64,
+    /// When retention last ran in each full log directory.
+    retained: Mutex<BTreeMap<PathBuf, TimestampMs>>,
 }
 
 impl Shortage {
@@ -41,25 +46,27 @@ impl ReplicaManager {
         self.shortage.over.notified().await;
     }
 
-    /// After a look at the file systems: makes room where there is none, or says that there is some again.
-    pub(in crate::partition) fn on_space(&self, now: TimestampMs) {
-        self.note_cuts_again();
-        let mut online = self.directories().iter().filter(|directory| !directory.is_offline());
-        if self.lack_space() && online.clone().any(|directory| !directory.file_system().is_low()) {
-            self.shortage.over.notify_one();
+    /// After a check of the directory's free space: frees some, or reports that there is some again.
+    pub(in crate::partition) fn on_space(&self, directory: &LogDirectory, now: TimestampMs) {
+        if directory.is_offline() {
+            return;
         }
-        if online.any(|directory| directory.file_system().is_low()) {
-            self.make_room(now);
+
+        self.note_cuts_again(directory);
+        if directory.file_system().is_low() {
+            self.make_room(directory, now);
+        } else if self.lack_space() {
+            self.shortage.over.notify_one();
         }
     }
 
     /// Removes deleted files now instead of after `file.delete.delay.ms`, and runs retention more often.
-    fn make_room(&self, now: TimestampMs) {
-        let last = self.shortage.retained.load(Ordering::Relaxed);
-        if now.0.saturating_sub(last) >= RETENTION_MS {
-            self.shortage.retained.store(now.0, Ordering::Relaxed);
-            self.retain(now);
+    fn make_room(&self, directory: &LogDirectory, now: TimestampMs) {
+        let last = self.shortage.retained.lock().get(directory.path()).copied().unwrap_or_default();
+        if now.0.saturating_sub(last.0) >= RETENTION_MS {
+            self.shortage.retained.lock().insert(directory.path().to_owned(), now);
+            self.retain_in(directory, now);
         }
-        self.purge_now();
+        self.purge_now(directory);
     }
 }

@@ -1,4 +1,4 @@
-//! Periodic maintenance of all partitions: retention, flushes, file deletion and producer expiration.
+//! Periodic maintenance of one log directory: retention, flushes, file deletion and producer expiration.
 
 use std::sync::Arc;
 
@@ -7,16 +7,22 @@ use tracing::{info, warn};
 
 use super::ReplicaManager;
 use super::checkpoints::Kind;
-use crate::partition::Partition;
 use crate::partition::due::PeriodicTask;
+use crate::partition::{LogDirectory, Partition};
 
 /// A new resume point replaces a usable one, so a long pass must not leave many waiting for the checkpoint.
 const RESUME_POINTS_PER_CHECKPOINT: usize = 128;
 
 impl ReplicaManager {
+    /// Runs retention in all directories.
+    #[cfg(test)]
+    pub(crate) fn retain(&self, now: TimestampMs) {
+        self.directories.iter().for_each(|directory| self.retain_in(directory, now));
+    }
+
     /// Deletes segments that are too old, too much, or below the log start.
-    pub fn retain(&self, now: TimestampMs) {
-        self.each("retention", |partition| {
+    pub(super) fn retain_in(&self, directory: &LogDirectory, now: TimestampMs) {
+        visit(self.hosted_in(directory), "retention", |partition| {
             let (start, high_watermark) = (partition.log_start_offset(), partition.high_watermark());
             if !self.persist_tiered_start(partition) {
                 return Ok(());
@@ -36,50 +42,55 @@ impl ReplicaManager {
     }
 
     /// Flushes the logs whose `flush.ms` or `flush.messages` asks for it.
-    pub fn flush_due(&self, now: TimestampMs) {
-        self.each("flush", |partition| match partition.look(|log| log.should_flush(now)) {
-            Some(true) => partition.flush(now),
-            _ => Ok(()),
+    pub fn flush_due(&self, directory: &LogDirectory, now: TimestampMs) {
+        visit(self.hosted_in(directory), "flush", |partition| {
+            match partition.look(|log| log.should_flush(now)) {
+                Some(true) => partition.flush(now),
+                _ => Ok(()),
+            }
         });
     }
 
     /// Writes the resume points that are due, and then the recovery points, without which they do not count.
-    pub(in crate::partition) fn checkpoint_recovery(&self, now: TimestampMs) {
-        let due: Vec<_> = self.context.due.take(PeriodicTask::ResumePoint).collect();
+    pub(in crate::partition) fn checkpoint_recovery(&self, directory: &LogDirectory, now: TimestampMs) {
+        let due = self.context.due.take_in(directory, PeriodicTask::ResumePoint);
         for (index, batch) in due.chunks(RESUME_POINTS_PER_CHECKPOINT).enumerate() {
             if index > 0 {
-                drop(self.checkpoint(Kind::RecoveryPoint));
+                drop(self.checkpoint_in(directory, Kind::RecoveryPoint));
             }
-            visit(batch.iter().cloned(), "resume point", |partition| partition.write_resume_point(now));
+            visit(batch.iter().cloned(), "resume point", |partition| write_resume_point(partition, now));
         }
-        drop(self.checkpoint(Kind::RecoveryPoint));
+        drop(self.checkpoint_in(directory, Kind::RecoveryPoint));
     }
 
-    pub(in crate::partition) fn purge_files(&self, now: TimestampMs) {
-        visit(self.context.due.take(PeriodicTask::Purge), "purge", |partition| partition.purge_files(now));
-        self.remove_deleted(now);
+    pub(in crate::partition) fn purge_files(&self, directory: &LogDirectory, now: TimestampMs) {
+        let due = self.context.due.take_in(directory, PeriodicTask::Purge);
+        visit(due, "purge", |partition| partition.purge_files(now));
+        self.remove_deleted(directory, now);
     }
 
-    /// Removes what is deleted, in directories without room before its time.
-    pub(super) fn purge_now(&self) {
+    /// Removes deleted files before their delay is over.
+    pub(super) fn purge_now(&self, directory: &LogDirectory) {
         let end_of_time = TimestampMs(i64::MAX);
-        self.each("purge", |partition| {
-            let is_low = partition.directory().file_system().is_low();
-            if is_low { partition.purge_files(end_of_time) } else { Ok(()) }
-        });
-        self.remove_deleted(end_of_time);
+        visit(self.hosted_in(directory), "purge", |partition| partition.purge_files(end_of_time));
+        self.remove_deleted(directory, end_of_time);
     }
 
-    pub(super) fn expire_producers(&self, now: TimestampMs) {
-        self.each("producer expiry", |partition| {
+    pub(super) fn expire_producers(&self, directory: &LogDirectory, now: TimestampMs) {
+        visit(self.hosted_in(directory), "producer expiry", |partition| {
             partition.with_log(|log| log.expire_producers(now));
             Ok(())
         });
     }
+}
 
-    fn each(&self, task: &str, work: impl Fn(&Arc<Partition>) -> Result<(), LogError>) {
-        visit(self.all(), task, work);
+/// Leaves a log that is rolling to the next pass, so that it does not delay the checkpoint.
+fn write_resume_point(partition: &Partition, now: TimestampMs) -> Result<(), LogError> {
+    if partition.is_write_blocked() {
+        partition.mark_due(PeriodicTask::ResumePoint);
+        return Ok(());
     }
+    partition.write_resume_point(now)
 }
 
 /// Runs `work` on those partitions whose directory is healthy. A failure takes the directory offline.
@@ -89,7 +100,7 @@ fn visit(
     work: impl Fn(&Arc<Partition>) -> Result<(), LogError>,
 ) {
     for partition in partitions {
-        if partition.directory().is_offline() || partition.is_paused() {
+        if partition.directory().is_offline() {
             continue;
         }
         if let Err(error) = work(&partition) {

@@ -39,7 +39,7 @@ fn a_partition_is_purged_until_its_deleted_files_are_gone() {
     partition.delete_records(None).unwrap();
     fixture.partitions.retain(now);
     for (delay, is_left) in [(0, true), (3_600_000, false)] {
-        fixture.partitions.purge_files(TimestampMs(now.0 + delay));
+        fixture.partitions.purge_files(&fixture.directories[0], TimestampMs(now.0 + delay));
         let files = StdDisk.list(&fixture.dir.path().join("d0/t-0")).unwrap();
         assert_eq!(files.iter().any(|name| name.contains(".deleted")), is_left, "{files:?}");
         assert_eq!(due(&fixture, PeriodicTask::Purge), Vec::from_iter(is_left.then_some(0)));
@@ -49,7 +49,7 @@ fn a_partition_is_purged_until_its_deleted_files_are_gone() {
 #[test]
 fn high_watermarks_are_checkpointed_after_every_change_and_only_then() {
     let checkpoint = |fixture: &Fixture| {
-        fixture.partitions.checkpoint_high_watermarks();
+        fixture.partitions.checkpoint_high_watermarks(&fixture.directories[0]);
         assert!(!fixture.partitions.context().due.take_high_watermarks());
         std::fs::read_to_string(fixture.dir.path().join("d0").join(HIGH_WATERMARK)).unwrap()
     };
@@ -73,7 +73,7 @@ fn an_idle_log_is_flushed_once_and_a_pass_after_the_shutdown_keeps_its_recovery_
     let mut fixture = Fixture::new(1, &[]);
     append(&fixture.create(0), 10_000).unwrap();
     let checkpoint = || {
-        fixture.partitions.checkpoint_recovery(clock::now());
+        fixture.partitions.checkpoint_recovery(&fixture.directories[0], clock::now());
         std::fs::read_to_string(fixture.dir.path().join("d0").join(RECOVERY_POINT)).unwrap()
     };
     for recovery_point in [0, 10_000, 10_000] {
@@ -82,4 +82,26 @@ fn an_idle_log_is_flushed_once_and_a_pass_after_the_shutdown_keeps_its_recovery_
     assert!(due(&fixture, PeriodicTask::ResumePoint).is_empty());
     fixture.partitions.close(1, 1, clock::now());
     assert_eq!(checkpoint(), "0\n1\nt 0 10000\n");
+}
+
+#[test]
+fn each_directory_writes_its_own_checkpoints_without_the_lock_of_a_log() {
+    let mut fixture = Fixture::new(2, &[]);
+    let partitions = [fixture.create(0), fixture.create(1)];
+    for partition in &partitions {
+        append(partition, 3).unwrap();
+        partition.flush(clock::now()).unwrap();
+    }
+
+    for (index, partition) in partitions.iter().enumerate() {
+        let directory = partition.directory();
+        let read = |name| std::fs::read_to_string(directory.path().join(name)).ok();
+        assert_eq!(read(HIGH_WATERMARK), None);
+        fixture.partitions.checkpoint_high_watermarks(&directory);
+        assert_eq!(read(HIGH_WATERMARK), Some(format!("0\n1\nt {index} 3\n")));
+    }
+
+    partitions[0].with_log(|_| fixture.partitions.checkpoint_all().unwrap());
+    let written = std::fs::read_to_string(fixture.directories[0].path().join(RECOVERY_POINT));
+    assert_eq!(written.unwrap(), "0\n1\nt 0 3\n");
 }

@@ -145,7 +145,7 @@ async fn survives_whoever_flushed_it(sync_time: Duration) {
     });
     let followers: Vec<_> = followers.collect();
     for _ in 0..20 {
-        fixture.partitions.flush_due(clock::now());
+        fixture.partitions.flush_due(&fixture.directories[0], clock::now());
     }
     let mut acked = Vec::new();
     for leader in leaders {

@@ -34,7 +34,8 @@ fn readers_do_not_wait_for_a_locked_log() {
 
 #[test]
 fn a_quick_append_leaves_a_locked_log_and_a_roll_to_the_queue() {
-    let partition = Fixture::new(1, &[]).create(0);
+    let mut fixture = Fixture::new(1, &[]);
+    let partition = fixture.create(0);
     let would_block =
         |sequence| matches!(produce(&partition, sequence, AppendMode::Quick), Err(ProduceError::WouldBlock));
 

@@ -109,7 +109,32 @@ fn nothing_is_written_to_a_log_before_its_cut_is_noted() {
     fixture.disks[0].set_space_left(None);
     fixture.elect(NODE);
     assert_eq!(append(&partition, 1).unwrap_err().code(), ErrorCode::KafkaStorageError);
-    fixture.partitions.on_space(clock::now());
+    fixture.partitions.on_space(&fixture.directories[0], clock::now());
     assert_eq!(append(&partition, 1).unwrap().base_offset, Offset(1));
     assert_eq!(noted(&fixture)[RECOVERY_POINT], 1);
+}
+
+#[test]
+fn a_truncation_in_progress_is_not_judged_by_the_view_from_before_it() {
+    let mut fixture = Fixture::new(1, COMPACTED);
+    let partition = fixture.create(0);
+    write_and_clean(&partition, 0..10);
+    fixture.partitions.checkpoint_all().unwrap();
+    fixture.elect(2);
+    let epoch = partition.leadership().epoch;
+
+    std::thread::scope(|scope| {
+        fixture.disks[0].while_syncs_wait(|| {
+            scope.spawn(|| {
+                partition.truncate_to_leader(epoch, (LeaderEpoch(0), Offset(3)), clock::now()).unwrap()
+            });
+            while partition.unnoted_cuts().is_none() {
+                std::thread::yield_now();
+            }
+            scope.spawn(|| assert!(fixture.partitions.note_cuts()));
+            std::thread::sleep(STALL_TICK);
+        });
+    });
+
+    assert!(noted(&fixture).values().all(|offset| *offset <= 3), "{:?}", noted(&fixture));
 }

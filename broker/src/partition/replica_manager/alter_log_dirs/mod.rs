@@ -234,7 +234,7 @@ impl Moves {
         Err(soonest)
     }
 
-    fn get(&self, name: &TopicPartition) -> Option<Arc<Move>> {
+    pub(super) fn get(&self, name: &TopicPartition) -> Option<Arc<Move>> {
         self.all.lock().get(name).cloned()
     }
 

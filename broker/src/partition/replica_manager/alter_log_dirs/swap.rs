@@ -36,10 +36,13 @@ impl ReplicaManager {
         self.remove_later(original, now);
         self.moves.counts.completed();
         info!(partition = %partition.name(), to = %moving.target.path().display(), "moved");
+        // A retry that the source directory owed would no longer find the partition.
+        self.note_cuts_of([Arc::clone(partition)]);
         // Nothing depends on these: they only forget the original a little earlier.
-        drop(self.checkpoint(Kind::RecoveryPoint));
-        drop(self.checkpoint(Kind::HighWatermark));
-        drop(self.checkpoint(Kind::Cleaner));
+        for kind in [Kind::RecoveryPoint, Kind::HighWatermark, Kind::Cleaner] {
+            drop(self.checkpoint_in(&moving.target, kind));
+            drop(self.checkpoint_in(&source, kind));
+        }
         Ok(Step::Done)
     }
 }

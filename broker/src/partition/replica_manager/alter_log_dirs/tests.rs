@@ -255,7 +255,11 @@ fn a_partition_moves_while_it_is_written_to() {
     let hosted: Vec<_> =
         fixture.partitions.directories().iter().map(|directory| directory.hosted()).collect();
     assert_eq!(hosted, [0, 1, 0]);
-    fixture.partitions.remove_deleted(TimestampMs(i64::MAX));
+    fixture
+        .partitions
+        .directories()
+        .iter()
+        .for_each(|it| fixture.partitions.remove_deleted(it, TimestampMs(i64::MAX)));
     assert_eq!(fixture.names(0), Vec::<String>::new());
     fixture.stop_and_start();
     assert!(fixture.lies_in(1));
@@ -313,7 +317,11 @@ fn what_is_deleted_in_the_middle_leaves_nothing() {
     fixture.image.apply(&RemoveTopicRecord { topic_id: TOPIC, ..Default::default() }.into()).unwrap();
     fixture.partitions.apply(&old, &fixture.image, NOW);
     assert!(fixture.partitions.moves.all().is_empty());
-    fixture.partitions.remove_deleted(TimestampMs(i64::MAX));
+    fixture
+        .partitions
+        .directories()
+        .iter()
+        .for_each(|it| fixture.partitions.remove_deleted(it, TimestampMs(i64::MAX)));
     assert_eq!((fixture.names(0), fixture.names(1)), (vec![], vec![]));
 }
 
@@ -634,7 +642,7 @@ fn power_cut(overrides: &[(&str, &str)], changes: usize, seed: u64, append_every
     let mut fixture = Fixture::new(overrides);
     (0..10).for_each(|_| assert!(fixture.append()));
     fixture.partition().flush(NOW).unwrap();
-    fixture.partitions.sync_new();
+    fixture.partitions.directories().iter().for_each(|it| fixture.partitions.sync_new(it));
     fixture.partitions.checkpoint_all().unwrap();
     let durable = fixture.partition().leadership().flushed;
     let mut committed = 10;

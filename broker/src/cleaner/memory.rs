@@ -1,0 +1,54 @@
+//! Divides the buffers of one of `log.cleaner.threads` among its peers, of which each disk has one.
+//!
+//! Half is divided evenly, so that no disk waits for memory. The other half goes to the cleaning that asks
+//! first, so that a large log does not need many more passes on a broker with many disks.
+
+use std::collections::BTreeSet;
+
+use ottla_log::cleaner::Buffers;
+use parking_lot::Mutex;
+
+/// The groups of peers whose shared half is in use.
+#[derive(Debug, Default)]
+pub(super) struct SharedMemory(Mutex<BTreeSet<usize>>);
+
+impl SharedMemory {
+    /// Runs `clean` with the part of `total` that thread `index` gets.
+    pub(super) fn lend<R>(
+        &self,
+        index: usize,
+        disks: usize,
+        total: &Buffers,
+        clean: impl FnOnce(&Buffers) -> R,
+    ) -> R {
+        let group = index / disks;
+        let is_first = self.0.lock().insert(group);
+        let part = |bytes: usize| bytes / 2 / disks + if is_first { bytes.div_ceil(2) } else { 0 };
+
+        let (dedupe_bytes, io_bytes) = (part(total.dedupe_bytes), part(total.io_bytes));
+        let result = clean(&Buffers { dedupe_bytes, io_bytes, ..*total });
+
+        if is_first {
+            self.0.lock().remove(&group);
+        }
+        result
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn concurrent_cleanings_stay_within_the_budget() {
+        let (memory, total) = (SharedMemory::default(), Buffers { dedupe_bytes: 400, ..Buffers::default() });
+        let bytes = |index, disks| memory.lend(index, disks, &total, |it| it.dedupe_bytes);
+
+        assert_eq!(bytes(0, 1), 400);
+        assert_eq!(
+            memory.lend(0, 2, &total, |it| [it.dedupe_bytes, bytes(1, 2), bytes(1, 2)]),
+            [300, 100, 100]
+        );
+        assert_eq!(bytes(1, 2), 300);
+    }
+}

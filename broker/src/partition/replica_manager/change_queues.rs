@@ -1,0 +1,178 @@
+//! Runs the file I/O that creates and deletes replicas, on one thread for each log directory that has some.
+//!
+//! The metadata thread waits for a queue while it makes progress, so on a healthy disk a new replica exists
+//! when its metadata takes effect. A blocked queue finishes in the background.
+//!
+//! A partition name has one change at a time, and a deletion ends only when its rename is durable. Otherwise
+//! a start after a power loss could find a deleted replica beside a new one of the same name.
+
+use std::collections::BTreeMap;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ottla_log::TimestampMs;
+use parking_lot::{Condvar, Mutex};
+
+use super::ReplicaManager;
+use super::changes::{Change, Outcome};
+use crate::partition::{LogDirectory, STALL_TICK, TopicPartition};
+
+/// A queue is blocked once a single change has taken this many ticks of the disk watchdog. The disk's state
+/// would not show a wait for a lock or a sync.
+const BLOCKED_TICKS: u32 = 5;
+
+/// A log directory, and the partition if it has a queue to itself.
+type QueueId = (PathBuf, Option<TopicPartition>);
+
+#[derive(Debug, Default)]
+pub(super) struct ChangeQueues {
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    /// A queue is removed when it has drained.
+    queues: BTreeMap<QueueId, Queue>,
+    /// The names whose outcome has not been taken, and whether a creation waits for it.
+    pending: BTreeMap<TopicPartition, bool>,
+    finished: Vec<(TopicPartition, Outcome)>,
+}
+
+#[derive(Debug)]
+struct Queue {
+    directory: Arc<LogDirectory>,
+    changes: Vec<(TopicPartition, Change, TimestampMs)>,
+    is_started: bool,
+    ticks_without_progress: u32,
+}
+
+impl Queue {
+    fn is_blocked(&self) -> bool {
+        self.ticks_without_progress >= BLOCKED_TICKS
+    }
+}
+
+impl ChangeQueues {
+    /// Queues a change for [`ReplicaManager::run_changes`]. The name must have none pending.
+    pub(super) fn push(&self, name: TopicPartition, change: Change, now: TimestampMs) {
+        let directory = change.directory();
+        let id = (directory.path().to_owned(), change.needs_own_queue().then(|| name.clone()));
+        let empty = Queue { directory, changes: Vec::new(), is_started: false, ticks_without_progress: 0 };
+
+        let mut state = self.state.lock();
+        state.pending.insert(name.clone(), false);
+        state.queues.entry(id).or_insert(empty).changes.push((name, change, now));
+    }
+
+    /// If the name has a pending change, records that a creation waits for it and returns true.
+    pub(super) fn postpone_creation(&self, name: &TopicPartition) -> bool {
+        self.state.lock().pending.get_mut(name).map(|is_awaited| *is_awaited = true).is_some()
+    }
+
+    pub(super) fn has_pending(&self) -> bool {
+        !self.state.lock().pending.is_empty()
+    }
+
+    pub(super) fn has_finished(&self) -> bool {
+        !self.state.lock().finished.is_empty()
+    }
+
+    /// Takes the outcomes in the order of their names, each with whether a creation waits for it.
+    pub(super) fn take_finished(&self) -> Vec<(TopicPartition, Outcome, bool)> {
+        let mut state = self.state.lock();
+        let mut finished = std::mem::take(&mut state.finished);
+        finished.sort_by(|a, b| a.0.cmp(&b.0));
+
+        let release = |(name, outcome)| {
+            let is_awaited = state.pending.remove(&name) == Some(true);
+            (name, outcome, is_awaited)
+        };
+        finished.into_iter().map(release).collect()
+    }
+
+    /// Advances the time by [`STALL_TICK`].
+    pub(super) fn tick(&self) {
+        for queue in self.state.lock().queues.values_mut().filter(|it| it.is_started && !it.is_blocked()) {
+            queue.ticks_without_progress += 1;
+        }
+        self.changed.notify_all();
+    }
+
+    /// Waits for blocked queues too, except on a failed disk, where I/O may never end.
+    pub(super) fn wait_until_drained(&self) {
+        let mut state = self.state.lock();
+        while state.queues.values().any(|queue| queue.is_started && !queue.directory.is_offline()) {
+            self.changed.wait_for(&mut state, STALL_TICK);
+        }
+    }
+
+    fn take_unstarted(&self) -> Vec<QueueId> {
+        let start = |(id, queue): (&QueueId, &mut Queue)| {
+            (!std::mem::replace(&mut queue.is_started, true)).then(|| id.clone())
+        };
+        self.state.lock().queues.iter_mut().filter_map(start).collect()
+    }
+
+    /// Takes all changes of a queue, or removes it if it has none.
+    fn next_batch(&self, id: &QueueId) -> Option<Vec<(TopicPartition, Change, TimestampMs)>> {
+        let mut state = self.state.lock();
+        let batch = std::mem::take(&mut state.queues.get_mut(id)?.changes);
+        if batch.is_empty() {
+            state.queues.remove(id);
+            self.changed.notify_all();
+            return None;
+        }
+        Some(batch)
+    }
+
+    /// A blocked queue stays so until it has drained, so that its backlog delays no further metadata.
+    fn record_progress(&self, id: &QueueId) {
+        if let Some(queue) = self.state.lock().queues.get_mut(id).filter(|queue| !queue.is_blocked()) {
+            queue.ticks_without_progress = 0;
+        }
+    }
+}
+
+impl ReplicaManager {
+    /// Starts the queued changes, and waits until every queue has drained or is blocked.
+    pub(super) fn run_changes(self: &Arc<Self>) {
+        for id in self.changes.take_unstarted() {
+            if self.context.is_one_thread || self.spawn_drain(id.clone()).is_err() {
+                self.drain(&id);
+            }
+        }
+
+        let is_progressing = |state: &mut State| !state.queues.values().all(Queue::is_blocked);
+        self.changes.changed.wait_while(&mut self.changes.state.lock(), is_progressing);
+    }
+
+    fn spawn_drain(self: &Arc<Self>, id: QueueId) -> std::io::Result<()> {
+        let partitions = Arc::clone(self);
+        let drain = move || {
+            if catch_unwind(AssertUnwindSafe(|| partitions.drain(&id))).is_err()
+                && let Some(queue) = partitions.changes.state.lock().queues.remove(&id)
+            {
+                queue.directory.fence("internal error: creating or deleting a replica panicked");
+                partitions.changes.changed.notify_all();
+            }
+        };
+        std::thread::Builder::new().name("replica-changes".into()).spawn(drain).map(drop)
+    }
+
+    fn drain(&self, id: &QueueId) {
+        while let Some(batch) = self.changes.next_batch(id) {
+            let (mut outcomes, mut renamed) = (Vec::new(), Vec::new());
+            for (name, change, now) in batch {
+                let outcome = self.execute(&name, change, &mut renamed, now);
+                outcomes.push((name, outcome));
+                self.changes.record_progress(id);
+            }
+
+            renamed.dedup_by(|a, b| Arc::ptr_eq(a, b));
+            renamed.iter().for_each(|directory| directory.sync_entries());
+            self.changes.state.lock().finished.extend(outcomes);
+        }
+    }
+}

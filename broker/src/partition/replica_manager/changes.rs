@@ -1,0 +1,112 @@
+//! The file I/O that creates or deletes one replica. `change_queues` schedules it.
+
+use std::sync::Arc;
+
+use ottla_log::{Log, LogConfig, Offset, TimestampMs};
+use ottla_wire::Uuid;
+
+use super::ReplicaManager;
+use crate::partition::directory::partition_dir;
+use crate::partition::{LogDirectory, Partition, TopicPartition};
+
+#[derive(Debug)]
+pub(super) enum Change {
+    Create(Box<Creation>),
+    /// Deletes a replica that is no longer hosted.
+    Delete {
+        partition: Arc<Partition>,
+        is_moving: bool,
+    },
+    /// Deletes a log whose replica left the metadata while it was being created.
+    Discard(Box<NewLog>),
+}
+
+/// A log to create. It already counts in [`LogDirectory::hosted`], so that placement stays balanced.
+#[derive(Debug)]
+pub(super) struct Creation {
+    pub(super) directory: Arc<LogDirectory>,
+    pub(super) topic_id: Uuid,
+    pub(super) config: LogConfig,
+    pub(super) restored: Option<(Offset, Offset)>,
+}
+
+/// A log that is not hosted yet.
+#[derive(Debug)]
+pub(super) struct NewLog {
+    pub(super) directory: Arc<LogDirectory>,
+    pub(super) topic_id: Uuid,
+    pub(super) log: Log,
+}
+
+#[derive(Debug)]
+pub(super) enum Outcome {
+    Created(Box<NewLog>),
+    /// The directory failed before the creation began, so another one can take the replica.
+    Skipped,
+    /// The replica was deleted, or its creation failed.
+    Absent,
+}
+
+impl Change {
+    pub(super) fn directory(&self) -> Arc<LogDirectory> {
+        match self {
+            Self::Create(creation) => Arc::clone(&creation.directory),
+            Self::Delete { partition, .. } => partition.directory(),
+            Self::Discard(new) => Arc::clone(&new.directory),
+        }
+    }
+
+    /// Whether it may wait for a second disk or a long roll, which must not delay the rest of its directory.
+    pub(super) fn needs_own_queue(&self) -> bool {
+        matches!(self, Self::Delete { partition, is_moving } if *is_moving || partition.is_write_blocked())
+    }
+}
+
+impl ReplicaManager {
+    /// Makes a change. A deletion is durable once the directories that it adds to `renamed` are synced.
+    pub(super) fn execute(
+        &self,
+        name: &TopicPartition,
+        change: Change,
+        renamed: &mut Vec<Arc<LogDirectory>>,
+        now: TimestampMs,
+    ) -> Outcome {
+        let (log, directory) = match change {
+            Change::Create(creation) => return self.create_log(name, *creation, now),
+            Change::Delete { partition, .. } => {
+                renamed.extend(self.end_move(name, now));
+                (partition.close(), partition.directory())
+            }
+            Change::Discard(new) => (Some(new.log), new.directory),
+        };
+
+        directory.gave();
+        if log.is_some_and(|log| self.retire(log, &directory, name, now)) {
+            renamed.push(directory);
+        }
+        Outcome::Absent
+    }
+
+    fn create_log(&self, name: &TopicPartition, creation: Creation, now: TimestampMs) -> Outcome {
+        let Creation { directory, topic_id, config, restored } = creation;
+        if directory.is_offline() {
+            directory.gave();
+            return Outcome::Skipped;
+        }
+
+        if self.forget_older(&directory, name) {
+            match partition_dir::create(&directory, name, topic_id, config, restored, now) {
+                Ok(log) => return Outcome::Created(Box::new(NewLog { directory, topic_id, log })),
+                Err(error) => {
+                    if error.is_no_space() {
+                        self.shortage.note();
+                    }
+                    directory.judge(name, &error);
+                }
+            }
+        }
+
+        directory.gave();
+        Outcome::Absent
+    }
+}

@@ -1,0 +1,91 @@
+//! Creations and deletions of replicas that wait for a disk or a locked log.
+
+use std::time::Duration;
+
+use super::*;
+
+/// Runs `apply` beside a fast disk watchdog.
+fn watched(fixture: &mut Fixture, apply: impl FnOnce(&mut Fixture) + Send) {
+    let partitions = Arc::clone(&fixture.partitions);
+    std::thread::scope(|scope| {
+        let applying = scope.spawn(|| apply(fixture));
+        while !applying.is_finished() {
+            partitions.check_deferred();
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    });
+}
+
+fn until_hosted(fixture: &Fixture, index: i32) -> Arc<Partition> {
+    let poll = |_| {
+        std::thread::sleep(Duration::from_millis(5));
+        fixture.partitions.create_missing(&fixture.image, clock::now());
+        fixture.partitions.find("t", index)
+    };
+    (0..6_000).find_map(poll).unwrap()
+}
+
+#[test]
+fn deleting_a_locked_log_ends_its_leadership_and_does_not_pause_the_metadata() {
+    let mut fixture = Fixture::new(2, &[]);
+    let partition = fixture.create(0);
+    let (replicas, isr) = (Some(vec![2]), Some(vec![2]));
+
+    partition.with_log(|_| {
+        let reassigned = PartitionChangeRecord { leader: 2, replicas, isr, ..Default::default() };
+        watched(&mut fixture, |it| it.change(reassigned));
+        assert!(fixture.partitions.find("t", 0).is_none() && partition.check_leader(-1).is_err());
+        append(&fixture.create(1), 1).unwrap();
+    });
+
+    fixture.partitions.close(1, 1, clock::now());
+    assert!(!fixture.dir.path().join("d0/t-0").exists());
+}
+
+#[test]
+fn no_directory_recreates_a_replica_before_its_deletion_has_finished() {
+    let mut fixture = Fixture::new(2, &[]);
+    let partition = fixture.create(0);
+    append(&partition, 3).unwrap();
+    fixture.directories[0].set_cordoned(true);
+
+    partition.with_log(|_| {
+        watched(&mut fixture, Fixture::recreate);
+        assert!(fixture.partitions.find("t", 0).is_none());
+        assert!(!fixture.dir.path().join("d1/t-0").exists());
+    });
+
+    assert_eq!(until_hosted(&fixture, 0).log_end_offset(), Offset::ZERO);
+    assert!(fixture.dir.path().join("d1/t-0").exists());
+}
+
+/// Applies `newer` metadata while the creation of partition 0 is blocked, and returns that partition.
+fn overtaken_creation(newer: impl FnOnce(&mut Fixture)) -> Arc<Partition> {
+    let assign = |leader| {
+        let (replicas, isr) = (Some(vec![leader]), Some(vec![leader]));
+        PartitionChangeRecord { leader, replicas, isr, ..Default::default() }
+    };
+    // The creation must remove an earlier replica from the checkpoints, which takes a sync.
+    let mut fixture = Fixture::new(1, &[]);
+    append(&fixture.create(0), 3).unwrap();
+    fixture.partitions.checkpoint_all().unwrap();
+    fixture.change(assign(2));
+
+    fixture.disks[0].clone().while_syncs_wait(|| {
+        watched(&mut fixture, |it| it.change(assign(NODE)));
+        newer(&mut fixture);
+        assert!(fixture.partitions.find("t", 0).is_none());
+    });
+
+    let partition = until_hosted(&fixture, 0);
+    let stored = PartitionMetadata::read(&StdDisk, &fixture.dir.path().join("d0/t-0")).unwrap().unwrap();
+    assert_eq!(stored.topic_id, partition.topic_id().to_string());
+    assert_eq!(fixture.directories[0].hosted(), 1);
+    partition
+}
+
+#[test]
+fn a_delayed_replica_starts_with_the_newest_metadata() {
+    assert_eq!(overtaken_creation(|it| it.elect(-1)).leadership().leader, -1);
+    assert_ne!(overtaken_creation(Fixture::recreate).topic_id(), TOPIC);
+}

@@ -64,7 +64,7 @@ pub(crate) enum Output {
     Bounds([ListOffsetsRequest; 2]),
     /// Run this, and call [`FetchLoop::worked`].
     Work(LogWork),
-    /// Start this on another thread, and go on. Call [`FetchLoop::worked`] before the first turn after its end.
+    /// Start this on another thread, and go on. Once it has ended, call [`FetchLoop::worked`] before a turn.
     Background(LogWork),
     /// Wait for an order, for the end of background work, or for the deadline.
     Wait,

@@ -155,7 +155,7 @@ async fn serve(
     // Stops the tasks if the start fails below.
     let failing = stopping.clone().drop_guard();
     if let Some(http) = http {
-        tasks.spawn(admin::serve(http, Arc::clone(&begun), stopping.clone()));
+        tasks.spawn_on(admin::serve(http, Arc::clone(&begun), stopping.clone()), control.acceptor());
     }
     if let Some(admin) = admin {
         tasks.spawn_on(questions.clone().serve(admin, stopping.clone()), &control.handle());
@@ -201,7 +201,8 @@ async fn serve(
     node.spawn_members(settings);
     node.broker.catch_up().await;
     // Listen before the broker is unfenced: other brokers send clients here as soon as it is.
-    let listeners = listeners.into_iter().map(Reserved::listen).collect::<Result<_, _>>()?;
+    let listen = |reserved: Reserved| reserved.listen_on(node.control.acceptor());
+    let listeners = listeners.into_iter().map(listen).collect::<Result<_, _>>()?;
     node.broker.lifecycle.serve().await;
     node.broker.catch_up().await;
     if let Err(error) = node.broker.backup.restore_cluster().await {
@@ -550,7 +551,7 @@ impl Node {
         for listener in listeners {
             let (broker, connections) = (Arc::clone(&self.broker), self.connections.clone());
             let policy = broker.access.policy(listener.name());
-            self.tasks.spawn(listener.serve(broker, policy, connections));
+            self.tasks.spawn_on(listener.serve(broker, policy, connections), self.control.acceptor());
         }
     }
 }

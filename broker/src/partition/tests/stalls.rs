@@ -19,7 +19,8 @@ fn produce(partition: &Arc<Partition>, sequence: i32, mode: AppendMode) -> Resul
 
 #[test]
 fn readers_do_not_wait_for_a_locked_log() {
-    let partition = Fixture::new(1, &[]).create(0);
+    let mut fixture = Fixture::new(1, &[]);
+    let partition = fixture.create(0);
     let size = append(&partition, 3).unwrap().size;
 
     partition.with_log(|_| {
@@ -77,7 +78,8 @@ fn a_blocked_leader_steps_down_at_once_and_applies_its_metadata_later() {
 #[test]
 fn the_batches_behind_a_rejected_one_wait_for_its_retry() {
     for error in [ProduceError::Stalled, ProduceError::TimedOut] {
-        let partition = Fixture::new(1, &[]).create(0);
+        let mut fixture = Fixture::new(1, &[]);
+        let partition = fixture.create(0);
         partition.reject(&idempotent_batch(0), error, clock::now());
 
         let offset =

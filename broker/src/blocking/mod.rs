@@ -19,9 +19,11 @@ use self::write_slots::WriteSlots;
 mod write_slots;
 
 /// Reads of records that may not be in the page cache.
-static DISK_READS: DevicePermits = DevicePermits::new();
+static DISK_READS: DevicePermits = DevicePermits::new(8);
 /// Reads for followers. Producers wait for followers, so these do not queue behind consumers' reads.
-static FOLLOWERS_READS: DevicePermits = DevicePermits::new();
+static FOLLOWERS_READS: DevicePermits = DevicePermits::new(8);
+/// Reads from a file system that cannot tell what is cached. Most are cached, and include those of followers.
+static UNPROBED_READS: DevicePermits = DevicePermits::new(64);
 /// The worker threads that are in [`short_write`].
 static WRITING_WORKERS: WriteSlots = WriteSlots::new(Duration::from_millis(50));
 /// Large produce requests that are being sorted by partition. They get a quarter of the cores.
@@ -36,15 +38,18 @@ static PUSHED_METRICS: Semaphore = Semaphore::const_new(1);
 static SPOOL_IO: Semaphore = Semaphore::const_new(2);
 
 /// A separate limit for each device, so that reads from a stalled disk delay no other disk.
-struct DevicePermits(Mutex<BTreeMap<u64, Arc<Semaphore>>>);
+struct DevicePermits {
+    limit: usize,
+    devices: Mutex<BTreeMap<u64, Arc<Semaphore>>>,
+}
 
 impl DevicePermits {
-    const fn new() -> Self {
-        Self(Mutex::new(BTreeMap::new()))
+    const fn new(limit: usize) -> Self {
+        Self { limit, devices: Mutex::new(BTreeMap::new()) }
     }
 
     fn of(&self, device: u64) -> Arc<Semaphore> {
-        Arc::clone(self.0.lock().entry(device).or_insert_with(|| Arc::new(Semaphore::new(8))))
+        Arc::clone(self.devices.lock().entry(device).or_insert_with(|| Arc::new(Semaphore::new(self.limit))))
     }
 }
 
@@ -103,6 +108,17 @@ pub async fn followers_read<R: Send + 'static>(
     read: impl FnOnce() -> io::Result<R> + Send + 'static,
 ) -> io::Result<R> {
     run(&FOLLOWERS_READS.of(device), read).await?
+}
+
+/// Runs a read that is probably cached. It does not wait for the reads that are known to need the disk.
+///
+/// # Errors
+/// As [`disk_read`].
+pub async fn unprobed_read<R: Send + 'static>(
+    device: u64,
+    read: impl FnOnce() -> io::Result<R> + Send + 'static,
+) -> io::Result<R> {
+    run(&UNPROBED_READS.of(device), read).await?
 }
 
 /// Runs work on a large request that needs no disk.

@@ -1,4 +1,4 @@
-//! Divides the buffers of one of `log.cleaner.threads` among its peers, of which each disk has one.
+//! Divides the dedupe buffer of one of `log.cleaner.threads` among its peers, of which each disk has one.
 //!
 //! Half is divided evenly, so that no disk waits for memory. The other half goes to the cleaning that asks
 //! first, so that a large log does not need many more passes on a broker with many disks.
@@ -25,8 +25,7 @@ impl SharedMemory {
         let is_first = self.0.lock().insert(group);
         let part = |bytes: usize| bytes / 2 / disks + if is_first { bytes.div_ceil(2) } else { 0 };
 
-        let (dedupe_bytes, io_bytes) = (part(total.dedupe_bytes), part(total.io_bytes));
-        let result = clean(&Buffers { dedupe_bytes, io_bytes, ..*total });
+        let result = clean(&Buffers { dedupe_bytes: part(total.dedupe_bytes), ..*total });
 
         if is_first {
             self.0.lock().remove(&group);

@@ -108,6 +108,8 @@ impl ResponseWriter {
             }
 
             region.len = left.min(room);
+            // Counted while it waits for the disk too, or all who wait there would choose large pieces.
+            let _loading = self.budget.unsent(region.len);
             self.gather(load(&region, left.min(CHUNK)).await?);
             self.copied += region.len;
             region.position += region.len as u64;
@@ -201,16 +203,18 @@ impl ResponseWriter {
 /// Reads a piece of a region. If that waits for the disk, it brings `ahead` bytes into the page cache.
 async fn load(region: &FileRegion, ahead: usize) -> io::Result<Bytes> {
     let mut bytes = BytesMut::zeroed(region.len);
-    let ahead = match read_cached(&region.file, &mut bytes, region.position) {
-        Ok(read) if read == region.len => return Ok(bytes.freeze()),
-        // The file system cannot tell what is cached, so the next piece goes to the blocking pool anyway.
-        Err(Errno::OPNOTSUPP) => 0,
-        _ => ahead,
-    };
+    let cached = read_cached(&region.file, &mut bytes, region.position);
+    if cached == Ok(region.len) {
+        return Ok(bytes.freeze());
+    }
     drop(bytes);
 
     let region = region.clone();
     let (device, from) = (device(&region.file), region.position);
+    if cached == Err(Errno::OPNOTSUPP) {
+        return blocking::unprobed_read(device, move || region.read()).await;
+    }
+
     let read = move || {
         let bytes = region.read()?;
         if ahead > region.len {
@@ -236,12 +240,22 @@ fn is_on_tmpfs(file: &std::fs::File) -> bool {
 
 /// Brings `from..to` into the page cache, unless probes find it there.
 async fn warm(file: &Arc<std::fs::File>, from: u64, to: u64) -> io::Result<()> {
-    let mut probes = (from..to).step_by(PROBE).chain(Some(to.saturating_sub(1)));
-    if is_on_tmpfs(file) || probes.all(|position| read_cached(file, &mut [0], position).is_ok()) {
+    if is_on_tmpfs(file) {
         return Ok(());
     }
-    let file = Arc::clone(file);
-    blocking::disk_read(device(&file), move || blocking::touch(&file, from, to)).await
+
+    let mut probes = (from..to).step_by(PROBE).chain(Some(to.saturating_sub(1)));
+    let Some(miss) = probes.find_map(|position| read_cached(file, &mut [0], position).err()) else {
+        return Ok(());
+    };
+
+    let (device, file) = (device(file), Arc::clone(file));
+    let read = move || blocking::touch(&file, from, to);
+    if miss == Errno::OPNOTSUPP {
+        blocking::unprobed_read(device, read).await
+    } else {
+        blocking::disk_read(device, read).await
+    }
 }
 
 /// The file's device number, or 0 if that is unknown. `fstat` could wait for a network file system.

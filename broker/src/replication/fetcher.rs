@@ -101,6 +101,8 @@ pub struct Command {
     pub leader_epoch: i32,
     /// Where the log ended when the leader was asked.
     pub fetch_offset: Offset,
+    /// The epoch of its last record then.
+    pub last_epoch: LeaderEpoch,
     /// What.
     pub action: Action,
 }
@@ -301,7 +303,14 @@ impl Fetcher {
         }
         progress.state = FetchState::Busy;
         let Followed { name, leader_epoch } = progress.followed.clone();
-        Some(Command { key, name, leader_epoch, fetch_offset: progress.position.offset, action })
+        Some(Command {
+            key,
+            name,
+            leader_epoch,
+            fetch_offset: progress.position.offset,
+            last_epoch: progress.position.last_epoch,
+            action,
+        })
     }
 
     /// The answers to questions for bounds.
@@ -329,6 +338,7 @@ impl Fetcher {
                         name,
                         leader_epoch,
                         fetch_offset: progress.position.offset,
+                        last_epoch: progress.position.last_epoch,
                         action,
                     });
                 }

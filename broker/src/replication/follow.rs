@@ -131,7 +131,7 @@ fn act(
     command: &Command,
     now: TimestampMs,
 ) -> Result<(), FollowError> {
-    let epoch = command.leader_epoch;
+    let (epoch, asked) = (command.leader_epoch, (command.fetch_offset, command.last_epoch));
     match &command.action {
         Action::Append { from, records, leader } => {
             let append = |from| partition.append_as_follower(epoch, from, records.clone(), *leader, now);
@@ -144,19 +144,19 @@ fn act(
                 other => other,
             }
         }
-        // Another fetcher has taken over while this one waited for its disk. The leader may count those
-        // records.
-        _ if partition.log_end_offset() != command.fetch_offset => {
-            Err(FollowError::Moved { asked: command.fetch_offset, end: partition.log_end_offset() })
-        }
         Action::Truncate { epoch: known, end } => {
-            partition.truncate_to_leader(epoch, (*known, *end), now).map(drop)
+            partition.truncate_if_at(asked, || partition.truncate_to_leader(epoch, (*known, *end), now))
+        }
+        Action::Bootstrap if partition.log_end_offset() != command.fetch_offset => {
+            Err(FollowError::Moved { asked: command.fetch_offset, end: partition.log_end_offset() })
         }
         Action::Bootstrap => {
             partition.request_bootstrap();
             Ok(())
         }
-        Action::Fit { start, end } => partition.fit_into_leader(epoch, *start, *end, now).map(drop),
+        Action::Fit { start, end } => {
+            partition.truncate_if_at(asked, || partition.fit_into_leader(epoch, *start, *end, now))
+        }
     }
 }
 

@@ -130,7 +130,7 @@ fn in_background(steps: &FetchLoop, work: LogWork) -> impl Future<Output = Optio
     async move {
         // The permit bounds the threads of all fetchers that wait for one disk.
         let permit = match directory {
-            Some(directory) => directory.write_permit(WriteKind::Slow, || false).await,
+            Some(directory) => directory.write_permit(WriteKind::SlowReplication, || false).await,
             None => None,
         };
         blocking::holding(permit, move || work.run(&partitions, clock::now())).await.ok()

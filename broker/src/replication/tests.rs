@@ -308,9 +308,9 @@ async fn an_append_that_too_few_have_is_refused_or_waits() {
 #[test]
 fn a_follower_whose_log_has_moved_goes_on_where_it_ends() {
     let follower = Node::new(2, "1000000");
-    let run = |from: i64, action| {
+    let run = |from: i64, last_epoch, action| {
         let (key, name) = (FollowedKey { topic_id: TOPIC, partition: 0 }, TopicPartition::new("t", 0));
-        let command = Command { key, name, leader_epoch: 0, fetch_offset: Offset(from), action };
+        let command = Command { key, name, leader_epoch: 0, fetch_offset: Offset(from), last_epoch, action };
         let (_, position) = carry_out(&follower.partitions, vec![command], clock::now()).remove(0);
         position.map(|position| position.offset)
     };
@@ -318,12 +318,24 @@ fn a_follower_whose_log_has_moved_goes_on_where_it_ends() {
         let mut batch = BatchBuilder::new(from);
         (0..records).for_each(|_| batch.push(Record::default()));
         let leader = LeaderBounds { high_watermark: Offset(0), log_start: Offset(0) };
-        run(from, Action::Append { from: Offset(from), records: batch.build(), leader })
+        run(
+            from,
+            ottla_log::LeaderEpoch::NONE,
+            Action::Append { from: Offset(from), records: batch.build(), leader },
+        )
     };
     assert_eq!(append(0, 2), Some(Offset(2)));
     assert_eq!(append(5, 1), Some(Offset(2)), "not from where it was before");
     assert_eq!(append(2, 1), Some(Offset(3)));
-    let truncate = |from| run(from, Action::Fit { start: Offset(0), end: Offset(0) });
-    assert_eq!(truncate(2), Some(Offset(3)), "a former fetcher's truncation");
-    assert_eq!(truncate(3), Some(Offset(0)));
+
+    let current =
+        follower.partitions.find("t", 0).unwrap().follower_position(clock::now()).unwrap().last_epoch;
+    let truncate = |from, epoch| run(from, epoch, Action::Fit { start: Offset(0), end: Offset(0) });
+    assert_eq!(truncate(2, current), Some(Offset(3)), "a former fetcher's truncation");
+    assert_eq!(
+        truncate(3, ottla_log::LeaderEpoch(7)),
+        Some(Offset(3)),
+        "other records have the same offsets"
+    );
+    assert_eq!(truncate(3, current), Some(Offset(0)));
 }

@@ -23,6 +23,8 @@ pub enum WriteKind {
     Large,
     /// Waits for the disk, as a roll does.
     Slow,
+    /// The same on a follower.
+    SlowReplication,
 }
 
 #[derive(Debug)]
@@ -31,6 +33,7 @@ pub(super) struct WriteQueue {
     compressed: Arc<Semaphore>,
     large: Arc<Semaphore>,
     slow: Arc<Semaphore>,
+    slow_replication: Arc<Semaphore>,
 }
 
 impl Default for WriteQueue {
@@ -41,6 +44,7 @@ impl Default for WriteQueue {
             compressed: Arc::new(Semaphore::new(cores.clamp(2, 16))),
             large: Arc::new(Semaphore::new(cores.div_ceil(4).min(4))),
             slow: Arc::new(Semaphore::new(SLOW_WRITES)),
+            slow_replication: Arc::new(Semaphore::new(SLOW_WRITES)),
         }
     }
 }
@@ -62,6 +66,7 @@ impl LogDirectory {
             WriteKind::Compressed => &self.write_queue.compressed,
             WriteKind::Large => &self.write_queue.large,
             WriteKind::Slow => &self.write_queue.slow,
+            WriteKind::SlowReplication => &self.write_queue.slow_replication,
         };
         acquire_unless(permits, gives_up).await
     }

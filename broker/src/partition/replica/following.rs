@@ -140,7 +140,7 @@ impl Partition {
                 return Err(FollowError::Moved { asked: from, end });
             }
 
-            self.write_fetched(log, records, now)?;
+            self.slow_writes.track(!is_quick, || self.write_fetched(log, records, now))?;
             due = !leadership.flushed && log.should_flush(now);
         }
 
@@ -180,6 +180,27 @@ impl Partition {
     pub(crate) fn while_locked(&self, work: impl FnOnce()) {
         let _locked = self.log.write();
         work();
+    }
+
+    /// Runs `truncate` if the log still ends at the offset and epoch about which the leader was asked.
+    /// Otherwise another fetcher has taken over meanwhile, and the leader may count the records it appended.
+    ///
+    /// # Errors
+    /// [`FollowError::Moved`] in that case, or the error of `truncate`.
+    pub fn truncate_if_at(
+        &self,
+        (asked, last_epoch): (Offset, LeaderEpoch),
+        truncate: impl FnOnce() -> Result<Offset, FollowError>,
+    ) -> Result<(), FollowError> {
+        // The other fetcher cannot append to a diverged log before it has come through here.
+        let _exclusive = self.truncating.lock();
+
+        match self.inspect(|log| position(log, log.end_offset())) {
+            Some(now) if (now.offset, now.last_epoch) != (asked, last_epoch) => {
+                Err(FollowError::Moved { asked, end: now.offset })
+            }
+            _ => truncate().map(drop),
+        }
     }
 
     /// Cuts the log back to what the leader can have, too. `epoch` is the largest epoch that the leader knows
@@ -289,7 +310,10 @@ impl Partition {
         let mut guard = self.log.write();
         let leadership = self.leadership();
         let log = self.followed(&mut guard, &leadership, leader_epoch)?;
-        let truncated = self.pending_truncation.make(|| work(log)).inspect_err(|error| self.judge(error));
+        let truncated = self
+            .pending_truncation
+            .make(|| self.slow_writes.track(true, || work(log)))
+            .inspect_err(|error| self.judge(error));
 
         // A failed truncation may have removed records too.
         self.pending_truncation.reached(log.end_offset());

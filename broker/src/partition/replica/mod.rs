@@ -96,6 +96,8 @@ pub struct Partition {
     failed_reads: AtomicU64,
     traffic: traffic::LeaderTraffic,
     slow_writes: SlowWrites,
+    /// Held from a fetcher's check of the log's end until its truncation ends.
+    truncating: Mutex<()>,
     pending_update: Mutex<Option<Box<PendingUpdate>>>,
 }
 
@@ -122,6 +124,7 @@ impl Partition {
             context,
             recovered_end: log.end_offset(),
             slow_writes: SlowWrites::default(),
+            truncating: Mutex::default(),
             pending_update: Mutex::default(),
             log: StoredLog::new(log, directory),
             commits: Commits::new(bounds.high_watermark(), leadership_state.epochs_led()),

@@ -27,17 +27,17 @@ impl Default for SlowWrites {
 }
 
 impl SlowWrites {
-    /// Runs an append under the log's lock. `is_slow` says that it syncs or scans files.
-    pub(super) fn track<R>(&self, is_slow: bool, append: impl FnOnce() -> R) -> R {
+    /// Runs a write under the log's lock. `is_slow` says that it syncs or scans files.
+    pub(super) fn track<R>(&self, is_slow: bool, write: impl FnOnce() -> R) -> R {
         self.is_running.store(is_slow, Ordering::Relaxed);
-        let result = append();
+        let result = write();
         self.is_running.store(false, Ordering::Relaxed);
         result
     }
 }
 
 impl Partition {
-    /// Whether its log is locked by a roll, or by a write to a paused disk.
+    /// Whether its log is locked by a roll, a truncation or a write to a paused disk.
     pub fn is_write_blocked(&self) -> bool {
         self.slow_writes.is_running.load(Ordering::Relaxed) || (self.is_paused() && self.log.is_locked())
     }

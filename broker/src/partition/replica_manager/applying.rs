@@ -184,7 +184,10 @@ impl ReplicaManager {
                 self.apply_topic(image, topic, &|_| false, false, now);
             }
         }
-        self.finish_changes(image, now);
+        if self.finish_changes(image, now) {
+            // No new image tells the controller about their directories.
+            self.moves.placements.notify_one();
+        }
     }
 
     /// Hosts a partition from now on; `state` is what the metadata says of it.
@@ -214,8 +217,8 @@ impl ReplicaManager {
         drop(hosted);
 
         partition.stop_serving();
-        let is_moving = self.moves.get(&name).is_some();
-        self.changes.push(name, Change::Delete { partition, is_moving }, now);
+        let move_target = self.moves.get(&name).map(|moving| moving.target().path().to_owned());
+        self.changes.push(name, Change::Delete { partition, move_target }, now);
     }
 }
 

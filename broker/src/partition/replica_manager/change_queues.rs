@@ -22,8 +22,8 @@ use crate::partition::{LogDirectory, STALL_TICK, TopicPartition};
 /// would not show a wait for a lock or a sync.
 const BLOCKED_TICKS: u32 = 5;
 
-/// A log directory, and the partition if it has a queue to itself.
-type QueueId = (PathBuf, Option<TopicPartition>);
+/// A log directory, and what else the changes wait for.
+type QueueId = (PathBuf, Option<PathBuf>);
 
 #[derive(Debug, Default)]
 pub(super) struct ChangeQueues {
@@ -58,7 +58,7 @@ impl ChangeQueues {
     /// Queues a change for [`ReplicaManager::run_changes`]. The name must have none pending.
     pub(super) fn push(&self, name: TopicPartition, change: Change, now: TimestampMs) {
         let directory = change.directory();
-        let id = (directory.path().to_owned(), change.needs_own_queue().then(|| name.clone()));
+        let id = (directory.path().to_owned(), change.also_waits_for());
         let empty = Queue { directory, changes: Vec::new(), is_started: false, ticks_without_progress: 0 };
 
         let mut state = self.state.lock();

@@ -1,5 +1,6 @@
 //! The file I/O that creates or deletes one replica. `change_queues` schedules it.
 
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_log::{Log, LogConfig, Offset, TimestampMs};
@@ -15,7 +16,8 @@ pub(super) enum Change {
     /// Deletes a replica that is no longer hosted.
     Delete {
         partition: Arc<Partition>,
-        is_moving: bool,
+        /// The log directory to which it is being moved.
+        move_target: Option<PathBuf>,
     },
     /// Deletes a log whose replica left the metadata while it was being created.
     Discard(Box<NewLog>),
@@ -56,9 +58,11 @@ impl Change {
         }
     }
 
-    /// Whether it may wait for a second disk or a long roll, which must not delay the rest of its directory.
-    pub(super) fn needs_own_queue(&self) -> bool {
-        matches!(self, Self::Delete { partition, is_moving } if *is_moving || partition.is_write_blocked())
+    /// The blocked log or the second disk that it waits for. That must not delay the rest of its directory.
+    pub(super) fn also_waits_for(&self) -> Option<PathBuf> {
+        let Self::Delete { partition, move_target } = self else { return None };
+        let log = || partition.directory().path().join(partition.name().to_string());
+        partition.is_write_blocked().then(log).or_else(|| move_target.clone())
     }
 }
 

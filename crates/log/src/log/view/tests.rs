@@ -21,9 +21,10 @@ fn append(log: &mut Log, batches: usize) {
 
 fn in_memory(batches: usize) -> (FaultyDisk, Log) {
     let disk = FaultyDisk::in_memory();
+    disk.create_dir_all("/logs".as_ref()).unwrap();
     let config = LogConfig { compact: true, index_interval_bytes: 500, ..LogConfig::default() };
     let mut log =
-        Log::open("/topic-0".into(), config, Arc::new(disk.clone()), Opening::default(), NOW).unwrap();
+        Log::open("/logs/topic-0".into(), config, Arc::new(disk.clone()), Opening::default(), NOW).unwrap();
     append(&mut log, batches);
     (disk, log)
 }

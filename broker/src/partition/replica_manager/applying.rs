@@ -131,7 +131,7 @@ impl ReplicaManager {
                 let (config, created) = topics.entry(name.topic.clone()).or_insert_with(resolve);
                 match outcome {
                     Outcome::Created(new) => {
-                        *created += usize::from(self.host(name, new, image, config, now))
+                        *created += usize::from(self.host(name, new, image, config, now));
                     }
                     Outcome::Absent if !is_awaited => {}
                     Outcome::Absent | Outcome::Skipped => self.create(name, image, config, now),

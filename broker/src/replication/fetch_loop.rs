@@ -116,7 +116,7 @@ impl FetchLoop {
         }
     }
 
-    /// Pauses the fetcher while `directory` is unresponsive. Otherwise its idle replicas would rejoin the
+    /// Pauses the fetcher while `directory` is stalled. Otherwise its idle replicas would rejoin the
     /// ISRs that the controller removes them from.
     pub(super) fn writing_to(self, directory: Option<Arc<LogDirectory>>) -> Self {
         Self { directory, ..self }

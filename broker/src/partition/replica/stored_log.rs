@@ -61,7 +61,7 @@ impl StoredLog {
         self.view.read().clone().ok_or(PartitionError::NotLeader)
     }
 
-    /// Runs `inspect`, which must not do I/O, while nothing is published. `None` once the partition is closed.
+    /// Runs `inspect`, which must not do I/O, with the view locked. `None` once the partition is closed.
     pub(super) fn inspect<R>(&self, inspect: impl FnOnce(&LogView) -> R) -> Option<R> {
         self.view.read().as_deref().map(inspect)
     }

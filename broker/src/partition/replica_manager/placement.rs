@@ -37,7 +37,7 @@ impl ReplicaManager {
     }
 
     /// The directory that the image names if it is online. Otherwise the emptiest one: those that are not
-    /// cordoned come first, then those that are not stalled, then those with room.
+    /// cordoned come first, then those that are not paused, then those with room.
     pub(super) fn choose_directory(&self, state: &PartitionImage) -> Option<Arc<LogDirectory>> {
         let assigned = state.directory_of(self.config.node_id);
         let online = || self.directories.iter().filter(|directory| !directory.is_offline());

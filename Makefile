@@ -1,7 +1,7 @@
 # make up         a Kubernetes cluster (kind) with the operator, a Kafka cluster and a topic (OTTLA_PROFILE=release: for measuring)
 #                 STORE=1 adds MinIO and a tiered topic, and needs micromamba
-#                 CLUSTER=name PORT=32292 creates another cluster, on that port and the next three
-# make down       removes it
+#                 CLUSTER=name PORT=32292 creates another cluster, on that port (30000 to 32764) and the next three
+# make down       removes the cluster (another one: make down CLUSTER=name), and stops an idle Docker that Ottla started
 # make run        one broker without Kubernetes, on port 9092, data in ./data
 # make check      rustfmt, clippy and the unit tests; needs only Rust and a C compiler
 # make test       the linters and the fast tier of the tests; CI runs this
@@ -20,6 +20,8 @@
 TARGET  := $(or $(CARGO_TARGET_DIR),target)
 VERSION := $(shell sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | head -1)
 MDBOOK  := $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/ottla/mdbook
+# Other tools use this name too, so only the command line can choose a cluster.
+IGNORED_CLUSTER := $(if $(filter environment,$(origin CLUSTER)),$(filter-out ottla,$(CLUSTER)))
 CLUSTER := ottla
 PORT    := 32092
 RELEASE_IMAGES := broker desk operator tools
@@ -32,6 +34,7 @@ up:
 	@kind/up.sh "$(TARGET)" $(VERSION) "$(CLUSTER)" "$(PORT)" "$(KIND_PATCHES)"
 
 down:
+	$(if $(IGNORED_CLUSTER),$(error CLUSTER=$(IGNORED_CLUSTER) is set in the environment. Name the cluster to delete: make down CLUSTER=NAME))
 	kind/down.sh "$(CLUSTER)"
 
 run:

@@ -9,10 +9,12 @@ target=$1 version=$2 name=$3 port=$4 patches=${5:-}
 refuse() { echo "make up: $*" >&2; exit 2; }
 
 check_arguments() {
-  [[ $name =~ ^[a-z0-9]([a-z0-9.-]{0,47}[a-z0-9])?$ ]] ||
+  [[ $name =~ ^[a-z0-9]([a-z0-9.-]{0,47}[a-z0-9])?$ && ! $name =~ \.[.-]|-\. ]] ||
     refuse "CLUSTER=$name is not a name for a kind cluster. Use up to 49 lower-case letters, digits and hyphens."
   [[ $port =~ ^3[0-9]{4}$ ]] && [ "$port" -le 32764 ] ||
     refuse "PORT=$port and the next three ports must be Kubernetes node ports. Choose one from 30000 to 32764."
+  [[ ${STORE:-0} == [01] ]] ||
+    refuse "STORE=$STORE is neither 0 nor 1. Use STORE=1 to add tiered storage."
   [ "${STORE:-}" != 1 ] || command -v micromamba >/dev/null ||
     refuse "STORE=1 downloads MinIO from conda-forge with micromamba, which is missing. Install it, or omit STORE=1."
 }

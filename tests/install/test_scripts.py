@@ -81,11 +81,19 @@ def test_only_a_duplicate_after_an_epoch_bump_is_tolerated():
         assert verdict.wrong(resent | change, leaders_change=True), change
 
 
-@pytest.mark.parametrize("variable", ["PORT=9092", "PORT=32765", "PORT=", "CLUSTER=My Cluster"])
+@pytest.mark.parametrize("variable", ["PORT=9092", "PORT=32765", "PORT=", "CLUSTER=My Cluster", "CLUSTER=a..b", "STORE=true"])
 def test_make_up_refuses_a_bad_variable_before_its_first_step(variable):
     done = attempt("make", "up", variable, cwd=ROOT)
 
     assert done.returncode != 0 and f"make up: {variable} " in done.stderr and "step 1" not in done.stderr
+
+
+def test_make_down_deletes_nothing_if_only_the_environment_names_a_cluster():
+    ambiguous = attempt("env", "CLUSTER=second", "make", "--dry-run", "down", cwd=ROOT)
+    named = attempt("env", "CLUSTER=second", "make", "--dry-run", "down", "CLUSTER=third", cwd=ROOT)
+
+    assert ambiguous.returncode != 0 and "down.sh" not in ambiguous.stdout
+    assert 'down.sh "third"' in named.stdout
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,6 @@
 //! runs on the control runtime, which never waits for a log directory.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -36,15 +35,14 @@ impl BarrierReader {
 
 /// Runs until the broker stops. `workers` is the runtime that serves clients.
 pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle) {
-    let (directories, timeout) =
-        (broker.partitions.directories(), broker.partitions.context().stall_timeout());
+    let directories = broker.partitions.directories();
     let mut handovers = vec![Handover::Settled; directories.len()];
     let barriers = BarrierReader::default();
 
     let watch = async {
         loop {
             tokio::time::sleep(STALL_TICK).await;
-            directories.iter().for_each(|directory| tick(directory, timeout));
+            directories.iter().for_each(|directory| tick(&broker, directory));
             if directories.iter().any(|it| it.stalls().state() >= DiskState::Slow) {
                 // If the blocked worker was the last to poll the sockets, no other does until it is woken.
                 workers.spawn(async {});
@@ -84,9 +82,10 @@ fn advance_handovers(broker: &Broker, handovers: &mut [Handover], barriers: &Bar
     }
 }
 
-fn tick(directory: &LogDirectory, timeout: Duration) {
+fn tick(broker: &Broker, directory: &LogDirectory) {
+    let timeout = broker.partitions.context().stall_timeout();
     let was_stalled = directory.is_stalled();
-    directory.stalls().tick(timeout, || sectors_written(directory.file_system().device()));
+    broker.partitions.watch_disk(directory, || sectors_written(directory.file_system().device()));
     match (was_stalled, directory.is_stalled()) {
         (false, true) => error!(
             directory = %directory.path().display(), ?timeout,

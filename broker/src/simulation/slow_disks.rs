@@ -109,7 +109,7 @@ impl SlowDisks {
             fault.pending_write.take();
         }
         let sectors_written = if is_slow { now.0.unsigned_abs() } else { 1 };
-        fault.directory.stalls().tick(partitions.context().stall_timeout(), || Some(sectors_written));
+        partitions.watch_disk(&fault.directory, || Some(sectors_written));
 
         let is_misjudged =
             (is_over && fault.directory.is_paused()) || (is_slow && fault.directory.is_stalled());

@@ -210,6 +210,11 @@ impl Partition {
         }
         self.propose(again);
         self.reconsider(role);
+
+        // A stalled leader serves fetches again once it has no successor.
+        if self.log.directory().is_stalled() {
+            self.wake_fetches();
+        }
     }
 
     /// Looks whether the high watermark may move, because time has passed, or brokers came or went.

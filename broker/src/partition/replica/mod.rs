@@ -303,6 +303,11 @@ impl Partition {
     pub fn tell_changed(&self) {
         self.tier.wake();
         self.tell_committed();
+        self.wake_fetches();
+    }
+
+    /// Has all waiting fetches read again.
+    pub(super) fn wake_fetches(&self) {
         self.waiters.tell_all(WakeUp::Changed);
     }
 

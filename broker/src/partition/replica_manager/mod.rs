@@ -130,8 +130,19 @@ impl ReplicaManager {
 
     /// Lets leaders propose ISRs without replicas that lag too long.
     pub fn shrink_isrs(&self) {
-        // This skips stalled leaders: their followers cannot read, and must stay in the ISR to take over.
+        // This skips paused leaders: their followers may be unable to read, and must stay in the ISR.
         self.context.due.take(PeriodicTask::IsrCheck).for_each(|partition| partition.shrink_isr());
+    }
+
+    /// Advances the directory's stall detector. When its disk recovers, this wakes the fetches that have
+    /// skipped it or failed on it.
+    pub fn watch_disk(&self, directory: &LogDirectory, sectors_written: impl FnOnce() -> Option<u64>) {
+        let (before, was_paused) = (directory.stalls().state(), directory.is_paused());
+        directory.stalls().tick(self.context.stall_timeout(), sectors_written);
+
+        if was_paused && directory.stalls().state() < before {
+            self.all().iter().filter(|it| it.lies_in(directory)).for_each(|it| it.wake_fetches());
+        }
     }
 
     /// Wakes up everybody who waits for partitions of fenced directories.

@@ -53,7 +53,7 @@ impl LogCleaner {
         }
     }
 
-    /// Looks at the disk's logs that are to be compacted and nobody cleans. One thread at a time.
+    /// Inspects the disk's compacted logs that are not being cleaned. One thread at a time.
     fn take_filthiest(&self, disk: &Disk, now: TimestampMs) -> Option<Taken> {
         let _choosing = disk.choosing.lock();
         let mut look = LastLook::new(now);

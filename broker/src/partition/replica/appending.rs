@@ -37,7 +37,7 @@ pub enum AppendMode {
 /// What was found out about a batch's transaction.
 #[derive(Debug, Clone, Copy)]
 pub enum Verification {
-    /// It has none, or nobody is asked.
+    /// The batch is not transactional, or verification is disabled.
     Skipped,
     /// The coordinator has confirmed it under this guard. Without a guard it was open in the partition.
     Passed(Option<Guard>),

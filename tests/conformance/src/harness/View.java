@@ -418,26 +418,26 @@ public final class View {
                                                                                                 .SUCCESS))
                                                         .toList();
                                     }
-                                    case "deleteAcls" -> {
-                                        try (Admin admin = admin()) {
-                                            admin.deleteAcls((List<AclBindingFilter>) a[1])
-                                                    .all()
-                                                    .get();
-                                        }
-                                        yield ((List<?>) a[1])
-                                                .stream()
-                                                        .map(
-                                                                x ->
-                                                                        CompletableFuture
-                                                                                .completedFuture(
-                                                                                        new AclDeleteResult(
-                                                                                                List
-                                                                                                        .of())))
-                                                        .toList();
-                                    }
+                                    case "deleteAcls" -> deleteAcls((List<AclBindingFilter>) a[1]);
                                     default -> UNKNOWN;
                                 });
         return Option.apply(Plugin.wrapInstance(authorizer, null, "authorizer.class.name"));
+    }
+
+    /** Returns the deleted bindings, because tests wait until the brokers have dropped each. */
+    private List<CompletableFuture<AclDeleteResult>> deleteAcls(List<AclBindingFilter> filters)
+            throws Exception {
+        List<CompletableFuture<AclDeleteResult>> results = new ArrayList<>();
+        try (Admin admin = admin()) {
+            for (AclBindingFilter filter : filters) {
+                var deleted =
+                        admin.deleteAcls(List.of(filter)).all().get().stream()
+                                .map(AclDeleteResult.AclBindingDeleteResult::new)
+                                .toList();
+                results.add(CompletableFuture.completedFuture(new AclDeleteResult(deleted)));
+            }
+        }
+        return results;
     }
 
     private Admin admin() {

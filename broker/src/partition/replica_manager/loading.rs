@@ -172,7 +172,11 @@ fn jobs(
             let Some((place, noted, copy)) = place else {
                 error!(partition = %name, "partition is offline because its log directory is offline (see \
                      docs/operations/disks.md#recover-from-a-failed-disk)");
-                found.iter_mut().for_each(|found| found.leave(&name));
+                // Otherwise its disk was replaced. The copy of an unfinished move then becomes a stray, or it
+                // would keep the replica from being created after another one is elected.
+                if directories.iter().any(|directory| directory.is_offline()) {
+                    found.iter_mut().for_each(|found| found.leave(&name));
+                }
                 continue;
             };
             place.will_open();

@@ -619,6 +619,26 @@ fn after_a_move_back_that_the_controller_has_not_heard_of_nothing_is_made_anew()
 }
 
 #[test]
+fn a_replica_whose_disk_was_replaced_during_a_move_is_created_once_another_leads() {
+    let mut fixture = Fixture::new(&[]);
+    assert!(fixture.append());
+    fixture.move_to(1).unwrap();
+    fixture.partitions.close(1, 1, NOW);
+
+    fs::remove_dir_all(format!("{}/t-0", fixture.path(0))).unwrap();
+    let mut change = PartitionChangeRecord { topic_id: TOPIC, partition_id: 0, ..Default::default() };
+    change.replicas = Some(vec![NODE, 2]);
+    change.directories = Some(vec![id(8), id(9)]);
+    fixture.image.apply(&change.into()).unwrap();
+    fixture.reload();
+    assert!(fixture.partitions.get(&name()).is_none(), "an empty log must not count as in sync");
+
+    fixture.apply(PartitionChangeRecord { leader: 2, isr: Some(vec![2]), ..Default::default() });
+    assert!(fixture.partitions.get(&name()).is_some());
+    assert!(fixture.names(1).iter().any(|it| it.ends_with("-stray")), "the copy is kept");
+}
+
+#[test]
 fn where_two_logs_have_the_name_the_metadata_decides() {
     let mut fixture = Fixture::new(&[]);
     fixture.append();

@@ -3,6 +3,7 @@
 import contextlib
 import re
 import select
+import socket
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -439,6 +440,46 @@ def test_a_former_leader_acknowledges_nothing_before_its_metadata_catches_up(tmp
     errors = [it.result()[0] for it in writes]
     assert set(errors) <= {NOT_LEADER_OR_FOLLOWER, STORAGE_ERROR}, f"the new leader has none of these records: {errors}"
     cluster.until("it rejoins", lambda: 11 in cluster.describe("t", 12)[0].isr, 60)
+
+
+@pytest.mark.full
+def test_a_broker_that_is_stopped_during_a_stall_acknowledges_no_late_write(tmp_path, disk):
+    # With the default stall timeout, the shutdown moves the leadership before any stall report.
+    members = [Member(1, Ottla, CONTROLLER), *(Member(id, Ottla, BROKER) for id in (11, 12, 13))]
+    cluster = Cluster(tmp_path, members, disks={11: disk.path / "data"}).start()
+    create(cluster, "t", [[11, 12, 13]])
+    former = cluster.nodes[11]
+    assert produce(former, "t", [0]) == [0]
+
+    with connect(former) as connection, ThreadPoolExecutor() as pool:
+        with disk.stalled():
+            response = send(connection, *produce_request("t", [0], acks=1))
+            until_stalled(cluster, former, disk)
+            stopped = pool.submit(former.stop)
+            cluster.until("the new leader", lambda: cluster.describe("t", 12)[0].leader in (12, 13), 30)
+            cluster.until("the metadata timeout", lambda: "to reflect this broker's shutdown" in former.log.read_text(), 30)
+
+        is_closed = not connection.recv(1, socket.MSG_PEEK)
+        assert is_closed or produce_errors(response()) != [0], "the new leader does not have this record"
+        assert stopped.result() == 0
+
+
+@pytest.mark.full
+def test_consumers_leave_a_stalled_node_that_was_the_active_controller(tmp_path, disk):
+    cluster = Cluster(tmp_path, [Member(id, Ottla) for id in (1, 2, 3)], SHORT_LAG, disks={1: disk.path / "data"}).start()
+    while (active := cluster.active_controller()) != 1:
+        cluster.stop(active)
+        cluster.restart(active)
+    create(cluster, "t", [[1, 2, 3]] * 2)
+    former = cluster.nodes[1]
+    assert produce(former, "t", [0]) == [0]
+
+    with connect(former) as connection, disk.stalled():
+        send(connection, *produce_request("t", [0]))
+        cluster.until("the new leader", lambda: cluster.describe("t", 2)[1].leader in (2, 3), 40)
+        cluster.until("a fetch error", lambda: fetch(former, "t", [1])[0]["error_code"] == STORAGE_ERROR, 15)
+
+    cluster.until_whole("t", 60)
 
 
 @pytest.mark.full

@@ -8,8 +8,10 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tracing::{error, info};
 
+use super::successor_check::SuccessorCheck;
 use crate::broker::Broker;
 use crate::partition::{DiskState, Handover, HandoverProgress, LogDirectory, MetadataBarrier, STALL_TICK};
+use crate::replication::Connections;
 use crate::transaction_rpc::FreshMetadata;
 
 /// Reads barriers on request, so that no tick waits for the controller.
@@ -38,10 +40,11 @@ impl BarrierReader {
 }
 
 /// Runs until the broker stops. `workers` is the runtime that serves clients.
-pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle) {
+pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle, replicas: Connections) {
     let directories = broker.partitions.directories();
     let mut handovers = vec![Handover::Settled; directories.len()];
     let barriers = BarrierReader::default();
+    let successors = SuccessorCheck::new(replicas);
 
     let watch = async {
         loop {
@@ -55,7 +58,9 @@ pub(super) async fn watch_disks(broker: Arc<Broker>, workers: Handle) {
             broker.partitions.check_deferred();
         }
     };
-    broker.resources.stopping.run_until_cancelled(futures::future::join(watch, barriers.run(&broker))).await;
+
+    let all = futures::future::join3(watch, barriers.run(&broker), successors.run(&broker.partitions));
+    broker.resources.stopping.run_until_cancelled(all).await;
 }
 
 /// Reports the stalled directories, and releases the acknowledgments of those whose handover has settled.

@@ -9,6 +9,7 @@ mod monitor;
 mod shared_server;
 mod start;
 mod stop;
+mod successor_check;
 
 pub use controller_node::{ControllerNode, start_controller};
 pub use shared_server::StartError;

@@ -519,7 +519,11 @@ impl Node {
         let broker = &self.broker;
         self.tasks.spawn(monitor::follow_metadata(Arc::clone(broker)));
         self.tasks.spawn(monitor::follow_placements(Arc::clone(broker)));
-        self.tasks.spawn_on(watch_disks(Arc::clone(broker), Handle::current()), &self.control.handle());
+
+        let replicas = to_brokers(&broker.config, &broker.controller, "successors");
+        let watchdog = watch_disks(Arc::clone(broker), Handle::current(), replicas);
+        self.tasks.spawn_on(watchdog, &self.control.handle());
+
         let (health, failed) = (monitor::watch_health(Arc::clone(broker), failures), self.failed.clone());
         let stopping = broker.resources.stopping.clone();
         self.tasks.spawn(async move {

@@ -28,6 +28,8 @@ impl Node {
         self.broker.ready.store(false, Ordering::Release);
         // The broker serves clients until others lead its partitions. Clients are then told who does.
         self.broker.lifecycle.leave(self.broker.config.stop_patience, &self.failed).await;
+        self.broker.partitions.directories().iter().for_each(|directory| directory.resign());
+
         // Once the metadata in effect says so, this broker leads nothing. Requests that wait for replicas are
         // answered then, so that they do not keep their connections open.
         let id = self.broker.node_id;

@@ -5,6 +5,7 @@ mod due;
 mod fetch_sessions;
 mod group_commit;
 mod stalls;
+mod successors;
 mod transactions;
 mod truncation;
 

@@ -1,8 +1,8 @@
 //! Confirms that a coordinator still leads its partition before it responds without writing a record.
 //!
 //! A broker that is partitioned from the controller does not learn that it was replaced. Its writes are never
-//! replicated, but its reads would be stale. A new leader comes from the ISR, so there is none yet if every
-//! ISR member reports no later leader epoch. If a member does not respond, a linearizable read from the
+//! replicated, but its reads would be stale. A new leader comes from the ISR or the ELR, so there is none yet
+//! if no member of either knows a later leader epoch. If one does not respond, a linearizable read from the
 //! metadata quorum proves the same. See `docs/decisions/0026`.
 
 use std::collections::{BTreeMap, HashSet};
@@ -51,7 +51,7 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
     /// This broker no longer leads, or neither the in-sync replicas nor the quorum confirm that in time.
     pub(crate) async fn confirm(&self, log: Option<Arc<PartitionLog>>) -> Result<(), ErrorCode> {
         let log = log.ok_or(ErrorCode::NotCoordinator)?;
-        let all = join_all(log.partition.possible_successors().into_iter().map(|id| self.hear(&log, id)));
+        let all = join_all(log.partition.electable_replicas().into_iter().map(|id| self.hear(&log, id)));
         let are_heard = tokio::select! {
             biased;
             heard = timeout(CHECK_TIMEOUT, all) => heard.is_ok(),
@@ -92,7 +92,7 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
             }
         };
         let leaves = async {
-            while partition.possible_successors().contains(&replica) {
+            while partition.electable_replicas().contains(&replica) {
                 sleep(PAUSE).await;
             }
         };

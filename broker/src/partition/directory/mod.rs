@@ -68,6 +68,7 @@ pub struct LogDirectory {
     stalls: Arc<StallDetector>,
     is_handover_pending: AtomicBool,
     is_handover_confirmed: AtomicBool,
+    has_resigned: AtomicBool,
 }
 
 /// The opening of the logs in a directory when the node starts.
@@ -133,6 +134,7 @@ impl LogDirectory {
             stalls,
             is_handover_pending: AtomicBool::new(false),
             is_handover_confirmed: AtomicBool::new(false),
+            has_resigned: AtomicBool::new(false),
         }
     }
 
@@ -235,7 +237,15 @@ impl LogDirectory {
 
     /// Whether its [`Handover`] is not settled, so that its partitions may have other leaders by now.
     pub fn is_handover_pending(&self) -> bool {
-        self.is_stalled() || self.is_handover_pending.load(Ordering::Acquire)
+        self.is_stalled()
+            || self.is_handover_pending.load(Ordering::Acquire)
+            || self.has_resigned.load(Ordering::Acquire)
+    }
+
+    /// Begins a handover that never settles, after a controlled shutdown. A stalled disk can keep the new
+    /// leaders out of this broker's metadata, and complete blocked appends much later.
+    pub fn resign(&self) {
+        self.has_resigned.store(true, Ordering::Release);
     }
 
     /// Whether it is stalled, and the controller has confirmed that other in-sync replicas take over.

@@ -90,8 +90,8 @@ impl Partition {
         }
     }
 
-    /// Whether a batch with acks=0 or 1 needs no wait: this broker still leads, and no stall report can have
-    /// changed that.
+    /// Whether a batch with acks=0 or 1 needs no wait: this broker still leads, and no stall report or
+    /// shutdown can have changed that.
     pub fn is_acknowledgeable(&self, appended: &Appended) -> bool {
         // In this order, because a handover settles after the new leadership is applied.
         let is_in_doubt =

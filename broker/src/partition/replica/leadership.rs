@@ -24,6 +24,8 @@ pub struct Leadership {
     pub partition_epoch: i32,
     /// Replicas in sync.
     pub isr: Vec<i32>,
+    /// Replicas outside the ISR that the controller may elect (KIP-966).
+    pub elr: Vec<i32>,
     /// All replicas.
     pub replicas: Vec<i32>,
     /// `min.insync.replicas` of the topic.
@@ -73,6 +75,8 @@ impl Leadership {
 pub(super) struct LeadershipState {
     leadership: ArcSwap<Leadership>,
     since: AtomicI32,
+    /// The latest epoch that has ended according to its successor, whatever the metadata says.
+    superseded_epoch: AtomicI32,
 }
 
 /// The epochs that this broker has led with no other leader in between, from the first to the one of
@@ -91,7 +95,11 @@ impl EpochsLed {
 
 impl LeadershipState {
     pub(super) fn new(leadership: Leadership) -> Self {
-        Self { since: AtomicI32::new(leadership.epoch), leadership: ArcSwap::from_pointee(leadership) }
+        Self {
+            since: AtomicI32::new(leadership.epoch),
+            superseded_epoch: AtomicI32::new(i32::MIN),
+            leadership: ArcSwap::from_pointee(leadership),
+        }
     }
 
     pub(super) fn leadership(&self) -> Guard<Arc<Leadership>> {
@@ -153,7 +161,19 @@ impl Partition {
     /// Whether the controller has taken this replica out of service because its disk is stalled.
     /// The metadata here may not show that, as the metadata log can be on the same disk.
     pub fn is_handed_over(&self) -> bool {
-        self.log.directory().is_handed_over() && self.isr().iter().any(|id| *id != self.context.node_id)
+        let directory = self.log.directory();
+        if !directory.is_stalled() {
+            return false;
+        }
+
+        let state = &self.leadership_state;
+        state.superseded_epoch.load(Ordering::Acquire) == state.leadership().epoch
+            || (directory.is_handed_over() && self.isr().iter().any(|id| *id != self.context.node_id))
+    }
+
+    /// Records that another replica leads in a later epoch than `epoch`.
+    pub fn confirm_successor(&self, epoch: i32) {
+        self.leadership_state.superseded_epoch.store(epoch, Ordering::Release);
     }
 }
 
@@ -168,6 +188,7 @@ mod tests {
             epoch,
             partition_epoch: epoch,
             isr: vec![1, 2],
+            elr: Vec::new(),
             replicas: vec![1, 2],
             min_isr: 1,
             flushed: false,

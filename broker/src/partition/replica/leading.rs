@@ -70,9 +70,26 @@ impl Partition {
         known.unwrap_or_else(|| self.leadership_state.leadership().isr.clone())
     }
 
-    /// The replicas that the controller may elect in this leader's place; none unless this broker leads.
+    /// The in-sync replicas that the controller may elect in this leader's place; none unless it leads.
     pub fn possible_successors(&self) -> Vec<i32> {
         self.role.lock().replicas().map(Replicas::possible_successors).unwrap_or_default()
+    }
+
+    /// The [possible successors](Self::possible_successors) and the eligible leader replicas.
+    pub fn electable_replicas(&self) -> Vec<i32> {
+        let mut replicas = self.possible_successors();
+        let leadership = self.leadership_state.leadership();
+        if !leadership.here {
+            return replicas;
+        }
+
+        // The metadata's ISR counts too: a replica that has just left it may be eligible already.
+        for id in leadership.isr.iter().chain(&leadership.elr) {
+            if *id != leadership.leader && !replicas.contains(id) {
+                replicas.push(*id);
+            }
+        }
+        replicas
     }
 
     /// Whether there are as many in sync, or about to be, as must be; asked when an append is to be

@@ -18,6 +18,7 @@ fn leadership(isr: &[i32], min_isr: usize, partition_epoch: i32) -> Leadership {
         epoch: 5,
         partition_epoch,
         isr: isr.to_vec(),
+        elr: Vec::new(),
         replicas: vec![1, 2, 3],
         min_isr,
         flushed: false,

@@ -44,6 +44,7 @@ pub(super) fn leadership(
         epoch: state.leader_epoch,
         partition_epoch: state.partition_epoch,
         isr: state.isr.clone(),
+        elr: state.elr.clone(),
         replicas: state.replicas.clone(),
         min_isr: configured.min(at_most),
         flushed: topic.log.flush_messages == 1,

@@ -1,0 +1,115 @@
+//! Learns of a handover from the other replicas, if no controller confirms it (decision 34).
+//!
+//! While its metadata log is stalled, a node cannot follow a change of the active controller. It is then
+//! fenced without knowing it, and its consumers would get empty responses instead of a reason to leave.
+
+use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::StreamExt as _;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use ottla_wire::Str;
+use ottla_wire::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use ottla_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+
+use crate::inter_broker_sender::{BatchedRequest, InterBrokerSender};
+use crate::partition::{Partition, ReplicaManager, TopicPartition};
+use crate::replication::Connections;
+
+const INTERVAL: Duration = Duration::from_secs(1);
+const ROUND: Duration = Duration::from_secs(5);
+
+/// Asks the other replicas of a stalled directory's partitions whether they have taken over.
+pub(super) struct SuccessorCheck {
+    replicas: Arc<InterBrokerSender<SuccessorQuery, Connections>>,
+}
+
+impl SuccessorCheck {
+    pub(super) fn new(connections: Connections) -> Self {
+        Self { replicas: InterBrokerSender::new(connections) }
+    }
+
+    /// Never returns.
+    pub(super) async fn run(&self, partitions: &ReplicaManager) {
+        loop {
+            tokio::time::sleep(INTERVAL).await;
+            if !partitions.directories().iter().any(|directory| directory.is_stalled()) {
+                continue;
+            }
+
+            let mut checks = Vec::new();
+            for partition in partitions.all() {
+                if partition.directory().is_stalled() && !partition.has_other_leader() {
+                    checks.push(self.check(partition));
+                }
+            }
+
+            // A silent replica must not delay the next round. Its queued queries are dropped.
+            let _ = tokio::time::timeout(ROUND, join_all(checks)).await;
+        }
+    }
+
+    async fn check(&self, partition: Arc<Partition>) {
+        let leadership = partition.leadership();
+        let mut answers = FuturesUnordered::new();
+        for &replica in &leadership.replicas {
+            if replica != leadership.leader {
+                let query = SuccessorQuery { partition: partition.name().clone(), epoch: leadership.epoch };
+                answers.push(self.replicas.ask(replica, query));
+            }
+        }
+
+        while let Some(answer) = answers.next().await {
+            if answer == Some(true) {
+                return partition.confirm_successor(leadership.epoch);
+            }
+        }
+    }
+}
+
+/// Whether a replica leads the partition in a later epoch than this one.
+struct SuccessorQuery {
+    partition: TopicPartition,
+    epoch: i32,
+}
+
+impl BatchedRequest for SuccessorQuery {
+    type Request = OffsetForLeaderEpochRequest;
+    type Key = TopicPartition;
+    type Answer = bool;
+    const IN_FLIGHT: usize = 2;
+
+    fn key(&self) -> TopicPartition {
+        self.partition.clone()
+    }
+
+    fn request(queries: &[Self]) -> OffsetForLeaderEpochRequest {
+        let mut topics = BTreeMap::<Str, Vec<_>>::new();
+        for query in queries {
+            topics.entry(query.partition.topic.clone()).or_default().push(OffsetForLeaderPartition {
+                partition: query.partition.partition,
+                current_leader_epoch: -1,
+                leader_epoch: query.epoch,
+                ..Default::default()
+            });
+        }
+
+        let topic = |(topic, partitions)| OffsetForLeaderTopic { topic, partitions, ..Default::default() };
+        OffsetForLeaderEpochRequest { topics: topics.into_iter().map(topic).collect(), ..Default::default() }
+    }
+
+    /// A follower returns an error, and the leader of an earlier epoch knows no end offset.
+    fn answers(queries: &[Self], response: &OffsetForLeaderEpochResponse) -> Vec<bool> {
+        let mut moved = HashSet::new();
+        for topic in &response.topics {
+            let rows = topic.partitions.iter().filter(|row| row.error_code == 0 && row.end_offset >= 0);
+            moved.extend(
+                rows.map(|row| TopicPartition { topic: topic.topic.clone(), partition: row.partition }),
+            );
+        }
+
+        queries.iter().map(|query| moved.contains(&query.partition)).collect()
+    }
+}

@@ -152,17 +152,28 @@ impl ParityCase {
             ("producers.record_bytes", producers.record_bytes, 100..=LARGEST_RECORD),
             ("consumers.groups", consumers.groups, 1..=16),
             ("cluster.nodes", cluster.nodes.into(), 1..=3),
-            ("cluster.replicas", cluster.replicas.into(), 1..=cluster.nodes.into()),
+            ("cluster.replicas", cluster.replicas.into(), 1..=3),
+            ("cluster.segment_bytes", cluster.segment_bytes, MIB..=1024 * MIB),
+            ("cluster.quota_mb_per_s", cluster.quota_mb_per_s.unwrap_or(1), 1..=10_000),
             ("cluster.partitions", cluster.partitions, 1..=5000),
             ("cluster.connections", cluster.connections, 0..=10_000),
             ("cluster.disks", cluster.disks.into(), 1..=2),
             ("machine.workers", machine.workers, 1..=256),
+            ("machine.cpu_millicores", machine.cpu_millicores.unwrap_or(10), 10..=256_000),
+            ("machine.disk_speed.iops", machine.disk_speed.map_or(1, |it| it.iops), 1..=1_000_000),
+            ("machine.disk_speed.mb_per_s", machine.disk_speed.map_or(1, |it| it.mb_per_s), 1..=10_000),
         ];
         for (name, value, range) in ranges {
             let (least, most) = (range.start(), range.end());
             ensure!(range.contains(&value), "{name} is {value}; set it to {least} to {most}");
         }
 
+        ensure!(cluster.replicas <= cluster.nodes, "cluster.replicas exceeds cluster.nodes; lower it");
+        ensure!(
+            matches!(consumers.group_protocol.as_str(), "classic" | "consumer"),
+            "consumers.group_protocol is {:?}; set it to classic or consumer",
+            consumers.group_protocol
+        );
         ensure!(
             self.library.codecs().contains(&producers.codec.as_str()),
             "producers.codec is {:?}; with this library, set it to one of {:?}",

@@ -55,6 +55,8 @@ fn producers(
     let longest_linger = if guarantee == DeliveryGuarantee::Transactional { 5 } else { 100 };
     // Java allocates whole batches. Without room for one per partition, the client would be the bottleneck.
     let lacks_buffer = library == ClientLibrary::Java && partitions > PRODUCER_BUFFER / count / batch_bytes;
+    // librdkafka sends a request per partition. Apache Kafka would not get through the warm-up in time.
+    let floods_broker = library == ClientLibrary::Librdkafka && partitions > 300;
 
     ProducerSetup {
         count,
@@ -63,7 +65,7 @@ fn producers(
         record_bytes: pick(random, &[100, 1000, 1000, 10_000, 10_000, 100_000, 900_000, LARGEST_RECORD]),
         batch_bytes,
         linger_ms: pick(random, &[0, 5, 20, 100]).min(longest_linger),
-        sticky: one_in(random, 2) || lacks_buffer,
+        sticky: one_in(random, 2) || lacks_buffer || floods_broker,
         metadata_max_age_ms: None,
     }
 }
@@ -88,7 +90,7 @@ fn cluster(random: &mut Random, event: ClusterEvent) -> ClusterSetup {
         _ => pick(random, &[(1, 1), (3, 3)]),
     };
 
-    ClusterSetup {
+    let mut cluster = ClusterSetup {
         nodes,
         replicas,
         partitions: pick(random, &[1, 1, 3, 6, 12, 48, 100, 300, 2000]),
@@ -98,7 +100,13 @@ fn cluster(random: &mut Random, event: ClusterEvent) -> ClusterSetup {
         quota_mb_per_s: one_in(random, 8).then_some(10),
         connections: pick(random, &[0, 0, 0, 0, 0, 0, 200, 1300, 5000]),
         disks: pick(random, &[1, 1, 2]),
+    };
+
+    // More handshakes would use up Apache Kafka's time.
+    if cluster.tls {
+        cluster.connections = cluster.connections.min(1300);
     }
+    cluster
 }
 
 fn machine(random: &mut Random, cluster: &ClusterSetup) -> MachineSetup {

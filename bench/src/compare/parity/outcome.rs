@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::case::ParityCase;
+use crate::compare::results::median;
 
 pub(super) const LEAST_THROUGHPUT: f64 = 0.8;
 pub(super) const MOST_LATENCY: f64 = 1.25;
@@ -175,7 +176,7 @@ impl CaseResult {
 
     /// The median over all attempts. The last alone would favor Ottla, because only bad results are repeated.
     pub fn ratio(&self, metric: ParityMetric) -> Option<f64> {
-        median(self.attempts.iter().filter_map(|attempt| attempt.ratio(metric)).collect())
+        median(&self.attempts.iter().filter_map(|attempt| attempt.ratio(metric)).collect::<Vec<_>>())
     }
 
     pub fn can_continue_from(&self, stored: &Self) -> bool {
@@ -194,10 +195,4 @@ impl CaseVerdict {
             Self::Worse => "worse",
         }
     }
-}
-
-pub(super) fn median(mut values: Vec<f64>) -> Option<f64> {
-    values.sort_by(f64::total_cmp);
-    let (lower, upper) = (values.get(values.len().checked_sub(1)? / 2)?, values.get(values.len() / 2)?);
-    Some(lower.midpoint(*upper))
 }

@@ -2,7 +2,8 @@
 
 use std::fmt::Write as _;
 
-use super::outcome::{CaseResult, LEAST_THROUGHPUT, MOST_LATENCY, ParityMetric, median};
+use super::outcome::{CaseResult, LEAST_THROUGHPUT, MOST_LATENCY, ParityMetric};
+use crate::compare::results::median;
 use crate::plot::{self, Line, Panel};
 
 pub(super) fn markdown(results: &[CaseResult]) -> String {
@@ -18,7 +19,8 @@ pub(super) fn markdown(results: &[CaseResult]) -> String {
         let _ =
             writeln!(text, "| {row} | {name} | {verdict} | {ratios} | {build} | {} |", result.case.summary());
     }
-    let medians = cells(|metric| median(results.iter().filter_map(|it| it.ratio(metric)).collect()));
+    let medians =
+        cells(|metric| median(&results.iter().filter_map(|it| it.ratio(metric)).collect::<Vec<_>>()));
     let _ = writeln!(text, "| | median | | {medians} | | |\n");
 
     text.extend(results.iter().map(notes));

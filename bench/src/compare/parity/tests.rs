@@ -74,6 +74,22 @@ fn arguments_select_cases_or_fail() {
 }
 
 #[test]
+fn an_unusable_setting_is_named() {
+    let check = |name: &str, edit: fn(&mut ParityCase)| {
+        let mut case = generate(1);
+        edit(&mut case);
+        assert!(case.validate().unwrap_err().to_string().starts_with(name), "{name}");
+    };
+
+    check("cluster.replicas", |case| case.cluster.nodes = 1);
+    check("cluster.segment_bytes", |case| case.cluster.segment_bytes = 10);
+    check("cluster.quota_mb_per_s", |case| case.cluster.quota_mb_per_s = Some(0));
+    check("machine.cpu_millicores", |case| case.machine.cpu_millicores = Some(0));
+    check("machine.disk_speed.iops", |case| case.machine.disk_speed.as_mut().unwrap().iops = 0);
+    check("consumers.group_protocol", |case| case.consumers.group_protocol = "share".to_owned());
+}
+
+#[test]
 fn only_weak_acks_with_a_fault_allow_a_loss() {
     let allows = |guarantee, event, nodes| {
         let mut case = ParityCase { event, ..generate(1) };

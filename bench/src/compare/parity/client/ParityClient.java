@@ -217,6 +217,7 @@ public final class ParityClient {
         consumer.subscribe(List.of(job.topic));
 
         long lastCommit = System.currentTimeMillis();
+        boolean hasUncommitted = false;
         while (true) {
             ConsumerRecords<byte[], byte[]> records = poll(consumer);
             for (ConsumerRecord<byte[], byte[]> record : records) {
@@ -228,9 +229,12 @@ public final class ParityClient {
                 }
             }
 
-            if (!records.isEmpty() && elapsedMs(lastCommit) >= COMMIT_INTERVAL_MS) {
+            // Also after an empty poll. Otherwise no commit would fall into an outage.
+            hasUncommitted |= !records.isEmpty();
+            if (hasUncommitted && elapsedMs(lastCommit) >= COMMIT_INTERVAL_MS) {
                 commit(consumer);
                 lastCommit = System.currentTimeMillis();
+                hasUncommitted = false;
             }
         }
     }

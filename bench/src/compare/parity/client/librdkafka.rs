@@ -253,29 +253,34 @@ fn consumer(job: &ClientJob, name: &str, reports_end: bool) -> KafkaResult<BaseC
 
 fn consume(job: &ClientJob, consumer: &BaseConsumer<Complaints>, group: u32) {
     let mut last_commit = Instant::now();
+    let mut has_uncommitted = false;
     loop {
-        let message = match consumer.poll(POLL_TIMEOUT) {
-            Some(Ok(message)) => message,
-            Some(Err(error)) => {
-                report_poll_error(&error);
-                continue;
+        match consumer.poll(POLL_TIMEOUT) {
+            Some(Ok(message)) => {
+                process(job, &message, group);
+                has_uncommitted = true;
             }
-            None => continue,
-        };
-
-        if group == job.groups {
-            // The slow group reads at most 1 MB or 200 records per second.
-            thread::sleep(Duration::from_micros(job.record_bytes.max(5000) as u64));
-        } else if let Some(record) = identify(job, &message) {
-            emit(&ClientEvent::Delivered { group: group as usize, record, latency_ms: latency_ms(&message) });
+            Some(Err(error)) => report_poll_error(&error),
+            None => {}
         }
 
-        if last_commit.elapsed() >= COMMIT_INTERVAL {
+        // Also after an empty poll. Otherwise no commit would fall into an outage.
+        if has_uncommitted && last_commit.elapsed() >= COMMIT_INTERVAL {
             if let Err(error) = consumer.commit_consumer_state(CommitMode::Sync) {
                 emit_error("commit", error);
             }
             last_commit = Instant::now();
+            has_uncommitted = false;
         }
+    }
+}
+
+fn process(job: &ClientJob, message: &BorrowedMessage<'_>, group: u32) {
+    if group == job.groups {
+        // The slow group reads at most 1 MB or 200 records per second.
+        thread::sleep(Duration::from_micros(job.record_bytes.max(5000) as u64));
+    } else if let Some(record) = identify(job, message) {
+        emit(&ClientEvent::Delivered { group: group as usize, record, latency_ms: latency_ms(message) });
     }
 }
 

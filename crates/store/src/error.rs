@@ -14,6 +14,14 @@ pub(crate) fn denied(message: impl Into<String>) -> StoreError {
     failure(StoreErrorKind::AccessDenied, message)
 }
 
+/// Turns the error for a missing object into `None`.
+pub(crate) fn if_found<T>(outcome: Result<T, StoreError>) -> Result<Option<T>, StoreError> {
+    match outcome {
+        Err(error) if error.kind == StoreErrorKind::NotFound => Ok(None),
+        outcome => outcome.map(Some),
+    }
+}
+
 /// Adds the operation, the object and a fix to a cause.
 pub(crate) fn describe(cause: &StoreError, verb: &str, location: &str, key: &str) -> StoreError {
     let fix = match cause.kind {
@@ -29,4 +37,10 @@ pub(crate) fn describe(cause: &StoreError, verb: &str, location: &str, key: &str
         StoreErrorKind::Unavailable => "; check that the store is reachable and healthy",
     };
     failure(cause.kind, format!("failed to {verb} {location}/{key}: {cause}{fix}"))
+}
+
+/// The verb and the key with which [`describe`] names a bulk delete.
+pub(crate) fn name_deletion(batch: &[String]) -> (&'static str, &str) {
+    let verb = if batch.len() > 1 { "delete a batch that starts with" } else { "delete" };
+    (verb, batch.first().map_or("", String::as_str))
 }

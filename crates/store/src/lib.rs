@@ -11,6 +11,7 @@ mod key;
 mod limits;
 #[cfg(any(test, feature = "testing"))]
 mod memory;
+mod page;
 mod source;
 mod store;
 #[cfg(test)]
@@ -22,7 +23,9 @@ use config::Backend;
 pub use config::{StoreConfig, StoreConfigError};
 #[cfg(any(test, feature = "testing"))]
 pub use memory::MemoryStore;
-pub use store::{Store, StoreError, StoreErrorKind, StoreFuture, UploadSource};
+pub use store::{
+    ListedObject, ObjectMetadata, ObjectPage, Store, StoreError, StoreErrorKind, StoreFuture, UploadSource,
+};
 
 /// Creates a client without contacting the store. Its operations need a tokio runtime, but this call does
 /// not. Concurrency and memory limits apply per client.

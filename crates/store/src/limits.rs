@@ -10,7 +10,8 @@ use crate::error::unavailable;
 
 pub(crate) const CONCURRENT_READS: usize = 64;
 pub(crate) const CONCURRENT_WRITES: usize = 32;
-pub(crate) const UPLOAD_BUFFER_BYTES: u32 = 32 << 20;
+/// Sixteen parts, which carry 80 MB/s if each connection is limited to 5 MB/s.
+pub(crate) const DEFAULT_UPLOAD_BUDGET_BYTES: usize = 128 << 20;
 pub(crate) const PART_BYTES: u64 = 8 << 20;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,6 +25,11 @@ pub(crate) struct Timeouts {
 }
 
 impl Timeouts {
+    /// A listing can take many requests, or a scan of a large directory.
+    pub(crate) fn listing(&self) -> Duration {
+        self.operation.saturating_mul(10)
+    }
+
     /// Allows one operation per part, and one each to start and to finish.
     pub(crate) fn upload(&self, size: u64) -> Duration {
         self.operation.saturating_mul(u32::try_from(size.div_ceil(PART_BYTES) + 2).unwrap_or(u32::MAX))

@@ -1,7 +1,7 @@
 //! A store for tests and simulations.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{Bound, Range};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,16 +9,33 @@ use parking_lot::Mutex;
 
 use crate::error::failure;
 use crate::extent::Extent;
-use crate::{Store, StoreError, StoreErrorKind, StoreFuture, UploadSource, source};
+use crate::page::PageBuilder;
+use crate::{
+    ObjectMetadata, ObjectPage, Store, StoreError, StoreErrorKind, StoreFuture, UploadSource, source,
+};
 
 /// Keeps objects in a map. Each operation takes effect and completes on its first poll, without a runtime.
 #[derive(Debug, Default)]
 pub struct MemoryStore {
     /// The objects by key.
     pub objects: Mutex<BTreeMap<String, Bytes>>,
+    /// The store's clock in Unix milliseconds. While it is `None`, new objects have no time.
+    pub now_ms: Mutex<Option<i64>>,
+    /// The modification times by key.
+    pub modified_ms: Mutex<BTreeMap<String, i64>>,
 }
 
 impl MemoryStore {
+    fn record_time(&self, key: &str) {
+        let mut times = self.modified_ms.lock();
+        times.remove(key);
+        times.extend(self.now_ms.lock().map(|now| (key.to_owned(), now)));
+    }
+
+    fn time_of(&self, key: &str) -> Option<i64> {
+        self.modified_ms.lock().get(key).copied()
+    }
+
     async fn read(&self, key: &str, extent: Extent) -> Result<Bytes, StoreError> {
         if extent.is_empty() {
             return Ok(Bytes::new());
@@ -36,6 +53,7 @@ impl Store for MemoryStore {
     fn put<'a>(&'a self, key: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
         Box::pin(async move {
             self.objects.lock().insert(key.to_owned(), data);
+            self.record_time(key);
             Ok(())
         })
     }
@@ -47,6 +65,7 @@ impl Store for MemoryStore {
                 return Err(failure(StoreErrorKind::AlreadyExists, format!("{key} already exists")));
             }
             objects.insert(key.to_owned(), data);
+            self.record_time(key);
             Ok(())
         })
     }
@@ -68,6 +87,7 @@ impl Store for MemoryStore {
             let mut objects = self.objects.lock();
             for key in keys {
                 objects.remove(key);
+                self.modified_ms.lock().remove(key);
             }
             Ok(())
         })
@@ -76,6 +96,35 @@ impl Store for MemoryStore {
     fn list<'a>(&'a self, directory: &'a str) -> StoreFuture<'a, Vec<String>> {
         Box::pin(async move {
             Ok(self.objects.lock().keys().filter(|key| key.starts_with(directory)).cloned().collect())
+        })
+    }
+
+    fn list_page<'a>(
+        &'a self,
+        directory: &'a str,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> StoreFuture<'a, ObjectPage> {
+        Box::pin(async move {
+            let objects = self.objects.lock();
+            let start = Bound::Excluded(after.unwrap_or_default().max(directory));
+            let keys = objects.range::<str, _>((start, Bound::Unbounded)).map(|(key, _)| key);
+
+            let mut page = PageBuilder::new(after, limit);
+            for key in keys.take_while(|key| key.starts_with(directory)) {
+                if page.is_full() {
+                    return Ok(page.finish_early());
+                }
+                page.offer(key.clone(), self.time_of(key));
+            }
+            Ok(page.finish())
+        })
+    }
+
+    fn stat<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<ObjectMetadata>> {
+        Box::pin(async move {
+            let size = self.objects.lock().get(key).map(|data| data.len() as u64);
+            Ok(size.map(|size| ObjectMetadata { size, modified_ms: self.time_of(key) }))
         })
     }
 }

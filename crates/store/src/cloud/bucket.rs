@@ -5,21 +5,20 @@ use futures::{StreamExt, TryStreamExt, stream};
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::multipart::MultipartStore;
 use object_store::path::Path;
-use object_store::{Attribute, Attributes, GetOptions, ObjectStore, PutMode, PutOptions};
+use object_store::{Attribute, Attributes, GetOptions, ObjectMeta, ObjectStore, PutMode, PutOptions};
 
 use super::http::{Connector, Streamed};
 use super::retry::RequestQueue;
 use super::{azure, classify, gcs, s3};
 use crate::config::{CloudConfig, Service};
-use crate::error::unavailable;
+use crate::error::{if_found, unavailable};
 use crate::extent::Extent;
-use crate::limits::{CONCURRENT_READS, CONCURRENT_WRITES, Limit, Timeouts, UPLOAD_BUFFER_BYTES, within};
-use crate::{StoreConfigError, StoreError, StoreErrorKind, key};
+use crate::limits::{CONCURRENT_READS, CONCURRENT_WRITES, Limit, Timeouts, within};
+use crate::page::PageBuilder;
+use crate::{ObjectMetadata, ObjectPage, StoreConfig, StoreConfigError, StoreError, StoreErrorKind, key};
 
 /// The most that is allocated for a response before its data arrives.
 const MAX_RESERVED_BYTES: usize = 16 << 20;
-/// The time for all pages of a listing, in operation timeouts.
-const LIST_TIMEOUTS: u32 = 10;
 
 pub(super) trait Client: ObjectStore + MultipartStore + PaginatedListStore {}
 
@@ -29,10 +28,13 @@ pub(super) struct Bucket {
     pub(super) client: Box<dyn Client>,
     pub(super) attributes: Attributes,
     pub(super) timeouts: Timeouts,
+    pub(super) upload_budget_bytes: usize,
     pub(super) upload_buffers: Limit,
     pub(super) writes: RequestQueue,
     reads: RequestQueue,
     deletion: Deletion,
+    /// `None` is the server's default, usually 1,000.
+    keys_per_request: Option<usize>,
 }
 
 enum Deletion {
@@ -43,7 +45,8 @@ enum Deletion {
 }
 
 impl Bucket {
-    pub(super) fn new(cloud: &CloudConfig, timeouts: Timeouts) -> Result<Self, StoreConfigError> {
+    pub(super) fn new(cloud: &CloudConfig, store: &StoreConfig) -> Result<Self, StoreConfigError> {
+        let timeouts = store.timeouts;
         let http = Connector::new(&cloud.endpoint, cloud.ca_file.as_deref())?;
         let mut attributes = Attributes::new();
         let (client, deletion): (Box<dyn Client>, _) = match &cloud.service {
@@ -63,10 +66,13 @@ impl Bucket {
             client,
             attributes,
             timeouts,
-            upload_buffers: Limit::new(UPLOAD_BUFFER_BYTES as usize),
+            upload_budget_bytes: store.upload_budget_bytes,
+            upload_buffers: Limit::new(store.upload_budget_bytes),
             writes: RequestQueue::new(CONCURRENT_WRITES, timeouts),
             reads: RequestQueue::new(CONCURRENT_READS, timeouts),
             deletion,
+            // Azure's default is 5,000, and its responses include the start key.
+            keys_per_request: matches!(cloud.service, Service::Azure(_)).then_some(1001),
         })
     }
 
@@ -82,17 +88,32 @@ impl Bucket {
             return Ok(Bytes::new());
         }
         let path = key::parse(key)?;
-        self.reads.run(|| self.read_once(&path, &extent)).await
+        self.reads.run(|| self.read_once(&path, &extent)).await.map(|(data, _)| data)
     }
 
-    async fn read_once(&self, path: &Path, extent: &Extent) -> Result<Bytes, StoreError> {
+    /// Reads one byte. The response to a HEAD request has no error code, so a missing bucket or a proxy's 404
+    /// would pass for a missing object.
+    pub(super) async fn stat(&self, key: &str) -> Result<Option<ObjectMetadata>, StoreError> {
+        let path = key::parse(key)?;
+        let first_byte = Extent::Range(0..1);
+        let empty_object = Extent::Whole { max_bytes: 0 };
+
+        let mut outcome = self.reads.run(|| self.read_once(&path, &first_byte)).await;
+        if outcome.as_ref().is_err_and(|error| error.kind == StoreErrorKind::Corrupt) {
+            outcome = self.reads.run(|| self.read_once(&path, &empty_object)).await;
+        }
+        if_found(outcome.map(|(_, metadata)| metadata))
+    }
+
+    async fn read_once(&self, path: &Path, extent: &Extent) -> Result<(Bytes, ObjectMetadata), StoreError> {
         let mut options = GetOptions::default();
         options.extensions.insert(Streamed(extent.clone()));
         if let Extent::Range(range) = extent {
             options.range = Some(range.clone().into());
         }
         let response = self.client.get_opts(path, options).await.map_err(classify::library)?;
-        let (_, length) = extent.locate(response.meta.size)?;
+        let metadata = metadata(&response.meta);
+        let (_, length) = extent.locate(metadata.size)?;
         let mut data = Vec::with_capacity(length.min(MAX_RESERVED_BYTES));
         let mut body = response.into_stream();
         while data.len() <= length
@@ -103,7 +124,7 @@ impl Bucket {
         if data.len() != length {
             return Err(unavailable(format!("received {} bytes, expected {length}", data.len())));
         }
-        Ok(data.into())
+        Ok((data.into(), metadata))
     }
 
     pub(super) fn delete_batch_size(&self) -> usize {
@@ -118,45 +139,73 @@ impl Bucket {
     async fn delete_once(&self, paths: Vec<Path>) -> Result<(), StoreError> {
         if let Deletion::Azure(deleter) = &self.deletion {
             for path in &paths {
-                ignore_missing(deleter.delete(path).await)?;
+                if_found(deleter.delete(path).await)?;
             }
             return Ok(());
         }
         let mut outcomes = self.client.delete_stream(stream::iter(paths).map(Ok).boxed());
         while let Some(outcome) = outcomes.next().await {
-            ignore_missing(outcome.map(drop).map_err(classify::library))?;
+            if_found(outcome.map_err(classify::library))?;
         }
         Ok(())
     }
 
-    pub(super) async fn list(&self, directory: &str) -> Result<Vec<String>, StoreError> {
+    pub(super) async fn list(
+        &self,
+        directory: &str,
+        after: Option<&str>,
+        limit: usize,
+    ) -> Result<ObjectPage, StoreError> {
         key::check_prefix(directory)?;
-        let timeout = self.timeouts.operation.saturating_mul(LIST_TIMEOUTS);
-        let mut keys = within(timeout, self.list_pages(directory)).await?;
-        // The library strips the slash from the folder marker that a web console creates for `directory`.
-        keys.retain(|key| key.starts_with(directory));
-        keys.sort_unstable();
-        Ok(keys)
+
+        // Some servers reject a start key outside the prefix.
+        let offset = after.filter(|it| it.starts_with(directory)).map(str::to_owned);
+        let options = PaginatedListOptions {
+            offset,
+            max_keys: self.keys_per_request,
+            ..PaginatedListOptions::default()
+        };
+        within(self.timeouts.listing(), self.fill_page(directory, options, PageBuilder::new(after, limit)))
+            .await
     }
 
-    async fn list_pages(&self, directory: &str) -> Result<Vec<String>, StoreError> {
+    /// A server that ignores the start key, such as Azurite, or that does not sort only costs more requests.
+    async fn fill_page(
+        &self,
+        directory: &str,
+        mut options: PaginatedListOptions,
+        mut page: PageBuilder<'_>,
+    ) -> Result<ObjectPage, StoreError> {
         let prefix = Some(directory).filter(|it| !it.is_empty());
-        let (mut keys, mut options) = (Vec::new(), PaginatedListOptions::default());
+        let mut is_sorted = true;
         loop {
             let list = || self.client.list_paginated(prefix, options.clone());
-            let page = self.reads.call(list).await?;
-            keys.extend(page.result.objects.into_iter().map(|object| String::from(object.location)));
-            match page.page_token.filter(|token| !token.is_empty()) {
-                None => return Ok(keys),
+            let response = self.reads.call(list).await?;
+
+            is_sorted &= response.result.objects.is_sorted_by(|a, b| a.location <= b.location);
+            for object in response.result.objects {
+                let modified_ms = metadata(&object).modified_ms;
+                let key = String::from(object.location);
+                // The library strips the slash from the folder marker that a web console creates.
+                if key.starts_with(directory) {
+                    page.offer(key, modified_ms);
+                }
+            }
+
+            match response.page_token.filter(|token| !token.is_empty()) {
+                None => return Ok(page.finish()),
                 token if token == options.page_token => {
                     return Err(unavailable("the server repeated a page"));
                 }
+                _ if is_sorted && page.is_full() => return Ok(page.finish_early()),
                 token => options.page_token = token,
             }
         }
     }
 }
 
-fn ignore_missing(outcome: Result<(), StoreError>) -> Result<(), StoreError> {
-    outcome.or_else(|error| if error.kind == StoreErrorKind::NotFound { Ok(()) } else { Err(error) })
+fn metadata(object: &ObjectMeta) -> ObjectMetadata {
+    // The library reports a missing time as 1970.
+    let modified_ms = Some(object.last_modified.timestamp_millis()).filter(|it| *it > 0);
+    ObjectMetadata { size: object.size, modified_ms }
 }

@@ -22,9 +22,11 @@ use futures::TryFutureExt;
 use object_store::PutMode;
 
 use crate::config::CloudConfig;
-use crate::error::describe;
+use crate::error::{describe, name_deletion};
 use crate::extent::Extent;
-use crate::{Store, StoreConfig, StoreConfigError, StoreError, StoreFuture, UploadSource};
+use crate::{
+    ObjectMetadata, ObjectPage, Store, StoreConfig, StoreConfigError, StoreError, StoreFuture, UploadSource,
+};
 
 pub(crate) struct CloudStore {
     bucket: Arc<Bucket>,
@@ -33,10 +35,7 @@ pub(crate) struct CloudStore {
 
 impl CloudStore {
     pub(crate) fn new(cloud: &CloudConfig, config: &StoreConfig) -> Result<Self, StoreConfigError> {
-        Ok(Self {
-            bucket: Arc::new(Bucket::new(cloud, config.timeouts)?),
-            location: config.backend.location(),
-        })
+        Ok(Self { bucket: Arc::new(Bucket::new(cloud, config)?), location: config.backend.location() })
     }
 
     fn described<'a, T>(
@@ -83,8 +82,7 @@ impl Store for CloudStore {
             for round in keys.chunks(batch_size * CONCURRENT_BATCHES) {
                 let mut batches = Vec::new();
                 for batch in round.chunks(batch_size) {
-                    let verb = if batch.len() > 1 { "delete a batch that starts with" } else { "delete" };
-                    let first = batch.first().map_or("", String::as_str);
+                    let (verb, first) = name_deletion(batch);
                     batches.push(self.described(verb, first, self.bucket.delete(batch)));
                 }
                 futures::future::try_join_all(batches).await?;
@@ -94,6 +92,27 @@ impl Store for CloudStore {
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> StoreFuture<'a, Vec<String>> {
-        self.described("list", directory, self.bucket.list(directory))
+        self.described(
+            "list",
+            directory,
+            self.bucket.list(directory, None, usize::MAX).map_ok(ObjectPage::into_keys),
+        )
+    }
+
+    fn list_page<'a>(
+        &'a self,
+        directory: &'a str,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> StoreFuture<'a, ObjectPage> {
+        self.described("list", directory, self.bucket.list(directory, after, limit))
+    }
+
+    fn stat<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<ObjectMetadata>> {
+        self.described("look up", key, self.bucket.stat(key))
+    }
+
+    fn upload_budget_bytes(&self) -> usize {
+        self.bucket.upload_budget_bytes
     }
 }

@@ -13,7 +13,7 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 
 use super::bucket::Bucket;
-use crate::limits::{PART_BYTES, UPLOAD_BUFFER_BYTES, blocking, within};
+use crate::limits::{PART_BYTES, blocking, within};
 use crate::{StoreError, UploadSource, key, source};
 
 const PARALLEL_PARTS: usize = 4;
@@ -95,7 +95,8 @@ async fn load(
     source: Arc<dyn UploadSource>,
     range: Range<u64>,
 ) -> Result<(Bytes, OwnedSemaphorePermit), StoreError> {
-    let bytes = u32::try_from(range.end - range.start).unwrap_or(u32::MAX).min(UPLOAD_BUFFER_BYTES);
+    let bytes =
+        u32::try_from((range.end - range.start).min(bucket.upload_budget_bytes as u64)).unwrap_or(u32::MAX);
     let memory = bucket.upload_buffers.acquire(bytes).await?;
     let read = blocking(move || Ok((source::read(&*source, range)?, memory)));
     within(bucket.timeouts.operation, read).await

@@ -16,10 +16,12 @@ use properties::Properties;
 pub(crate) use properties::Secret;
 
 use crate::key;
-use crate::limits::Timeouts;
+use crate::limits::{DEFAULT_UPLOAD_BUDGET_BYTES, PART_BYTES, Timeouts};
 
 const BACKEND: &str = "storage.backend.class";
 pub(crate) const CA_FILE: &str = "storage.ca.file";
+const UPLOAD_BUDGET: &str = "storage.upload.buffer.bytes";
+const MAX_UPLOAD_BUDGET_BYTES: u64 = 2 << 30;
 
 /// A validated store configuration. Its `Debug` output contains no credentials.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -28,6 +30,8 @@ pub struct StoreConfig {
     pub prefix: String,
     /// One message for each property that is unknown or does not have its usual effect.
     pub warnings: Vec<String>,
+    /// See [`Store::upload_budget_bytes`](crate::Store::upload_budget_bytes).
+    pub upload_budget_bytes: usize,
     pub(crate) backend: Backend,
     pub(crate) timeouts: Timeouts,
 }
@@ -79,7 +83,8 @@ impl StoreConfig {
         let attempt = attempt.unwrap_or(Duration::from_secs(20));
         let operation = operation.unwrap_or(attempt.max(Duration::from_secs(60)));
         let timeouts = Timeouts { attempt, operation, backoff: Duration::from_millis(200) };
-        Ok(Self { prefix, warnings: unsupported::check(properties)?, backend, timeouts })
+        let upload_budget_bytes = upload_budget(&mut properties)?;
+        Ok(Self { prefix, warnings: unsupported::check(properties)?, upload_budget_bytes, backend, timeouts })
     }
 
     /// The bucket and prefix for messages, such as `s3://bucket/prefix`.
@@ -126,6 +131,16 @@ impl Backend {
 impl CloudConfig {
     pub(crate) fn uses_tls(&self) -> bool {
         self.endpoint.starts_with("https://")
+    }
+}
+
+fn upload_budget(properties: &mut Properties) -> Result<usize, StoreConfigError> {
+    let Some(text) = properties.take(UPLOAD_BUDGET) else { return Ok(DEFAULT_UPLOAD_BUDGET_BYTES) };
+    match text.parse::<usize>() {
+        Ok(bytes) if (PART_BYTES..=MAX_UPLOAD_BUDGET_BYTES).contains(&(bytes as u64)) => Ok(bytes),
+        _ => {
+            Err(invalid(UPLOAD_BUDGET, format!("must be between {PART_BYTES} and {MAX_UPLOAD_BUDGET_BYTES}")))
+        }
     }
 }
 

@@ -5,18 +5,21 @@
 //! only `rmdir` removes directories, and a writer recreates one that disappears before it holds a file.
 //! The root itself is never created or removed.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirEntry, File};
 use std::io::{self, ErrorKind, Read, Seek, SeekFrom};
 use std::num::NonZeroU64;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::UNIX_EPOCH;
 
 use bytes::Bytes;
 
 use crate::error::{failure, unavailable};
 use crate::extent::Extent;
 use crate::key::{self, STAGING};
-use crate::{StoreError, StoreErrorKind};
+use crate::page::PageBuilder;
+use crate::{ListedObject, ObjectMetadata, ObjectPage, StoreError, StoreErrorKind};
 
 const STAGING_ATTEMPTS: usize = 100;
 
@@ -79,36 +82,91 @@ impl Root {
         Ok(data.into())
     }
 
-    pub(super) fn delete(&self, key: &str) -> Result<(), StoreError> {
-        let (parent, name) = split(key)?;
-        let staging = parent.join(STAGING);
-        // Staged files go first, so that a write in progress cannot publish the object afterward.
-        for entry in entries(&self.0.join(&staging)).map_err(io_failure)? {
-            if entry.path().file_stem().is_some_and(|stem| stem == name) {
-                self.remove(&staging, entry.file_name()).map_err(io_failure)?;
-            }
+    pub(super) fn stat(&self, key: &str) -> Result<Option<ObjectMetadata>, StoreError> {
+        key::parse(key)?;
+        self.metadata(key).map_err(io_failure)
+    }
+
+    pub(super) fn delete(&self, keys: &[String]) -> Result<(), StoreError> {
+        let mut by_parent: BTreeMap<&Path, Vec<&str>> = BTreeMap::new();
+        for key in keys {
+            let (parent, name) = split(key)?;
+            by_parent.entry(parent).or_default().push(name);
         }
-        self.remove(parent, name).map_err(io_failure)?;
-        self.prune(&staging);
-        Ok(())
+
+        by_parent
+            .into_iter()
+            .try_for_each(|(parent, names)| self.delete_in(parent, &names))
+            .map_err(io_failure)
     }
 
     pub(super) fn list(&self, directory: &str) -> Result<Vec<String>, StoreError> {
         key::check_prefix(directory)?;
-        let (mut keys, mut pending) = (Vec::new(), vec![directory.to_owned()]);
-        while let Some(directory) = pending.pop() {
-            for entry in entries(&self.0.join(&directory)).map_err(io_failure)? {
-                let name = entry.file_name();
-                let Some(name) = name.to_str().filter(|name| *name != STAGING) else { continue };
-                match if_present(entry.file_type()).map_err(io_failure)? {
-                    Some(kind) if kind.is_dir() => pending.push(format!("{directory}{name}/")),
-                    Some(_) => keys.push(format!("{directory}{name}")),
-                    None => {}
-                }
+        Ok(self.scan(directory, PageBuilder::new(None, usize::MAX)).map_err(io_failure)?.into_keys())
+    }
+
+    pub(super) fn list_page(&self, directory: &str, page: PageBuilder<'_>) -> Result<ObjectPage, StoreError> {
+        key::check_prefix(directory)?;
+        let names = self.scan(directory, page).map_err(io_failure)?;
+
+        let mut objects = Vec::new();
+        for ListedObject { key, .. } in names.objects {
+            if let Some(metadata) = self.metadata(&key).map_err(io_failure)? {
+                objects.push(ListedObject { key, modified_ms: metadata.modified_ms });
             }
         }
-        keys.sort_unstable();
-        Ok(keys)
+        Ok(ObjectPage { objects, next: names.next })
+    }
+
+    /// A file system has no ordered listing, so this reads all names in the directories that the page touches.
+    fn scan(&self, directory: &str, mut page: PageBuilder<'_>) -> io::Result<ObjectPage> {
+        let mut pending = BTreeSet::from([directory.to_owned()]);
+        while let Some(directory) = pending.pop_first() {
+            if page.needs(&directory) {
+                pending.extend(if_present(self.offer_files(&directory, &mut page))?.unwrap_or_default());
+            }
+        }
+        Ok(page.finish())
+    }
+
+    /// Returns the subdirectories.
+    fn offer_files(&self, directory: &str, page: &mut PageBuilder<'_>) -> io::Result<Vec<String>> {
+        let mut subdirectories = Vec::new();
+        for entry in fs::read_dir(self.0.join(directory))? {
+            let entry = entry?;
+            let name = entry.file_name();
+            let Some(name) = name.to_str().filter(|name| *name != STAGING) else { continue };
+            match if_present(entry.file_type())? {
+                Some(kind) if kind.is_dir() => subdirectories.push(format!("{directory}{name}/")),
+                Some(_) => page.offer(format!("{directory}{name}"), None),
+                None => {}
+            }
+        }
+        Ok(subdirectories)
+    }
+
+    fn metadata(&self, key: &str) -> io::Result<Option<ObjectMetadata>> {
+        let file = if_present(fs::metadata(self.0.join(key)))?.filter(|it| !it.is_dir());
+        Ok(file.map(|file| ObjectMetadata { size: file.len(), modified_ms: modified_ms(&file) }))
+    }
+
+    fn delete_in(&self, parent: &Path, names: &[&str]) -> io::Result<()> {
+        // Staged files go first, so that a write in progress cannot publish the object afterward.
+        let staging = parent.join(STAGING);
+        for entry in entries(&self.0.join(&staging))? {
+            if entry.path().file_stem().is_some_and(|stem| names.iter().any(|name| stem == *name)) {
+                if_present(fs::remove_file(entry.path()))?;
+                self.sync(&staging)?;
+            }
+        }
+
+        for name in names {
+            if_present(fs::remove_file(self.0.join(parent).join(name)))?;
+        }
+        self.sync(parent)?;
+
+        self.prune(&staging);
+        Ok(())
     }
 
     fn stage(&self, staging: &Path, name: &str) -> io::Result<(PathBuf, File)> {
@@ -132,11 +190,6 @@ impl Root {
                 outcome => outcome,
             }
         })
-    }
-
-    fn remove(&self, directory: &Path, name: impl AsRef<Path>) -> io::Result<()> {
-        if_present(fs::remove_file(self.0.join(directory).join(name)))?;
-        self.sync(directory)
     }
 
     /// A directory is missing only if all of its objects were deleted.
@@ -185,6 +238,11 @@ fn split(key: &str) -> Result<(&Path, &str), StoreError> {
     key::parse(key)?;
     let (parent, name) = key.rsplit_once('/').unwrap_or(("", key));
     Ok((Path::new(parent), name))
+}
+
+fn modified_ms(file: &fs::Metadata) -> Option<i64> {
+    let since_epoch = file.modified().ok()?.duration_since(UNIX_EPOCH).ok()?;
+    i64::try_from(since_epoch.as_millis()).ok()
 }
 
 fn entries(directory: &Path) -> io::Result<Vec<DirEntry>> {

@@ -11,19 +11,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use files::{Existing, Root, io_failure};
 
-use crate::error::{describe, unavailable};
+use crate::error::{describe, name_deletion, unavailable};
 use crate::extent::Extent;
 use crate::limits::{self, CONCURRENT_READS, CONCURRENT_WRITES, Limit, Timeouts};
-use crate::{Store, StoreConfig, StoreError, StoreFuture, UploadSource, source};
+use crate::page::PageBuilder;
+use crate::{ObjectMetadata, ObjectPage, Store, StoreConfig, StoreError, StoreFuture, UploadSource, source};
 
 /// Small enough to stay in the CPU cache between its read and its write.
 const CHUNK_BYTES: u64 = 256 << 10;
+/// The files that share one sync of their directory and one operation timeout.
+const DELETE_BATCH_SIZE: usize = 64;
 
 #[derive(Debug)]
 pub(crate) struct DirectoryStore {
     root: Root,
     location: String,
     timeouts: Timeouts,
+    upload_budget_bytes: usize,
     reads: Limit,
     writes: Limit,
 }
@@ -34,6 +38,7 @@ impl DirectoryStore {
             root: Root(root.into()),
             location: config.backend.location(),
             timeouts: config.timeouts,
+            upload_budget_bytes: config.upload_budget_bytes,
             reads: Limit::new(CONCURRENT_READS),
             writes: Limit::new(CONCURRENT_WRITES),
         }
@@ -112,8 +117,11 @@ impl Store for DirectoryStore {
 
     fn delete<'a>(&'a self, keys: &'a [String]) -> StoreFuture<'a, ()> {
         Box::pin(async move {
-            for key in keys {
-                self.run("delete", key, &self.writes, self.timeouts.operation, Root::delete).await?;
+            for batch in keys.chunks(DELETE_BATCH_SIZE) {
+                let (verb, first) = name_deletion(batch);
+                let batch = batch.to_vec();
+                let delete = move |root: &Root, _: &str| root.delete(&batch);
+                self.run(verb, first, &self.writes, self.timeouts.operation, delete).await?;
             }
             Ok(())
         })
@@ -121,5 +129,26 @@ impl Store for DirectoryStore {
 
     fn list<'a>(&'a self, directory: &'a str) -> StoreFuture<'a, Vec<String>> {
         Box::pin(self.run("list", directory, &self.reads, self.timeouts.operation, Root::list))
+    }
+
+    fn list_page<'a>(
+        &'a self,
+        directory: &'a str,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> StoreFuture<'a, ObjectPage> {
+        let after = after.map(str::to_owned);
+        let list = move |root: &Root, directory: &str| {
+            root.list_page(directory, PageBuilder::new(after.as_deref(), limit))
+        };
+        Box::pin(self.run("list", directory, &self.reads, self.timeouts.listing(), list))
+    }
+
+    fn stat<'a>(&'a self, key: &'a str) -> StoreFuture<'a, Option<ObjectMetadata>> {
+        Box::pin(self.run("look up", key, &self.reads, self.timeouts.operation, Root::stat))
+    }
+
+    fn upload_budget_bytes(&self) -> usize {
+        self.upload_budget_bytes
     }
 }

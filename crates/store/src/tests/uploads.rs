@@ -22,7 +22,7 @@ async fn a_failed_part_or_completion_aborts_the_upload() {
 async fn uploads_share_one_memory_limit_and_are_aborted_when_dropped() {
     let hang = || Reply::new(200, "").delivered(Delivery::Never);
     let mock = fake_bucket::start(move |it| it.query.contains_key("partNumber").then(hang)).await;
-    let store = mock.store(&[GCS, GCS_TOKEN]);
+    let store = mock.store(&[GCS, GCS_TOKEN, "storage.upload.buffer.bytes=33554432"]);
     let loaded = Arc::new(AtomicUsize::new(0));
     let counter = loaded.clone();
     let counted = source_with(100 * MIB, move |range| {

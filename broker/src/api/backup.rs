@@ -4,8 +4,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_backup::BackupError;
-use ottla_backup::protocol::{BackupRequest, respond};
+use ottla_backup::protocol::{
+    BackupCall as _, BackupRequest, CommitOffsetsRequest, DownloadedRequest, EpochsRequest, HoldRequest,
+    MetadataChange, ReleaseRequest, SampleScope, StatusRequest, TopicRestore, failure,
+};
 use ottla_backup::restore::GroupOffset;
+use ottla_backup::upload::UploadRequest;
 use ottla_coordinators::group::shard::{Commit, CommitPartition};
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
@@ -24,7 +28,7 @@ pub(super) async fn handle(
     context: &RequestContext,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    route(broker, context, request).await.unwrap_or_else(|error| respond::<()>(&Err(error)))
+    route(broker, context, request).await.unwrap_or_else(failure)
 }
 
 /// Handles a request to a controller.
@@ -33,7 +37,7 @@ pub(super) async fn handle_on_controller(
     context: &RequestContext,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
-    respond(&match authorized(node, context, request) {
+    MetadataChange::respond(&match authorized(node, context, request) {
         Ok(BackupRequest::Change(change)) => changes::commit(&node.controller, change).await,
         Ok(_) => Err(BackupError::Refused("this is a controller: connect to a broker".to_owned())),
         Err(error) => Err(error),
@@ -47,26 +51,28 @@ async fn route(
 ) -> Result<DescribeClusterResponse, BackupError> {
     let backup = &broker.backup;
     Ok(match authorized(broker, context, request)? {
-        BackupRequest::Sample(scope) => respond(&Ok(backup.logs().sample(scope))),
-        BackupRequest::Hold { nonce, duration_ms } => {
-            respond(&Ok(leader::hold(&broker.transactions, nonce, duration_ms).await))
+        BackupRequest::Sample(scope) => SampleScope::respond(&Ok(backup.logs().sample(scope))),
+        BackupRequest::Hold(HoldRequest { nonce, duration_ms }) => {
+            HoldRequest::respond(&Ok(leader::hold(&broker.transactions, nonce, duration_ms).await))
         }
-        BackupRequest::Release(nonce) => respond(&Ok(leader::release(&broker.transactions, nonce).await)),
-        BackupRequest::Epochs(wanted) => respond(&Ok(backup.logs().epochs(&wanted))),
-        BackupRequest::Upload(request) => respond(&backup.upload(request).await),
-        BackupRequest::Downloaded(offset) => {
-            wait_for_metadata(broker, offset).await?;
-            respond(&backup.downloaded().await)
+        BackupRequest::Release(ReleaseRequest { nonce }) => {
+            ReleaseRequest::respond(&Ok(leader::release(&broker.transactions, nonce).await))
         }
-        BackupRequest::CommitOffsets(offset, topic, offsets) => {
-            wait_for_metadata(broker, offset).await?;
-            respond(&Ok(commit_offsets(broker, topic.into(), offsets).await))
+        BackupRequest::Epochs(wanted) => EpochsRequest::respond(&Ok(backup.logs().epochs(&wanted.0))),
+        BackupRequest::Upload(request) => UploadRequest::respond(&backup.upload(request).await),
+        BackupRequest::Downloaded(DownloadedRequest { metadata_offset }) => {
+            wait_for_metadata(broker, metadata_offset).await?;
+            DownloadedRequest::respond(&backup.downloaded().await)
+        }
+        BackupRequest::CommitOffsets(CommitOffsetsRequest { metadata_offset, topic, offsets }) => {
+            wait_for_metadata(broker, metadata_offset).await?;
+            CommitOffsetsRequest::respond(&Ok(commit_offsets(broker, topic.into(), offsets).await))
         }
         BackupRequest::Change(_) => {
             return Err(BackupError::Refused("this is not a controller listener".to_owned()));
         }
-        BackupRequest::RestoreTopic(request) => respond(&backup.restore_topic(request).await),
-        BackupRequest::Status => respond(&Ok(backup.status())),
+        BackupRequest::RestoreTopic(request) => TopicRestore::respond(&backup.restore_topic(request).await),
+        BackupRequest::Status(_) => StatusRequest::respond(&Ok(backup.status())),
     })
 }
 
@@ -76,7 +82,7 @@ fn authorized(
     context: &RequestContext,
     request: &DescribeClusterRequest,
 ) -> Result<BackupRequest, BackupError> {
-    let is_status = request.unknown_tagged_fields == BackupRequest::Status.wrap().unknown_tagged_fields;
+    let is_status = request.unknown_tagged_fields == StatusRequest.into_kafka().unknown_tagged_fields;
     let operation = if is_status { Operation::Describe } else { Operation::ClusterAction };
     if !node.allows(context, operation, Resource::Cluster) {
         let user = &context.principal.name;

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ottla_backup::BackupError;
 use ottla_backup::coordinator::{BackupCluster, BackupFuture};
-use ottla_backup::protocol::{BackupRequest, MetadataChange, result_of};
+use ottla_backup::protocol::{BackupCall as _, BackupRequest, MetadataChange};
 use ottla_common::peer::{Connect, Peer as _};
 use ottla_common::{clock, random_uuid};
 use ottla_log::TimestampMs;
@@ -40,8 +40,8 @@ impl ClusterNodes {
         if self.links.controller.is_active() {
             return changes::commit(&self.links.controller, change).await;
         }
-        let response = self.links.channel.clone().remote(|_| BackupRequest::Change(change).wrap()).await;
-        result_of(
+        let response = self.links.channel.clone().remote(|_| change.into_kafka()).await;
+        MetadataChange::result_of(
             &response
                 .map_err(|error| BackupError::Unavailable(format!("cannot reach the controller: {error}")))?,
         )

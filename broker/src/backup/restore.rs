@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use ottla_backup::coordinator::{BackupCluster as _, call_each, for_all};
-use ottla_backup::protocol::{BackupRequest, MetadataChange, TopicRestore, TopicRestored};
+use ottla_backup::protocol::{CommitOffsetsRequest, MetadataChange, TopicRestore, TopicRestored};
 use ottla_backup::restore::{ClusterRestore, GroupOffset, RestorePlan, RestoreTerms};
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
 use ottla_backup::{BackupError, time};
@@ -202,12 +202,12 @@ impl BackupService {
     async fn commit_offsets(&self, topic: &str, offsets: Vec<GroupOffset>) -> Vec<(String, bool)> {
         let groups: BTreeSet<_> = offsets.iter().map(|it| it.group.clone()).collect();
         // Also without offsets: each broker answers once it serves the topic.
-        let offset = self.cluster.fresh_image().await.map_or(0, |it| it.offset());
+        let metadata_offset = self.cluster.fresh_image().await.map_or(0, |it| it.offset());
         let requests = for_all(
             &state::active_brokers(&self.image()),
-            &BackupRequest::CommitOffsets(offset, topic.to_owned(), offsets),
+            &CommitOffsetsRequest { metadata_offset, topic: topic.to_owned(), offsets },
         );
-        let results = call_each::<Vec<String>>(&self.cluster, requests).await;
+        let results = call_each(&self.cluster, requests).await;
         let committed: BTreeSet<_> = results.into_iter().flat_map(|(_, it)| it.unwrap_or_default()).collect();
         groups.iter().map(|group| (group.clone(), committed.contains(group))).collect()
     }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use ottla_backup::coordinator::{BackupCluster as _, BackupCoordinator, BackupSettings, call_each, for_all};
 use ottla_backup::garbage::Collection;
-use ottla_backup::protocol::{BackupRequest, BackupStatus, MetadataChange};
+use ottla_backup::protocol::{BackupStatus, DownloadedRequest, MetadataChange};
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
 use ottla_backup::{BackupError, PartitionKey};
 use ottla_quorum::MetadataImage;
@@ -136,9 +136,10 @@ impl BackupService {
         image: &MetadataImage,
         topics: Vec<&TopicImage>,
     ) -> Result<(), BackupError> {
-        let requests = for_all(&state::active_brokers(image), &BackupRequest::Downloaded(image.offset()));
+        let requests =
+            for_all(&state::active_brokers(image), &DownloadedRequest { metadata_offset: image.offset() });
         let mut complete = BTreeSet::new();
-        for (broker, result) in call_each::<Vec<PartitionKey>>(&self.cluster, requests).await {
+        for (broker, result) in call_each(&self.cluster, requests).await {
             complete.extend(result.unwrap_or_default().into_iter().map(|key| (broker, key)));
         }
         let is_complete = |topic: &&TopicImage| {

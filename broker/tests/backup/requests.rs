@@ -1,6 +1,6 @@
 //! The requests of these tests. They use partition 0, the group `g` and the transactional ID `tx`.
 
-use ottla_backup::protocol::{BackupRequest, BackupStatus, TopicRestore, TopicRestored, result_of};
+use ottla_backup::protocol::{BackupCall as _, BackupStatus, StatusRequest, TopicRestore, TopicRestored};
 use ottla_backup::{BackupError, PointChoice};
 use ottla_wire::batch::{BatchBuilder, Record, batches};
 use ottla_wire::messages::create_acls_request::AclCreation;
@@ -21,7 +21,7 @@ pub type Producer = (i64, i16);
 pub const NEW_PRODUCER: Producer = (-1, -1);
 
 pub async fn status(client: &mut Client) -> BackupStatus {
-    result_of(&client.call(&BackupRequest::Status.wrap(), 0).await).unwrap()
+    StatusRequest::result_of(&client.call(&StatusRequest.into_kafka(), 0).await).unwrap()
 }
 
 pub async fn point_after(client: &mut Client, time: TimestampMs) -> TimestampMs {
@@ -46,7 +46,7 @@ pub fn copy_to(new_name: &str, time: Option<TimestampMs>) -> TopicRestore {
 }
 
 pub async fn restore_topic(client: &mut Client, request: TopicRestore) -> Result<TopicRestored, BackupError> {
-    result_of(&client.call(&BackupRequest::RestoreTopic(request).wrap(), 0).await)
+    TopicRestore::result_of(&client.call(&request.into_kafka(), 0).await)
 }
 
 pub async fn append(client: &mut Client, topic: &str, values: &[&str]) {

@@ -14,42 +14,122 @@ use crate::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 pub use crate::restore::TopicRestore;
 use crate::restore::{GroupOffset, RestoredTopic};
 use crate::state::{PlanId, StateEntry};
-use crate::upload::UploadRequest;
+use crate::upload::{TaskOutcome, UploadRequest};
 
 /// Far above the tags that Kafka assigns.
 const TAG: u32 = 20_311;
 
-/// A request, each with the type of its response.
-#[derive(Debug, Clone, Serialize, Deserialize)]
-pub enum BackupRequest {
-    /// Samples the partitions that the broker leads: `Vec<PartitionSample>`.
-    Sample(SampleScope),
-    /// Holds the broker's transaction coordinators: `Vec<HeldCoordinator>`.
-    Hold {
-        /// Names the hold.
-        nonce: u64,
-        /// It lapses after this time.
-        duration_ms: i64,
-    },
-    /// Ends a hold: `Vec<i32>`, the partitions whose hold had not lapsed.
-    Release(u64),
-    /// The leader epochs of the logs that the broker leads in these epochs: `Vec<Option<EpochHistory>>`.
-    Epochs(Vec<(PartitionKey, LeaderEpoch)>),
-    /// Uploads packs: `Vec<TaskOutcome>`.
-    Upload(UploadRequest),
-    /// The broker's restored replicas that have all their records: `Vec<PartitionKey>`. The broker must have
-    /// applied the metadata up to this offset.
-    Downloaded(i64),
-    /// Commits the offsets of the empty groups that the broker coordinates: `Vec<String>`, those groups.
-    /// It has the metadata offset that the broker must have applied, and the topic's name.
-    CommitOffsets(i64, String, Vec<GroupOffset>),
-    /// For the active controller: `()`.
-    Change(MetadataChange),
-    /// From a tool: `TopicRestored`.
-    RestoreTopic(TopicRestore),
-    /// From a tool: `BackupStatus`.
-    Status,
+/// A request, with the type of its response.
+pub trait BackupCall: Into<BackupRequest> {
+    /// The result of a successful request.
+    type Response: Serialize + DeserializeOwned;
+
+    /// The Kafka request that carries it.
+    fn into_kafka(self) -> DescribeClusterRequest {
+        let request: BackupRequest = self.into();
+        request.wrap()
+    }
+
+    /// The Kafka response that carries a result.
+    fn respond(result: &Result<Self::Response, BackupError>) -> DescribeClusterResponse {
+        carry(result)
+    }
+
+    /// The result that a Kafka response carries.
+    ///
+    /// # Errors
+    /// The request failed, or the node does not know it.
+    fn result_of(response: &DescribeClusterResponse) -> Result<Self::Response, BackupError> {
+        carried(response)
+    }
 }
+
+macro_rules! requests {
+    ($($(#[$doc:meta])+ $variant:ident($request:ty) -> $response:ty;)+) => {
+        /// Any request. Its position in this list is its code on the wire.
+        #[derive(Debug, Clone, Serialize, Deserialize)]
+        pub enum BackupRequest {
+            $($(#[$doc])+ $variant($request),)+
+        }
+
+        $(
+            impl From<$request> for BackupRequest {
+                fn from(request: $request) -> Self {
+                    Self::$variant(request)
+                }
+            }
+
+            impl BackupCall for $request {
+                type Response = $response;
+            }
+        )+
+    };
+}
+
+requests! {
+    /// Samples the partitions that the broker leads.
+    Sample(SampleScope) -> Vec<PartitionSample>;
+    /// Returns the coordinators that are held.
+    Hold(HoldRequest) -> Vec<HeldCoordinator>;
+    /// Returns the partitions whose hold had not lapsed.
+    Release(ReleaseRequest) -> Vec<i32>;
+    /// Returns `None` for a log that the broker does not lead in that epoch.
+    Epochs(EpochsRequest) -> Vec<Option<EpochHistory>>;
+    /// Uploads packs.
+    Upload(UploadRequest) -> Vec<TaskOutcome>;
+    /// Returns the complete replicas.
+    Downloaded(DownloadedRequest) -> Vec<PartitionKey>;
+    /// Returns the groups that accepted their offsets.
+    CommitOffsets(CommitOffsetsRequest) -> Vec<String>;
+    /// For the active controller.
+    Change(MetadataChange) -> ();
+    /// From a tool or the operator.
+    RestoreTopic(TopicRestore) -> TopicRestored;
+    /// From a tool or the operator.
+    Status(StatusRequest) -> BackupStatus;
+}
+
+/// Holds the broker's transaction coordinators.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct HoldRequest {
+    /// Names the hold.
+    pub nonce: u64,
+    /// It lapses after this time.
+    pub duration_ms: i64,
+}
+
+/// Ends a hold.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct ReleaseRequest {
+    /// Names the hold.
+    pub nonce: u64,
+}
+
+/// Asks for the epoch histories of the logs that the broker leads in these epochs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct EpochsRequest(pub Vec<(PartitionKey, LeaderEpoch)>);
+
+/// Asks which of the broker's restored replicas have all their records.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct DownloadedRequest {
+    /// The broker must have applied the metadata up to this offset.
+    pub metadata_offset: i64,
+}
+
+/// Commits the offsets of the empty groups that the broker coordinates.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct CommitOffsetsRequest {
+    /// The broker must have applied the metadata up to this offset.
+    pub metadata_offset: i64,
+    /// The topic's name.
+    pub topic: String,
+    /// The offsets of all groups.
+    pub offsets: Vec<GroupOffset>,
+}
+
+/// Asks for the broker's status.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct StatusRequest;
 
 /// Where each leader epoch starts, oldest first.
 pub type EpochHistory = Vec<(LeaderEpoch, Offset)>;
@@ -178,17 +258,17 @@ impl BackupRequest {
     }
 }
 
-/// The Kafka response that carries a result.
-pub fn respond<T: Serialize>(result: &Result<T, BackupError>) -> DescribeClusterResponse {
+/// The Kafka response to any request that has failed.
+pub fn failure(error: BackupError) -> DescribeClusterResponse {
+    carry::<()>(&Err(error))
+}
+
+fn carry<T: Serialize>(result: &Result<T, BackupError>) -> DescribeClusterResponse {
     let unknown_tagged_fields = vec![RawTaggedField { tag: TAG, data: encode(result) }];
     DescribeClusterResponse { unknown_tagged_fields, ..Default::default() }
 }
 
-/// The result that a Kafka response carries.
-///
-/// # Errors
-/// The request failed, or the node does not know it.
-pub fn result_of<T: DeserializeOwned>(response: &DescribeClusterResponse) -> Result<T, BackupError> {
+fn carried<T: DeserializeOwned>(response: &DescribeClusterResponse) -> Result<T, BackupError> {
     decode_message(field(&response.unknown_tagged_fields).unwrap_or_default())?
 }
 

@@ -1,7 +1,7 @@
 //! Ottla's own requests for backup and restore.
 
 use super::admin::Admin;
-use ottla_backup::protocol::{BackupRequest, BackupStatus, TopicRestore, TopicRestored, result_of};
+use ottla_backup::protocol::{BackupCall as _, BackupStatus, StatusRequest, TopicRestore, TopicRestored};
 use std::time::Duration;
 
 const RESTORE_DEADLINE: Duration = Duration::from_mins(10);
@@ -9,7 +9,9 @@ const RESTORE_DEADLINE: Duration = Duration::from_mins(10);
 impl Admin {
     /// The status of the broker that answers. That of an earlier release is empty.
     pub async fn backup_status(&self) -> Option<BackupStatus> {
-        Some(result_of(&self.send(&BackupRequest::Status.wrap()).await.ok()?).unwrap_or_default())
+        Some(
+            StatusRequest::result_of(&self.send(&StatusRequest.into_kafka()).await.ok()?).unwrap_or_default(),
+        )
     }
 
     /// Starts or continues the restore of a topic, and returns why the last attempt failed. The request may
@@ -18,10 +20,9 @@ impl Admin {
         let (key, link) = (format!("{request:?}"), self.0.clone());
         self.0.restores().advance(&key, async move {
             let topic = request.new_name.clone();
-            let response =
-                link.change_slowly(&BackupRequest::RestoreTopic(request).wrap(), RESTORE_DEADLINE).await;
-            let restored: TopicRestored =
-                result_of(&response.map_err(|it| it.to_string())?).map_err(|it| it.to_string())?;
+            let response = link.change_slowly(&request.into_kafka(), RESTORE_DEADLINE).await;
+            let restored: TopicRestored = TopicRestore::result_of(&response.map_err(|it| it.to_string())?)
+                .map_err(|it| it.to_string())?;
             tracing::info!(topic, point = ottla_backup::time::format(restored.point), "restored a topic");
             Ok((topic, restored))
         })

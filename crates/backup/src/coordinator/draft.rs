@@ -11,7 +11,7 @@ use super::sampling::ClusterSample;
 use crate::catalog::{Catalog, PartitionChange, PartitionKey, Point};
 use crate::error::BackupError;
 use crate::extent::PackId;
-use crate::protocol::{BackupRequest, EpochHistory, PartitionSample};
+use crate::protocol::{EpochsRequest, PartitionSample};
 use crate::repository::Repository;
 use crate::state::{self, PlanId};
 use crate::upload::{TaskOutcome, UploadRequest, UploadTask, UploadWork};
@@ -113,9 +113,9 @@ impl PointDraft<'_> {
         }
         let requests = new
             .iter()
-            .map(|(id, all)| (*id, BackupRequest::Epochs(all.iter().map(|it| (it.key, it.epoch)).collect())));
-        let requests = requests.collect();
-        let results = call_each::<Vec<Option<EpochHistory>>>(self.cluster, requests).await;
+            .map(|(id, all)| (*id, EpochsRequest(all.iter().map(|it| (it.key, it.epoch)).collect())));
+        let requests: Vec<_> = requests.collect();
+        let results = call_each(self.cluster, requests).await;
         for (samples, (_, result)) in new.into_values().zip(results) {
             let mut histories = result.unwrap_or_default().into_iter();
             for &PartitionSample { key, epoch, end, .. } in samples {
@@ -179,9 +179,9 @@ impl PointDraft<'_> {
             let first_pack = PackId { sequence: self.point.header.id.sequence, nonce: self.cluster.nonce() };
             let (location, pack_bytes) = (self.repository.location.name.clone(), self.settings.pack_bytes);
             let request = UploadRequest { location, first_pack, pack_bytes, tasks: tasks.clone() };
-            requests.push((*broker, BackupRequest::Upload(request)));
+            requests.push((*broker, request));
         }
-        let results = call_each::<Vec<TaskOutcome>>(self.cluster, requests).await;
+        let results = call_each(self.cluster, requests).await;
         for (tasks, (broker, result)) in tasks.into_values().zip(results) {
             let failed = TaskOutcome { error: result.as_ref().err().cloned(), ..TaskOutcome::default() };
             let outcomes = result.unwrap_or_default().into_iter().chain(std::iter::repeat(failed));

@@ -7,11 +7,10 @@ use ottla_log::TimestampMs;
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::TopicImage;
 use ottla_wire::messages::DescribeClusterResponse;
-use serde::de::DeserializeOwned;
 
 use crate::error::BackupError;
 use crate::metadata::TRANSACTIONS_TOPIC;
-use crate::protocol::{BackupRequest, MetadataChange, SampleScope, result_of};
+use crate::protocol::{BackupCall, BackupRequest, MetadataChange, SampleScope};
 
 /// An operation that ends within a time limit.
 pub type BackupFuture<'a, T> = BoxFuture<'a, Result<T, BackupError>>;
@@ -66,17 +65,17 @@ impl BackupSettings {
 }
 
 /// Sends one request to each broker at the same time, and returns the results in that order.
-pub async fn call_each<T: DeserializeOwned>(
+pub async fn call_each<C: BackupCall>(
     cluster: &dyn BackupCluster,
-    requests: Vec<(i32, BackupRequest)>,
-) -> Vec<(i32, Result<T, BackupError>)> {
+    requests: Vec<(i32, C)>,
+) -> Vec<(i32, Result<C::Response, BackupError>)> {
     let (brokers, calls): (Vec<_>, Vec<_>) =
-        requests.into_iter().map(|(id, it)| (id, cluster.call(id, it))).unzip();
+        requests.into_iter().map(|(id, it)| (id, cluster.call(id, it.into()))).unzip();
     let responses = join_all(calls).await;
-    brokers.into_iter().zip(responses).map(|(id, it)| (id, it.and_then(|it| result_of(&it)))).collect()
+    brokers.into_iter().zip(responses).map(|(id, it)| (id, it.and_then(|it| C::result_of(&it)))).collect()
 }
 
 /// The same request for each of these brokers.
-pub fn for_all(brokers: &[i32], request: &BackupRequest) -> Vec<(i32, BackupRequest)> {
+pub fn for_all<C: Clone>(brokers: &[i32], request: &C) -> Vec<(i32, C)> {
     brokers.iter().map(|id| (*id, request.clone())).collect()
 }

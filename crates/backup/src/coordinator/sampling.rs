@@ -11,13 +11,14 @@ use std::sync::Arc;
 
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_quorum::MetadataImage;
-use serde::de::DeserializeOwned;
 
 use super::environment::{BackupCluster, BackupSettings, call_each, for_all};
 use crate::catalog::PartitionKey;
 use crate::error::BackupError;
 use crate::metadata::{SHARE_STATE_TOPIC, TRANSACTIONS_TOPIC};
-use crate::protocol::{BackupRequest, HeldCoordinator, PartitionSample, SampleScope};
+use crate::protocol::{
+    BackupCall, HeldCoordinator, HoldRequest, PartitionSample, ReleaseRequest, SampleScope,
+};
 
 /// The longest hold in each attempt.
 const HOLDS_MS: [i64; 2] = [250, 1000];
@@ -58,12 +59,12 @@ async fn attempt(
         .insert(if is_enforced(Invariant::SampleOffsetsFirst) { scopes.len() } else { 0 }, SampleScope::Data);
 
     let (starts, nonce) = (rounds.sample(SampleScope::All).await, cluster.nonce());
-    let mut held: Vec<(i32, HeldCoordinator)> = rounds.ask(BackupRequest::Hold { nonce, duration_ms }).await;
+    let mut held: Vec<(i32, HeldCoordinator)> = rounds.ask(HoldRequest { nonce, duration_ms }).await;
     let mut ends = BTreeMap::new();
     for scope in scopes {
         ends.append(&mut rounds.sample(scope).await);
     }
-    let released: Vec<(i32, i32)> = rounds.ask(BackupRequest::Release(nonce)).await;
+    let released: Vec<(i32, i32)> = rounds.ask(ReleaseRequest { nonce }).await;
     held.retain(|(broker, it)| released.contains(&(*broker, it.index)));
     ends.retain(|key, end| {
         starts.get(key).filter(|it| it.epoch == end.epoch).inspect(|it| end.start = it.start).is_some()
@@ -86,9 +87,9 @@ struct Rounds<'a> {
 }
 
 impl Rounds<'_> {
-    async fn ask<T: DeserializeOwned>(&mut self, request: BackupRequest) -> Vec<(i32, T)> {
+    async fn ask<T, C: BackupCall<Response = Vec<T>> + Clone>(&mut self, request: C) -> Vec<(i32, T)> {
         let mut rows = Vec::new();
-        for (broker, result) in call_each::<Vec<T>>(self.cluster, for_all(&self.brokers, &request)).await {
+        for (broker, result) in call_each(self.cluster, for_all(&self.brokers, &request)).await {
             match result {
                 Ok(own) => rows.extend(own.into_iter().map(|it| (broker, it))),
                 Err(error) => drop(self.failures.insert(broker, error)),
@@ -99,7 +100,7 @@ impl Rounds<'_> {
     }
 
     async fn sample(&mut self, scope: SampleScope) -> SamplesByBroker {
-        let rows = self.ask::<PartitionSample>(BackupRequest::Sample(scope)).await;
+        let rows = self.ask(scope).await;
         rows.into_iter().map(|(broker, it)| ((broker, it.key), it)).collect()
     }
 }

@@ -18,9 +18,10 @@ use parking_lot::Mutex;
 use crate::coordinator::{BackupCluster, BackupFuture};
 use crate::metadata::TRANSACTIONS_TOPIC;
 use crate::protocol::{
-    BackupRequest, EpochHistory, HeldCoordinator, MetadataChange, PartitionSample, respond,
+    BackupCall as _, BackupRequest, EpochHistory, EpochsRequest, HeldCoordinator, HoldRequest,
+    MetadataChange, PartitionSample, ReleaseRequest, SampleScope,
 };
-use crate::upload::{LeaderLogs, upload};
+use crate::upload::{LeaderLogs, UploadRequest, upload};
 use crate::{PartitionKey, Repository};
 
 pub const BROKER: i32 = 1;
@@ -144,16 +145,22 @@ impl ClusterState {
         match request {
             BackupRequest::Sample(scope) => {
                 let logs = self.logs.iter().filter(|_| scope.includes("t"));
-                respond(&Ok(logs.map(|(index, log)| log.sample(key(*index))).collect::<Vec<_>>()))
+                SampleScope::respond(&Ok(logs
+                    .map(|(index, log)| log.sample(key(*index)))
+                    .collect::<Vec<_>>()))
             }
-            BackupRequest::Hold { .. } => {
+            BackupRequest::Hold(_) => {
                 let committing = self.committing.iter().map(|id| ("t".to_owned(), 0, *id)).collect();
-                respond(&Ok(vec![HeldCoordinator { index: 0, epoch: LeaderEpoch(0), committing }]))
+                HoldRequest::respond(&Ok(vec![HeldCoordinator {
+                    index: 0,
+                    epoch: LeaderEpoch(0),
+                    committing,
+                }]))
             }
-            BackupRequest::Release(_) => respond(&Ok(vec![0_i32])),
-            BackupRequest::Epochs(wanted) => {
-                let histories = wanted.iter().map(|(key, _)| Some(&self.logs[&key.index].epochs));
-                respond(&Ok(histories.collect::<Vec<_>>()))
+            BackupRequest::Release(_) => ReleaseRequest::respond(&Ok(vec![0_i32])),
+            BackupRequest::Epochs(EpochsRequest(wanted)) => {
+                let histories = wanted.iter().map(|(key, _)| Some(self.logs[&key.index].epochs.clone()));
+                EpochsRequest::respond(&Ok(histories.collect::<Vec<_>>()))
             }
             other => panic!("unexpected request: {other:?}"),
         }
@@ -197,7 +204,9 @@ impl BackupCluster for FakeCluster {
         }
         match BackupRequest::carried_by(&request.wrap()).unwrap() {
             BackupRequest::Upload(request) => {
-                Box::pin(async move { Ok(respond(&upload(&self.repository, self, request).await)) })
+                Box::pin(
+                    async move { Ok(UploadRequest::respond(&upload(&self.repository, self, request).await)) },
+                )
             }
             other => Box::pin(ready(Ok(state.answer(&other)))),
         }

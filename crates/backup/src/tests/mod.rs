@@ -5,6 +5,7 @@ mod consistency;
 mod damage;
 #[allow(clippy::disallowed_methods, reason = "the fixture is a directory of real files")]
 mod format;
+mod messages;
 mod objects;
 mod store;
 

@@ -15,8 +15,10 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::{Either, LocalBoxFuture, ready, select};
 use ottla_backup::coordinator::{BackupCoordinator, BackupSettings};
-use ottla_backup::protocol::{BackupRequest, SampleScope, respond};
-use ottla_backup::upload::upload;
+use ottla_backup::protocol::{
+    BackupCall as _, BackupRequest, EpochsRequest, HoldRequest, ReleaseRequest, SampleScope,
+};
+use ottla_backup::upload::{UploadRequest, upload};
 use ottla_backup::{BackupError, PointId};
 use ottla_coordinators::group::shard::{Commit, CommitPartition};
 use ottla_wire::messages::DescribeClusterResponse;
@@ -160,13 +162,17 @@ fn handle(
         (Arc::clone(&broker.transactions.coordinator), backups.borrow().world.faulty_repository());
     let mut response = Box::pin(async move {
         match request {
-            BackupRequest::Sample(scope) => respond(&Ok(logs.sample(scope))),
-            BackupRequest::Hold { nonce, duration_ms } => {
-                respond(&Ok(leader::hold(&transactions, nonce, duration_ms).await))
+            BackupRequest::Sample(scope) => SampleScope::respond(&Ok(logs.sample(scope))),
+            BackupRequest::Hold(HoldRequest { nonce, duration_ms }) => {
+                HoldRequest::respond(&Ok(leader::hold(&transactions, nonce, duration_ms).await))
             }
-            BackupRequest::Release(nonce) => respond(&Ok(leader::release(&transactions, nonce).await)),
-            BackupRequest::Epochs(wanted) => respond(&Ok(logs.epochs(&wanted))),
-            BackupRequest::Upload(request) => respond(&upload(&repository, &logs, request).await),
+            BackupRequest::Release(ReleaseRequest { nonce }) => {
+                ReleaseRequest::respond(&Ok(leader::release(&transactions, nonce).await))
+            }
+            BackupRequest::Epochs(wanted) => EpochsRequest::respond(&Ok(logs.epochs(&wanted.0))),
+            BackupRequest::Upload(request) => {
+                UploadRequest::respond(&upload(&repository, &logs, request).await)
+            }
             other => panic!("a backup does not send {other:?}"),
         }
     });

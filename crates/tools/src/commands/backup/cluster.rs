@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use ottla_backup::protocol::{BackupRequest, BackupStatus, TopicRestore, TopicRestored, result_of};
+use ottla_backup::protocol::{BackupCall as _, BackupStatus, StatusRequest, TopicRestore, TopicRestored};
 use ottla_backup::time;
 use serde_json::json;
 
@@ -46,10 +46,10 @@ impl RestoreTopic {
         let request =
             TopicRestore { source, topic, new_name: name.clone(), point: point.choice(), group_offsets };
         let address = client.cluster(false).await?.1.first().context("the cluster has no broker")?.address();
-        let response =
-            client.call(&address, &BackupRequest::RestoreTopic(request).wrap(), RESTORE_TIMEOUT).await;
-        let restored: TopicRestored =
-            result_of(&response.with_context(|| format!("check whether the topic {name} was created"))?)?;
+        let response = client.call(&address, &request.into_kafka(), RESTORE_TIMEOUT).await;
+        let restored: TopicRestored = TopicRestore::result_of(
+            &response.with_context(|| format!("check whether the topic {name} was created"))?,
+        )?;
         let (point, hold_until) = (time::format(restored.point), time::format(restored.hold_until));
         out.text(format_args!("Restored the topic {name} as of {point} ({}).", size(restored.bytes)));
         out.text(format_args!("Its retention.ms applies again from {hold_until}."));
@@ -89,7 +89,7 @@ async fn wait_for_download(client: &Client, topic: &String) -> anyhow::Result<()
 async fn cluster_status(client: &Client) -> anyhow::Result<BackupStatus> {
     let mut all: Vec<BackupStatus> = Vec::new();
     for node in client.cluster(false).await?.1 {
-        all.push(result_of(&client.ask_node(node.id, &BackupRequest::Status.wrap()).await?)?);
+        all.push(StatusRequest::result_of(&client.ask_node(node.id, &StatusRequest.into_kafka()).await?)?);
     }
     Ok(BackupStatus {
         remaining_bytes: all.iter().map(|it| it.remaining_bytes).sum(),

@@ -1,0 +1,195 @@
+//! The bytes of released messages. Never change them: nodes, tools and operators of two releases meet.
+
+use ottla_log::LeaderEpoch;
+use ottla_wire::RawTaggedField;
+use ottla_wire::batch::crc32c;
+use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
+
+use super::*;
+use crate::extent::{AbortedRange, OpenTransaction};
+use crate::protocol::*;
+use crate::restore::{GroupOffset, RestoredTopic};
+use crate::state::{PlanId, StateEntry};
+use crate::upload::{LogRange, TaskOutcome, UploadRequest, UploadTask, UploadWork};
+use crate::{Extent, PackId};
+
+const TOPIC_ID: &str = "01 01 01 01 01 01 01 01 01 01 01 01 01 01 01 01";
+const EXTENT: &str = "02 04 03 04 05 06 07 08 12 14 01 0b 01 18 1a 1c 01 1e 20 22";
+
+fn extent() -> Extent {
+    Extent {
+        offsets: Offset(1)..Offset(2),
+        pack: PackId { sequence: 3, nonce: 4 },
+        pack_bytes: 5,
+        position: 6,
+        bytes: 7,
+        crc: 8,
+        last_epoch: LeaderEpoch(9),
+        max_timestamp: TimestampMs(10),
+        is_compacted: true,
+        level: 11,
+        aborted: vec![AbortedRange { producer_id: 12, first: Offset(13), marker: Offset(14) }],
+        open: vec![OpenTransaction { producer_id: 15, producer_epoch: 16, first: Offset(17) }],
+    }
+}
+
+/// The tagged field with this body. `ID` stands for the topic's ID, and `EXTENT` for [`extent`].
+fn field(hex: &str) -> RawTaggedField {
+    let hex = format!("01 {hex}").replace("ID", TOPIC_ID).replace("EXTENT", EXTENT);
+    let body: Vec<_> = hex.split_whitespace().map(|it| u8::from_str_radix(it, 16).unwrap()).collect();
+    RawTaggedField { tag: 20_311, data: [&b"OTBK"[..], &crc32c(&body).to_be_bytes(), &body].concat().into() }
+}
+
+#[track_caller]
+fn assert_request(request: impl BackupCall, hex: &str) {
+    let golden = DescribeClusterRequest { unknown_tagged_fields: vec![field(hex)], ..Default::default() };
+    assert_eq!(request.into_kafka(), golden);
+    assert_eq!(BackupRequest::carried_by(&golden).unwrap().wrap(), golden);
+}
+
+#[track_caller]
+fn assert_response<C: BackupCall>(result: Result<C::Response, BackupError>, hex: &str) {
+    let golden = DescribeClusterResponse { unknown_tagged_fields: vec![field(hex)], ..Default::default() };
+    assert_eq!(C::respond(&result).unknown_tagged_fields[0], field(hex));
+    assert_eq!(C::respond(&C::result_of(&golden)), C::respond(&result));
+}
+
+#[test]
+fn the_frame_and_the_errors_keep_their_bytes() {
+    assert_eq!(
+        &StatusRequest.into_kafka().unknown_tagged_fields[0].data[..],
+        b"OTBK\x9a\x71\x34\x69\x01\x09"
+    );
+    assert_response::<StatusRequest>(Err(BackupError::Unavailable("a".into())), "01 00 01 61");
+    assert_response::<StatusRequest>(Err(BackupError::Refused("a".into())), "01 01 01 61");
+    assert_response::<StatusRequest>(Err(BackupError::Damaged("a".into())), "01 02 01 61");
+    assert_eq!(failure(BackupError::Fenced("a".into())).unknown_tagged_fields, [field("01 03 01 61")]);
+}
+
+#[test]
+fn the_sampling_messages_keep_their_bytes() {
+    let epoch = LeaderEpoch(2);
+    assert_request(SampleScope::All, "00 00");
+    assert_request(SampleScope::Offsets, "00 01");
+    assert_request(SampleScope::ShareState, "00 02");
+    assert_request(SampleScope::Data, "00 03");
+    let sample =
+        PartitionSample { key: key(1), epoch, start: Offset(3), end: Offset(4), compacted_bytes: Some(5) };
+    assert_response::<SampleScope>(Ok(vec![sample]), "00 01 ID 02 04 06 08 01 05");
+
+    assert_request(HoldRequest { nonce: 7, duration_ms: 250 }, "01 07 f4 03");
+    let held = HeldCoordinator { index: 1, epoch, committing: vec![("t".into(), 3, 4)] };
+    assert_response::<HoldRequest>(Ok(vec![held]), "00 01 02 04 01 01 74 06 08");
+
+    assert_request(ReleaseRequest { nonce: 7 }, "02 07");
+    assert_response::<ReleaseRequest>(Ok(vec![3]), "00 01 06");
+
+    assert_request(EpochsRequest(vec![(key(1), epoch)]), "03 01 ID 02 04");
+    assert_response::<EpochsRequest>(Ok(vec![None, Some(vec![(epoch, Offset(3))])]), "00 02 00 01 01 04 06");
+}
+
+#[test]
+fn the_upload_messages_keep_their_bytes() {
+    let range = || LogRange { from: extent(), is_log_start: true, end: Offset(3) };
+    for (work, hex) in [
+        (UploadWork::Tail(range()), "00 EXTENT 01 06"),
+        (UploadWork::Base(range(), Some(4)), "01 EXTENT 01 06 01 04"),
+        (UploadWork::Rewrite(vec![extent()]), "02 01 EXTENT"),
+    ] {
+        let request = UploadRequest {
+            location: "a".into(),
+            first_pack: PackId { sequence: 5, nonce: 6 },
+            pack_bytes: 7,
+            tasks: vec![UploadTask { key: key(1), epoch: LeaderEpoch(2), work }],
+        };
+        assert_request(request, &format!("04 01 61 05 06 07 01 ID 02 04 {hex}"));
+    }
+
+    let error = Some(BackupError::Damaged("a".into()));
+    let outcome = TaskOutcome { extents: vec![extent()], cleanings: Some(3), needs_base: false, error };
+    assert_response::<UploadRequest>(Ok(vec![outcome]), "00 01 01 EXTENT 01 03 00 01 02 01 61");
+}
+
+#[test]
+fn the_metadata_changes_keep_their_bytes() {
+    let plan = || PlanId { source: "a".into(), nonce: 7 };
+    let topic = RestoredTopic {
+        name: "t".into(),
+        id: [1; 16],
+        replicas: 3,
+        configs: [("b".into(), "c".into())].into(),
+        partitions: vec![Offset(1)..Offset(2), Offset(0)..Offset(0)],
+        leader_epoch: LeaderEpoch(4),
+        hold_until: TimestampMs(5),
+    };
+
+    assert_request(
+        MetadataChange::State(vec![StateEntry::set("a", "b", &"c")]),
+        "07 00 01 01 61 01 62 01 01 63",
+    );
+    assert_request(MetadataChange::BeginRestore(plan(), 3), "07 01 01 61 07 06");
+    assert_request(
+        MetadataChange::CreateTopics(plan(), vec![topic]),
+        "07 02 01 61 07 01 01 74 ID 06 01 01 62 01 63 02 02 04 00 00 08 0a",
+    );
+    assert_request(
+        MetadataChange::EndRestore(plan(), vec![vec![9]], vec![StateEntry::remove("", "b")]),
+        "07 03 01 61 07 01 01 09 01 00 01 62 00",
+    );
+    assert_request(MetadataChange::EndDownloads(vec![("t".into(), 9)]), "07 04 01 01 74 09");
+    assert_response::<MetadataChange>(Ok(()), "00");
+}
+
+#[test]
+fn the_restore_messages_keep_their_bytes() {
+    assert_request(DownloadedRequest { metadata_offset: 3 }, "05 06");
+    assert_response::<DownloadedRequest>(Ok(vec![key(1)]), "00 01 ID 02");
+
+    let offset = GroupOffset {
+        group: "g".into(),
+        partition: key(1),
+        offset: 4,
+        leader_epoch: -1,
+        metadata: "a".into(),
+    };
+    let request = CommitOffsetsRequest { metadata_offset: 3, topic: "t".into(), offsets: vec![offset] };
+    assert_request(request, "06 06 01 74 01 01 67 ID 02 08 01 01 61");
+    assert_response::<CommitOffsetsRequest>(Ok(vec!["g".into()]), "00 01 01 67");
+
+    let request = TopicRestore {
+        source: Some("a".into()),
+        topic: "t".into(),
+        new_name: "b".into(),
+        point: PointChoice { time: Some(TimestampMs(3)), allows_partial: false },
+        group_offsets: true,
+    };
+    assert_request(request, "08 01 01 61 01 74 01 62 01 06 00 01");
+    let restored = TopicRestored {
+        point: TimestampMs(1),
+        bytes: 3,
+        hold_until: TimestampMs(4),
+        groups: vec![("g".into(), true)],
+    };
+    assert_response::<TopicRestore>(Ok(restored), "00 02 03 08 01 01 67 01");
+}
+
+#[test]
+fn the_status_keeps_its_bytes() {
+    let status = BackupStatus {
+        is_coordinator: true,
+        oldest_point: Some(TimestampMs(1)),
+        newest_point: Some(TimestampMs(2)),
+        problem: Some(BackupError::Fenced("a".into())),
+        restored_point: Some(TimestampMs(3)),
+        revoked: vec!["b".into()],
+        downloading: vec!["t".into()],
+        remaining_bytes: 9,
+        download_problem: Some(BackupError::Damaged("c".into())),
+    };
+
+    assert_request(StatusRequest, "09");
+    assert_response::<StatusRequest>(
+        Ok(status),
+        "00 01 01 02 01 04 01 03 01 61 01 06 01 01 62 01 01 74 09 01 02 01 63",
+    );
+}

@@ -31,8 +31,8 @@ pub use store::{
 /// not. Concurrency and memory limits apply per client.
 ///
 /// # Errors
-/// The CA file is unusable, inline credentials are malformed, or workload identity lacks a setting.
-/// A missing bucket, root directory or credentials file fails the operations instead.
+/// The CA file is unusable, inline credentials are malformed, or workload identity lacks a property.
+/// A missing bucket, root directory, credentials file or injected identity fails the operations instead.
 pub fn open(config: &StoreConfig) -> Result<Arc<dyn Store>, StoreConfigError> {
     Ok(match &config.backend {
         Backend::Directory(root) => Arc::new(directory::DirectoryStore::new(root, config)),

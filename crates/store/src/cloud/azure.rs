@@ -9,7 +9,7 @@ use object_store::azure::{
 use object_store::client::HttpRequestBody;
 use object_store::path::Path;
 
-use super::credentials::{Provider, delegate, provider, read};
+use super::credentials::{Provider, delegate, missing, provider, read};
 use super::http::Connector;
 use super::{classify, retry};
 use crate::config::azure::{AzureConfig, AzureCredentials, KEY, SAS};
@@ -40,7 +40,10 @@ pub(super) fn client(
     let credentials = match &azure.credentials {
         AzureCredentials::Key(secret) => from_secret(KEY, secret, parse_key)?,
         AzureCredentials::Sas(secret) => from_secret(SAS, secret, parse_sas)?,
-        AzureCredentials::Identity(it) => identity(builder.clone(), it.azure(process_environment)?, &http)?,
+        AzureCredentials::Identity(it) => match it.azure(process_environment) {
+            Err(error) if it.is_injected() => missing(&error),
+            settings => identity(builder.clone(), settings?, &http)?,
+        },
     };
     let builder = builder.with_credentials(Arc::clone(&credentials)).with_http_connector(http.clone());
     let container_url = format!("{}/{}", cloud.endpoint, cloud.bucket);

@@ -1,35 +1,35 @@
 //! The requests to a bucket or container, apart from multipart uploads.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use futures::{StreamExt, TryStreamExt, stream};
-use object_store::list::{PaginatedListOptions, PaginatedListStore};
-use object_store::multipart::MultipartStore;
+use object_store::list::PaginatedListOptions;
 use object_store::path::Path;
-use object_store::{Attribute, Attributes, GetOptions, ObjectMeta, ObjectStore, PutMode, PutOptions};
+use object_store::{Attribute, Attributes, GetOptions, ObjectMeta, PutMode, PutOptions};
 
+use super::clients::Clients;
 use super::http::{Connector, Streamed};
 use super::retry::RequestQueue;
+use super::window::SendWindow;
 use super::{azure, classify, gcs, s3};
 use crate::config::{CloudConfig, Service};
 use crate::error::{if_found, unavailable};
 use crate::extent::Extent;
-use crate::limits::{CONCURRENT_READS, CONCURRENT_WRITES, Limit, Timeouts, within};
+use crate::limits::{CONCURRENT_READS, CONCURRENT_WRITES, Limit, PART_BYTES, Timeouts, within};
 use crate::page::PageBuilder;
 use crate::{ObjectMetadata, ObjectPage, StoreConfig, StoreConfigError, StoreError, StoreErrorKind, key};
 
 /// The most that is allocated for a response before its data arrives.
 const MAX_RESERVED_BYTES: usize = 16 << 20;
 
-pub(super) trait Client: ObjectStore + MultipartStore + PaginatedListStore {}
-
-impl<T: ObjectStore + MultipartStore + PaginatedListStore> Client for T {}
-
 pub(super) struct Bucket {
-    pub(super) client: Box<dyn Client>,
+    pub(super) clients: Clients,
     pub(super) attributes: Attributes,
     pub(super) timeouts: Timeouts,
     pub(super) upload_budget_bytes: usize,
     pub(super) upload_buffers: Limit,
+    pub(super) window: SendWindow,
     pub(super) writes: RequestQueue,
     reads: RequestQueue,
     deletion: Deletion,
@@ -47,28 +47,34 @@ enum Deletion {
 impl Bucket {
     pub(super) fn new(cloud: &CloudConfig, store: &StoreConfig) -> Result<Self, StoreConfigError> {
         let timeouts = store.timeouts;
-        let http = Connector::new(&cloud.endpoint, cloud.ca_file.as_deref())?;
+        let http = Connector::new(cloud)?;
         let mut attributes = Attributes::new();
-        let (client, deletion): (Box<dyn Client>, _) = match &cloud.service {
+        let (clients, deletion) = match &cloud.service {
             Service::S3(config) => {
                 if let Some(class) = config.storage_class.clone() {
                     attributes.insert(Attribute::StorageClass, class.into());
                 }
-                (Box::new(s3::client(cloud, config, http)?), Deletion::Bulk)
+                (s3::clients(cloud, config, http)?, Deletion::Bulk)
             }
-            Service::Gcs(config) => (Box::new(gcs::client(cloud, config, &http)?), Deletion::Single),
+            Service::Gcs(config) => {
+                (Clients::single(Arc::new(gcs::client(cloud, config, &http)?)), Deletion::Single)
+            }
             Service::Azure(config) => {
                 let (client, deleter) = azure::client(cloud, config, http)?;
-                (Box::new(client), Deletion::Azure(Box::new(deleter)))
+                (Clients::single(Arc::new(client)), Deletion::Azure(Box::new(deleter)))
             }
         };
+
+        // Parts must not use up the requests that small writes need.
+        let parts = usize::try_from(store.upload_budget_bytes as u64 / PART_BYTES).unwrap_or_default();
         Ok(Self {
-            client,
+            clients,
             attributes,
             timeouts,
             upload_budget_bytes: store.upload_budget_bytes,
             upload_buffers: Limit::new(store.upload_budget_bytes),
-            writes: RequestQueue::new(CONCURRENT_WRITES, timeouts),
+            window: SendWindow::new(store.upload_budget_bytes, timeouts),
+            writes: RequestQueue::new(CONCURRENT_WRITES + parts, timeouts),
             reads: RequestQueue::new(CONCURRENT_READS, timeouts),
             deletion,
             // Azure's default is 5,000, and its responses include the start key.
@@ -79,8 +85,18 @@ impl Bucket {
     pub(super) async fn put(&self, key: &str, data: Bytes, mode: PutMode) -> Result<(), StoreError> {
         let path = key::parse(key)?;
         let options = PutOptions { mode, attributes: self.attributes.clone(), ..PutOptions::default() };
-        let put = || self.client.put_opts(&path, data.clone().into(), options.clone());
-        self.writes.call(put).await.map(drop)
+
+        let outcome = self.send_put(&path, &data, &options).await;
+        if self.clients.enable_checksums_on_demand(&outcome) {
+            return self.send_put(&path, &data, &options).await;
+        }
+        outcome
+    }
+
+    async fn send_put(&self, path: &Path, data: &Bytes, options: &PutOptions) -> Result<(), StoreError> {
+        let client = self.clients.for_write();
+        let put = || client.put_opts(path, data.clone().into(), options.clone());
+        self.window.send(data.len(), self.writes.call(put)).await.map(drop)
     }
 
     pub(super) async fn read(&self, key: &str, extent: Extent) -> Result<Bytes, StoreError> {
@@ -111,7 +127,7 @@ impl Bucket {
         if let Extent::Range(range) = extent {
             options.range = Some(range.clone().into());
         }
-        let response = self.client.get_opts(path, options).await.map_err(classify::library)?;
+        let response = self.clients.plain.get_opts(path, options).await.map_err(classify::library)?;
         let metadata = metadata(&response.meta);
         let (_, length) = extent.locate(metadata.size)?;
         let mut data = Vec::with_capacity(length.min(MAX_RESERVED_BYTES));
@@ -143,7 +159,7 @@ impl Bucket {
             }
             return Ok(());
         }
-        let mut outcomes = self.client.delete_stream(stream::iter(paths).map(Ok).boxed());
+        let mut outcomes = self.clients.plain.delete_stream(stream::iter(paths).map(Ok).boxed());
         while let Some(outcome) = outcomes.next().await {
             if_found(outcome.map_err(classify::library))?;
         }
@@ -179,7 +195,7 @@ impl Bucket {
         let prefix = Some(directory).filter(|it| !it.is_empty());
         let mut is_sorted = true;
         loop {
-            let list = || self.client.list_paginated(prefix, options.clone());
+            let list = || self.clients.plain.list_paginated(prefix, options.clone());
             let response = self.reads.call(list).await?;
 
             is_sorted &= response.result.objects.is_sorted_by(|a, b| a.location <= b.location);

@@ -1,28 +1,40 @@
 //! Maps responses and library errors to a [`StoreError`].
-//!
-//! Only the error code of a response is reported. The rest of its body can repeat a session token.
 
 use std::error::Error;
 
 use hyper::{HeaderMap, StatusCode};
 use object_store::RetryError;
 
-use crate::error::{failure, unavailable};
+use super::quote::{SentSecrets, between, server_message};
+use crate::error::{RESPONDED, failure, unavailable};
 use crate::{StoreError, StoreErrorKind};
 
-pub(super) fn response(status: StatusCode, headers: &HeaderMap, body: &str) -> StoreError {
+pub(super) fn response(
+    status: StatusCode,
+    headers: &HeaderMap,
+    body: &str,
+    secrets: &SentSecrets,
+) -> StoreError {
     let header = |name| headers.get(name).and_then(|it| it.to_str().ok());
     let code = header("x-ms-error-code")
         .or_else(|| between(body, "<Code>", "</Code>"))
         .or_else(|| between(body, "\"error_description\":\"", ":"))
         .and_then(identifier);
-    let mut message = format!("the server responded with {status}");
+    let mut message = format!("{RESPONDED} {status}");
     message.extend(code.map(|code| format!(" ({code})")));
+    message.extend(server_message(body, secrets).map(|text| format!(": \"{text}\"")));
     if matches!(status.as_u16(), 301 | 307 | 400) {
         let region = header("x-amz-bucket-region").or_else(|| between(body, "<Region>", "</Region>"));
         message.extend(region.and_then(identifier).map(|it| format!(", and the bucket's region is {it}")));
     }
     failure(kind(status, code.unwrap_or_default()), message)
+}
+
+/// S3 has no error code of its own for the checksum that Object Lock requires.
+pub(super) fn demands_checksum(error: &StoreError) -> bool {
+    let message = error.message.to_ascii_lowercase();
+    message.starts_with(&format!("{RESPONDED} 400"))
+        && ["content-md5", "object lock"].into_iter().any(|words| message.contains(words))
 }
 
 pub(super) fn transport(error: &(dyn Error + 'static)) -> StoreError {
@@ -36,7 +48,7 @@ pub(super) fn library(error: object_store::Error) -> StoreError {
     }
     // S3 can report an error in the body of a successful response.
     if let Some(body) = causes(&error).find_map(|it| it.downcast_ref::<RetryError>()?.body()) {
-        return response(StatusCode::OK, &HeaderMap::new(), body);
+        return response(StatusCode::OK, &HeaderMap::new(), body, &SentSecrets::default());
     }
     // The error for one key of a bulk delete has a private type, so its code is only available as text.
     let message = causes(&error).last().map(ToString::to_string).unwrap_or_default();
@@ -64,10 +76,6 @@ fn kind(status: StatusCode, code: &str) -> StoreErrorKind {
 
 fn causes<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |&error| error.source())
-}
-
-fn between<'a>(text: &'a str, start: &str, end: &str) -> Option<&'a str> {
-    Some(text.split_once(start)?.1.split_once(end)?.0)
 }
 
 fn identifier(text: &str) -> Option<&str> {

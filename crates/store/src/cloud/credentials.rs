@@ -10,10 +10,10 @@ use async_trait::async_trait;
 use object_store::CredentialProvider;
 
 use super::classify;
-use crate::StoreError;
 use crate::config::Secret;
 use crate::error::denied;
 use crate::limits::blocking;
+use crate::{StoreConfigError, StoreError};
 
 const MAX_FILE_BYTES: u64 = 4 << 20;
 
@@ -34,6 +34,11 @@ pub(super) fn delegate<C: 'static>(inner: &Provider<C>) -> Provider<C> {
         Arc::clone(inner),
         |inner| async move { inner.get_credential().await.map_err(classify::library) },
     )
+}
+
+/// Stands in for an identity that the platform did not inject. The broker must still serve local records.
+pub(super) fn missing<C: Send + Sync + 'static>(cause: &StoreConfigError) -> Provider<C> {
+    provider(denied(cause.without_prefix()), |error| std::future::ready(Err(StoreError::clone(&error))))
 }
 
 struct Loader<S, F> {

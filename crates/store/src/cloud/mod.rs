@@ -5,12 +5,17 @@
 mod azure;
 mod bucket;
 mod classify;
+mod clients;
 mod credentials;
+mod dialer;
 mod gcs;
 mod http;
+mod quote;
 mod retry;
 mod s3;
+mod tls;
 mod upload;
+mod window;
 
 use std::fmt;
 use std::ops::Range;

@@ -43,7 +43,7 @@ impl RequestQueue {
             let mut retries = 0;
             loop {
                 match self.attempt(request()).await {
-                    Err(error) if retries < max_retries(error.kind) => last = Some(error),
+                    Err(error) if retries < max_retries(&error) => last = Some(error),
                     outcome => return Ok(outcome),
                 }
                 let pause = self.timeouts.backoff * (1 << retries);
@@ -73,8 +73,9 @@ pub(super) fn disabled() -> RetryConfig {
     RetryConfig { max_retries: 0, ..RetryConfig::default() }
 }
 
-fn max_retries(kind: StoreErrorKind) -> u32 {
-    match kind {
+fn max_retries(error: &StoreError) -> u32 {
+    match error.kind {
+        _ if classify::demands_checksum(error) => 0,
         StoreErrorKind::Unavailable | StoreErrorKind::Throttled => 4,
         // The credentials may have rotated since the request was signed.
         StoreErrorKind::AccessDenied => 2,

@@ -1,10 +1,12 @@
 //! The client and credentials for Amazon S3 and compatible servers.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 
-use object_store::aws::{AmazonS3, AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, Checksum};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, AwsCredential, Checksum};
 
-use super::credentials::{Provider, delegate, provider, read, single_line};
+use super::clients::Clients;
+use super::credentials::{Provider, delegate, missing, provider, read, single_line};
 use super::http::Connector;
 use super::retry;
 use crate::config::identity::{AwsIdentity, process_environment};
@@ -13,11 +15,11 @@ use crate::config::{CloudConfig, Secret, unusable};
 use crate::error::denied;
 use crate::{StoreConfigError, StoreError};
 
-pub(super) fn client(
+pub(super) fn clients(
     cloud: &CloudConfig,
     s3: &S3Config,
     http: Connector,
-) -> Result<AmazonS3, StoreConfigError> {
+) -> Result<Clients, StoreConfigError> {
     let builder = AmazonS3Builder::new()
         .with_bucket_name(&cloud.bucket)
         .with_region(&s3.region)
@@ -29,12 +31,31 @@ pub(super) fn client(
     let credentials = match s3.credentials.clone() {
         S3Credentials::Keys { id, secret, token } => provider((id, secret, token), load_keys),
         S3Credentials::PropertiesFile(file) => provider(file, load_properties),
-        S3Credentials::Identity(it) => {
-            identity(builder.clone(), it.aws(&s3.region, process_environment)?, &http)?
-        }
+        S3Credentials::Identity(it) => match it.aws(&s3.region, process_environment) {
+            Err(error) if it.is_injected() => missing(&error),
+            settings => identity(builder.clone(), settings?, &http)?,
+        },
     };
-    let builder = if s3.checksum { builder.with_checksum_algorithm(Checksum::SHA256) } else { builder };
-    builder.with_credentials(credentials).with_http_connector(http).build().map_err(unusable)
+
+    let plain = builder.with_credentials(credentials).with_http_connector(http);
+    let writer = with_encryption(plain.clone(), s3).map_err(unusable)?;
+    let checksum_writer = writer.clone().with_checksum_algorithm(Checksum::SHA256);
+    Ok(Clients {
+        plain: Arc::new(plain.build().map_err(unusable)?),
+        writer: Arc::new(writer.build().map_err(unusable)?),
+        checksum_writer: Arc::new(checksum_writer.build().map_err(unusable)?),
+        sends_checksums: AtomicBool::new(s3.checksum),
+    })
+}
+
+/// The library offers `AES256`, and KMS without a key, only through its textual keys.
+fn with_encryption(builder: AmazonS3Builder, s3: &S3Config) -> object_store::Result<AmazonS3Builder> {
+    let Some(encryption) = &s3.encryption else { return Ok(builder) };
+    let builder = builder.with_config("aws_server_side_encryption".parse::<Key>()?, &encryption.algorithm);
+    Ok(match &encryption.kms_key_id {
+        Some(id) => builder.with_config("aws_sse_kms_key_id".parse::<Key>()?, id),
+        None => builder,
+    })
 }
 
 /// The library exposes its token exchange only as part of a client.

@@ -1,4 +1,7 @@
-//! Uploads in parallel parts. A part is read only after its memory is reserved.
+//! Uploads as many parts in parallel as the memory budget allows.
+//!
+//! A part is read only after its memory is reserved. Each upload waits for one part at a time, so uploads
+//! take turns and each reads its file in order.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,20 +16,27 @@ use tokio::sync::OwnedSemaphorePermit;
 use tokio::task::JoinHandle;
 
 use super::bucket::Bucket;
+use super::clients::Client;
 use crate::limits::{PART_BYTES, blocking, within};
 use crate::{StoreError, UploadSource, key, source};
 
-const PARALLEL_PARTS: usize = 4;
 /// The limit of S3 and GCS.
 const MAX_PARTS: u64 = 10_000;
 
 /// A multipart upload that is aborted if it is dropped while open.
 struct Multipart {
     bucket: Arc<Bucket>,
+    client: Arc<dyn Client>,
     source: Arc<dyn UploadSource>,
     path: Path,
     id: MultipartId,
     open: bool,
+}
+
+struct LoadedPart {
+    index: usize,
+    data: Bytes,
+    _memory: OwnedSemaphorePermit,
 }
 
 pub(super) async fn run(
@@ -35,16 +45,32 @@ pub(super) async fn run(
     source: Arc<dyn UploadSource>,
 ) -> Result<(), StoreError> {
     let size = source.size();
-    let timeout = bucket.timeouts.upload(size);
     if size <= PART_BYTES {
-        let (data, _memory) = within(timeout, load(bucket, source, 0..size)).await?;
+        let (data, _memory) = within(bucket.timeouts.upload(size), load(bucket, source, 0..size)).await?;
         return bucket.put(key, data, PutMode::Overwrite).await;
     }
+
+    let outcome = run_multipart(bucket, key, Arc::clone(&source)).await;
+    if bucket.clients.enable_checksums_on_demand(&outcome) {
+        return run_multipart(bucket, key, source).await;
+    }
+    outcome
+}
+
+async fn run_multipart(
+    bucket: &Arc<Bucket>,
+    key: &str,
+    source: Arc<dyn UploadSource>,
+) -> Result<(), StoreError> {
     let path = key::parse(key)?;
-    let start = || bucket.client.create_multipart_opts(&path, bucket.attributes.clone().into());
+    let client = bucket.clients.for_write();
+    let start = || client.create_multipart_opts(&path, bucket.attributes.clone().into());
     let id = bucket.writes.call(start).await?;
-    let mut upload = Multipart { bucket: Arc::clone(bucket), source, path, id, open: true };
-    let outcome = within(timeout, upload.send(size)).await;
+
+    let size = source.size();
+    let mut upload = Multipart { bucket: Arc::clone(bucket), client, source, path, id, open: true };
+    let outcome = within(bucket.timeouts.upload(size), upload.send(size)).await;
+
     upload.open = outcome.is_err();
     if let Some(abort) = upload.abort() {
         // The first error is the one to report. The bucket's lifecycle rule covers a failed abort.
@@ -56,18 +82,25 @@ pub(super) async fn run(
 impl Multipart {
     async fn send(&self, size: u64) -> Result<(), StoreError> {
         let ranges = source::parts(size, PART_BYTES.max(size.div_ceil(MAX_PARTS))).enumerate();
-        let parts = stream::iter(ranges).map(|(index, range)| self.send_part(index, range));
-        let mut parts: Vec<_> = parts.buffer_unordered(PARALLEL_PARTS).try_collect().await?;
+        let loaded = stream::iter(ranges).then(|(index, range)| self.load_part(index, range));
+        let sent = loaded.map_ok(|part| self.send_part(part)).try_buffer_unordered(usize::MAX);
+        let mut parts: Vec<_> = sent.try_collect().await?;
+
         parts.sort_unstable_by_key(|(index, _)| *index);
         let parts: Vec<_> = parts.into_iter().map(|(_, part)| part).collect();
-        let complete = || self.bucket.client.complete_multipart(&self.path, &self.id, parts.clone());
+        let complete = || self.client.complete_multipart(&self.path, &self.id, parts.clone());
         self.bucket.writes.call(complete).await.map(drop)
     }
 
-    async fn send_part(&self, index: usize, range: Range<u64>) -> Result<(usize, PartId), StoreError> {
-        let (data, _memory) = load(&self.bucket, Arc::clone(&self.source), range).await?;
-        let put = || self.bucket.client.put_part(&self.path, &self.id, index, data.clone().into());
-        Ok((index, self.bucket.writes.call(put).await?))
+    async fn load_part(&self, index: usize, range: Range<u64>) -> Result<LoadedPart, StoreError> {
+        let (data, memory) = load(&self.bucket, Arc::clone(&self.source), range).await?;
+        Ok(LoadedPart { index, data, _memory: memory })
+    }
+
+    async fn send_part(&self, part: LoadedPart) -> Result<(usize, PartId), StoreError> {
+        let put = || self.client.put_part(&self.path, &self.id, part.index, part.data.clone().into());
+        let id = self.bucket.window.send(part.data.len(), self.bucket.writes.call(put)).await?;
+        Ok((part.index, id))
     }
 
     /// Aborts in a task, which continues if the upload's future is dropped.
@@ -76,11 +109,9 @@ impl Multipart {
             return None;
         }
         let (bucket, path, id) = (Arc::clone(&self.bucket), self.path.clone(), self.id.clone());
-        Some(
-            Handle::try_current()
-                .ok()?
-                .spawn(async move { bucket.writes.call(|| bucket.client.abort_multipart(&path, &id)).await }),
-        )
+        Some(Handle::try_current().ok()?.spawn(async move {
+            bucket.writes.call(|| bucket.clients.plain.abort_multipart(&path, &id)).await
+        }))
     }
 }
 

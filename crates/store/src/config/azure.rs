@@ -49,7 +49,7 @@ pub(super) fn parse(properties: &mut Properties) -> Result<CloudConfig, StoreCon
     }
     let endpoint = parse_url(CONNECTION, &endpoint.unwrap_or_else(|| connection.default_endpoint(&account)))?;
     let service = Service::Azure(AzureConfig { account, credentials });
-    Ok(CloudConfig { bucket, endpoint, ca_file: None, service })
+    Ok(CloudConfig { bucket, endpoint, ca_file: None, proxy: None, service })
 }
 
 impl ConnectionString {

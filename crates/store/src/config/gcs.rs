@@ -31,5 +31,5 @@ pub(super) fn parse(properties: &mut Properties) -> Result<CloudConfig, StoreCon
         server.transpose()?.map(GcsCredentials::Identity),
     ];
     let service = Service::Gcs(one_source(sources, &format!("{JSON}, {PATH}"))?);
-    Ok(CloudConfig { bucket, endpoint, ca_file: None, service })
+    Ok(CloudConfig { bucket, endpoint, ca_file: None, proxy: None, service })
 }

@@ -55,6 +55,11 @@ impl WorkloadIdentity {
         }))
     }
 
+    /// Whether the settings come from environment variables, which a pod can lack after any restart.
+    pub(crate) fn is_injected(&self) -> bool {
+        self.token_file.is_none()
+    }
+
     pub(crate) fn aws(
         &self,
         region: &str,
@@ -63,7 +68,8 @@ impl WorkloadIdentity {
         let get = |key, value, name| self.setting(key, value, name, environment);
         let role_arn = get(ROLE_ARN, &self.role_arn, "AWS_ROLE_ARN").ok();
         let (endpoint, token_variable) = if role_arn.is_some() {
-            let sts = self.endpoint.clone().unwrap_or_else(|| super::s3::aws_endpoint("sts", region));
+            let region = self.pod_region(environment).unwrap_or_else(|| region.to_owned());
+            let sts = self.endpoint.clone().unwrap_or_else(|| super::s3::aws_endpoint("sts", &region));
             (encrypted(sts)?, "AWS_WEB_IDENTITY_TOKEN_FILE")
         } else {
             let problem = "found neither IRSA nor EKS Pod Identity; \
@@ -88,6 +94,13 @@ impl WorkloadIdentity {
         })
     }
 
+    /// A private network often reaches only its own region's STS, while a backup's bucket is in another.
+    fn pod_region(&self, environment: Environment) -> Option<String> {
+        let region = self.is_injected().then_some("AWS_REGION").and_then(environment)?;
+        let is_label = !region.is_empty() && region.chars().all(|it| it.is_ascii_alphanumeric() || it == '-');
+        is_label.then_some(region)
+    }
+
     fn setting(
         &self,
         key: &str,
@@ -99,7 +112,8 @@ impl WorkloadIdentity {
             (Some(value), _) => Ok(value.clone()),
             (None, Some(_)) => Err(invalid(key, format!("is required with {TOKEN_FILE}"))),
             (None, None) => environment(variable).filter(|it| !it.is_empty()).ok_or_else(|| {
-                invalid(key, format!("and {variable} are both unset; enable workload identity for the pod"))
+                let fix = "enable workload identity for the pod and recreate it";
+                invalid(key, format!("and {variable} are both unset; {fix}"))
             }),
         }
     }

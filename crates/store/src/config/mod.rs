@@ -4,6 +4,7 @@ pub(crate) mod azure;
 pub(crate) mod gcs;
 pub(crate) mod identity;
 mod properties;
+pub(crate) mod proxy;
 pub(crate) mod s3;
 mod unsupported;
 
@@ -56,6 +57,7 @@ pub(crate) struct CloudConfig {
     /// A URL without a trailing slash.
     pub(crate) endpoint: String,
     pub(crate) ca_file: Option<PathBuf>,
+    pub(crate) proxy: Option<proxy::ProxyConfig>,
     pub(crate) service: Service,
 }
 
@@ -94,6 +96,13 @@ impl StoreConfig {
     }
 }
 
+impl StoreConfigError {
+    /// The message for a store whose properties may have another prefix.
+    pub(crate) fn without_prefix(&self) -> String {
+        format!("{} {}", self.key, self.problem)
+    }
+}
+
 impl Backend {
     fn parse(properties: &mut Properties) -> Result<Self, StoreConfigError> {
         let class = properties.take(BACKEND).unwrap_or_default();
@@ -113,7 +122,7 @@ impl Backend {
         if ca_file.is_some() && !cloud.uses_tls() {
             return Err(invalid(CA_FILE, "has no effect without TLS; use an https:// endpoint"));
         }
-        Ok(Self::Cloud(Box::new(CloudConfig { ca_file, ..cloud })))
+        Ok(Self::Cloud(Box::new(CloudConfig { ca_file, proxy: proxy::parse(properties)?, ..cloud })))
     }
 
     pub(crate) fn location(&self) -> String {

@@ -6,6 +6,8 @@ use super::{CloudConfig, Properties, Secret, Service, StoreConfigError, invalid,
 const REGION: &str = "storage.s3.region";
 const PATH_STYLE: &str = "storage.s3.path.style.access.enabled";
 const STORAGE_CLASS: &str = "storage.s3.storage.class";
+const SSE_ALGORITHM: &str = "storage.s3.sse.algorithm";
+const SSE_KEY: &str = "storage.s3.sse.kms.key.id";
 const KEY_ID: &str = "storage.aws.access.key.id";
 const SECRET_KEY: &str = "storage.aws.secret.access.key";
 const CREDENTIALS_FILE: &str = "storage.aws.credentials.file";
@@ -18,7 +20,15 @@ pub(crate) struct S3Config {
     pub(crate) path_style: bool,
     pub(crate) checksum: bool,
     pub(crate) storage_class: Option<String>,
+    pub(crate) encryption: Option<S3Encryption>,
     pub(crate) credentials: S3Credentials,
+}
+
+/// The values of the headers for server-side encryption.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct S3Encryption {
+    pub(crate) algorithm: String,
+    pub(crate) kms_key_id: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,8 +54,15 @@ pub(super) fn parse(properties: &mut Properties) -> Result<CloudConfig, StoreCon
         return Err(invalid(STORAGE_CLASS, "is an archive class, which brokers cannot read; use GLACIER_IR"));
     }
     let checksum = properties.flag("storage.aws.checksum.check.enabled")?.unwrap_or(false);
-    let s3 = S3Config { region, path_style, checksum, storage_class, credentials: credentials(properties)? };
-    Ok(CloudConfig { bucket, endpoint, ca_file: None, service: Service::S3(s3) })
+    let s3 = S3Config {
+        region,
+        path_style,
+        checksum,
+        storage_class,
+        encryption: encryption(properties)?,
+        credentials: credentials(properties)?,
+    };
+    Ok(CloudConfig { bucket, endpoint, ca_file: None, proxy: None, service: Service::S3(s3) })
 }
 
 pub(super) fn aws_endpoint(service: &str, region: &str) -> String {
@@ -56,6 +73,24 @@ pub(super) fn aws_endpoint(service: &str, region: &str) -> String {
 fn is_ip_address(endpoint: &str) -> bool {
     let is_ip = |host: &str| host.trim_matches(['[', ']']).parse::<std::net::IpAddr>().is_ok();
     endpoint.parse::<hyper::Uri>().is_ok_and(|uri| uri.host().is_some_and(is_ip))
+}
+
+fn encryption(properties: &mut Properties) -> Result<Option<S3Encryption>, StoreConfigError> {
+    let algorithm = properties.take(SSE_ALGORITHM);
+    let uses_kms = match algorithm.as_deref() {
+        None | Some("AES256") => false,
+        Some("aws:kms" | "aws:kms:dsse") => true,
+        Some(_) => return Err(invalid(SSE_ALGORITHM, "must be AES256, aws:kms or aws:kms:dsse")),
+    };
+
+    let kms_key_id = properties.take(SSE_KEY);
+    if kms_key_id.is_some() && !uses_kms {
+        return Err(invalid(SSE_KEY, format!("requires {SSE_ALGORITHM}=aws:kms or aws:kms:dsse")));
+    }
+    if kms_key_id.as_ref().is_some_and(|id| !id.chars().all(|it| it.is_ascii_graphic())) {
+        return Err(invalid(SSE_KEY, "must be the ID, alias or ARN of a key"));
+    }
+    Ok(algorithm.map(|algorithm| S3Encryption { algorithm, kms_key_id }))
 }
 
 fn credentials(properties: &mut Properties) -> Result<S3Credentials, StoreConfigError> {

@@ -118,7 +118,7 @@ impl Root {
         Ok(ObjectPage { objects, next: names.next })
     }
 
-    /// A file system has no ordered listing, so this reads all names in the directories that the page touches.
+    /// A file system has no ordered listing, so this reads all names in each directory that the page spans.
     fn scan(&self, directory: &str, mut page: PageBuilder<'_>) -> io::Result<ObjectPage> {
         let mut pending = BTreeSet::from([directory.to_owned()]);
         while let Some(directory) = pending.pop_first() {

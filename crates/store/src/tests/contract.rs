@@ -11,6 +11,7 @@ const ODD_NAME: &str = "a b+c%2F~#?*=[é]";
 async fn check(store: &dyn Store, prefix: &str) {
     reads(store, &format!("{prefix}read/{ODD_NAME}")).await;
     one_creator_wins(store, &format!("{prefix}created")).await;
+    stats(store, &format!("{prefix}stat")).await;
     uploads(store, prefix).await;
     lists_and_deletes(store, prefix).await;
     store.delete(&store.list(prefix).await.unwrap()).await.unwrap();
@@ -32,6 +33,40 @@ async fn reads(store: &dyn Store, key: &str) {
     }
     store.put(key, Bytes::new()).await.unwrap();
     assert_fails(store.get_range(key, 0..1).await, Corrupt, key);
+}
+
+async fn stats(store: &dyn Store, key: &str) {
+    assert_eq!(store.stat(key).await.unwrap(), None);
+    for size in [0, 1, 10] {
+        store.put(key, pattern(size)).await.unwrap();
+        let metadata = store.stat(key).await.unwrap().unwrap();
+        assert_eq!(metadata.size, size as u64);
+        assert!(metadata.modified_ms.is_some());
+    }
+}
+
+/// The mocks of the clouds are covered in `listing`.
+async fn pages(store: &dyn Store, prefix: &str) {
+    let keys = ["a", "b/1", "b/2", "b/3/x", "c", "d/1"].map(|it| format!("{prefix}{it}"));
+    for key in &keys {
+        store.put(key, DATA).await.unwrap();
+    }
+
+    for limit in 1..=keys.len() + 1 {
+        let mut listed = Vec::new();
+        let mut next = Some(String::new());
+        while let Some(after) = next {
+            let page = store.list_page(prefix, Some(&after), limit).await.unwrap();
+            assert!(page.objects.len() <= limit && page.objects.iter().all(|it| it.modified_ms.is_some()));
+            next = page.next;
+            listed.extend(page.objects.into_iter().map(|it| it.key));
+        }
+        assert_eq!(listed, keys);
+    }
+
+    let page = store.list_page(prefix, Some(&format!("{prefix}b/15")), 2).await.unwrap();
+    assert_eq!(page.into_keys(), keys[2..4]);
+    store.delete(&keys).await.unwrap();
 }
 
 async fn one_creator_wins(store: &dyn Store, key: &str) {
@@ -72,13 +107,17 @@ async fn lists_and_deletes(store: &dyn Store, prefix: &str) {
 
 #[test]
 fn memory_without_a_runtime() {
-    check(&crate::MemoryStore::default(), "p/").now_or_never().unwrap();
+    let store = crate::MemoryStore::default();
+    *store.now_ms.lock() = Some(1);
+    check(&store, "p/").now_or_never().unwrap();
+    pages(&store, "p/").now_or_never().unwrap();
 }
 
 #[tokio::test]
 async fn directory() {
     let root = tempfile::tempdir().unwrap();
     check(&*open_directory(root.path()), "p/").await;
+    pages(&*open_directory(root.path()), "p/").await;
     assert_eq!(root.path().read_dir().unwrap().count(), 0);
 }
 
@@ -97,5 +136,7 @@ async fn real_server() {
     let text = std::fs::read_to_string(std::env::var("OTTLA_STORE_PROPERTIES").unwrap()).unwrap();
     let config = parse(&[&text.replace("rsm.config.", "")]).unwrap();
     let prefix = format!("{}contract-{:x}/", config.prefix, fastrand::u64(..));
-    check(&*crate::open(&config).unwrap(), &prefix).await;
+    let store = crate::open(&config).unwrap();
+    check(&*store, &prefix).await;
+    pages(&*store, &prefix).await;
 }

@@ -74,3 +74,23 @@ fn injected_variables_supply_the_settings_and_nothing_else_does() {
     assert!(identity.aws("eu-west-1", |_| None).unwrap_err().to_string().contains("neither IRSA"));
     assert!(identity.azure(|_| None).unwrap_err().to_string().contains("AZURE_CLIENT_ID"));
 }
+
+#[test]
+fn irsa_prefers_the_region_of_the_pod() {
+    let irsa =
+        WorkloadIdentity::default().aws("eu-west-1", |name| Some(name.replace("AWS_REGION", "us-east-2")));
+    assert_eq!(irsa.unwrap().endpoint, "https://sts.us-east-2.amazonaws.com");
+}
+
+#[tokio::test]
+async fn a_store_opens_without_its_injected_identity() {
+    let issuer = Mock::start(|_| Reply::error(403, "AccessDenied")).await;
+    let bucket = Mock::start(|_| Reply::new(200, DATA)).await;
+    let endpoint = format!("storage.workload.identity.endpoint.url={}", issuer.url);
+
+    for cloud in [S3, AZURE] {
+        let store = bucket.store(&[cloud, "storage.workload.identity=true", &endpoint]);
+        assert_fails(store.get("key", 10).await, StoreErrorKind::AccessDenied, "failed to get credentials");
+    }
+    assert!(bucket.requests().is_empty());
+}

@@ -7,7 +7,10 @@ mod directory;
 mod failures;
 mod fake_bucket;
 mod identity;
+mod listing;
 mod mock;
+mod network;
+mod policies;
 mod uploads;
 
 use std::fmt::Debug;

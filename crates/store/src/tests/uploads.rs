@@ -53,3 +53,24 @@ async fn storage_class_and_checksum_apply_to_both_kinds_of_upload() {
     assert!(requests[..2].iter().all(|it| it.headers["x-amz-storage-class"] == "STANDARD_IA"));
     assert_eq!(requests.iter().filter(|it| it.headers.contains_key("x-amz-checksum-sha256")).count(), 3);
 }
+
+#[tokio::test]
+async fn one_upload_fills_the_budget() {
+    for (budget, parts) in [("", 16), ("storage.upload.buffer.bytes=8388608", 1)] {
+        let hang = || Reply::new(200, "").delivered(Delivery::Never);
+        let mock = fake_bucket::start(move |it| it.query.contains_key("partNumber").then(hang)).await;
+        let store = mock.store(&[GCS, GCS_TOKEN, budget, "storage.attempt.timeout.ms=600000"]);
+        let part = pattern(8 * MIB);
+
+        let upload = store.upload("key", source_with(1024 * MIB, move |_| Ok(part.clone())));
+        let small_write = async {
+            until(|| mock.count("PUT") >= parts).await;
+            store.put("small", DATA).await.unwrap();
+        };
+        tokio::select! {
+            outcome = upload => panic!("{outcome:?}"),
+            () = small_write => assert_eq!(mock.count("PUT"), parts + 1),
+        }
+        assert_eq!(store.upload_budget_bytes(), parts * 8 * MIB);
+    }
+}

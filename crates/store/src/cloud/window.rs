@@ -1,0 +1,133 @@
+//! Limits the bytes of large writes that are sent at the same time.
+//!
+//! The window starts at the upload budget. On a slow link that many requests would share the bandwidth until
+//! all of them time out, on every retry. So slow requests shrink the window, and fast ones grow it again.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+
+use crate::error::unavailable;
+use crate::limits::{Timeouts, within};
+use crate::{StoreError, StoreFuture};
+
+/// Smaller writes, such as claims and manifests, do not wait behind a backlog.
+const MIN_REQUEST_BYTES: usize = 256 << 10;
+/// A larger write counts as this much, which fits into any window.
+const MAX_REQUEST_BYTES: usize = 8 << 20;
+const MIN_WINDOW_BYTES: usize = 16 << 20;
+
+pub(super) struct SendWindow {
+    available: Semaphore,
+    size: Mutex<usize>,
+    budget: usize,
+    timeouts: Timeouts,
+}
+
+/// Returns its bytes when dropped, so that a request that is canceled after a long time counts as slow.
+struct Transfer<'a> {
+    window: &'a SendWindow,
+    bytes: usize,
+    started: Instant,
+    succeeded: bool,
+}
+
+impl SendWindow {
+    pub(super) fn new(budget: usize, timeouts: Timeouts) -> Self {
+        Self { available: Semaphore::new(budget), size: Mutex::new(budget), budget, timeouts }
+    }
+
+    /// Starts `request` once its body of `bytes` fits into the window.
+    pub(super) async fn send<T>(&self, bytes: usize, request: StoreFuture<'_, T>) -> Result<T, StoreError> {
+        if bytes < MIN_REQUEST_BYTES {
+            return request.await;
+        }
+
+        let queue_timeout = self.timeouts.upload(self.budget as u64);
+        let mut transfer = within(queue_timeout, self.admit(bytes.min(MAX_REQUEST_BYTES))).await?;
+        let outcome = request.await;
+        transfer.succeeded = outcome.is_ok();
+        drop(transfer);
+        outcome
+    }
+
+    async fn admit(&self, bytes: usize) -> Result<Transfer<'_>, StoreError> {
+        let permit = self.available.acquire_many(u32::try_from(bytes).unwrap_or(u32::MAX)).await;
+        permit.map_err(|error| unavailable(error.to_string()))?.forget();
+        Ok(Transfer { window: self, bytes, started: Instant::now(), succeeded: false })
+    }
+
+    fn release(&self, bytes: usize, elapsed: Duration, succeeded: bool) {
+        let timeout = self.timeouts.attempt.min(self.timeouts.operation);
+        let is_slow = elapsed > timeout / 4 * 3;
+        let is_fast = elapsed < timeout / 2;
+        // A fast request on an idle link says nothing about a larger window.
+        let is_full = self.available.available_permits() < MAX_REQUEST_BYTES;
+
+        let mut size = self.size.lock();
+        let before = *size;
+        if is_slow {
+            *size = before.saturating_sub(bytes).max(MIN_WINDOW_BYTES).min(self.budget);
+        } else if succeeded && is_fast && is_full {
+            *size = (before + bytes / 2).min(self.budget);
+        }
+        self.available.add_permits(bytes + *size - before);
+    }
+}
+
+impl Drop for Transfer<'_> {
+    fn drop(&mut self) {
+        self.window.release(self.bytes, self.started.elapsed(), self.succeeded);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use futures::future::join_all;
+
+    use super::*;
+    use crate::limits::DEFAULT_UPLOAD_BUDGET_BYTES;
+
+    const TIMEOUTS: Timeouts = Timeouts {
+        attempt: Duration::from_secs(20),
+        operation: Duration::from_secs(60),
+        backoff: Duration::ZERO,
+    };
+    const CONNECTION_RATE: usize = 5_000_000;
+
+    /// Each running request holds a clone of `link`, which is the bytes per second that they share.
+    async fn transmit(link: &Arc<usize>) -> Result<(), StoreError> {
+        let link = Arc::clone(link);
+        let mut sent = 0;
+        while sent < MAX_REQUEST_BYTES {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+            sent += CONNECTION_RATE.min(*link / (Arc::strong_count(&link) - 1)) / 10;
+        }
+        Ok(())
+    }
+
+    /// Returns the number of failures.
+    async fn send_parts(window: &SendWindow, count: usize, link_rate: usize) -> usize {
+        let link = Arc::new(link_rate);
+        let parts = (0..count)
+            .map(|_| window.send(MAX_REQUEST_BYTES, Box::pin(within(TIMEOUTS.attempt, transmit(&link)))));
+        join_all(parts).await.iter().filter(|it| it.is_err()).count()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_window_adapts_to_a_slow_link_and_recovers() {
+        let window = SendWindow::new(DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
+        assert_eq!(send_parts(&window, 16, 2_000_000).await, 16);
+        assert_eq!(send_parts(&window, 100, 2_000_000).await, 0);
+        assert_eq!(send_parts(&window, 100, usize::MAX).await, 0);
+
+        let started = Instant::now();
+        assert_eq!(send_parts(&window, 128, usize::MAX).await, 0);
+        assert!(started.elapsed() < Duration::from_secs(17), "1 GiB must be sent at more than 60 MB/s");
+        assert_eq!(window.available.available_permits(), DEFAULT_UPLOAD_BUDGET_BYTES);
+    }
+}

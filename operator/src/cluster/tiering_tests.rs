@@ -105,6 +105,57 @@ fn every_file_is_mounted_and_no_secret_is_needed_to_start() {
 }
 
 #[test]
+fn encryption_and_the_proxy_reach_the_brokers() {
+    let encryption = json!({"algorithm": "aws:kms", "kmsKeyId": "arn:aws:kms:eu-west-1:1:key/a"});
+    let store = store(json!({
+        "s3": {"bucket": "b", "region": "eu-west-1", "encryption": encryption},
+        "proxy": {"url": "http://proxy.test:3128", "secret": "login"},
+        "credentials": {"secret": "keys"},
+    }));
+    store.check().unwrap();
+    let cluster = tiered(store, |_| {}).unwrap();
+
+    let properties = config(&cluster, 0).store;
+    assert_eq!(StoreConfig::parse(&properties).unwrap().warnings, [""; 0]);
+    assert_eq!(properties["storage.s3.sse.kms.key.id"], "arn:aws:kms:eu-west-1:1:key/a");
+    assert_eq!(properties["storage.proxy.password.file"], "/etc/ottla-store-proxy/password");
+
+    let template = template(&cluster, 0);
+    assert!(pods::references(&template).is_empty());
+    let mounts = template.spec.unwrap().containers.remove(0).volume_mounts.unwrap();
+    assert!(mounts.iter().any(|it| it.mount_path == "/etc/ottla-store-proxy"));
+}
+
+#[test]
+fn store_settings_that_brokers_would_refuse_are_rejected() {
+    let encryption = json!({"algorithm": "AES256", "kmsKeyId": "a"});
+    for (mut spec, expected) in [
+        (json!({"s3": {"bucket": "b", "region": "r", "encryption": encryption}}), "kmsKeyId"),
+        (json!({"gcs": {"bucket": "b", "endpoint": "http://a.test", "caSecret": "ca"}}), "caSecret"),
+        (json!({"gcs": {"bucket": "b"}, "proxy": {"url": "http://a.test:99999"}}), "spec.proxy.url"),
+    ] {
+        spec["credentials"] = json!({"secret": "keys"});
+        assert!(store(spec).check().unwrap_err().contains(expected), "{expected}");
+    }
+}
+
+#[test]
+fn the_spec_can_set_the_upload_budget_and_the_token_service() {
+    for bytes in [8_usize << 20, 2 << 30] {
+        let spec = json!({"s3": {"bucket": "b", "region": "r"}, "credentials": {"workloadIdentity": {}}});
+        let cluster = tiered(store(spec), |it| {
+            it["pods"] = json!({"serviceAccountName": "kafka"});
+            it["config"]["rsm.config.storage.upload.buffer.bytes"] = json!(bytes.to_string());
+            it["config"]["rsm.config.storage.workload.identity.endpoint.url"] = json!("https://sts.test");
+        });
+
+        let parsed = StoreConfig::parse(&config(&cluster.unwrap(), 0).store).unwrap();
+        assert_eq!(parsed.warnings, [""; 0]);
+        assert_eq!(parsed.upload_budget_bytes, bytes);
+    }
+}
+
+#[test]
 fn a_dedicated_controller_gets_the_flag_but_no_store() {
     let [first, second] = ["first", "second"].map(|bucket| {
         let add_controller = |spec: &mut Value| {
@@ -193,6 +244,8 @@ fn store_variables_and_invalid_tuning_are_rejected() {
         ("config", json!({"rsm.config.storage.attempt.timeout.ms": "30s"}), "positive number"),
         ("config", json!({"rsm.config.storage.operation.timeout.ms": 0}), "positive number"),
         ("config", json!({"rsm.config.storage.aws.checksum.check.enabled": "yes"}), "true or false"),
+        ("config", json!({"rsm.config.storage.upload.buffer.bytes": 1}), "must be between"),
+        ("config", json!({"rsm.config.storage.workload.identity.endpoint.url": "sts"}), "https://"),
     ] {
         let error = tiered(s3("b"), |it| it[field] = value).unwrap_err().to_string();
         assert!(error.contains(expected), "{error}");

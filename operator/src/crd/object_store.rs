@@ -8,6 +8,9 @@ use serde::{Deserialize, Serialize};
 const NAME: &str = r"^[A-Za-z0-9][A-Za-z0-9._-]*$";
 const URL: &str =
     r"^https?://([A-Za-z0-9][A-Za-z0-9._-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$";
+const PROXY_URL: &str = r"^http://([A-Za-z0-9][A-Za-z0-9._-]*|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?/?$";
+const SSE_ALGORITHM: &str = r"^(AES256|aws:kms|aws:kms:dsse)$";
+const KMS_KEY: &str = r"^[A-Za-z0-9][A-Za-z0-9._:/-]*$";
 pub(super) const OBJECT_NAME: &str = r"^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$";
 pub(super) const PREFIX: &str = r"^[A-Za-z0-9_=-][A-Za-z0-9._=-]*(/[A-Za-z0-9_=-][A-Za-z0-9._=-]*)*/?$";
 
@@ -50,6 +53,24 @@ pub struct KafkaObjectStoreSpec {
 
     /// How brokers authenticate. Set exactly one of `secret` and `workloadIdentity`.
     pub credentials: Credentials,
+
+    /// HTTP proxy for the connections to the store and the cloud's token service. Default: none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub proxy: Option<StoreProxy>,
+}
+
+/// An HTTP proxy that supports `CONNECT`.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+pub struct StoreProxy {
+    /// URL of the proxy, such as `http://proxy.example.com:3128`.
+    #[schemars(regex(pattern = PROXY_URL), length(max = 512))]
+    pub url: String,
+
+    /// Name of a Secret with the keys `username` and `password`. Changing its values needs no restart.
+    /// Default: no authentication.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = OBJECT_NAME), length(max = 253))]
+    pub secret: Option<String>,
 }
 
 /// An S3 bucket.
@@ -93,10 +114,30 @@ pub struct S3 {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = NAME), length(max = 63))]
     pub storage_class: Option<String>,
+
+    /// Requests server-side encryption for each new object, as some bucket policies demand. Default: the
+    /// bucket's default encryption.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub encryption: Option<S3Encryption>,
+}
+
+/// The headers for server-side encryption.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
+pub struct S3Encryption {
+    /// `AES256` (SSE-S3), `aws:kms` (SSE-KMS) or `aws:kms:dsse` (DSSE-KMS).
+    #[schemars(regex(pattern = SSE_ALGORITHM), length(max = 12))]
+    pub algorithm: String,
+
+    /// ID, alias or ARN of the KMS key. Not allowed with `AES256`. Default: the key that AWS manages.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = KMS_KEY), length(max = 2048))]
+    pub kms_key_id: Option<String>,
 }
 
 /// A GCS bucket.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "camelCase")]
 pub struct Gcs {
     /// Name of an existing bucket.
     #[schemars(regex(pattern = NAME), length(max = 255))]
@@ -106,6 +147,11 @@ pub struct Gcs {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = URL), length(max = 512))]
     pub endpoint: Option<String>,
+
+    /// Name of a Secret with additional CA certificates, such as those of a proxy. See `s3.caSecret`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = OBJECT_NAME), length(max = 253))]
+    pub ca_secret: Option<String>,
 }
 
 /// An Azure container.
@@ -124,6 +170,11 @@ pub struct Azure {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     #[schemars(regex(pattern = URL), length(max = 512))]
     pub endpoint: Option<String>,
+
+    /// Name of a Secret with additional CA certificates, such as those of a proxy. See `s3.caSecret`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = OBJECT_NAME), length(max = 253))]
+    pub ca_secret: Option<String>,
 
     /// Whether `credentials.secret` has a shared access signature (`sas-token`) instead of an `account-key`.
     /// Default: `false`.

@@ -7,7 +7,7 @@ use crate::{
         observe::{Observed, resource},
         spec::{
             Invalid, ValidatedCluster,
-            object_store::AppliedStore,
+            object_store::{AppliedStore, PROXY_SECRET_KEYS},
             tiering::{self, StoreChoice, StoreProblem},
         },
     },
@@ -128,13 +128,12 @@ async fn read(
     tiering::check_service_accounts(cluster, &store).map_err(|error| unusable(error.to_string()))?;
     let secrets = Api::namespaced(client.clone(), &cluster.namespace);
     if let Some(name) = &store.spec.credentials.secret {
-        let secret = read_secret(&secrets, name).await?;
-        let is_missing = |key: &&str| certificates::text(&secret, key).is_none_or(|it| it.trim().is_empty());
-        if let Some(key) = store.secret_keys().iter().map(|(_, key)| *key).find(is_missing) {
-            return Err(unusable(format!("Secret {name} has no value for the key {key}; add it")));
-        }
+        check_keys(name, &read_secret(&secrets, name).await?, store.secret_keys())?;
     }
-    if let Some(name) = store.spec.s3.as_ref().and_then(|it| it.ca_secret.as_ref()) {
+    if let Some(name) = store.proxy_secret() {
+        check_keys(name, &read_secret(&secrets, name).await?, &PROXY_SECRET_KEYS)?;
+    }
+    if let Some(name) = store.ca_secret() {
         store.ca_certificates = Some(ca_certificates(name, &read_secret(&secrets, name).await?)?);
     }
     Ok(store)
@@ -154,6 +153,14 @@ async fn read_spec(name: &str, namespace: &str, client: &Client) -> Result<Kafka
 
 async fn read_secret(secrets: &Api<Secret>, name: &str) -> Result<Secret, ReadError> {
     secrets.get_opt(name).await?.ok_or_else(|| unusable(format!("Secret {name} does not exist; create it")))
+}
+
+fn check_keys(name: &str, secret: &Secret, keys: &[(&str, &str)]) -> Result<(), ReadError> {
+    let is_missing = |key: &&str| certificates::text(secret, key).is_none_or(|it| it.trim().is_empty());
+    match keys.iter().map(|(_, key)| *key).find(is_missing) {
+        Some(key) => Err(unusable(format!("Secret {name} has no value for the key {key}; add it"))),
+        None => Ok(()),
+    }
 }
 
 /// Only certificates leave the Secret, even if the file also has a private key.

@@ -28,15 +28,21 @@ pub fn apply(template: &mut PodTemplateSpec, purpose: StorePurpose, store: &Appl
         mount(template, ca_volume(purpose));
     }
     if let Some(name) = &store.spec.credentials.secret {
-        let secret = SecretVolumeSource {
-            secret_name: Some(name.clone()),
-            default_mode: Some(mode),
-            optional: Some(true),
-            items: None,
-        };
-        let volume = Volume { name: purpose.volume(), secret: Some(secret), ..Volume::default() };
-        mount(template, volume);
+        mount(template, secret_volume(purpose.volume(), name, mode));
     }
+    if let Some(name) = store.proxy_secret() {
+        mount(template, secret_volume(purpose.proxy_volume(), name, mode));
+    }
+}
+
+fn secret_volume(name: String, secret_name: &str, mode: i32) -> Volume {
+    let secret = SecretVolumeSource {
+        secret_name: Some(secret_name.to_owned()),
+        default_mode: Some(mode),
+        optional: Some(true),
+        items: None,
+    };
+    Volume { name, secret: Some(secret), ..Volume::default() }
 }
 
 fn ca_volume(purpose: StorePurpose) -> Volume {

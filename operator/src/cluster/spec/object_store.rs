@@ -1,7 +1,7 @@
 //! A `KafkaObjectStore` as one cluster uses it: its location and its broker properties.
 
 use crate::{
-    crd::KafkaObjectStoreSpec,
+    crd::{KafkaObjectStoreSpec, object_store::S3Encryption},
     ids::{ClusterId, Uuid},
     names,
 };
@@ -10,6 +10,10 @@ use std::net::Ipv6Addr;
 
 /// GKE serves the tokens of Workload Identity here. Brokers have no default for it.
 const GKE_TOKEN_SERVER: &str = "http://metadata.google.internal";
+
+/// The broker property and the Secret's key of each part of a proxy's login.
+pub const PROXY_SECRET_KEYS: [(&str, &str); 2] =
+    [("proxy.username.file", "username"), ("proxy.password.file", "password")];
 
 /// A broker property without `rsm.config.storage.`, and its value if it is set.
 type Setting<'a> = (&'static str, Option<&'a str>);
@@ -62,6 +66,11 @@ impl StorePurpose {
     /// The volume with the CA certificates. It is mounted under `/etc`.
     pub fn ca_volume(self) -> String {
         self.volume() + "-ca"
+    }
+
+    /// The volume with the proxy's login. It is mounted under `/etc`.
+    pub fn proxy_volume(self) -> String {
+        self.volume() + "-proxy"
     }
 
     /// The pod annotation with the CA certificates.
@@ -121,8 +130,13 @@ impl AppliedStore {
         }
         let ca_file = format!("/etc/{}/{}", purpose.ca_volume(), names::AUTHORITIES_FILE);
         settings.push(("ca.file", self.ca_certificates.as_ref().map(|_| ca_file.as_str())));
-        let files =
-            self.secret_keys().iter().map(|(key, file)| (*key, format!("/etc/{}/{file}", purpose.volume())));
+        settings.push(("proxy.url", self.spec.proxy.as_ref().map(|it| it.url.as_str())));
+
+        let mut files = mounted_files(self.secret_keys(), &purpose.volume());
+        if self.proxy_secret().is_some() {
+            files.extend(mounted_files(&PROXY_SECRET_KEYS, &purpose.proxy_volume()));
+        }
+
         let all = settings.into_iter().filter_map(|(key, value)| Some((key, value?.to_owned()))).chain(files);
         let all = all.map(|(key, value)| (format!("{start}storage.{key}"), value));
         all.chain([(format!("{start}key.prefix"), key_prefix)]).collect()
@@ -142,6 +156,21 @@ impl AppliedStore {
         }
     }
 
+    /// The name of the Secret with the proxy's login.
+    pub fn proxy_secret(&self) -> Option<&str> {
+        self.spec.proxy.as_ref()?.secret.as_deref()
+    }
+
+    /// The name of the Secret with the CA certificates.
+    pub fn ca_secret(&self) -> Option<&str> {
+        match (&self.spec.s3, &self.spec.gcs, &self.spec.azure) {
+            (Some(s3), ..) => s3.ca_secret.as_deref(),
+            (_, Some(gcs), _) => gcs.ca_secret.as_deref(),
+            (.., Some(azure)) => azure.ca_secret.as_deref(),
+            _ => None,
+        }
+    }
+
     /// Checks what the schema cannot, and what must not depend on the installed CRD: brokers would expand a
     /// `${...}` in any value.
     ///
@@ -158,6 +187,16 @@ impl AppliedStore {
         if !self.endpoint().is_none_or(has_valid_address) {
             return Err("the endpoint must be an http:// or https:// URL with a valid host and port");
         }
+        if self.ca_secret().is_some() && self.endpoint().is_some_and(|it| !it.starts_with("https://")) {
+            return Err("caSecret requires an https:// endpoint");
+        }
+        if self.spec.proxy.as_ref().is_some_and(|it| !has_valid_address(&it.url)) {
+            return Err("spec.proxy.url must have a valid host and port");
+        }
+        if self.encryption().is_some_and(|it| it.algorithm == "AES256" && it.kms_key_id.is_some()) {
+            return Err("spec.s3.encryption.kmsKeyId requires the algorithm aws:kms or aws:kms:dsse");
+        }
+
         let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._=/:[]".contains(it);
         if !self.properties(Uuid::default().into()).iter().all(|(_, value)| value.chars().all(is_plain)) {
             return Err("names and prefixes can contain only letters, digits, '-', '.', '_', '=' and '/'");
@@ -173,6 +212,10 @@ impl AppliedStore {
         self.backend().into_iter().find(|(key, _)| key.ends_with(".endpoint.url"))?.1
     }
 
+    fn encryption(&self) -> Option<&S3Encryption> {
+        self.spec.s3.as_ref()?.encryption.as_ref()
+    }
+
     fn backend(&self) -> Vec<Setting<'_>> {
         match (&self.spec.s3, &self.spec.gcs, &self.spec.azure) {
             (Some(s3), ..) => vec![
@@ -182,6 +225,8 @@ impl AppliedStore {
                 ("s3.endpoint.url", s3.endpoint.as_deref()),
                 ("s3.path.style.access.enabled", s3.path_style.map(|it| if it { "true" } else { "false" })),
                 ("s3.storage.class", s3.storage_class.as_deref()),
+                ("s3.sse.algorithm", self.encryption().map(|it| it.algorithm.as_str())),
+                ("s3.sse.kms.key.id", self.encryption().and_then(|it| it.kms_key_id.as_deref())),
             ],
             (_, Some(gcs), _) => vec![
                 ("backend.class", Some("gcs")),
@@ -197,6 +242,16 @@ impl AppliedStore {
             _ => Vec::new(),
         }
     }
+}
+
+fn mounted_files(keys: &[(&'static str, &str)], volume: &str) -> Vec<(&'static str, String)> {
+    keys.iter().map(|(property, file)| (*property, format!("/etc/{volume}/{file}"))).collect()
+}
+
+/// Whether `url` is an `https://` URL that brokers accept.
+pub(super) fn is_https_url(url: &str) -> bool {
+    let is_plain = |it: char| it.is_ascii_alphanumeric() || "-._/:[]".contains(it);
+    url.starts_with("https://") && has_valid_address(url) && url.chars().all(is_plain)
 }
 
 fn has_valid_address(url: &str) -> bool {

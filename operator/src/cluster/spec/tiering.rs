@@ -3,12 +3,15 @@
 //! The applied store stays in effect while the requested one is unusable, or would separate the cluster from
 //! its remote segments.
 
-use super::{Invalid, Node, ValidatedCluster, configuration, enforcement, object_store::AppliedStore};
+use super::{
+    Invalid, Node, ValidatedCluster, configuration, enforcement,
+    object_store::{AppliedStore, is_https_url},
+};
 use crate::{cluster::observe::Observed, crd::KafkaCluster, digest::digest, fault_injection::Bug, names};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
 use serde_json::json;
-use std::num::NonZeroU64;
+use std::{num::NonZeroU64, ops::RangeInclusive};
 
 /// The broker property that enables tiered storage.
 pub const ENABLE: &str = "remote.log.storage.system.enable";
@@ -20,6 +23,7 @@ pub const MIN_ISR: &str = "rlmm.config.remote.log.metadata.topic.min.isr";
 pub const INTERNAL_TOPICS: [&str; 2] = ["__remote_log_metadata", "__ottla_store_claims"];
 const PARTITIONS: &str = "rlmm.config.remote.log.metadata.topic.num.partitions";
 const DEFAULT_PARTITIONS: &str = "50";
+const UPLOAD_BUFFER_BYTES: RangeInclusive<u64> = (8 << 20)..=(2 << 30);
 const TAKEOVER: &str = "ottla.remote.takeover";
 
 /// Why the requested store is not applied.
@@ -147,7 +151,7 @@ fn accepted(
     }
 }
 
-/// Checks that brokers with workload identity name a ServiceAccount. They do not start without an identity.
+/// Checks that brokers with workload identity name a ServiceAccount.
 ///
 /// # Errors
 /// The first pool without one.
@@ -208,6 +212,13 @@ pub(super) fn check_tuning(key: &str, value: Option<&str>) -> Option<Result<(), 
         ),
         "storage.aws.checksum.check.enabled" => {
             (value.is_none_or(|it| it.to_lowercase().parse::<bool>().is_ok()), "must be true or false")
+        }
+        "storage.upload.buffer.bytes" => (
+            value.is_none_or(|it| it.parse::<u64>().is_ok_and(|bytes| UPLOAD_BUFFER_BYTES.contains(&bytes))),
+            "must be between 8388608 and 2147483648",
+        ),
+        "storage.workload.identity.endpoint.url" => {
+            (value.is_none_or(is_https_url), "must be an https:// URL")
         }
         _ => return None,
     };

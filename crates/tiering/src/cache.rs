@@ -27,6 +27,8 @@ pub(crate) enum Part {
     OffsetIndex,
     TimeIndex,
     TransactionIndex,
+    /// What a read has downloaded beyond its last batch, which ends at this position.
+    Remainder(u64),
     Block(u64),
 }
 
@@ -101,10 +103,35 @@ impl BlockCache {
         self.state.lock().by_key.get(key)?.content.peek()?.clone().ok()
     }
 
-    /// Downloads an entry ahead of its use, unless it exists or there is no room.
+    /// Whether the entry is cached or being downloaded.
+    pub(crate) fn contains(&self, key: &CacheKey) -> bool {
+        self.state.lock().by_key.contains_key(key)
+    }
+
+    /// Adds content that the caller has downloaded.
+    pub(crate) fn put(&self, key: CacheKey, content: Bytes) {
+        let bytes = content.len() + OVERHEAD;
+        let download: Download = Box::pin(std::future::ready(Ok(content)));
+        let entry = Entry { content: download.shared(), bytes, is_ahead: false, used_at: 0 };
+
+        let mut state = self.state.lock();
+        state.remove(&key);
+        state.insert(key, entry, self.capacity);
+    }
+
+    /// Removes and returns what [`Self::put`] has added.
+    pub(crate) fn take(&self, key: &CacheKey) -> Option<Bytes> {
+        let entry = self.state.lock().remove(key)?;
+        entry.content.now_or_never()?.ok()
+    }
+
+    /// Downloads an entry ahead of its use, if there is room. One that exists counts as new, because its
+    /// reader has not left.
     pub(crate) fn read_ahead(self: &Arc<Self>, key: CacheKey, bytes: usize, download: Download) {
         let mut state = self.state.lock();
-        if !state.by_key.contains_key(&key) && state.ahead_bytes + bytes <= self.read_ahead_budget() {
+        if let Some(entry) = state.remove(&key) {
+            state.insert(key, entry, self.capacity);
+        } else if state.ahead_bytes + bytes <= self.read_ahead_budget() {
             state.insert(key, self.start(key, bytes, download), self.capacity);
         }
     }

@@ -6,45 +6,65 @@ use ottla_wire::batch::{Batch, BatchHeader, HEADER_LEN};
 
 use crate::cache::Part;
 use crate::segment_store::OpenSegment;
+use crate::source::SegmentSource;
 use crate::{SegmentStore, TieringError};
 
 /// A longer batch counts as damage, so that a damaged length cannot exhaust memory.
 const LARGEST_BATCH: usize = 128 << 20;
 
 pub(crate) struct BatchCursor<'a> {
-    store: &'a SegmentStore,
     segment: &'a OpenSegment,
+    pub(crate) source: SegmentSource<'a>,
     pub(crate) position: u64,
     /// The next batch starts at or above this offset.
-    next_offset: Offset,
-    /// The block that was read last, and its index.
-    block: Option<(u64, Bytes)>,
+    pub(crate) next_offset: Offset,
 }
 
 impl<'a> BatchCursor<'a> {
+    /// Starts at a known batch boundary. For `wanted`, see [`SegmentSource::new`].
+    pub(crate) fn at(
+        store: &'a SegmentStore,
+        segment: &'a OpenSegment,
+        position: u64,
+        next_offset: Offset,
+        wanted: Option<usize>,
+    ) -> Self {
+        Self { segment, source: SegmentSource::new(store, segment, position, wanted), position, next_offset }
+    }
+
     /// Starts at or before the batch with `offset`. If the index is damaged, that is the first batch.
     pub(crate) async fn seek(
         store: &'a SegmentStore,
         segment: &'a OpenSegment,
         offset: Offset,
+        wanted: Option<usize>,
     ) -> Result<Self, TieringError> {
         let base = segment.offsets.start;
-        let mut cursor = Self { store, segment, position: 0, next_offset: base, block: None };
         if offset > base {
-            match cursor.indexed_position(offset).await {
+            match Self::seek_by_index(store, segment, offset, wanted).await {
                 Err(error) if error.is_corruption() => {}
-                position => cursor.position = position?,
+                cursor => return cursor,
             }
         }
-        Ok(cursor)
+        Ok(Self::at(store, segment, 0, base, wanted))
     }
 
-    async fn indexed_position(&mut self, offset: Offset) -> Result<u64, TieringError> {
-        let (index, base) =
-            (self.store.get(self.segment, Part::OffsetIndex).await?, self.segment.offsets.start);
+    async fn seek_by_index(
+        store: &'a SegmentStore,
+        segment: &'a OpenSegment,
+        offset: Offset,
+        wanted: Option<usize>,
+    ) -> Result<Self, TieringError> {
+        let base = segment.offsets.start;
+        let index = store.get(segment, Part::OffsetIndex).await?;
         let position = segment_bytes::position_before(&index, base, offset);
-        let first = Offset(self.header_at(position).await?.base_offset);
-        Ok(if (base..offset).contains(&first) { position } else { 0 })
+
+        let mut cursor = Self::at(store, segment, position, base, wanted);
+        let first = Offset(cursor.header_at(position).await?.base_offset);
+        if !(base..offset).contains(&first) {
+            cursor.position = 0;
+        }
+        Ok(cursor)
     }
 
     /// The length of the next batch, or `None` at the segment's end.
@@ -91,29 +111,12 @@ impl<'a> BatchCursor<'a> {
         if length > LARGEST_BATCH || position + length as u64 > self.segment.manifest.size {
             return Err(self.corrupt(position, "the batch has an invalid length"));
         }
-        let mut joined = Vec::new();
-        while joined.len() < length {
-            let mut part = self.rest_of_block(position + joined.len() as u64).await?;
-            part.truncate(length - joined.len());
-            if part.len() == length {
-                return Ok(part);
-            }
-            joined.extend_from_slice(&part);
-        }
-        Ok(joined.into())
-    }
 
-    async fn rest_of_block(&mut self, position: u64) -> Result<Bytes, TieringError> {
-        let block_size = self.segment.manifest.block_size;
-        let (index, skip) =
-            (position / block_size, usize::try_from(position % block_size).unwrap_or(usize::MAX));
-        let block = match self.block.take() {
-            Some((held, block)) if held == index => block,
-            _ => self.store.get(self.segment, Part::Block(index)).await?,
-        };
-        let rest = (skip < block.len()).then(|| block.slice(skip..));
-        self.block = Some((index, block));
-        rest.ok_or_else(|| self.corrupt(position, "the object is truncated"))
+        let bytes = self.source.read(position, length).await?;
+        if bytes.len() < length {
+            return Err(self.corrupt(position, "the object is truncated"));
+        }
+        Ok(bytes)
     }
 
     pub(crate) fn corrupt(&self, position: u64, reason: impl std::fmt::Display) -> TieringError {

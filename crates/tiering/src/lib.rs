@@ -18,6 +18,8 @@ mod read;
 mod remote_log;
 mod segment;
 mod segment_store;
+mod source;
+mod streams;
 #[cfg(test)]
 mod tests;
 

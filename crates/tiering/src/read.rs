@@ -10,6 +10,8 @@ use ottla_log::{AbortedTxn, Offset, TimestampMs, TimestampOffset, segment_bytes}
 
 use crate::cache::Part;
 use crate::cursor::BatchCursor;
+use crate::remote_log::Link;
+use crate::streams::ResumePoint;
 use crate::{Lineage, RemoteLog, RemoteSegment, SegmentStore, TieringError};
 
 /// The most bytes that one reader reads ahead.
@@ -36,7 +38,7 @@ pub struct ReadRequest {
     pub offsets: Range<Offset>,
     /// The most bytes. The first batch is returned even if it is larger.
     pub max_bytes: usize,
-    /// How many reads share the read-ahead budget.
+    /// How many reads are running or queued.
     pub readers: usize,
 }
 
@@ -61,7 +63,7 @@ impl RemoteReader<'_> {
         while found.batches.is_empty()
             && found.next_offset < request.offsets.end.min(self.lineage.local_start)
         {
-            let (segment, end) = self.segment_at(found.next_offset)?;
+            let (segment, end) = self.segment_at(found.next_offset).await?;
             let end = end.min(request.offsets.end);
             let read = self.read_segment(segment, end, request, &mut found).await;
             let read = self.checked(segment, read);
@@ -81,23 +83,67 @@ impl RemoteReader<'_> {
         request: &ReadRequest,
         found: &mut RemoteRecords,
     ) -> Result<(), TieringError> {
-        // A single seek should not download much more than it returns.
-        let continues = |it: &RemoteSegment| self.store.cache.peek(&(it.id, Part::Manifest)).is_some();
-        let is_sequential = continues(segment)
-            || self
-                .remote
-                .find(&self.lineage, found.next_offset.plus(-1))
-                .is_some_and(|(it, _)| continues(it));
-        let share = (self.store.cache.read_ahead_budget() / request.readers.max(1)).min(MAX_READ_AHEAD);
+        let from = found.next_offset;
+        let is_sequential = self.is_sequential(segment, from);
         let open = self.store.open(segment).await?;
-        let mut cursor = BatchCursor::seek(self.store, &open, found.next_offset).await?;
-        self.read_ahead(
-            segment,
-            cursor.position,
-            request.max_bytes.max(if is_sequential { share } else { 0 }),
-        );
+
+        let share = self.store.streams.lock().share(segment.partition, request);
+        let position = self.store.streams.lock().position(segment, from);
+        let wanted = share.is_none().then_some(request.max_bytes);
+        let mut cursor = match position {
+            Some(position) => BatchCursor::at(self.store, &open, position, from, wanted),
+            None => BatchCursor::seek(self.store, &open, from, wanted).await?,
+        };
+
+        if cursor.source.uses_blocks() {
+            // A single seek should not download much more than it returns.
+            let ahead = share.filter(|_| is_sequential).unwrap_or(0).min(MAX_READ_AHEAD);
+            self.read_ahead(segment, cursor.position, request.max_bytes.max(ahead));
+        }
+
         let left = usize::try_from(segment.size - cursor.position).unwrap_or(usize::MAX);
         found.batches.reserve_exact(request.max_bytes.min(left));
+        Self::copy_batches(&mut cursor, end, request, found).await?;
+
+        if !found.batches.is_empty() {
+            self.advance_stream(segment, &cursor, request, found);
+        }
+        Ok(())
+    }
+
+    fn is_sequential(&self, segment: &RemoteSegment, from: Offset) -> bool {
+        let was_read = |it: &RemoteSegment| self.store.cache.peek(&(it.id, Part::Manifest)).is_some();
+        was_read(segment)
+            || self.remote.find(&self.lineage, from.plus(-1)).is_some_and(|(it, _)| was_read(it))
+    }
+
+    fn advance_stream(
+        &self,
+        segment: &RemoteSegment,
+        cursor: &BatchCursor<'_>,
+        request: &ReadRequest,
+        found: &RemoteRecords,
+    ) {
+        cursor.source.keep_remainder(cursor.position);
+
+        // The cursor has passed one more batch if that one ended beyond the request's offsets.
+        let resume = (cursor.next_offset == found.next_offset)
+            .then_some(ResumePoint { segment: segment.id, position: cursor.position });
+        let offsets = request.offsets.start..found.next_offset;
+
+        let mut streams = self.store.streams.lock();
+        streams.advance(segment.partition, offsets, found.batches.len(), resume);
+        if found.next_offset >= self.lineage.local_start {
+            streams.finish(segment.partition, found.next_offset);
+        }
+    }
+
+    async fn copy_batches(
+        cursor: &mut BatchCursor<'_>,
+        end: Offset,
+        request: &ReadRequest,
+        found: &mut RemoteRecords,
+    ) -> Result<(), TieringError> {
         while found.next_offset < end
             && let Some(size) = cursor.next_size().await?
             && (found.batches.is_empty() || found.batches.len() + size <= request.max_bytes)
@@ -110,6 +156,7 @@ impl RemoteReader<'_> {
                 found.batches.extend_from_slice(&batch.bytes);
                 found.is_transactional |= batch.header.is_transactional();
                 found.next_offset = next;
+                cursor.source.count_used(size);
             }
         }
         Ok(())
@@ -141,7 +188,7 @@ impl RemoteReader<'_> {
         found: &mut Vec<AbortedTxn>,
     ) -> Result<ControlFlow<(), Offset>, TieringError> {
         while from < self.lineage.local_start {
-            let (segment, end) = self.segment_at(from)?;
+            let (segment, end) = self.segment_at(from).await?;
             let all = self.checked(segment, self.transaction_index(segment).await)?;
             for txn in all.into_iter().filter(|txn| (from..end).contains(&txn.last_offset)) {
                 found.extend(Some(txn).filter(|txn| txn.first_offset < range.end));
@@ -171,7 +218,7 @@ impl RemoteReader<'_> {
     pub async fn find_timestamp(&self, at: TimestampMs) -> Result<Option<TimestampOffset>, TieringError> {
         let mut from = self.remote.first_offset(&self.lineage);
         while from < self.lineage.local_start {
-            let (segment, end) = self.segment_at(from)?;
+            let (segment, end) = self.segment_at(from).await?;
             if segment.max_timestamp >= at {
                 let found = self.checked(segment, self.search(segment, from, at).await)?;
                 if found.is_some_and(|found| found.offset < end) {
@@ -192,7 +239,7 @@ impl RemoteReader<'_> {
         let open = self.store.open(segment).await?;
         let index = self.store.get(&open, Part::TimeIndex).await?;
         let near = segment_bytes::offset_before_time(&index, segment.offsets.start, at).max(from);
-        let mut cursor = BatchCursor::seek(self.store, &open, near).await?;
+        let mut cursor = BatchCursor::seek(self.store, &open, near, None).await?;
         while let Some(size) = cursor.next_size().await? {
             let (position, batch) = (cursor.position, cursor.take(size).await?);
             if batch.header.max_timestamp >= at.0 {
@@ -205,12 +252,32 @@ impl RemoteReader<'_> {
         Ok(None)
     }
 
-    fn segment_at(&self, offset: Offset) -> Result<(&RemoteSegment, Offset), TieringError> {
-        match self.remote.find(&self.lineage, offset) {
-            Some((segment, end)) => Ok((segment, end)),
-            None if offset < self.remote.first_offset(&self.lineage) => Err(TieringError::Expired(offset)),
-            None => Err(TieringError::NoSegment(offset)),
+    /// The segment to read `offset` from, and the offset up to which it may be read.
+    async fn segment_at(&self, offset: Offset) -> Result<(&RemoteSegment, Offset), TieringError> {
+        if let Some((segment, end)) = self.remote.find(&self.lineage, offset) {
+            return Ok((segment, end));
         }
+        if offset < self.remote.first_offset(&self.lineage) {
+            return Err(TieringError::Expired(offset));
+        }
+
+        let linked = self.remote.find_linked(&self.lineage, offset);
+        let (segment, link) = linked.ok_or(TieringError::NoSegment(offset))?;
+        if link == Link::Gap && self.checked(segment, self.has_batches_from(segment, offset).await)? {
+            return Err(TieringError::NoSegment(offset));
+        }
+        Ok((segment, segment.offsets.end))
+    }
+
+    async fn has_batches_from(&self, segment: &RemoteSegment, offset: Offset) -> Result<bool, TieringError> {
+        let open = self.store.open(segment).await?;
+        let mut cursor = BatchCursor::seek(self.store, &open, offset, None).await?;
+        while cursor.next_offset <= offset
+            && let Some(size) = cursor.next_size().await?
+        {
+            cursor.take(size).await?;
+        }
+        Ok(cursor.next_offset > offset)
     }
 
     fn checked<T>(

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use ottla_log::{EpochStart, LeaderEpoch, Offset};
 use ottla_wire::Uuid;
+use ottla_wire::batch::HEADER_LEN;
 
 use crate::metadata::{MetadataEvent, StateChange};
 use crate::{Lineage, RemoteSegment, SegmentState};
@@ -16,6 +17,19 @@ pub struct RemoteLog {
     starts: HashMap<Uuid, Offset>,
     /// Some records could not be decoded, so a segment that is not here may still exist.
     pub is_partial: bool,
+}
+
+/// Why a segment belongs to a log although its last offsets have another leader epoch there.
+///
+/// A replica learns the epochs from the batches that it copies. After compaction, a new replica sees an epoch
+/// start later than the others do, or never sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Link {
+    /// Its last epoch continues in a segment of this log.
+    SameEpoch,
+    /// A segment of this log follows it, and its uploader saw the next epoch start later. So it should have
+    /// no batches at these offsets, which a reader must check.
+    Gap,
 }
 
 impl RemoteLog {
@@ -81,6 +95,71 @@ impl RemoteLog {
         self.finished().fold(lineage.local_start, |end, it| {
             if it.offsets.contains(&end) && lineage.contains(it) { it.offsets.end } else { end }
         })
+    }
+
+    /// As [`Self::uploaded_end`], for a follower, which cannot upload a segment with its own epochs. It also
+    /// accepts a segment that leads up to one of this log, because leaders upload in order.
+    #[must_use]
+    pub fn covered_end(&self, lineage: &Lineage) -> Offset {
+        self.finished().fold(lineage.local_start, |end, it| {
+            let is_linked = || !self.is_partial && self.link(lineage, it).is_some();
+            if it.offsets.contains(&end) && (lineage.contains(it) || is_linked()) {
+                it.offsets.end
+            } else {
+                end
+            }
+        })
+    }
+
+    /// A segment for an offset for which [`Self::find`] has none.
+    pub(crate) fn find_linked(&self, lineage: &Lineage, offset: Offset) -> Option<(&RemoteSegment, Link)> {
+        let mut holding = self.finished().filter(|it| it.offsets.contains(&offset));
+        holding.find_map(|it| Some((&**it, self.link(lineage, it)?)))
+    }
+
+    fn link(&self, lineage: &Lineage, segment: &RemoteSegment) -> Option<Link> {
+        let last_epoch = |it: &RemoteSegment| it.epoch_at(it.offsets.end.plus(-1));
+        let mut current = segment;
+        let mut epochs_continue = true;
+        loop {
+            let next = self.successor(lineage, current)?;
+            epochs_continue &= next.epoch_at(next.offsets.start)? == last_epoch(current)?;
+            if lineage.usable_end(next).is_some() {
+                break;
+            }
+            current = next;
+        }
+        if epochs_continue {
+            return Some(Link::SameEpoch);
+        }
+
+        let differs_from = lineage.usable_end(segment).unwrap_or(segment.offsets.start.max(lineage.start));
+        (last_epoch(segment)? < lineage.epoch_at(differs_from)?).then_some(Link::Gap)
+    }
+
+    /// A finished segment that starts where `segment` ends, if possible one of this log.
+    fn successor(&self, lineage: &Lineage, segment: &RemoteSegment) -> Option<&RemoteSegment> {
+        let start = segment.offsets.end;
+        let later = self.segments.range((start, Uuid::ZERO)..).map(|(_, it)| &**it);
+        let adjacent = later.take_while(|it| it.offsets.start == start);
+        adjacent.filter(|it| it.state == SegmentState::CopyFinished).max_by_key(|it| lineage.usable_end(it))
+    }
+
+    /// As [`ottla_log::LogView::skip_emptied_segments`], below the local log start offset.
+    #[must_use]
+    pub fn skip_emptied_segments(&self, lineage: &Lineage, mut offset: Offset, up_to: Offset) -> Offset {
+        let has_batch = |at: Offset| {
+            at >= lineage.local_start || self.find(lineage, at).is_some_and(|(it, _)| it.size > 0)
+        };
+        while offset < lineage.local_start
+            && let Some((segment, end)) = self.find(lineage, offset)
+            && segment.size == HEADER_LEN as u64
+            && end < up_to
+            && has_batch(end)
+        {
+            offset = end;
+        }
+        offset
     }
 
     /// The last offset of this log in tiered storage.

@@ -11,9 +11,11 @@ use ottla_log::{EpochStart, Offset, RemotePrefix, SegmentExport, SegmentIndexes,
 use ottla_store::{Store, UploadSource};
 use ottla_wire::Uuid;
 use ottla_wire::batch::Compression;
+use parking_lot::Mutex;
 
 use crate::cache::{BlockCache, Download, Part, Spawner};
 use crate::manifest::{self, LARGEST_MANIFEST};
+use crate::streams::ReadStreams;
 use crate::{Manifest, RemoteSegment, SegmentKeys, TieringError};
 
 /// Log bytes between the cached entries of an offset index. The index of 1 GiB then takes 128 KiB.
@@ -28,11 +30,12 @@ pub struct SegmentStore {
     store: Arc<dyn Store>,
     prefix: String,
     pub(crate) cache: Arc<BlockCache>,
+    pub(crate) streams: Mutex<ReadStreams>,
 }
 
 /// A segment whose manifest has been read.
 pub(crate) struct OpenSegment {
-    id: Uuid,
+    pub id: Uuid,
     pub offsets: Range<Offset>,
     pub epochs: Vec<EpochStart>,
     pub keys: SegmentKeys,
@@ -42,7 +45,9 @@ pub(crate) struct OpenSegment {
 impl SegmentStore {
     /// Stores segments under `prefix`, and caches up to `cache_bytes`.
     pub fn new(store: Arc<dyn Store>, prefix: String, cache_bytes: usize, spawn: Spawner) -> Self {
-        Self { store, prefix, cache: BlockCache::new(cache_bytes, spawn) }
+        let cache = BlockCache::new(cache_bytes, spawn);
+        let streams = Mutex::new(ReadStreams::new(cache.read_ahead_budget()));
+        Self { store, prefix, cache, streams }
     }
 
     /// The bytes in the cache, including downloads in progress.
@@ -51,9 +56,10 @@ impl SegmentStore {
         self.cache.bytes()
     }
 
-    /// Frees the read-ahead budget of readers that have left. Call it every few seconds.
+    /// Frees the read-ahead budget of readers that have left. Call it about every five seconds.
     pub fn release_abandoned(&self) {
         self.cache.release_abandoned();
+        self.streams.lock().tick();
     }
 
     /// Writes a segment's objects, the manifest last.
@@ -130,6 +136,15 @@ impl SegmentStore {
         self.cache.get((segment.id, part), bytes, download).await
     }
 
+    /// Downloads a range of an uncompressed segment, bypassing the cache.
+    pub(crate) async fn log_range(
+        &self,
+        segment: &OpenSegment,
+        range: Range<u64>,
+    ) -> Result<Bytes, TieringError> {
+        Ok(self.store.get_range(&segment.keys.log, range).await?)
+    }
+
     /// Starts to download a range of a segment. If its manifest is not cached, this downloads only that.
     /// If the read-ahead `is_long`, it uses larger requests, and can go a little beyond the range.
     pub(crate) fn read_ahead(&self, segment: &RemoteSegment, range: Range<u64>, is_long: bool) {
@@ -142,7 +157,6 @@ impl SegmentStore {
         };
         let Ok(open) = OpenSegment::new(segment, keys, &raw) else { return };
         let Manifest { size, block_size, .. } = open.manifest;
-        start(Part::OffsetIndex, self.download(&open, Part::OffsetIndex));
         let joins = is_long && open.manifest.compressed_block(0).is_none();
         let mut index = range.start / block_size;
         while index * block_size < range.end.min(size) {
@@ -179,6 +193,8 @@ impl SegmentStore {
             Part::OffsetIndex => (&keys.indexes, indexes.offset.range(), None),
             Part::TimeIndex => (&keys.indexes, indexes.timestamp.range(), None),
             Part::TransactionIndex => (&keys.indexes, indexes.transaction.unwrap_or_default().range(), None),
+            // Without a cached one, nothing remains.
+            Part::Remainder(position) => (&keys.log, position..position, None),
             Part::Block(index) => (&keys.log, manifest.block(index), manifest.compressed_block(index)),
         };
         let (store, key) = (Arc::clone(&self.store), key.clone());

@@ -1,7 +1,9 @@
 //! Real logs, exported to a store in memory. The tests run the background downloads themselves.
 
 mod aiven;
+mod amplification;
 mod caching;
+mod compacted;
 mod damage;
 mod history;
 mod reads;

@@ -10,12 +10,18 @@ use super::*;
 pub struct SlowStore {
     pub memory: MemoryStore,
     completed: Mutex<Vec<String>>,
+    bytes: Mutex<usize>,
 }
 
 impl SlowStore {
     /// The number of completed reads of keys with this suffix.
     pub fn reads(&self, suffix: &str) -> usize {
         self.completed.lock().iter().filter(|key| key.ends_with(suffix)).count()
+    }
+
+    /// The bytes of all completed reads.
+    pub fn bytes(&self) -> usize {
+        *self.bytes.lock()
     }
 
     fn delay<'a>(&'a self, key: &'a str, mut read: StoreFuture<'a, Bytes>) -> StoreFuture<'a, Bytes> {
@@ -26,7 +32,7 @@ impl SlowStore {
                 return Poll::Pending;
             }
             self.completed.lock().push(key.to_owned());
-            read.as_mut().poll(context)
+            read.as_mut().poll(context).map(|read| read.inspect(|data| *self.bytes.lock() += data.len()))
         }))
     }
 }

@@ -73,9 +73,10 @@ impl TieredStorage {
         gone.retain(|it| {
             image.topics.by_id(&it.topic_id).is_none() || !is_enforced(Invariant::ConfirmTopicDeletion)
         });
+        let now = self.checked_now();
         for partition in gone {
             let remote = self.state.remote_log(log, partition).unwrap_or_default();
-            let due: Vec<_> = plan::deletable(&remote, self.environment.now()).cloned().collect();
+            let due: Vec<_> = plan::deletable(&remote, now).cloned().collect();
             for batch in due.chunks(BATCH) {
                 self.delete(batch).await?;
             }

@@ -2,7 +2,7 @@
 //!
 //! - `partition_task` is the loop of one replica, in steps. A leader runs `upload` and `deletion`, and a
 //!   follower runs `bootstrap`.
-//! - `reads` downloads records for fetches.
+//! - `reads` downloads records for fetches, and `health` collects the problems of all replicas.
 //! - `state` is this broker's view of the internal topics, and `ownership` keeps two clusters from using the
 //!   same prefix.
 //! - All of these reach the clock, the threads and other nodes only through [`Environment`]. `cluster`
@@ -13,6 +13,7 @@ mod bootstrap;
 mod cluster;
 mod deletion;
 mod environment;
+mod health;
 mod limit;
 mod location;
 mod ownership;

@@ -3,17 +3,21 @@
 //! The prefix has a chain of numbered claims. A broker commits a random nonce to `__ottla_store_claims`, and
 //! then creates the next claim with that nonce by a conditional write. A cluster owns the prefix while its
 //! topic has the nonce of the newest claim. Any broker may extend the chain.
+//!
+//! The store's times of the claims are a second clock. A segment expires only once both clocks say so.
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_client::admin::{StoreState, TieringReport};
 use ottla_common::clock::Millis;
+use ottla_log::TimestampMs;
 use ottla_store::{Store, StoreError, StoreErrorKind};
 use ottla_tiering::TieringError;
 use ottla_wire::Uuid;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use tracing::warn;
 
 use super::{StateLog, TaskError, TieredStorage};
 use crate::partition::RemoteTier as _;
@@ -22,6 +26,10 @@ use crate::partition::RemoteTier as _;
 const RENEW_MS: i64 = 60_000;
 /// How long a successful check allows uploads and deletions, in ms.
 const LEASE_MS: i64 = 180_000;
+/// How much older than a right clock the newest claim can be while deletions are allowed, in ms.
+const MAX_CLAIM_AGE_MS: i64 = 2 * RENEW_MS + LEASE_MS;
+/// How many claims are listed or deleted with one request.
+const PAGE: usize = 1000;
 /// How many claims stay in the store.
 const KEPT: usize = 10;
 /// The largest claim, in bytes.
@@ -54,6 +62,9 @@ struct OwnershipStatus {
     head: Option<(u64, Millis)>,
     /// A committed nonce for this claim. Retries reuse it, so that an outage does not fill the topic.
     prepared: Option<(u64, Uuid)>,
+    /// When the newest claim was written, by the store's clock. `None` unless that clock is seen to advance.
+    store_time: Option<TimestampMs>,
+    is_clock_ahead: bool,
 }
 
 impl OwnershipStatus {
@@ -86,6 +97,25 @@ impl Ownership {
         self.status.lock().confirmed.is_some_and(|at| now.since(at) < LEASE_MS)
     }
 
+    /// The time by which segments expire: `now`, unless that is far ahead of the store's clock. Call it after
+    /// [`Self::allows_writes`].
+    pub(super) fn deletion_time(&self, now: TimestampMs) -> TimestampMs {
+        let store_time = self.status.lock().store_time;
+        store_time.map_or(now, |it| now.min(TimestampMs(it.0.saturating_add(MAX_CLAIM_AGE_MS))))
+    }
+
+    fn check_clock(&self, now: TimestampMs) {
+        let delay_ms = now.0.saturating_sub(self.deletion_time(now).0);
+        let was_ahead = std::mem::replace(&mut self.status.lock().is_clock_ahead, delay_ms > 0);
+        if delay_ms > 0 && !was_ahead {
+            warn!(
+                delay_ms,
+                "this broker's clock is ahead of the object store's, so remote segments expire \
+                by the store's clock; correct the wrong one"
+            );
+        }
+    }
+
     /// Records why no check can begin.
     pub(super) fn wait_for(&self, error: &TaskError) {
         self.status.lock().waits_for = Some(error.to_string());
@@ -109,12 +139,38 @@ impl Ownership {
         format!("{}{sequence:020}", self.directory)
     }
 
-    /// The numbers of the claims, in ascending order.
+    /// The numbers of the claims, in ascending order. Also reads the store's clock from them.
     async fn list(&self) -> Result<Vec<u64>, StoreError> {
-        let keys = self.store.list(&self.directory).await?;
-        let number =
-            |key: &String| key.strip_prefix(&self.directory)?.parse().ok().filter(|it| self.key(*it) == *key);
-        Ok(keys.iter().filter_map(number).collect())
+        let mut claims: Vec<(u64, Option<i64>)> = Vec::new();
+        let mut after: Option<String> = None;
+        loop {
+            let page = self.store.list_page(&self.directory, after.as_deref(), PAGE).await?;
+            claims
+                .extend(page.objects.iter().filter_map(|it| Some((self.sequence(&it.key)?, it.modified_ms))));
+            after = page.next;
+            if after.is_none() {
+                break;
+            }
+        }
+
+        // A store that gives all objects the same time would stop retention forever.
+        let newest = claims.last().and_then(|(_, time)| *time);
+        let advances = claims.iter().any(|(_, time)| *time != newest);
+        self.status.lock().store_time = newest.filter(|_| advances).map(TimestampMs);
+
+        Ok(claims.into_iter().map(|(sequence, _)| sequence).collect())
+    }
+
+    fn sequence(&self, key: &str) -> Option<u64> {
+        key.strip_prefix(&self.directory)?.parse().ok().filter(|it| self.key(*it) == key)
+    }
+
+    async fn delete_old(&self, claims: &[u64]) -> Result<(), TaskError> {
+        let old: Vec<_> = claims.iter().rev().skip(KEPT).take(PAGE).map(|it| self.key(*it)).collect();
+        if !old.is_empty() {
+            self.store.delete(&old).await?;
+        }
+        Ok(())
     }
 
     /// Returns false if the claim exists.
@@ -127,11 +183,12 @@ impl Ownership {
 }
 
 impl TieredStorage {
-    /// Whether a recent check has had a result, and the store has not failed since.
+    /// Whether a recent check has had a result, and the store fails no check, upload or deletion.
     pub fn is_reachable(&self) -> bool {
         let allows_writes = self.ownership.allows_writes(self.monotonic());
+        let is_writable = self.write_failure().is_none();
         let status = self.ownership.status.lock();
-        status.store_error.is_none() && (allows_writes || status.fenced.is_some())
+        status.store_error.is_none() && ((allows_writes && is_writable) || status.fenced.is_some())
     }
 
     /// Whether the prefix is another cluster's, or lacks this cluster's segments.
@@ -176,10 +233,12 @@ impl TieredStorage {
                     ownership.directory
                 )));
             }
-            let old: Vec<_> = claims.iter().rev().skip(KEPT).map(|it| ownership.key(*it)).collect();
-            // Uploads go on without the permission to delete. Retention reports that it is missing.
-            drop(ownership.store.delete(&old).await);
+            ownership.check_clock(self.environment.now());
         }
+        // Uploads go on without the permission to delete.
+        let deleted = ownership.delete_old(&claims).await;
+        self.record_cleanup(StateLog::Claims, &deleted);
+
         let head = claims.last().map(|head| seen.filter(|(seen, _)| seen == head).unwrap_or((*head, now)));
         ownership.status.lock().head = head;
         Ok(())

@@ -2,18 +2,19 @@
 //! loop can stop at any point.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use futures::future::BoxFuture;
 use ottla_common::clock::Millis;
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_log::{Offset, TimestampMs, TimestampOffset};
 use ottla_tiering::plan::LeaderView;
-use ottla_tiering::{PartitionId, RemoteLog};
+use ottla_tiering::{Lineage, PartitionId, RemoteLog};
 use ottla_wire::Uuid;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
+use super::health::ReplicaHealth;
 use super::stats::TopicCounters;
 use super::{LeaderStats, TaskError, TieredStorage};
 use crate::partition::{Partition, PartitionError, RemoteFetch, RemoteSlice, RemoteTier};
@@ -41,6 +42,9 @@ pub struct TieredPartition {
     pub(super) id: PartitionId,
     pub(super) counters: TopicCounters,
     pub(super) stats: Mutex<LeaderStats>,
+    pub(super) health: Mutex<ReplicaHealth>,
+    /// The bytes of the last remote read if its batch exceeded the fetch's limit, or else 0.
+    pub(super) oversized_read: AtomicUsize,
     pub(super) woken: Notify,
     needs_bootstrap: AtomicBool,
     /// The newest upload that this replica saw while tiering was disabled, and when it last saw that.
@@ -54,8 +58,18 @@ impl TieredPartition {
         id: PartitionId,
         counters: TopicCounters,
     ) -> Self {
-        let (stats, woken, needs_bootstrap, disabled) = Default::default();
-        Self { storage, partition, id, counters, stats, woken, needs_bootstrap, disabled }
+        Self {
+            storage,
+            partition,
+            id,
+            counters,
+            stats: Mutex::default(),
+            health: Mutex::default(),
+            oversized_read: AtomicUsize::new(0),
+            woken: Notify::new(),
+            needs_bootstrap: AtomicBool::new(false),
+            disabled: Mutex::default(),
+        }
     }
 
     /// Does the next piece of work.
@@ -71,6 +85,7 @@ impl TieredPartition {
         };
         let needs_bootstrap = self.needs_bootstrap.swap(false, Ordering::AcqRel);
         let Some(view) = view else {
+            self.health.lock().clear_store_failures();
             if needs_bootstrap {
                 self.bootstrap().await.inspect_err(|_| self.request_bootstrap())?;
             }
@@ -79,8 +94,21 @@ impl TieredPartition {
         if view.is_deposed() || !self.storage.ownership.allows_writes(self.storage.monotonic()) {
             return Ok(NextStep::Later);
         }
-        // Neither waits for the other's success.
-        match (self.expire(&view).await, self.upload(&view).await) {
+        self.lead(view).await
+    }
+
+    /// Expires and uploads. Neither waits for the other's success.
+    async fn lead(&self, mut view: LeaderView) -> Result<NextStep, TaskError> {
+        let own_time = view.now;
+        view.now = self.storage.ownership.deletion_time(own_time);
+        let expired = self.expire(&view).await;
+        self.health.lock().record_deletion(&expired);
+
+        view.now = own_time;
+        let uploaded = self.upload(&view).await;
+        self.health.lock().record_upload(&uploaded);
+
+        match (expired, uploaded) {
             (Ok(one), Ok(other)) => Ok(one.min(other)),
             (Err(_), Ok(NextStep::Now)) => Ok(NextStep::Now),
             (_, Err(error)) | (Err(error), _) => Err(error),
@@ -111,21 +139,58 @@ impl TieredPartition {
         let remote = self.remote_log();
         let trusted =
             remote.as_ref().filter(|it| !self.may_be_deleted(it) && self.storage.ownership.is_confirmed());
-        let uploaded_end = trusted.map_or(Offset::ZERO, |it| it.uploaded_end(&lineage));
+        let is_leader = self.partition.leadership().here;
+        let uploaded_end = match trusted {
+            Some(remote) if is_leader => remote.uploaded_end(&lineage),
+            Some(remote) => remote.covered_end(&lineage),
+            None => Offset::ZERO,
+        };
         let uploaded_end = if is_enforced(Invariant::AwaitUpload) { uploaded_end } else { lineage.end };
         let missing = remote.as_ref().map(|it| it.missing_epochs(&lineage)).unwrap_or_default();
         self.partition.apply_remote_state(lineage.generation, &missing, uploaded_end);
         if !missing.is_empty() {
             self.wake();
         }
+
+        let blocked =
+            if is_leader { 0 } else { self.blocked_bytes(&lineage, remote.as_deref(), uploaded_end)? };
+        let now = self.storage.monotonic();
+        self.health.lock().set_blocked(blocked, now);
+
         let remote = remote.filter(|_| missing.is_empty()).ok_or(PartitionError::RemoteNotReady)?;
         self.partition.leader_view(lineage, remote, self.storage.environment.now())
+    }
+
+    /// The local bytes that the leader's uploads have passed, but that this follower may not delete. Without
+    /// the metadata, those are all closed segments.
+    fn blocked_bytes(
+        &self,
+        lineage: &Lineage,
+        remote: Option<&RemoteLog>,
+        deletable_end: Offset,
+    ) -> Result<u64, PartitionError> {
+        let newest_end = remote.map_or(lineage.end, |remote| {
+            remote.finished().rfind(|it| lineage.contains(it)).map_or(Offset::ZERO, |it| it.offsets.end)
+        });
+        self.partition.bytes_awaiting_upload(deletable_end..newest_end)
     }
 }
 
 impl RemoteTier for TieredPartition {
     fn read(self: Arc<Self>, request: RemoteFetch) -> Result<RemoteSlice, PartitionError> {
         self.poll_read(request)
+    }
+
+    fn download_size(&self, request: &RemoteFetch) -> Option<usize> {
+        self.read_size(request)
+    }
+
+    fn start_download(self: Arc<Self>, request: RemoteFetch, claimed: usize) -> Option<usize> {
+        self.start_read(request, claimed)
+    }
+
+    fn keep_unsent(&self, request: &RemoteFetch) {
+        self.undo_delivery(request);
     }
 
     fn find_timestamp(

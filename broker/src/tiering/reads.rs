@@ -3,6 +3,9 @@
 //! A download belongs to no request, so it survives a fetch that times out. Its result waits for a fetch
 //! of that offset, and holds its share of the memory until the response is sent. After a second it gives up
 //! that share, so that stalled clients block no other reader. The network's budget bounds their responses.
+//!
+//! A fetch always gets one download. It gets more only while all results can wait for their consumers, and
+//! only in proportion to the free memory, so that slow consumers leave some to the others.
 
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
@@ -26,8 +29,10 @@ use crate::partition::{MAX_REMOTE_BYTES, PartitionError, RemoteFetch, RemoteSlic
 
 /// How long a result waits for its fetch, in ms. After a failure, this is the pause before the next attempt.
 const KEEP_MS: i64 = 1000;
-/// How much longer it waits while memory is plentiful, for consumers that fetch seldom, in ms.
+/// How much longer it waits unless memory is short, for consumers that fetch seldom, in ms.
 const KEEP_IDLE_MS: i64 = 300_000;
+/// The most bytes that are downloaded for the next responses to one consumer.
+const MAX_CLAIMED_BYTES: usize = 4 * MAX_REMOTE_BYTES;
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct ReadKey {
@@ -39,7 +44,8 @@ struct ReadKey {
 }
 
 enum ReadState {
-    Running,
+    /// With the expected bytes.
+    Running(usize),
     Ready(Arc<Downloaded>),
     /// A fetch reads a partition several times before it responds.
     Delivered(Weak<Downloaded>),
@@ -51,6 +57,12 @@ struct Downloaded {
     batches: Vec<u8>,
     aborted: Vec<AbortedTxn>,
     memory: Mutex<Option<OwnedSemaphorePermit>>,
+}
+
+impl Downloaded {
+    fn held_bytes(&self) -> usize {
+        self.memory.lock().as_ref().map_or(0, OwnedSemaphorePermit::num_permits)
+    }
 }
 
 struct SharedBatches(Arc<Downloaded>);
@@ -65,6 +77,8 @@ pub(super) struct PendingReads {
     /// Each with the time at which it is dropped.
     states: Mutex<BTreeMap<ReadKey, (ReadState, Millis)>>,
     running: AtomicUsize,
+    /// The expected bytes of the running reads.
+    running_bytes: AtomicUsize,
     readers: ConcurrencyLimit,
     searchers: ConcurrencyLimit,
     memory: Arc<Semaphore>,
@@ -73,13 +87,67 @@ pub(super) struct PendingReads {
 
 impl PendingReads {
     pub(super) fn new(budget: usize) -> Self {
-        let (states, running, readers, searchers) = Default::default();
         let budget = budget.min(Semaphore::MAX_PERMITS);
-        Self { states, running, readers, searchers, memory: Arc::new(Semaphore::new(budget)), budget }
+        Self {
+            states: Mutex::default(),
+            running: AtomicUsize::new(0),
+            running_bytes: AtomicUsize::new(0),
+            readers: ConcurrencyLimit::default(),
+            searchers: ConcurrencyLimit::default(),
+            memory: Arc::new(Semaphore::new(budget)),
+            budget,
+        }
     }
 
     pub(super) fn held_bytes(&self) -> usize {
         self.budget - self.memory.available_permits()
+    }
+
+    fn largest_read(&self) -> usize {
+        MAX_REMOTE_BYTES.min(self.budget / 4)
+    }
+
+    /// The memory that results may hold for long. The rest is enough for any read.
+    fn idle_budget(&self) -> usize {
+        self.budget - self.budget / 4
+    }
+
+    /// Whether a fetch whose downloads have `claimed` bytes gets another of `size`.
+    fn has_memory(&self, claimed: usize, size: usize) -> bool {
+        let used = self.held_bytes() + self.running_bytes.load(Ordering::Relaxed) + size;
+        let free = self.idle_budget().saturating_sub(used);
+        claimed == 0 || claimed + size <= MAX_CLAIMED_BYTES.min(2 * free)
+    }
+
+    fn drop_expired(&self, now: Millis) {
+        self.states.lock().retain(|_, (state, until)| match state {
+            _ if *until > now => true,
+            ReadState::Ready(_) | ReadState::Gap(_) => until.plus(KEEP_IDLE_MS) > now,
+            ReadState::Delivered(downloaded) => {
+                drop(downloaded.upgrade().and_then(|it| it.memory.lock().take()));
+                false
+            }
+            ReadState::Running(_) | ReadState::Failed(_) => false,
+        });
+    }
+
+    /// Drops the oldest idle results until the others fit into their budget.
+    fn drop_excess(&self, now: Millis) {
+        let mut states = self.states.lock();
+        let idle = states.iter().filter_map(|(key, (state, until))| match state {
+            ReadState::Ready(downloaded) if *until <= now => Some((*until, *key, downloaded.held_bytes())),
+            _ => None,
+        });
+        let mut idle: Vec<_> = idle.collect();
+        idle.sort_unstable();
+
+        let mut total = 0;
+        for (_, key, bytes) in idle.into_iter().rev() {
+            total += bytes;
+            if total > self.idle_budget() {
+                states.remove(&key);
+            }
+        }
     }
 }
 
@@ -92,25 +160,39 @@ impl TieredStorage {
     /// Drops the results that no fetch has taken. Call it several times per second.
     pub fn drop_stale_reads(&self) {
         let now = self.monotonic();
-        self.reads.states.lock().retain(|_, (state, until)| match state {
-            _ if *until > now => true,
-            ReadState::Ready(_) | ReadState::Gap(_) => {
-                self.reads.held_bytes() <= self.reads.budget / 2 && until.plus(KEEP_IDLE_MS) > now
-            }
-            ReadState::Delivered(downloaded) => {
-                drop(downloaded.upgrade().and_then(|it| it.memory.lock().take()));
-                false
-            }
-            ReadState::Running | ReadState::Failed(_) => false,
-        });
+        self.reads.drop_expired(now);
+        self.reads.drop_excess(now);
+    }
+
+    fn admits_read(&self, claimed: usize, size: usize) -> bool {
+        let config = self.config.load();
+        let has_room = self.pending_reads() < config.reader_threads + config.max_pending_reads;
+
+        // The quota counts a read when it ends, so the running ones must not take more than a second of it.
+        let running = self.reads.running_bytes.load(Ordering::Relaxed);
+        let per_second = usize::try_from(config.fetch_bytes_per_second).unwrap_or(usize::MAX);
+        let has_quota =
+            (running == 0 || running + size <= per_second) && !self.fetch_quota.is_exceeded(self.monotonic());
+
+        has_room && has_quota && self.reads.has_memory(claimed, size)
     }
 }
 
 impl ReadState {
     /// `None` if the records must be read again.
+    fn size(&self) -> Option<usize> {
+        match self {
+            Self::Running(expected) => Some(*expected),
+            Self::Ready(downloaded) => Some(downloaded.batches.len()),
+            Self::Delivered(downloaded) => Some(downloaded.upgrade()?.batches.len()),
+            Self::Gap(_) | Self::Failed(_) => Some(0),
+        }
+    }
+
+    /// `None` if the records must be read again.
     fn deliver(&mut self, fetch: &RemoteFetch) -> Option<Result<RemoteSlice, PartitionError>> {
         let downloaded = match self {
-            Self::Running => return Some(Err(PartitionError::RemotePending)),
+            Self::Running(_) => return Some(Err(PartitionError::RemotePending)),
             Self::Failed(error) => return Some(Err(error.clone())),
             Self::Gap(end) => return Some(Ok(RemoteSlice::Gap(*end))),
             Self::Ready(downloaded) => Arc::clone(downloaded),
@@ -133,32 +215,71 @@ impl ReadState {
 
 impl TieredPartition {
     pub(super) fn poll_read(self: &Arc<Self>, fetch: RemoteFetch) -> Result<RemoteSlice, PartitionError> {
-        let (storage, RemoteFetch { generation, reads_committed, .. }) = (&self.storage, fetch.clone());
-        let (leader_epoch, offset) = (self.partition.leadership().epoch, fetch.offsets.start);
-        let key = ReadKey { partition: self.id, leader_epoch, generation, offset, reads_committed };
         self.remote_log().ok_or(PartitionError::RemoteNotReady)?;
-        let mut states = storage.reads.states.lock();
-        if let Some(result) = states.get_mut(&key).and_then(|(state, _)| state.deliver(&fetch)) {
-            return result;
+        let key = self.read_key(&fetch);
+        let result =
+            self.storage.reads.states.lock().get_mut(&key).and_then(|(state, _)| state.deliver(&fetch));
+
+        if result.is_none() && (fetch.min_one || fetch.max_bytes > 0) {
+            self.start_read(fetch, 0);
         }
-        let config = storage.config.load();
-        let has_room = storage.pending_reads() < config.reader_threads + config.max_pending_reads;
-        if has_room
-            && (fetch.min_one || fetch.max_bytes > 0)
-            && !storage.fetch_quota.is_exceeded(storage.monotonic())
-        {
-            states.insert(key, (ReadState::Running, Millis(i64::MAX)));
-            storage.reads.running.fetch_add(1, Ordering::Relaxed);
-            drop(states);
-            storage.environment.spawn(Box::pin(Arc::clone(self).complete_read(key, fetch)));
-        }
-        Err(PartitionError::RemotePending)
+        result.unwrap_or(Err(PartitionError::RemotePending))
     }
 
-    async fn complete_read(self: Arc<Self>, key: ReadKey, fetch: RemoteFetch) {
+    pub(super) fn read_size(&self, fetch: &RemoteFetch) -> Option<usize> {
+        let key = self.read_key(fetch);
+        self.storage.reads.states.lock().get(&key).and_then(|(state, _)| state.size())
+    }
+
+    /// Returns the expected bytes, or `None` if a limit is reached.
+    pub(super) fn start_read(self: &Arc<Self>, fetch: RemoteFetch, claimed: usize) -> Option<usize> {
+        let reads = &self.storage.reads;
+        let key = self.read_key(&fetch);
+        let oversized = self.oversized_read.load(Ordering::Relaxed);
+        let size = fetch.max_bytes.min(reads.largest_read()).max(oversized).max(1);
+
+        let mut states = reads.states.lock();
+        if let Some(started) = states.get(&key).and_then(|(state, _)| state.size()) {
+            return Some(started);
+        }
+        if !self.storage.admits_read(claimed, size) {
+            return None;
+        }
+        states.insert(key, (ReadState::Running(size), Millis(i64::MAX)));
+        reads.running.fetch_add(1, Ordering::Relaxed);
+        reads.running_bytes.fetch_add(size, Ordering::Relaxed);
+        drop(states);
+
+        self.storage.environment.spawn(Box::pin(Arc::clone(self).complete_read(key, fetch, size)));
+        Some(size)
+    }
+
+    pub(super) fn undo_delivery(&self, fetch: &RemoteFetch) {
+        let key = self.read_key(fetch);
+        if let Some((state, _)) = self.storage.reads.states.lock().get_mut(&key)
+            && let ReadState::Delivered(downloaded) = &*state
+            && let Some(downloaded) = downloaded.upgrade()
+        {
+            *state = ReadState::Ready(downloaded);
+        }
+    }
+
+    fn read_key(&self, fetch: &RemoteFetch) -> ReadKey {
+        ReadKey {
+            partition: self.id,
+            leader_epoch: self.partition.leadership().epoch,
+            generation: fetch.generation,
+            offset: fetch.offsets.start,
+            reads_committed: fetch.reads_committed,
+        }
+    }
+
+    async fn complete_read(self: Arc<Self>, key: ReadKey, fetch: RemoteFetch, expected_bytes: usize) {
         let reads = &self.storage.reads;
         self.counters.add(TieringCounter::FetchRequests, 1);
         let state = self.download(fetch).await.unwrap_or_else(|error| ReadState::Failed(self.report(error)));
+
+        reads.running_bytes.fetch_sub(expected_bytes, Ordering::Relaxed);
         reads.states.lock().insert(key, (state, self.storage.monotonic().plus(KEEP_MS)));
         reads.running.fetch_sub(1, Ordering::Relaxed);
         self.partition.wake_consumers();
@@ -166,7 +287,7 @@ impl TieredPartition {
 
     async fn download(&self, fetch: RemoteFetch) -> Result<ReadState, TaskError> {
         let (storage, reads) = (&self.storage, &self.storage.reads);
-        let max_bytes = fetch.max_bytes.min(MAX_REMOTE_BYTES).min(reads.budget / 2);
+        let max_bytes = fetch.max_bytes.min(reads.largest_read());
         let _permit = reads.readers.acquire(|| storage.config().reader_threads).await;
         let (from, readers) = (fetch.offsets.start, storage.pending_reads());
         let mut found =
@@ -180,9 +301,10 @@ impl TieredPartition {
         }
         found.batches.shrink_to_fit();
         let bytes = found.batches.len();
+        self.oversized_read.store(if bytes > max_bytes { bytes } else { 0 }, Ordering::Relaxed);
         storage.fetch_quota.record(bytes, storage.monotonic());
         self.counters.add(TieringCounter::FetchBytes, bytes as u64);
-        let share = u32::try_from(bytes.min(reads.budget / 2)).unwrap_or(u32::MAX);
+        let share = u32::try_from(bytes.min(reads.largest_read())).unwrap_or(u32::MAX);
         let memory = Arc::clone(&reads.memory).acquire_many_owned(share).await.ok();
         Ok(ReadState::Ready(Arc::new(Downloaded { batches: found.batches, aborted, memory: memory.into() })))
     }

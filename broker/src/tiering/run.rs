@@ -193,6 +193,10 @@ impl Driver {
             if result.is_ok() && self.leads(log) {
                 result = self.storage.delete_orphans(log, &self.cluster.links.controller.image()).await;
             }
+            // The check of the claim deletes old claims.
+            if log != StateLog::Claims {
+                self.storage.record_cleanup(log, &result);
+            }
             if retry.check(&name, result).await.is_some() {
                 sleep(self.interval()).await;
             }

@@ -6,8 +6,9 @@ use std::sync::{Arc, Weak};
 
 use arc_swap::ArcSwap;
 use bytes::Bytes;
-use ottla_client::admin::TieringReport;
+use ottla_client::admin::{StoreState, TieringReport};
 use ottla_common::clock::Millis;
+use ottla_log::TimestampMs;
 use ottla_quorum::MetadataImage;
 use ottla_store::Store;
 use ottla_tiering::{PartitionId, RemoteSegment, SegmentState, SegmentStore, metadata};
@@ -16,6 +17,7 @@ use ottla_wire::batch::{BatchBuilder, Record};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::health::StoreFailure;
 use super::limit::ConcurrencyLimit;
 use super::ownership::Ownership;
 use super::reads::PendingReads;
@@ -39,6 +41,8 @@ pub struct TieredStorage {
     pub(super) deleters: ConcurrencyLimit,
     pub(super) copy_quota: ReplicationQuota,
     pub(super) fetch_quota: ReplicationQuota,
+    /// The deletions that belong to no replica.
+    pub(super) cleanups: Mutex<BTreeMap<StateLog, StoreFailure>>,
     hosted: Mutex<BTreeMap<PartitionId, Weak<TieredPartition>>>,
 }
 
@@ -68,6 +72,7 @@ impl TieredStorage {
             copy_quota: ReplicationQuota::over(config.copy_quota_window, config.copy_quota_windows),
             fetch_quota: ReplicationQuota::over(config.fetch_quota_window, config.fetch_quota_windows),
             config: ArcSwap::from_pointee(config.clone()),
+            cleanups: Mutex::default(),
             hosted: Mutex::default(),
             environment,
             partitions,
@@ -120,6 +125,7 @@ impl TieredStorage {
         for tiered in self.hosted() {
             let stats = all.entry(tiered.partition.name().topic.clone()).or_default();
             stats.counters = tiered.counters.clone();
+            stats.blocked_bytes += tiered.health.lock().blocked_bytes;
             stats.partitions.extend(
                 tiered.partition.leadership().here.then(|| (tiered.id.partition, *tiered.stats.lock())),
             );
@@ -130,6 +136,14 @@ impl TieredStorage {
     /// The state for the admin port.
     pub fn report(&self, image: &MetadataImage) -> TieringReport {
         let mut report = self.ownership.report(self.monotonic());
+        if report.state == StoreState::Ready
+            && let Some(message) = self.write_failure()
+        {
+            report.state = StoreState::Unreachable;
+            report.message = message;
+        }
+        report.warning = self.blocked_follower();
+
         for stats in self.topic_stats().values().flat_map(|it| it.partitions.values()) {
             report.copy_lag_segments += stats.copy_lag.0;
             report.copy_lag_bytes += stats.copy_lag.1;
@@ -194,6 +208,11 @@ impl TieredStorage {
         self.partitions.context().now()
     }
 
+    /// The wall clock, unless it is far ahead of the store's. A record from the future would delay a cleanup.
+    pub(super) fn checked_now(&self) -> TimestampMs {
+        self.ownership.deletion_time(self.environment.now())
+    }
+
     /// Appends records in one batch, and waits until they are in this broker's view.
     pub(super) async fn publish(&self, log: StateLog, values: Vec<Bytes>) -> Result<(), TaskError> {
         let (mut batch, timestamp) = (BatchBuilder::new(0), self.environment.now().0);
@@ -210,7 +229,8 @@ impl TieredStorage {
         state: SegmentState,
     ) -> Result<(), TaskError> {
         let Some(first) = segments.first() else { return Ok(()) };
-        let (node_id, now) = (self.node_id(), self.environment.now());
+        let node_id = self.node_id();
+        let now = self.checked_now();
         let values: Result<_, _> =
             segments.iter().map(|it| metadata::encode_change(it, state, node_id, now)).collect();
         self.publish(self.log_of(first.partition), values?).await

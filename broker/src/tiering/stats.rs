@@ -78,6 +78,8 @@ pub struct TopicStats {
     pub(super) counters: TopicCounters,
     /// The partitions that this broker leads, by index.
     pub partitions: BTreeMap<i32, LeaderStats>,
+    /// The bytes that followers here must keep although their leaders have uploaded them or later records.
+    pub blocked_bytes: u64,
 }
 
 impl TopicStats {

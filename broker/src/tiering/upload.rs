@@ -65,7 +65,8 @@ impl TieredPartition {
         indexes: SegmentIndexes,
     ) -> Result<(), TaskError> {
         let (storage, name, generation) = (&self.storage, self.partition.name(), export.generation);
-        let (uploader, now) = ((storage.node_id(), storage.environment.new_id()?), storage.environment.now());
+        let uploader = (storage.node_id(), storage.environment.new_id()?);
+        let now = storage.checked_now();
         let has_aborts = !indexes.transactions.is_empty();
         let segment = Arc::new(RemoteSegment::started(
             (name.topic.clone(), self.id),

@@ -1,6 +1,8 @@
 //! Tiered storage (KIP-405) over the wire. Most topics here have one record per segment.
 
 mod client;
+mod downloads;
+mod health;
 mod keys;
 mod limits;
 mod outages;

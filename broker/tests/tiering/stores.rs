@@ -75,13 +75,17 @@ pub enum Operation {
     Delete,
 }
 
-/// An S3 server on loopback that can delay requests. It stops with the test's runtime.
+/// An S3 server on loopback that can delay and reject requests. It stops with the test's runtime.
 #[derive(Default)]
 pub struct S3Mock {
-    endpoint: String,
+    pub endpoint: String,
     objects: Mutex<BTreeMap<String, Bytes>>,
     held: watch::Sender<Option<(Operation, &'static str)>>,
     requests: Mutex<Vec<(Operation, String)>>,
+    rejected: Mutex<Option<Operation>>,
+    downloaded_bytes: Mutex<usize>,
+    /// Without it, all objects have the same time.
+    year: Mutex<Option<u16>>,
 }
 
 impl S3Mock {
@@ -120,6 +124,21 @@ impl S3Mock {
         self.held.send_replace(None);
     }
 
+    /// Denies these uploads or deletions. The claims can still be written.
+    pub fn reject(&self, operation: Option<Operation>) {
+        *self.rejected.lock() = operation;
+    }
+
+    /// Sets the store's clock. Each claim is a second younger than the previous one.
+    pub fn set_year(&self, year: u16) {
+        *self.year.lock() = Some(year);
+    }
+
+    /// The bytes of all ranges that were read.
+    pub fn downloaded_bytes(&self) -> usize {
+        *self.downloaded_bytes.lock()
+    }
+
     /// How many requests have arrived for keys with this suffix.
     pub fn requests(&self, operation: Operation, suffix: &str) -> usize {
         self.requests.lock().iter().filter(|(it, key)| *it == operation && key.ends_with(suffix)).count()
@@ -137,11 +156,21 @@ impl S3Mock {
         }
     }
 
+    fn rejection(&self, operation: Operation, key: &str) -> Option<Response> {
+        let is_rejected = *self.rejected.lock() == Some(operation) && !is_claim(key);
+        is_rejected
+            .then(|| (StatusCode::FORBIDDEN, "<Error><Code>AccessDenied</Code></Error>").into_response())
+    }
+
     /// Brokers list nothing but the claims.
     fn list(&self) -> Response {
-        let details = "<Size>1</Size><LastModified>2026-01-01T00:00:00Z</LastModified>";
-        let row = |key| format!("<Contents><Key>{key}</Key>{details}</Contents>");
-        let rows: Vec<_> = self.objects.lock().keys().filter(|key| is_claim(key)).cloned().map(row).collect();
+        let row = |(index, key): (usize, &String)| {
+            let (year, second) = self.year.lock().map_or((2026, 0), |year| (year, index));
+            let time = format!("<LastModified>{year}-01-01T00:00:{second:02}Z</LastModified>");
+            format!("<Contents><Key>{key}</Key><Size>1</Size>{time}</Contents>")
+        };
+        let rows: Vec<_> =
+            self.objects.lock().keys().filter(|key| is_claim(key)).enumerate().map(row).collect();
         format!("<R>{}</R>", rows.concat()).into_response()
     }
 
@@ -154,11 +183,15 @@ impl S3Mock {
         let (first, last) = range.to_str().unwrap().trim_start_matches("bytes=").split_once('-').unwrap();
         let [first, last] = [first, last].map(|it| it.parse::<usize>().unwrap().min(data.len() - 1));
         let range = [("content-range", format!("bytes {first}-{last}/{}", data.len()))];
+        *self.downloaded_bytes.lock() += last + 1 - first;
         (StatusCode::PARTIAL_CONTENT, range, data.slice(first..=last)).into_response()
     }
 
     async fn put(&self, key: &str, headers: &HeaderMap, body: Bytes) -> Response {
         self.admit(Operation::Upload, key).await;
+        if let Some(response) = self.rejection(Operation::Upload, key) {
+            return response;
+        }
         let mut objects = self.objects.lock();
         if headers.contains_key("if-none-match") && objects.contains_key(key) {
             return StatusCode::PRECONDITION_FAILED.into_response();
@@ -170,6 +203,9 @@ impl S3Mock {
     async fn delete(&self, body: &str) -> Response {
         let keys: Vec<_> = body.split("<Key>").skip(1).map(|it| it.split('<').next().unwrap()).collect();
         self.admit(Operation::Delete, keys[0]).await;
+        if let Some(response) = self.rejection(Operation::Delete, keys[0]) {
+            return response;
+        }
         self.objects.lock().retain(|key, _| !keys.contains(&key.as_str()));
         "<R><Deleted><Key>key</Key></Deleted></R>".into_response()
     }

@@ -33,8 +33,15 @@ pub fn health(reports: &Reports, is_complete: bool) -> Option<StoreHealth> {
             |claim| format!(". On Kubernetes, do that with the annotation {}={claim}", names::STORE_TAKEOVER);
         message(broker) + &broker.1.takeover.map(fix).unwrap_or_default()
     });
+    let warning = reports.iter().find_map(|(id, it)| Some(quote(*id, it.warning.as_ref()?)));
     let is_counted = is_complete && first(StoreState::Checking).is_none();
-    Some(StoreHealth { unreachable, fenced, is_owner_known, usage: is_counted.then(|| usage(reports)) })
+    Some(StoreHealth {
+        unreachable,
+        fenced,
+        is_owner_known,
+        warning,
+        usage: is_counted.then(|| usage(reports)),
+    })
 }
 
 /// Whether `new` replaces `old`, which has been in the status for `age`.
@@ -42,7 +49,8 @@ pub fn is_due(old: &StoreHealth, new: &StoreHealth, age: Duration) -> bool {
     let verdict =
         |it: &StoreHealth| (it.unreachable.as_ref().map(|it| it.0), it.fenced.is_some(), it.is_owner_known);
     let has_data = |it: &StoreHealth| it.usage.map(|it| it.remote_bytes > 0);
-    let is_reworded = old.unreachable != new.unreachable || old.fenced != new.fenced;
+    let is_reworded =
+        old.unreachable != new.unreachable || old.fenced != new.fenced || old.warning != new.warning;
     let is_recounted = new.usage.is_some() && old.usage != new.usage;
     verdict(old) != verdict(new)
         || (is_reworded && age >= MESSAGE_INTERVAL)
@@ -52,8 +60,12 @@ pub fn is_due(old: &StoreHealth, new: &StoreHealth, age: Duration) -> bool {
 fn message((id, report): (&i32, &TieringReport)) -> String {
     match report.message.as_str() {
         "" => format!("broker {id} has not finished checking the store"),
-        text => format!("broker {id}: {}", text.chars().take(MAX_MESSAGE_CHARS).collect::<String>()),
+        text => quote(*id, text),
     }
+}
+
+fn quote(id: i32, text: &str) -> String {
+    format!("broker {id}: {}", text.chars().take(MAX_MESSAGE_CHARS).collect::<String>())
 }
 
 fn usage(reports: &Reports) -> StoreUsage {
@@ -90,6 +102,16 @@ mod tests {
         assert_eq!(unreachable(&[Checking]).unwrap().0, "StorePending");
         assert!(of(&[Ready, Fenced], "taken", 0).fenced.unwrap().ends_with("ottla.dev/store-takeover=7"));
         assert_eq!(health(&Reports::new(), false), None);
+    }
+
+    #[test]
+    fn a_follower_that_frees_no_disk_is_a_warning() {
+        let report =
+            TieringReport { state: Ready, warning: Some("frees no disk".into()), ..Default::default() };
+        let new = health(&Reports::from([(3, report)]), true).unwrap();
+        assert_eq!(new.warning.as_deref(), Some("broker 3: frees no disk"));
+        assert_eq!(new.unreachable, None);
+        assert!(is_due(&of(&[Ready], "", 0), &new, MESSAGE_INTERVAL));
     }
 
     #[test]

@@ -1,15 +1,17 @@
 //! The metrics of tiered storage. A broker without it has none of them.
 
+use std::collections::BTreeMap;
 use std::fmt::Error;
 use std::sync::Weak;
 
+use ottla_wire::Str;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 
-use crate::tiering::{LeaderStats, TieredStorage, TieringCounter};
+use crate::tiering::{LeaderStats, TieredStorage, TieringCounter, TopicStats};
 
 const COUNTERS: [(&str, &str, TieringCounter); 10] = [
     ("remotecopybytes", "Bytes uploaded to tiered storage", TieringCounter::CopyBytes),
@@ -76,6 +78,7 @@ impl Collector for TieringState {
                 ConstGauge::new(sum).encode(family.encode_family(&[("topic", &**topic)])?)?;
             }
         }
+        encode_blocked_bytes(&mut encoder, &topics)?;
         for (name, help, value) in PARTITION_GAUGES {
             let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
             for (topic, stats) in &topics {
@@ -97,6 +100,19 @@ impl Collector for TieringState {
     }
 }
 
+fn encode_blocked_bytes(
+    encoder: &mut DescriptorEncoder<'_>,
+    topics: &BTreeMap<Str, TopicStats>,
+) -> Result<(), Error> {
+    let help = "Local bytes that followers must keep because they cannot confirm their upload";
+    let mut family =
+        encoder.encode_descriptor("ottla_remote_follower_blocked_bytes", help, None, MetricType::Gauge)?;
+    for (topic, stats) in topics {
+        ConstGauge::new(stats.blocked_bytes).encode(family.encode_family(&[("topic", &**topic)])?)?;
+    }
+    Ok(())
+}
+
 fn topic_metric(name: &str) -> String {
     format!("kafka_server_brokertopicmetrics_{name}")
 }
@@ -105,7 +121,7 @@ fn broker_gauges(storage: &TieredStorage) -> [(&'static str, &'static str, usize
     [
         (
             "ottla_remote_store_reachable",
-            "1 if the object store passed the last check",
+            "1 if the object store passed the last check, and no upload or deletion is failing",
             storage.is_reachable().into(),
         ),
         (

@@ -4,8 +4,8 @@
 use ottla_wire::ErrorCode;
 
 use super::super::RequestContext;
-use super::preferred;
 use super::reading::{DiskAccess, Limits, Reading, pass};
+use super::{preferred, remote};
 use crate::blocking;
 use crate::broker::Broker;
 use crate::fetch_session::FetchTarget;
@@ -31,6 +31,7 @@ pub(super) async fn read(
         let rest = |read| targets.iter().skip(read).map(|target| (target, preferred(target)));
         let read_before = reading.answers.len();
         let Some(device) = pass(&mut reading, rest(read_before), limits, DiskAccess::None) else {
+            remote::start_downloads(&mut reading, targets);
             return reading;
         };
 

@@ -5,6 +5,7 @@ mod gathering;
 pub(crate) mod pending;
 mod preferred;
 pub(crate) mod reading;
+mod remote;
 mod replica;
 
 use std::collections::HashMap;
@@ -60,6 +61,7 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
     let (reading, spent) = timed(pin!(poll(broker, context, &mut fetch, deadline, gathering))).await;
     if let Some(throttle_time_ms) = throttle(broker, context, &fetch.limits, &reading, spent) {
         // Nothing is sent, and the session stays as it was. The client asks again after the pause.
+        remote::keep_unsent(&reading, &fetch.targets, &fetch.limits);
         return FetchResponse { session_id: fetch.session.id(), throttle_time_ms, ..Default::default() };
     }
     count(broker, &fetch, &reading);

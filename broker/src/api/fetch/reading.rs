@@ -10,6 +10,7 @@ use ottla_wire::messages::fetch_response::{AbortedTransaction, EpochEndOffset, P
 use ottla_wire::{ErrorCode, Records, Str, Uuid};
 
 use super::super::RequestContext;
+use super::remote::RemoteDownloads;
 use super::replica::{self, Replica};
 use crate::broker::Broker;
 use crate::fetch_session::{FetchTarget, PartitionKey, SessionReader, Wanted};
@@ -118,6 +119,7 @@ pub(crate) struct Reading {
     pub(super) urgent: bool,
     /// The bytes from tiered storage, if any partition is read from there.
     pub(super) remote_bytes: Option<usize>,
+    pub(super) downloads: RemoteDownloads,
     /// The limit of the whole response has cut a read short. No more files are searched for what may fit.
     is_full: bool,
 }
@@ -157,6 +159,16 @@ impl Reading {
         }
     }
 
+    /// Whether this pass takes no records of a remote partition: it has no download yet, or the next response
+    /// has room for the whole download. Taking a part would discard the rest.
+    fn postpones(&mut self, partition: &Partition, offset: Offset, asked: usize, limits: &Limits) -> bool {
+        let max_bytes = asked.min(limits.max_bytes);
+        let Some(fetch) = partition.remote_fetch(offset, max_bytes, limits.isolation) else { return false };
+
+        let size = self.downloads.add(self.answers.len(), partition, fetch);
+        size.is_none_or(|size| self.remote_bytes > Some(0) && size.min(asked) > self.room(limits, true))
+    }
+
     fn add(&mut self, target: &FetchTarget, (data, has_more): PartitionAnswer, is_remote: bool) {
         let bytes = data.records.as_ref().map_or(0, Records::len);
         self.bytes += bytes;
@@ -190,7 +202,9 @@ pub(crate) fn pass<'a>(
     for (target, preferred) in rows {
         let FetchTarget { wanted, partition: found } = target;
         let wakeups = found.as_ref().ok().map(|partition| partition.told(limits.isolation));
-        let is_remote = found.as_ref().is_ok_and(|it| it.is_remote(Offset(wanted.offset)));
+        let offset = Offset(wanted.offset);
+        let offset = found.as_ref().map_or(offset, |it| it.remote_fetch_start(offset, limits.isolation));
+        let is_remote = found.as_ref().is_ok_and(|it| it.is_remote(offset));
         let (index, room) = (wanted.key.partition, reading.room(limits, is_remote));
         let asked = usize::try_from(wanted.max_bytes).unwrap_or(0);
 
@@ -199,8 +213,10 @@ pub(crate) fn pass<'a>(
                 (failed(index, ErrorCode::InvalidRequest), false)
             }
             Ok(partition) => {
-                let size = (asked.min(room), reading.bytes == 0);
-                match (PartitionFetch { partition, wanted, limits, preferred, size }).run(reading, access) {
+                let is_postponed = is_remote && reading.postpones(partition, offset, asked, limits);
+                let size = if is_postponed { (0, false) } else { (asked.min(room), reading.bytes == 0) };
+                let fetch = PartitionFetch { partition, wanted, offset, limits, preferred, size };
+                match fetch.run(reading, access) {
                     Err(PartitionError::NeedsDisk) => return Some(partition.device()),
                     answer => answer.unwrap_or_else(|error| (failed(index, error.code()), false)),
                 }
@@ -249,6 +265,8 @@ pub(super) fn finder<'a>(
 struct PartitionFetch<'a> {
     partition: &'a Partition,
     wanted: &'a Wanted,
+    /// The fetch offset, after any emptied remote segments.
+    offset: Offset,
     limits: &'a Limits,
     preferred: Option<i32>,
     /// The most bytes, and whether a larger first batch is returned too.
@@ -291,7 +309,7 @@ impl PartitionFetch<'_> {
         let is_throttled =
             limits.replica.is_some_and(|it| replica::is_held(partition.context(), partition, it));
         let size = if is_throttled { (0, false) } else { self.size };
-        let offset = reader.fetch_start(Offset(wanted.offset), limits.isolation);
+        let offset = reader.fetch_start(self.offset, limits.isolation);
         if files == FileAccess::Allowed {
             reader.look_up(offset, size.0);
         }

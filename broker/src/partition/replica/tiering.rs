@@ -19,8 +19,8 @@ use ottla_tiering::{Lineage, RemoteLog};
 use super::Partition;
 use super::waiters::WakeUp;
 use crate::blocking;
-use crate::partition::PartitionError;
 use crate::partition::due::PeriodicTask;
+use crate::partition::{Isolation, PartitionError};
 
 /// The most remote bytes in one response, so that a client that stops reading holds little memory.
 pub const MAX_REMOTE_BYTES: usize = 4 << 20;
@@ -32,6 +32,21 @@ pub trait RemoteTier: Send + Sync {
     /// # Errors
     /// They are not there yet, or the download failed.
     fn read(self: Arc<Self>, request: RemoteFetch) -> Result<RemoteSlice, PartitionError>;
+
+    /// The bytes of the running or finished download for this read. `None` if it needs
+    /// [`Self::start_download`]. By default, [`Self::read`] starts all downloads.
+    fn download_size(&self, _request: &RemoteFetch) -> Option<usize> {
+        Some(0)
+    }
+
+    /// Starts a download for a fetch whose other downloads have `claimed` bytes. Returns its expected bytes,
+    /// or `None` if a limit is reached.
+    fn start_download(self: Arc<Self>, _request: RemoteFetch, _claimed: usize) -> Option<usize> {
+        Some(0)
+    }
+
+    /// The caller still holds the result of this read, but will not send it. The read will be repeated.
+    fn keep_unsent(&self, _request: &RemoteFetch) {}
 
     /// The first remote record with this timestamp or a later one.
     fn find_timestamp(
@@ -130,6 +145,48 @@ impl Partition {
         offset < self.local_start_offset() && offset >= self.log_start_offset()
     }
 
+    /// What serves the offsets below the local log start offset, once it is attached.
+    pub fn remote_tier(&self) -> Option<Arc<dyn RemoteTier>> {
+        self.tier.get().ok()
+    }
+
+    /// A consumer's read from `offset`. `None` unless it may read a remote record there.
+    pub fn remote_fetch(
+        &self,
+        offset: Offset,
+        max_bytes: usize,
+        isolation: Isolation,
+    ) -> Option<RemoteFetch> {
+        if !self.is_remote(offset) {
+            return None;
+        }
+
+        let log = self.log.view().ok()?;
+        let readable = self.bounds.readable(&log);
+        let end = match isolation {
+            Isolation::ReadUncommitted => readable.high_watermark,
+            Isolation::ReadCommitted => readable.last_stable_offset,
+            Isolation::LogEnd => return None,
+        };
+        (offset < end).then(|| RemoteFetch {
+            offsets: offset..end,
+            max_bytes,
+            min_one: true,
+            reads_committed: isolation == Isolation::ReadCommitted,
+            generation: log.generation(),
+        })
+    }
+
+    /// Where a consumer's fetch from `offset` begins: after any remote segments with only an empty batch.
+    pub fn remote_fetch_start(&self, offset: Offset, isolation: Isolation) -> Offset {
+        let skipped = self.remote_fetch(offset, 0, isolation).and_then(|fetch| {
+            let lineage = self.lineage().ok()?;
+            let remote = self.remote_tier()?.remote_log()?;
+            Some(remote.skip_emptied_segments(&lineage, offset, fetch.offsets.end))
+        });
+        skipped.unwrap_or(offset)
+    }
+
     /// Whether the topic uses tiered storage. `None` once the partition is closed.
     pub fn is_tiered(&self) -> Option<bool> {
         self.inspect(|log| log.config().tiering.is_some())
@@ -208,6 +265,25 @@ impl Partition {
             log.set_uploaded_end(generation, uploaded_end);
             self.log.publish(log, || ());
         }
+    }
+
+    /// The bytes of the closed segments whose last offset is in `offsets`, if local retention waits for their
+    /// upload. Waits for the disk.
+    ///
+    /// # Errors
+    /// The storage failed, or the partition is closed.
+    pub fn bytes_awaiting_upload(&self, offsets: Range<Offset>) -> Result<u64, PartitionError> {
+        if offsets.is_empty() {
+            return Ok(0);
+        }
+        let log = self.log.read()?;
+        if log.config().tiering.is_none_or(|it| it.is_copy_disabled) {
+            return Ok(0);
+        }
+
+        let mut closed = log.local_segments(offsets.start)?;
+        closed.pop();
+        Ok(closed.iter().filter(|it| offsets.contains(&it.offsets.end.plus(-1))).map(|it| it.size).sum())
     }
 
     /// What a leader plans with. `None` unless this broker leads the same log. Waits for the disk.

@@ -61,6 +61,11 @@ pub fn missing_store_warning(found: &Findings<'_>, image: Option<&MetadataImage>
     })
 }
 
+/// A problem that a broker reports although the store works, such as a follower that frees no disk.
+pub fn broker_warning(found: &Findings<'_>, context: &Context) -> Option<String> {
+    Some(format!("spec.tieredStorage: {}", health(found, context)?.warning?))
+}
+
 fn health(found: &Findings<'_>, context: &Context) -> Option<StoreHealth> {
     found.cluster.store.as_ref()?;
     context.readings.read(&found.cluster.key(), |it| it.store_health.clone())?

@@ -1,0 +1,63 @@
+//! Chooses the downloads from tiered storage that a fetch starts.
+//!
+//! A response carries the records of only a few remote partitions. So a pass over the partitions only
+//! collects finished downloads and adds up the others. New ones start after it, as far as the fetch's share
+//! of the memory allows.
+
+use ottla_log::Offset;
+
+use super::reading::{Limits, Reading};
+use crate::fetch_session::{FetchTarget, has_records};
+use crate::partition::{Partition, RemoteFetch};
+
+/// The remote partitions of one pass.
+#[derive(Debug, Default)]
+pub(super) struct RemoteDownloads {
+    /// The bytes of their downloads that are running, finished or in this response.
+    claimed: usize,
+    /// Those without a download, each with its position among the targets.
+    missing: Vec<(usize, RemoteFetch)>,
+}
+
+impl RemoteDownloads {
+    /// Counts a partition. Returns the size of its download, if it has one.
+    pub(super) fn add(&mut self, row: usize, partition: &Partition, fetch: RemoteFetch) -> Option<usize> {
+        let size = partition.remote_tier().and_then(|tier| tier.download_size(&fetch));
+        match size {
+            Some(size) => self.claimed += size,
+            None => self.missing.push((row, fetch)),
+        }
+        size
+    }
+}
+
+/// Starts downloads in the order of the request. Call it after a complete pass over `targets`.
+pub(super) fn start_downloads(reading: &mut Reading, targets: &[FetchTarget]) {
+    let RemoteDownloads { mut claimed, missing } = std::mem::take(&mut reading.downloads);
+    for (row, fetch) in missing {
+        let waits_for_records = reading.answers.get(row).is_some_and(|(_, data)| {
+            data.error_code == 0 && data.diverging_epoch.end_offset < 0 && data.preferred_read_replica < 0
+        });
+        let tier = targets.get(row).and_then(|it| it.partition.as_ref().ok()?.remote_tier());
+        let Some(tier) = tier.filter(|_| waits_for_records) else { continue };
+
+        match tier.start_download(fetch, claimed) {
+            Some(size) => claimed += size,
+            None => return,
+        }
+    }
+}
+
+/// Keeps the remote records of a response that is not sent, for the client's next fetch.
+pub(super) fn keep_unsent(reading: &Reading, targets: &[FetchTarget], limits: &Limits) {
+    let rows = targets.iter().zip(&reading.answers).filter(|(_, (_, data))| has_records(data));
+    for (target, _) in rows {
+        let Ok(partition) = &target.partition else { continue };
+        let offset = partition.remote_fetch_start(Offset(target.wanted.offset), limits.isolation);
+        if let Some(fetch) = partition.remote_fetch(offset, 0, limits.isolation)
+            && let Some(tier) = partition.remote_tier()
+        {
+            tier.keep_unsent(&fetch);
+        }
+    }
+}

@@ -1,0 +1,87 @@
+//! Problems that the periodic check of the claim does not find: the store rejects only some requests, or a
+//! follower cannot delete its local segments.
+
+use ottla_common::clock::Millis;
+use ottla_tiering::TieringError;
+
+use super::{NextStep, StateLog, TaskError, TieredStorage};
+
+/// After so many task intervals, a blocked follower is reported. A restart or a re-enabled topic takes fewer.
+const BLOCKED_INTERVALS: u32 = 30;
+
+/// The store's last error for one kind of work. It stays until that work succeeds or is no longer needed.
+#[derive(Debug, Default)]
+pub(super) struct StoreFailure(Option<String>);
+
+impl StoreFailure {
+    /// The failure of another node or of the disk says nothing about the store.
+    pub(super) fn record<T>(&mut self, result: &Result<T, TaskError>, is_done: impl FnOnce(&T) -> bool) {
+        match result {
+            Err(TaskError::Remote(TieringError::Store(error))) => self.0 = Some(error.to_string()),
+            _ if result.as_ref().is_ok_and(is_done) => self.0 = None,
+            _ => {}
+        }
+    }
+}
+
+/// The problems of one replica.
+#[derive(Debug, Default)]
+pub(super) struct ReplicaHealth {
+    upload: StoreFailure,
+    deletion: StoreFailure,
+    /// The bytes that this follower must keep although the leader has uploaded later records.
+    pub(super) blocked_bytes: u64,
+    blocked_since: Option<Millis>,
+}
+
+impl ReplicaHealth {
+    pub(super) fn record_upload(&mut self, result: &Result<NextStep, TaskError>) {
+        self.upload.record(result, |next| *next != NextStep::Soon);
+    }
+
+    pub(super) fn record_deletion(&mut self, result: &Result<NextStep, TaskError>) {
+        self.deletion.record(result, |next| *next == NextStep::Later);
+    }
+
+    /// Only a leader writes to the store.
+    pub(super) fn clear_store_failures(&mut self) {
+        self.upload = StoreFailure::default();
+        self.deletion = StoreFailure::default();
+    }
+
+    pub(super) fn set_blocked(&mut self, bytes: u64, now: Millis) {
+        self.blocked_bytes = bytes;
+        self.blocked_since = (bytes > 0).then_some(self.blocked_since.unwrap_or(now));
+    }
+}
+
+impl TieredStorage {
+    /// Records a deletion of old claims, or of the deleted topics of a metadata partition.
+    pub(super) fn record_cleanup(&self, log: StateLog, result: &Result<(), TaskError>) {
+        self.cleanups.lock().entry(log).or_default().record(result, |_| true);
+    }
+
+    /// The error of an upload or a deletion that has not succeeded since.
+    pub(super) fn write_failure(&self) -> Option<String> {
+        let of_replica = self.hosted().iter().find_map(|it| {
+            let health = it.health.lock();
+            health.upload.0.as_ref().or(health.deletion.0.as_ref()).cloned()
+        });
+        of_replica.or_else(|| self.cleanups.lock().values().find_map(|it| it.0.clone()))
+    }
+
+    /// Names a follower that has been unable to delete its segments for some time.
+    pub(super) fn blocked_follower(&self) -> Option<String> {
+        let grace = self.config().task_interval.saturating_mul(BLOCKED_INTERVALS);
+        let grace_ms = i64::try_from(grace.as_millis()).unwrap_or(i64::MAX);
+        let is_lasting = |since: Millis| self.monotonic().since(since) >= grace_ms;
+
+        let blocked =
+            self.hosted().into_iter().find(|it| it.health.lock().blocked_since.is_some_and(is_lasting))?;
+        Some(format!(
+            "the follower of {} frees no disk, because it cannot confirm that its oldest segments are in \
+             tiered storage (see docs/operations/tiered-storage.md#a-follower-frees-no-disk)",
+            blocked.partition.name()
+        ))
+    }
+}

@@ -1,0 +1,139 @@
+//! Rejected requests, missing credentials, a wrong clock and a follower that frees no disk.
+
+use super::replicas::{create_tiered, local_start};
+use super::*;
+use crate::common::pair::Pair;
+
+/// Waits for the report and the metric. Returns the report's message.
+async fn until_state(node: &Node, state: StoreState) -> String {
+    until_eq("the store's state", state, async || store_report(node).state).await;
+    let metric = "ottla_remote_store_reachable";
+    until_eq(metric, state == StoreState::Ready, async || scrape_node(node).await[metric] > 0.0).await;
+    store_report(node).message
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn denied_deletions_are_reported_until_they_succeed() {
+    for deletes_topic in [true, false] {
+        let store = S3Mock::start().await;
+        let (node, mut client) = start_filled(&store.settings(&[]), 3).await;
+        store.reject(Some(Operation::Delete));
+        if deletes_topic {
+            client.delete_topic("t").await;
+        } else {
+            set(&mut client, TOPIC, "t", &[("retention.bytes", "1")]).await;
+        }
+        let message = until_state(&node.node, StoreState::Unreachable).await;
+        assert!(message.contains("failed to delete"), "{message}");
+
+        client.create_topic("other", 1, &TIERED).await;
+        client.append("other", 0, 0..2).await;
+        client.until_offset("other", 0, EARLIEST_LOCAL, 1).await;
+        assert_eq!(store_report(&node.node).state, StoreState::Unreachable, "an upload does not hide it");
+
+        store.reject(None);
+        until_state(&node.node, StoreState::Ready).await;
+        until("the objects are deleted", || store.segment_objects() == 3).await;
+        node.stop().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rejected_uploads_are_reported_until_they_succeed_or_their_topic_is_gone() {
+    let store = S3Mock::start().await;
+    let (node, mut client) = start_filled(&store.settings(&[]), 2).await;
+    store.reject(Some(Operation::Upload));
+    client.append("t", 0, 2..3).await;
+    until_state(&node.node, StoreState::Unreachable).await;
+    store.reject(None);
+    until_state(&node.node, StoreState::Ready).await;
+
+    store.reject(Some(Operation::Upload));
+    client.append("t", 0, 3..4).await;
+    until_state(&node.node, StoreState::Unreachable).await;
+    client.delete_topic("t").await;
+    until_state(&node.node, StoreState::Ready).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_without_its_store_credentials_serves_local_records() {
+    let secrets = tempfile::tempdir().unwrap();
+    let missing_file = secrets.path().join("credentials").display().to_string();
+
+    for uses_identity in [false, true] {
+        let store = S3Mock::start().await;
+        let mut settings = store.settings(&[]);
+        settings.retain(|(key, _)| !key.starts_with("rsm.config.storage.aws."));
+        if uses_identity {
+            // No token is injected. The explicit endpoint keeps any token request on loopback.
+            settings.push(("rsm.config.storage.workload.identity", "true"));
+            settings.push(("rsm.config.storage.workload.identity.endpoint.url", &store.endpoint));
+        } else {
+            settings.push(("rsm.config.storage.aws.credentials.file", &missing_file));
+        }
+
+        let node = start_filled(&store.settings(&[]), 3).await.0.restart(&settings).await;
+        let message = until_state(&node.node, StoreState::Unreachable).await;
+        assert!(message.contains("credentials"), "{message}");
+
+        let mut client = node.client().await;
+        client.until_offset("t", 0, EARLIEST, 0).await;
+        client.append("t", 0, 3..5).await;
+        client.assert_reads(2..5).await;
+        let remote_error = async || client.fetch("t", 0, 0).await.error_code;
+        until_eq("the remote fetch's error", ErrorCode::KafkaStorageError.code(), remote_error).await;
+
+        let node = node.restart(&store.settings(&[])).await;
+        let mut client = node.client().await;
+        client.until_offset("t", 0, EARLIEST_LOCAL, 4).await;
+        client.assert_reads(0..5).await;
+        node.stop().await;
+    }
+}
+
+/// The records are from 1970.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_broker_whose_clock_is_ahead_of_the_stores_deletes_no_segment() {
+    const TWENTY_YEARS_MS: &str = "631152000000";
+    let store = S3Mock::start().await;
+    store.set_year(1980);
+    let node = start_filled(&store.settings(&[]), 3).await.0.restart(&store.settings(&[])).await;
+    let mut client = node.client().await;
+    client.until_offset("t", 0, EARLIEST, 0).await;
+
+    set(&mut client, TOPIC, "t", &[("retention.ms", TWENTY_YEARS_MS)]).await;
+    client.append("t", 0, 3..4).await;
+    client.until_offset("t", 0, EARLIEST_LOCAL, 4).await;
+    let_tasks_run().await;
+    assert_eq!(store.requests(Operation::Delete, ""), 0);
+    client.assert_reads(0..4).await;
+
+    store.set_year(2000);
+    until("all segments expire", || store.segment_objects() == 0).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_follower_that_frees_no_disk_is_reported() {
+    let store = Directory::new();
+    let unmounted = Directory::new();
+    unmounted.unmount();
+    let pair = Pair::start_with(&store.settings(&[]), &unmounted.settings(&[])).await;
+    let nodes = [&pair.controller, &pair.broker];
+    let mut client = create_tiered(&nodes, &TIERED).await;
+    client.append("t", 0, 0..3).await;
+    until_eq("the local starts", [2, 0], async || nodes.map(local_start)).await;
+
+    let metric = r#"ottla_remote_follower_blocked_bytes{topic="t"}"#;
+    for (node, bytes) in nodes.into_iter().zip([0.0, 2.0 * BATCH_BYTES]) {
+        until_eq(metric, Some(bytes), async || scrape_node(node).await.remove(metric)).await;
+    }
+    let is_reported =
+        || store_report(&pair.broker).warning.is_some_and(|it| it.contains("t-0 frees no disk"));
+    until("the follower is reported", is_reported).await;
+
+    client.delete_topic("t").await;
+    until("the warning ends", || !is_reported()).await;
+    pair.stop().await;
+}

@@ -1,15 +1,19 @@
 //! Starts brokers with tiered storage, and prepares the remote records that several measures read.
 
-use anyhow::ensure;
+use std::time::Duration;
+
+use anyhow::{Context as _, ensure};
 
 use super::Options;
 use crate::compare::scratch::Scratch;
 use crate::compare::store::minio::Minio;
 use crate::compare::store::partition::{Partition, SEGMENT_BYTES};
 use crate::compare::store::proxy::Traffic;
-use crate::compare::store::{borrowed, wait_for_brokers};
+use crate::compare::store::{borrowed, join, wait_for_brokers};
 use crate::compare::{Cluster, Kind};
 use crate::load::Priority;
+
+const SETTLE: Duration = Duration::from_secs(1);
 
 /// Ottla's nodes and their store.
 pub(super) struct MinioDeployment {
@@ -36,6 +40,29 @@ impl MinioDeployment {
         let cluster = start_cluster(options, Kind::Ottla, &home, nodes, &borrowed(&store))?;
         Ok(Self { cluster, minio, home })
     }
+
+    /// A new process has an empty cache and no freed memory to reuse. Returns its ID.
+    pub fn restart(&mut self) -> anyhow::Result<u32> {
+        self.cluster.stop()?;
+        self.cluster.start(None)?;
+        wait_for_brokers(&mut self.cluster)?;
+        std::thread::sleep(SETTLE);
+        self.cluster.pids()?.pop().context("the cluster has no nodes")
+    }
+
+    /// Writes `count` untiered partitions, each with a closed segment of `megabytes`.
+    pub fn write_segments(
+        &mut self,
+        name: &str,
+        count: usize,
+        megabytes: u32,
+    ) -> anyhow::Result<Vec<Partition>> {
+        let segment_bytes = u64::from(megabytes) * 1_000_000;
+        let topics = (0..count).map(|index| format!("{name}-{index}"));
+        topics
+            .map(|topic| Partition::write(&mut self.cluster, &topic, megabytes + 1, segment_bytes))
+            .collect()
+    }
 }
 
 impl History {
@@ -58,6 +85,18 @@ impl History {
         );
         Ok(traffic)
     }
+}
+
+/// Runs `step` for all partitions at once.
+pub(super) fn in_parallel<'a, T: Send>(
+    partitions: &'a [Partition],
+    step: impl Fn(&'a Partition) -> anyhow::Result<T> + Sync,
+) -> anyhow::Result<Vec<T>> {
+    let step = &step;
+    std::thread::scope(|scope| {
+        let threads: Vec<_> = partitions.iter().map(|it| scope.spawn(move || step(it))).collect();
+        threads.into_iter().map(join).collect()
+    })
 }
 
 /// Starts nodes that upload and delete promptly, and waits for them.

@@ -1,24 +1,21 @@
 //! Measures how much the broker's RSS grows while many consumers read different remote offsets.
 
-use std::time::{Duration, Instant};
-
-use anyhow::Context as _;
+use std::time::Instant;
 
 use super::Options;
 use super::deployment::History;
 use crate::compare::store::reader::{CheckingReader, FETCH_BYTES};
 use crate::compare::store::report::Report;
-use crate::compare::store::{join, wait_for, wait_for_brokers};
+use crate::compare::store::{join, wait_for};
 use crate::compare::usage;
 use crate::load::MB;
 
 const ALLOWANCE_MB: f64 = 32.0;
-const SETTLE: Duration = Duration::from_secs(1);
 
 pub(super) fn measure(options: &Options, history: &mut History, report: &mut Report) -> anyhow::Result<()> {
     let allowed = options.cache_bytes() as f64 / MB + ALLOWANCE_MB;
     for _ in 0..options.pairs {
-        let pid = restart(history)?;
+        let pid = history.deployment.restart()?;
         let idle = usage::resident(pid)? as f64 / MB;
         let mut probe = CheckingReader::open(&history.partition, 1)?;
         wait_for("the remote log metadata", || Ok(probe.fetch(&mut 0).is_ok()))?;
@@ -33,16 +30,6 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
         report.value("memory: bytes downloaded per byte read", traffic.downloaded as f64 / bytes as f64);
     }
     Ok(())
-}
-
-/// A new process has an empty cache and no freed memory to reuse. Returns its ID.
-fn restart(history: &mut History) -> anyhow::Result<u32> {
-    let cluster = &mut history.deployment.cluster;
-    cluster.stop()?;
-    cluster.start(None)?;
-    wait_for_brokers(cluster)?;
-    std::thread::sleep(SETTLE);
-    cluster.pids()?.pop().context("the cluster has no nodes")
 }
 
 /// Each reader reads its own part of the remote offsets. Returns the bytes that all have read.

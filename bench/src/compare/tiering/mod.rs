@@ -4,8 +4,10 @@ mod cpu;
 mod deployment;
 mod latency;
 mod memory;
+mod replay;
 mod replica;
 mod throughput;
+mod upload;
 
 use std::path::PathBuf;
 
@@ -22,7 +24,12 @@ pub struct Options {
     #[command(flatten)]
     programs: Programs,
     /// Measures to run, in order
-    #[arg(long, value_enum, value_delimiter = ',', default_value = "read,latency,memory,replica,cpu")]
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        default_value = "read,latency,memory,replay,upload,replica,cpu"
+    )]
     measures: Vec<Measure>,
     /// Number of alternating pairs
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u16).range(1..))]
@@ -48,6 +55,15 @@ pub struct Options {
     /// memory: number of remote readers
     #[arg(long, default_value_t = 100, value_parser = value_parser!(u16).range(1..=500))]
     readers: u16,
+    /// replay: remote MB in each of the 64 partitions
+    #[arg(long, default_value_t = 16, value_parser = value_parser!(u32).range(2..=2000))]
+    replay_mb: u32,
+    /// replay: MB that the slow consumer reads, at 2 MB/s
+    #[arg(long, default_value_t = 130, value_parser = value_parser!(u32).range(1..))]
+    slow_mb: u32,
+    /// upload: MB in each of the ten waiting segments
+    #[arg(long, default_value_t = 200, value_parser = value_parser!(u32).range(2..=2000))]
+    upload_mb: u32,
     /// replica: MB in each of the two partitions
     #[arg(long, default_value_t = 4300, value_parser = value_parser!(u32).range(300..=200_000))]
     replica_mb: u32,
@@ -82,6 +98,10 @@ enum Measure {
     Latency,
     /// Extra RSS with many remote readers, against the cache limit plus 32 MB
     Memory,
+    /// Downloads for a slow and a fast consumer of 64 partitions, against what they read
+    Replay,
+    /// Upload rate with each connection limited to 5 MB/s, against 60 MB/s
+    Upload,
     /// Time until a new replica is in sync, 95% tiered against untiered
     Replica,
     /// CPU per GiB tiered and read, against Apache Kafka with Aiven's plugin
@@ -97,6 +117,7 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
     if options.quick {
         (options.pairs, options.seconds, options.warm_up_rounds) = (1, 4, 0);
         (options.history_mb, options.replica_mb, options.cpu_mb) = (300, 300, 150);
+        (options.replay_mb, options.slow_mb, options.upload_mb) = (3, 10, 20);
     }
     let mut history = None;
     Report::collect(&options.output, "tiering", &options.measures, |measure, report| {
@@ -107,11 +128,13 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
 impl Measure {
     /// Consecutive measures share one history. The other measures need its ports.
     fn run(self, options: &Options, shared: &mut Option<History>, report: &mut Report) -> anyhow::Result<()> {
-        let history = shared.take().filter(|_| !matches!(self, Self::Replica | Self::Cpu));
+        let history = shared.take().filter(|_| matches!(self, Self::Read | Self::Latency | Self::Memory));
         let measure = match self {
             Self::Read => throughput::measure,
             Self::Latency => latency::measure,
             Self::Memory => memory::measure,
+            Self::Replay => return replay::measure(options, report),
+            Self::Upload => return upload::measure(options, report),
             Self::Replica => return replica::measure(options, report),
             Self::Cpu => return cpu::measure(options, report),
         };

@@ -46,5 +46,6 @@ spec:
   config:
     remote.storage.enable: true
     segment.bytes: 134217728 # only closed segments are uploaded
-    local.retention.ms: 3600000 # one hour on the brokers
+    segment.ms: 3600000 # also closes the segments of a quiet partition
+    local.retention.ms: 3600000 # so one to two hours stay on the brokers
     retention.ms: 31536000000 # one year in total

@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use ottla_backup::BackupError;
 use ottla_backup::protocol::{
-    BackupCall as _, BackupRequest, CommitOffsetsRequest, DownloadedRequest, EpochsRequest, HoldRequest,
-    MetadataChange, ReleaseRequest, SampleScope, StatusRequest, TopicRestore, failure,
+    BackupCall as _, BackupRequest, CommitOffsetsRequest, DamagedTopicRestore, DownloadedRequest,
+    EpochsRequest, HoldRequest, MetadataChange, PointRequest, ProbeRequest, ReleaseRequest, SampleScope,
+    StatusRequest, TopicRestore, failure,
 };
 use ottla_backup::restore::GroupOffset;
 use ottla_backup::upload::UploadRequest;
@@ -71,8 +72,15 @@ async fn route(
         BackupRequest::Change(_) => {
             return Err(BackupError::Refused("this is not a controller listener".to_owned()));
         }
-        BackupRequest::RestoreTopic(request) => TopicRestore::respond(&backup.restore_topic(request).await),
+        BackupRequest::RestoreTopic(request) => {
+            TopicRestore::respond(&backup.restore_topic(request, false).await)
+        }
         BackupRequest::Status(_) => StatusRequest::respond(&Ok(backup.status())),
+        BackupRequest::Probe(_) => ProbeRequest::respond(&Ok(backup.probe())),
+        BackupRequest::TakePoint(_) => PointRequest::respond(&backup.take_point().await),
+        BackupRequest::RestoreDamagedTopic(request) => {
+            DamagedTopicRestore::respond(&backup.restore_topic(request.0, true).await)
+        }
     })
 }
 

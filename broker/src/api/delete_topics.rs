@@ -1,6 +1,7 @@
 //! DeleteTopics (20): the active controller deletes topics.
 
-use std::time::Instant;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use ottla_security::{Operation, Resource};
 use ottla_wire::messages::delete_topics_request::DeleteTopicState;
@@ -8,14 +9,45 @@ use ottla_wire::messages::delete_topics_response::DeletableTopicResult;
 use ottla_wire::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
 use ottla_wire::{ErrorCode, Str, Uuid};
 
-use super::RequestContext;
-use crate::broker::NodeContext;
+use super::{RequestContext, forward};
+use crate::backup::LAST_POINT_TIMEOUT;
+use crate::broker::{Broker, NodeContext};
 
 /// The first version that knows the error for an exceeded quota. Clients with older versions are only
 /// throttled.
 const KNOWS_QUOTA: i16 = 5;
 /// The first version that knows the error for disabled deletion.
 const KNOWS_DISABLED: i16 = 3;
+
+/// Backs up the topics' last records, and forwards the request whether or not that succeeds.
+pub(super) async fn handle(
+    broker: &Arc<Broker>,
+    context: &RequestContext,
+    request: DeleteTopicsRequest,
+) -> DeleteTopicsResponse {
+    if needs_last_point(broker, context, &request) {
+        // Half of the client's time is left for the deletion. Some clients set no timeout.
+        let half = u64::try_from(request.timeout_ms / 2).ok().filter(|ms| *ms > 0);
+        let limit = half.map_or(LAST_POINT_TIMEOUT, |ms| Duration::from_millis(ms).min(LAST_POINT_TIMEOUT));
+        broker.backup.take_last_point("a topic deletion", limit).await;
+    }
+
+    forward::handle(broker, context, request).await
+}
+
+/// A point costs requests to the store, so only a principal that may delete a topic causes one.
+fn needs_last_point(broker: &Broker, context: &RequestContext, request: &DeleteTopicsRequest) -> bool {
+    let image = broker.image();
+    let named = request.topic_names.iter().chain(request.topics.iter().filter_map(|it| it.name.as_ref()));
+    let by_name = named.filter_map(|name| image.topics.by_name(name));
+    let by_id = request.topics.iter().filter_map(|it| image.topics.by_id(&it.topic_id));
+
+    by_name.chain(by_id).any(|topic| {
+        broker.backup.wants_point_before_deleting(&topic.name)
+            && (broker.would_allow(context, Operation::Delete, Resource::Cluster)
+                || broker.would_allow(context, Operation::Delete, Resource::Topic(&topic.name)))
+    })
+}
 
 /// Deletes the topics that the principal may delete.
 pub(crate) async fn decide(

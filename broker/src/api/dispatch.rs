@@ -66,7 +66,7 @@ apis! {
     ListGroups: ListGroupsRequest => list_groups,
     ApiVersions: ApiVersionsRequest => api_versions(SERVED),
     CreateTopics: CreateTopicsRequest => forward,
-    DeleteTopics: DeleteTopicsRequest => forward,
+    DeleteTopics: DeleteTopicsRequest => delete_topics,
     DeleteRecords: DeleteRecordsRequest => delete_records,
     InitProducerId: InitProducerIdRequest => init_producer_id,
     OffsetForLeaderEpoch: OffsetForLeaderEpochRequest => offset_for_leader_epoch,

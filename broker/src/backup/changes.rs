@@ -152,7 +152,7 @@ fn end_download(controller: &mut Controller, name: &str, placement: u32) -> Resu
     let keys = state::values(image, name)
         .into_iter()
         .flat_map(|it| it.keys())
-        .filter(|key| ***key != *state::HOLD_UNTIL);
+        .filter(|key| ***key != *state::HOLD_UNTIL && !key.starts_with(state::LOST));
     let records = keys.map(|key| StateEntry::remove(name, key).record()).collect();
     write(controller, records)
 }

@@ -1,16 +1,18 @@
 //! Downloads the records of restored replicas. Leaders and followers each download their own.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures::FutureExt as _;
+use futures::future::{BoxFuture, ready};
 use ottla_backup::restore::{DownloadTarget, download};
 use ottla_backup::state::{self, PlanId};
 use ottla_backup::{BackupError, PartitionKey};
 use ottla_common::clock;
-use ottla_log::RestoredPrefix;
+use ottla_log::{Offset, RestoredPrefix};
 use parking_lot::Mutex;
 
 use super::reads::{RestoreSource, RestoringReplica};
@@ -65,12 +67,11 @@ impl BackupService {
         }
     }
 
-    async fn follow_plan(&self, id: &PlanId) {
+    async fn follow_plan(self: &Arc<Self>, id: &PlanId) {
         let [internal, others] = self.downloads.lock().get(id).cloned().unwrap_or_default();
         let mut log = FailureLog::new("failed to read the restore plan");
         let source = loop {
-            match RestoreSource::load(self.repository(&id.source), id.nonce, self.setup.handle.clone()).await
-            {
+            match RestoreSource::load(self, id).await {
                 Ok(source) => break Arc::new(source),
                 Err(error) => report(&others, &mut log, Some(error)).await,
             }
@@ -212,6 +213,18 @@ impl DownloadTarget for ReplicaWriter<'_> {
         let remaining = &mut self.progress.lock().remaining_bytes;
         *remaining = remaining.saturating_sub(batches.len() as u64);
         Ok(())
+    }
+
+    fn accept_loss(
+        &mut self,
+        index: usize,
+        offsets: Range<Offset>,
+        damage: BackupError,
+    ) -> BoxFuture<'_, Result<(), BackupError>> {
+        match self.replicas.get(index) {
+            Some(replica) => replica.accept_loss(offsets, damage).boxed(),
+            None => ready(Err(damage)).boxed(),
+        }
     }
 
     fn finish(&mut self, index: usize) -> Result<(), BackupError> {

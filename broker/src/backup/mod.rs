@@ -1,8 +1,10 @@
 //! Backup and restore on a broker. [`ottla_backup`] has the formats and the protocol.
 //!
 //! - `leader` answers the coordinator's requests, and `changes` those to the active controller.
-//! - `run` has the loops of the coordinating broker.
+//! - `run` has the loop of the coordinating broker, which takes `points` and does the `maintenance`.
+//!   `status` reports on them, and `on_demand` asks for a point between the regular ones.
 //! - `restore` creates restored topics, `downloads` fills their replicas, and `reads` serves them meanwhile.
+//!   `losses` records what they leave out of a damaged backup.
 
 pub mod changes;
 #[expect(clippy::disallowed_methods, reason = "the clock and the network that simulations replace")]
@@ -10,6 +12,13 @@ mod cluster;
 #[expect(clippy::disallowed_methods, reason = "runs downloads on tokio")]
 mod downloads;
 pub mod leader;
+mod losses;
+#[expect(clippy::disallowed_methods, reason = "paces the work on tokio")]
+mod maintenance;
+#[expect(clippy::disallowed_methods, reason = "limits the wait on tokio")]
+mod on_demand;
+#[expect(clippy::disallowed_methods, reason = "times the points on the monotonic clock")]
+mod points;
 #[expect(clippy::disallowed_methods, reason = "runs reads on tokio")]
 mod reads;
 #[expect(clippy::disallowed_methods, reason = "waits on tokio")]
@@ -20,7 +29,9 @@ mod run;
 mod service;
 #[expect(clippy::disallowed_methods, reason = "owns the threads")]
 mod setup;
+mod status;
 
 pub use cluster::UPLOAD_TIMEOUT;
+pub use on_demand::LAST_POINT_TIMEOUT;
 pub use service::BackupService;
 pub use setup::BackupSetup;

@@ -2,11 +2,13 @@
 //! it starts a download, which wakes the partition's fetches.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
 use ottla_backup::restore::{BackupSlice, PartitionPlan, ReadPosition, RestorePlan};
+use ottla_backup::state::{LostRange, PlanId};
 use ottla_backup::{BackupError, PartitionKey, Repository};
 use ottla_log::{Offset, RestoredPrefix, TimestampMs, TimestampOffset};
 use ottla_tiering::RemoteLog;
@@ -15,6 +17,7 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
 
+use super::service::BackupService;
 use crate::partition::{Partition, PartitionError, RemoteFetch, RemoteSlice, RemoteTier};
 
 /// Each can hold a whole extent.
@@ -31,6 +34,8 @@ type ReadKey = (PartitionKey, Offset);
 pub(super) struct RestoreSource {
     pub(super) repository: Repository,
     pub(super) plan: RestorePlan,
+    id: PlanId,
+    service: Arc<BackupService>,
     handle: Handle,
     readers: Semaphore,
     reads: Mutex<Reads>,
@@ -53,17 +58,15 @@ pub(super) struct RestoringReplica {
 }
 
 impl RestoreSource {
-    pub(super) async fn load(
-        repository: Result<Repository, BackupError>,
-        nonce: u64,
-        handle: Handle,
-    ) -> Result<Self, BackupError> {
-        let repository = repository?;
-        let plan = repository.load_plan(nonce).await?;
+    pub(super) async fn load(service: &Arc<BackupService>, id: &PlanId) -> Result<Self, BackupError> {
+        let repository = service.repository(&id.source)?;
+        let plan = repository.load_plan(id.nonce).await?;
         Ok(Self {
             repository,
             plan,
-            handle,
+            id: id.clone(),
+            service: Arc::clone(service),
+            handle: service.setup.handle.clone(),
             readers: Semaphore::new(CONCURRENT_READS),
             reads: Mutex::default(),
         })
@@ -82,11 +85,30 @@ impl RestoringReplica {
         self.source.plan.partitions.get(&self.partition.backup_key())
     }
 
+    /// See [`BackupService::accept_loss`].
+    pub(super) async fn accept_loss(
+        &self,
+        offsets: Range<Offset>,
+        damage: BackupError,
+    ) -> Result<(), BackupError> {
+        let name = self.partition.name();
+        let lost = LostRange { topic: name.topic.to_string(), partition: name.partition, offsets };
+        self.source.service.accept_loss(&self.source.id, lost, damage).await
+    }
+
     async fn download(&self, offset: Offset) -> Result<BackupSlice, PartitionError> {
         let (_permit, plan) =
             (self.source.readers.acquire().await, self.plan().ok_or(PartitionError::RemoteNotReady)?);
         let hint = self.positions.lock().iter().find(|it| it.offset == offset).copied();
-        let slice = plan.read(&self.source.repository, offset, hint).await.map_err(partition_error)?;
+        let read = match plan.read(&self.source.repository, offset, hint).await {
+            Err(damage @ BackupError::Damaged(_)) => {
+                let accepted = self.accept_loss(plan.lost_with(offset), damage).await;
+                accepted.and_then(|()| plan.read_replacement(offset))
+            }
+            read => read,
+        };
+        let slice = read.map_err(partition_error)?;
+
         let mut positions = self.positions.lock();
         positions.push_front(slice.next);
         positions.truncate(KEPT_POSITIONS);

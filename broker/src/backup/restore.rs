@@ -6,10 +6,12 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use ottla_backup::coordinator::{BackupCluster as _, call_each, for_all};
-use ottla_backup::protocol::{CommitOffsetsRequest, MetadataChange, TopicRestore, TopicRestored};
-use ottla_backup::restore::{ClusterRestore, GroupOffset, RestorePlan, RestoreTerms};
+use ottla_backup::protocol::{
+    CommitOffsetsRequest, MetadataChange, RestoreDetails, TopicRestore, TopicRestored,
+};
+use ottla_backup::restore::{ClusterRestore, GroupOffset, RestorePlan, RestoreTerms, TopicPlan};
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
-use ottla_backup::{BackupError, time};
+use ottla_backup::{BackupError, ChosenPoint, time};
 use ottla_common::random_uuid;
 use ottla_quorum::MetadataImage;
 use tokio::time::timeout;
@@ -78,7 +80,9 @@ impl BackupService {
 
     /// Every broker checks the settings, so that each reports a mistake. Only one makes the plan.
     async fn begin_restore(&self, request: &ClusterRestore, brokers: usize) -> Result<(), BackupError> {
-        let (repository, catalog) = request.choose(self.location(None)?, &self.image().cluster_id).await?;
+        let (repository, ChosenPoint { catalog, warnings }) =
+            request.choose(self.location(None)?, &self.image().cluster_id).await?;
+        warnings.iter().for_each(|warning| warn!("{warning}"));
         let (source, point) = (repository.cluster_id().to_owned(), time::format(catalog.id().time));
         info!(
             source,
@@ -99,11 +103,12 @@ impl BackupService {
         };
         if !has_begun(&image) {
             let (mut plan, id) = (
-                repository.plan_cluster(&catalog, self.terms()).await?,
+                repository.plan_cluster(&catalog, self.terms(self.setup.allows_damaged)).await?,
                 PlanId { source, nonce: self.cluster.nonce() },
             );
             plan.revoked = repository.revoked_after(&catalog).await?;
             repository.store_plan(id.nonce, &plan).await?;
+            self.record_losses(&plan.lost).await?;
             self.cluster.change(MetadataChange::BeginRestore(id, plan.first_producer_id)).await?;
             self.until(&has_begun).await;
         }
@@ -159,17 +164,18 @@ impl BackupService {
         Ok(())
     }
 
-    fn terms(&self) -> RestoreTerms {
-        RestoreTerms { now: self.cluster.now(), hold_ms: self.setup.hold_retention_ms }
+    fn terms(&self, allows_damaged: bool) -> RestoreTerms {
+        RestoreTerms { now: self.cluster.now(), hold_ms: self.setup.hold_retention_ms, allows_damaged }
     }
 
-    /// Handles `BackupRequest::RestoreTopic`.
+    /// Handles `BackupRequest::RestoreTopic` and `BackupRequest::RestoreDamagedTopic`.
     ///
     /// # Errors
     /// The name is taken, the backup lacks the topic or is damaged, or the store failed.
     pub async fn restore_topic(
         self: &Arc<Self>,
         request: TopicRestore,
+        allows_damaged: bool,
     ) -> Result<TopicRestored, BackupError> {
         let name = &request.new_name;
         if self.image().topics.by_name(name).is_some() || is_internal(name) || has_tiering_state(name) {
@@ -178,15 +184,30 @@ impl BackupService {
             )));
         }
         let service = Arc::clone(self);
-        self.run_blocking(async move { service.create_restored_topic(&request).await }.boxed()).await?
+        self.run_blocking(
+            async move { service.create_restored_topic(&request, allows_damaged).await }.boxed(),
+        )
+        .await?
     }
 
-    async fn create_restored_topic(&self, request: &TopicRestore) -> Result<TopicRestored, BackupError> {
+    async fn create_restored_topic(
+        &self,
+        request: &TopicRestore,
+        allows_damaged: bool,
+    ) -> Result<TopicRestored, BackupError> {
         let source = request.source.clone().unwrap_or_else(|| self.image().cluster_id.to_string());
         let repository = self.location(Some(&source))?.find(Some(&source)).await?;
         let topic_id = random_uuid().map_err(BackupError::unavailable)?;
-        let (mut plan, offsets) = repository.plan_topic(request, topic_id, self.terms()).await?;
+        let TopicPlan { mut plan, offsets, warnings } =
+            repository.plan_topic(request, topic_id, self.terms(allows_damaged)).await?;
         let id = PlanId { source, nonce: self.cluster.nonce() };
+        warnings.iter().for_each(|warning| warn!(topic = request.new_name, "{warning}"));
+
+        if allows_damaged {
+            // It names the plan, so it has no effect if this restore fails.
+            let consent = StateEntry::set(&request.new_name, state::ALLOW_DAMAGED, &id);
+            self.cluster.change(MetadataChange::State(vec![consent])).await?;
+        }
         repository.store_plan(id.nonce, &plan).await?;
         let created = self.create_topics(&id, &mut plan).await;
         // After any other failure the topic may exist.
@@ -196,7 +217,13 @@ impl BackupService {
         created?;
         let hold_until = plan.topics.first().map(|it| it.hold_until).unwrap_or_default();
         let groups = self.commit_offsets(&request.new_name, offsets).await;
-        Ok(TopicRestored { point: plan.point.time, bytes: plan.bytes(), hold_until, groups })
+        Ok(TopicRestored {
+            point: plan.point.time,
+            bytes: plan.bytes(),
+            hold_until,
+            groups,
+            details: RestoreDetails { warnings, lost: plan.lost },
+        })
     }
 
     async fn commit_offsets(&self, topic: &str, offsets: Vec<GroupOffset>) -> Vec<(String, bool)> {

@@ -5,21 +5,23 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use ottla_backup::coordinator::{BackupCluster as _, BackupCoordinator, BackupSettings, call_each, for_all};
+use ottla_backup::coordinator::{BackupCluster as _, call_each, for_all};
 use ottla_backup::garbage::Collection;
-use ottla_backup::protocol::{BackupStatus, DownloadedRequest, MetadataChange};
+use ottla_backup::protocol::{DownloadedRequest, MetadataChange};
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
 use ottla_backup::{BackupError, PartitionKey};
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::TopicImage;
-use tokio::sync::mpsc::{Receiver, Sender, channel};
+use tokio::sync::mpsc::{Sender, channel};
 use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info, warn};
 
 use super::changes::placement_checksum;
+use super::points::PointTaker;
 use super::service::BackupService;
+use super::status::CoordinatorStatus;
 
-const SECOND: Duration = Duration::from_secs(1);
+pub(super) const SECOND: Duration = Duration::from_secs(1);
 /// Failures that may pass are logged only after this time, because every leader change causes one.
 const QUIET: Duration = Duration::from_secs(10);
 
@@ -32,71 +34,36 @@ impl BackupService {
                 service.until(&|image| service.coordinates(image)).await;
                 let is_replaced = |image: &MetadataImage| !service.coordinates(image);
                 let (due, collections) = channel(1);
-                let loops = [service.work(due).boxed(), collect_garbage(collections).boxed()];
+                let loops = [service.work(due).boxed(), service.collect_garbage(collections).boxed()];
                 tokio::select! {
                     _ = service.until(&is_replaced) => {}
                     _ = futures::future::join_all(loops) => {}
                 }
-                *service.coordinator_status.lock() = BackupStatus::default();
+                *service.coordinator_status.lock() = CoordinatorStatus::default();
+                drop(service.point_requests.take());
             }
         }));
     }
 
     async fn work(&self, collections: Sender<Collection>) {
-        let backup = self.repository(&self.image().cluster_id).ok().zip(self.setup.backup.clone());
-        let interval = |it: &BackupSettings| Duration::from_millis(it.interval_ms.unsigned_abs());
-        let interval = self.setup.backup.as_ref().map_or(SECOND, interval);
-        let mut coordinator =
-            backup.map(|(repository, settings)| BackupCoordinator::new(repository, settings));
-        self.coordinator_status.lock().is_coordinator = coordinator.is_some();
-        let mut points = FailureLog::new("the backup has no current restore point");
+        let mut points = PointTaker::start(self, collections);
         let mut restores = FailureLog::new("failed to finish a restore");
         loop {
             let image =
                 self.until(&|image| self.is_enabled() || state::values(image, CLUSTER).is_some()).await;
-            let (began, mut pause) = (Instant::now(), interval);
-            if let Some(coordinator) = &mut coordinator {
-                pause = self.take_point(coordinator, &collections, &mut points, interval).await;
-            }
+            let began = Instant::now();
+            let pause = match &mut points {
+                Some(points) => points.take().await,
+                None => SECOND,
+            };
+
             // With the metadata from before the point, which has thus taken over the packs of these topics.
             restores.note(self.finish_restores(&image).await.as_ref().err());
-            sleep_until(began + pause).await;
-        }
-    }
-
-    /// Returns the time from this attempt to the next.
-    async fn take_point(
-        &self,
-        coordinator: &mut BackupCoordinator,
-        collections: &Sender<Collection>,
-        log: &mut FailureLog,
-        interval: Duration,
-    ) -> Duration {
-        let (problem, has_backlog) = match coordinator.take_point(&self.cluster).await {
-            Ok(taken) => {
-                // If the last collection is still running, a later one makes up for this one.
-                taken.collection.into_iter().for_each(|it| drop(collections.try_send(it)));
-                (taken.problem.map(BackupError::Unavailable), taken.has_backlog)
+            tokio::select! {
+                () = sleep_until(began + pause) => {}
+                () = self.point_requests.wait() => {}
             }
-            Err(error) => (Some(error), false),
-        };
-        let failing = log.note(problem.as_ref());
-        let pause = match &problem {
-            _ if has_backlog => SECOND / 10,
-            // Each attempt loads the catalog again.
-            Some(BackupError::Fenced(_) | BackupError::Damaged(_)) => failing.clamp(SECOND, 300 * SECOND),
-            Some(_) => failing.max(SECOND).min(interval),
-            None => interval,
-        };
-        let (oldest_point, newest_point) = coordinator.window().unzip();
-        *self.coordinator_status.lock() = BackupStatus {
-            is_coordinator: true,
-            oldest_point,
-            newest_point,
-            problem,
-            ..BackupStatus::default()
-        };
-        pause
+        }
     }
 
     async fn finish_restores(&self, image: &MetadataImage) -> Result<(), BackupError> {
@@ -154,14 +121,6 @@ impl BackupService {
             .map(|it| (it.name.to_string(), placement_checksum(image, it)))
             .collect();
         if ended.is_empty() { Ok(()) } else { self.cluster.change(MetadataChange::EndDownloads(ended)).await }
-    }
-}
-
-async fn collect_garbage(mut collections: Receiver<Collection>) {
-    while let Some(collection) = collections.recv().await {
-        if let Err(error) = collection.run().await {
-            warn!(%error, "failed to delete expired backup objects; retrying after the next catalog");
-        }
     }
 }
 

@@ -6,10 +6,11 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use ottla_backup::protocol::BackupStatus;
+use ottla_backup::protocol::{BackupStatus, BrokerProbe};
 use ottla_backup::state::{self, CLUSTER, PlanId};
 use ottla_backup::upload::{TaskOutcome, UploadRequest, upload};
 use ottla_backup::{BackupError, BackupLocation, Repository};
+use ottla_common::clock::{self, Now};
 use ottla_quorum::MetadataImage;
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -19,7 +20,9 @@ use tokio_util::task::TaskTracker;
 use super::cluster::ClusterNodes;
 use super::downloads::DownloadProgress;
 use super::leader::HostedLogs;
+use super::on_demand::PointRequests;
 use super::setup::BackupSetup;
+use super::status::CoordinatorStatus;
 use crate::partition::ReplicaManager;
 use crate::tiering::ClusterLinks;
 
@@ -31,11 +34,12 @@ pub struct BackupService {
     /// The metadata that is in effect.
     pub(super) images: watch::Sender<Arc<MetadataImage>>,
     /// The coordinator's part of the status.
-    pub(super) coordinator_status: Mutex<BackupStatus>,
+    pub(super) coordinator_status: Mutex<CoordinatorStatus>,
+    pub(super) point_requests: PointRequests,
     /// Of the internal topics, and of the others.
     pub(super) downloads: Mutex<BTreeMap<PlanId, [Arc<Mutex<DownloadProgress>>; 2]>>,
     tasks: TaskTracker,
-    stopping: CancellationToken,
+    pub(super) stopping: CancellationToken,
 }
 
 impl BackupService {
@@ -54,6 +58,7 @@ impl BackupService {
             partitions,
             images,
             coordinator_status,
+            point_requests: PointRequests::default(),
             downloads,
             tasks,
             stopping,
@@ -92,9 +97,20 @@ impl BackupService {
         self.run_blocking(async move { upload(&repository, &logs, request).await }.boxed()).await?
     }
 
+    /// Handles `BackupRequest::Probe`.
+    pub fn probe(&self) -> BrokerProbe {
+        BrokerProbe { now: clock::now(), memory_bytes: self.setup.memory_bytes }
+    }
+
     /// Handles `BackupRequest::Status`.
     pub fn status(&self) -> BackupStatus {
-        let (image, downloads) = (self.image(), self.downloads.lock());
+        let image = self.image();
+        let source = state::get::<PlanId>(&image, CLUSTER, state::PLAN).map(|it| it.source);
+        let mut status = self.coordinator_status.lock().report(source.as_deref(), Now::read());
+        status.details.is_enabled = self.is_enabled();
+        status.details.lost = state::lost_ranges(&image);
+
+        let downloads = self.downloads.lock();
         let revoked: String = state::get(&image, CLUSTER, state::REVOKED).unwrap_or_default();
         BackupStatus {
             restored_point: state::restored_point(&image),
@@ -105,7 +121,7 @@ impl BackupService {
                 .collect(),
             remaining_bytes: downloads.values().flatten().map(|it| it.lock().remaining_bytes).sum(),
             download_problem: downloads.values().flatten().find_map(|it| it.lock().problem.clone()),
-            ..self.coordinator_status.lock().clone()
+            ..status
         }
     }
 

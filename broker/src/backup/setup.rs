@@ -11,7 +11,11 @@ use tracing::warn;
 
 use crate::blocking;
 use crate::config::Config;
+use crate::net::usable_memory_bytes;
 use crate::partition::has_tiering_state;
+
+/// The store's property that limits the packs in flight.
+const UPLOAD_BUDGET: &str = "storage.upload.buffer.bytes";
 
 /// The validated configuration.
 pub struct BackupSetup {
@@ -26,6 +30,9 @@ pub struct BackupSetup {
     pub(super) restore: Option<(ClusterRestore, usize)>,
     pub(super) hold_retention_ms: i64,
     pub(super) has_tiering: bool,
+    /// Whether the restore of the cluster may leave out missing or corrupt records.
+    pub(super) allows_damaged: bool,
+    pub(super) memory_bytes: Option<u64>,
 }
 
 impl BackupSetup {
@@ -43,6 +50,8 @@ impl BackupSetup {
             restore: cluster_restore(config)?,
             hold_retention_ms: config.restore.hold_retention_ms,
             has_tiering: config.remote_storage.is_enabled,
+            allows_damaged: config.restore.allows_damaged,
+            memory_bytes: usable_memory_bytes(),
         };
         let has_restore_store = !config.restore.store.0.is_empty();
         if setup.backup.is_some()
@@ -67,7 +76,12 @@ impl BackupSetup {
         prefix: &str,
         properties: &StoreProperties,
     ) -> Result<BackupLocation, BackupError> {
-        let (location, warnings) = BackupLocation::open(prefix, &properties.0)?;
+        // A backlog fills the budget, which must not exhaust a small container.
+        let budget = (self.memory_bytes.unwrap_or(u64::MAX) / 8).clamp(32 << 20, 256 << 20);
+        let mut properties = properties.0.clone();
+        properties.entry(UPLOAD_BUDGET.to_owned()).or_insert_with(|| budget.to_string());
+
+        let (location, warnings) = BackupLocation::open(prefix, &properties)?;
         warnings.iter().for_each(|warning| warn!("{warning}"));
         if self.runtime.is_none() {
             let mut builder = Builder::new_multi_thread();

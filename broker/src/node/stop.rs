@@ -8,6 +8,7 @@ use ottla_common::clock;
 use tracing::{info, warn};
 
 use super::Node;
+use crate::backup::LAST_POINT_TIMEOUT;
 
 /// How long to wait until the metadata says that this broker has left.
 const TOLD: Duration = Duration::from_secs(1);
@@ -25,7 +26,12 @@ impl Node {
     async fn leave_and_close(self) {
         let began = Instant::now();
         info!("broker stopping");
-        self.broker.ready.store(false, Ordering::Release);
+        if self.broker.ready.swap(false, Ordering::AcqRel) {
+            // Now, because a point is complete only while all partitions have a leader.
+            let last_point = self.broker.backup.take_last_point("the shutdown", LAST_POINT_TIMEOUT);
+            self.failed.run_until_cancelled(last_point).await;
+        }
+
         // The broker serves clients until others lead its partitions. Clients are then told who does.
         self.broker.lifecycle.leave(self.broker.config.stop_patience, &self.failed).await;
         self.broker.partitions.directories().iter().for_each(|directory| directory.resign());

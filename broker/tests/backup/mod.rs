@@ -2,7 +2,9 @@
 
 mod clients;
 mod cluster;
+mod damage;
 mod downloads;
+mod last_points;
 mod refusals;
 mod requests;
 mod topics;
@@ -24,6 +26,8 @@ use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, node_on, now_ms};
 use crate::keys::topic::{Pairs, files_in, until};
 
 const ONE_COORDINATOR: (&str, &str) = ("transaction.state.log.num.partitions", "1");
+/// After the first point, there are only those on demand.
+const HOURLY_POINTS: (&str, &str) = ("ottla.backup.interval.ms", "3600000");
 const AUTHORIZER: [(&str, &str); 2] = [
     ("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
     ("super.users", "User:ANONYMOUS"),

@@ -57,8 +57,9 @@ async fn a_wrong_time_or_name_is_refused_and_can_be_corrected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_missing_pack_is_named() {
     let store = Store::new();
-    let (node, mut client) = store.source(&[], &["missing"]).await;
-    next_point(&mut client).await;
+    // With frequent points, the broker would soon repair the backup.
+    let (node, mut client) = store.source(&[HOURLY_POINTS], &["missing"]).await;
+    take_point(&mut client).await;
     let (pack, _) = store.find(&node.node.broker().image().cluster_id, "missing");
     std::fs::remove_file(&pack).unwrap();
     let cause = format!("{} is missing", file_name(&pack));

@@ -1,6 +1,8 @@
 //! The requests of these tests. They use partition 0, the group `g` and the transactional ID `tx`.
 
-use ottla_backup::protocol::{BackupCall as _, BackupStatus, StatusRequest, TopicRestore, TopicRestored};
+use ottla_backup::protocol::{
+    BackupCall as _, BackupStatus, PointRequest, StatusRequest, TopicRestore, TopicRestored,
+};
 use ottla_backup::{BackupError, PointChoice};
 use ottla_wire::batch::{BatchBuilder, Record, batches};
 use ottla_wire::messages::create_acls_request::AclCreation;
@@ -33,6 +35,12 @@ pub async fn next_point(client: &mut Client) -> TimestampMs {
     // A point's time is the end of its sampling, which may have begun already.
     let running = point_after(client, TimestampMs(now_ms())).await;
     point_after(client, running).await
+}
+
+/// Asks for points until one is complete.
+pub async fn take_point(client: &mut Client) -> TimestampMs {
+    let ask = async || PointRequest::result_of(&client.call(&PointRequest.into_kafka(), 0).await);
+    poll(ask, Result::is_ok).await.unwrap()
 }
 
 pub async fn until_downloaded(client: &mut Client) {

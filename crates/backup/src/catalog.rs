@@ -23,7 +23,7 @@ pub struct PartitionKey {
 pub struct PointId {
     /// Counts from 1.
     pub sequence: u64,
-    /// Everything in the point was committed by then. It rises with the sequence number.
+    /// Everything in the point was committed by then. It rises unless a clock was set back.
     pub time: TimestampMs,
 }
 
@@ -121,6 +121,17 @@ impl PartitionKey {
     }
 }
 
+impl Point {
+    /// The pack of each extent that it adds.
+    pub(crate) fn packs(&self) -> impl Iterator<Item = PackId> {
+        let added = self.partitions.iter().filter_map(|(_, change)| match change {
+            PartitionChange::Extents(extents) => Some(extents),
+            _ => None,
+        });
+        added.flatten().map(|it| it.pack)
+    }
+}
+
 impl TopicEntry {
     pub(crate) fn key(&self, index: i32) -> PartitionKey {
         PartitionKey { topic_id: self.id, index }
@@ -171,6 +182,17 @@ impl Catalog {
     /// The size of all records.
     pub fn bytes(&self) -> u64 {
         total_bytes(self.extents())
+    }
+
+    /// About how much memory it takes.
+    pub fn index_bytes(&self) -> u64 {
+        let size = |it: &Extent| size_of::<Extent>() + size_of_val(&*it.aborted) + size_of_val(&*it.open);
+        self.extents().map(|it| size(it) as u64).sum()
+    }
+
+    /// The pack of each extent that has records.
+    pub(crate) fn packs(&self) -> impl Iterator<Item = PackId> {
+        self.extents().filter(|it| it.bytes > 0).map(|it| it.pack)
     }
 
     /// The names of the topics.

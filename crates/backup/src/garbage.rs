@@ -3,56 +3,200 @@
 //! A restore stores its plan and then checks that its catalog still exists. The collection deletes catalogs
 //! and then reads the plans. So one of the two always sees the other.
 
-use ottla_log::TimestampMs;
+use std::collections::{BTreeMap, BTreeSet};
+
+use futures::StreamExt;
 
 use crate::catalog::{Catalog, PointId};
+use crate::codec::encode;
 use crate::error::BackupError;
+use crate::extent::PackId;
 use crate::repository::Repository;
+use crate::restore::RestorePlan;
+use crate::timeline::{ChainPosition, StepKind};
+
+/// The object with the last pack that an unfinished collection has handled.
+const CURSOR: &str = "collection";
+const PAGES_PER_CURSOR: u32 = 16;
 
 /// One garbage collection. It may run beside later points.
+///
+/// It lists nothing within the retention window, and holds only the IDs of the packs that are needed.
 pub struct Collection {
-    pub(crate) repository: Repository,
-    /// The last catalog up to this time stays, and everything after it.
-    pub(crate) keep_from: TimestampMs,
+    repository: Repository,
+    scope: CollectionScope,
+    phase: Phase,
+    /// The first catalog that stays.
+    oldest: PointId,
+    /// The packs up to `oldest` that stay.
+    needed: BTreeSet<PackId>,
+}
+
+/// What the coordinator knew when the collection became due.
+pub(crate) struct CollectionScope {
+    /// The last catalog up to this moment stays, and everything after it.
+    pub(crate) keep_from: ChainPosition,
     /// Packs from this sequence number on may belong to an upload that no point has yet.
     pub(crate) unpublished_from: u64,
+    /// The sequence number of the newest point.
+    pub(crate) newest: u64,
+    /// As of that point.
+    pub(crate) late_packs: BTreeMap<PackId, u64>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    ReadOldest,
+    Catalogs { from: u64 },
+    ReadPlans,
+    Points { after: u64 },
+    Steps { kind: StepKind, from: u64 },
+    ReadCursor,
+    Packs { after: PackId, pages: u32 },
+    DeleteCursor,
+    Finished,
 }
 
 impl Collection {
-    /// Deletes expired catalogs, points and packs, and the packs of failed uploads.
-    ///
-    /// # Errors
-    /// The store failed, or an object is damaged. No pack that may be needed is deleted then.
-    pub async fn run(self) -> Result<(), BackupError> {
-        let (repository, catalogs) = (&self.repository, self.repository.catalogs().await?);
-        let Some(&oldest) = catalogs.iter().rfind(|it| it.time <= self.keep_from) else { return Ok(()) };
-        let mut packs = repository.packs().await?;
-        packs.retain(|it| it.sequence <= oldest.sequence && it.sequence < self.unpublished_from);
-        let kept: Catalog = repository.read(&repository.catalog_key(oldest)).await?;
-        for extent in kept.extents() {
-            packs.remove(&extent.pack);
+    pub(crate) fn new(repository: Repository, scope: CollectionScope) -> Self {
+        Self {
+            repository,
+            scope,
+            phase: Phase::ReadOldest,
+            oldest: PointId::default(),
+            needed: BTreeSet::new(),
         }
-        drop(kept);
-        self.expire_points(&catalogs, oldest).await?;
-        for nonce in repository.plans().await? {
-            for pack in repository.load_plan(nonce).await?.packs() {
-                packs.remove(&pack);
-            }
-        }
-        // After the plans: a point takes over the packs of a restored topic before its plan is deleted.
-        let late = repository.newest().await?.late_packs;
-        packs.retain(|pack| late.get(pack).is_none_or(|since| *since <= oldest.sequence));
-        let keys: Vec<_> = packs.into_iter().map(|it| repository.pack_key(it)).collect();
-        Ok(repository.store().delete(&keys).await?)
     }
 
-    async fn expire_points(&self, catalogs: &[PointId], oldest: PointId) -> Result<(), BackupError> {
+    /// Whether no step is left.
+    pub fn is_finished(&self) -> bool {
+        self.phase == Phase::Finished
+    }
+
+    /// Deletes at most one page of expired catalogs, points or packs, including the packs of failed uploads.
+    ///
+    /// # Errors
+    /// The store failed, or an object is damaged. The next call repeats the step.
+    pub async fn step(&mut self) -> Result<(), BackupError> {
+        self.phase = match self.phase {
+            Phase::ReadOldest => self.read_oldest().await?,
+            Phase::Catalogs { from } => self.delete_catalogs(from).await?,
+            Phase::ReadPlans => self.read_plans().await?,
+            Phase::Points { after } => self.delete_points(after).await?,
+            Phase::Steps { kind, from } => self.delete_steps(kind, from).await?,
+            Phase::ReadCursor => self.read_cursor().await?,
+            Phase::Packs { after, pages } => self.delete_packs(after, pages).await?,
+            Phase::DeleteCursor => {
+                // Also if there is none, so that denied deletes show long before the first point expires.
+                self.delete(&[self.repository.key(CURSOR)]).await?;
+                Phase::Finished
+            }
+            Phase::Finished => Phase::Finished,
+        };
+        Ok(())
+    }
+
+    /// Comes first, because a damaged catalog needs the earlier ones.
+    async fn read_oldest(&mut self) -> Result<Phase, BackupError> {
         let repository = &self.repository;
-        let keys: Vec<_> =
-            catalogs.iter().filter(|it| **it < oldest).map(|it| repository.catalog_key(*it)).collect();
-        repository.store().delete(&keys).await?;
-        let points = repository.points(None).await?.into_iter().filter(|it| *it < oldest.sequence);
-        let keys: Vec<_> = points.map(|it| repository.point_key(it)).collect();
-        Ok(repository.store().delete(&keys).await?)
+        let Some(oldest) = repository.catalog_before(&self.scope.keep_from).await? else {
+            return Ok(Phase::DeleteCursor);
+        };
+        let Some(catalog) = repository.read_if_present::<Catalog>(&repository.catalog_key(oldest)).await?
+        else {
+            // Another coordinator's collection is ahead of this one.
+            return Ok(Phase::Finished);
+        };
+
+        let late = self.scope.late_packs.iter().filter(|(_, since)| **since > oldest.sequence);
+        self.needed.extend(catalog.packs().chain(late.map(|(pack, _)| *pack)));
+        self.oldest = oldest;
+        Ok(Phase::Catalogs { from: 0 })
+    }
+
+    async fn delete_catalogs(&self, from: u64) -> Result<Phase, BackupError> {
+        let mut page = self.repository.catalogs_from(from).await?;
+        page.end_at(|it| *it >= self.oldest);
+
+        let keys: Vec<_> = page.items.iter().map(|it| self.repository.catalog_key(*it)).collect();
+        self.delete(&keys).await?;
+        Ok(page.continues_after().map_or(Phase::ReadPlans, |it| Phase::Catalogs { from: it.sequence + 1 }))
+    }
+
+    async fn read_plans(&mut self) -> Result<Phase, BackupError> {
+        let repository = &self.repository;
+        for nonce in repository.plans().await? {
+            // A restore that has just ended has deleted its plan.
+            if let Some(plan) = repository.read_if_present::<RestorePlan>(&repository.plan_key(nonce)).await?
+            {
+                self.needed.extend(plan.packs());
+            }
+        }
+
+        // After the plans: a point takes over the packs of a restored topic before its plan is deleted.
+        let last = repository.last_sequence(self.scope.newest).await?;
+        let mut points = repository.successors(self.scope.newest..last);
+        while let Some(point) = points.next().await {
+            self.needed.extend(point?.packs().filter(|it| it.sequence <= self.oldest.sequence));
+        }
+        Ok(Phase::Points { after: 0 })
+    }
+
+    async fn delete_points(&self, after: u64) -> Result<Phase, BackupError> {
+        let mut page = self.repository.points_after(after).await?;
+        page.end_at(|it| *it >= self.oldest.sequence);
+
+        let keys: Vec<_> = page.items.iter().map(|it| self.repository.point_key(*it)).collect();
+        self.delete(&keys).await?;
+        Ok(match page.continues_after() {
+            Some(after) => Phase::Points { after },
+            None => Phase::Steps { kind: StepKind::Jump, from: 0 },
+        })
+    }
+
+    async fn delete_steps(&self, kind: StepKind, from: u64) -> Result<Phase, BackupError> {
+        let mut page = self.repository.steps_from(kind, from).await?;
+        page.end_at(|it| it.to > self.oldest);
+
+        let keys: Vec<_> = page.items.iter().map(|it| self.repository.step_key(kind, *it)).collect();
+        self.delete(&keys).await?;
+        Ok(match (page.continues_after(), kind) {
+            (Some(last), _) => Phase::Steps { kind, from: last.to.sequence + 1 },
+            (None, StepKind::Jump) => Phase::Steps { kind: StepKind::Gap, from: 0 },
+            (None, StepKind::Gap) => Phase::ReadCursor,
+        })
+    }
+
+    /// Without a cursor, frequent restarts would never get past the old packs that are still needed.
+    async fn read_cursor(&self) -> Result<Phase, BackupError> {
+        let after = match self.repository.read::<PackId>(&self.repository.key(CURSOR)).await {
+            Err(BackupError::Damaged(_)) => PackId::default(),
+            cursor => cursor?,
+        };
+        Ok(Phase::Packs { after, pages: 0 })
+    }
+
+    async fn delete_packs(&self, after: PackId, pages: u32) -> Result<Phase, BackupError> {
+        let mut page = self.repository.packs_after(after).await?;
+        page.end_at(|it| it.sequence > self.oldest.sequence || it.sequence >= self.scope.unpublished_from);
+
+        let keys: Vec<_> = page
+            .items
+            .iter()
+            .filter(|it| !self.needed.contains(*it))
+            .map(|it| self.repository.pack_key(*it))
+            .collect();
+        self.delete(&keys).await?;
+
+        let Some(after) = page.continues_after() else { return Ok(Phase::DeleteCursor) };
+        let pages = (pages + 1) % PAGES_PER_CURSOR;
+        if pages == 0 {
+            self.repository.write(&self.repository.key(CURSOR), encode(&after)).await?;
+        }
+        Ok(Phase::Packs { after, pages })
+    }
+
+    async fn delete(&self, keys: &[String]) -> Result<(), BackupError> {
+        if keys.is_empty() { Ok(()) } else { Ok(self.repository.store().delete(keys).await?) }
     }
 }

@@ -1,16 +1,21 @@
 //! Finds a point, and loads its state from the last catalog before it.
 
+use std::ops::Range;
+
+use futures::stream::BoxStream;
 use futures::{StreamExt, stream};
 use ottla_log::TimestampMs;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Catalog, Point, PointId};
 use crate::error::BackupError;
-use crate::repository::{POINTS_PER_DIRECTORY, Repository};
+use crate::listing::ANY_TIME;
+use crate::repository::Repository;
 use crate::time;
+use crate::timeline::{ChainPosition, longest_pause_ms};
 
 const CONCURRENT_READS: usize = 32;
-/// A longer time without a usable point is a gap, which a restore does not cross silently.
+/// A restore falls back by at most this time, with a warning.
 const GAP_MS: i64 = 60_000;
 
 /// Which point to restore.
@@ -22,13 +27,32 @@ pub struct PointChoice {
     pub allows_partial: bool,
 }
 
+/// The point that a restore uses.
+#[derive(Debug)]
+pub struct ChosenPoint {
+    /// Its state.
+    pub catalog: Catalog,
+    /// How it falls short of what was asked for.
+    pub warnings: Vec<String>,
+}
+
 impl Repository {
     /// The state at the newest point. Its sequence number is 0 if there is none.
     ///
     /// # Errors
     /// The store failed, or an object is damaged.
     pub async fn newest(&self) -> Result<Catalog, BackupError> {
-        Ok(self.replay(TimestampMs(i64::MAX)).await?.0)
+        self.replay(ChainPosition { sequences: 0..u64::MAX, time: ANY_TIME }).await
+    }
+
+    /// The state at a point, or `None` if it has expired.
+    ///
+    /// # Errors
+    /// The store failed, or an object is damaged.
+    pub async fn state_at(&self, sequence: u64) -> Result<Option<Catalog>, BackupError> {
+        let catalog =
+            self.replay(ChainPosition { sequences: 0..sequence.saturating_add(1), time: ANY_TIME }).await?;
+        Ok((catalog.id().sequence == sequence).then_some(catalog))
     }
 
     /// The earliest time that can be restored.
@@ -36,7 +60,7 @@ impl Repository {
     /// # Errors
     /// The store failed.
     pub async fn window_start(&self, newest: &Catalog) -> Result<Option<TimestampMs>, BackupError> {
-        let oldest = self.catalogs().await?.first().copied().unwrap_or_default();
+        let oldest = self.oldest_catalog().await?.unwrap_or_default();
         Ok(newest.first_complete.map(|first| first.max(oldest).time))
     }
 
@@ -44,20 +68,115 @@ impl Repository {
     ///
     /// # Errors
     /// The time is outside the window or in a gap, or an object is damaged.
-    pub async fn choose(&self, choice: PointChoice) -> Result<Catalog, BackupError> {
-        let (found, is_newest) = self.replay(choice.time.unwrap_or(TimestampMs(i64::MAX))).await?;
-        let (target, interval_ms) = (choice.time.unwrap_or(found.id().time), found.header.interval_ms);
-        let behind = |point: PointId| target.0.saturating_sub(point.time.0);
+    pub async fn choose(&self, choice: PointChoice) -> Result<ChosenPoint, BackupError> {
+        let Some(target) = choice.time else {
+            return self.usable_point(self.newest().await?, choice).await;
+        };
+
+        let found = self.closest_before(target).await?;
+        if behind_ms(found.id(), target) > found.header.interval_ms && self.is_newest(found.id()).await? {
+            return Err(self.outside_window(target).await?);
+        }
+        self.usable_point(found, choice).await
+    }
+
+    /// As [`Self::choose`], but without a time it is the last point that has the topic.
+    pub(crate) async fn choose_with_topic(
+        &self,
+        name: &str,
+        choice: PointChoice,
+        now: TimestampMs,
+    ) -> Result<ChosenPoint, BackupError> {
+        if choice.time.is_some() {
+            return self.choose(choice).await;
+        }
+
+        let mut found = self.newest().await?;
+        let mut next_time = now;
+        let deleted = found.deleted.iter().rfind(|it| it.name == name && !found.topics.contains_key(name));
+        if let Some(last) = deleted.map(|it| it.last_point) {
+            drop(found);
+            found = self.retained_state(last).await?;
+            next_time = self.time_of(last.sequence.saturating_add(1)).await?.unwrap_or(now);
+        }
+
+        let pause = pause_warning(&found, next_time);
+        let mut chosen = self.usable_point(found, choice).await?;
+        chosen.warnings.extend(pause);
+        Ok(chosen)
+    }
+
+    pub(crate) async fn is_newest(&self, point: PointId) -> Result<bool, BackupError> {
+        Ok(self.points_after(point.sequence).await?.items.is_empty())
+    }
+
+    /// `None` if the point is missing or corrupt.
+    pub(crate) async fn time_of(&self, sequence: u64) -> Result<Option<TimestampMs>, BackupError> {
+        match self.read::<Point>(&self.point_key(sequence)).await {
+            Err(BackupError::Damaged(_)) => Ok(None),
+            point => Ok(Some(point?.header.id.time)),
+        }
+    }
+
+    /// The points that follow each of these, in order.
+    pub(crate) fn successors(&self, sequences: Range<u64>) -> BoxStream<'_, Result<Point, BackupError>> {
+        let read =
+            move |previous: u64| async move { self.read::<Point>(&self.point_key(previous + 1)).await };
+        stream::iter(sequences).map(read).buffered(CONCURRENT_READS).boxed()
+    }
+
+    /// Falls back from a partial point to the last complete one, unless the choice allows it.
+    async fn usable_point(&self, found: Catalog, choice: PointChoice) -> Result<ChosenPoint, BackupError> {
+        let target = choice.time.unwrap_or(found.id().time);
         let usable = if choice.allows_partial { Some(found.id()) } else { found.last_complete };
-        let is_too_late = is_newest && behind(found.id()) > interval_ms;
-        let Some(usable) = usable.filter(|it| it.sequence > 0 && !is_too_late) else {
+        let Some(usable) = usable.filter(|it| it.sequence > 0) else {
             return Err(self.outside_window(target).await?);
         };
-        if behind(usable) > GAP_MS.max(interval_ms.saturating_mul(3)) {
+        if behind_ms(usable, target) > GAP_MS.max(longest_pause_ms(found.header.interval_ms)) {
             return Err(gap(&found, usable, target));
         }
-        let chosen = if usable == found.id() { found } else { self.replay(usable.time).await?.0 };
-        if chosen.id() == usable { Ok(chosen) } else { Err(self.outside_window(usable.time).await?) }
+
+        let warnings =
+            partial_warning(&found, usable).into_iter().chain(pause_warning(&found, target)).collect();
+        if usable == found.id() {
+            return Ok(ChosenPoint { catalog: found, warnings });
+        }
+        drop(found);
+        Ok(ChosenPoint { catalog: self.retained_state(usable).await?, warnings })
+    }
+
+    async fn retained_state(&self, point: PointId) -> Result<Catalog, BackupError> {
+        match self.state_at(point.sequence).await? {
+            Some(catalog) => Ok(catalog),
+            None => Err(self.outside_window(point.time).await?),
+        }
+    }
+
+    /// The state at the point with the latest time up to `target`. Its sequence number is 0 if there is none.
+    async fn closest_before(&self, target: TimestampMs) -> Result<Catalog, BackupError> {
+        let mut resets = self.clock_resets().await?;
+        let mut closest = Catalog::default();
+        let mut second = PointId::default();
+        let mut end = u64::MAX;
+        while end > 0 {
+            let first = resets.pop().map(|it| it.to).unwrap_or_default();
+            if first.time <= target {
+                let mut found =
+                    self.replay(ChainPosition { sequences: first.sequence..end, time: target }).await?;
+                if found.id().time > closest.id().time {
+                    std::mem::swap(&mut found, &mut closest);
+                }
+                second = std::cmp::max_by_key(second, found.id(), |it| it.time);
+            }
+            end = first.sequence;
+        }
+
+        let has_rival =
+            second.sequence > 0 && behind_ms(second, target) < closest.header.interval_ms.saturating_mul(2);
+        if has_rival && closest.id().time != target {
+            return Err(ambiguous(target, closest.id(), second));
+        }
+        Ok(closest)
     }
 
     async fn outside_window(&self, target: TimestampMs) -> Result<BackupError, BackupError> {
@@ -76,58 +195,85 @@ impl Repository {
         }))
     }
 
-    /// The state at the last point up to `time`, and whether no point follows it.
-    async fn replay(&self, time: TimestampMs) -> Result<(Catalog, bool), BackupError> {
-        let catalogs = self.catalogs().await?;
-        let mut catalog = self.last_catalog(&catalogs, time).await?;
-        if catalog.id().sequence == 0 && !catalogs.is_empty() {
-            return Ok((catalog, false));
-        }
-        let last = match catalogs.iter().find(|it| it.time > time) {
-            Some(next) => next.sequence,
-            None => self.last_sequence(catalog.id().sequence).await?,
+    /// The state at a moment. Its sequence number is 0 if that is before the window.
+    async fn replay(&self, position: ChainPosition) -> Result<Catalog, BackupError> {
+        let base = self.catalog_before(&position).await?;
+        let mut catalog = match base {
+            Some(id) => self.intact_catalog(id).await?,
+            None => Catalog::default(),
         };
-        let read = |previous: u64| async move { self.read::<Point>(&self.point_key(previous + 1)).await };
-        let mut points = stream::iter(catalog.id().sequence..last).map(read).buffered(CONCURRENT_READS);
-        while catalog.id().time < time
+
+        let known = base.unwrap_or_default().sequence;
+        let is_beyond = |id: PointId| {
+            id.sequence >= position.sequences.end
+                || (id.sequence >= position.sequences.start && id.time > position.time)
+        };
+        let next = self.catalogs_from(known + 1).await?.items.first().copied();
+        let last = match next.filter(|it| is_beyond(*it)) {
+            Some(_) if base.is_none() => return Ok(catalog),
+            Some(next) => next.sequence,
+            None => self.last_sequence(known).await?,
+        };
+
+        let mut points =
+            self.successors(catalog.id().sequence..last.min(position.sequences.end.saturating_sub(1)));
+        // At an exact time the next point is not needed, so damage to it does not matter.
+        while (catalog.id().time != position.time || catalog.id().sequence < position.sequences.start)
             && let Some(point) = points.next().await
         {
             let point = point.map_err(|error| with_last_intact(error, &catalog))?;
-            if point.header.id.time > time {
+            if is_beyond(point.header.id) {
                 break;
             }
             catalog.apply(&point)?;
         }
-        let is_newest = catalog.id().sequence == last;
-        Ok((catalog, is_newest))
+        Ok(catalog)
     }
 
     /// A damaged catalog is skipped, because an earlier one and the points give the same state.
-    async fn last_catalog(&self, catalogs: &[PointId], time: TimestampMs) -> Result<Catalog, BackupError> {
-        let mut found = Ok(Catalog::default());
-        for id in catalogs.iter().take(catalogs.partition_point(|it| it.time <= time)).rev() {
-            found = self.read(&self.catalog_key(*id)).await;
-            if !matches!(found, Err(BackupError::Damaged(_))) {
-                break;
+    async fn intact_catalog(&self, mut id: PointId) -> Result<Catalog, BackupError> {
+        loop {
+            match self.read::<Catalog>(&self.catalog_key(id)).await {
+                Err(error @ BackupError::Damaged(_)) => {
+                    id = self.last_catalog(0..id.sequence, ANY_TIME).await?.ok_or(error)?;
+                }
+                read => return read,
             }
         }
-        found
     }
+}
 
-    /// It lists the points, so that a missing one is not taken for the end of the chain.
-    pub(crate) async fn last_sequence(&self, known: u64) -> Result<u64, BackupError> {
-        if known == 0 {
-            return Ok(self.points(None).await?.pop().unwrap_or(0));
-        }
-        let (mut last, first) = (known, known / POINTS_PER_DIRECTORY);
-        for directory in first.. {
-            match self.points(Some(directory)).await?.pop() {
-                None if directory > first => break,
-                found => last = last.max(found.unwrap_or(0)),
-            }
-        }
-        Ok(last)
-    }
+fn behind_ms(point: PointId, target: TimestampMs) -> i64 {
+    target.0.saturating_sub(point.time.0)
+}
+
+fn partial_warning(found: &Catalog, used: PointId) -> Option<String> {
+    let problem = found.problem()?;
+    let partial = time::format(found.id().time);
+    Some(if used == found.id() {
+        format!("the restore point of {partial} is partial, so its transactions can be incomplete: {problem}")
+    } else {
+        format!(
+            "fell back to the older restore point of {}, because the point of {partial} is partial: \
+             {problem}. To get the later records, restore again and allow partial points",
+            time::format(used.time)
+        )
+    })
+}
+
+fn pause_warning(found: &Catalog, until: TimestampMs) -> Option<String> {
+    (behind_ms(found.id(), until) > longest_pause_ms(found.header.interval_ms)).then(|| {
+        let [from, until] = [found.id().time, until].map(time::format);
+        format!("the backup has a gap from {from} to {until}, so records from that time are not restored")
+    })
+}
+
+fn ambiguous(target: TimestampMs, one: PointId, other: PointId) -> BackupError {
+    let [target, before, after] = [target, one.min(other).time, one.max(other).time].map(time::format);
+    BackupError::Refused(format!(
+        "{target} occurs twice in the backup, because a clock was set back. Set the time to {before} for the \
+         point before that change, or to {after} for the point after it"
+    ))
 }
 
 fn gap(found: &Catalog, usable: PointId, target: TimestampMs) -> BackupError {

@@ -3,10 +3,12 @@
 //! - Leaders copy committed batches into *packs* ([`upload`]). An [`Extent`] is one partition's part of one.
 //! - The [`coordinator`] takes a consistent sample of all partitions and publishes it as a [`Point`].
 //! - A [`Catalog`] is the sum of all points up to one. The [`Repository`] stores these objects.
+//! - [`garbage`] deletes expired objects, and the [`audit`] finds missing ones. Both work page by page.
 //! - [`restore`] turns a catalog into a plan, and downloads it into logs.
 //!
 //! Nothing here reads a clock or needs a runtime, so the broker's simulation runs the same code.
 
+pub mod audit;
 mod catalog;
 mod codec;
 pub mod coordinator;
@@ -14,12 +16,14 @@ mod error;
 mod extent;
 pub mod garbage;
 mod history;
+mod listing;
 mod metadata;
 pub mod protocol;
 mod repository;
 pub mod restore;
 pub mod state;
 pub mod time;
+mod timeline;
 pub mod upload;
 
 #[cfg(test)]
@@ -29,5 +33,6 @@ pub use catalog::{Catalog, DeletedTopic, PartitionBackup, PartitionKey, Point, P
 pub use codec::{decode, encode};
 pub use error::BackupError;
 pub use extent::{Extent, PackId};
-pub use history::PointChoice;
+pub use history::{ChosenPoint, PointChoice};
 pub use repository::{BackupLocation, Repository, Spawner};
+pub use timeline::TimeStep;

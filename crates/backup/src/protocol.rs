@@ -1,5 +1,10 @@
 //! The messages between nodes, and from tools. They travel in a tagged field of DescribeCluster, which
 //! brokers and controllers both serve. Apache Kafka ignores the field. New variants go last.
+//!
+//! A released message never changes. A response's `details` travel in a second tagged field, which earlier
+//! releases neither send nor read.
+
+use std::collections::BTreeMap;
 
 use ottla_log::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::RawTaggedField;
@@ -13,11 +18,12 @@ use crate::error::BackupError;
 use crate::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 pub use crate::restore::TopicRestore;
 use crate::restore::{GroupOffset, RestoredTopic};
-use crate::state::{PlanId, StateEntry};
+use crate::state::{LostRange, PlanId, StateEntry};
 use crate::upload::{TaskOutcome, UploadRequest};
 
 /// Far above the tags that Kafka assigns.
 const TAG: u32 = 20_311;
+const DETAILS_TAG: u32 = 20_312;
 
 /// A request, with the type of its response.
 pub trait BackupCall: Into<BackupRequest> {
@@ -45,7 +51,7 @@ pub trait BackupCall: Into<BackupRequest> {
 }
 
 macro_rules! requests {
-    ($($(#[$doc:meta])+ $variant:ident($request:ty) -> $response:ty;)+) => {
+    ($($(#[$doc:meta])+ $variant:ident($request:ty) -> $response:ty $(, with $details:ident)?;)+) => {
         /// Any request. Its position in this list is its code on the wire.
         #[derive(Debug, Clone, Serialize, Deserialize)]
         pub enum BackupRequest {
@@ -61,6 +67,18 @@ macro_rules! requests {
 
             impl BackupCall for $request {
                 type Response = $response;
+
+                $(
+                    fn respond(result: &Result<Self::Response, BackupError>) -> DescribeClusterResponse {
+                        with_details(carry(result), result.as_ref().ok().map(|it| &it.$details))
+                    }
+
+                    fn result_of(response: &DescribeClusterResponse) -> Result<Self::Response, BackupError> {
+                        let mut result: Self::Response = carried(response)?;
+                        result.$details = details_of(response)?;
+                        Ok(result)
+                    }
+                )?
             }
         )+
     };
@@ -84,9 +102,15 @@ requests! {
     /// For the active controller.
     Change(MetadataChange) -> ();
     /// From a tool or the operator.
-    RestoreTopic(TopicRestore) -> TopicRestored;
+    RestoreTopic(TopicRestore) -> TopicRestored, with details;
     /// From a tool or the operator.
-    Status(StatusRequest) -> BackupStatus;
+    Status(StatusRequest) -> BackupStatus, with details;
+    /// From the coordinator, for each point.
+    Probe(ProbeRequest) -> BrokerProbe;
+    /// For the coordinator. Returns the time of the complete point.
+    TakePoint(PointRequest) -> TimestampMs;
+    /// From a tool or the operator.
+    RestoreDamagedTopic(DamagedTopicRestore) -> TopicRestored, with details;
 }
 
 /// Holds the broker's transaction coordinators.
@@ -130,6 +154,27 @@ pub struct CommitOffsetsRequest {
 /// Asks for the broker's status.
 #[derive(Debug, Clone, Copy, Serialize, Deserialize)]
 pub struct StatusRequest;
+
+/// Asks for the broker's clock and memory.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct ProbeRequest;
+
+/// Takes a point with everything that was committed before this request.
+#[derive(Debug, Clone, Copy, Serialize, Deserialize)]
+pub struct PointRequest;
+
+/// Restores a topic without the records of missing or corrupt packs.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct DamagedTopicRestore(pub TopicRestore);
+
+/// A broker's clock and memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BrokerProbe {
+    /// Its wall clock.
+    pub now: TimestampMs,
+    /// The limit of its container, or else the memory of its machine.
+    pub memory_bytes: Option<u64>,
+}
 
 /// Where each leader epoch starts, oldest first.
 pub type EpochHistory = Vec<(LeaderEpoch, Offset)>;
@@ -200,6 +245,18 @@ pub struct TopicRestored {
     pub hold_until: TimestampMs,
     /// The groups that had offsets, and whether each got them back.
     pub groups: Vec<(String, bool)>,
+    /// Empty from a broker of an earlier release.
+    #[serde(skip)]
+    pub details: RestoreDetails,
+}
+
+/// What a restored topic lacks.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RestoreDetails {
+    /// For example, that an older or a partial point was used.
+    pub warnings: Vec<String>,
+    /// The losses that are known before the download.
+    pub lost: Vec<LostRange>,
 }
 
 /// One broker's part in backups and restores.
@@ -223,6 +280,41 @@ pub struct BackupStatus {
     pub remaining_bytes: u64,
     /// Why its last download failed.
     pub download_problem: Option<BackupError>,
+    /// Empty from a broker of an earlier release.
+    #[serde(skip)]
+    pub details: StatusDetails,
+}
+
+/// The health of a backup beyond its last point.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StatusDetails {
+    /// Whether this broker is configured to back up.
+    pub is_enabled: bool,
+    /// Of the coordinator: how long it has had no new complete point. A wrong clock cannot lower it.
+    pub point_age_ms: u64,
+    /// Of the coordinator: about how much memory its index takes.
+    pub index_bytes: u64,
+    /// Of the coordinator, each with a message.
+    pub problems: BTreeMap<ProblemKind, String>,
+    /// The records that restores have left out.
+    pub lost: Vec<LostRange>,
+}
+
+/// Why a backup needs attention, the most urgent first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub enum ProblemKind {
+    /// Nothing can be restored, or the coordinator has not read the store yet.
+    NoCompletePoint,
+    /// The newest complete point is minutes older than it should be.
+    StalePoint,
+    /// The newest point needs packs that the store has lost.
+    MissingPacks,
+    /// The brokers' clocks differ, or the newest point is in the future.
+    WrongClock,
+    /// Expired objects are not deleted.
+    CollectionFailing,
+    /// The index will outgrow a broker's memory. The backup still works.
+    LowMemory,
 }
 
 impl SampleScope {
@@ -246,7 +338,7 @@ impl BackupRequest {
 
     /// Whether a Kafka request carries one.
     pub fn is_in(request: &DescribeClusterRequest) -> bool {
-        field(&request.unknown_tagged_fields).is_some()
+        field(&request.unknown_tagged_fields, TAG).is_some()
     }
 
     /// The request that a Kafka request carries.
@@ -254,7 +346,7 @@ impl BackupRequest {
     /// # Errors
     /// It cannot be decoded.
     pub fn carried_by(request: &DescribeClusterRequest) -> Result<Self, BackupError> {
-        decode_message(field(&request.unknown_tagged_fields).unwrap_or_default())
+        decode_message(field(&request.unknown_tagged_fields, TAG).unwrap_or_default())
     }
 }
 
@@ -269,11 +361,25 @@ fn carry<T: Serialize>(result: &Result<T, BackupError>) -> DescribeClusterRespon
 }
 
 fn carried<T: DeserializeOwned>(response: &DescribeClusterResponse) -> Result<T, BackupError> {
-    decode_message(field(&response.unknown_tagged_fields).unwrap_or_default())?
+    decode_message(field(&response.unknown_tagged_fields, TAG).unwrap_or_default())?
 }
 
-fn field(fields: &[RawTaggedField]) -> Option<&[u8]> {
-    fields.iter().find(|it| it.tag == TAG).map(|it| &*it.data)
+fn with_details<T: Serialize>(
+    mut response: DescribeClusterResponse,
+    details: Option<&T>,
+) -> DescribeClusterResponse {
+    response
+        .unknown_tagged_fields
+        .extend(details.map(|it| RawTaggedField { tag: DETAILS_TAG, data: encode(it) }));
+    response
+}
+
+fn details_of<T: DeserializeOwned + Default>(response: &DescribeClusterResponse) -> Result<T, BackupError> {
+    field(&response.unknown_tagged_fields, DETAILS_TAG).map_or_else(|| Ok(T::default()), decode_message)
+}
+
+fn field(fields: &[RawTaggedField], tag: u32) -> Option<&[u8]> {
+    fields.iter().find(|it| it.tag == tag).map(|it| &*it.data)
 }
 
 fn decode_message<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, BackupError> {

@@ -1,14 +1,13 @@
 //! The keys of a backup's objects, and checked access to them.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
-use ottla_log::TimestampMs;
-use ottla_store::{Store, StoreConfig, StoreConfigError, StoreErrorKind};
+use futures::{FutureExt, StreamExt, stream};
+use ottla_store::{Store, StoreConfig, StoreConfigError, StoreErrorKind, UploadSource};
 use serde::de::DeserializeOwned;
 
 use crate::catalog::PointId;
@@ -16,10 +15,14 @@ use crate::codec::{decode, encode};
 use crate::error::BackupError;
 use crate::extent::{Extent, PackId};
 
-/// Points are grouped so that one list request finds the newest.
-pub(crate) const POINTS_PER_DIRECTORY: u64 = 1000;
+/// Keeps the directories of a file system small.
+const POINTS_PER_DIRECTORY: u64 = 1000;
 /// The largest object that is read into memory.
 const MAX_OBJECT_BYTES: usize = 2 << 30;
+/// A larger catalog or plan is transferred in parts, so that no request runs into its timeout.
+const SINGLE_REQUEST_BYTES: usize = 16 << 20;
+const PART_BYTES: u64 = 8 << 20;
+const CONCURRENT_PARTS: usize = 8;
 
 /// Runs a task on another thread.
 pub type Spawner = Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>;
@@ -167,29 +170,6 @@ impl Repository {
         self.key(&format!("restores/{id:016x}"))
     }
 
-    pub(crate) async fn packs(&self) -> Result<BTreeSet<PackId>, BackupError> {
-        let parse = |name: &String| {
-            let (sequence, nonce) = name.split_once('-')?;
-            Some(PackId { sequence: sequence.parse().ok()?, nonce: u64::from_str_radix(nonce, 16).ok()? })
-        };
-        Ok(self.names("packs/").await?.iter().filter_map(parse).collect())
-    }
-
-    /// The points in one directory, or in all, oldest first.
-    pub(crate) async fn points(&self, directory: Option<u64>) -> Result<Vec<u64>, BackupError> {
-        let names = self.names(&directory.map_or("points/".into(), |it| format!("points/{it:09}/"))).await?;
-        Ok(names.iter().filter_map(|name| name.rsplit('/').next()?.parse().ok()).collect())
-    }
-
-    /// Oldest first.
-    pub(crate) async fn catalogs(&self) -> Result<Vec<PointId>, BackupError> {
-        let parse = |name: &String| {
-            let (sequence, time) = name.split_once('-')?;
-            Some(PointId { sequence: sequence.parse().ok()?, time: TimestampMs(time.parse().ok()?) })
-        };
-        Ok(self.names("catalogs/").await?.iter().filter_map(parse).collect())
-    }
-
     /// The IDs of the restores that have not finished.
     ///
     /// # Errors
@@ -203,7 +183,57 @@ impl Repository {
     }
 
     pub(crate) async fn read<T: DeserializeOwned>(&self, key: &str) -> Result<T, BackupError> {
-        decode(key, &self.store().get(key, MAX_OBJECT_BYTES).await?)
+        match self.store().get(key, SINGLE_REQUEST_BYTES).await {
+            Err(error) if error.kind == StoreErrorKind::Corrupt => {
+                decode(key, &self.read_in_parts(key).await?)
+            }
+            content => decode(key, &content?),
+        }
+    }
+
+    /// For an object that another task may delete at any time.
+    pub(crate) async fn read_if_present<T: DeserializeOwned>(
+        &self,
+        key: &str,
+    ) -> Result<Option<T>, BackupError> {
+        let error = match self.read::<T>(key).await {
+            Err(error @ BackupError::Damaged(_)) => error,
+            read => return read.map(Some),
+        };
+        if self.store().stat(key).await?.is_some() { Err(error) } else { Ok(None) }
+    }
+
+    async fn read_in_parts(&self, key: &str) -> Result<Vec<u8>, BackupError> {
+        let size = self.store().stat(key).await?.map_or(0, |it| it.size);
+        if size > MAX_OBJECT_BYTES as u64 {
+            return Err(BackupError::Damaged(format!("{key} is larger than {MAX_OBJECT_BYTES} bytes")));
+        }
+
+        let read =
+            |part: u64| self.store().get_range(key, part * PART_BYTES..size.min((part + 1) * PART_BYTES));
+        let mut parts =
+            stream::iter(0..size.div_ceil(PART_BYTES)).map(read).buffered(CONCURRENT_PARTS).boxed();
+        let mut content = Vec::new();
+        while let Some(part) = parts.next().await {
+            content.extend_from_slice(&part?);
+        }
+        Ok(content)
+    }
+
+    /// Writes an object, unless it is too large to be read again.
+    pub(crate) async fn write(&self, key: &str, content: Bytes) -> Result<(), BackupError> {
+        if content.len() > MAX_OBJECT_BYTES {
+            return Err(BackupError::Refused(format!(
+                "{key} would be larger than {MAX_OBJECT_BYTES} bytes: shorten the retention of large topics, \
+                 or add them to ottla.backup.exclude.topics"
+            )));
+        }
+
+        if content.len() <= SINGLE_REQUEST_BYTES {
+            Ok(self.store().put(key, content).await?)
+        } else {
+            Ok(self.store().upload(key, Arc::new(EncodedObject(content))).await?)
+        }
     }
 
     /// Creates an object. Returns false if it exists with other content.
@@ -243,5 +273,19 @@ impl Repository {
         let (sender, result) = futures::channel::oneshot::channel();
         spawn(transfer.map(|it| drop(sender.send(it))).boxed());
         result.map(|it| it.map_err(|_| BackupError::unavailable("the process is stopping"))?).boxed()
+    }
+}
+
+struct EncodedObject(Bytes);
+
+impl UploadSource for EncodedObject {
+    fn size(&self) -> u64 {
+        self.0.len() as u64
+    }
+
+    fn read(&self, range: Range<u64>) -> std::io::Result<Bytes> {
+        let index = |position: u64| usize::try_from(position).unwrap_or(usize::MAX);
+        let part = self.0.get(index(range.start)..index(range.end));
+        part.map(|it| self.0.slice_ref(it)).ok_or_else(|| std::io::ErrorKind::UnexpectedEof.into())
     }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::ops::Range;
 use std::str::FromStr;
 
 use ottla_log::{Offset, TimestampMs};
@@ -29,6 +30,11 @@ pub const REQUESTED: &str = "requested.";
 pub const STORED_PLAN: &str = "stored.";
 /// Of a topic, followed by a partition's number: the offsets that come from the plan.
 pub const OFFSETS: &str = "offsets.";
+/// Of a topic: the plan whose missing or corrupt records may be left out.
+pub const ALLOW_DAMAGED: &str = "allow.damaged";
+/// Of a topic, followed by a partition's number, a dot and an offset: the end of the records that its restore
+/// has left out from there on.
+pub const LOST: &str = "lost.";
 /// Of the cluster, followed by a location's checksum and a writer's nonce: the first point that it may write.
 pub(crate) const WRITER: &str = "writer.";
 
@@ -47,6 +53,57 @@ pub struct PlanId {
     pub source: String,
     /// Random.
     pub nonce: u64,
+}
+
+/// Records that a restore cannot get, because their pack is missing or corrupt.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LostRange {
+    /// The restored topic.
+    pub topic: String,
+    /// The partition's number.
+    pub partition: i32,
+    /// The offsets.
+    pub offsets: Range<Offset>,
+}
+
+impl LostRange {
+    /// The entry that adds it to the metadata, unless it is there. It extends an adjacent range.
+    pub fn entry(&self, image: &MetadataImage) -> Option<StateEntry> {
+        let mut start = self.offsets.start;
+        for known in lost_in(image, &self.topic).into_iter().filter(|it| it.reaches(self)) {
+            if known.offsets.end >= self.offsets.end {
+                return None;
+            }
+            start = known.offsets.start;
+        }
+        Some(StateEntry::set(&self.topic, &format!("{LOST}{}.{start}", self.partition), &self.offsets.end))
+    }
+
+    /// Sorts ranges, and joins those that touch.
+    pub fn merged(mut ranges: Vec<Self>) -> Vec<Self> {
+        ranges.sort_by_cached_key(|it| (it.topic.clone(), it.partition, it.offsets.start));
+        ranges.dedup_by(|next, kept| {
+            let joins = kept.reaches(next);
+            if joins {
+                kept.offsets.end = kept.offsets.end.max(next.offsets.end);
+            }
+            joins
+        });
+        ranges
+    }
+
+    fn reaches(&self, next: &Self) -> bool {
+        self.topic == next.topic
+            && self.partition == next.partition
+            && (self.offsets.start..=self.offsets.end).contains(&next.offsets.start)
+    }
+}
+
+impl fmt::Display for LostRange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let last = self.offsets.end.0.saturating_sub(1);
+        write!(f, "{}-{} (offsets {} to {last})", self.topic, self.partition, self.offsets.start)
+    }
 }
 
 impl StateEntry {
@@ -130,6 +187,21 @@ pub fn is_downloading(image: &MetadataImage, topic: &str) -> bool {
 pub fn restored_offsets(image: &MetadataImage, topic: &str, index: i32) -> Option<(Offset, Offset)> {
     let (start, end) = values(image, topic)?.get(&*format!("{OFFSETS}{index}"))?.split_once('-')?;
     Some((Offset(start.parse().ok()?), Offset(end.parse().ok()?)))
+}
+
+/// The records that restores have left out of the existing topics.
+pub fn lost_ranges(image: &MetadataImage) -> Vec<LostRange> {
+    let topics = image.configs.iter().filter(|(it, _)| it.resource_type == resource_type::BACKUP);
+    LostRange::merged(topics.flat_map(|(it, _)| lost_in(image, &it.name)).collect())
+}
+
+fn lost_in(image: &MetadataImage, topic: &str) -> Vec<LostRange> {
+    let parse = |(key, end): (&str, &str)| {
+        let (partition, start) = key.split_once('.')?;
+        let offsets = Offset(start.parse().ok()?)..Offset(end.parse().ok()?);
+        Some(LostRange { topic: topic.to_owned(), partition: partition.parse().ok()?, offsets })
+    };
+    with_prefix(image, topic, LOST).into_iter().filter_map(parse).collect()
 }
 
 /// The time of the point that the cluster was restored to.

@@ -5,6 +5,9 @@ use ottla_log::TimestampMs;
 
 use crate::error::BackupError;
 
+/// Clocks that differ by more than this cannot both be right.
+pub(crate) const CLOCK_TOLERANCE_MS: u64 = 60_000;
+
 /// RFC 3339 in UTC. It keeps the milliseconds, so that the text selects the same point again.
 pub fn format(time: TimestampMs) -> String {
     Timestamp::from_millisecond(time.0).map_or_else(|_| time.to_string(), |it| format!("{it:.3}"))
@@ -20,5 +23,13 @@ pub fn parse(text: &str) -> Result<TimestampMs, BackupError> {
             "{text:?} is not a time with a UTC offset: write it as 2026-12-01T09:30:00Z or \
              2026-12-01T10:30:00+01:00"
         ))
+    })
+}
+
+/// A message if the newest point is too far ahead of the caller's clock.
+pub fn future_point_problem(point: TimestampMs, now: TimestampMs) -> Option<String> {
+    (point.0 > now.0.saturating_add_unsigned(CLOCK_TOLERANCE_MS)).then(|| {
+        let [point, now] = [point, now].map(format);
+        format!("the newest restore point, {point}, is in the future at {now}: synchronize the clocks")
     })
 }

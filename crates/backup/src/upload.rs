@@ -1,11 +1,12 @@
 //! A leader's part: copies ranges of its logs into packs. It keeps no state between requests.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
-use futures::FutureExt;
 use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_log::{LeaderEpoch, Offset};
 use ottla_wire::batch::{batches, crc32c};
@@ -16,7 +17,11 @@ use crate::error::BackupError;
 use crate::extent::{Extent, PackId, total_bytes};
 use crate::repository::Repository;
 
-const CONCURRENT_PUTS: usize = 2;
+/// A distant store is slow for each connection. Packs shrink by up to half to fit this many into the budget.
+const WANTED_PUTS: u64 = 16;
+const MAX_PUTS: u64 = 32;
+/// About so many full packs of new records are uploaded for one point.
+const TAIL_PACKS: u64 = 32;
 
 /// The logs that a broker leads.
 pub trait LeaderLogs: Sync {
@@ -100,12 +105,22 @@ pub async fn upload(
         return Err(BackupError::Refused(format!("it backs up to {own}, but the coordinator to {location}")));
     }
     limit_cleaners(logs, &tasks);
+
+    let budget = repository.store().upload_budget_bytes() as u64;
+    let target_bytes = (budget / WANTED_PUTS).clamp(pack_bytes / 2, pack_bytes).max(1);
+    let max_puts = (budget / target_bytes).clamp(1, MAX_PUTS);
+    // The limits keep a backlog from delaying the point. Whole rounds of PUTs leave no connection idle.
+    let round_bytes = target_bytes * max_puts;
+    let limit =
+        |packs: u64| pack_bytes.saturating_mul(packs).div_ceil(round_bytes).saturating_mul(round_bytes);
+
     let (buffer, puts, sizes, failure) = Default::default();
     let mut writer = PackWriter {
         repository,
         logs,
         pack: first_pack,
-        pack_bytes,
+        pack_bytes: target_bytes,
+        max_puts,
         buffer,
         puts,
         sizes,
@@ -115,13 +130,9 @@ pub async fn upload(
     };
     let (mut outcomes, mut tail_bytes) = (Vec::new(), 0);
     for task in &tasks {
-        // The limits keep a backlog from delaying the point, and let merges keep up with new records.
         let is_tail = matches!(task.work, UploadWork::Tail(_));
-        writer.limit = pack_bytes.saturating_mul(if is_tail { 32 } else { 4 }).saturating_add(if is_tail {
-            0
-        } else {
-            3 * tail_bytes
-        });
+        // Merges must keep up with new records.
+        writer.limit = if is_tail { limit(TAIL_PACKS) } else { limit(4).saturating_add(3 * tail_bytes) };
         outcomes.push(writer.run(task).await);
         if is_tail {
             tail_bytes = writer.written;
@@ -151,7 +162,8 @@ struct PackWriter<'a> {
     pack: PackId,
     pack_bytes: u64,
     buffer: Vec<u8>,
-    puts: VecDeque<BoxFuture<'static, Result<(), BackupError>>>,
+    max_puts: u64,
+    puts: FuturesUnordered<BoxFuture<'static, Result<(), BackupError>>>,
     sizes: Vec<(PackId, u64)>,
     failure: Option<BackupError>,
     written: u64,
@@ -294,20 +306,21 @@ impl PackWriter<'_> {
         if size == 0 || size.saturating_add(bytes) <= self.pack_bytes {
             return;
         }
-        self.wait_for_puts(CONCURRENT_PUTS - 1).await;
+        self.wait_for_puts(self.max_puts - 1).await;
+        self.buffer.shrink_to_fit();
         let (repository, content) = (self.repository.clone(), Bytes::from(std::mem::take(&mut self.buffer)));
         let key = repository.pack_key(self.pack);
         let put = async move { Ok(repository.store().put(&key, content).await?) };
-        self.puts.push_back(self.repository.detach(put.boxed()));
+        self.puts.push(self.repository.detach(put.boxed()));
         self.sizes.push((self.pack, size));
         self.pack.nonce = self.pack.nonce.wrapping_add(1);
     }
 
-    async fn wait_for_puts(&mut self, remaining: usize) {
-        while self.puts.len() > remaining
-            && let Some(put) = self.puts.pop_front()
+    async fn wait_for_puts(&mut self, remaining: u64) {
+        while self.puts.len() as u64 > remaining
+            && let Some(result) = self.puts.next().await
         {
-            self.failure = put.await.err().or(self.failure.take());
+            self.failure = result.err().or(self.failure.take());
         }
     }
 

@@ -47,6 +47,8 @@ pub struct RestoreConfig {
     pub allows_partial: bool,
     /// `ottla.restore.allow.outdated`.
     pub allows_outdated: bool,
+    /// `ottla.restore.allow.damaged`.
+    pub allows_damaged: bool,
 }
 
 impl BackupConfig {
@@ -72,6 +74,7 @@ impl RestoreConfig {
             hold_retention_ms: read.number("ottla.restore.hold.retention.ms"),
             allows_partial: read.flag("ottla.restore.allow.partial"),
             allows_outdated: read.flag("ottla.restore.allow.outdated"),
+            allows_damaged: read.flag("ottla.restore.allow.damaged"),
         }
     }
 }

@@ -4,6 +4,7 @@ use std::fmt::Error;
 use std::sync::Weak;
 
 use ottla_backup::BackupError;
+use ottla_backup::protocol::{ProblemKind, StatusDetails};
 use ottla_log::TimestampMs;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
@@ -20,7 +21,7 @@ impl Collector for BackupState {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let Some(service) = self.0.upgrade() else { return Ok(()) };
         let status = service.status();
-        if !service.is_enabled() && status.downloading.is_empty() {
+        if !service.is_enabled() && status.downloading.is_empty() && status.details.lost.is_empty() {
             return Ok(());
         }
         let seconds = |time: Option<TimestampMs>| time.unwrap_or_default().0.unsigned_abs() / 1000;
@@ -46,7 +47,7 @@ impl Collector for BackupState {
                 status.remaining_bytes,
             ),
         ];
-        for (name, help, value) in gauges {
+        for (name, help, value) in gauges.into_iter().chain(health_gauges(&status.details)) {
             ConstGauge::new(value).encode(encoder.encode_descriptor(
                 name,
                 help,
@@ -56,4 +57,55 @@ impl Collector for BackupState {
         }
         Ok(())
     }
+}
+
+/// The name, the help text and the value of each gauge.
+fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64); 8] {
+    let has = |kind: ProblemKind| u64::from(details.problems.contains_key(&kind));
+    [
+        (
+            "ottla_backup_newest_point_age_seconds",
+            "Time without a new complete restore point, by the monotonic clock; 0 except on the coordinator",
+            details.point_age_ms / 1000,
+        ),
+        (
+            "ottla_backup_no_complete_point",
+            "1 if the backup coordinator knows no complete restore point",
+            has(ProblemKind::NoCompletePoint),
+        ),
+        (
+            "ottla_backup_packs_missing",
+            "1 until the records of missing packs are uploaded again",
+            has(ProblemKind::MissingPacks),
+        ),
+        (
+            "ottla_backup_clock_wrong",
+            "1 if the brokers' clocks differ by over a minute, or the newest restore point is in the future",
+            has(ProblemKind::WrongClock),
+        ),
+        (
+            "ottla_backup_collection_failing",
+            "1 if expired objects cannot be deleted from the backup",
+            has(ProblemKind::CollectionFailing),
+        ),
+        (
+            "ottla_backup_memory_low",
+            "1 if the backup's index is about to outgrow a broker's memory",
+            has(ProblemKind::LowMemory),
+        ),
+        (
+            "ottla_backup_index_bytes",
+            "Estimated memory of the backup's index; 0 except on the backup coordinator",
+            details.index_bytes,
+        ),
+        (
+            "ottla_backup_lost_offsets",
+            "Offsets that restores from a damaged backup have left out of this cluster's topics",
+            details
+                .lost
+                .iter()
+                .map(|it| it.offsets.end.0.abs_diff(it.offsets.start.0))
+                .fold(0, u64::saturating_add),
+        ),
+    ]
 }

@@ -8,13 +8,15 @@ use bytes::Bytes;
 use ottla_log::TimestampMs;
 use ottla_wire::batch::crc32c;
 
-use super::environment::BackupCluster;
-use crate::catalog::{Catalog, PointId};
+use super::environment::{BackupCluster, BackupSettings};
+use crate::catalog::{Catalog, Point, PointId};
 use crate::codec::encode;
 use crate::error::BackupError;
+use crate::listing::ANY_TIME;
 use crate::protocol::MetadataChange;
 use crate::repository::Repository;
 use crate::state::{self, CLUSTER, PlanId, StateEntry, WRITER};
+use crate::timeline::{StepKind, TimeStep, longest_pause_ms};
 
 const NONCE_MS: u64 = 60_000;
 
@@ -22,8 +24,14 @@ pub(super) struct Chain {
     /// Includes the unpublished point.
     pub(super) catalog: Catalog,
     pub(super) unpublished: Option<Bytes>,
-    /// The catalogs in the store, oldest first.
-    pub(super) catalogs: Vec<PointId>,
+    pub(super) oldest_catalog: Option<PointId>,
+    pub(super) last_catalog: Option<PointId>,
+    /// The last catalog that started a garbage collection.
+    pub(super) maintained: Option<PointId>,
+    /// Oldest first.
+    pub(super) jumps: Vec<TimeStep>,
+    /// They are written after their point, because another coordinator's point could win.
+    unrecorded: Vec<(StepKind, TimeStep)>,
     /// With the time at which it was committed.
     nonce: Option<(u64, TimestampMs)>,
     /// The store has changed, so the chain must be loaded again.
@@ -31,9 +39,56 @@ pub(super) struct Chain {
 }
 
 impl Chain {
-    pub(super) async fn load(repository: &Repository) -> Result<Self, BackupError> {
-        let (catalogs, catalog) = (repository.catalogs().await?, repository.newest().await?);
-        Ok(Self { catalog, unpublished: None, catalogs, nonce: None, is_outdated: false })
+    pub(super) async fn load(
+        repository: &Repository,
+        settings: &BackupSettings,
+    ) -> Result<Self, BackupError> {
+        let last_catalog = repository.last_catalog(0..u64::MAX, ANY_TIME).await?;
+        let mut chain = Self {
+            catalog: repository.newest().await?,
+            unpublished: None,
+            oldest_catalog: repository.oldest_catalog().await?,
+            last_catalog,
+            maintained: last_catalog,
+            jumps: repository.steps(StepKind::Jump).await?,
+            unrecorded: Vec::new(),
+            nonce: None,
+            is_outdated: false,
+        };
+
+        // The last coordinator may have stopped between a point and the record of its jump.
+        let to = chain.catalog.id();
+        if to.sequence > 1
+            && chain.jumps.last().is_none_or(|it| it.to < to)
+            && let Some(from) = repository.time_of(to.sequence - 1).await?
+        {
+            chain.note_jump(TimeStep { from, to }, settings);
+        }
+        Ok(chain)
+    }
+
+    /// Makes a point the unpublished one, and returns its size. The catalog has its partitions' changes.
+    pub(super) fn append(&mut self, point: &Point, settings: &BackupSettings) -> u64 {
+        let to = point.header.id;
+        if to.sequence > 1 {
+            self.note_jump(TimeStep { from: self.catalog.id().time, to }, settings);
+        }
+        if let Some(gap) = self.catalog.last_complete.map(|it| TimeStep { from: it.time, to })
+            && point.header.problem.is_none()
+            && gap.duration_ms() > longest_pause_ms(settings.interval_ms)
+        {
+            self.unrecorded.push((StepKind::Gap, gap));
+        }
+
+        self.catalog.finish(point);
+        self.unpublished.insert(encode(point)).len() as u64
+    }
+
+    fn note_jump(&mut self, step: TimeStep, settings: &BackupSettings) {
+        if step.is_jump(settings.interval_ms, settings.retention_ms) {
+            self.jumps.push(step);
+            self.unrecorded.push((StepKind::Jump, step));
+        }
     }
 
     /// The nonce for the next point.
@@ -77,29 +132,40 @@ impl Chain {
 
     /// A conditional write alone would miss a later point that has expired, and an emptied bucket.
     async fn check_unchanged(&mut self, repository: &Repository, head: u64) -> Result<(), BackupError> {
-        let catalogs = repository.catalogs().await?;
-        if catalogs.last() < self.catalogs.last() || catalogs.last().is_some_and(|it| it.sequence > head) {
+        let known = self.last_catalog.unwrap_or_default().sequence;
+        let last = repository.last_catalog(known..u64::MAX, ANY_TIME).await?;
+        if last < self.last_catalog || last.is_some_and(|it| it.sequence > head) {
             return Err(self.outdated());
         }
-        self.catalogs = catalogs;
+
+        self.oldest_catalog = repository.oldest_catalog().await?;
+        self.last_catalog = last;
+        self.jumps.retain(|it| Some(it.to) > self.oldest_catalog);
         Ok(())
     }
 
     /// Writes the unpublished point, if there is one. After a failure it must be tried again.
     pub(super) async fn publish(&mut self, repository: &Repository) -> Result<(), BackupError> {
-        let Some(point) = self.unpublished.clone() else { return Ok(()) };
-        if !repository.create(&repository.point_key(self.catalog.id().sequence), point).await? {
+        if let Some(point) = self.unpublished.clone()
+            && !repository.create(&repository.point_key(self.catalog.id().sequence), point).await?
+        {
             return Err(self.outdated());
         }
         self.unpublished = None;
+
+        while let Some((kind, step)) = self.unrecorded.last().copied() {
+            repository.record_step(kind, step).await?;
+            self.unrecorded.pop();
+        }
         Ok(())
     }
 
     pub(super) async fn write_catalog(&mut self, repository: &Repository) -> Result<(), BackupError> {
         let id = self.catalog.id();
         self.check_unchanged(repository, id.sequence).await?;
-        repository.store().put(&repository.catalog_key(id), encode(&self.catalog)).await?;
-        self.catalogs.push(id);
+        repository.write(&repository.catalog_key(id), encode(&self.catalog)).await?;
+        self.oldest_catalog.get_or_insert(id);
+        self.last_catalog = Some(id);
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use std::fmt::Display;
 use ottla_common::fault_injection::{Invariant, is_enforced};
 
 use super::environment::{BackupCluster, BackupSettings, call_each};
-use super::planning::{PendingBase, common_extents, has_outgrown, next_rewrite, range_after};
+use super::planning::{PendingBase, common_extents, has_outgrown, next_rewrites, range_after};
 use super::sampling::ClusterSample;
 use crate::catalog::{Catalog, PartitionChange, PartitionKey, Point};
 use crate::error::BackupError;
@@ -27,6 +27,7 @@ pub(super) struct PointDraft<'a> {
     pub(super) catalog: &'a mut Catalog,
     pub(super) bases: &'a mut BTreeMap<PartitionKey, PendingBase>,
     pub(super) wasteful: &'a BTreeSet<PackId>,
+    pub(super) missing: &'a BTreeSet<PackId>,
     pub(super) point: Point,
     /// Whether another point right away would get further.
     pub(super) has_backlog: bool,
@@ -164,11 +165,10 @@ impl PointDraft<'_> {
         if (end < sample.end || sample.compacted_bytes.is_some()) && base.is_none_or(|it| it.end <= end) {
             work.push(UploadWork::Tail(range_after(&stored.extents, stored.start, sample.end)));
         }
-        work.extend(match base {
-            Some(base) => Some(base.next_work(stored.start)),
-            None => next_rewrite(&stored.extents, self.wasteful, self.settings)
-                .map(|it| UploadWork::Rewrite(it.to_vec())),
-        });
+        match base {
+            Some(base) => work.push(base.next_work(stored.start)),
+            None => work.extend(next_rewrites(&stored.extents, self.missing, self.wasteful, self.settings)),
+        }
         work
     }
 

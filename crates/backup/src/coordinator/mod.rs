@@ -4,6 +4,7 @@ mod chain;
 mod draft;
 mod environment;
 mod planning;
+pub(crate) mod probes;
 mod sampling;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,16 +15,21 @@ use self::chain::Chain;
 use self::draft::PointDraft;
 pub use self::environment::{BackupCluster, BackupFuture, BackupSettings, call_each, for_all};
 use self::planning::{PendingBase, wasteful_packs};
+use self::probes::BrokerProbes;
+use crate::audit::{Audit, AuditReport};
 use crate::catalog::{PartitionKey, Point, PointHeader, PointId};
-use crate::codec::encode;
 use crate::error::BackupError;
 use crate::extent::PackId;
-use crate::garbage::Collection;
+use crate::garbage::{Collection, CollectionScope};
 use crate::metadata::record_changes;
+use crate::protocol::{ProbeRequest, ProblemKind};
 use crate::repository::Repository;
+use crate::timeline::{next_time, retention_start};
 
 /// The most points between two catalogs: one hour at the default interval.
 const POINTS_PER_CATALOG: u64 = 720;
+/// The audit lists one page for each such period of the interval.
+const AUDIT_PAGE_MS: i64 = 5000;
 
 /// Takes the points of one cluster.
 pub struct BackupCoordinator {
@@ -33,6 +39,15 @@ pub struct BackupCoordinator {
     bases: BTreeMap<PartitionKey, PendingBase>,
     wasteful: BTreeSet<PackId>,
     window: Option<(TimestampMs, TimestampMs)>,
+    probes: BrokerProbes,
+    index_bytes: u64,
+    /// The last pack that the audit has checked.
+    audited: PackId,
+    /// Packs that the newest point needs and the store has lost.
+    missing: BTreeSet<PackId>,
+    /// The store has lost a point since the last catalog.
+    lacks_point: bool,
+    has_collected: bool,
 }
 
 /// A published point.
@@ -57,12 +72,61 @@ impl BackupCoordinator {
             bases: BTreeMap::new(),
             wasteful: BTreeSet::new(),
             window: None,
+            probes: BrokerProbes::default(),
+            index_bytes: 0,
+            audited: PackId::default(),
+            missing: BTreeSet::new(),
+            lacks_point: false,
+            has_collected: false,
         }
     }
 
     /// The times of the oldest and the newest complete point, once they are known.
     pub fn window(&self) -> Option<(TimestampMs, TimestampMs)> {
         self.window
+    }
+
+    /// About how much memory the newest point's catalog takes.
+    pub fn index_bytes(&self) -> u64 {
+        self.index_bytes
+    }
+
+    /// What is wrong with the backup, apart from the last attempt to take a point.
+    pub fn problems(&self) -> BTreeMap<ProblemKind, String> {
+        let missing = self.missing.first().map(|first| {
+            format!(
+                "{} is missing (missing packs: {}), so the brokers upload its records again: check what \
+                 deletes objects from the store",
+                self.repository.pack_key(*first),
+                self.missing.len()
+            )
+        });
+        let problems = [
+            (ProblemKind::MissingPacks, missing),
+            (ProblemKind::WrongClock, self.probes.clock_problem()),
+            (ProblemKind::LowMemory, self.probes.memory_problem(self.index_bytes)),
+        ];
+        problems.into_iter().filter_map(|(kind, message)| Some((kind, message?))).collect()
+    }
+
+    /// The next step of the search for missing objects. Its report goes to [`Self::repair`].
+    pub fn next_audit(&self) -> Option<Audit> {
+        let chain = self.chain.as_ref().filter(|it| it.unpublished.is_none() && !it.is_outdated)?;
+        let pages = usize::try_from(self.settings.interval_ms / AUDIT_PAGE_MS).unwrap_or(0).max(1);
+        Some(Audit::new(
+            self.repository.clone(),
+            &chain.catalog,
+            chain.last_catalog?.sequence,
+            self.audited,
+            pages,
+        ))
+    }
+
+    /// Has the next points replace what an audit has found missing.
+    pub fn repair(&mut self, report: AuditReport) {
+        self.audited = report.cursor.unwrap_or_default();
+        self.lacks_point |= report.lacks_point;
+        self.missing.extend(report.missing_packs);
     }
 
     /// Takes and publishes the next point. It may be cancelled.
@@ -75,12 +139,12 @@ impl BackupCoordinator {
             None => {
                 // Another coordinator may have deleted their packs.
                 self.bases.clear();
-                Chain::load(&self.repository).await?
+                Chain::load(&self.repository, &self.settings).await?
             }
         };
         let taken = self.extend(&mut chain, cluster).await;
         if chain.unpublished.is_none() && !chain.is_outdated {
-            let oldest = chain.catalog.first_complete.max(chain.catalogs.first().copied());
+            let oldest = chain.catalog.first_complete.max(chain.oldest_catalog);
             self.window =
                 oldest.zip(chain.catalog.last_complete).map(|(first, last)| (first.time, last.time));
         }
@@ -93,18 +157,38 @@ impl BackupCoordinator {
         chain: &mut Chain,
         cluster: &dyn BackupCluster,
     ) -> Result<PointTaken, BackupError> {
-        let Self { repository, settings, bases, wasteful, .. } = self;
-        chain.publish(repository).await?;
+        chain.publish(&self.repository).await?;
         // The window starts at the first catalog.
-        if chain.catalogs.is_empty() && chain.catalog.id().sequence > 0 {
-            chain.write_catalog(repository).await?;
+        if chain.last_catalog.is_none() && chain.catalog.id().sequence > 0 {
+            chain.write_catalog(&self.repository).await?;
         }
-        let writer = chain.claim(cluster, repository).await?;
-        let (sample, previous) = (&sampling::sample(cluster, settings).await?, chain.catalog.id());
-        let id = PointId {
-            sequence: previous.sequence + 1,
-            time: cluster.now().max(TimestampMs(previous.time.0 + 1)),
-        };
+
+        let (point, has_backlog) = self.build_point(chain, cluster).await?;
+        let point_bytes = chain.append(&point, &self.settings);
+        chain.publish(&self.repository).await?;
+
+        self.index_bytes = chain.catalog.index_bytes();
+        if !self.missing.is_empty() {
+            self.missing = chain.catalog.packs().filter(|it| self.missing.contains(it)).collect();
+        }
+
+        let collection = self.maintain(chain, point_bytes).await?;
+        Ok(PointTaken { id: point.header.id, problem: point.header.problem, has_backlog, collection })
+    }
+
+    /// Samples the cluster and has its records uploaded. Also returns whether a backlog is left.
+    async fn build_point(
+        &mut self,
+        chain: &mut Chain,
+        cluster: &dyn BackupCluster,
+    ) -> Result<(Point, bool), BackupError> {
+        let writer = chain.claim(cluster, &self.repository).await?;
+        let sample = &sampling::sample(cluster, &self.settings).await?;
+        let now = self.read_clocks(cluster, &sample.brokers).await;
+
+        let Self { repository, settings, bases, wasteful, missing, .. } = self;
+        let previous = chain.catalog.id();
+        let id = PointId { sequence: previous.sequence + 1, time: next_time(previous.time, now) };
         let header = PointHeader {
             id,
             writer,
@@ -112,10 +196,11 @@ impl BackupCoordinator {
             problem: sample.problem.clone(),
             committing: sample.committing.clone(),
             next_producer_id: sample.image.producer_ids.next,
-            oldest: chain.catalogs.first().map_or(0, |it| it.sequence),
+            oldest: chain.oldest_catalog.map_or(0, |it| it.sequence),
         };
         let (mut point, catalog) = (Point { header, ..Point::default() }, &mut chain.catalog);
         record_changes(&mut point, catalog, &sample.image, &settings.topics(&sample.image))?;
+
         let mut draft = PointDraft {
             cluster,
             repository,
@@ -124,36 +209,65 @@ impl BackupCoordinator {
             catalog,
             bases,
             wasteful,
+            missing,
             point,
             has_backlog: false,
         };
         draft.build().await.inspect_err(|_| chain.is_outdated = true)?;
-        let PointDraft { point, has_backlog, .. } = draft;
-        chain.catalog.finish(&point);
-        chain.unpublished = Some(encode(&point));
-        chain.publish(repository).await?;
-        let collection = self.write_catalog_if_due(chain).await?;
-        Ok(PointTaken { id, problem: point.header.problem, has_backlog, collection })
+        Ok((draft.point, draft.has_backlog))
     }
 
-    async fn write_catalog_if_due(&mut self, chain: &mut Chain) -> Result<Option<Collection>, BackupError> {
-        let (id, last, retention_ms) =
-            (chain.catalog.id(), chain.catalogs.last().copied(), self.settings.retention_ms);
-        let is_recent = |it: PointId| {
-            id.sequence < it.sequence + POINTS_PER_CATALOG && id.time.0 - it.time.0 < retention_ms / 4
-        };
-        if last.is_some_and(is_recent) {
-            return Ok(None);
+    async fn read_clocks(&mut self, cluster: &dyn BackupCluster, brokers: &[i32]) -> TimestampMs {
+        let own = cluster.now();
+        let results = call_each(cluster, for_all(brokers, &ProbeRequest)).await;
+        self.probes = BrokerProbes(results.into_iter().filter_map(|(id, it)| Some((id, it.ok()?))).collect());
+        self.probes.agreed_time(own)
+    }
+
+    /// Writes a catalog and returns a collection, each if it is due.
+    async fn maintain(
+        &mut self,
+        chain: &mut Chain,
+        point_bytes: u64,
+    ) -> Result<Option<Collection>, BackupError> {
+        let id = chain.catalog.id();
+        let is_due = chain.maintained.is_none_or(|it| {
+            id.sequence >= it.sequence + POINTS_PER_CATALOG
+                || id.time.0.abs_diff(it.time.0) >= self.settings.retention_ms.unsigned_abs() / 4
+        });
+        // With many active partitions, the points would soon take longer to load than the catalog.
+        let replay_bytes =
+            id.sequence.saturating_sub(chain.last_catalog.unwrap_or(id).sequence) * point_bytes;
+        if is_due || self.lacks_point || replay_bytes > self.index_bytes.max(self.settings.pack_bytes) {
+            chain.write_catalog(&self.repository).await?;
+            self.lacks_point = false;
         }
-        chain.write_catalog(&self.repository).await?;
-        self.wasteful = wasteful_packs(&chain.catalog, last.unwrap_or_default().sequence);
-        let unpublished = self.bases.values().filter_map(|it| it.extents.first()).map(|it| it.pack.sequence);
+
+        if is_due {
+            let previous = chain.maintained.replace(id).unwrap_or_default();
+            self.wasteful = wasteful_packs(&chain.catalog, previous.sequence);
+        }
+
+        // A new coordinator continues an unfinished collection, and finds out at once if deletes fail.
+        let is_first = !std::mem::replace(&mut self.has_collected, true);
+        Ok((is_due || is_first).then(|| self.collection(chain)))
+    }
+
+    fn collection(&self, chain: &Chain) -> Collection {
+        let newest = chain.catalog.id();
+        let mut keep_from =
+            retention_start(newest, &chain.jumps, self.settings.interval_ms, self.settings.retention_ms);
         // The newest complete point never expires.
-        let complete = chain.catalog.last_complete.unwrap_or(id).time;
-        Ok(Some(Collection {
-            repository: self.repository.clone(),
-            keep_from: complete.min(TimestampMs(id.time.0.saturating_sub(retention_ms))),
+        let complete = chain.catalog.last_complete.unwrap_or(newest);
+        keep_from.sequences.end = keep_from.sequences.end.min(complete.sequence + 1);
+
+        let unpublished = self.bases.values().filter_map(|it| it.extents.first()).map(|it| it.pack.sequence);
+        let scope = CollectionScope {
+            keep_from,
             unpublished_from: unpublished.min().unwrap_or(u64::MAX),
-        }))
+            newest: newest.sequence,
+            late_packs: chain.catalog.late_packs.clone(),
+        };
+        Collection::new(self.repository.clone(), scope)
     }
 }

@@ -11,6 +11,9 @@ use crate::extent::{Extent, PackId, total_bytes};
 use crate::protocol::{EpochHistory, PartitionSample};
 use crate::upload::{LogRange, UploadWork};
 
+/// The most extents of one partition that are uploaded again for one point.
+const REPAIRS_PER_POINT: usize = 32;
+
 /// A new copy of a log. It replaces the old extents as a whole, because a compacted part could lack the
 /// tombstone or the marker for an older record. Only a point that is sampled after the copy may use it,
 /// because the cleaner removes records on the strength of later ones.
@@ -74,8 +77,23 @@ pub(super) fn has_outgrown(
     sample.compacted_bytes.is_some_and(|local| total_bytes(&stored.extents) > limit(local))
 }
 
+/// Repairs come before merges. If the log no longer has an extent's bytes, its failure starts a new base.
+pub(super) fn next_rewrites(
+    extents: &[Extent],
+    missing: &BTreeSet<PackId>,
+    wasteful: &BTreeSet<PackId>,
+    settings: &BackupSettings,
+) -> Vec<UploadWork> {
+    let lost = extents.iter().filter(|it| it.bytes > 0 && missing.contains(&it.pack));
+    let mut runs: Vec<_> = lost.take(REPAIRS_PER_POINT).map(std::slice::from_ref).collect();
+    if runs.is_empty() {
+        runs.extend(next_rewrite(extents, wasteful, settings));
+    }
+    runs.into_iter().map(|it| UploadWork::Rewrite(it.to_vec())).collect()
+}
+
 /// The first run of small extents to merge, or the first extent in a pack that is mostly unused.
-pub(super) fn next_rewrite<'a>(
+fn next_rewrite<'a>(
     extents: &'a [Extent],
     wasteful: &BTreeSet<PackId>,
     settings: &BackupSettings,

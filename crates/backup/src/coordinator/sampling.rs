@@ -30,6 +30,8 @@ pub(super) struct ClusterSample {
     pub(super) partitions: BTreeMap<PartitionKey, (i32, PartitionSample)>,
     pub(super) committing: BTreeSet<(PartitionKey, i64)>,
     pub(super) problem: Option<String>,
+    /// The brokers that answered in every round.
+    pub(super) brokers: Vec<i32>,
 }
 
 pub(super) async fn sample(
@@ -71,7 +73,13 @@ async fn attempt(
     });
 
     let (partitions, committing, problem) = Default::default();
-    let mut sample = ClusterSample { image: cluster.fresh_image().await?, partitions, committing, problem };
+    let mut sample = ClusterSample {
+        image: cluster.fresh_image().await?,
+        partitions,
+        committing,
+        problem,
+        brokers: rounds.brokers,
+    };
     sample.accept_partitions(settings, &ends, &rounds.failures);
     sample.accept_coordinators(&held);
     Ok(sample)

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
-use futures::future::{BoxFuture, join_all};
+use futures::future::{BoxFuture, join_all, ready};
 use futures::{FutureExt, StreamExt, stream};
 use ottla_log::Offset;
 
@@ -27,6 +27,17 @@ pub trait DownloadTarget: Send {
     /// They cannot be stored. The partition then gets no more.
     fn append(&mut self, index: usize, batches: Bytes) -> Result<(), BackupError>;
 
+    /// The records at these offsets are missing or corrupt. If this succeeds, the partition goes on without
+    /// them. Otherwise it gets no more batches.
+    fn accept_loss(
+        &mut self,
+        _index: usize,
+        _offsets: Range<Offset>,
+        damage: BackupError,
+    ) -> BoxFuture<'_, Result<(), BackupError>> {
+        ready(Err(damage)).boxed()
+    }
+
     /// The partition has all its batches.
     ///
     /// # Errors
@@ -44,7 +55,8 @@ struct PackRead {
     extents: Vec<(usize, Extent)>,
 }
 
-type Downloaded = Vec<(usize, Result<Bytes, BackupError>)>;
+/// The index of each extent's partition, its first offset, and its content.
+type Downloaded = Vec<(usize, Offset, Result<Bytes, BackupError>)>;
 
 /// Downloads a range of each partition, and returns the result of each. Damage fails only its own partition.
 ///
@@ -67,9 +79,16 @@ pub async fn download(
     let start = |window| repository.detach(read_window(repository.clone(), window));
     let mut windows = stream::iter(windows(requests(wanted))).map(start).buffered(CONCURRENT_WINDOWS).boxed();
     while let Some(window) = windows.next().await {
-        for (index, content) in window? {
+        for (index, offset, content) in window? {
             let Some(state) = remaining.get_mut(index) else { continue };
             let Ok(count) = *state else { continue };
+            let content = match (content, wanted.get(index)) {
+                (Err(damage), Some((plan, _))) => {
+                    let accepted = target.accept_loss(index, plan.lost_with(offset), damage).await;
+                    accepted.and_then(|()| plan.replacement(offset))
+                }
+                (content, _) => content,
+            };
             let appended = content.and_then(|it| target.append(index, it));
             *state = appended
                 .and_then(|()| if count == 1 { finish(target, index) } else { Ok(()) })
@@ -149,7 +168,8 @@ fn read_window(
                     };
                     repository.checked(extent, all.slice(at(extent.position)..at(extent.range().end)))
                 });
-                downloaded.push((*index, own));
+                let own = if extent.bytes == 0 { Ok(Bytes::new()) } else { own };
+                downloaded.push((*index, extent.offsets.start, own));
             }
         }
         Ok(downloaded)

@@ -2,10 +2,12 @@
 //! each share group has state for. Members are left out, so that running consumers join again and rewind.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use bytes::Bytes;
-use ottla_log::TimestampMs;
+use futures::future::{BoxFuture, ready};
 use ottla_log::compression::decompress_bounded;
+use ottla_log::{Offset, TimestampMs};
 use ottla_wire::batch::{Batch, BatchBuilder, Record, RecordIter, batches};
 use ottla_wire::records::group::{
     LegacyOffsetCommitKey, OffsetCommitKey, OffsetCommitValue, ShareGroupMetadataKey,
@@ -15,6 +17,7 @@ use ottla_wire::records::{decode_value, encode_key, encode_value, split_prefix};
 use ottla_wire::{Record as _, Uuid, decode_exact};
 use serde::{Deserialize, Serialize};
 
+use super::damage::without_consent;
 use super::download::{DownloadTarget, download};
 use super::partition::PartitionPlan;
 use super::read::MAX_DECOMPRESSED_BYTES;
@@ -23,6 +26,7 @@ use crate::error::BackupError;
 use crate::extent::marker_commits;
 use crate::metadata::OFFSETS_TOPIC;
 use crate::repository::Repository;
+use crate::state::LostRange;
 
 /// The version of an offset's value that has a topic ID.
 const OFFSET_VERSION: i16 = 4;
@@ -48,6 +52,8 @@ pub(super) struct GroupState {
     /// With their topic's name.
     pub(super) offsets: Vec<(String, GroupOffset)>,
     share_records: Vec<(Bytes, Bytes)>,
+    /// Groups whose last commit is among these records get an earlier one, or none.
+    pub(super) lost: Vec<LostRange>,
 }
 
 /// The offset and the value of each key's newest record.
@@ -58,15 +64,22 @@ struct GroupReplay {
     committed: Values,
     /// By producer ID.
     pending: BTreeMap<i64, Values>,
+    allows_damaged: bool,
+    lost: Vec<LostRange>,
 }
 
 /// Replays each partition of `__consumer_offsets` as of the catalog's point.
-pub(super) async fn load(repository: &Repository, catalog: &Catalog) -> Result<Vec<GroupState>, BackupError> {
+pub(super) async fn load(
+    repository: &Repository,
+    catalog: &Catalog,
+    allows_damaged: bool,
+) -> Result<Vec<GroupState>, BackupError> {
     let Some(topic) = catalog.topics.get(OFFSETS_TOPIC) else { return Ok(Vec::new()) };
     let plans = (0..topic.partitions).map(|index| PartitionPlan::of(catalog, topic.key(index)));
     let plans: Vec<_> = plans.collect::<Result<_, _>>()?;
     let wanted: Vec<_> = plans.iter().map(|it| (it, it.offsets.clone())).collect();
-    let mut replays: Vec<_> = plans.iter().map(|_| GroupReplay::default()).collect();
+    let mut replays: Vec<_> =
+        plans.iter().map(|_| GroupReplay { allows_damaged, ..GroupReplay::default() }).collect();
     let results = download(repository, &wanted, &mut replays).await?;
     replays.into_iter().zip(results).map(|(it, result)| result.and_then(|()| it.finish(catalog))).collect()
 }
@@ -75,6 +88,21 @@ impl DownloadTarget for Vec<GroupReplay> {
     fn append(&mut self, index: usize, content: Bytes) -> Result<(), BackupError> {
         let Some(replay) = self.get_mut(index) else { return Ok(()) };
         batches(&content).try_for_each(|batch| replay.apply(&batch.ok()?)).ok_or_else(undecodable)
+    }
+
+    fn accept_loss(
+        &mut self,
+        index: usize,
+        offsets: Range<Offset>,
+        damage: BackupError,
+    ) -> BoxFuture<'_, Result<(), BackupError>> {
+        let Some(replay) = self.get_mut(index).filter(|it| it.allows_damaged) else {
+            return Box::pin(ready(Err(without_consent(damage))));
+        };
+
+        let partition = i32::try_from(index).unwrap_or(i32::MAX);
+        replay.lost.push(LostRange { topic: OFFSETS_TOPIC.to_owned(), partition, offsets });
+        Box::pin(ready(Ok(())))
     }
 }
 
@@ -112,7 +140,8 @@ impl GroupReplay {
     }
 
     fn finish(self, catalog: &Catalog) -> Result<GroupState, BackupError> {
-        let mut state = GroupState { offsets: Vec::new(), share_records: Vec::new() };
+        let mut state =
+            GroupState { offsets: Vec::new(), share_records: Vec::new(), lost: LostRange::merged(self.lost) };
         for (key, value) in self.committed.into_iter().filter_map(|(key, (_, value))| Some((key, value?))) {
             match split_prefix(key.clone()) {
                 Ok((OffsetCommitKey::API_KEY, key)) => {

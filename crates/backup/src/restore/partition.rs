@@ -3,13 +3,13 @@
 use std::ops::Range;
 
 use ottla_common::transaction::Marker;
-use ottla_log::{AbortedTxn, Offset};
+use ottla_log::{AbortedTxn, Offset, TimestampMs};
 use ottla_wire::batch::{Batch, patch_base_offset, patch_leader_epoch};
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::{Catalog, PartitionKey};
 use crate::error::BackupError;
-use crate::extent::{Extent, total_bytes};
+use crate::extent::{Extent, OpenTransaction, total_bytes};
 
 /// The records of one restored partition. No transaction is open at its end.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,16 +30,22 @@ impl PartitionPlan {
         let mut plan =
             Self { offsets: stored.offsets(), extents: stored.extents, added, added_batches: Vec::new() };
         for open in plan.added.open.clone() {
-            let marker = Marker {
-                producer_id: open.producer_id,
-                producer_epoch: open.producer_epoch,
-                coordinator_epoch: 0,
-                commit: catalog.header.committing.contains(&(key, open.producer_id)),
-                transaction_version: 0,
-            };
-            plan.add_batch(marker.batch(catalog.id().time).into())?;
+            let commit = catalog.header.committing.contains(&(key, open.producer_id));
+            plan.add_marker(open, commit, catalog.id().time)?;
         }
         Ok(plan)
+    }
+
+    pub(super) fn add_marker(
+        &mut self,
+        open: OpenTransaction,
+        commit: bool,
+        time: TimestampMs,
+    ) -> Result<(), BackupError> {
+        let OpenTransaction { producer_id, producer_epoch, .. } = open;
+        let marker =
+            Marker { producer_id, producer_epoch, coordinator_epoch: 0, commit, transaction_version: 0 };
+        self.add_batch(marker.batch(time).into())
     }
 
     pub(super) fn add_batch(&mut self, mut batch: Vec<u8>) -> Result<(), BackupError> {

@@ -14,8 +14,10 @@ use crate::catalog::{Catalog, PartitionKey, PointId, TopicEntry};
 use crate::codec::encode;
 use crate::error::BackupError;
 use crate::extent::PackId;
+use crate::history::ChosenPoint;
 use crate::metadata::{OFFSETS_TOPIC, SHARE_STATE_TOPIC};
 use crate::repository::Repository;
+use crate::state::LostRange;
 use crate::time;
 
 /// 2026-01-01 in Unix seconds. Leader epochs after a restore count the seconds since then.
@@ -42,6 +44,20 @@ pub struct RestorePlan {
     pub first_producer_id: i64,
     /// Of a cluster: access that was revoked after the point.
     pub revoked: BTreeSet<String>,
+    /// The damage that the planning has found and accepted. It is not stored.
+    #[serde(skip)]
+    pub lost: Vec<LostRange>,
+}
+
+/// The restore of one topic.
+#[derive(Debug)]
+pub struct TopicPlan {
+    /// The topic and its records.
+    pub plan: RestorePlan,
+    /// The offsets that groups had for it, if they were asked for.
+    pub offsets: Vec<GroupOffset>,
+    /// How the point falls short of what was asked for.
+    pub warnings: Vec<String>,
 }
 
 /// A topic to create.
@@ -70,6 +86,8 @@ pub struct RestoreTerms {
     pub now: TimestampMs,
     /// How long no record is deleted for its age.
     pub hold_ms: i64,
+    /// Whether the records of missing or corrupt packs may be left out.
+    pub allows_damaged: bool,
 }
 
 impl RestorePlan {
@@ -143,13 +161,15 @@ impl Repository {
         for (name, entry) in &catalog.topics {
             let partitions = match name.as_str() {
                 OFFSETS_TOPIC => {
-                    groups::load(self, catalog).await?.into_iter().map(|it| it.into_log(terms.now)).collect()
+                    let groups = groups::load(self, catalog, terms.allows_damaged).await?;
+                    plan.lost.extend(groups.iter().flat_map(|it| &it.lost).cloned());
+                    groups.into_iter().map(|it| it.into_log(terms.now)).collect()
                 }
                 _ => partitions_of(catalog, entry),
             };
             plan.add_topic(name, entry, partitions?, terms);
         }
-        self.check_packs(&plan).await?;
+        self.spot_check(&mut plan, terms.allows_damaged).await?;
         Ok(plan)
     }
 
@@ -162,15 +182,10 @@ impl Repository {
         request: &TopicRestore,
         id: Uuid,
         terms: RestoreTerms,
-    ) -> Result<(RestorePlan, Vec<GroupOffset>), BackupError> {
-        let (name, mut choice) = (&request.topic, request.point);
-        if choice.time.is_none() {
-            let newest = self.newest().await?;
-            let deleted =
-                newest.deleted.iter().rfind(|it| it.name == *name && !newest.topics.contains_key(name));
-            choice.time = deleted.map(|it| it.last_point.time);
-        }
-        let catalog = self.choose(choice).await?;
+    ) -> Result<TopicPlan, BackupError> {
+        let name = &request.topic;
+        let ChosenPoint { catalog, warnings } =
+            self.choose_with_topic(name, request.point, terms.now).await?;
         check_size(&catalog)?;
         let entry = catalog
             .topics
@@ -178,19 +193,26 @@ impl Repository {
             .filter(|_| ![OFFSETS_TOPIC, SHARE_STATE_TOPIC].contains(&name.as_str()))
             .ok_or_else(|| {
                 let time = time::format(catalog.id().time);
+                let notes: String = warnings.iter().flat_map(|it| [". Note: ", it.as_str()]).collect();
                 BackupError::Refused(format!(
-                    "the restore point of {time} has no topic {name:?}: check the name and the time"
+                    "the restore point of {time} has no topic {name:?}: check the name and the time{notes}"
                 ))
             })?;
         let mut plan = RestorePlan { point: catalog.id(), ..RestorePlan::default() };
         let renewed = TopicEntry { id: *id.as_bytes(), ..entry.clone() };
         plan.add_topic(&request.new_name, &renewed, partitions_of(&catalog, entry)?, terms);
-        self.check_packs(&plan).await?;
-        let mut offsets =
-            if request.group_offsets { self.group_offsets(&catalog).await? } else { Vec::new() };
+        self.spot_check(&mut plan, terms.allows_damaged).await?;
+
+        let mut offsets = Vec::<GroupOffset>::new();
+        if request.group_offsets {
+            for groups in groups::load(self, &catalog, terms.allows_damaged).await? {
+                offsets.extend(groups.offsets.into_iter().map(|(_, it)| it));
+                plan.lost.extend(groups.lost);
+            }
+        }
         offsets.retain(|it| it.partition == entry.key(it.partition.index));
         offsets.iter_mut().for_each(|it| it.partition = renewed.key(it.partition.index));
-        Ok((plan, offsets))
+        Ok(TopicPlan { plan, offsets, warnings })
     }
 
     /// The committed offsets in a point.
@@ -198,7 +220,7 @@ impl Repository {
     /// # Errors
     /// The store failed, or the groups' records are damaged.
     pub async fn group_offsets(&self, catalog: &Catalog) -> Result<Vec<GroupOffset>, BackupError> {
-        Ok(groups::load(self, catalog)
+        Ok(groups::load(self, catalog, false)
             .await?
             .into_iter()
             .flat_map(|it| it.offsets)
@@ -211,8 +233,8 @@ impl Repository {
     /// # Errors
     /// The store failed, or the point has expired meanwhile.
     pub async fn store_plan(&self, nonce: u64, plan: &RestorePlan) -> Result<(), BackupError> {
-        self.store().put(&self.plan_key(nonce), encode(plan)).await?;
-        if self.catalogs().await?.first().is_some_and(|oldest| *oldest > plan.point) {
+        self.write(&self.plan_key(nonce), encode(plan)).await?;
+        if self.oldest_catalog().await?.is_some_and(|oldest| oldest > plan.point) {
             self.delete_plan(nonce).await?;
             let time = time::format(plan.point.time);
             return Err(BackupError::Refused(format!(
@@ -236,19 +258,6 @@ impl Repository {
     /// The store failed.
     pub async fn delete_plan(&self, nonce: u64) -> Result<(), BackupError> {
         Ok(self.store().delete(&[self.plan_key(nonce)]).await?)
-    }
-
-    async fn check_packs(&self, plan: &RestorePlan) -> Result<(), BackupError> {
-        let stored = self.packs().await?;
-        let Some(first) = plan.packs().difference(&stored).next().map(|it| self.pack_key(*it)) else {
-            return Ok(());
-        };
-        let lacks = |partition: &PartitionPlan| {
-            partition.extents.iter().any(|it| it.bytes > 0 && !stored.contains(&it.pack))
-        };
-        let affected =
-            plan.name_partitions(plan.partitions.iter().filter(|(_, it)| lacks(it)).map(|(key, _)| key));
-        Err(BackupError::Damaged(format!("{first} is missing. Damaged partitions: {affected}")))
     }
 }
 

@@ -63,6 +63,15 @@ impl PartitionPlan {
         Ok(self.slice(extent, 0, &repository.read_extent(extent).await?, offset))
     }
 
+    /// What a restore that allows damage serves after [`Self::read`] has found some.
+    ///
+    /// # Errors
+    /// The plan is corrupt.
+    pub fn read_replacement(&self, offset: Offset) -> Result<BackupSlice, BackupError> {
+        let next = ReadPosition { offset: self.lost_with(offset).end, position: 0 };
+        Ok(BackupSlice { batches: self.replacement(offset)?, aborted: Vec::new(), next })
+    }
+
     /// `content` starts at `position` in the extent.
     fn slice(&self, extent: &Extent, mut position: u64, content: &Bytes, offset: Offset) -> BackupSlice {
         let (mut taken, mut next) = (Vec::new(), extent.offsets.end);

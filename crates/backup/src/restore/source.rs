@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::catalog::Catalog;
 use crate::error::BackupError;
-use crate::history::PointChoice;
+use crate::history::{ChosenPoint, PointChoice};
 use crate::metadata::revoked_since;
 use crate::repository::{BackupLocation, Repository};
 
@@ -45,7 +45,7 @@ impl ClusterRestore {
         &self,
         location: &BackupLocation,
         own_id: &str,
-    ) -> Result<(Repository, Catalog), BackupError> {
+    ) -> Result<(Repository, ChosenPoint), BackupError> {
         let repository = location.find(self.source.as_deref()).await?;
         if repository.cluster_id == own_id {
             return Err(BackupError::Refused(format!(
@@ -56,8 +56,8 @@ impl ClusterRestore {
         if !self.allows_outdated {
             repository.check_no_descendant().await?;
         }
-        let catalog = repository.choose(self.point).await?;
-        Ok((repository, catalog))
+        let chosen = repository.choose(self.point).await?;
+        Ok((repository, chosen))
     }
 }
 
@@ -67,6 +67,10 @@ impl Repository {
     /// # Errors
     /// The store failed.
     pub async fn revoked_after(&self, catalog: &Catalog) -> Result<BTreeSet<String>, BackupError> {
+        if self.is_newest(catalog.id()).await? {
+            return Ok(BTreeSet::new());
+        }
+
         match self.newest().await {
             Err(BackupError::Damaged(_)) => {
                 Ok(["unknown, because later points are damaged".to_owned()].into())

@@ -25,7 +25,7 @@ pub struct VerifyOptions<'a> {
 }
 
 /// Reads the records, and checks their checksums and offsets and that every transaction ends.
-/// Returns the bytes that it has read.
+/// It also checks that the packs that it does not read exist. Returns the bytes that it has read.
 ///
 /// # Errors
 /// The store failed, or the backup is damaged.
@@ -35,6 +35,8 @@ pub async fn verify(
     options: VerifyOptions<'_>,
 ) -> Result<u64, BackupError> {
     plan.records.iter().try_for_each(|it| decode_record(it).map(drop))?;
+    repository.check_all_packs(plan).await?;
+
     let (total, mut wanted, mut scanned) = (plan.bytes().max(1), Vec::new(), Vec::new());
     for partition in plan.partitions.values() {
         let count = partition.extents.len();

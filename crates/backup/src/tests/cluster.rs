@@ -18,8 +18,8 @@ use parking_lot::Mutex;
 use crate::coordinator::{BackupCluster, BackupFuture};
 use crate::metadata::TRANSACTIONS_TOPIC;
 use crate::protocol::{
-    BackupCall as _, BackupRequest, EpochHistory, EpochsRequest, HeldCoordinator, HoldRequest,
-    MetadataChange, PartitionSample, ReleaseRequest, SampleScope,
+    BackupCall as _, BackupRequest, BrokerProbe, EpochHistory, EpochsRequest, HeldCoordinator, HoldRequest,
+    MetadataChange, PartitionSample, ProbeRequest, ReleaseRequest, SampleScope,
 };
 use crate::upload::{LeaderLogs, UploadRequest, upload};
 use crate::{PartitionKey, Repository};
@@ -40,6 +40,7 @@ pub struct ClusterState {
     /// The producers whose transaction in `t-0` the coordinator has committed.
     pub committing: Vec<i64>,
     pub hook: Option<Hook>,
+    pub memory_bytes: Option<u64>,
     logs: BTreeMap<i32, FakeLog>,
     nonces: u64,
 }
@@ -161,6 +162,9 @@ impl ClusterState {
             BackupRequest::Epochs(EpochsRequest(wanted)) => {
                 let histories = wanted.iter().map(|(key, _)| Some(self.logs[&key.index].epochs.clone()));
                 EpochsRequest::respond(&Ok(histories.collect::<Vec<_>>()))
+            }
+            BackupRequest::Probe(_) => {
+                ProbeRequest::respond(&Ok(BrokerProbe { now: self.now, memory_bytes: self.memory_bytes }))
             }
             other => panic!("unexpected request: {other:?}"),
         }

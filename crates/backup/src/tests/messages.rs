@@ -9,7 +9,7 @@ use super::*;
 use crate::extent::{AbortedRange, OpenTransaction};
 use crate::protocol::*;
 use crate::restore::{GroupOffset, RestoredTopic};
-use crate::state::{PlanId, StateEntry};
+use crate::state::{LostRange, PlanId, StateEntry};
 use crate::upload::{LogRange, TaskOutcome, UploadRequest, UploadTask, UploadWork};
 use crate::{Extent, PackId};
 
@@ -163,12 +163,14 @@ fn the_restore_messages_keep_their_bytes() {
         point: PointChoice { time: Some(TimestampMs(3)), allows_partial: false },
         group_offsets: true,
     };
+    assert_request(DamagedTopicRestore(request.clone()), "0c 01 01 61 01 74 01 62 01 06 00 01");
     assert_request(request, "08 01 01 61 01 74 01 62 01 06 00 01");
     let restored = TopicRestored {
         point: TimestampMs(1),
         bytes: 3,
         hold_until: TimestampMs(4),
         groups: vec![("g".into(), true)],
+        details: RestoreDetails::default(),
     };
     assert_response::<TopicRestore>(Ok(restored), "00 02 03 08 01 01 67 01");
 }
@@ -185,6 +187,7 @@ fn the_status_keeps_its_bytes() {
         downloading: vec!["t".into()],
         remaining_bytes: 9,
         download_problem: Some(BackupError::Damaged("c".into())),
+        details: StatusDetails::default(),
     };
 
     assert_request(StatusRequest, "09");
@@ -192,4 +195,35 @@ fn the_status_keeps_its_bytes() {
         Ok(status),
         "00 01 01 02 01 04 01 03 01 61 01 06 01 01 62 01 01 74 09 01 02 01 63",
     );
+}
+
+#[test]
+fn probes_and_points_on_demand_keep_their_bytes() {
+    assert_request(ProbeRequest, "0a");
+    assert_response::<ProbeRequest>(
+        Ok(BrokerProbe { now: TimestampMs(1), memory_bytes: Some(3) }),
+        "00 02 01 03",
+    );
+    assert_request(PointRequest, "0b");
+    assert_response::<PointRequest>(Ok(TimestampMs(1)), "00 02");
+}
+
+#[test]
+fn details_travel_in_a_field_of_their_own() {
+    use ProblemKind::{CollectionFailing, LowMemory, MissingPacks, NoCompletePoint, StalePoint, WrongClock};
+
+    let lost = vec![LostRange { topic: "t".into(), partition: 1, offsets: Offset(2)..Offset(3) }];
+    let restored = RestoreDetails { warnings: vec!["a".into()], lost: lost.clone() };
+    assert_eq!(crate::encode(&restored), field("01 01 61 01 01 74 02 04 06").data);
+
+    let kinds = [NoCompletePoint, StalePoint, MissingPacks, WrongClock, CollectionFailing, LowMemory];
+    assert_eq!(crate::encode(&kinds), field("00 01 02 03 04 05").data);
+
+    let problems = [(WrongClock, "a".to_owned())].into();
+    let details = StatusDetails { is_enabled: true, point_age_ms: 7, index_bytes: 8, problems, lost };
+    let status = Ok(BackupStatus { details, ..BackupStatus::default() });
+    let response = StatusRequest::respond(&status);
+    let second = RawTaggedField { tag: 20_312, ..field("01 07 08 01 03 01 61 01 01 74 02 04 06") };
+    assert_eq!(response.unknown_tagged_fields, [field("00 00 00 00 00 00 00 00 00 00"), second]);
+    assert_eq!(StatusRequest::result_of(&response), status);
 }

@@ -1,12 +1,17 @@
 //! The coordinator, uploads and restores together, with a fake cluster and a store in memory.
 
+mod clocks;
 mod cluster;
 mod consistency;
 mod damage;
 #[allow(clippy::disallowed_methods, reason = "the fixture is a directory of real files")]
 mod format;
+mod gaps;
+mod generated;
+mod losses;
 mod messages;
 mod objects;
+mod scale;
 mod store;
 
 use std::path::Path;
@@ -21,11 +26,13 @@ use ottla_wire::batch::batches;
 use self::cluster::{ClusterState, FakeCluster, FakeLog, key};
 use self::store::TestStore;
 use crate::coordinator::{BackupCoordinator, BackupSettings, PointTaken};
+use crate::garbage::Collection;
 use crate::restore::{RestorePlan, RestoreTerms, restore_log};
 use crate::{BackupError, BackupLocation, Catalog, PointChoice, PointId, Repository};
 
 const INTERVAL_MS: i64 = 5000;
-const TERMS: RestoreTerms = RestoreTerms { now: TimestampMs(1_900_000_000_000), hold_ms: 1000 };
+const TERMS: RestoreTerms =
+    RestoreTerms { now: TimestampMs(1_900_000_000_000), hold_ms: 1000, allows_damaged: false };
 
 /// Eight points are kept, and every second one has a catalog.
 fn settings() -> BackupSettings {
@@ -67,7 +74,7 @@ impl Backup {
     fn try_point(&mut self) -> Result<PointTaken, BackupError> {
         self.state().now.0 += INTERVAL_MS;
         let mut taken = block_on(self.coordinator.take_point(&self.cluster))?;
-        taken.collection.take().map_or(Ok(()), |it| block_on(it.run()))?;
+        taken.collection.take().map_or(Ok(()), |it| block_on(collect(it)))?;
         Ok(taken)
     }
 
@@ -90,12 +97,17 @@ impl Backup {
         }
     }
 
+    /// Replaces the coordinator by one that knows only the store.
+    fn restart(&mut self) {
+        self.coordinator = BackupCoordinator::new(self.repository.clone(), settings());
+    }
+
     fn newest(&self) -> Catalog {
         block_on(self.repository.newest()).unwrap()
     }
 
     fn plan(&self, choice: PointChoice) -> Result<RestorePlan, BackupError> {
-        let catalog = block_on(self.repository.choose(choice))?;
+        let catalog = block_on(self.repository.choose(choice))?.catalog;
         block_on(self.repository.plan_cluster(&catalog, TERMS))
     }
 
@@ -125,6 +137,13 @@ impl Backup {
         assert_eq!(remote, local);
         local.join(" ")
     }
+}
+
+async fn collect(mut collection: Collection) -> Result<(), BackupError> {
+    while !collection.is_finished() {
+        collection.step().await?;
+    }
+    Ok(())
 }
 
 /// The record at this offset, if a `read_committed` consumer gets it.

@@ -1,7 +1,10 @@
 //! What a backup costs in objects, requests and bytes.
 
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::PackId;
+use crate::protocol::ProblemKind;
 
 #[test]
 fn garbage_collection_leaves_no_orphan_and_spares_a_stored_plan() {
@@ -17,16 +20,18 @@ fn garbage_collection_leaves_no_orphan_and_spares_a_stored_plan() {
     backup.point_with("live");
     backup.idle(20);
 
+    let stored_packs =
+        || BTreeSet::from_iter(block_on(repository.packs_after(PackId::default())).unwrap().items);
     let live = backup.plan(NEWEST).unwrap().packs();
-    assert_eq!(block_on(repository.packs()).unwrap(), &live | &plan.packs());
+    assert_eq!(stored_packs(), &live | &plan.packs());
     assert_eq!(backup.records(&plan), "0:planned");
     assert_fails(block_on(repository.store_plan(8, &plan)), &["has just expired"]);
 
     block_on(repository.delete_plan(7)).unwrap();
     backup.idle(2);
-    assert_eq!(block_on(repository.packs()).unwrap(), live);
-    assert_eq!(block_on(repository.points(None)).unwrap(), (17..=25).collect::<Vec<u64>>());
-    let oldest = block_on(repository.catalogs()).unwrap()[0];
+    assert_eq!(stored_packs(), live);
+    assert_eq!(block_on(repository.points_after(0)).unwrap().items, (17..=25).collect::<Vec<u64>>());
+    let oldest = block_on(repository.oldest_catalog()).unwrap().unwrap();
     assert_eq!(oldest.sequence, 17);
     assert_eq!(backup.restored(at(oldest)), "2:live");
 }
@@ -118,4 +123,77 @@ fn a_compacted_record_leaves_the_store() {
     backup.idle(30);
     assert!(!is_stored(&backup));
     assert_eq!(backup.restored(NEWEST), "1:k=new");
+}
+
+#[test]
+fn a_restore_that_ends_during_a_collection_is_no_damage() {
+    let mut backup = Backup::new(1, settings());
+    *backup.store.stale_listing.lock() = Some(backup.repository.plan_key(7));
+    let expired = backup.point_with("a");
+    backup.idle(20);
+    assert_fails(backup.plan(at(expired)), &["is outside the backup"]);
+}
+
+#[test]
+fn each_new_coordinator_notices_denied_deletes_before_anything_expires() {
+    let mut backup = Backup::new(1, settings());
+    *backup.store.denied.lock() = Some("collection");
+    assert_fails(backup.try_point(), &["denied"]);
+    backup.restart();
+    assert_fails(backup.try_point(), &["denied"]);
+}
+
+#[test]
+fn concurrent_puts_follow_the_backlog_within_the_budget() {
+    for (records, budget, puts) in [(1, 16_000, 1), (400, 16_000, 16), (400, 8000, 16), (400, 2000, 4)] {
+        let mut backup = Backup::new(1, BackupSettings { pack_bytes: 1000, ..settings() });
+        *backup.store.upload_budget_bytes.lock() = Some(budget);
+        (0..records).for_each(|_| backup.log().append("x"));
+        backup.point();
+
+        assert_eq!(*backup.store.most_concurrent_puts.lock(), puts, "{records} records, {budget} bytes");
+        assert_eq!(backup.restored(NEWEST).matches('x').count(), records);
+    }
+}
+
+#[test]
+fn the_points_to_replay_stay_smaller_than_the_index() {
+    let settings = BackupSettings { pack_bytes: 20_000, retention_ms: 86_400_000, ..settings() };
+    let mut backup = Backup::new(200, settings);
+    for offset in 0..50 {
+        for index in 0..200 {
+            backup.state().log(index).append("x");
+            backup.state().log(index).start = Offset(offset);
+        }
+        let newest = backup.point().sequence;
+
+        let catalog = block_on(backup.repository.catalogs_from(0)).unwrap().items.pop().unwrap().sequence;
+        let size =
+            |it: u64| backup.store.memory.objects.lock()[&backup.repository.point_key(it)].len() as u64;
+        let replayed: u64 = (catalog + 1..=newest).map(size).sum();
+        assert!(replayed <= backup.coordinator.index_bytes(), "{replayed} bytes at point {newest}");
+    }
+}
+
+#[test]
+fn a_large_object_is_read_in_parts() {
+    let backup = Backup::new(0, settings());
+    let content = "0123456".repeat(3 << 20);
+    block_on(backup.repository.write("large", crate::encode(&content))).unwrap();
+
+    assert!(block_on(backup.repository.read::<String>("large")).unwrap() == content);
+    assert!(*backup.store.range_bytes.lock() > content.len() as u64);
+}
+
+#[test]
+fn the_coordinator_warns_before_the_index_outgrows_a_brokers_memory() {
+    let mut backup = Backup::new(1, settings());
+    backup.state().memory_bytes = Some(20_000);
+    backup.point_with("x");
+    assert!(backup.coordinator.problems().is_empty());
+
+    for _ in 0..20 {
+        backup.point_with("x");
+    }
+    assert!(backup.coordinator.problems()[&ProblemKind::LowMemory].contains("broker 1"));
 }

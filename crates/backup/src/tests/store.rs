@@ -2,9 +2,10 @@
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::task::Poll;
 
 use bytes::Bytes;
-use ottla_store::{MemoryStore, Store, StoreFuture, UploadSource};
+use ottla_store::{MemoryStore, Store, StoreError, StoreErrorKind, StoreFuture, UploadSource};
 use parking_lot::Mutex;
 
 #[derive(Debug, Default)]
@@ -14,6 +15,13 @@ pub struct TestStore {
     /// The bytes of all ranged reads.
     pub range_bytes: Mutex<u64>,
     pub ignores_conditions: Mutex<bool>,
+    /// Writes and deletes of keys with this text are denied.
+    pub denied: Mutex<Option<&'static str>>,
+    /// A key that is listed, although its object is deleted.
+    pub stale_listing: Mutex<Option<String>>,
+    pub upload_budget_bytes: Mutex<Option<usize>>,
+    pub most_concurrent_puts: Mutex<u64>,
+    running_puts: Mutex<u64>,
 }
 
 impl TestStore {
@@ -28,12 +36,45 @@ impl TestStore {
     pub fn remove(&self, key: &str) {
         self.memory.objects.lock().remove(key).unwrap();
     }
+
+    fn check_allowed(&self, key: &str) -> Result<(), StoreError> {
+        if self.denied.lock().is_some_and(|it| key.contains(it)) {
+            return Err(StoreError { kind: StoreErrorKind::AccessDenied, message: format!("{key}: denied") });
+        }
+        Ok(())
+    }
+
+    fn begin_put(&self) {
+        let mut running = self.running_puts.lock();
+        let mut most = self.most_concurrent_puts.lock();
+        *running += 1;
+        *most = (*most).max(*running);
+    }
+}
+
+/// Lets the caller's other requests start.
+async fn yield_once() {
+    let mut has_yielded = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_yielded, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 impl Store for TestStore {
     fn put<'a>(&'a self, key: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
         *self.puts.lock() += 1;
-        self.memory.put(key, data)
+        Box::pin(async move {
+            self.check_allowed(key)?;
+            self.begin_put();
+            yield_once().await;
+            *self.running_puts.lock() -= 1;
+            self.memory.put(key, data).await
+        })
     }
 
     fn create<'a>(&'a self, key: &'a str, data: Bytes) -> StoreFuture<'a, ()> {
@@ -60,10 +101,21 @@ impl Store for TestStore {
     }
 
     fn delete<'a>(&'a self, keys: &'a [String]) -> StoreFuture<'a, ()> {
-        self.memory.delete(keys)
+        Box::pin(async move {
+            keys.iter().try_for_each(|it| self.check_allowed(it))?;
+            self.memory.delete(keys).await
+        })
     }
 
     fn list<'a>(&'a self, directory: &'a str) -> StoreFuture<'a, Vec<String>> {
-        self.memory.list(directory)
+        Box::pin(async move {
+            let mut keys = self.memory.list(directory).await?;
+            keys.extend(self.stale_listing.lock().clone().filter(|it| it.starts_with(directory)));
+            Ok(keys)
+        })
+    }
+
+    fn upload_budget_bytes(&self) -> usize {
+        self.upload_budget_bytes.lock().unwrap_or(256 << 20)
     }
 }

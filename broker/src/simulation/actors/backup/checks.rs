@@ -9,14 +9,16 @@ use futures::FutureExt as _;
 use ottla_backup::restore::{GroupOffset, RestoreTerms, restore_log};
 use ottla_backup::{BackupError, PartitionKey, PointChoice, PointId};
 use ottla_coordinators::placement::OFFSETS_TOPIC;
-use ottla_log::{Log, Offset, TimestampMs};
+use ottla_log::{Log, Offset};
 use ottla_testkit::FaultyDisk;
 use ottla_wire::Uuid;
 use ottla_wire::batch::{Batch, batches, crc32c};
 
 use super::super::Wire;
 use super::super::ledger::{Ledger, is_void};
-use super::{Backups, READERS, RETENTION_MS};
+use super::environment::DAY_MS;
+use super::losses::check_damaged_restore;
+use super::{Backups, INTERVAL_MS, READERS, RETENTION_MS};
 use crate::partition::{Isolation, Partition};
 use crate::simulation::books::{Books, PartitionId, Violation, ensure};
 use crate::simulation::topics::{ATOMIC, ATOMIC_PARTITIONS, KEYED, TOPIC};
@@ -31,11 +33,14 @@ pub(super) struct Expectation {
     transactions: Vec<i64>,
     /// Earlier views of the compacted topic belong to other attempts.
     first_view: usize,
+    /// Whether the faults had ended.
+    is_healed: bool,
 }
 
 struct Restored {
     id: PointId,
     is_complete: bool,
+    needs_lost_pack: bool,
     logs: BTreeMap<PartitionId, (Log, Vec<Batch>)>,
     offsets: Vec<GroupOffset>,
 }
@@ -43,7 +48,12 @@ struct Restored {
 impl Expectation {
     pub(super) fn now(wire: &Wire, backups: &Backups) -> Self {
         let transactions = wire.0.ledger.borrow().committed();
-        Self { ends: backups.committed_ends.clone(), transactions, first_view: backups.keyed.len() }
+        Self {
+            ends: backups.committed_ends.clone(),
+            transactions,
+            first_view: backups.keyed.len(),
+            is_healed: !wire.0.is_faulty.get(),
+        }
     }
 }
 
@@ -56,51 +66,81 @@ impl Backups {
         ledger: &Ledger,
         books: &mut Books,
     ) -> Result<(), Violation> {
-        let (mut time, mut expectation, unknown) = (id.time, expectation, Expectation::default());
-        let newest = self.checked.keys().last().map_or(id, |it| id.max(*it));
-        let is_retained = |time: TimestampMs| time.0 >= newest.time.0 - RETENTION_MS;
-        while is_retained(time) {
-            let restored = self.restore(time)?;
+        let unknown = Expectation::default();
+        let mut expectation = expectation;
+        let mut next = self.is_retained(id).then_some(id.sequence);
+        while let Some(sequence) = next {
+            let restored = self.restore(sequence)?;
             let checked = restored.check(expectation, &self.keyed, ledger, books);
             checked.map_err(|why| format!("point {}: {why}", restored.id.sequence))?;
             self.checked.insert(restored.id, restored.checksum());
             books.counters.restored_points += 1;
             books.counters.complete_points += u64::from(restored.is_complete);
-            let previous = restored.id.sequence - 1;
-            if previous == 0 || self.checked.keys().any(|it| it.sequence == previous) {
-                break;
-            }
-            (time, expectation) = (TimestampMs(restored.id.time.0 - 1), &unknown);
+            self.has_caught_up |= expectation.is_healed && restored.is_complete && !restored.needs_lost_pack;
+
+            let previous = sequence - 1;
+            let is_unchecked = previous > 0 && self.checked.keys().all(|it| it.sequence != previous);
+            next = (is_unchecked && self.age_ms(restored.id) < RETENTION_MS).then_some(previous);
+            expectation = &unknown;
         }
+
         // Garbage collection comes closest to this one.
-        let Some((oldest, checksum)) = self.checked.iter().find(|(it, _)| is_retained(it.time)) else {
-            return Ok(());
-        };
-        ensure(self.restore(oldest.time)?.checksum() == *checksum, || format!("{oldest:?} has changed"))
+        let retained = self.checked.iter().rev().take_while(|(it, _)| self.is_retained(**it));
+        let Some((oldest, checksum)) = retained.last() else { return Ok(()) };
+        ensure(self.restore(oldest.sequence)?.checksum() == *checksum, || format!("{oldest:?} has changed"))
     }
 
-    fn restore(&self, time: TimestampMs) -> Result<Restored, Violation> {
-        let repository = self.world.repository();
+    fn is_retained(&self, id: PointId) -> bool {
+        self.age_ms(id) <= RETENTION_MS
+    }
+
+    /// The time from a point to the newest checked one. A clock jump may cost one interval.
+    fn age_ms(&self, id: PointId) -> i64 {
+        let times = self.checked.range(id..).map(|(it, _)| it.time.0);
+        let steps = [id.time.0].into_iter().chain(times.clone()).zip(times).map(|(from, to)| to - from);
+        steps.map(|it| if it.abs() > DAY_MS / 2 { INTERVAL_MS } else { it }).sum()
+    }
+
+    /// With the lost packs put back, every point is exact. Without them it lacks only their records.
+    fn restore(&self, sequence: u64) -> Result<Restored, Violation> {
+        let intact = self.world.repository_with_lost_packs();
+        let damaged = intact.is_some().then(|| self.world.repository());
+        let repository = intact.unwrap_or_else(|| self.world.repository());
         let restore = async {
-            let catalog = repository.choose(PointChoice { time: Some(time), allows_partial: true }).await?;
-            let (id, mut logs) = (catalog.id(), BTreeMap::new());
-            let plan = repository.plan_cluster(&catalog, RestoreTerms { now: id.time, hold_ms: 0 }).await?;
+            let id = repository
+                .state_at(sequence)
+                .await?
+                .ok_or_else(|| BackupError::unavailable("it has expired"))?
+                .id();
+            let catalog =
+                repository.choose(PointChoice { time: Some(id.time), allows_partial: true }).await?.catalog;
+            if catalog.id() != id {
+                return Err(BackupError::Unavailable(format!("its time selects {:?}", catalog.id())));
+            }
+
+            let terms = RestoreTerms { now: id.time, hold_ms: 0, allows_damaged: false };
+            let plan = repository.plan_cluster(&catalog, terms).await?;
+            let mut logs = BTreeMap::new();
+            let mut needs_lost_pack = false;
             for topic in &plan.topics {
                 for (index, _) in (0..).zip(&topic.partitions) {
                     let partition = &plan.partitions[&PartitionKey::new(Uuid::from_bytes(topic.id), index)];
                     let place = (Arc::new(FaultyDisk::in_memory()) as _, Path::new("/restored"));
                     let log = restore_log(&repository, partition, place, id.time).await?;
                     let batches = read_all(&log);
+                    if let Some(damaged) = &damaged {
+                        needs_lost_pack |= check_damaged_restore(damaged, partition, &batches).await?;
+                    }
                     logs.insert((topic.name.as_str().into(), index), (log, batches));
                 }
             }
             let offsets = repository.group_offsets(&catalog).await?;
-            Ok(Restored { id, is_complete: catalog.problem().is_none(), logs, offsets })
+            Ok(Restored { id, is_complete: catalog.problem().is_none(), needs_lost_pack, logs, offsets })
         };
         restore
             .now_or_never()
             .unwrap()
-            .map_err(|error: BackupError| format!("cannot restore {time}: {error}"))
+            .map_err(|error: BackupError| format!("cannot restore point {sequence}: {error}"))
     }
 }
 

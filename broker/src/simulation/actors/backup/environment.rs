@@ -1,5 +1,6 @@
 //! The cluster and the store, as a backup coordinator sees them.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -7,18 +8,22 @@ use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::ready;
 use ottla_backup::coordinator::{BackupCluster, BackupFuture};
-use ottla_backup::protocol::{BackupRequest, MetadataChange};
+use ottla_backup::protocol::{BackupRequest, BrokerProbe, MetadataChange};
 use ottla_backup::state::StateEntry;
 use ottla_backup::{BackupError, BackupLocation, Repository};
 use ottla_log::TimestampMs;
 use ottla_quorum::MetadataImage;
-use ottla_store::{MemoryStore, Store, StoreError, StoreErrorKind, StoreFuture, UploadSource};
+use ottla_store::{MemoryStore, ObjectPage, Store, StoreError, StoreErrorKind, StoreFuture, UploadSource};
 use ottla_testkit::Rng;
 use ottla_wire::messages::DescribeClusterResponse;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
 use crate::simulation::node::CLUSTER;
+
+pub(super) const DAY_MS: i64 = 86_400_000;
+/// Keeps a clock that is behind from showing a negative time.
+const CLOCK_ORIGIN_MS: i64 = 10 * DAY_MS;
 
 type Sent = (i32, BackupRequest, oneshot::Sender<Result<DescribeClusterResponse, BackupError>>);
 
@@ -36,6 +41,10 @@ struct State {
     entries: Vec<StateEntry>,
     image_readers: Vec<oneshot::Sender<MetadataImage>>,
     sent: Vec<Sent>,
+    coordinator_clock_error_ms: i64,
+    broker_clock_error_ms: i64,
+    /// The packs that the store has lost.
+    lost: BTreeMap<String, Bytes>,
 }
 
 impl BackupWorld {
@@ -63,6 +72,38 @@ impl BackupWorld {
         repository(Arc::clone(&self.objects) as _)
     }
 
+    /// The backup as if the store had lost nothing. `None` if it has not.
+    pub(super) fn repository_with_lost_packs(&self) -> Option<Repository> {
+        let mut objects = Some(self.state.lock().lost.clone()).filter(|it| !it.is_empty())?;
+        objects.extend(self.objects.objects.lock().clone());
+
+        let store = MemoryStore::default();
+        *store.objects.lock() = objects;
+        Some(repository(Arc::new(store)))
+    }
+
+    /// Removes the pack at this position, counted around all packs.
+    pub(super) fn lose_pack(&self, position: usize) {
+        let mut objects = self.objects.objects.lock();
+        let key = objects.keys().rev().filter(|it| it.contains("/packs/")).cycle().nth(position).cloned();
+        self.state.lock().lost.extend(key.and_then(|it| objects.remove_entry(&it)));
+    }
+
+    /// If the brokers share the error, no majority corrects the coordinator, as in a cluster of one node.
+    pub(super) fn set_clock_error(&self, error_ms: i64, is_shared: bool) {
+        let mut state = self.state.lock();
+        state.coordinator_clock_error_ms = error_ms;
+        state.broker_clock_error_ms = if is_shared { error_ms } else { 0 };
+    }
+
+    pub(super) fn probe(&self) -> BrokerProbe {
+        let state = self.state.lock();
+        BrokerProbe {
+            now: TimestampMs(CLOCK_ORIGIN_MS + state.now + state.broker_clock_error_ms),
+            memory_bytes: None,
+        }
+    }
+
     /// A request is lost, or its response.
     fn attempt<'a, T: Send + 'a>(
         &'a self,
@@ -88,7 +129,8 @@ fn repository(store: Arc<dyn Store>) -> Repository {
 
 impl BackupCluster for BackupWorld {
     fn now(&self) -> TimestampMs {
-        TimestampMs(self.state.lock().now)
+        let state = self.state.lock();
+        TimestampMs(CLOCK_ORIGIN_MS + state.now + state.coordinator_clock_error_ms)
     }
 
     fn nonce(&self) -> u64 {
@@ -141,5 +183,21 @@ impl Store for BackupWorld {
 
     fn list<'a>(&'a self, directory: &'a str) -> StoreFuture<'a, Vec<String>> {
         self.attempt(150, self.objects.list(directory))
+    }
+
+    /// Short pages, so that every listing has to continue.
+    fn list_page<'a>(
+        &'a self,
+        directory: &'a str,
+        after: Option<&'a str>,
+        limit: usize,
+    ) -> StoreFuture<'a, ObjectPage> {
+        let limit = if self.state.lock().is_faulty { 5 } else { limit };
+        self.attempt(300, self.objects.list_page(directory, after, limit))
+    }
+
+    /// During the faults, a new copy of a log takes several points.
+    fn upload_budget_bytes(&self) -> usize {
+        if self.state.lock().is_faulty { 2_000 } else { 1 << 20 }
     }
 }

@@ -1,10 +1,12 @@
 //! Runs the shipped backup coordinator against the cluster's brokers and a faulty store. Coordinators crash
 //! at any moment, and a second one sometimes runs beside the first. `checks` restores every point.
+//! With some seeds the clocks jump by days, or the store loses packs.
 //!
 //! The linearizable metadata read is modeled, and so is the part of the metadata log that has the nonces.
 
 mod checks;
 mod environment;
+mod losses;
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -15,8 +17,9 @@ use std::sync::Arc;
 use futures::FutureExt as _;
 use futures::future::{Either, LocalBoxFuture, ready, select};
 use ottla_backup::coordinator::{BackupCoordinator, BackupSettings};
+use ottla_backup::garbage::Collection;
 use ottla_backup::protocol::{
-    BackupCall as _, BackupRequest, EpochsRequest, HoldRequest, ReleaseRequest, SampleScope,
+    BackupCall as _, BackupRequest, EpochsRequest, HoldRequest, ProbeRequest, ReleaseRequest, SampleScope,
 };
 use ottla_backup::upload::{UploadRequest, upload};
 use ottla_backup::{BackupError, PointId};
@@ -25,7 +28,7 @@ use ottla_wire::messages::DescribeClusterResponse;
 use ottla_wire::{ErrorCode, Str, Uuid};
 
 use self::checks::{Expectation, KeyedView};
-use self::environment::BackupWorld;
+use self::environment::{BackupWorld, DAY_MS};
 use super::{To, Wire};
 use crate::backup::leader::{self, HostedLogs};
 use crate::simulation::books::{PartitionId, Violation};
@@ -34,6 +37,7 @@ use crate::simulation::coordinator::heard;
 use crate::simulation::topics::{KEYED, PARTITIONS, TOPIC};
 use crate::simulation::world::World;
 
+const INTERVAL_MS: i64 = 1_000;
 const RETENTION_MS: i64 = 12_000;
 /// A group that commits the high watermarks that it sees.
 const READERS: &str = "readers";
@@ -48,7 +52,7 @@ pub(super) struct Backups {
     /// The compacted topic at each sample, with its high watermark.
     keyed: Vec<(i64, KeyedView)>,
     failure: Option<BackupError>,
-    /// A complete point was taken after the faults had ended.
+    /// A complete point that needs no lost pack was taken after the faults had ended.
     has_caught_up: bool,
 }
 
@@ -69,17 +73,24 @@ pub(super) fn start(wire: &Wire) -> Shared {
     wire.spawn(coordinate(wire.clone(), Rc::clone(&backups), 700));
     wire.spawn(coordinate(wire.clone(), Rc::clone(&backups), 15_000));
     (0..PARTITIONS).for_each(|index| wire.spawn(commit_high_watermarks(wire.clone(), index)));
+    if wire.below(3) == 0 {
+        wire.spawn(shift_clocks(wire.clone(), Arc::clone(&backups.borrow().world)));
+    }
+    if wire.below(3) == 0 {
+        wire.spawn(lose_packs(wire.clone(), Arc::clone(&backups.borrow().world)));
+    }
     backups
 }
 
 async fn coordinate(wire: Wire, backups: Shared, pause_ms: usize) {
     let world = Arc::clone(&backups.borrow().world);
     let pack_bytes = 500 + wire.below(4_000).unsigned_abs();
-    let settings = BackupSettings { pack_bytes, merge_count: 3, ..BackupSettings::new(1_000, RETENTION_MS) };
+    let settings =
+        BackupSettings { pack_bytes, merge_count: 3, ..BackupSettings::new(INTERVAL_MS, RETENTION_MS) };
     let mut coordinator = BackupCoordinator::new(world.faulty_repository(), settings);
     while !backups.borrow().has_caught_up {
         wire.sleep(50 + wire.below(pause_ms)).await;
-        let (expectation, is_healed) = (Expectation::now(&wire, &backups.borrow()), !wire.0.is_faulty.get());
+        let expectation = Expectation::now(&wire, &backups.borrow());
         let crash = wire.sleep(if wire.fails(12) { wire.below(300) } else { 600_000 });
         let Either::Left((taken, _)) = select(pin!(coordinator.take_point(&*world)), pin!(crash)).await
         else {
@@ -88,15 +99,41 @@ async fn coordinate(wire: Wire, backups: Shared, pause_ms: usize) {
         let taken = taken.inspect_err(|error| backups.borrow_mut().note(error));
         let Ok(taken) = taken else { continue };
         tracing::info!(at = wire.0.now.get(), ?taken.id, ?taken.problem, "a point is published");
-        backups.borrow_mut().has_caught_up |= is_healed && taken.problem.is_none();
         backups.borrow_mut().taken.push((taken.id, expectation));
+
         if let Some(collection) = taken.collection {
-            let (own, backups) = (wire.clone(), Rc::clone(&backups));
-            wire.spawn(async move {
-                own.sleep(own.below(2_000)).await;
-                collection.run().await.unwrap_or_else(|error| backups.borrow_mut().note(&error));
-            });
+            wire.spawn(collect_garbage(wire.clone(), Rc::clone(&backups), collection));
         }
+        if let Some(audit) = coordinator.next_audit() {
+            match audit.run().await {
+                Ok(report) => coordinator.repair(report),
+                Err(error) => backups.borrow_mut().note(&error),
+            }
+        }
+    }
+}
+
+/// Points and other collections run between its steps, and a crash can end it after any step.
+async fn collect_garbage(wire: Wire, backups: Shared, mut collection: Collection) {
+    wire.sleep(wire.below(2_000)).await;
+    while !collection.is_finished() && !wire.fails(100) {
+        collection.step().await.unwrap_or_else(|error| backups.borrow_mut().note(&error));
+        wire.sleep(wire.below(30)).await;
+    }
+}
+
+async fn shift_clocks(wire: Wire, world: Arc<BackupWorld>) {
+    while wire.0.is_faulty.get() {
+        world.set_clock_error((wire.below(3) - 1) * DAY_MS, wire.below(2) == 0);
+        wire.sleep(500 + wire.below(8_000)).await;
+    }
+    world.set_clock_error(0, true);
+}
+
+async fn lose_packs(wire: Wire, world: Arc<BackupWorld>) {
+    while wire.0.is_faulty.get() {
+        world.lose_pack(usize::try_from(wire.below(100)).unwrap());
+        wire.sleep(500 + wire.below(8_000)).await;
     }
 }
 
@@ -139,7 +176,7 @@ async fn commit_high_watermarks(wire: Wire, partition: i32) {
 }
 
 impl Backups {
-    /// Nothing damages this store, and only one cluster writes to it.
+    /// The store loses nothing but packs, and only one cluster writes to it.
     fn note(&mut self, error: &BackupError) {
         if matches!(error, BackupError::Damaged(_) | BackupError::Refused(_)) {
             self.failure = Some(error.clone());
@@ -160,6 +197,7 @@ fn handle(
         HostedLogs { began: partitions.context().now(), partitions, image, pause: || ready(()).boxed() };
     let (transactions, repository) =
         (Arc::clone(&broker.transactions.coordinator), backups.borrow().world.faulty_repository());
+    let probe = backups.borrow().world.probe();
     let mut response = Box::pin(async move {
         match request {
             BackupRequest::Sample(scope) => SampleScope::respond(&Ok(logs.sample(scope))),
@@ -173,6 +211,7 @@ fn handle(
             BackupRequest::Upload(request) => {
                 UploadRequest::respond(&upload(&repository, &logs, request).await)
             }
+            BackupRequest::Probe(_) => ProbeRequest::respond(&Ok(probe)),
             other => panic!("a backup does not send {other:?}"),
         }
     });
@@ -208,6 +247,6 @@ impl World {
         let is_led =
             self.books.truth.topics.iter().flat_map(|it| it.partitions.values()).all(|it| it.leader >= 0);
         (is_led && !backups.has_caught_up)
-            .then(|| "the backup has no complete point since the faults".to_owned())
+            .then(|| "the backup has no complete point with all its packs since the faults".to_owned())
     }
 }

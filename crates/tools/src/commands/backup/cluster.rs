@@ -1,11 +1,16 @@
 //! The commands that ask a running cluster.
 
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
-use ottla_backup::protocol::{BackupCall as _, BackupStatus, StatusRequest, TopicRestore, TopicRestored};
+use ottla_backup::protocol::{
+    BackupCall as _, BackupStatus, DamagedTopicRestore, PointRequest, ProblemKind, StatusRequest,
+    TopicRestore, TopicRestored,
+};
+use ottla_backup::state::LostRange;
 use ottla_backup::time;
+use ottla_log::TimestampMs;
 use serde_json::json;
 
 use super::{PointOptions, size};
@@ -15,6 +20,10 @@ use crate::output::{Output, joined, or};
 
 /// How long a broker may take to load the point and create the topic.
 const RESTORE_TIMEOUT: Duration = Duration::from_secs(600);
+/// How long the coordinator waits for a backlog.
+const POINT_TIMEOUT: Duration = Duration::from_secs(600);
+
+const NO_COORDINATOR: &str = "no broker takes restore points: set ottla.backup.enable=true on all brokers";
 
 #[derive(Debug, Args)]
 pub(super) struct RestoreTopic {
@@ -34,6 +43,9 @@ pub(super) struct RestoreTopic {
     /// Also restore the committed offsets of consumer groups that have no members now
     #[arg(long)]
     group_offsets: bool,
+    /// Leave out the records of missing or corrupt packs, and list their offsets
+    #[arg(long)]
+    allow_damaged: bool,
     /// Wait until all replicas have downloaded the topic
     #[arg(long)]
     wait: bool,
@@ -41,17 +53,22 @@ pub(super) struct RestoreTopic {
 
 impl RestoreTopic {
     pub(super) async fn run(self, out: Output) -> anyhow::Result<()> {
-        let Self { brokers, topic, new_name, point, cluster_id: source, group_offsets, wait } = self;
+        let Self { brokers, topic, new_name, point, cluster_id: source, group_offsets, allow_damaged, wait } =
+            self;
         let (client, name) = (brokers.client()?, new_name.unwrap_or_else(|| topic.clone()));
         let request =
             TopicRestore { source, topic, new_name: name.clone(), point: point.choice(), group_offsets };
+        let request =
+            if allow_damaged { DamagedTopicRestore(request).into_kafka() } else { request.into_kafka() };
         let address = client.cluster(false).await?.1.first().context("the cluster has no broker")?.address();
-        let response = client.call(&address, &request.into_kafka(), RESTORE_TIMEOUT).await;
+        let response = client.call(&address, &request, RESTORE_TIMEOUT).await;
         let restored: TopicRestored = TopicRestore::result_of(
             &response.with_context(|| format!("check whether the topic {name} was created"))?,
         )?;
         let (point, hold_until) = (time::format(restored.point), time::format(restored.hold_until));
         out.text(format_args!("Restored the topic {name} as of {point} ({}).", size(restored.bytes)));
+        restored.details.warnings.iter().for_each(|it| out.warning(format_args!("Warning: {it}.")));
+        restored.details.lost.iter().for_each(|it| out.warning(format_args!("Lost records: {it}.")));
         out.text(format_args!("Its retention.ms applies again from {hold_until}."));
         let groups = |wanted: bool| {
             restored.groups.iter().filter(|it| it.1 == wanted).map(|it| &it.0).collect::<Vec<_>>()
@@ -65,9 +82,66 @@ impl RestoreTopic {
         out.json(&json!({
             "topic": name, "point": point, "bytes": restored.bytes, "retentionResumes": hold_until,
             "restoredGroups": groups(true), "skippedGroups": groups(false),
+            "warnings": restored.details.warnings, "lost": lost_json(&restored.details.lost),
         }));
-        if wait { wait_for_download(&client, &name).await } else { Ok(()) }
+
+        if wait {
+            wait_for_download(&client, &name).await?;
+        }
+        if allow_damaged {
+            report_later_losses(&client, &name, &restored.details.lost, out).await?;
+        }
+        Ok(())
     }
+}
+
+async fn report_later_losses(
+    client: &Client,
+    topic: &String,
+    reported: &[LostRange],
+    out: Output,
+) -> anyhow::Result<()> {
+    let status = cluster_status(client).await?;
+    for lost in status.details.lost.iter().filter(|it| it.topic == *topic && !reported.contains(it)) {
+        out.warning(format_args!("Lost records: {lost}."));
+    }
+    if status.downloading.contains(topic) {
+        out.warning("The download can find more damage. The status command lists all lost records.");
+    }
+    Ok(())
+}
+
+fn lost_json(ranges: &[LostRange]) -> serde_json::Value {
+    let describe = |it: &LostRange| {
+        json!({
+            "topic": it.topic, "partition": it.partition,
+            "firstOffset": it.offsets.start.0, "lastOffset": it.offsets.end.0.saturating_sub(1),
+        })
+    };
+    ranges.iter().map(describe).collect()
+}
+
+pub(super) async fn take_point(client: &Client, out: Output) -> anyhow::Result<()> {
+    let mut coordinator = None;
+    for node in client.cluster(false).await?.1 {
+        if broker_status(client, node.id).await?.is_coordinator {
+            coordinator = Some(node.address());
+            break;
+        }
+    }
+    let address = coordinator.context(NO_COORDINATOR)?;
+
+    let response = client.call(&address, &PointRequest.into_kafka(), POINT_TIMEOUT).await?;
+    let point = PointRequest::result_of(&response)
+        .map_err(|error| anyhow!("failed to take a complete restore point: {error}"))?;
+    let point = time::format(point);
+    out.text(format_args!("Took the restore point of {point}."));
+    out.json(&json!({"point": point}));
+    Ok(())
+}
+
+async fn broker_status(client: &Client, id: i32) -> anyhow::Result<BackupStatus> {
+    Ok(StatusRequest::result_of(&client.ask_node(id, &StatusRequest.into_kafka()).await?)?)
 }
 
 async fn wait_for_download(client: &Client, topic: &String) -> anyhow::Result<()> {
@@ -89,17 +163,20 @@ async fn wait_for_download(client: &Client, topic: &String) -> anyhow::Result<()
 async fn cluster_status(client: &Client) -> anyhow::Result<BackupStatus> {
     let mut all: Vec<BackupStatus> = Vec::new();
     for node in client.cluster(false).await?.1 {
-        all.push(StatusRequest::result_of(&client.ask_node(node.id, &StatusRequest.into_kafka()).await?)?);
+        all.push(broker_status(client, node.id).await?);
     }
     Ok(BackupStatus {
         remaining_bytes: all.iter().map(|it| it.remaining_bytes).sum(),
         download_problem: all.iter().find_map(|it| it.download_problem.clone()),
-        ..all.into_iter().max_by_key(|it| it.is_coordinator).unwrap_or_default()
+        ..all.into_iter().max_by_key(|it| (it.is_coordinator, it.details.is_enabled)).unwrap_or_default()
     })
 }
 
 pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     let status = cluster_status(client).await?;
+    let failures = failures(&status, TimestampMs(UNIX_EPOCH.elapsed()?.as_millis().try_into()?));
+    let warnings = Vec::from_iter(status.details.problems.get(&ProblemKind::LowMemory));
+
     let [oldest, newest, restored] =
         [status.oldest_point, status.newest_point, status.restored_point].map(|it| it.map(time::format));
     let [problem, download_problem] =
@@ -118,14 +195,65 @@ pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
             &format_args!("{} ({} left)", joined(&status.downloading, ", "), size(status.remaining_bytes)),
         );
     }
+    status.details.lost.iter().for_each(|it| line("Lost records:", it));
+    warnings.iter().for_each(|it| line("Warning:", it));
     out.json(&json!({
         "enabled": status.is_coordinator, "oldestPoint": oldest, "newestPoint": newest, "problem": problem,
         "restoredPoint": restored, "revoked": status.revoked, "downloading": status.downloading,
         "remainingBytes": status.remaining_bytes, "downloadProblem": download_problem,
+        "problems": failures, "warnings": warnings, "indexBytes": status.details.index_bytes,
+        "lost": lost_json(&status.details.lost),
     }));
-    match (download_problem, problem) {
-        (Some(problem), _) => bail!("the download has stopped: {problem}"),
-        (None, Some(problem)) => bail!("the last attempt gave no complete restore point: {problem}"),
-        (None, None) => Ok(()),
+
+    ensure!(failures.is_empty(), "{}", failures.join("\n"));
+    Ok(())
+}
+
+/// Why the status command fails. It also checks what a broker of an earlier release does not report.
+fn failures(status: &BackupStatus, now: TimestampMs) -> Vec<String> {
+    let mut problems = status.details.problems.clone();
+    problems.remove(&ProblemKind::LowMemory);
+    if status.is_coordinator && status.newest_point.is_none() {
+        problems
+            .entry(ProblemKind::NoCompletePoint)
+            .or_insert_with(|| "there is no complete restore point yet".to_owned());
+    }
+    // A single broker cannot notice that its own clock is wrong.
+    if let Some(message) = status.newest_point.and_then(|it| time::future_point_problem(it, now)) {
+        problems.entry(ProblemKind::WrongClock).or_insert(message);
+    }
+
+    let first = [
+        status.download_problem.as_ref().map(|it| format!("the download has stopped: {it}")),
+        status.problem.as_ref().map(|it| format!("the last attempt gave no complete restore point: {it}")),
+        (status.details.is_enabled && !status.is_coordinator).then(|| NO_COORDINATOR.to_owned()),
+    ];
+    first.into_iter().flatten().chain(problems.into_values()).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NOW: TimestampMs = TimestampMs(1_800_000_000_000);
+
+    fn coordinator(newest_point: Option<TimestampMs>) -> BackupStatus {
+        BackupStatus { is_coordinator: true, newest_point, ..BackupStatus::default() }
+    }
+
+    #[test]
+    fn the_status_fails_without_a_point_or_with_one_in_the_future() {
+        assert!(failures(&BackupStatus::default(), NOW).is_empty());
+        assert!(failures(&coordinator(Some(NOW)), NOW).is_empty());
+        assert!(failures(&coordinator(None), NOW)[0].contains("no complete restore point"));
+        assert!(failures(&coordinator(Some(TimestampMs(NOW.0 + 3_600_000))), NOW)[0].contains("future"));
+    }
+
+    #[test]
+    fn the_status_fails_for_denied_deletes_but_only_warns_about_memory() {
+        let mut status = coordinator(Some(NOW));
+        status.details.problems.insert(ProblemKind::LowMemory, "large".to_owned());
+        status.details.problems.insert(ProblemKind::CollectionFailing, "denied".to_owned());
+        assert_eq!(failures(&status, NOW), ["denied"]);
     }
 }

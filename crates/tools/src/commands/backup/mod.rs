@@ -24,8 +24,10 @@ enum Action {
     List(store::StoreOptions),
     /// Read a restore point from the store and check it. Needs no cluster
     Verify(store::Verify),
-    /// Show the backup and the restores of a running cluster
+    /// Show the backup and the restores of a running cluster. Fails if they need attention
     Status(Brokers),
+    /// Take a restore point now, and wait until it is complete
+    TakePoint(Brokers),
     /// Restore one topic into a running cluster
     RestoreTopic(cluster::RestoreTopic),
 }
@@ -54,6 +56,7 @@ impl Tool for Backup {
             Action::List(options) => store::list(&options, out).await,
             Action::Verify(verify) => verify.run(out).await,
             Action::Status(brokers) => cluster::status(&brokers.client()?, out).await,
+            Action::TakePoint(brokers) => cluster::take_point(&brokers.client()?, out).await,
             Action::RestoreTopic(restore) => restore.run(out).await,
         }
     }

@@ -7,7 +7,7 @@ use std::time::Instant;
 use anyhow::{anyhow, ensure};
 use clap::Args;
 use ottla_backup::restore::{RestoreTerms, VerifyOptions, verify};
-use ottla_backup::{BackupError, BackupLocation, Repository, time};
+use ottla_backup::{BackupError, BackupLocation, ChosenPoint, Repository, TimeStep, time};
 use ottla_config::{BACKUP_STORE_PREFIX, Config, RESTORE_STORE_PREFIX, Sources};
 use serde_json::json;
 
@@ -16,6 +16,8 @@ use crate::output::{Output, or, plural};
 use crate::properties::Properties;
 
 const PROGRESS_SECONDS: u64 = 5;
+/// The JSON output has all.
+const PRINTED_STEPS: usize = 20;
 
 #[derive(Debug, Args)]
 pub(super) struct StoreOptions {
@@ -103,6 +105,8 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     let oldest = repository.window_start(&catalog).await?.map(time::format);
     let newest = catalog.last_complete.map(|it| time::format(it.time));
     let plans: Vec<_> = repository.plans().await?.into_iter().map(|it| repository.plan_key(it)).collect();
+    let gaps = repository.gaps().await?;
+    let resets = repository.clock_resets().await?;
     let deleted = catalog.deleted.iter().map(|it| (&it.name, time::format(it.last_point.time)));
     let line = |label: &str, value: &dyn std::fmt::Display| out.text(format_args!("  {label:<20} {value}"));
     out.text(format_args!("Cluster {id}"));
@@ -112,6 +116,8 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
     catalog.problem().iter().for_each(|it| {
         line("Later partial point:", &format_args!("{}: {it}", time::format(catalog.id().time)));
     });
+    describe_steps(&gaps).iter().for_each(|it| line("Gap:", it));
+    describe_steps(&resets).iter().for_each(|it| line("Clock set back:", it));
     line("Topics:", &format_args!("{} ({})", catalog.topics().len(), size(catalog.bytes())));
     deleted.clone().for_each(|(name, at)| line("Deleted topic:", &format_args!("{name}, last seen at {at}")));
     plans.iter().for_each(|it| line("Unfinished restore:", it));
@@ -119,17 +125,30 @@ async fn describe(repository: &Repository, out: Output) -> Result<(), BackupErro
         "clusterId": id, "restoredFrom": parent, "oldestPoint": oldest, "newestPoint": newest,
         "problem": catalog.problem(), "topics": catalog.topics().collect::<Vec<_>>(), "bytes": catalog.bytes(),
         "deletedTopics": deleted.map(|(name, at)| json!({"name": name, "lastPoint": at})).collect::<Vec<_>>(),
-        "unfinishedRestores": plans,
+        "unfinishedRestores": plans, "gaps": steps_json(&gaps), "clockResets": steps_json(&resets),
     }));
     Ok(())
+}
+
+fn describe_steps(steps: &[TimeStep]) -> Vec<String> {
+    let omitted = steps.len().saturating_sub(PRINTED_STEPS);
+    let summary = (omitted > 0).then(|| format!("{omitted} more before these; see -o json"));
+    let describe = |it: &TimeStep| format!("from {} to {}", time::format(it.from), time::format(it.to.time));
+    summary.into_iter().chain(steps.iter().skip(omitted).map(describe)).collect()
+}
+
+fn steps_json(steps: &[TimeStep]) -> serde_json::Value {
+    steps.iter().map(|it| json!({"from": time::format(it.from), "to": time::format(it.to.time)})).collect()
 }
 
 impl Verify {
     pub(super) async fn run(self, out: Output) -> anyhow::Result<()> {
         let repository = self.store.open()?.find(self.store.cluster_id.as_deref()).await?;
-        let catalog = repository.choose(self.point.choice()).await?;
-        let plan =
-            repository.plan_cluster(&catalog, RestoreTerms { now: catalog.id().time, hold_ms: 0 }).await?;
+        let ChosenPoint { catalog, warnings } = repository.choose(self.point.choice()).await?;
+        let terms = RestoreTerms { now: catalog.id().time, hold_ms: 0, allows_damaged: false };
+        let plan = repository.plan_cluster(&catalog, terms).await?;
+        drop(catalog);
+
         let (began, reported) = (Instant::now(), AtomicU64::new(0));
         let progress = |read, total| {
             let period = began.elapsed().as_secs() / PROGRESS_SECONDS;
@@ -140,7 +159,7 @@ impl Verify {
         let options = VerifyOptions { max_bytes: self.max_bytes.unwrap_or(u64::MAX), progress: &progress };
         let read = verify(&repository, &plan, options).await?;
         let (point, topics, bytes) = (time::format(plan.point.time), plan.topics.len(), plan.bytes());
-        catalog.problem().iter().for_each(|it| out.warning(format_args!("This point is partial: {it}")));
+        warnings.iter().for_each(|it| out.warning(format_args!("Warning: {it}.")));
         let id = repository.cluster_id();
         out.json(
             &json!({"clusterId": id, "point": point, "topics": topics, "bytes": bytes, "bytesRead": read}),

@@ -1,0 +1,51 @@
+//! Lets a restore go on without damaged records, if the user has allowed that. Each loss is in the metadata
+//! log before a replica or a consumer passes it.
+
+use ottla_backup::BackupError;
+use ottla_backup::coordinator::BackupCluster as _;
+use ottla_backup::protocol::MetadataChange;
+use ottla_backup::restore::without_consent;
+use ottla_backup::state::{self, CLUSTER, LostRange, PlanId};
+use tracing::warn;
+
+use super::service::BackupService;
+
+impl BackupService {
+    /// Records a loss, or fails with the damage if the restore does not allow it.
+    pub(super) async fn accept_loss(
+        &self,
+        plan: &PlanId,
+        lost: LostRange,
+        damage: BackupError,
+    ) -> Result<(), BackupError> {
+        if !self.allows_damaged(plan, &lost.topic) {
+            return Err(without_consent(damage));
+        }
+        self.record_losses(&[lost]).await
+    }
+
+    pub(super) async fn record_losses(&self, ranges: &[LostRange]) -> Result<(), BackupError> {
+        if ranges.is_empty() {
+            return Ok(());
+        }
+
+        let image = self.cluster.fresh_image().await?;
+        let mut entries = Vec::new();
+        for lost in ranges {
+            if let Some(entry) = lost.entry(&image) {
+                warn!(%lost, "restoring without records whose pack is missing or corrupt");
+                entries.push(entry);
+            }
+        }
+        if entries.is_empty() { Ok(()) } else { self.cluster.change(MetadataChange::State(entries)).await }
+    }
+
+    /// The property can stay in a file for years, so it does not apply to later restores of topics.
+    fn allows_damaged(&self, plan: &PlanId, topic: &str) -> bool {
+        let image = self.image();
+        let has_plan =
+            |resource: &str, key: &str| state::get::<PlanId>(&image, resource, key).as_ref() == Some(plan);
+        let is_configured = self.setup.allows_damaged && has_plan(CLUSTER, state::PLAN);
+        has_plan(topic, state::PLAN) && (is_configured || has_plan(topic, state::ALLOW_DAMAGED))
+    }
+}

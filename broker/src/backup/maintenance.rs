@@ -1,0 +1,110 @@
+//! Runs the garbage collection and the search for missing objects beside the points.
+
+use std::time::Duration;
+
+use ottla_backup::BackupError;
+use ottla_backup::audit::AuditReport;
+use ottla_backup::coordinator::BackupCoordinator;
+use ottla_backup::garbage::Collection;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::{Instant, timeout};
+use tracing::warn;
+
+use super::run::{FailureLog, SECOND};
+use super::service::BackupService;
+
+/// The pause between two passes of the audit, up to one minute.
+const INTERVALS_BETWEEN_PASSES: u32 = 12;
+/// An audit runs for at most one part in this many of the time, so that it does not load a slow store.
+const AUDIT_TIME_SHARE: u32 = 10;
+
+impl BackupService {
+    /// Runs each collection to its end. One that keeps failing is replaced by the next.
+    pub(super) async fn collect_garbage(&self, mut due: mpsc::Receiver<Collection>) {
+        let mut log = FailureLog::new("failed to delete expired backup objects");
+        let mut next = due.recv().await;
+        let mut is_retry = false;
+        while let Some(collection) = &mut next {
+            if let Err(error) = collection.step().await {
+                let pause = log.note(Some(&error)).clamp(SECOND, 300 * SECOND);
+                self.coordinator_status.lock().collection_problem = Some(error);
+                let newer = timeout(pause, due.recv()).await;
+                is_retry = newer.is_err();
+                next = newer.unwrap_or(next);
+                continue;
+            }
+
+            // The first steps of a new collection only read, so they say nothing about deletes.
+            if std::mem::take(&mut is_retry) || collection.is_finished() {
+                log.note(None);
+                self.coordinator_status.lock().collection_problem = None;
+            }
+            if collection.is_finished() {
+                drop(next);
+                next = due.recv().await;
+            }
+        }
+    }
+}
+
+/// Runs one audit at a time.
+pub(super) struct AuditSchedule {
+    running: Option<oneshot::Receiver<FinishedAudit>>,
+    due: Instant,
+    pause_between_passes: Duration,
+    log: FailureLog,
+}
+
+struct FinishedAudit {
+    result: Result<AuditReport, BackupError>,
+    next_due: Instant,
+}
+
+impl AuditSchedule {
+    pub(super) fn new(interval: Duration) -> Self {
+        Self {
+            running: None,
+            due: Instant::now(),
+            pause_between_passes: (interval * INTERVALS_BETWEEN_PASSES).min(60 * SECOND),
+            log: FailureLog::new("failed to check the backup for missing objects"),
+        }
+    }
+
+    pub(super) fn start_if_due(&mut self, service: &BackupService, coordinator: &BackupCoordinator) {
+        let began = Instant::now();
+        if self.running.is_some() || began < self.due {
+            return;
+        }
+        let Some(audit) = coordinator.next_audit() else { return };
+
+        let pause_between_passes = self.pause_between_passes;
+        let (sender, receiver) = oneshot::channel();
+        self.running = Some(receiver);
+        service.spawn(Box::pin(async move {
+            let result = audit.run().await;
+            let next_due = match &result {
+                Ok(report) if !report.ends_pass() => began + began.elapsed() * AUDIT_TIME_SHARE,
+                _ => Instant::now() + pause_between_passes,
+            };
+            drop(sender.send(FinishedAudit { result, next_due }));
+        }));
+    }
+
+    /// Hands the report of a finished audit to the coordinator.
+    pub(super) fn finish(&mut self, coordinator: &mut BackupCoordinator) {
+        let Some(finished) = self.running.as_mut().and_then(|it| it.try_recv().ok()) else { return };
+        self.running = None;
+        self.due = finished.next_due;
+        self.log.note(finished.result.as_ref().err());
+
+        let Ok(report) = finished.result else { return };
+        if report.missing_packs() > 0 {
+            warn!(
+                packs = report.missing_packs(),
+                "packs of the backup are missing; uploading their records again. Earlier restore points stay \
+                 damaged. Check what deletes objects from the store"
+            );
+        }
+        coordinator.repair(report);
+    }
+}

@@ -1,0 +1,109 @@
+//! Points between the regular ones: for a command, before a broker stops, and before a topic is deleted.
+
+use std::time::Duration;
+
+use ottla_backup::coordinator::BackupCluster as _;
+use ottla_backup::protocol::{BackupCall as _, PointRequest};
+use ottla_backup::{BackupError, state};
+use ottla_log::TimestampMs;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout};
+use tracing::warn;
+
+use super::cluster::UPLOAD_TIMEOUT;
+use super::service::BackupService;
+
+/// The longest time that a last point delays a shutdown or a deletion.
+pub const LAST_POINT_TIMEOUT: Duration = Duration::from_secs(5);
+/// After a timeout, deletions do not wait for this long. Otherwise a store that hangs would delay each one.
+const TIMEOUT_BACKOFF: Duration = Duration::from_secs(30);
+
+pub(super) type PointReply = oneshot::Sender<Result<TimestampMs, BackupError>>;
+
+#[derive(Default)]
+pub(super) struct PointRequests {
+    /// On the coordinator. They share the next point.
+    waiting: Mutex<Vec<PointReply>>,
+    arrived: Notify,
+    /// When this broker last waited in vain for all of [`LAST_POINT_TIMEOUT`].
+    timed_out: Mutex<Option<Instant>>,
+}
+
+impl PointRequests {
+    pub(super) fn take(&self) -> Vec<PointReply> {
+        std::mem::take(&mut *self.waiting.lock())
+    }
+
+    /// Returns when a request waits.
+    pub(super) async fn wait(&self) {
+        while self.waiting.lock().is_empty() {
+            self.arrived.notified().await;
+        }
+    }
+}
+
+impl BackupService {
+    /// Handles `BackupRequest::TakePoint`.
+    ///
+    /// # Errors
+    /// This broker is not the coordinator, or the attempt gave no complete point.
+    pub async fn take_point(&self) -> Result<TimestampMs, BackupError> {
+        let replaced = || BackupError::unavailable("the backup's coordinator has changed: try again");
+        if !self.is_enabled() {
+            return Err(BackupError::Refused("the backup is off: set ottla.backup.enable=true".to_owned()));
+        } else if !self.coordinates(&self.image()) {
+            return Err(replaced());
+        }
+
+        let (reply, outcome) = oneshot::channel();
+        self.point_requests.waiting.lock().push(reply);
+        self.point_requests.arrived.notify_one();
+
+        match timeout(UPLOAD_TIMEOUT, self.stopping.run_until_cancelled(outcome)).await {
+            Ok(Some(Ok(outcome))) => outcome,
+            Ok(_) => Err(replaced()),
+            Err(_) => Err(BackupError::unavailable("the upload has not finished: try again")),
+        }
+    }
+
+    /// Whether the deletion of this topic should wait for a last point.
+    pub fn wants_point_before_deleting(&self, topic: &str) -> bool {
+        self.setup.backup.as_ref().is_some_and(|it| !(it.excludes)(topic))
+            && self.point_requests.timed_out.lock().is_none_or(|at| at.elapsed() >= TIMEOUT_BACKOFF)
+    }
+
+    /// Waits up to `limit` for a point, if the backup is on. A failure is only logged.
+    pub async fn take_last_point(&self, before: &'static str, limit: Duration) {
+        if !self.is_enabled() {
+            return;
+        }
+
+        let error = match timeout(limit, self.ask_coordinator()).await {
+            Ok(Ok(_)) => return,
+            Ok(Err(error)) => error,
+            Err(_) => {
+                if limit >= LAST_POINT_TIMEOUT {
+                    *self.point_requests.timed_out.lock() = Some(Instant::now());
+                }
+                BackupError::Unavailable(format!("timed out after {} ms", limit.as_millis()))
+            }
+        };
+        warn!(%error, before, "failed to take a last complete restore point; continuing without it");
+    }
+
+    async fn ask_coordinator(&self) -> Result<TimestampMs, BackupError> {
+        let coordinator = state::coordinator(&self.image())
+            .ok_or_else(|| BackupError::unavailable("no broker is active"))?;
+        if coordinator == self.partitions.context().node_id {
+            return self.take_point().await;
+        }
+
+        let response = match self.cluster.call(coordinator, PointRequest.into()).await {
+            Ok(response) => response,
+            // The coordinator may have closed an idle connection.
+            Err(_) => self.cluster.call(coordinator, PointRequest.into()).await?,
+        };
+        PointRequest::result_of(&response)
+    }
+}

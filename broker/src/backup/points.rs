@@ -1,0 +1,93 @@
+//! Takes one point after another, and reports the outcome of each.
+
+use std::time::Duration;
+
+use ottla_backup::BackupError;
+use ottla_backup::coordinator::BackupCoordinator;
+use ottla_backup::garbage::Collection;
+use ottla_common::clock::{self, Millis};
+use tokio::sync::mpsc::Sender;
+
+use super::maintenance::AuditSchedule;
+use super::on_demand::PointReply;
+use super::run::{FailureLog, SECOND};
+use super::service::BackupService;
+use super::status::CoordinatorStatus;
+
+pub(super) struct PointTaker<'a> {
+    service: &'a BackupService,
+    coordinator: BackupCoordinator,
+    interval: Duration,
+    collections: Sender<Collection>,
+    audits: AuditSchedule,
+    /// Requests that wait for a backlog to be uploaded.
+    waiting: Vec<PointReply>,
+    log: FailureLog,
+}
+
+impl<'a> PointTaker<'a> {
+    /// `None` if the backup is off.
+    pub(super) fn start(service: &'a BackupService, collections: Sender<Collection>) -> Option<Self> {
+        let settings = service.setup.backup.clone()?;
+        let repository = service.repository(&service.image().cluster_id).ok()?;
+        let interval = Duration::from_millis(settings.interval_ms.unsigned_abs());
+
+        *service.coordinator_status.lock() = CoordinatorStatus {
+            since: Some(clock::monotonic()),
+            interval_ms: settings.interval_ms,
+            ..CoordinatorStatus::default()
+        };
+        Some(Self {
+            service,
+            coordinator: BackupCoordinator::new(repository, settings),
+            interval,
+            collections,
+            audits: AuditSchedule::new(interval),
+            waiting: Vec::new(),
+            log: FailureLog::new("the backup has no current restore point"),
+        })
+    }
+
+    /// Returns the time from this attempt to the next.
+    pub(super) async fn take(&mut self) -> Duration {
+        // A request that arrives after the sampling has begun needs the next point.
+        self.waiting.append(&mut self.service.point_requests.take());
+        self.waiting.retain(|it| !it.is_closed());
+        self.audits.finish(&mut self.coordinator);
+
+        let began = clock::monotonic();
+        let taken = self.coordinator.take_point(&self.service.cluster).await;
+        let has_backlog = taken.as_ref().is_ok_and(|it| it.has_backlog);
+        let outcome = taken.and_then(|taken| {
+            // If the last collection is still running, a later one makes up for this one.
+            taken.collection.into_iter().for_each(|it| drop(self.collections.try_send(it)));
+            taken.problem.map_or(Ok(taken.id.time), |it| Err(BackupError::Unavailable(it)))
+        });
+
+        self.update_status(began, outcome.as_ref().err());
+        self.audits.start_if_due(self.service, &self.coordinator);
+        if !has_backlog {
+            self.waiting.drain(..).for_each(|it| drop(it.send(outcome.clone())));
+        }
+
+        let failing = self.log.note(outcome.as_ref().err());
+        match outcome {
+            _ if has_backlog => SECOND / 10,
+            // Each attempt loads the catalog again.
+            Err(BackupError::Fenced(_) | BackupError::Damaged(_)) => failing.clamp(SECOND, 300 * SECOND),
+            Err(_) => failing.max(SECOND).min(self.interval),
+            Ok(_) => self.interval,
+        }
+    }
+
+    fn update_status(&self, began: Millis, problem: Option<&BackupError>) {
+        let mut status = self.service.coordinator_status.lock();
+        status.window = self.coordinator.window();
+        status.index_bytes = self.coordinator.index_bytes();
+        status.other_problems = self.coordinator.problems();
+        status.problem = problem.cloned();
+        if problem.is_none() {
+            status.last_complete = Some(began);
+        }
+    }
+}

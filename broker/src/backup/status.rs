@@ -1,0 +1,120 @@
+//! The coordinator's part of the status. It is judged when it is read, so an attempt that hangs shows too.
+
+use std::collections::BTreeMap;
+
+use ottla_backup::protocol::{BackupStatus, ProblemKind, StatusDetails};
+use ottla_backup::{BackupError, time};
+use ottla_common::clock::{Millis, Now};
+use ottla_log::TimestampMs;
+
+/// A rolling restart or an election delays points by less than this.
+const TOLERATED_DELAY_MS: i64 = 120_000;
+
+#[derive(Default)]
+pub(super) struct CoordinatorStatus {
+    /// When this broker began to take points. `None` while it takes none.
+    pub(super) since: Option<Millis>,
+    pub(super) interval_ms: i64,
+    /// When it began its last complete point.
+    pub(super) last_complete: Option<Millis>,
+    pub(super) window: Option<(TimestampMs, TimestampMs)>,
+    pub(super) index_bytes: u64,
+    /// Why the last attempt gave no complete point.
+    pub(super) problem: Option<BackupError>,
+    pub(super) collection_problem: Option<BackupError>,
+    pub(super) other_problems: BTreeMap<ProblemKind, String>,
+}
+
+impl CoordinatorStatus {
+    /// `source` is the cluster that this one was restored from.
+    pub(super) fn report(&self, source: Option<&str>, now: Now) -> BackupStatus {
+        let Some(since) = self.since else { return BackupStatus::default() };
+        let (oldest_point, newest_point) = self.window.unzip();
+
+        let mut age_ms = Millis(now.monotonic_ms).since(self.last_complete.unwrap_or(since));
+        if let Some(inherited) = newest_point.filter(|_| self.last_complete.is_none()) {
+            age_ms = age_ms.max(now.wall_ms.saturating_sub(inherited.0));
+        }
+
+        let details = StatusDetails {
+            point_age_ms: age_ms.unsigned_abs(),
+            index_bytes: self.index_bytes,
+            problems: self.problems(source, age_ms, TimestampMs(now.wall_ms)),
+            ..StatusDetails::default()
+        };
+        BackupStatus {
+            is_coordinator: true,
+            oldest_point,
+            newest_point,
+            problem: self.problem.clone(),
+            details,
+            ..BackupStatus::default()
+        }
+    }
+
+    fn problems(&self, source: Option<&str>, age_ms: i64, now: TimestampMs) -> BTreeMap<ProblemKind, String> {
+        let mut problems = self.other_problems.clone();
+        if let Some(error) = &self.collection_problem {
+            problems
+                .insert(ProblemKind::CollectionFailing, format!("expired objects are not deleted: {error}"));
+        }
+
+        let Some((_, newest)) = self.window else {
+            let advice =
+                source.map(|id| format!(". Keep the backup of cluster {id} until then")).unwrap_or_default();
+            let message =
+                format!("there is no complete restore point until all records are uploaded{advice}");
+            problems.insert(ProblemKind::NoCompletePoint, message);
+            return problems;
+        };
+
+        if age_ms > TOLERATED_DELAY_MS + 2 * self.interval_ms {
+            let seconds = age_ms / 1000;
+            let message = format!("the newest complete restore point is {seconds} s old: check the store");
+            problems.insert(ProblemKind::StalePoint, message);
+        }
+        if let Some(message) = time::future_point_problem(newest, now) {
+            problems.entry(ProblemKind::WrongClock).or_insert(message);
+        }
+        problems
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_MS: i64 = 86_400_000;
+
+    fn with_point(time: Option<i64>) -> CoordinatorStatus {
+        CoordinatorStatus {
+            since: Some(Millis(0)),
+            interval_ms: 5000,
+            window: time.map(|it| (TimestampMs(0), TimestampMs(it))),
+            ..CoordinatorStatus::default()
+        }
+    }
+
+    fn problems(status: &CoordinatorStatus, monotonic_ms: i64, wall_ms: i64) -> Vec<ProblemKind> {
+        status.report(None, Now { monotonic_ms, wall_ms }).details.problems.into_keys().collect()
+    }
+
+    #[test]
+    fn a_restored_cluster_without_a_point_names_the_backup_to_keep() {
+        let status = with_point(None).report(Some("old"), Now { monotonic_ms: 0, wall_ms: 0 });
+        assert!(status.details.problems[&ProblemKind::NoCompletePoint].contains("backup of cluster old"));
+    }
+
+    #[test]
+    fn a_point_in_the_future_is_a_problem_and_hides_no_outage() {
+        let status = with_point(Some(30 * DAY_MS));
+        assert!(problems(&status, 1000, 30 * DAY_MS).is_empty());
+        assert_eq!(problems(&status, 1000, DAY_MS), [ProblemKind::WrongClock]);
+        assert_eq!(problems(&status, 200_000, DAY_MS), [ProblemKind::StalePoint, ProblemKind::WrongClock]);
+    }
+
+    #[test]
+    fn a_restart_does_not_make_an_old_point_recent() {
+        assert_eq!(problems(&with_point(Some(0)), 1000, DAY_MS), [ProblemKind::StalePoint]);
+    }
+}

@@ -1,0 +1,115 @@
+//! Damage costs only what is damaged, and shows in the status.
+
+use ottla_backup::protocol::{BackupCall as _, BackupStatus, DamagedTopicRestore, ProblemKind};
+
+use super::*;
+
+const CONSENT: (&str, &str) = ("ottla.restore.allow.damaged", "true");
+
+fn cluster_id(node: &TestNode) -> String {
+    node.node.broker().image().cluster_id.to_string()
+}
+
+/// A cluster with three records in a pack each, and the pack of the second.
+async fn source_with_three_packs(store: &Store) -> (TestNode, Client, PathBuf) {
+    let (node, mut client) = store.source(&[HOURLY_POINTS], &[]).await;
+    for value in ["first", "second", "third"] {
+        append(&mut client, "t", &[value]).await;
+        take_point(&mut client).await;
+    }
+    let (pack, _) = store.find(&cluster_id(&node), "second");
+    (node, client, pack)
+}
+
+async fn assert_lacks_only_the_second(client: &mut Client, topic: &str) {
+    until_downloaded(client).await;
+    assert_eq!(client.read_all(topic, 0).await, [(0, "first".to_owned()), (2, "third".to_owned())]);
+}
+
+async fn lost(client: &mut Client) -> Vec<String> {
+    status(client).await.details.lost.iter().map(ToString::to_string).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_consent_a_cluster_is_restored_without_a_missing_pack() {
+    let store = Store::new();
+    let (node, _, pack) = source_with_three_packs(&store).await;
+    node.stop().await;
+    std::fs::remove_file(pack).unwrap();
+
+    let next_store = Store::new();
+    let settings = next_store.backup(&store.restore(&[("ottla.restore.allow.damaged", "true")]));
+    let (node, mut client) = start(&settings).await;
+    assert_lacks_only_the_second(&mut client, "t").await;
+    assert_eq!(lost(&mut client).await, ["t-0 (offsets 1 to 1)"]);
+    destroy(node).await;
+
+    // The new cluster's own backup is not damaged.
+    let (node, mut client) = start(&next_store.restore(&[])).await;
+    assert_lacks_only_the_second(&mut client, "t").await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn consent_can_follow_when_the_download_has_found_the_damage() {
+    let store = Store::new();
+    let (node, _, pack) = source_with_three_packs(&store).await;
+    node.stop().await;
+    std::fs::write(pack, "truncated").unwrap();
+
+    let (node, mut client) = start(&store.restore(&[])).await;
+    let stopped = poll(async || status(&mut client).await, |it| it.download_problem.is_some()).await;
+    assert_fails(stopped.download_problem.map_or(Ok(()), Err), CONSENT.0);
+    assert!(stopped.details.lost.is_empty());
+
+    let (node, mut client) = start_in(node.stop().await, &store.restore(&[CONSENT])).await;
+    assert_lacks_only_the_second(&mut client, "t").await;
+    assert_eq!(lost(&mut client).await, ["t-0 (offsets 1 to 1)"]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_consent_a_topic_is_restored_without_a_missing_pack() {
+    let store = Store::new();
+    let (node, mut client, pack) = source_with_three_packs(&store).await;
+    delete_topic(&mut client, "t").await;
+    std::fs::remove_file(pack).unwrap();
+    let (node, mut client) = start_in(node.stop().await, &store.backup(&[])).await;
+
+    let request = DamagedTopicRestore(copy_to("copy", None)).into_kafka();
+    let copy = DamagedTopicRestore::result_of(&client.call(&request, 0).await).unwrap();
+    assert_eq!(copy.details.lost[0].to_string(), "copy-0 (offsets 1 to 1)");
+    assert_lacks_only_the_second(&mut client, "copy").await;
+    assert_eq!(lost(&mut client).await, ["copy-0 (offsets 1 to 1)"]);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_source_uploads_a_missing_pack_again() {
+    let store = Store::new();
+    let (node, mut client) = store.source(&[], &["missing"]).await;
+    next_point(&mut client).await;
+    let (pack, _) = store.find(&cluster_id(&node), "missing");
+    std::fs::remove_file(pack).unwrap();
+
+    poll(async || restore_topic(&mut client, copy_to("copy", None)).await, Result::is_ok).await.unwrap();
+    assert_eq!(consume(&mut client, "copy", 0).await, "0:missing");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_collection_shows_in_the_status_until_it_works_again() {
+    let store = Store::new();
+    let (node, mut client) = store.source(&[("ottla.backup.retention.ms", "1000")], &["a"]).await;
+    let plan = store.0.path().join(format!("backups/{}/restores/0000000000000007", cluster_id(&node)));
+    std::fs::create_dir_all(plan.parent().unwrap()).unwrap();
+    std::fs::write(&plan, "corrupt").unwrap();
+
+    let problem = |it: BackupStatus| it.details.problems.get(&ProblemKind::CollectionFailing).cloned();
+    let message = poll(async || problem(status(&mut client).await), Option::is_some).await.unwrap();
+    assert!(message.contains(file_name(&plan)), "{message}");
+
+    std::fs::remove_file(&plan).unwrap();
+    poll(async || problem(status(&mut client).await), Option::is_none).await;
+    node.stop().await;
+}

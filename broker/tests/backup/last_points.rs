@@ -1,0 +1,49 @@
+//! Points between the regular ones.
+
+use ottla_backup::protocol::{BackupCall as _, PointRequest};
+
+use super::*;
+use crate::common::pair::Pair;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_graceful_stop_takes_a_last_point() {
+    let store = Store::new();
+    let (node, mut client) = store.source(&[HOURLY_POINTS], &["a"]).await;
+    let on_demand = time::format(take_point(&mut client).await);
+    append(&mut client, "t", &["b"]).await;
+    node.stop().await;
+
+    assert_eq!(restored(&store.restore(&[("ottla.restore.time", &on_demand)])).await, "0:a");
+    assert_eq!(restored(&store.restore(&[])).await, "0:a 1:b");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_through_any_broker_takes_a_last_point() {
+    let store = Store::new();
+    let settings = store.backup(&[HOURLY_POINTS]);
+    let pair = Pair::start_with(&settings, &settings).await;
+    let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
+    client.create_on("t", &[1]).await;
+    take_point(&mut client).await;
+    until("the other broker knows the topic", || pair.broker.broker().image().topics.by_name("t").is_some())
+        .await;
+
+    append(&mut client, "t", &["a"]).await;
+    delete_topic(&mut pair.client().await, "t").await;
+
+    let copy = restore_topic(&mut client, copy_to("copy", None)).await.unwrap();
+    assert_eq!(copy.bytes, batch(&["a"], None).len() as u64);
+    assert!(copy.details.warnings.is_empty(), "{copy:?}");
+    pair.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_store_blocks_neither_a_deletion_nor_a_stop() {
+    let store = Store::new();
+    let absent = format!("{}/absent", store.root());
+    let (node, mut client) = store.source(&[("ottla.backup.store.storage.root", &absent)], &["a"]).await;
+
+    assert_fails(PointRequest::result_of(&client.call(&PointRequest.into_kafka(), 0).await), "absent");
+    delete_topic(&mut client, "t").await;
+    tokio::time::timeout(TEST_TIMEOUT, node.stop()).await.unwrap();
+}

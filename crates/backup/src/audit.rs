@@ -1,0 +1,155 @@
+//! Finds objects that the newest point needs and the store has lost, while the brokers have the records.
+
+use std::collections::BTreeSet;
+use std::ops::Range;
+
+use futures::future::join_all;
+
+use crate::catalog::Catalog;
+use crate::error::BackupError;
+use crate::extent::PackId;
+use crate::listing::PAGE_KEYS;
+use crate::repository::Repository;
+
+/// As many as the store's client sends at once.
+pub(crate) const CONCURRENT_CHECKS: usize = 64;
+
+/// One step of a pass over all needed packs. It may run beside later points.
+pub struct Audit {
+    repository: Repository,
+    /// In ascending order.
+    packs: Vec<PackId>,
+    /// The most listings.
+    pages: usize,
+    /// The sequence numbers from the last catalog to the newest point.
+    replayed: Range<u64>,
+}
+
+/// The result of an [`Audit`], for the coordinator.
+#[derive(Debug, Default)]
+pub struct AuditReport {
+    pub(crate) missing_packs: Vec<PackId>,
+    pub(crate) lacks_point: bool,
+    /// The last checked pack, unless the pass has ended.
+    pub(crate) cursor: Option<PackId>,
+}
+
+impl Audit {
+    pub(crate) fn new(
+        repository: Repository,
+        newest: &Catalog,
+        last_catalog: u64,
+        after: PackId,
+        pages: usize,
+    ) -> Self {
+        // One more than it can list, so that running out of packs means the end of the pass.
+        let count = pages * PAGE_KEYS + 1;
+        let mut packs = BTreeSet::new();
+        for pack in newest.packs().filter(|it| *it > after) {
+            if packs.len() < count {
+                packs.insert(pack);
+            } else if packs.last() > Some(&pack) && packs.insert(pack) {
+                packs.pop_last();
+            }
+        }
+        Self {
+            repository,
+            packs: packs.into_iter().collect(),
+            pages,
+            replayed: last_catalog..newest.id().sequence,
+        }
+    }
+
+    /// Checks the packs, and at the end of a pass also the points since the last catalog.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn run(self) -> Result<AuditReport, BackupError> {
+        let (checked, missing_packs) = self.repository.find_unlisted(&self.packs, self.pages).await?;
+        if checked < self.packs.len() || checked > self.pages * PAGE_KEYS {
+            let cursor = self.packs.get(checked.saturating_sub(1)).copied();
+            return Ok(AuditReport { missing_packs, lacks_point: false, cursor });
+        }
+
+        let lacks_point = self.lacks_point().await?;
+        Ok(AuditReport { missing_packs, lacks_point, cursor: None })
+    }
+
+    async fn lacks_point(&self) -> Result<bool, BackupError> {
+        let mut last = self.replayed.start;
+        while last < self.replayed.end {
+            let page = self.repository.points_after(last).await?;
+            let consecutive =
+                page.items.into_iter().zip(last + 1..).take_while(|(found, next)| found == next).count();
+            if consecutive == 0 {
+                return Ok(true);
+            }
+            last += consecutive as u64;
+        }
+        Ok(false)
+    }
+}
+
+impl AuditReport {
+    /// Whether the next audit starts with the first pack again.
+    pub fn ends_pass(&self) -> bool {
+        self.cursor.is_none()
+    }
+
+    /// How many packs were found to be missing.
+    pub fn missing_packs(&self) -> usize {
+        self.missing_packs.len()
+    }
+}
+
+impl Repository {
+    /// Checks ascending packs with at most `pages` listings, each of which starts at the next wanted pack.
+    /// Returns how many it has checked, and the missing ones.
+    pub(crate) async fn find_unlisted(
+        &self,
+        packs: &[PackId],
+        pages: usize,
+    ) -> Result<(usize, Vec<PackId>), BackupError> {
+        let mut missing = Vec::new();
+        let mut remaining = packs;
+        for _ in 0..pages {
+            let Some(first) = remaining.first() else { break };
+            let page = self.packs_after(predecessor(*first)).await?;
+            let count = remaining.partition_point(|it| page.continues_after().is_none_or(|last| *it <= last));
+            let (covered, rest) = remaining.split_at(count.max(1));
+            remaining = rest;
+
+            // Not every store lists a new object at once.
+            let unlisted: Vec<_> =
+                covered.iter().copied().filter(|it| page.items.binary_search(it).is_err()).collect();
+            missing.extend(self.find_missing(&unlisted).await?);
+        }
+        Ok((packs.len() - remaining.len(), missing))
+    }
+
+    /// Asks for each pack, and returns the missing ones.
+    pub(crate) async fn find_missing(&self, packs: &[PackId]) -> Result<Vec<PackId>, BackupError> {
+        let mut missing = Vec::new();
+        for packs in packs.chunks(CONCURRENT_CHECKS) {
+            let checks: Vec<_> = packs.iter().map(|it| self.has_pack(*it)).collect();
+            let results = join_all(checks).await;
+            for (pack, exists) in packs.iter().zip(results) {
+                if !exists? {
+                    missing.push(*pack);
+                }
+            }
+        }
+        Ok(missing)
+    }
+
+    async fn has_pack(&self, pack: PackId) -> Result<bool, BackupError> {
+        Ok(self.store().stat(&self.pack_key(pack)).await?.is_some())
+    }
+}
+
+fn predecessor(pack: PackId) -> PackId {
+    match pack.nonce.checked_sub(1) {
+        Some(nonce) => PackId { nonce, ..pack },
+        None => PackId { sequence: pack.sequence.saturating_sub(1), nonce: u64::MAX },
+    }
+}

@@ -1,0 +1,91 @@
+//! Judges the brokers' clocks and memory. Pure.
+
+use ottla_log::TimestampMs;
+
+use crate::protocol::BrokerProbe;
+use crate::time::{self, CLOCK_TOLERANCE_MS};
+
+/// A restore holds two catalogs, the plan and its list of requests, and one of them also in encoded form.
+pub(crate) const INDEX_COPIES: u64 = 5;
+/// The catalog of such an index has about three quarters of the largest size that can be stored.
+const LARGE_INDEX_BYTES: u64 = 7 << 29;
+
+/// The answers of the brokers, by their IDs. Those of earlier releases give none.
+#[derive(Default)]
+pub(super) struct BrokerProbes(pub(super) Vec<(i32, BrokerProbe)>);
+
+impl BrokerProbes {
+    /// The coordinator's `own` time, unless most brokers agree on another.
+    pub(super) fn agreed_time(&self, own: TimestampMs) -> TimestampMs {
+        let mut times: Vec<_> = self.0.iter().map(|(_, it)| it.now).collect();
+        times.sort_unstable();
+        let median = times.get(times.len() / 2).copied().unwrap_or(own);
+
+        let votes = times.iter().filter(|it| agree(**it, median)).count();
+        if votes >= 2 && 2 * votes > times.len() && !agree(own, median) { median } else { own }
+    }
+
+    pub(super) fn clock_problem(&self) -> Option<String> {
+        let (behind, earliest) = self.0.iter().min_by_key(|(_, it)| it.now)?;
+        let (ahead, latest) = self.0.iter().max_by_key(|(_, it)| it.now)?;
+        (!agree(earliest.now, latest.now)).then(|| {
+            let [earliest, latest] = [earliest.now, latest.now].map(time::format);
+            format!(
+                "the clock of broker {behind} shows {earliest}, and that of broker {ahead} {latest}: \
+                 synchronize the clocks"
+            )
+        })
+    }
+
+    /// Any broker can become the coordinator or restore a topic, so the smallest one counts.
+    pub(super) fn memory_problem(&self, index_bytes: u64) -> Option<String> {
+        let fix = "shorten the retention of large topics, or add them to ottla.backup.exclude.topics";
+        if index_bytes > LARGE_INDEX_BYTES {
+            return Some(format!(
+                "the backup's index of {} MiB is close to its limit: {fix}",
+                index_bytes >> 20
+            ));
+        }
+
+        let (memory, broker) = self.0.iter().filter_map(|(id, it)| Some((it.memory_bytes?, *id))).min()?;
+        let needed = index_bytes.saturating_mul(INDEX_COPIES);
+        (needed > memory / 2).then(|| {
+            format!(
+                "a restore can need {} MiB for the backup's index, which is over half of the {} MiB of \
+                 broker {broker}: give the brokers more memory, {fix}",
+                needed >> 20,
+                memory >> 20
+            )
+        })
+    }
+}
+
+fn agree(one: TimestampMs, other: TimestampMs) -> bool {
+    one.0.abs_diff(other.0) <= CLOCK_TOLERANCE_MS
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const RIGHT: TimestampMs = TimestampMs(1_000_000);
+    const WRONG: TimestampMs = TimestampMs(9_000_000);
+
+    fn clocks(times: &[TimestampMs]) -> BrokerProbes {
+        BrokerProbes((1..).zip(times.iter().map(|it| BrokerProbe { now: *it, memory_bytes: None })).collect())
+    }
+
+    #[test]
+    fn only_a_majority_overrules_the_coordinators_clock() {
+        assert_eq!(clocks(&[WRONG, RIGHT, RIGHT]).agreed_time(WRONG), RIGHT);
+        for times in [&[][..], &[WRONG], &[RIGHT, WRONG], &[RIGHT, RIGHT, WRONG]] {
+            assert_eq!(clocks(times).agreed_time(RIGHT), RIGHT);
+        }
+    }
+
+    #[test]
+    fn any_wrong_clock_is_named() {
+        assert_eq!(clocks(&[RIGHT, RIGHT]).clock_problem(), None);
+        assert!(clocks(&[RIGHT, RIGHT, WRONG]).clock_problem().unwrap().contains("broker 3"));
+    }
+}

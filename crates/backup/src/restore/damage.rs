@@ -1,0 +1,136 @@
+//! Restores around missing and corrupt packs.
+//!
+//! A lost extent is replaced by the markers that earlier records wait for, and by an empty batch. So its
+//! offsets look compacted, and the surviving records of each transaction keep its outcome. The replacement
+//! follows from the plan alone, so it is the same on all replicas.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use ottla_log::Offset;
+use ottla_wire::Uuid;
+use ottla_wire::batch::{BatchBuilder, BatchHeader};
+
+use super::partition::PartitionPlan;
+use super::plan::RestorePlan;
+use crate::audit::CONCURRENT_CHECKS;
+use crate::catalog::PartitionKey;
+use crate::error::BackupError;
+use crate::extent::{Extent, PackId};
+use crate::repository::Repository;
+use crate::state::LostRange;
+
+const RANGES_IN_MESSAGE: usize = 20;
+
+/// Adds to the report of a damaged pack how to restore without it.
+pub fn without_consent(error: BackupError) -> BackupError {
+    match error {
+        BackupError::Damaged(cause) => BackupError::Damaged(format!(
+            "{cause}. To restore without those records, set ottla.restore.allow.damaged=true for a cluster, \
+             or pass --allow-damaged for a topic"
+        )),
+        other => other,
+    }
+}
+
+impl PartitionPlan {
+    /// The offsets that are lost with the extent that contains `offset`.
+    pub fn lost_with(&self, offset: Offset) -> Range<Offset> {
+        let extent = self.extents_in(&(offset..Offset::MAX)).first();
+        extent.map_or(offset..offset, |it| it.offsets.start.max(self.offsets.start)..it.offsets.end)
+    }
+
+    /// The batches that replace the extent that contains `offset`.
+    pub(super) fn replacement(&self, offset: Offset) -> Result<Bytes, BackupError> {
+        let (earlier, rest) =
+            self.extents.split_at(self.extents.partition_point(|it| it.offsets.end <= offset));
+        let Some(lost) = rest.first() else { return Ok(Bytes::new()) };
+        let start = lost.offsets.start;
+        let added = Extent { last_epoch: lost.last_epoch, ..Extent::at(start) };
+        let mut filler = Self { offsets: start..start, added, ..Self::default() };
+
+        for open in earlier.last().into_iter().flat_map(|it| &it.open) {
+            let is_same = |producer_id: i64, first: Offset| producer_id == open.producer_id && first < start;
+            if !lost.open.iter().any(|it| is_same(it.producer_id, it.first)) {
+                let commit = !lost.aborted.iter().any(|it| is_same(it.producer_id, it.first));
+                filler.add_marker(*open, commit, lost.max_timestamp)?;
+            }
+        }
+
+        if filler.offsets.end < lost.offsets.end {
+            let last = lost.offsets.end.0 - 1;
+            let mut header =
+                BatchHeader::parse(&BatchBuilder::new(0).build()).map_err(BackupError::damaged)?;
+            // Only a compacted log has more offsets in one extent, and it may have gaps.
+            header.last_offset_delta = i32::try_from(last.saturating_sub(filler.offsets.end.0)).unwrap_or(0);
+            header.max_timestamp = lost.max_timestamp.0;
+            header.seal(&[]);
+            filler.offsets.end = Offset(last - i64::from(header.last_offset_delta));
+            filler.add_batch(header.to_bytes().to_vec())?;
+        }
+        Ok(filler.added_batches.into())
+    }
+}
+
+impl RestorePlan {
+    /// The records in these ascending packs.
+    fn ranges_in(&self, packs: &[PackId]) -> Vec<LostRange> {
+        let mut ranges = Vec::new();
+        for topic in &self.topics {
+            let key = |index| PartitionKey::new(Uuid::from_bytes(topic.id), index);
+            for (key, partition) in self.partitions.range(key(0)..=key(i32::MAX)) {
+                let lost = partition
+                    .extents
+                    .iter()
+                    .filter(|it| it.bytes > 0 && packs.binary_search(&it.pack).is_ok());
+                ranges.extend(lost.map(|it| LostRange {
+                    topic: topic.name.clone(),
+                    partition: key.index,
+                    offsets: partition.lost_with(it.offsets.start),
+                }));
+            }
+        }
+        LostRange::merged(ranges)
+    }
+}
+
+impl Repository {
+    /// Checks as many of the plan's packs as one round of requests can, because clients wait meanwhile.
+    /// That finds an incomplete copy or an expiry rule. The download finds the rest.
+    pub(super) async fn spot_check(
+        &self,
+        plan: &mut RestorePlan,
+        allows_damaged: bool,
+    ) -> Result<(), BackupError> {
+        let packs = plan.packs();
+        let stride = packs.len().div_ceil(CONCURRENT_CHECKS).max(1);
+        let sample: Vec<_> = packs.into_iter().step_by(stride).collect();
+        let missing = self.find_missing(&sample).await?;
+        if !allows_damaged {
+            return self.refuse_missing(plan, &missing);
+        }
+
+        let lost = plan.ranges_in(&missing);
+        plan.lost.extend(lost);
+        Ok(())
+    }
+
+    /// Checks that all of the plan's packs exist.
+    pub(super) async fn check_all_packs(&self, plan: &RestorePlan) -> Result<(), BackupError> {
+        let packs: Vec<_> = plan.packs().into_iter().collect();
+        let (_, missing) = self.find_unlisted(&packs, usize::MAX).await?;
+        self.refuse_missing(plan, &missing)
+    }
+
+    fn refuse_missing(&self, plan: &RestorePlan, missing: &[PackId]) -> Result<(), BackupError> {
+        let Some(first) = missing.first().map(|it| self.pack_key(*it)) else { return Ok(()) };
+        let lost = plan.ranges_in(missing);
+
+        let mut names: Vec<_> = lost.iter().take(RANGES_IN_MESSAGE).map(ToString::to_string).collect();
+        if lost.len() > RANGES_IN_MESSAGE {
+            names.push(format!("and {} more", lost.len() - RANGES_IN_MESSAGE));
+        }
+        let cause = format!("{first} is missing. Damaged partitions: {}", names.join(", "));
+        Err(without_consent(BackupError::Damaged(cause)))
+    }
+}

@@ -1,0 +1,67 @@
+//! A wrong clock destroys no history, and times are right again once it is corrected.
+
+use super::*;
+use crate::time;
+use crate::timeline::StepKind;
+
+const MONTH_MS: i64 = 30 * 86_400_000;
+
+#[test]
+fn a_wrong_clock_expires_nothing_and_leaves_no_trace_after_the_retention() {
+    for error_ms in [MONTH_MS, -MONTH_MS] {
+        let mut backup = Backup::new(1, settings());
+        let before = backup.point_with("a");
+        backup.log().start = Offset(1);
+        backup.idle(2);
+
+        backup.state().now.0 += error_ms;
+        backup.restart();
+        let wrong = backup.point_with("b");
+        backup.point();
+        backup.state().now.0 -= error_ms;
+        backup.restart();
+        let after = backup.point_with("c");
+
+        assert_eq!(after.time, backup.state().now);
+        for (point, records) in [(before, "0:a"), (wrong, "1:b"), (after, "1:b 2:c")] {
+            let time = Some(TimestampMs(point.time.0 + 1));
+            assert_eq!(backup.restored(PointChoice { time, ..NEWEST }), records);
+        }
+
+        backup.idle(12);
+        assert_fails(backup.plan(at(before)), &["is outside the backup"]);
+        assert!(block_on(backup.repository.steps(StepKind::Jump)).unwrap().is_empty());
+        assert!(block_on(backup.repository.gaps()).unwrap().is_empty());
+    }
+}
+
+#[test]
+fn the_next_coordinator_records_a_jump_that_a_crash_has_lost() {
+    let mut backup = Backup::new(1, settings());
+    let [first, _, _] = ["a", "b", "c"].map(|it| backup.point_with(it));
+    backup.state().now.0 += MONTH_MS;
+    *backup.store.denied.lock() = Some("jumps/");
+    assert_fails(backup.try_point(), &["denied"]);
+
+    *backup.store.denied.lock() = None;
+    backup.restart();
+    backup.idle(2);
+    assert_eq!(backup.restored(at(first)), "0:a");
+}
+
+#[test]
+fn a_time_that_occurs_twice_is_not_guessed() {
+    let mut backup = Backup::new(1, BackupSettings { retention_ms: MONTH_MS, ..settings() });
+    let first = backup.point_with("a");
+    backup.idle(20);
+    backup.state().now.0 = first.time.0 - INTERVAL_MS + 100;
+    let second = backup.point_with("b");
+
+    let choice = PointChoice { time: Some(TimestampMs(first.time.0 + 200)), ..NEWEST };
+    assert_fails(
+        backup.plan(choice),
+        &["occurs twice", &time::format(first.time), &time::format(second.time)],
+    );
+    assert_eq!(backup.restored(at(first)), "0:a");
+    assert_eq!(backup.restored(at(second)), "0:a 1:b");
+}

@@ -1,0 +1,77 @@
+//! A restore says when it uses an older or a partial point.
+
+use ottla_quorum::MetadataRecord;
+use ottla_quorum::image::NO_LEADER;
+use ottla_wire::Uuid;
+use ottla_wire::records::metadata::RemoveTopicRecord;
+
+use super::cluster::BROKER;
+use super::*;
+use crate::restore::TopicRestore;
+use crate::{TimeStep, time};
+
+fn delete_topic(backup: &mut Backup) {
+    let record = RemoveTopicRecord { topic_id: key(0).topic_id(), ..Default::default() };
+    backup.state().apply(&MetadataRecord::RemoveTopic(record));
+    backup.point();
+}
+
+/// The point that a restore of `t` uses, and its warnings.
+fn undelete(backup: &Backup, point: PointChoice) -> (PointId, String) {
+    let request =
+        TopicRestore { source: None, topic: "t".into(), new_name: "t".into(), point, group_offsets: false };
+    let planned = block_on(backup.repository.plan_topic(&request, Uuid::from_bytes([9; 16]), TERMS)).unwrap();
+    (planned.plan.point, planned.warnings.concat())
+}
+
+#[test]
+fn an_undelete_names_the_partial_point_that_it_skips_or_uses() {
+    let mut backup = Backup::new(2, settings());
+    let complete = backup.point_with("a");
+    backup.state().elect(1, NO_LEADER);
+    let partial = backup.try_point().unwrap().id;
+    delete_topic(&mut backup);
+
+    for (allows_partial, expected, text) in [(false, complete, "fell back"), (true, partial, "incomplete")] {
+        let (point, warning) = undelete(&backup, PointChoice { allows_partial, ..NEWEST });
+        assert_eq!(point, expected);
+        for part in [text, "t-1 has no leader", &time::format(partial.time)] {
+            assert!(warning.contains(part), "{warning:?} lacks {part:?}");
+        }
+    }
+    assert_eq!(undelete(&backup, at(complete)), (complete, String::new()));
+}
+
+#[test]
+fn an_outage_before_a_deletion_or_a_chosen_time_is_named() {
+    let mut backup = Backup::new(1, settings());
+    let last = backup.point_with("a");
+    backup.state().now.0 += 55_000;
+    let during = PointChoice { time: Some(backup.state().now), ..NEWEST };
+    delete_topic(&mut backup);
+
+    for choice in [NEWEST, during] {
+        let (point, warning) = undelete(&backup, choice);
+        assert_eq!(point, last);
+        assert!(warning.contains(&format!("a gap from {}", time::format(last.time))), "{warning:?}");
+    }
+}
+
+#[test]
+fn outages_and_runs_of_partial_points_are_listed_as_gaps() {
+    let mut backup = Backup::new(2, settings());
+    let first = backup.point();
+    backup.state().now.0 += 20_000;
+    let second = backup.point();
+
+    backup.state().elect(1, NO_LEADER);
+    for _ in 0..3 {
+        backup.try_point().unwrap();
+    }
+    backup.state().elect(1, BROKER);
+    let third = backup.point();
+    backup.point();
+
+    let expected = [TimeStep { from: first.time, to: second }, TimeStep { from: second.time, to: third }];
+    assert_eq!(block_on(backup.repository.gaps()).unwrap(), expected);
+}

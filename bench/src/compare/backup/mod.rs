@@ -4,6 +4,7 @@ mod deployment;
 mod overhead;
 mod puts;
 mod restore;
+mod upload;
 
 use std::path::PathBuf;
 
@@ -28,7 +29,7 @@ pub struct Options {
         long,
         value_enum,
         value_delimiter = ',',
-        default_value = "latency,transactions,puts,recovery,download"
+        default_value = "latency,transactions,puts,upload,recovery,download"
     )]
     measures: Vec<Measure>,
     /// Number of alternating pairs
@@ -58,6 +59,9 @@ pub struct Options {
     /// puts: number of partitions to compare with 100
     #[arg(long, default_value_t = 10_000, value_parser = value_parser!(i32).range(100..))]
     partitions: i32,
+    /// upload: MB that are written as fast as possible
+    #[arg(long, default_value_t = 3000, value_parser = value_parser!(u32).range(1..=10_000))]
+    upload_mb: u32,
     /// recovery and download: MB in the small backup. The large one has ten times as much
     #[arg(long, default_value_t = 1000, value_parser = value_parser!(u32).range(1..=20_000))]
     backup_mb: u32,
@@ -83,6 +87,8 @@ enum Measure {
     Transactions,
     /// PUTs at the same throughput, many partitions against 100
     Puts,
+    /// Upload rate with each connection limited to 5 MB/s, against 60 MB/s
+    Upload,
     /// Time until the first produce and fetch, restoring the large backup against the small one
     Recovery,
     /// Full download of the small backup, against raw parallel GETs
@@ -98,6 +104,7 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
     if options.quick {
         (options.pairs, options.seconds, options.producers) = (1, INTERVAL_SECONDS, 1);
         (options.latency_rate, options.puts_rate, options.partitions, options.backup_mb) = (1, 1, 300, 5);
+        options.upload_mb = 50;
     }
     let (options, mut shared) = (&options, None);
     Report::collect(&options.output, "backup", &options.measures, |measure, report| {
@@ -105,6 +112,7 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
             Measure::Latency => return overhead::latency(options, report),
             Measure::Transactions => return overhead::transactions(options, report),
             Measure::Puts => return puts::measure(options, report),
+            Measure::Upload => return upload::measure(options, report),
             Measure::Recovery => restore::recovery,
             Measure::Download => restore::download,
         };

@@ -1,0 +1,57 @@
+//! Measures how fast a backlog is uploaded while each connection to the store is slow.
+
+use std::time::Instant;
+
+use anyhow::ensure;
+
+use super::Options;
+use super::deployment::{BackedUpBroker, Side};
+use crate::compare::store::partition::{Partition, segments};
+use crate::compare::store::report::Report;
+use crate::compare::store::wait_for;
+use crate::load::MB;
+
+const CONNECTION_BYTES_PER_SECOND: u64 = 5_000_000;
+const TARGET_MB_PER_SECOND: f64 = 60.0;
+const SEGMENT_BYTES: u64 = 1 << 30;
+/// More than the points of an idle broker add up to.
+const FIRST_BYTES: u64 = 100_000;
+
+pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<()> {
+    for _ in 0..options.pairs {
+        report.pair("upload: MB/s at 5 MB/s per connection / target", [rate(options)?, TARGET_MB_PER_SECOND]);
+    }
+    Ok(())
+}
+
+/// Times what is left when the producer has finished, including the pauses between points.
+fn rate(options: &Options) -> anyhow::Result<f64> {
+    let mut source = BackedUpBroker::start(options, "upload", Side::Measured, None)?;
+    source.bucket.minio.proxy.set_upload_rate(CONNECTION_BYTES_PER_SECOND);
+    let partition =
+        Partition::write(&mut source.broker.cluster, "backlog", options.upload_mb, SEGMENT_BYTES)?;
+    let log_bytes: u64 = segments(&partition.directory)?.values().sum();
+
+    let mut received = 0;
+    let mut wait_for_bytes = |wanted: u64| {
+        wait_for("the upload", || {
+            received += source.bucket.minio.proxy.take_traffic().uploaded;
+            Ok(received >= wanted)
+        })?;
+        anyhow::Ok(received)
+    };
+    let backlog = log_bytes.saturating_sub(wait_for_bytes(FIRST_BYTES)?);
+    let start = Instant::now();
+    wait_for_bytes(log_bytes)?;
+    let seconds = start.elapsed().as_secs_f64();
+
+    // Repeated requests would count as progress.
+    source.wait_until_backed_up()?;
+    received += source.bucket.minio.proxy.take_traffic().uploaded;
+    ensure!(received <= log_bytes + log_bytes / 20, "the store received {received} bytes for {log_bytes}");
+    ensure!(
+        backlog >= log_bytes / 4,
+        "the producer left a backlog of only {backlog} bytes; use a faster --disk"
+    );
+    Ok(backlog as f64 / MB / seconds)
+}

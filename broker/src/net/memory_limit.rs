@@ -18,6 +18,11 @@ pub fn default_request_budget() -> usize {
     request_budget(read_file)
 }
 
+/// The memory limit of this process's cgroup, or the machine's memory if that is less.
+pub fn usable_memory_bytes() -> Option<u64> {
+    usable_memory(read_file)
+}
+
 /// `max.connections` when it has Kafka's default, which is unlimited.
 pub(super) fn default_max_connections() -> usize {
     max_connections(read_file)

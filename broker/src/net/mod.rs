@@ -33,7 +33,7 @@ pub use context::ConnectionContext;
 pub use frame::{Frame, FrameError};
 pub use limits::{ConnectionLimits, UnknownHost};
 pub use listener::{BindError, Listener, Reserved};
-pub use memory_limit::default_request_budget;
+pub use memory_limit::{default_request_budget, usable_memory_bytes};
 pub use service::{Handling, Resources, Service};
 pub use slots::ConnectionSlots;
 pub use spool::SpoolDirectories;

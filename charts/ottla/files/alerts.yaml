@@ -263,7 +263,7 @@ groups:
           summary: >-
             Brokers of KafkaCluster {{ $labels.namespace }}/{{ $labels.ottla_cluster }} cannot use the object store
           description: >-
-            Remote records are unreadable and the disks fill up. Fix the cause that the condition StoreReachable names.
+            Reads, uploads or deletions fail, so the disks or the bucket can fill up. Fix the cause that the condition StoreReachable names.
           runbook_url: docs/operations/alerts.md#ottlastoreunreachable
       - alert: OttlaStoreFenced
         expr: |
@@ -288,6 +288,17 @@ groups:
           description: >-
             Segments stay on disk until they are uploaded. Check the leaders' logs, the upload quota and the store's throughput.
           runbook_url: docs/operations/alerts.md#ottlauploadslag
+      - alert: OttlaFollowerFreesNoDisk
+        expr: |
+          max by (cluster, namespace, ottla_cluster, pod, topic) (ottla_remote_follower_blocked_bytes) > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            Broker {{ $labels.namespace }}/{{ $labels.pod }} cannot delete uploaded segments of topic {{ $labels.topic }}
+          description: >-
+            A follower cannot confirm the uploads, so its disk fills up. The KafkaCluster's status.warnings names the partition.
+          runbook_url: docs/operations/alerts.md#ottlafollowerfreesnodisk
       - alert: OttlaStoreOperationsFail
         expr: |
           sum by (cluster, namespace, ottla_cluster, topic) (rate(kafka_server_brokertopicmetrics_remotecopyerrors_total[5m])) > 0

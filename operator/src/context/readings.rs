@@ -78,6 +78,8 @@ pub struct StoreHealth {
     pub fenced: Option<String>,
     /// Whether any broker has read the claim on the prefix.
     pub is_owner_known: bool,
+    /// The first broker's warning, for `status.warnings`.
+    pub warning: Option<String>,
     /// `None` unless all ready brokers have reported it.
     pub usage: Option<StoreUsage>,
 }

@@ -32,6 +32,7 @@ pub(crate) struct Traffic {
 #[derive(Default)]
 struct ProxyState {
     delay: Duration,
+    upload_rate: Option<u64>,
     traffic: Traffic,
     is_stopped: bool,
 }
@@ -54,6 +55,11 @@ impl DelayProxy {
 
     pub fn set_delay(&self, milliseconds: u16) {
         self.state.lock().delay = Duration::from_millis(milliseconds.into());
+    }
+
+    /// Limits what each connection sends to the store.
+    pub fn set_upload_rate(&self, bytes_per_second: u64) {
+        self.state.lock().upload_rate = Some(bytes_per_second.max(1));
     }
 
     /// The traffic since the previous call.
@@ -90,6 +96,11 @@ fn serve(client: &TcpStream, server: SocketAddr, state: &Mutex<ProxyState>) -> i
                 traffic.puts += u64::from(bytes.starts_with(b"PUT "));
             }
             state.lock().traffic.uploaded += bytes.len() as u64;
+
+            let upload_rate = state.lock().upload_rate;
+            if let Some(rate) = upload_rate {
+                std::thread::sleep(Duration::from_micros(bytes.len() as u64 * 1_000_000 / rate));
+            }
         });
     });
     Ok(())

@@ -10,6 +10,9 @@ pub struct TieringReport {
     pub state: StoreState,
     /// The cause and the fix if that check failed, or else empty.
     pub message: String,
+    /// A problem that does not depend on `state`, such as a follower that frees no disk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
     /// The value of `ottla.remote.takeover` that ends the state `Fenced`.
     pub takeover: Option<u64>,
     /// The bytes of closed segments that are not uploaded.

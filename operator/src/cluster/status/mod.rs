@@ -76,6 +76,7 @@ pub async fn tell(
     let image = context.metadata.image(&found.cluster.key());
     status.warnings.extend(replication::min_isr_warning(&found, image.as_deref()));
     status.warnings.extend(tiering::missing_store_warning(&found, image.as_deref()));
+    status.warnings.extend(tiering::broker_warning(&found, context));
     about.extend(image.and_then(|image| replication::condition(&found, &image)));
     reporting::write(found.resource, status, &reported, about, context).await?;
     if outcome.state != State::Progressing {

@@ -42,10 +42,7 @@ impl ConnectionLimits {
     pub fn resolve(network: &Network) -> (ConnectionLimits, Vec<UnknownHost>) {
         let count = |number: i32| usize::try_from(number).unwrap_or(0);
         let mut limits = ConnectionLimits {
-            all: match network.max_connections {
-                i32::MAX => default_max_connections(),
-                configured => count(configured),
-            },
+            all: network.max_connections.map_or_else(default_max_connections, count),
             per_address: count(network.max_connections_per_ip),
             overrides: HashMap::new(),
         };
@@ -83,6 +80,7 @@ mod tests {
         let all = |overrides| ConnectionLimits::of(&Config::from_overrides(overrides).unwrap().network).all;
         assert_eq!(all(&[]), default_max_connections());
         assert_eq!(all(&[("max.connections", "2000000000")]), 2_000_000_000);
+        assert_eq!(all(&[("max.connections", "2147483647")]), 2_147_483_647);
     }
 
     #[test]

@@ -23,7 +23,7 @@ pub fn usable_memory_bytes() -> Option<u64> {
     usable_memory(read_file)
 }
 
-/// `max.connections` when it has Kafka's default, which is unlimited.
+/// `max.connections` when it is unset.
 pub(super) fn default_max_connections() -> usize {
     max_connections(read_file)
 }

@@ -341,8 +341,8 @@ pub struct Network {
     pub max_request_bytes: i32,
     /// `connections.max.idle.ms`; `None` (negative) is never.
     pub max_idle: Option<Duration>,
-    /// `max.connections`.
-    pub max_connections: i32,
+    /// `max.connections`, if it is set.
+    pub max_connections: Option<i32>,
     /// `max.connections.per.ip`.
     pub max_connections_per_ip: i32,
     /// `max.connections.per.ip.overrides`.

@@ -336,10 +336,21 @@ fn what_changes_at_run_time_is_laid_over_what_was_configured() {
     let cluster = BTreeMap::from([("max.connections", "20"), ("max.connections.per.ip", "5")]);
     let broker = BTreeMap::from([("max.connections", "30"), ("num.partitions", "9")]);
     let changed = config.with_dynamic(&cluster, &broker).unwrap();
-    assert_eq!((changed.network.max_connections, changed.network.max_connections_per_ip), (30, 5));
+    assert_eq!((changed.network.max_connections, changed.network.max_connections_per_ip), (Some(30), 5));
     assert_eq!(changed.topics.num_partitions, 3, "read-only keys stay");
     let back = changed.with_dynamic(&Nothing, &Nothing).unwrap();
-    assert_eq!(back.network.max_connections, 10, "a key that is reset is as configured again");
+    assert_eq!(back.network.max_connections, Some(10), "a key that is reset is as configured again");
+}
+
+#[test]
+fn the_largest_connection_limit_differs_from_an_unset_one() {
+    let config = load(&[]).unwrap();
+    assert_eq!(config.network.max_connections, None);
+
+    let cluster = BTreeMap::from([("max.connections", "2147483647")]);
+    let changed = config.with_dynamic(&cluster, &Nothing).unwrap();
+    assert_eq!(changed.network.max_connections, Some(i32::MAX));
+    assert_eq!(changed.with_dynamic(&Nothing, &Nothing).unwrap().network.max_connections, None);
 }
 
 #[test]
@@ -355,7 +366,7 @@ fn directories_that_are_cordoned_are_a_nodes_own() {
     let then = |value| {
         let broker = BTreeMap::from([("cordoned.log.dirs", value), ("max.connections", "7")]);
         let then = config.with_dynamic(&Nothing, &broker).unwrap();
-        assert_eq!(then.network.max_connections, 7);
+        assert_eq!(then.network.max_connections, Some(7));
         then.cordoned_log_dirs
     };
     assert_eq!((then("/b"), then("")), (vec![PathBuf::from("/b")], Vec::new()));

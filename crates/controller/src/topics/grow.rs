@@ -17,6 +17,9 @@ use super::replicas::{check_assignment, new_partition};
 use super::{Charge, MAX_PARTITIONS};
 use crate::{Decision, TopicError};
 
+/// A restore sets leader epochs to the seconds since 2026. Elections alone do not get this far.
+const MIN_RESTORED_EPOCH: i32 = 1 << 20;
+
 /// Adds partitions. Topics to which none can be added are refused one by one.
 pub(crate) fn create_partitions(
     image: &MetadataImage,
@@ -111,10 +114,21 @@ fn grow(
     limits.check(&wanted.name, additional)?;
     charge(additional)?;
     let first = topic.partitions.keys().next_back().map_or(0, |last| last.saturating_add(1));
-    (first..)
-        .zip(&replicas)
-        .map(|(index, replicas)| new_partition(image, topic.id, index, replicas))
-        .collect()
+    let leader_epoch = first_leader_epoch(topic);
+    let records = (first..).zip(&replicas).map(|(index, replicas)| {
+        let mut record = new_partition(image, topic.id, index, replicas)?;
+        if let MetadataRecord::Partition(partition) = &mut record {
+            partition.leader_epoch = leader_epoch;
+        }
+        Ok(record)
+    });
+    records.collect()
+}
+
+/// A running client may know the new partitions from before a restore. It ignores lower epochs than it saw.
+fn first_leader_epoch(topic: &TopicImage) -> i32 {
+    let lowest = topic.partitions.values().map(|it| it.leader_epoch).min();
+    lowest.filter(|epoch| *epoch >= MIN_RESTORED_EPOCH).unwrap_or(0)
 }
 
 fn additional(topic: &TopicImage, count: i32) -> Result<usize, TopicError> {

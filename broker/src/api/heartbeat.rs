@@ -19,6 +19,9 @@ pub async fn handle(
     request: HeartbeatRequest,
 ) -> HeartbeatResponse {
     let error = beat(broker, context, &request).await.err().unwrap_or(ErrorCode::None);
+    if error == ErrorCode::UnknownMemberId && broker.image().configs.is_restored() {
+        context.lifetime.note_lost_membership(&request.group_id);
+    }
     HeartbeatResponse { error_code: error.code(), ..Default::default() }
 }
 

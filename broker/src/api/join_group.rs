@@ -38,6 +38,7 @@ pub async fn handle(
     let Ok(unique) = random_uuid() else {
         return refusal(context, member_id, ErrorCode::UnknownServerError);
     };
+    context.lifetime.note_join(&group);
     let (id, join) = (group.clone(), join(context, &request, unique));
     match broker.groups.ask(&group, move |shard, turn, reply| shard.join(&id, join, reply, turn)).await {
         Ok(Ok(joined)) => response(context, joined),

@@ -34,12 +34,29 @@ pub async fn handle(
     context: &RequestContext,
     request: OffsetCommitRequest,
 ) -> OffsetCommitResponse {
-    let write = |commit: Commit| async {
-        let group = commit.group.clone();
-        let committed = broker.groups.decide(&group, |shard, turn| shard.commit(commit, turn));
-        broker.groups.until_handover(&group, committed).await
-    };
+    let write = |commit| write_offsets(broker, context, commit);
     examine_and_write(broker, context, request, context.api_version >= TOPIC_IDS, write).await
+}
+
+/// After UNKNOWN_MEMBER_ID, aiokafka commits its positions once more without a generation. That would
+/// overwrite the restored offsets. Only the connection tells it apart from a tool that resets them.
+async fn write_offsets(
+    broker: &Broker,
+    context: &RequestContext,
+    commit: Commit,
+) -> Result<Vec<ErrorCode>, ErrorCode> {
+    let group = commit.group.clone();
+    let is_from_member = commit.generation >= 0;
+    if !is_from_member && context.lifetime.has_lost_membership(&group) {
+        return Err(ErrorCode::UnknownMemberId);
+    }
+
+    let committed = broker.groups.decide(&group, |shard, turn| shard.commit(commit, turn));
+    let result = broker.groups.until_handover(&group, committed).await;
+    if is_from_member && result == Err(ErrorCode::UnknownMemberId) && broker.image().configs.is_restored() {
+        context.lifetime.note_lost_membership(&group);
+    }
+    result
 }
 
 /// Has the offsets written whose partitions exist and are allowed. `write` gives their outcomes, in order.

@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// In bytes, for name and version together.
@@ -17,6 +18,8 @@ pub struct Lifetime {
     /// The client's port.
     pub port: u16,
     software: OnceLock<(Box<str>, Box<str>)>,
+    /// The group that this client must join again before it may commit offsets.
+    lost_group: Mutex<Option<Box<str>>>,
 }
 
 impl Lifetime {
@@ -35,6 +38,21 @@ impl Lifetime {
     /// That name and version; empty if the client has not told them.
     pub fn software(&self) -> (&str, &str) {
         self.software.get().map_or(("", ""), |(name, version)| (name, version))
+    }
+
+    /// Notes that a restored cluster does not know this client as a member of the group.
+    pub(crate) fn note_lost_membership(&self, group: &str) {
+        *self.lost_group.lock() = Some(group.into());
+    }
+
+    /// Notes that the client joins the group, after which it fetches the committed offsets.
+    pub(crate) fn note_join(&self, group: &str) {
+        self.lost_group.lock().take_if(|lost| **lost == *group);
+    }
+
+    /// Whether the client's positions in the group may be from before a restore.
+    pub(crate) fn has_lost_membership(&self, group: &str) -> bool {
+        self.lost_group.lock().as_deref() == Some(group)
     }
 
     /// Notes that the client has left.

@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use ottla_backup::BackupError;
 use ottla_backup::protocol::{
-    BackupCall as _, BackupRequest, CommitOffsetsRequest, DamagedTopicRestore, DownloadedRequest,
-    EpochsRequest, HoldRequest, MetadataChange, PointRequest, ProbeRequest, ReleaseRequest, SampleScope,
-    StatusRequest, TopicRestore, failure,
+    AbortTransactionsRequest, BackupCall as _, BackupRequest, CommitOffsetsRequest, DamagedTopicRestore,
+    DownloadedRequest, EpochsRequest, HoldRequest, MetadataChange, PointRequest, ProbeRequest,
+    ReleaseRequest, RetentionHoldChange, SampleScope, ShareOffsetsRequest, StatusRequest, TopicRestore,
+    failure,
 };
 use ottla_backup::restore::GroupOffset;
 use ottla_backup::upload::UploadRequest;
@@ -17,6 +18,7 @@ use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::RequestContext;
+use super::share_group_heartbeat::initialise;
 use crate::backup::{changes, leader};
 use crate::broker::{Broker, NodeContext};
 
@@ -81,6 +83,16 @@ async fn route(
         BackupRequest::RestoreDamagedTopic(request) => {
             DamagedTopicRestore::respond(&backup.restore_topic(request.0, true).await)
         }
+        BackupRequest::ChangeRetentionHold(change) => {
+            RetentionHoldChange::respond(&backup.change_holds(change).await)
+        }
+        BackupRequest::ResetShareOffsets(request) => {
+            ShareOffsetsRequest::respond(&Ok(reset_share_offsets(broker, request.0).await))
+        }
+        BackupRequest::AbortTransactions(AbortTransactionsRequest { metadata_offset, topic }) => {
+            wait_for_metadata(broker, metadata_offset).await?;
+            AbortTransactionsRequest::respond(&abort_writers(broker, &topic).await)
+        }
     })
 }
 
@@ -135,4 +147,47 @@ async fn commit_offsets(broker: &Broker, topic: Str, offsets: Vec<GroupOffset>) 
         committed.extend(codes.is_ok_and(|all| all.iter().all(|it| *it == ErrorCode::None)).then_some(group));
     }
     committed
+}
+
+/// Returns the share groups that took their start offsets. A group with members refuses them.
+async fn reset_share_offsets(broker: &Broker, offsets: Vec<GroupOffset>) -> Vec<String> {
+    let mut groups = BTreeMap::<String, BTreeMap<_, _>>::new();
+    for GroupOffset { group, partition, offset, .. } in offsets {
+        groups.entry(group).or_default().insert((partition.topic_id(), partition.index), offset);
+    }
+
+    let mut restored = Vec::new();
+    for (group, starts) in groups {
+        let id = Str::from(group.as_str());
+        let own = id.clone();
+        let begun =
+            broker.groups.decide(&id, move |shard, turn| shard.reset_share_offsets(&own, starts, turn));
+        let Ok(begun) = begun.await else { continue };
+
+        if initialise(broker, &id, begun).await.values().all(Result::is_ok) {
+            restored.push(group);
+        }
+    }
+    restored
+}
+
+/// Returns the aborted transactional IDs by coordinator, once the aborts are replicated.
+async fn abort_writers(broker: &Broker, topic: &str) -> Result<BTreeMap<i32, Vec<String>>, BackupError> {
+    if broker.image().topics.by_name(topic).is_some() {
+        return Err(BackupError::Refused(format!("the topic {topic} already exists")));
+    }
+
+    let mut aborted = BTreeMap::new();
+    for index in broker.transactions.hosted_partitions() {
+        let topic = topic.to_owned();
+        let answer =
+            broker.transactions.ask_partition::<Vec<Str>, _>(index, move |transactions, turn, reply| {
+                let ids = transactions.abort_writers_of(&topic, turn);
+                turn.answer(reply, Ok(ids));
+            });
+        if let Ok(ids) = answer.await {
+            aborted.insert(index, ids.iter().map(ToString::to_string).collect());
+        }
+    }
+    Ok(aborted)
 }

@@ -14,7 +14,6 @@ use ottla_wire::{ErrorCode, Str};
 use tokio::time::{Instant, timeout_at};
 
 use super::RequestContext;
-use crate::blocking;
 use crate::broker::Broker;
 use crate::partition::{Isolation, Partition, PartitionError};
 
@@ -215,10 +214,9 @@ async fn by_time(
     timestamp: i64,
     isolation: Isolation,
 ) -> Result<Found, ErrorCode> {
-    let (end, shared) = (end_for(partition, isolation), Arc::clone(partition));
+    let end = end_for(partition, isolation);
     let found = if timestamp == special::MAX_TIMESTAMP {
-        let search = blocking::disk_read(partition.device(), move || Ok(shared.offset_of_max_timestamp()));
-        search.await.map_err(|_| ErrorCode::UnknownServerError)?
+        partition.find_max_timestamp().await
     } else {
         partition.find_timestamp(TimestampMs(timestamp)).await
     };

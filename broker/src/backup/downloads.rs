@@ -1,4 +1,5 @@
 //! Downloads the records of restored replicas. Leaders and followers each download their own.
+//! Tiered topics are left to `tiered_history`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -24,8 +25,8 @@ use crate::storage::Writer;
 /// How often new replicas are looked for. A full disk can delay them without a change of the metadata.
 const TICK: Duration = Duration::from_millis(200);
 
-type Progress = Mutex<DownloadProgress>;
-type Replicas = Mutex<BTreeMap<PartitionKey, Arc<RestoringReplica>>>;
+pub(super) type Progress = Mutex<DownloadProgress>;
+pub(super) type Replicas = Mutex<BTreeMap<PartitionKey, Arc<RestoringReplica>>>;
 
 #[derive(Default)]
 pub(super) struct DownloadProgress {
@@ -41,7 +42,8 @@ impl BackupService {
     pub async fn downloaded(&self) -> Result<Vec<PartitionKey>, BackupError> {
         let (image, partitions) = (self.image(), Arc::clone(&self.partitions));
         let mut complete = partitions.all();
-        complete.retain(|it| state::is_downloading(&image, &it.name().topic) && !it.has_remote_prefix());
+        complete.retain(|it| state::is_downloading(&image, &it.name().topic));
+        complete.retain(|it| !it.has_remote_prefix() || self.has_tiered_history(it));
         let persist = async move {
             partitions.checkpoint_restored(&complete).map_err(BackupError::unavailable)?;
             Ok(complete.iter().filter(|it| !it.directory().is_offline()).map(|it| it.backup_key()).collect())
@@ -68,7 +70,7 @@ impl BackupService {
     }
 
     async fn follow_plan(self: &Arc<Self>, id: &PlanId) {
-        let [internal, others] = self.downloads.lock().get(id).cloned().unwrap_or_default();
+        let [internal, others, tiered] = self.downloads.lock().get(id).cloned().unwrap_or_default();
         let mut log = FailureLog::new("failed to read the restore plan");
         let source = loop {
             match RestoreSource::load(self, id).await {
@@ -85,7 +87,8 @@ impl BackupService {
         };
         // The coordinators wait for their topics, so those must not queue behind the others.
         let fill = |wants_internal, progress| self.fill(&source, &replicas, wants_internal, progress).boxed();
-        futures::future::join_all([attach.boxed(), fill(true, internal), fill(false, others)]).await;
+        let copy = self.copy_history(&source, &replicas, tiered).boxed();
+        futures::future::join_all([attach.boxed(), fill(true, internal), fill(false, others), copy]).await;
     }
 
     async fn fill(
@@ -109,8 +112,8 @@ impl BackupService {
     fn attach(&self, source: &Arc<RestoreSource>, replicas: &Replicas) {
         let (logs, mut replicas) = (self.logs(), replicas.lock());
         let hosted = source.plan.partitions.keys().filter_map(|key| logs.find(*key));
-        let lacking = hosted
-            .filter(|it| it.has_remote_prefix() && state::is_downloading(&logs.image, &it.name().topic));
+        let lacking =
+            hosted.filter(|it| it.is_restoring() && state::is_downloading(&logs.image, &it.name().topic));
         let current = lacking
             .map(|partition| {
                 let known = replicas
@@ -121,13 +124,13 @@ impl BackupService {
             .collect();
         for ended in std::mem::replace(&mut *replicas, current).into_values() {
             if ended.prefix.try_lock().is_none_or(|it| it.is_some()) {
-                self.setup.handle.spawn_blocking(move || ended.discard_files());
+                self.setup.handle.spawn_blocking(move || ended.partition.discard_restore());
             }
         }
     }
 }
 
-async fn report(progress: &Progress, log: &mut FailureLog, error: Option<BackupError>) {
+pub(super) async fn report(progress: &Progress, log: &mut FailureLog, error: Option<BackupError>) {
     progress.lock().problem.clone_from(&error);
     log.pause_after(error.as_ref()).await;
 }
@@ -138,7 +141,6 @@ async fn download_all(
     replicas: &[Arc<RestoringReplica>],
     progress: &Progress,
 ) -> Result<(), BackupError> {
-    progress.lock().remaining_bytes = replicas.iter().map(|it| it.remaining_bytes()).sum();
     let (mut result, mut claimed) = (Ok(()), BTreeMap::new());
     let (mut wanted, mut target) = (Vec::new(), ReplicaWriter { progress, replicas: Vec::new() });
     for replica in replicas {
@@ -149,42 +151,58 @@ async fn download_all(
             target.replicas.push(replica);
         }
     }
+
+    progress.lock().remaining_bytes = replicas.iter().map(|it| it.remaining_bytes()).sum();
     download(&source.repository, &wanted, &mut target).await?.into_iter().fold(result, Result::and)
 }
 
 impl RestoringReplica {
     fn remaining_bytes(&self) -> u64 {
-        let lacking = || self.partition.log_start_offset()..self.partition.local_start_offset();
+        if !self.partition.awaits_prefix() {
+            return 0;
+        }
+
+        let lacking = || self.partition.offsets_in_backup();
         let range = self.prefix.lock().as_ref().map_or_else(lacking, RestoredPrefix::remaining);
         self.plan().map_or(0, |it| it.bytes_in(&range))
     }
 
     /// Starts the download if it fits beside the `claimed` bytes. A full disk would stop the producers.
     fn begin(&self, claimed: &mut u64) -> Result<(), BackupError> {
-        let (bytes, mut prefix) = (self.remaining_bytes(), self.prefix.lock());
-        if prefix.is_none() {
-            // First, because this frees the space of an interrupted download.
-            let begun = self.partition.begin_restore(clock::now()).map_err(|it| self.failure(&it))?;
-            let directory = self.partition.directory();
-            let needed = claimed
-                .saturating_add(bytes)
-                .saturating_add(directory.file_system().reserve().unsigned_abs());
-            if bytes > 0 && !directory.file_system().has_room_for(needed) {
-                return Err(self
-                    .failure(&format_args!("the disk has no room for its {bytes} bytes; expand the disk")));
-            }
-            *prefix = begun;
+        let mut prefix = self.prefix.lock();
+        let is_running = prefix.is_some();
+        if !is_running && self.partition.awaits_prefix() {
+            *prefix = self.partition.begin_restore(clock::now()).map_err(|it| self.failure(&it))?;
+        }
+        drop(prefix);
+
+        let bytes = self.remaining_bytes();
+        if !is_running {
+            self.check_room(bytes, *claimed).map_err(|it| self.abandon(&it))?;
         }
         *claimed = claimed.saturating_add(bytes);
         Ok(())
     }
 
-    /// What this leaves behind is removed at the next start.
-    fn discard_files(&self) {
-        drop(self.partition.begin_restore(clock::now()));
+    pub(super) fn check_room(&self, bytes: u64, claimed: u64) -> Result<(), String> {
+        let directory = self.partition.directory();
+        let reserve = directory.file_system().reserve().unsigned_abs();
+        if bytes > 0
+            && !directory.file_system().has_room_for(claimed.saturating_add(bytes).saturating_add(reserve))
+        {
+            return Err(format!("the disk has no room for its {bytes} bytes; expand the disk"));
+        }
+        Ok(())
     }
 
-    fn failure(&self, cause: &dyn std::fmt::Display) -> BackupError {
+    /// The download starts over: producers need the space, or the files cannot be trusted.
+    fn abandon(&self, cause: &dyn std::fmt::Display) -> BackupError {
+        *self.prefix.lock() = None;
+        self.partition.discard_restore();
+        self.failure(cause)
+    }
+
+    pub(super) fn failure(&self, cause: &dyn std::fmt::Display) -> BackupError {
         BackupError::Unavailable(format!("cannot restore {}: {cause}", self.partition.name()))
     }
 }
@@ -198,17 +216,14 @@ impl DownloadTarget for ReplicaWriter<'_> {
     fn append(&mut self, index: usize, batches: Bytes) -> Result<(), BackupError> {
         let Some(replica) = self.replicas.get(index) else { return Ok(()) };
         let Some(mut prefix) = replica.prefix.lock().take() else { return Ok(()) };
-        // Without the prefix, the download starts over.
         let partition = &replica.partition;
         let writer = if is_internal(&partition.name().topic) { Writer::Coordinator } else { Writer::Client };
-        if !partition.is_restoring() {
-            replica.discard_files();
-            return Err(replica.failure(&"its records were deleted"));
+        if !partition.awaits_prefix() {
+            return Err(replica.abandon(&"its records were deleted, or its topic is tiered now"));
         } else if !partition.directory().file_system().take(batches.len(), writer) {
-            replica.discard_files();
-            return Err(replica.failure(&"the disk is full; expand it"));
+            return Err(replica.abandon(&"the disk is full; expand it"));
         }
-        prefix.push(&batches).map_err(|it| replica.failure(&it))?;
+        prefix.push(&batches).map_err(|it| replica.abandon(&it))?;
         *replica.prefix.lock() = Some(prefix);
         let remaining = &mut self.progress.lock().remaining_bytes;
         *remaining = remaining.saturating_sub(batches.len() as u64);
@@ -230,7 +245,7 @@ impl DownloadTarget for ReplicaWriter<'_> {
     fn finish(&mut self, index: usize) -> Result<(), BackupError> {
         let Some(replica) = self.replicas.get(index) else { return Ok(()) };
         let Some(prefix) = replica.prefix.lock().take() else { return Ok(()) };
-        let sealed = prefix.seal().map_err(|it| replica.failure(&it))?;
+        let sealed = prefix.seal().map_err(|it| replica.abandon(&it))?;
         replica.partition.finish_restore(sealed, clock::now()).map_err(|it| replica.failure(&it))
     }
 }

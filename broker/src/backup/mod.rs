@@ -5,6 +5,8 @@
 //!   `status` reports on them, and `on_demand` asks for a point between the regular ones.
 //! - `restore` creates restored topics, `downloads` fills their replicas, and `reads` serves them meanwhile.
 //!   `losses` records what they leave out of a damaged backup.
+//! - `tiered_history` copies restored records to tiered storage. `retention_holds` keeps them from expiring.
+//!   `topic_clients` prepares the groups and transactions of a single restored topic.
 
 pub mod changes;
 #[expect(clippy::disallowed_methods, reason = "the clock and the network that simulations replace")]
@@ -23,6 +25,7 @@ mod points;
 mod reads;
 #[expect(clippy::disallowed_methods, reason = "waits on tokio")]
 mod restore;
+mod retention_holds;
 #[expect(clippy::disallowed_methods, reason = "drives the coordinator on tokio")]
 mod run;
 #[expect(clippy::disallowed_methods, reason = "runs disk work on tokio")]
@@ -30,6 +33,9 @@ mod service;
 #[expect(clippy::disallowed_methods, reason = "owns the threads")]
 mod setup;
 mod status;
+#[expect(clippy::disallowed_methods, reason = "dates the staged segments")]
+mod tiered_history;
+mod topic_clients;
 
 pub use cluster::UPLOAD_TIMEOUT;
 pub use on_demand::LAST_POINT_TIMEOUT;

@@ -166,11 +166,15 @@ impl RemoteTier for RestoringReplica {
         Box::pin(async move { search.await.unwrap_or(Err(PartitionError::NotLeader)) })
     }
 
+    fn max_timestamp(&self) -> Option<TimestampMs> {
+        self.plan()?.max_timestamp(self.partition.log_start_offset())
+    }
+
     fn remote_log(&self) -> Option<Arc<RemoteLog>> {
         None
     }
 
-    /// Every replica starts at the restored end offset, so no follower fetches below it.
+    /// Followers ask only tiered storage for this.
     fn request_bootstrap(&self) {}
 
     fn wake(&self) {}

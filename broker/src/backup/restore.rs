@@ -1,15 +1,12 @@
 //! Creates the topics of a restore: all of them in a new cluster, or one in a running cluster.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use ottla_backup::coordinator::{BackupCluster as _, call_each, for_all};
-use ottla_backup::protocol::{
-    CommitOffsetsRequest, MetadataChange, RestoreDetails, TopicRestore, TopicRestored,
-};
-use ottla_backup::restore::{ClusterRestore, GroupOffset, RestorePlan, RestoreTerms, TopicPlan};
+use ottla_backup::coordinator::BackupCluster as _;
+use ottla_backup::protocol::{MetadataChange, RestoreDetails, TopicRestore, TopicRestored};
+use ottla_backup::restore::{CONSUMER_NOTICE, ClusterRestore, RestorePlan, RestoreTerms, TopicPlan};
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
 use ottla_backup::{BackupError, ChosenPoint, time};
 use ottla_common::random_uuid;
@@ -127,6 +124,8 @@ impl BackupService {
 
     async fn end_restore(&self, id: &PlanId, mut plan: RestorePlan) -> Result<(), BackupError> {
         self.create_topics(id, &mut plan).await?;
+        warn!("{CONSUMER_NOTICE}");
+
         let mut revoked = String::new();
         for access in &plan.revoked {
             warn!(
@@ -198,10 +197,10 @@ impl BackupService {
         let source = request.source.clone().unwrap_or_else(|| self.image().cluster_id.to_string());
         let repository = self.location(Some(&source))?.find(Some(&source)).await?;
         let topic_id = random_uuid().map_err(BackupError::unavailable)?;
-        let TopicPlan { mut plan, offsets, warnings } =
+        let TopicPlan { mut plan, offsets, share_offsets, mut warnings } =
             repository.plan_topic(request, topic_id, self.terms(allows_damaged)).await?;
         let id = PlanId { source, nonce: self.cluster.nonce() };
-        warnings.iter().for_each(|warning| warn!(topic = request.new_name, "{warning}"));
+        warnings.extend(self.abort_writers(&request.new_name).await?);
 
         if allows_damaged {
             // It names the plan, so it has no effect if this restore fails.
@@ -216,7 +215,10 @@ impl BackupService {
         }
         created?;
         let hold_until = plan.topics.first().map(|it| it.hold_until).unwrap_or_default();
-        let groups = self.commit_offsets(&request.new_name, offsets).await;
+
+        let mut groups = self.commit_offsets(&request.new_name, offsets).await;
+        groups.extend(self.reset_share_offsets(share_offsets, &mut warnings).await);
+        warnings.iter().for_each(|warning| warn!(topic = request.new_name, "{warning}"));
         Ok(TopicRestored {
             point: plan.point.time,
             bytes: plan.bytes(),
@@ -224,19 +226,6 @@ impl BackupService {
             groups,
             details: RestoreDetails { warnings, lost: plan.lost },
         })
-    }
-
-    async fn commit_offsets(&self, topic: &str, offsets: Vec<GroupOffset>) -> Vec<(String, bool)> {
-        let groups: BTreeSet<_> = offsets.iter().map(|it| it.group.clone()).collect();
-        // Also without offsets: each broker answers once it serves the topic.
-        let metadata_offset = self.cluster.fresh_image().await.map_or(0, |it| it.offset());
-        let requests = for_all(
-            &state::active_brokers(&self.image()),
-            &CommitOffsetsRequest { metadata_offset, topic: topic.to_owned(), offsets },
-        );
-        let results = call_each(&self.cluster, requests).await;
-        let committed: BTreeSet<_> = results.into_iter().flat_map(|(_, it)| it.unwrap_or_default()).collect();
-        groups.iter().map(|group| (group.clone(), committed.contains(group))).collect()
     }
 }
 

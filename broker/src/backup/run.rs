@@ -34,7 +34,11 @@ impl BackupService {
                 service.until(&|image| service.coordinates(image)).await;
                 let is_replaced = |image: &MetadataImage| !service.coordinates(image);
                 let (due, collections) = channel(1);
-                let loops = [service.work(due).boxed(), service.collect_garbage(collections).boxed()];
+                let loops = [
+                    service.work(due).boxed(),
+                    service.collect_garbage(collections).boxed(),
+                    service.mark_source_outdated().boxed(),
+                ];
                 tokio::select! {
                     _ = service.until(&is_replaced) => {}
                     _ = futures::future::join_all(loops) => {}
@@ -49,8 +53,7 @@ impl BackupService {
         let mut points = PointTaker::start(self, collections);
         let mut restores = FailureLog::new("failed to finish a restore");
         loop {
-            let image =
-                self.until(&|image| self.is_enabled() || state::values(image, CLUSTER).is_some()).await;
+            let image = self.until(&|image| self.has_work(image)).await;
             let began = Instant::now();
             let pause = match &mut points {
                 Some(points) => points.take().await,
@@ -66,21 +69,44 @@ impl BackupService {
         }
     }
 
+    fn has_work(&self, image: &MetadataImage) -> bool {
+        // Without a backup of its own, a cluster can still have restored a topic.
+        let has_holds = || !state::topics_with::<i32>(image, state::HOLD_EPOCH).is_empty();
+        self.is_enabled()
+            || state::values(image, CLUSTER).is_some()
+            || (self.location(None).is_ok() && has_holds())
+    }
+
+    /// Once this cluster has a complete backup, tells the backup that it was restored from.
+    async fn mark_source_outdated(&self) {
+        let image = self.image();
+        let Some(plan) = state::get::<PlanId>(&image, CLUSTER, state::PLAN) else { return };
+        let (Ok(source), Ok(own)) = (self.repository(&plan.source), self.repository(&image.cluster_id))
+        else {
+            return;
+        };
+        if !self.is_enabled() || self.setup.restore_location.is_none() {
+            return;
+        }
+
+        while self.coordinator_status.lock().window.is_none() {
+            sleep(SECOND / 10).await;
+        }
+        let mut log = FailureLog::new("failed to mark the backup in ottla.restore.store.* as outdated");
+        while let Err(error) = source.note_descendant(&own).await {
+            log.pause_after(Some(&error)).await;
+        }
+    }
+
     async fn finish_restores(&self, image: &MetadataImage) -> Result<(), BackupError> {
-        let (downloading, now) = (state::topics_with::<PlanId>(image, state::PLAN), self.cluster.now());
+        let downloading = state::topics_with::<PlanId>(image, state::PLAN);
         if !downloading.is_empty() {
             let topics =
                 downloading.iter().filter_map(|(name, _)| Some(&**image.topics.by_name(name)?)).collect();
             self.end_downloads(image, topics).await?;
         }
-        let expired = state::topics_with::<i64>(image, state::HOLD_UNTIL)
-            .into_iter()
-            .filter(|(_, until)| *until <= now.0);
-        let entries: Vec<_> = expired.map(|(name, _)| StateEntry::remove(&name, state::HOLD_UNTIL)).collect();
-        if !entries.is_empty() {
-            info!(topics = entries.len(), "retention resumes for restored topics");
-            self.cluster.change(MetadataChange::State(entries)).await?;
-        }
+        self.expire_holds().await?;
+
         let unfinished =
             state::get(image, CLUSTER, state::PLAN).filter(|_| state::restored_point(image).is_none());
         let used: BTreeSet<PlanId> =

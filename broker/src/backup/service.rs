@@ -24,20 +24,21 @@ use super::on_demand::PointRequests;
 use super::setup::BackupSetup;
 use super::status::CoordinatorStatus;
 use crate::partition::ReplicaManager;
-use crate::tiering::ClusterLinks;
+use crate::tiering::{ClusterLinks, TieredStorage};
 
 /// Backup and restore on one broker. Every broker has it, because a restore outlasts its configuration.
 pub struct BackupService {
     pub(super) setup: BackupSetup,
     pub(super) cluster: ClusterNodes,
     pub(super) partitions: Arc<ReplicaManager>,
+    pub(super) tiering: Option<Arc<TieredStorage>>,
     /// The metadata that is in effect.
     pub(super) images: watch::Sender<Arc<MetadataImage>>,
     /// The coordinator's part of the status.
     pub(super) coordinator_status: Mutex<CoordinatorStatus>,
     pub(super) point_requests: PointRequests,
-    /// Of the internal topics, and of the others.
-    pub(super) downloads: Mutex<BTreeMap<PlanId, [Arc<Mutex<DownloadProgress>>; 2]>>,
+    /// Of the internal topics, the other local ones, and the tiered ones.
+    pub(super) downloads: Mutex<BTreeMap<PlanId, [Arc<Mutex<DownloadProgress>>; 3]>>,
     tasks: TaskTracker,
     pub(super) stopping: CancellationToken,
 }
@@ -47,6 +48,7 @@ impl BackupService {
     pub fn start(
         setup: BackupSetup,
         links: ClusterLinks,
+        tiering: Option<Arc<TieredStorage>>,
         (partitions, image): (Arc<ReplicaManager>, Arc<MetadataImage>),
         (tasks, stopping): (TaskTracker, CancellationToken),
     ) -> Arc<Self> {
@@ -56,6 +58,7 @@ impl BackupService {
             setup,
             cluster,
             partitions,
+            tiering,
             images,
             coordinator_status,
             point_requests: PointRequests::default(),
@@ -109,6 +112,7 @@ impl BackupService {
         let mut status = self.coordinator_status.lock().report(source.as_deref(), Now::read());
         status.details.is_enabled = self.is_enabled();
         status.details.lost = state::lost_ranges(&image);
+        status.details.holds = state::holds(&image);
 
         let downloads = self.downloads.lock();
         let revoked: String = state::get(&image, CLUSTER, state::REVOKED).unwrap_or_default();

@@ -363,6 +363,7 @@ fn assemble(
     let backup = BackupService::start(
         backup,
         links,
+        tiering.clone(),
         (Arc::clone(&partitions), Arc::clone(&image)),
         (tasks.clone(), stopping.clone()),
     );

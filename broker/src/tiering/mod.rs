@@ -2,6 +2,7 @@
 //!
 //! - `partition_task` is the loop of one replica, in steps. A leader runs `upload` and `deletion`, and a
 //!   follower runs `bootstrap`.
+//! - `import` uploads the segments that a restore has made from a backup.
 //! - `reads` downloads records for fetches, and `health` collects the problems of all replicas.
 //! - `state` is this broker's view of the internal topics, and `ownership` keeps two clusters from using the
 //!   same prefix.
@@ -14,6 +15,7 @@ mod cluster;
 mod deletion;
 mod environment;
 mod health;
+mod import;
 mod limit;
 mod location;
 mod ownership;

@@ -125,7 +125,7 @@ impl TieredPartition {
     }
 
     /// Whether the leader may still delete finished segments because tiering was disabled a moment ago.
-    fn may_be_deleted(&self, remote: &RemoteLog) -> bool {
+    pub(super) fn may_be_deleted(&self, remote: &RemoteLog) -> bool {
         let (is_tiered, now) = (self.partition.is_tiered(), self.storage.monotonic());
         let mut disabled = self.disabled.lock();
         if is_tiered != Some(true) {

@@ -343,7 +343,10 @@ impl TieredPartition {
     }
 
     fn reader(&self) -> Result<RemoteReader<'_>, PartitionError> {
-        let lineage = self.partition.lineage()?;
+        let backup_end = self.partition.offsets_in_backup().end;
+        let mut lineage = self.partition.lineage()?;
+        lineage.start = lineage.start.max(backup_end);
+
         let remote = self.remote_log().filter(|it| it.missing_epochs(&lineage).is_empty());
         Ok(RemoteReader {
             store: &self.storage.segments,

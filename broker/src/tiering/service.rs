@@ -113,6 +113,12 @@ impl TieredStorage {
         })
     }
 
+    /// The tiered part of a replica, once it is attached.
+    pub fn replica(&self, partition: &Arc<Partition>) -> Option<Arc<TieredPartition>> {
+        let id = PartitionId { topic_id: partition.topic_id(), partition: partition.name().partition };
+        self.hosted.lock().get(&id)?.upgrade().filter(|it| Arc::ptr_eq(&it.partition, partition))
+    }
+
     pub(super) fn hosted(&self) -> Vec<Arc<TieredPartition>> {
         let mut hosted = self.hosted.lock();
         hosted.retain(|_, it| it.strong_count() > 0);

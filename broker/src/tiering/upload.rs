@@ -58,7 +58,7 @@ impl TieredPartition {
         self.storage.blocking(export).await
     }
 
-    async fn copy(
+    pub(super) async fn copy(
         &self,
         epoch: LeaderEpoch,
         export: SegmentExport,
@@ -96,9 +96,16 @@ impl TieredPartition {
     /// the segment that starts last before it, so a segment within another would hide the end of that one.
     fn may_finish(&self, segment: &RemoteSegment, epoch: LeaderEpoch, generation: u64) -> bool {
         let (Ok(lineage), Some(remote)) = (self.partition.lineage(), self.remote_log()) else { return false };
+        let backup_end = self.partition.offsets_in_backup().end;
+        let adds_offsets = if segment.offsets.end <= backup_end {
+            remote.covered_from(backup_end) == segment.offsets.end
+        } else {
+            remote.uploaded_end(&lineage) < segment.offsets.end
+        };
+
         self.partition.check_leader(epoch.0).is_ok()
             && lineage.generation == generation
-            && remote.uploaded_end(&lineage) < segment.offsets.end
+            && adds_offsets
             && remote.get(segment.id).is_some_and(|it| it.state == SegmentState::CopyStarted)
     }
 }

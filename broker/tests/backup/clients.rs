@@ -1,7 +1,11 @@
 //! Clients that survive a restore.
 
-use ottla_wire::messages::OffsetForLeaderEpochRequest;
+use ottla_wire::messages::create_partitions_request::CreatePartitionsTopic;
+use ottla_wire::messages::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
 use ottla_wire::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
+use ottla_wire::messages::{
+    CreatePartitionsRequest, HeartbeatRequest, OffsetCommitRequest, OffsetForLeaderEpochRequest,
+};
 
 use super::*;
 
@@ -132,4 +136,61 @@ async fn a_second_restore_of_a_point_repeats_no_producer_id_and_no_leader_epoch(
         (previous, second) = (own, now_ms() / 1000);
         node.stop().await;
     }
+}
+
+async fn commit_old_position(client: &mut Client, member_id: &str, generation: i32) -> i16 {
+    let partitions = vec![OffsetCommitRequestPartition { committed_offset: 200, ..Default::default() }];
+    let request = OffsetCommitRequest {
+        group_id: "g".into(),
+        member_id: member_id.into(),
+        generation_id_or_member_epoch: generation,
+        topics: vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }],
+        ..Default::default()
+    };
+    client.call(&request, 2).await.topics[0].partitions[0].error_code
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_former_member_cannot_overwrite_the_restored_offset_but_a_tool_can() {
+    let store = Store::new();
+    let (node, mut client) = store.source(&[], &["a"]).await;
+    commit_offset(&mut client, "t", 1).await;
+    destroy(node).await;
+    let (node, mut tool) = start(&store.restore(&[])).await;
+    assert_eq!(committed_offset(&mut tool, "t").await, 1);
+
+    let unknown = ErrorCode::UnknownMemberId.code();
+    let mut members = [node.client().await, node.client().await];
+    let heartbeat = HeartbeatRequest {
+        group_id: "g".into(),
+        member_id: "old".into(),
+        generation_id: 3,
+        ..Default::default()
+    };
+    assert_eq!(members[0].call(&heartbeat, 1).await.error_code, unknown);
+    assert_eq!(commit_old_position(&mut members[1], "old", 3).await, unknown);
+    for member in &mut members {
+        assert_eq!(commit_old_position(member, "", -1).await, unknown);
+    }
+    assert_eq!(committed_offset(&mut tool, "t").await, 1);
+
+    assert_eq!(commit_old_position(&mut tool, "", -1).await, 0);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_partition_that_is_added_again_starts_at_the_restored_epoch() {
+    let store = Store::new();
+    destroy(store.source(&[], &["a"]).await.0).await;
+    let (node, mut client) = start(&store.restore(&[])).await;
+
+    let topics =
+        vec![CreatePartitionsTopic { name: "t".into(), count: 2, assignments: None, ..Default::default() }];
+    let request = CreatePartitionsRequest { topics, timeout_ms: 20_000, ..Default::default() };
+    assert_eq!(client.call(&request, 3).await.results[0].error_code, 0);
+
+    let added = || node.node.broker().image().partition("t", 1).map(|it| it.leader_epoch);
+    until("the partition exists", || added().is_some()).await;
+    assert_eq!(added(), Some(leader_epoch(&node)));
+    node.stop().await;
 }

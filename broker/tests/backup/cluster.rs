@@ -14,7 +14,7 @@ use ottla_wire::messages::{AlterUserScramCredentialsRequest, DeleteAclsRequest};
 
 use super::*;
 use crate::common::pair::format_node;
-use crate::keys::topic::{SOON, alter, alter_topic, record};
+use crate::keys::topic::{alter, alter_topic, record};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_gets_records_offsets_and_configs() {
@@ -165,17 +165,7 @@ async fn access_that_was_revoked_after_the_point_is_listed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_remote_records_of_a_tiered_topic_are_backed_up() {
     let (store, tier) = (Store::new(), Store::new());
-    let tiering = [
-        ("remote.log.storage.system.enable", "true"),
-        ("remote.log.manager.task.interval.ms", "50"),
-        ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
-        ("rlmm.config.remote.log.metadata.topic.replication.factor", "1"),
-        ("rlmm.config.remote.log.metadata.topic.min.isr", "1"),
-        ("rsm.config.storage.backend.class", "directory"),
-        ("rsm.config.storage.root", tier.root()),
-        SOON[0],
-        SOON[1],
-    ];
+    let tiering = tier.tiering();
     let (node, mut client) = start(&tiering).await;
     let configs = [
         ("internal.segment.bytes", "1000"),

@@ -1,6 +1,10 @@
 //! A restored replica serves clients while a corrupt pack keeps its download from finishing.
 
+use ottla_wire::messages::ListOffsetsRequest;
+use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
+
 use super::*;
+use crate::keys::topic::record;
 
 /// Offset 0 is in the corrupt pack. Offset 1 is the first record after `time`.
 async fn assert_serves_intact_records(client: &mut Client, pack: &Path, time: TimestampMs) {
@@ -52,5 +56,60 @@ async fn a_corrupt_pack_is_never_served_and_the_download_finishes_after_its_repa
     let (node, mut client) = start_in(node.stop().await, &[]).await;
     assert_eq!(consume(&mut client, "t", 0).await, "0:damaged 1:intact 4:committed 8:new");
     assert_eq!(client.list_offset("t", 0, time.0).await, 1);
+    node.stop().await;
+}
+
+/// Overwrites the pack with this value. Returns its path and its content.
+fn corrupt(store: &Store, source: &str, value: &str) -> (PathBuf, Vec<u8>) {
+    let (pack, _) = store.find(source, value);
+    let intact = std::fs::read(&pack).unwrap();
+    std::fs::write(&pack, vec![0; intact.len()]).unwrap();
+    (pack, intact)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_does_not_download_a_pack_again() {
+    let store = Store::new();
+    let (node, mut client) = store.source(&[], &["early"]).await;
+    next_point(&mut client).await;
+    append(&mut client, "t", &["later"]).await;
+    let source = destroy(node).await;
+    let (pack, intact) = corrupt(&store, &source, "later");
+
+    let (node, mut client) = start(&store.restore(&[])).await;
+    poll(async || status(&mut client).await, |it| it.download_problem.is_some()).await;
+    let dir = node.stop().await;
+    std::fs::write(pack, intact).unwrap();
+    corrupt(&store, &source, "early");
+
+    let (node, mut client) = start_in(dir, &store.restore(&[])).await;
+    until_downloaded(&mut client).await;
+    assert_eq!(consume(&mut client, "t", 0).await, "0:early 1:later");
+    node.stop().await;
+}
+
+async fn offset_of_max_timestamp(client: &mut Client) -> i64 {
+    let partitions = vec![ListOffsetsPartition { timestamp: MAX_TIMESTAMP, ..Default::default() }];
+    let topics = vec![ListOffsetsTopic { name: "t".into(), partitions, ..Default::default() }];
+    let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };
+    let ask = async || client.call(&request, 7).await.topics.remove(0).partitions.remove(0);
+    poll(ask, |it| it.error_code == 0).await.offset
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_timestamp_is_found_during_the_download() {
+    let store = Store::new();
+    let (node, mut client) = store.source(&[], &["damaged"]).await;
+    next_point(&mut client).await;
+    let largest = now_ms() + 60_000;
+    assert_eq!(client.produce("t", 0, record(largest, 1)).await.error_code, 0);
+    corrupt(&store, &destroy(node).await, "damaged");
+
+    let (node, mut client) = start(&store.restore(&[])).await;
+    assert_eq!(offset_of_max_timestamp(&mut client).await, 1);
+    for (timestamp, expected) in [(largest, 1), (largest + 1, 3)] {
+        assert_eq!(client.produce("t", 0, record(timestamp, 1)).await.error_code, 0);
+        assert_eq!(offset_of_max_timestamp(&mut client).await, expected);
+    }
     node.stop().await;
 }

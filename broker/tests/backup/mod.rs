@@ -7,6 +7,7 @@ mod downloads;
 mod last_points;
 mod refusals;
 mod requests;
+mod tiered;
 mod topics;
 mod window;
 
@@ -23,7 +24,7 @@ use tempfile::{TempDir, tempdir};
 
 use self::requests::*;
 use crate::common::{Client, TEST_TIMEOUT, TestNode, batch, node_on, now_ms};
-use crate::keys::topic::{Pairs, files_in, until};
+use crate::keys::topic::{Pairs, SOON, files_in, until};
 
 const ONE_COORDINATOR: (&str, &str) = ("transaction.state.log.num.partitions", "1");
 /// After the first point, there are only those on demand.
@@ -34,6 +35,7 @@ const AUTHORIZER: [(&str, &str); 2] = [
 ];
 const EARLIEST: i64 = -2;
 const LATEST: i64 = -1;
+const MAX_TIMESTAMP: i64 = -3;
 
 struct Store(TempDir);
 
@@ -67,6 +69,21 @@ impl Store {
             ONE_COORDINATOR,
         ];
         [&own[..], overrides].concat()
+    }
+
+    /// The properties of a cluster that has its tiered storage in this store.
+    fn tiering(&self) -> Pairs<'_> {
+        vec![
+            ("remote.log.storage.system.enable", "true"),
+            ("remote.log.manager.task.interval.ms", "50"),
+            ("rlmm.config.remote.log.metadata.topic.num.partitions", "1"),
+            ("rlmm.config.remote.log.metadata.topic.replication.factor", "1"),
+            ("rlmm.config.remote.log.metadata.topic.min.isr", "1"),
+            ("rsm.config.storage.backend.class", "directory"),
+            ("rsm.config.storage.root", self.root()),
+            SOON[0],
+            SOON[1],
+        ]
     }
 
     /// A node that backs up to this store, with these values in a topic `t`.

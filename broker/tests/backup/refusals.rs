@@ -148,3 +148,18 @@ async fn mistakes_that_would_go_unnoticed_stop_the_start() {
         ottla_config::Sources { overrides, host_name: "localhost".to_owned(), ..Default::default() };
     assert_fails(ottla_config::Config::load(&sources), "ottla.restore.timestamp");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_descendant_in_another_store_needs_consent_too() {
+    let [store, other] = [Store::new(), Store::new()];
+    let parent = destroy(store.source(&[], &["a"]).await.0).await;
+    let settings = store.restore(&other.backup(&[]));
+    let (node, _) = start(&settings).await;
+    let child = node.node.broker().image().cluster_id.to_string();
+    let marker = store.0.path().join(format!("backups/{parent}/descendants/{child}"));
+    until("the old backup knows of the new one", || marker.exists()).await;
+    node.stop().await;
+
+    assert_start_fails(&tempdir().unwrap(), &settings, &format!("cluster {child} was restored from")).await;
+    assert_eq!(restored(&store.restore(&[("ottla.restore.allow.outdated", "true")])).await, "0:a");
+}

@@ -191,7 +191,7 @@ pub async fn end_transaction(
     checked(response.error_code).map(|()| (response.producer_id, response.producer_epoch))
 }
 
-async fn find_coordinator(client: &mut Client, key: &str, key_type: i8) {
+pub async fn find_coordinator(client: &mut Client, key: &str, key_type: i8) {
     let request = FindCoordinatorRequest { key: key.into(), key_type, ..Default::default() };
     poll(async || client.call(&request, 3).await, |it| has_succeeded(it.error_code)).await;
 }

@@ -1,8 +1,13 @@
 //! One topic is restored into a running cluster.
 
 use ottla_backup::protocol::TopicRestore;
+use ottla_wire::messages::AlterShareGroupOffsetsRequest;
+use ottla_wire::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
 
 use super::*;
+use crate::share_groups::Member;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_deleted_topic_comes_back_with_its_group_offsets() {
@@ -37,5 +42,63 @@ async fn an_earlier_state_is_restored_under_another_name() {
     assert_eq!(consume(&mut client, "copy", 0).await, "0:a 1:x");
     assert_eq!(consume(&mut client, "t", 0).await, "0:a 1:b");
     assert_eq!(committed_offset(&mut client, "copy").await, -1);
+    node.stop().await;
+}
+
+async fn start_share_group_at(client: &mut Client, start_offset: i64) {
+    find_coordinator(client, "g", 0).await;
+    let partitions = vec![AlterShareGroupOffsetsRequestPartition { start_offset, ..Default::default() }];
+    let topics =
+        vec![AlterShareGroupOffsetsRequestTopic { topic_name: "t".into(), partitions, ..Default::default() }];
+    let request = AlterShareGroupOffsetsRequest { group_id: "g".into(), topics, ..Default::default() };
+    poll(
+        async || client.call(&request, 0).await,
+        |it| it.error_code == 0 && it.responses[0].partitions[0].error_code == 0,
+    )
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_share_group_gets_its_backlog_back_or_is_named() {
+    let store = Store::new();
+    let (node, mut client) =
+        store.source(&[("group.share.assignment.interval.ms", "0")], &["done", "pending"]).await;
+    start_share_group_at(&mut client, 1).await;
+    let point = next_point(&mut client).await;
+    delete_topic(&mut client, "t").await;
+    next_point(&mut client).await;
+
+    let request = |name| TopicRestore { group_offsets: true, ..copy_to(name, Some(point)) };
+    assert_eq!(restore_topic(&mut client, request("t")).await.unwrap().groups, [("g".to_owned(), true)]);
+    until_downloaded(&mut client).await;
+    let mut member = Member::join(&node, "m").await;
+    let fetched = member.ask(&[], 60_000).await;
+    assert_eq!(fetched.responses[0].partitions[0].acquired_records[0].first_offset, 1);
+
+    let copy = restore_topic(&mut client, request("copy")).await.unwrap();
+    assert_eq!(copy.groups, [("g".to_owned(), false)]);
+    assert!(copy.details.warnings.concat().contains("offsets: 0:1"), "{copy:?}");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_that_spans_an_undelete_cannot_commit() {
+    let store = Store::new();
+    let (node, mut client) = store.source(&[], &[]).await;
+    client.create_topic("other", 1, &[]).await;
+    let producer = init_transactions(&mut client, NEW_PRODUCER).await.unwrap();
+    for topic in ["t", "other"] {
+        produce_transactional(&mut client, producer, topic, "half").await.unwrap();
+    }
+    next_point(&mut client).await;
+    delete_topic(&mut client, "t").await;
+    next_point(&mut client).await;
+
+    let warnings = restore_topic(&mut client, copy_to("t", None)).await.unwrap().details.warnings.concat();
+    assert!(warnings.contains("aborted in t-0") && warnings.contains("transaction of tx"), "{warnings}");
+    end_transaction(&mut client, producer, true).await.unwrap_err();
+    for topic in ["t", "other"] {
+        assert_eq!(consume(&mut client, topic, 0).await, "");
+    }
     node.stop().await;
 }

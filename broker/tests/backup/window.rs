@@ -1,5 +1,8 @@
 //! Which points exist, and how long restored records stay.
 
+use ottla_backup::BackupError;
+use ottla_backup::protocol::{BackupCall as _, RetentionHoldChange};
+
 use super::*;
 use crate::keys::topic::{DAY, SOON, record};
 
@@ -80,5 +83,36 @@ async fn retention_is_held_after_a_restore() {
     let settings = store.restore(&[SOON[0], SOON[1], ("ottla.restore.hold.retention.ms", "0")]);
     let (node, mut client) = start(&settings).await;
     until_expired(&mut client, "t").await;
+    node.stop().await;
+}
+
+async fn change_hold(client: &mut Client, until: Option<TimestampMs>) -> Result<Vec<String>, BackupError> {
+    let request = RetentionHoldChange { topic: Some("t".into()), until }.into_kafka();
+    RetentionHoldChange::result_of(&client.call(&request, 0).await)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_hold_is_shown_and_can_be_changed_and_ended() {
+    let store = Store::new();
+    let (node, mut client) = start(&store.backup(&[("log.retention.ms", "-1")])).await;
+    create_expired(&mut client, "t").await;
+    client.create_topic("empty", 1, &[]).await;
+    destroy(node).await;
+
+    let (node, mut client) = start(&store.restore(&SOON)).await;
+    assert_eq!(client.produce("empty", 0, record(now_ms() - 30 * DAY, 1)).await.error_code, 0);
+    until_expired(&mut client, "empty").await;
+
+    let later = TimestampMs(now_ms() + 3 * DAY);
+    assert_fails(change_hold(&mut client, Some(TimestampMs(0))).await, "has passed");
+    assert_eq!(change_hold(&mut client, Some(later)).await.unwrap(), ["t"]);
+    let holds = poll(async || status(&mut client).await.details.holds, |it| it["t"] == later).await;
+    assert!(holds["empty"] < later);
+    assert_eq!(consume(&mut client, "t", 0).await, "0:x");
+
+    until_downloaded(&mut client).await;
+    change_hold(&mut client, None).await.unwrap();
+    until_expired(&mut client, "t").await;
+    assert_fails(change_hold(&mut client, Some(later)).await, "raise retention.ms");
     node.stop().await;
 }

@@ -111,6 +111,12 @@ requests! {
     TakePoint(PointRequest) -> TimestampMs;
     /// From a tool or the operator.
     RestoreDamagedTopic(DamagedTopicRestore) -> TopicRestored, with details;
+    /// From a tool or the operator. Returns the topics whose hold was changed.
+    ChangeRetentionHold(RetentionHoldChange) -> Vec<String>;
+    /// Returns the share groups that accepted their start offsets.
+    ResetShareOffsets(ShareOffsetsRequest) -> Vec<String>;
+    /// Returns the aborted transactional IDs for each partition of `__transaction_state` that has responded.
+    AbortTransactions(AbortTransactionsRequest) -> BTreeMap<i32, Vec<String>>;
 }
 
 /// Holds the broker's transaction coordinators.
@@ -166,6 +172,28 @@ pub struct PointRequest;
 /// Restores a topic without the records of missing or corrupt packs.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct DamagedTopicRestore(pub TopicRestore);
+
+/// Moves the end of retention holds.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct RetentionHoldChange {
+    /// The default is all topics that have a hold.
+    pub topic: Option<String>,
+    /// `None` ends the hold.
+    pub until: Option<TimestampMs>,
+}
+
+/// Sets the start offsets of the empty share groups that the broker coordinates.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct ShareOffsetsRequest(pub Vec<GroupOffset>);
+
+/// Aborts the open transactions that have written to a deleted topic.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct AbortTransactionsRequest {
+    /// The broker must have applied the metadata up to this offset.
+    pub metadata_offset: i64,
+    /// The topic's name.
+    pub topic: String,
+}
 
 /// A broker's clock and memory.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -298,6 +326,8 @@ pub struct StatusDetails {
     pub problems: BTreeMap<ProblemKind, String>,
     /// The records that restores have left out.
     pub lost: Vec<LostRange>,
+    /// When the retention hold of each restored topic ends.
+    pub holds: BTreeMap<String, TimestampMs>,
 }
 
 /// Why a backup needs attention, the most urgent first.

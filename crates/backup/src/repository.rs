@@ -178,7 +178,7 @@ impl Repository {
         Ok(self.names("restores/").await?.iter().filter_map(|it| u64::from_str_radix(it, 16).ok()).collect())
     }
 
-    async fn names(&self, directory: &str) -> Result<Vec<String>, BackupError> {
+    pub(crate) async fn names(&self, directory: &str) -> Result<Vec<String>, BackupError> {
         self.location.names(&self.key(directory)).await
     }
 

@@ -6,7 +6,7 @@ use std::fmt;
 use std::ops::Range;
 use std::str::FromStr;
 
-use ottla_log::{Offset, TimestampMs};
+use ottla_log::{LeaderEpoch, Offset, TimestampMs};
 pub use ottla_quorum::image::FIRST_PRODUCER_ID;
 use ottla_quorum::image::{ConfigResource, resource_type};
 use ottla_quorum::{MetadataImage, MetadataRecord};
@@ -22,6 +22,8 @@ pub const PLAN: &str = "plan";
 pub const POINT: &str = "point";
 /// Of a topic: when its retention resumes.
 pub const HOLD_UNTIL: &str = "hold.until";
+/// Of a topic, during its download and its hold: the first leader epoch after the restore.
+pub const HOLD_EPOCH: &str = "hold.epoch";
 /// Of the cluster: access that was revoked after the restored point, one entry per line.
 pub const REVOKED: &str = "revoked";
 /// Of the cluster, followed by a broker's ID: its broker epoch, and what it is configured to restore.
@@ -181,6 +183,18 @@ pub fn stored_plans(image: &MetadataImage) -> BTreeSet<PlanId> {
 /// Whether a replica of the topic may still lack records from a backup.
 pub fn is_downloading(image: &MetadataImage, topic: &str) -> bool {
     values(image, topic).is_some_and(|it| it.contains_key(PLAN))
+}
+
+/// The leader epoch below which a topic's records are held. Earlier releases stored none, and held all.
+pub fn held_below_epoch(image: &MetadataImage, topic: &str) -> Option<LeaderEpoch> {
+    let is_held = values(image, topic)?.contains_key(HOLD_UNTIL) || is_downloading(image, topic);
+    is_held.then(|| LeaderEpoch(get(image, topic, HOLD_EPOCH).unwrap_or(i32::MAX)))
+}
+
+/// When the retention hold of each restored topic ends.
+pub fn holds(image: &MetadataImage) -> BTreeMap<String, TimestampMs> {
+    let all = topics_with::<i64>(image, HOLD_UNTIL).into_iter();
+    all.map(|(topic, until)| (topic.to_string(), TimestampMs(until))).collect()
 }
 
 /// The start and the end of what a new replica downloads from a backup, and not from its leader.

@@ -1,5 +1,6 @@
 //! The settings of one log, resolved from topic and broker configuration by the caller.
 
+use crate::types::LeaderEpoch;
 use ottla_wire::batch::{Compression, TimestampType};
 
 /// `compression.type`: whose codec a stored batch has.
@@ -91,6 +92,10 @@ pub struct LogConfig {
     pub tiering: Option<TieringConfig>,
     /// `remote.log.delete.on.disable`: without `tiering`, the remote segments are deleted.
     pub delete_remote_on_disable: bool,
+    /// Whether replicas of the topic may still lack records from a backup.
+    pub is_downloading: bool,
+    /// Set during the retention hold after a restore. The records of earlier epochs are the restored ones.
+    pub held_below_epoch: Option<LeaderEpoch>,
     /// `file.delete.delay.ms`: time between a segment's rename to `.deleted` and its removal.
     pub file_delete_delay_ms: i64,
     /// `flush.messages`: records after which a flush is due.
@@ -132,6 +137,8 @@ impl Default for LogConfig {
             retention_bytes: -1,
             tiering: None,
             delete_remote_on_disable: false,
+            is_downloading: false,
+            held_below_epoch: None,
             file_delete_delay_ms: 60_000,
             flush_messages: i64::MAX,
             flush_ms: i64::MAX,

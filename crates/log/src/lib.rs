@@ -37,9 +37,9 @@ pub use config::{CompressionLevels, CompressionType, LogConfig, TieringConfig};
 pub use epochs::EpochStart;
 pub use error::{AppendError, LogError, ReadError, RecordError};
 pub use log::{
-    AbortedTxn, ActiveProducer, Appended, FileAccess, Flush, LocalSegment, Log, LogView, Lookup, Names,
-    Opening, Origin, Purge, ReadLimits, RemotePrefix, RestoredPrefix, SealedPrefix, SegmentExport,
-    SegmentIndexes, Slice, TimestampOffset, ValidatedBatch,
+    AbortedTxn, ActiveProducer, Appended, FileAccess, Flush, InterruptedRestore, LocalSegment, Log, LogView,
+    Lookup, Names, Opening, Origin, Purge, ReadLimits, RemotePrefix, RestoredPrefix, SealedPrefix,
+    SegmentExport, SegmentIndexes, Slice, StagedSegments, TimestampOffset, ValidatedBatch,
 };
 pub use producer::Standing;
 pub use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};

@@ -84,6 +84,11 @@ impl LeaderView {
     /// The log start offset after `retention.ms` and `retention.bytes`.
     #[must_use]
     pub fn retained_start(&self) -> Offset {
+        // The offsets before the first segment have not expired, but are still in a backup.
+        if self.config.is_downloading {
+            return self.lineage.start;
+        }
+
         let mut start = self.remote.first_offset(&self.lineage);
         let keep = u64::try_from(self.config.retention_bytes).ok().filter(|_| self.config.delete);
         let mut excess = self.total_size().saturating_sub(keep.unwrap_or(u64::MAX));
@@ -113,6 +118,8 @@ impl LeaderView {
         let (lineage, uploaded) = (&self.lineage, self.remote.uploaded_end(&self.lineage));
         deletable(&self.remote, self.now).filter(move |it| match it.state {
             _ if it.offsets.end <= lineage.start => true,
+            // It may be a running upload of restored records.
+            SegmentState::CopyStarted if self.config.is_downloading => false,
             SegmentState::CopyStarted if lineage.contains(it) => {
                 it.offsets.end <= uploaded && self.now.0.saturating_sub(it.changed.0) >= ABANDONED_AFTER_MS
             }
@@ -125,7 +132,8 @@ impl LeaderView {
 
     fn is_too_old(&self, segment: &RemoteSegment) -> bool {
         let age = self.now.0.saturating_sub(segment.max_timestamp.0);
-        self.config.delete && (0..age).contains(&self.config.retention_ms)
+        let is_held = segment.epochs.first().is_some_and(|it| Some(it.epoch) < self.config.held_below_epoch);
+        self.config.delete && !is_held && (0..age).contains(&self.config.retention_ms)
     }
 
     /// The usable segments that add offsets to those before them: each with its usable end, and its size in

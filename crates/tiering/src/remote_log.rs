@@ -111,6 +111,15 @@ impl RemoteLog {
         })
     }
 
+    /// The offset from which finished segments reach `end` without a gap. It ignores the leader epochs, so it
+    /// suits only restored records, which are the same in every history.
+    #[must_use]
+    pub fn covered_from(&self, end: Offset) -> Offset {
+        self.finished()
+            .rev()
+            .fold(end, |from, it| if it.offsets.end >= from { from.min(it.offsets.start) } else { from })
+    }
+
     /// A segment for an offset for which [`Self::find`] has none.
     pub(crate) fn find_linked(&self, lineage: &Lineage, offset: Offset) -> Option<(&RemoteSegment, Link)> {
         let mut holding = self.finished().filter(|it| it.offsets.contains(&offset));

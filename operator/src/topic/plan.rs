@@ -127,7 +127,7 @@ impl Present {
         let topic = image.topics.by_name(name)?;
         let config = image.configs.get(&ConfigResource::topic(topic.name.clone())).cloned();
         let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
-        let is_restored = image.configs.get(&ConfigResource::backup(topic.name.clone())).is_some();
+        let is_restored = ottla_backup::state::held_below_epoch(image, name).is_some();
         Some(Self { id: topic.id, partitions, config: config.unwrap_or_default(), is_restored })
     }
 }

@@ -22,7 +22,7 @@ pub(super) struct RemoteDownloads {
 impl RemoteDownloads {
     /// Counts a partition. Returns the size of its download, if it has one.
     pub(super) fn add(&mut self, row: usize, partition: &Partition, fetch: RemoteFetch) -> Option<usize> {
-        let size = partition.remote_tier().and_then(|tier| tier.download_size(&fetch));
+        let size = partition.remote_tier(fetch.offsets.start).and_then(|tier| tier.download_size(&fetch));
         match size {
             Some(size) => self.claimed += size,
             None => self.missing.push((row, fetch)),
@@ -38,7 +38,8 @@ pub(super) fn start_downloads(reading: &mut Reading, targets: &[FetchTarget]) {
         let waits_for_records = reading.answers.get(row).is_some_and(|(_, data)| {
             data.error_code == 0 && data.diverging_epoch.end_offset < 0 && data.preferred_read_replica < 0
         });
-        let tier = targets.get(row).and_then(|it| it.partition.as_ref().ok()?.remote_tier());
+        let tier =
+            targets.get(row).and_then(|it| it.partition.as_ref().ok()?.remote_tier(fetch.offsets.start));
         let Some(tier) = tier.filter(|_| waits_for_records) else { continue };
 
         match tier.start_download(fetch, claimed) {
@@ -55,7 +56,7 @@ pub(super) fn keep_unsent(reading: &Reading, targets: &[FetchTarget], limits: &L
         let Ok(partition) = &target.partition else { continue };
         let offset = partition.remote_fetch_start(Offset(target.wanted.offset), limits.isolation);
         if let Some(fetch) = partition.remote_fetch(offset, 0, limits.isolation)
-            && let Some(tier) = partition.remote_tier()
+            && let Some(tier) = partition.remote_tier(offset)
         {
             tier.keep_unsent(&fetch);
         }

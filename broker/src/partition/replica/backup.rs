@@ -5,10 +5,11 @@ use std::ops::Range;
 use bytes::Bytes;
 use ottla_backup::PartitionKey;
 use ottla_backup::protocol::PartitionSample;
+use ottla_backup::restore::HistoryChunk;
 use ottla_common::fault_injection::{Invariant, is_enforced};
 use ottla_log::{
-    FileAccess, LeaderEpoch, Log, LogView, Offset, ReadError, ReadLimits, RestoredPrefix, SealedPrefix,
-    Slice, TimestampMs,
+    FileAccess, LeaderEpoch, LogView, Offset, ReadError, ReadLimits, RestoredPrefix, SealedPrefix, Slice,
+    TimestampMs,
 };
 
 use super::{Isolation, Partition};
@@ -86,17 +87,57 @@ impl Partition {
         self.log_start_offset() < self.local_start_offset()
     }
 
-    /// Whether the log is open, and lacks records from a backup. Waits for the log's lock.
-    pub fn is_restoring(&self) -> bool {
-        self.look(Log::is_restoring) == Some(true)
+    /// The offsets that are read from a backup. There are none once the partition is closed.
+    pub fn offsets_in_backup(&self) -> Range<Offset> {
+        self.inspect(|log| log.start_offset()..log.backup_end()).unwrap_or_default()
     }
 
-    /// See [`ottla_log::Log::begin_restore`].
+    /// Whether the log is open, and reads records from a backup.
+    pub fn is_restoring(&self) -> bool {
+        !self.offsets_in_backup().is_empty()
+    }
+
+    /// See [`ottla_log::Log::awaits_prefix`].
+    pub fn awaits_prefix(&self) -> bool {
+        self.is_restoring() && self.is_tiered() == Some(false)
+    }
+
+    /// Resumes an interrupted download, or else begins one. `None` if no records are missing.
     ///
     /// # Errors
     /// The partition is closed, or the disk failed.
     pub fn begin_restore(&self, now: TimestampMs) -> Result<Option<RestoredPrefix>, PartitionError> {
+        let Some(interrupted) = self.log.read()?.interrupted_restore() else { return Ok(None) };
+        match interrupted.resume(now) {
+            Ok(None) => {}
+            Ok(resumed) => return Ok(resumed),
+            Err(error) => {
+                tracing::warn!(partition = %self.name, %error, "failed to resume a download; restarting it");
+            }
+        }
         Ok(self.log.read()?.begin_restore(now)?)
+    }
+
+    /// Frees the space of an unfinished download. After a failure, the next start or download does that.
+    pub fn discard_restore(&self) {
+        drop(self.log.read().map(|log| log.discard_restore()));
+    }
+
+    /// See [`ottla_log::Log::begin_staging`].
+    ///
+    /// # Errors
+    /// The partition is closed, or the disk failed.
+    pub fn begin_staging(
+        &self,
+        chunk: &HistoryChunk,
+        now: TimestampMs,
+    ) -> Result<RestoredPrefix, PartitionError> {
+        Ok(self.log.read()?.begin_staging(&chunk.offsets, &chunk.open_transactions, now)?)
+    }
+
+    /// As [`Self::discard_restore`], for staged segments.
+    pub fn discard_staging(&self) {
+        drop(self.log.read().map(|log| log.discard_staging()));
     }
 
     /// See [`ottla_log::Log::finish_restore`].

@@ -159,7 +159,7 @@ impl PartitionReader<'_> {
             return Err(PartitionError::MovedToTieredStorage(offsets.start));
         }
         let (reads_committed, generation) = (isolation == Isolation::ReadCommitted, self.log.generation());
-        self.partition.tier.get()?.read(RemoteFetch {
+        self.partition.tier.serving(&self.log, offsets.start)?.read(RemoteFetch {
             offsets,
             max_bytes,
             min_one,

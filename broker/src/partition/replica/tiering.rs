@@ -10,11 +10,12 @@ use std::sync::{Arc, OnceLock, Weak};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_log::{
-    AbortedTxn, EpochStart, FileAccess, LeaderEpoch, Log, LogError, Offset, SegmentExport, TimestampMs,
-    TimestampOffset,
+    AbortedTxn, EpochStart, FileAccess, LeaderEpoch, Log, LogError, LogView, Offset, SegmentExport,
+    TimestampMs, TimestampOffset,
 };
 use ottla_tiering::plan::LeaderView;
 use ottla_tiering::{Lineage, RemoteLog};
+use parking_lot::Mutex;
 
 use super::Partition;
 use super::waiters::WakeUp;
@@ -54,6 +55,11 @@ pub trait RemoteTier: Send + Sync {
         at: TimestampMs,
     ) -> BoxFuture<'static, Result<Option<TimestampOffset>, PartitionError>>;
 
+    /// The largest timestamp in a backup. As in Kafka, that search leaves out tiered storage.
+    fn max_timestamp(&self) -> Option<TimestampMs> {
+        None
+    }
+
     /// The partition's remote segments, once their metadata is loaded.
     fn remote_log(&self) -> Option<Arc<RemoteLog>>;
 
@@ -91,18 +97,28 @@ pub enum RemoteSlice {
 #[derive(Debug, Default)]
 pub(super) struct TierLink {
     tier: OnceLock<Weak<dyn RemoteTier>>,
-    /// Takes precedence while a restored replica downloads its records.
-    backup: OnceLock<Weak<dyn RemoteTier>>,
+    /// Serves the offsets below [`Log::backup_end`].
+    backup: Mutex<Option<Weak<dyn RemoteTier>>>,
     local_start: AtomicI64,
     segments: AtomicUsize,
 }
 
 impl TierLink {
     pub(super) fn get(&self) -> Result<Arc<dyn RemoteTier>, PartitionError> {
-        [&self.backup, &self.tier]
-            .into_iter()
-            .find_map(|it| it.get()?.upgrade())
-            .ok_or(PartitionError::RemoteNotReady)
+        self.tier.get().and_then(Weak::upgrade).ok_or(PartitionError::RemoteNotReady)
+    }
+
+    fn backup(&self) -> Result<Arc<dyn RemoteTier>, PartitionError> {
+        self.backup.lock().as_ref().and_then(Weak::upgrade).ok_or(PartitionError::RemoteNotReady)
+    }
+
+    /// The log decides, because tiered storage would report the offsets that it still lacks as expired.
+    pub(super) fn serving(
+        &self,
+        log: &LogView,
+        offset: Offset,
+    ) -> Result<Arc<dyn RemoteTier>, PartitionError> {
+        if offset < log.backup_end() { self.backup() } else { self.get() }
     }
 
     pub(super) fn wake(&self) {
@@ -116,9 +132,9 @@ impl Partition {
         self.tier.tier.set(tier).is_ok()
     }
 
-    /// Has a backup serve the offsets below the local log start offset.
+    /// Has a backup serve the offsets below [`Log::backup_end`].
     pub fn attach_backup(&self, backup: Weak<dyn RemoteTier>) {
-        drop(self.tier.backup.set(backup));
+        *self.tier.backup.lock() = Some(backup);
     }
 
     /// Takes over a change of the log. It must run before the bounds are updated.
@@ -145,9 +161,9 @@ impl Partition {
         offset < self.local_start_offset() && offset >= self.log_start_offset()
     }
 
-    /// What serves the offsets below the local log start offset, once it is attached.
-    pub fn remote_tier(&self) -> Option<Arc<dyn RemoteTier>> {
-        self.tier.get().ok()
+    /// What serves an offset below the local log start offset, once it is attached.
+    pub fn remote_tier(&self, offset: Offset) -> Option<Arc<dyn RemoteTier>> {
+        self.tier.serving(&*self.log.view().ok()?, offset).ok()
     }
 
     /// A consumer's read from `offset`. `None` unless it may read a remote record there.
@@ -181,7 +197,7 @@ impl Partition {
     pub fn remote_fetch_start(&self, offset: Offset, isolation: Isolation) -> Offset {
         let skipped = self.remote_fetch(offset, 0, isolation).and_then(|fetch| {
             let lineage = self.lineage().ok()?;
-            let remote = self.remote_tier()?.remote_log()?;
+            let remote = self.remote_tier(offset)?.remote_log()?;
             Some(remote.skip_emptied_segments(&lineage, offset, fetch.offsets.end))
         });
         skipped.unwrap_or(offset)
@@ -218,9 +234,16 @@ impl Partition {
         at: TimestampMs,
     ) -> Result<Option<TimestampOffset>, PartitionError> {
         loop {
-            let Lineage { start, local_start, .. } = self.lineage()?;
-            if start < local_start {
-                let search = self.tier.get()?.find_timestamp(at);
+            let log = self.log.view()?;
+            let local_start = log.local_start_offset();
+            let has_tiered = log.start_offset().max(log.backup_end()) < local_start;
+            let backup = log.is_restoring().then(|| self.tier.backup());
+            let tier = has_tiered.then(|| self.tier.get());
+            drop(log);
+
+            for source in [backup, tier] {
+                let Some(source) = source else { continue };
+                let search = source?.find_timestamp(at);
                 if let Some(found) = search.await? {
                     return Ok(Some(found));
                 }
@@ -232,6 +255,25 @@ impl Partition {
             if !self.is_remote(local_start) {
                 return found.map_err(|error| PartitionError::Storage(error.to_string()))?;
             }
+        }
+    }
+
+    /// The first record with the largest timestamp, on the disk or in a backup.
+    ///
+    /// # Errors
+    /// The disk or the store failed.
+    pub async fn find_max_timestamp(self: &Arc<Self>) -> Result<Option<TimestampOffset>, PartitionError> {
+        // First, so that a download that ends meanwhile hides no records from both searches.
+        let backup = self.is_restoring().then(|| self.tier.backup()).transpose()?;
+
+        let partition = Arc::clone(self);
+        let search = blocking::disk_read(self.device(), move || Ok(partition.offset_of_max_timestamp()));
+        let local = search.await.map_err(|error| PartitionError::Storage(error.to_string()))??;
+
+        let Some(backup) = backup else { return Ok(local) };
+        match backup.max_timestamp().filter(|max| local.is_none_or(|it| it.timestamp <= *max)) {
+            Some(max) => Ok(backup.find_timestamp(max).await?.or(local)),
+            None => Ok(local),
         }
     }
 

@@ -16,13 +16,8 @@ pub(crate) fn topic_config(config: &Config, image: &MetadataImage, topic: &str) 
     if is_internal(topic) || has_tiering_state(topic) {
         resolved.log.tiering = None;
     }
-    if let Some(restored) = backup_state::values(image, topic) {
-        // Otherwise the records of an old point would expire as soon as they are restored.
-        resolved.log.retention_ms = -1;
-        if restored.contains_key(backup_state::PLAN) {
-            (resolved.log.retention_bytes, resolved.log.tiering) = (-1, None);
-        }
-    }
+    resolved.log.is_downloading = backup_state::is_downloading(image, topic);
+    resolved.log.held_below_epoch = backup_state::held_below_epoch(image, topic);
     resolved
 }
 

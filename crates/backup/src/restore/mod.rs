@@ -2,16 +2,20 @@
 //!
 //! A [`RestorePlan`] fixes what each partition gets. Its replicas start as empty logs at the end offset and
 //! serve at once. `read` answers fetches of older offsets until `download` has put them in front of the log.
+//! The records of a tiered topic go to tiered storage instead, one `chunk` at a time.
 
+mod chunk;
 mod damage;
 mod download;
 mod groups;
 mod partition;
 mod plan;
 mod read;
+mod shares;
 mod source;
 mod verify;
 
+pub use chunk::HistoryChunk;
 pub use damage::without_consent;
 pub use download::{DownloadTarget, download};
 pub use groups::GroupOffset;
@@ -22,3 +26,8 @@ pub use source::{ClusterRestore, TopicRestore};
 pub use verify::{VerifyOptions, restore_log, verify};
 
 pub use crate::metadata::decode_record;
+
+/// For the output of a restore. A broker cannot tell that a fetch has an offset from before the restore.
+pub const CONSUMER_NOTICE: &str = "consumers that keep their own offsets, in memory or outside Kafka, \
+    can skip new records. Stop them and rewind them before producers write (see \
+    docs/operations/disaster-recovery.md#clients-after-a-restore)";

@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use super::groups::{self, GroupOffset};
 use super::partition::PartitionPlan;
+use super::shares::ShareReplay;
 use super::source::TopicRestore;
 use crate::catalog::{Catalog, PartitionKey, PointId, TopicEntry};
 use crate::codec::encode;
@@ -56,6 +57,8 @@ pub struct TopicPlan {
     pub plan: RestorePlan,
     /// The offsets that groups had for it, if they were asked for.
     pub offsets: Vec<GroupOffset>,
+    /// Likewise the start offsets of share groups.
+    pub share_offsets: Vec<GroupOffset>,
     /// How the point falls short of what was asked for.
     pub warnings: Vec<String>,
 }
@@ -114,6 +117,17 @@ impl RestorePlan {
         let mut names: Vec<_> = keys.by_ref().take(20).map(name).collect();
         names.extend(Some(keys.count()).filter(|it| *it > 0).map(|it| format!("and {it} more")));
         names.join(", ")
+    }
+
+    fn aborted_transactions_warning(&self) -> Option<String> {
+        let affected = self.partitions.iter().filter(|(_, it)| !it.added.aborted.is_empty());
+        let names = self.name_partitions(affected.map(|(key, _)| key));
+        (!names.is_empty()).then(|| {
+            format!(
+                "the transactions that were open at the restore point are aborted in {names}, even if they \
+                 have since been committed in other topics"
+            )
+        })
     }
 
     fn add_topic(
@@ -184,7 +198,7 @@ impl Repository {
         terms: RestoreTerms,
     ) -> Result<TopicPlan, BackupError> {
         let name = &request.topic;
-        let ChosenPoint { catalog, warnings } =
+        let ChosenPoint { catalog, mut warnings } =
             self.choose_with_topic(name, request.point, terms.now).await?;
         check_size(&catalog)?;
         let entry = catalog
@@ -202,17 +216,24 @@ impl Repository {
         let renewed = TopicEntry { id: *id.as_bytes(), ..entry.clone() };
         plan.add_topic(&request.new_name, &renewed, partitions_of(&catalog, entry)?, terms);
         self.spot_check(&mut plan, terms.allows_damaged).await?;
+        warnings.extend(plan.aborted_transactions_warning());
 
         let mut offsets = Vec::<GroupOffset>::new();
+        let mut share_offsets = Vec::new();
         if request.group_offsets {
             for groups in groups::load(self, &catalog, terms.allows_damaged).await? {
                 offsets.extend(groups.offsets.into_iter().map(|(_, it)| it));
                 plan.lost.extend(groups.lost);
             }
+
+            let shares =
+                ShareReplay::load(self, &catalog, Uuid::from_bytes(entry.id), terms.allows_damaged).await?;
+            share_offsets = shares.offsets(id, &plan.partitions);
+            plan.lost.extend(shares.lost);
         }
         offsets.retain(|it| it.partition == entry.key(it.partition.index));
         offsets.iter_mut().for_each(|it| it.partition = renewed.key(it.partition.index));
-        Ok(TopicPlan { plan, offsets, warnings })
+        Ok(TopicPlan { plan, offsets, share_offsets, warnings })
     }
 
     /// The committed offsets in a point.

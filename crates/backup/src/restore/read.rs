@@ -92,6 +92,11 @@ impl PartitionPlan {
         }
     }
 
+    /// The largest timestamp in the extents from `start` on.
+    pub fn max_timestamp(&self, start: Offset) -> Option<TimestampMs> {
+        self.extents_in(&(start..Offset::MAX)).iter().map(|it| it.max_timestamp).max()
+    }
+
     /// The first record from `start` on with this timestamp or a later one.
     ///
     /// # Errors

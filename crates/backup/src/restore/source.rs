@@ -5,10 +5,14 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 
 use crate::catalog::Catalog;
+use crate::codec::encode;
 use crate::error::BackupError;
 use crate::history::{ChosenPoint, PointChoice};
 use crate::metadata::revoked_since;
 use crate::repository::{BackupLocation, Repository};
+
+/// Has one object for each cluster that was restored from this backup, and backs up to another location.
+const DESCENDANTS: &str = "descendants/";
 
 /// Which backup a new cluster restores.
 #[derive(Debug, Clone, Default)]
@@ -87,14 +91,39 @@ impl Repository {
                 && other.parent().await?.as_ref() == Some(&self.cluster_id)
                 && other.newest().await.map_or(true, |it| it.last_complete.is_some())
             {
-                return Err(BackupError::Refused(format!(
-                    "cluster {id} was restored from the backup of {}, and has a backup of its own. If clients \
-                     have moved to {id}, restore that. If it was only a test, set \
-                     ottla.restore.allow.outdated=true",
-                    self.cluster_id
-                )));
+                return Err(self.outdated_by(&id, &self.location.name));
             }
         }
-        Ok(())
+
+        let elsewhere = self.names(DESCENDANTS).await?;
+        let Some(id) = elsewhere.iter().find(|it| !it.is_empty() && !it.starts_with('.')) else {
+            return Ok(());
+        };
+        let location: String = self.read(&self.key(&format!("{DESCENDANTS}{id}"))).await?;
+        Err(self.outdated_by(id, &location))
+    }
+
+    fn outdated_by(&self, id: &str, location: &str) -> BackupError {
+        BackupError::Refused(format!(
+            "cluster {id} was restored from the backup of {}, and has a backup of its own in {location}. If \
+             clients have moved to {id}, restore that. If it was only a test, set \
+             ottla.restore.allow.outdated=true",
+            self.cluster_id
+        ))
+    }
+
+    /// Records that `descendant` is the complete backup of a cluster that was restored from this one.
+    /// It writes nothing if this backup is deleted, or if its location lists the descendant anyway.
+    ///
+    /// # Errors
+    /// The store failed.
+    pub async fn note_descendant(&self, descendant: &Self) -> Result<(), BackupError> {
+        let clusters = self.location.clusters().await?;
+        if !clusters.contains(&self.cluster_id) || clusters.contains(&descendant.cluster_id) {
+            return Ok(());
+        }
+
+        let key = self.key(&format!("{DESCENDANTS}{}", descendant.cluster_id));
+        self.write(&key, encode(&descendant.location.name)).await
     }
 }

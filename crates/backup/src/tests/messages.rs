@@ -220,10 +220,25 @@ fn details_travel_in_a_field_of_their_own() {
     assert_eq!(crate::encode(&kinds), field("00 01 02 03 04 05").data);
 
     let problems = [(WrongClock, "a".to_owned())].into();
-    let details = StatusDetails { is_enabled: true, point_age_ms: 7, index_bytes: 8, problems, lost };
+    let holds = [("t".to_owned(), TimestampMs(4))].into();
+    let details = StatusDetails { is_enabled: true, point_age_ms: 7, index_bytes: 8, problems, lost, holds };
     let status = Ok(BackupStatus { details, ..BackupStatus::default() });
     let response = StatusRequest::respond(&status);
-    let second = RawTaggedField { tag: 20_312, ..field("01 07 08 01 03 01 61 01 01 74 02 04 06") };
+    let second =
+        RawTaggedField { tag: 20_312, ..field("01 07 08 01 03 01 61 01 01 74 02 04 06 01 01 74 08") };
     assert_eq!(response.unknown_tagged_fields, [field("00 00 00 00 00 00 00 00 00 00"), second]);
     assert_eq!(StatusRequest::result_of(&response), status);
+}
+
+#[test]
+fn the_requests_around_a_restored_topic_keep_their_bytes() {
+    let change = RetentionHoldChange { topic: Some("t".into()), until: Some(TimestampMs(4)) };
+    assert_request(change, "0d 01 01 74 01 08");
+    assert_response::<RetentionHoldChange>(Ok(vec!["t".into()]), "00 01 01 74");
+
+    assert_request(ShareOffsetsRequest(Vec::new()), "0e 00");
+    assert_response::<ShareOffsetsRequest>(Ok(vec!["a".into()]), "00 01 01 61");
+
+    assert_request(AbortTransactionsRequest { metadata_offset: 3, topic: "t".into() }, "0f 06 01 74");
+    assert_response::<AbortTransactionsRequest>(Ok([(1, vec!["a".to_owned()])].into()), "00 01 02 01 01 61");
 }

@@ -130,6 +130,23 @@ impl Transactions {
         Ok(following)
     }
 
+    /// Aborts the ongoing transactions that have written to a topic, as a timeout does. Returns their IDs.
+    pub fn abort_writers_of(&mut self, topic: &str, turn: &mut WriteContext<Self>) -> Vec<Str> {
+        let ongoing = self.ongoing.keys().filter_map(|id| self.by_id.get_key_value(id));
+        let fenced: Vec<_> = ongoing
+            .filter(|(_, it)| it.is_abortable_with(topic))
+            .map(|(id, it)| (id.clone(), it.fenced(level(turn), turn.now.wall_ms)))
+            .collect();
+
+        let mut aborted = Vec::new();
+        for (id, next) in fenced {
+            self.write(&id, next, turn);
+            turn.split();
+            aborted.push(id);
+        }
+        aborted
+    }
+
     /// The replicated state of an id.
     pub fn describe<'a>(&'a self, id: &Str, turn: &'a WriteContext<Self>) -> Option<&'a Transaction> {
         let earlier = turn.unreplicated().find(|(changed, _)| changed == id);

@@ -253,6 +253,11 @@ impl Transaction {
         self.timeout_ms != TWO_PHASE && age > self.timeout_ms.into()
     }
 
+    /// Whether it has written to this topic, and the coordinator may abort it.
+    pub(super) fn is_abortable_with(&self, topic: &str) -> bool {
+        self.timeout_ms != TWO_PHASE && self.partitions.iter().any(|(name, _)| &**name == topic)
+    }
+
     /// The producer id of the next transaction, if ending this one uses up the epochs.
     fn next_id(&self, version: Version, fresh: Option<i64>) -> Result<Option<i64>, Refusal> {
         let rotates = version == Version::Two && self.producer.epoch >= LAST_EPOCH;

@@ -6,6 +6,7 @@
 mod append;
 mod export;
 mod flush;
+mod hold;
 mod missing;
 mod open;
 mod places;
@@ -16,6 +17,7 @@ mod resume;
 mod retain;
 mod roll;
 mod segments;
+mod staging;
 mod swap;
 mod tail;
 mod tiering;
@@ -43,8 +45,9 @@ mod world;
 pub use append::ValidatedBatch;
 pub use export::{SegmentExport, SegmentIndexes};
 pub use flush::{Flush, Names};
-pub use restore::{RestoredPrefix, SealedPrefix};
+pub use restore::{InterruptedRestore, RestoredPrefix, SealedPrefix};
 pub use retain::Purge;
+pub use staging::StagedSegments;
 pub(crate) use swap::swap;
 pub use tiering::{LocalSegment, RemotePrefix};
 pub use view::{FileAccess, LogView, Lookup, ReadLimits};
@@ -185,6 +188,10 @@ pub struct Log {
     start: Offset,
     /// Equals `start`, unless the offsets in between are only in tiered storage or in a backup.
     local_start: Offset,
+    /// The end of [`Opening::restored`], or 0.
+    restored_end: Offset,
+    /// Whether a new segment starts at the log's end, also if its first batch has a higher offset.
+    rolls_without_gaps: bool,
     /// Local records below it are in tiered storage, as far as the caller has said.
     uploaded_end: Offset,
     /// See [`Log::generation`].
@@ -240,10 +247,16 @@ impl Log {
 
     /// Replaces the settings. They apply from the next append, flush and retention on.
     pub fn update_config(&mut self, config: LogConfig) {
-        if self.config.tiering.is_some() != config.tiering.is_some() {
+        if self.config.tiering.is_some() != config.tiering.is_some()
+            || self.config.is_downloading != config.is_downloading
+        {
             self.forget_uploads();
-            self.start = self.local_start;
-            self.epochs.truncate_from_start(self.start);
+
+            let is_in_backup = config.is_downloading && self.local_start <= self.restored_end;
+            if config.tiering.is_none() && !is_in_backup {
+                self.start = self.local_start;
+                self.epochs.truncate_from_start(self.start);
+            }
         }
         self.config = Arc::new(config);
     }

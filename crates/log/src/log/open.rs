@@ -48,6 +48,8 @@ impl Log {
             segments: Segments::default(),
             start: opening.log_start_offset,
             local_start: opening.log_start_offset,
+            restored_end: opening.restored.map_or(Offset::ZERO, |(_, end)| end),
+            rolls_without_gaps: false,
             uploaded_end: Offset::ZERO,
             generation: 0,
             end: Offset::ZERO,
@@ -81,10 +83,8 @@ impl Log {
             log.lost_segments = log.find_lost_segments(&names, &opening);
         }
         log.remove_orphaned_indexes(&names)?;
-        if names.iter().any(|name| name == super::restore::DIRECTORY) {
-            log.remove_restore_directory()?;
-        }
         log.load(opening, now)?;
+        log.remove_unused_downloads(&names)?;
         log.active()?.preload_first_timestamp();
         Ok(log)
     }
@@ -103,9 +103,8 @@ impl Log {
 
     fn load(&mut self, mut opening: Opening, now: TimestampMs) -> Result<(), LogError> {
         // Restored segments are durable before they become part of the log.
-        let restored_end = opening.restored.map_or(Offset::ZERO, |(_, end)| end);
-        opening.recovery_point = opening.recovery_point.max(restored_end);
-        let lowest_end = opening.log_start_offset.max(restored_end);
+        opening.recovery_point = opening.recovery_point.max(self.restored_end);
+        let lowest_end = opening.log_start_offset.max(self.restored_end);
         let resume_point = self.load_resume_point(&opening)?;
         if self.segments.is_empty() {
             self.begin_at(Opening { log_start_offset: lowest_end, ..opening }, now)?;

@@ -2,6 +2,8 @@
 //!
 //! They are written as a log of their own in a subdirectory. Its segments then move up, newest first, so a
 //! crash leaves no gap. The producers of those records are not restored: their sequence numbers are outdated.
+//!
+//! A download resumes only if its subdirectory has the progress file, which is removed before any segment.
 
 use std::io::ErrorKind;
 use std::ops::Range;
@@ -13,23 +15,31 @@ use ottla_wire::batch::batches;
 
 use super::flush::sync_if_there;
 use super::{Log, Opening};
+use crate::checkpoint;
 use crate::config::LogConfig;
+use crate::disk::Disk;
 use crate::epochs::EpochStart;
 use crate::error::{AppendError, LogError};
 use crate::names;
 use crate::segment::Segment;
 use crate::types::{Offset, TimestampMs};
 
-pub(super) const DIRECTORY: &str = "restore";
+const DIRECTORY: &str = "restore";
+/// Has the segments that are on their way to tiered storage.
+pub(super) const STAGING_DIRECTORY: &str = "restore-staging";
+/// One line with the end of the download and its recovery point.
+const PROGRESS_FILE: &str = "progress";
 /// After this many bytes the disk starts to write, so that it works during the download.
 const WRITE_BACK_BYTES: usize = 4 << 20;
 
 /// The records below a log's local start offset, while they are written.
 #[derive(Debug)]
 pub struct RestoredPrefix {
-    log: Log,
-    end: Offset,
-    began: TimestampMs,
+    pub(super) log: Log,
+    pub(super) end: Offset,
+    pub(super) began: TimestampMs,
+    /// Staged segments need not survive a restart.
+    is_durable: bool,
     /// Since the last write-back.
     dirty_bytes: usize,
 }
@@ -43,7 +53,47 @@ pub struct SealedPrefix {
     segments: Vec<(Offset, u64)>,
 }
 
+/// Where an earlier process may have left a part of a download.
+#[derive(Debug)]
+pub struct InterruptedRestore {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    config: LogConfig,
+    offsets: Range<Offset>,
+}
+
+impl InterruptedRestore {
+    /// Recovers the download, if there is a usable one. It reads the last segment, and needs no lock.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn resume(self, now: TimestampMs) -> Result<Option<RestoredPrefix>, LogError> {
+        let Some(recovery_point) = self.recovery_point() else { return Ok(None) };
+
+        let opening = Opening { log_start_offset: self.offsets.start, recovery_point, ..Opening::default() };
+        let log = Log::open(self.dir, self.config, self.disk, opening, now)?;
+        // What the earlier process wrote last may be only in the page cache.
+        let unflushed = log.floor(recovery_point).unwrap_or_default();
+        log.segments.range(unflushed..).for_each(|(_, it)| it.set_dirty());
+
+        let has_start = log.start <= self.offsets.start;
+        Ok(has_start.then(|| RestoredPrefix::new(log, self.offsets.end, true, now)))
+    }
+
+    fn recovery_point(&self) -> Option<Offset> {
+        let text = checkpoint::read_text(&*self.disk, &self.dir.join(PROGRESS_FILE)).ok()??;
+        let (end, recovery_point) = text.strip_suffix('\n')?.split_once(' ')?;
+        recovery_point.parse().ok().map(Offset).filter(|_| end.parse() == Ok(self.offsets.end.0))
+    }
+}
+
 impl RestoredPrefix {
+    pub(super) fn new(mut log: Log, end: Offset, is_durable: bool, now: TimestampMs) -> Self {
+        // Once a topic is no longer compacted, a gap between two segments looks like a lost file.
+        log.rolls_without_gaps = true;
+        Self { log, end, began: now, is_durable, dirty_bytes: 0 }
+    }
+
     /// The offsets that are still missing.
     #[must_use]
     pub fn remaining(&self) -> Range<Offset> {
@@ -72,14 +122,37 @@ impl RestoredPrefix {
         if let Some(base) = first.filter(|base| *base < self.log.end && self.log.size() == 0) {
             self.log.truncate_fully_and_start_at(base, self.began)?;
         }
+
+        let segments = self.log.segment_count();
         self.log.append_as_follower(records.slice(wanted), self.began)?;
         self.log.forget_replicated(self.log.end);
+        if !self.is_durable {
+            return Ok(());
+        }
+
+        if self.log.segment_count() > segments {
+            self.log.flush(self.began)?;
+            self.write_progress()?;
+        }
         self.dirty_bytes += records.len();
         if self.dirty_bytes >= WRITE_BACK_BYTES {
             self.dirty_bytes = 0;
             self.log.active()?.file()?.start_write_back();
         }
         Ok(())
+    }
+
+    /// The file is synced only once it saves the download of a whole segment.
+    fn write_progress(&self) -> Result<(), LogError> {
+        let disk = &*self.log.disk;
+        let path = self.log.dir.join(PROGRESS_FILE);
+        let line = format!("{} {}\n", self.end, self.log.recovery_checkpoint());
+        if self.log.segment_count() > 1 {
+            return checkpoint::replace(disk, &path, line.as_bytes());
+        }
+
+        checkpoint::stage(disk, &path, line.as_bytes())?;
+        checkpoint::publish(disk, &path)
     }
 
     /// Makes the files durable. It needs no lock on the log.
@@ -95,10 +168,37 @@ impl RestoredPrefix {
 }
 
 impl Log {
-    /// Whether records from a backup are still missing in front of the segments.
+    /// The offsets from the log start offset up to this one are read from a backup.
+    #[must_use]
+    pub fn backup_end(&self) -> Offset {
+        match self.config.tiering {
+            None => self.local_start,
+            Some(_) if self.config.is_downloading => self.local_start.min(self.restored_end),
+            Some(_) => Offset::ZERO,
+        }
+    }
+
+    /// Whether any records are still read from a backup.
     #[must_use]
     pub fn is_restoring(&self) -> bool {
-        self.view().is_restoring()
+        self.start < self.backup_end()
+    }
+
+    /// Whether those records belong in front of the segments, and not into tiered storage.
+    #[must_use]
+    pub fn awaits_prefix(&self) -> bool {
+        self.is_restoring() && self.config.tiering.is_none()
+    }
+
+    /// What to try before [`Log::begin_restore`]. `None` if no records are missing.
+    #[must_use]
+    pub fn interrupted_restore(&self) -> Option<InterruptedRestore> {
+        self.awaits_prefix().then(|| InterruptedRestore {
+            disk: Arc::clone(&self.disk),
+            dir: self.dir.join(DIRECTORY),
+            config: self.prefix_config(),
+            offsets: self.start..self.local_start,
+        })
     }
 
     /// Starts to write the missing records, if there are any. It discards an earlier attempt.
@@ -106,14 +206,24 @@ impl Log {
     /// # Errors
     /// The disk failed. The log itself is unchanged.
     pub fn begin_restore(&self, now: TimestampMs) -> Result<Option<RestoredPrefix>, LogError> {
-        let dir = self.remove_restore_directory()?;
-        if !self.is_restoring() {
+        self.discard_restore()?;
+        if !self.awaits_prefix() {
             return Ok(None);
         }
-        let config = LogConfig { preallocate: false, ..self.config().clone() };
-        let opening = Opening { log_start_offset: self.start, ..Opening::default() };
-        let log = Self::open(dir, config, Arc::clone(&self.disk), opening, now)?;
-        Ok(Some(RestoredPrefix { log, end: self.local_start, began: now, dirty_bytes: 0 }))
+
+        let log = self.open_subdirectory(DIRECTORY, self.start, now)?;
+        let prefix = RestoredPrefix::new(log, self.local_start, true, now);
+        prefix.write_progress()?;
+        Ok(Some(prefix))
+    }
+
+    /// Removes the files of an unfinished download.
+    ///
+    /// # Errors
+    /// The disk failed.
+    pub fn discard_restore(&self) -> Result<(), LogError> {
+        self.remove_progress()?;
+        self.remove_subdirectory(DIRECTORY)
     }
 
     /// Makes the records part of this log, unless they were deleted meanwhile.
@@ -122,7 +232,8 @@ impl Log {
     /// The disk failed. The log has no gap then, and the rest can be restored again.
     pub fn finish_restore(&mut self, prefix: SealedPrefix, now: TimestampMs) -> Result<(), LogError> {
         self.check_usable()?;
-        if self.is_restoring() && self.local_start == prefix.end {
+        if self.awaits_prefix() && self.local_start == prefix.end {
+            self.remove_progress()?;
             // A replay of the producers must not begin below this offset.
             self.ensure_snapshot(prefix.end, now)?;
             sync_if_there(&*self.disk, &self.snapshots.path(prefix.end))?;
@@ -143,13 +254,13 @@ impl Log {
             }
             self.local_start = self.start;
         }
-        self.remove_restore_directory().map(drop)
+        self.discard_restore()
     }
 
     /// Ends the opening of a log whose offsets from `start` to `end` come from a backup.
     pub(super) fn expect_restored(&mut self, (start, end): (Offset, Offset), checkpointed_start: Offset) {
-        // Otherwise DeleteRecords has passed them.
-        if self.local_start <= end {
+        // Otherwise DeleteRecords or retention has passed them.
+        if self.local_start <= end || self.config.tiering.is_some() {
             self.start = start.max(checkpointed_start);
             self.local_start = self.local_start.max(self.start);
         }
@@ -171,11 +282,46 @@ impl Log {
         }
     }
 
-    pub(super) fn remove_restore_directory(&self) -> Result<PathBuf, LogError> {
+    /// With `compact`, a recovery would accept a segment that has lost its end.
+    fn prefix_config(&self) -> LogConfig {
+        LogConfig { preallocate: false, compact: false, tiering: None, ..self.config().clone() }
+    }
+
+    pub(super) fn open_subdirectory(
+        &self,
+        name: &str,
+        start: Offset,
+        now: TimestampMs,
+    ) -> Result<Self, LogError> {
+        let opening = Opening { log_start_offset: start, ..Opening::default() };
+        Self::open(self.dir.join(name), self.prefix_config(), Arc::clone(&self.disk), opening, now)
+    }
+
+    /// `names` are the entries of the log's directory.
+    pub(super) fn remove_unused_downloads(&self, names: &[String]) -> Result<(), LogError> {
+        names.iter().try_for_each(|name| match name.as_str() {
+            DIRECTORY if !self.awaits_prefix() => self.discard_restore(),
+            STAGING_DIRECTORY => self.remove_subdirectory(name),
+            _ => Ok(()),
+        })
+    }
+
+    fn remove_progress(&self) -> Result<(), LogError> {
         let dir = self.dir.join(DIRECTORY);
+        let path = dir.join(PROGRESS_FILE);
+        if self.disk.len(&path).map_err(|error| LogError::io("stat", &path, error))?.is_none() {
+            return Ok(());
+        }
+
+        self.disk.remove_file(&path).map_err(|error| LogError::io("remove", &path, error))?;
+        self.disk.sync_dir(&dir).map_err(|error| LogError::sync(&dir, error))
+    }
+
+    pub(super) fn remove_subdirectory(&self, name: &str) -> Result<(), LogError> {
+        let dir = self.dir.join(name);
         match self.disk.remove_dir_all(&dir) {
             Err(error) if error.kind() != ErrorKind::NotFound => Err(LogError::io("remove", &dir, error)),
-            _ => Ok(dir),
+            _ => Ok(()),
         }
     }
 }

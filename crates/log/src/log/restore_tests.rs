@@ -1,5 +1,6 @@
 use super::world::bytes_of;
 use super::*;
+use crate::config::TieringConfig;
 use crate::error::AppendError;
 use crate::testing::FaultyDisk;
 use bytes::Bytes;
@@ -58,7 +59,11 @@ fn download(mut prefix: RestoredPrefix) -> Result<SealedPrefix, AppendError> {
 }
 
 fn restore(log: &mut Log) -> Result<(), AppendError> {
-    let Some(prefix) = log.begin_restore(NOW)? else { return Ok(()) };
+    let Some(interrupted) = log.interrupted_restore() else { return Ok(()) };
+    let prefix = match interrupted.resume(NOW)? {
+        Some(resumed) => resumed,
+        None => log.begin_restore(NOW)?.unwrap(),
+    };
     Ok(log.finish_restore(download(prefix)?, NOW)?)
 }
 
@@ -162,4 +167,92 @@ fn restored_producers_stay_unknown_after_a_recovery() {
         produce(&mut log, OLD_PRODUCER, 100).unwrap();
         assert!(matches!(produce(&mut log, NEW_PRODUCER, 100), Err(AppendError::OutOfOrderSequence(_))));
     }
+}
+
+#[test]
+fn a_download_resumes_after_a_kill_or_a_power_cut() {
+    for power_cut in [None, Some(0), Some(1), Some(2)] {
+        let (disk, log) = in_use(0);
+        let mut prefix = log.begin_restore(NOW).unwrap().unwrap();
+        backup()[..10].iter().for_each(|it| prefix.push(it).unwrap());
+        drop((prefix, log));
+        power_cut.into_iter().for_each(|seed| disk.cut_power(seed).unwrap());
+
+        let mut log = open(&disk, restoring(0));
+        let prefix = log.interrupted_restore().unwrap().resume(NOW).unwrap().unwrap();
+        assert!(prefix.remaining().start >= Offset(if power_cut.is_some() { 12 } else { 19 }));
+        log.finish_restore(download(prefix).unwrap(), NOW).unwrap();
+        assert_complete(&log, 0);
+    }
+}
+
+#[test]
+fn the_gaps_of_a_formerly_compacted_log_are_not_taken_for_damage() {
+    let (_disk, mut log) = in_use(0);
+    let mut prefix = log.begin_restore(NOW).unwrap().unwrap();
+    for base in (2..END.0).step_by(4) {
+        prefix.push(&batch(BatchBuilder::new(base).leader_epoch(0), 2)).unwrap();
+    }
+    prefix.seal().and_then(|it| log.finish_restore(it, NOW)).unwrap();
+
+    assert!(log.segment_count() > 2);
+    for offset in 0..END.0 {
+        assert_eq!(log.read(Offset(offset), 1, Offset::MAX, true).unwrap().missing, None);
+    }
+}
+
+#[test]
+fn switching_tiering_during_the_download_keeps_the_records_in_the_backup() {
+    let (_disk, mut log) = in_use(0);
+    let enabled = TieringConfig {
+        local_retention_ms: 0,
+        local_retention_bytes: -1,
+        is_copy_disabled: false,
+        copy_lag_ms: 0,
+        copy_lag_bytes: -1,
+    };
+    for tiering in [Some(enabled), None] {
+        log.update_config(LogConfig { tiering, is_downloading: true, ..log.config().clone() });
+        assert_eq!(log.start_offset()..log.backup_end(), Offset(0)..END);
+        assert_eq!(log.awaits_prefix(), tiering.is_none());
+    }
+}
+
+const HOUR_MS: i64 = 3_600_000;
+/// The restored records are from long before this.
+const RESUMED: TimestampMs = TimestampMs(1_000 * HOUR_MS);
+
+/// A restored log that keeps an hour, with one new record.
+fn held(start: i64) -> (FaultyDisk, Log) {
+    let disk = FaultyDisk::in_memory();
+    let mut log = open(&disk, restoring(start));
+    restore(&mut log).unwrap();
+    let held_below_epoch = Some(LeaderEpoch(5));
+    log.update_config(LogConfig { retention_ms: HOUR_MS, held_below_epoch, ..log.config().clone() });
+
+    let mut new = BatchBuilder::new(0);
+    new.push(Record { timestamp: RESUMED.0, ..Record::default() });
+    log.append_as_leader(new.build(), LeaderEpoch(5), Origin::Client, RESUMED).unwrap();
+    (disk, log)
+}
+
+fn start_after(log: &mut Log, elapsed_ms: i64) -> Offset {
+    log.retain(TimestampMs(RESUMED.0 + elapsed_ms), log.end_offset()).unwrap();
+    log.start_offset()
+}
+
+#[test]
+fn on_a_low_disk_the_hold_shrinks_to_the_time_without_writes() {
+    let (disk, mut log) = held(0);
+    assert_eq!(start_after(&mut log, 2 * HOUR_MS), Offset(0));
+
+    disk.set_space_left(Some(10_000));
+    assert_eq!(start_after(&mut log, HOUR_MS / 2), Offset(0));
+    assert_eq!(start_after(&mut log, 2 * HOUR_MS), END.plus(1));
+}
+
+#[test]
+fn a_log_without_restored_records_is_not_held() {
+    let (_disk, mut log) = held(END.0);
+    assert_eq!(start_after(&mut log, 2 * HOUR_MS), END.plus(1));
 }

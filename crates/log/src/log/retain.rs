@@ -89,6 +89,9 @@ impl Log {
         if keep < 0 {
             return Ok(0);
         }
+        if let Some(held_end) = self.held_end() {
+            return self.delete_despite_hold(held_end, high_watermark, now);
+        }
         self.delete_while(high_watermark, now, |segment, _| {
             Ok(now.0.saturating_sub(segment.retention_time()?.0) > keep)
         })

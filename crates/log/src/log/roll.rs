@@ -29,7 +29,9 @@ impl Log {
         now: TimestampMs,
     ) -> Result<(), LogError> {
         if self.must_roll(last, newest, size, now)? {
-            self.roll_to(first.base_offset, now)?;
+            let is_near = i32::try_from(last.0.saturating_sub(self.end.0)).is_ok();
+            let base = if self.rolls_without_gaps && is_near { self.end } else { first.base_offset };
+            self.roll_to(base, now)?;
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ mod compacted;
 mod damage;
 mod history;
 mod reads;
+mod restored;
 mod retention;
 mod slow_store;
 

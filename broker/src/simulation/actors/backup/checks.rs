@@ -10,12 +10,13 @@ use ottla_backup::restore::{GroupOffset, RestoreTerms, restore_log};
 use ottla_backup::{BackupError, PartitionKey, PointChoice, PointId};
 use ottla_coordinators::placement::OFFSETS_TOPIC;
 use ottla_log::{Log, Offset};
-use ottla_testkit::FaultyDisk;
+use ottla_testkit::{FaultyDisk, Rng};
 use ottla_wire::Uuid;
 use ottla_wire::batch::{Batch, batches, crc32c};
 
 use super::super::Wire;
 use super::super::ledger::{Ledger, is_void};
+use super::downloads::{check_faulty_downloads, read_all};
 use super::environment::DAY_MS;
 use super::losses::check_damaged_restore;
 use super::{Backups, INTERVAL_MS, READERS, RETENTION_MS};
@@ -122,12 +123,17 @@ impl Backups {
             let plan = repository.plan_cluster(&catalog, terms).await?;
             let mut logs = BTreeMap::new();
             let mut needs_lost_pack = false;
+            let mut rng = Rng::new(id.time.0.unsigned_abs() ^ plan.bytes());
+            let is_new = !self.checked.contains_key(&id);
             for topic in &plan.topics {
                 for (index, _) in (0..).zip(&topic.partitions) {
                     let partition = &plan.partitions[&PartitionKey::new(Uuid::from_bytes(topic.id), index)];
                     let place = (Arc::new(FaultyDisk::in_memory()) as _, Path::new("/restored"));
                     let log = restore_log(&repository, partition, place, id.time).await?;
                     let batches = read_all(&log);
+                    if is_new && rng.one_in(4) {
+                        check_faulty_downloads(&repository, partition, &log, &mut rng).await?;
+                    }
                     if let Some(damaged) = &damaged {
                         needs_lost_pack |= check_damaged_restore(damaged, partition, &batches).await?;
                     }
@@ -217,17 +223,6 @@ impl Restored {
             ensure(found == expected, || format!("{group} has the offset {found:?}, not {expected:?}"))?;
         }
         Ok(())
-    }
-}
-
-fn read_all(log: &Log) -> Vec<Batch> {
-    let (mut all, mut next) = (Vec::new(), log.start_offset());
-    loop {
-        let slice = log.read(next, 1 << 20, log.end_offset(), true).unwrap();
-        all.extend(batches(&slice.records.read().unwrap()).map(Result::unwrap));
-        if std::mem::replace(&mut next, slice.next_offset) == slice.next_offset {
-            return all;
-        }
     }
 }
 

@@ -1,10 +1,12 @@
 //! Runs the shipped backup coordinator against the cluster's brokers and a faulty store. Coordinators crash
 //! at any moment, and a second one sometimes runs beside the first. `checks` restores every point.
-//! With some seeds the clocks jump by days, or the store loses packs.
+//! With some seeds the clocks jump by days, or the store loses packs. `downloads` adds small disks and
+//! restarts to the restores.
 //!
 //! The linearizable metadata read is modeled, and so is the part of the metadata log that has the nonces.
 
 mod checks;
+mod downloads;
 mod environment;
 mod losses;
 

@@ -32,6 +32,7 @@ pub struct LogView {
     active: Option<Segment>,
     start: Offset,
     local_start: Offset,
+    backup_end: Offset,
     end: Offset,
     recovery_point: Offset,
     recovery_checkpoint: Offset,
@@ -56,6 +57,7 @@ impl Log {
             active: self.active().ok().map(Segment::snapshot),
             start: self.start,
             local_start: self.local_start,
+            backup_end: self.backup_end(),
             end: self.end,
             recovery_point: self.recovery_point,
             recovery_checkpoint: self.recovery_checkpoint(),
@@ -143,7 +145,13 @@ impl LogView {
     /// See [`Log::is_restoring`].
     #[must_use]
     pub fn is_restoring(&self) -> bool {
-        self.start < self.local_start && self.config.tiering.is_none()
+        self.start < self.backup_end
+    }
+
+    /// See [`Log::backup_end`].
+    #[must_use]
+    pub fn backup_end(&self) -> Offset {
+        self.backup_end
     }
 
     /// Bytes of all segments.

@@ -1,5 +1,6 @@
 //! The commands that ask a running cluster.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, UNIX_EPOCH};
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -8,6 +9,7 @@ use ottla_backup::protocol::{
     BackupCall as _, BackupStatus, DamagedTopicRestore, PointRequest, ProblemKind, StatusRequest,
     TopicRestore, TopicRestored,
 };
+use ottla_backup::restore::CONSUMER_NOTICE;
 use ottla_backup::state::LostRange;
 use ottla_backup::time;
 use ottla_log::TimestampMs;
@@ -40,7 +42,7 @@ pub(super) struct RestoreTopic {
     /// Use the backup of another cluster, such as the one that this cluster was restored from
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     cluster_id: Option<String>,
-    /// Also restore the committed offsets of consumer groups that have no members now
+    /// Also restore the committed offsets of consumer groups and share groups that have no members now
     #[arg(long)]
     group_offsets: bool,
     /// Leave out the records of missing or corrupt packs, and list their offsets
@@ -69,7 +71,10 @@ impl RestoreTopic {
         out.text(format_args!("Restored the topic {name} as of {point} ({}).", size(restored.bytes)));
         restored.details.warnings.iter().for_each(|it| out.warning(format_args!("Warning: {it}.")));
         restored.details.lost.iter().for_each(|it| out.warning(format_args!("Lost records: {it}.")));
-        out.text(format_args!("Its retention.ms applies again from {hold_until}."));
+        out.text(format_args!(
+            "Its retention.ms applies again from {hold_until}. The hold command changes that."
+        ));
+        out.text(format_args!("Note: {CONSUMER_NOTICE}."));
         let groups = |wanted: bool| {
             restored.groups.iter().filter(|it| it.1 == wanted).map(|it| &it.0).collect::<Vec<_>>()
         };
@@ -196,17 +201,36 @@ pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
         );
     }
     status.details.lost.iter().for_each(|it| line("Lost records:", it));
+    hold_lines(&status.details.holds).iter().for_each(|it| line("Retention hold:", it));
+    if !status.details.holds.is_empty() {
+        line("Note:", &CONSUMER_NOTICE);
+    }
     warnings.iter().for_each(|it| line("Warning:", it));
+
+    let holds: BTreeMap<_, _> =
+        status.details.holds.iter().map(|(topic, it)| (topic, time::format(*it))).collect();
     out.json(&json!({
         "enabled": status.is_coordinator, "oldestPoint": oldest, "newestPoint": newest, "problem": problem,
         "restoredPoint": restored, "revoked": status.revoked, "downloading": status.downloading,
         "remainingBytes": status.remaining_bytes, "downloadProblem": download_problem,
         "problems": failures, "warnings": warnings, "indexBytes": status.details.index_bytes,
-        "lost": lost_json(&status.details.lost),
+        "lost": lost_json(&status.details.lost), "retentionHolds": holds,
     }));
 
     ensure!(failures.is_empty(), "{}", failures.join("\n"));
     Ok(())
+}
+
+/// One line for all topics whose holds end at the same time.
+fn hold_lines(holds: &BTreeMap<String, TimestampMs>) -> Vec<String> {
+    let mut by_time = BTreeMap::<_, Vec<&str>>::new();
+    for (topic, until) in holds {
+        by_time.entry(*until).or_default().push(topic);
+    }
+    by_time
+        .into_iter()
+        .map(|(until, topics)| format!("until {} for {}", time::format(until), topics.join(", ")))
+        .collect()
 }
 
 /// Why the status command fails. It also checks what a broker of an earlier release does not report.

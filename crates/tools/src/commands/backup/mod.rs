@@ -1,6 +1,7 @@
 //! `ottla-backup`.
 
 mod cluster;
+mod hold;
 mod store;
 
 use clap::{Args, Parser, Subcommand};
@@ -30,6 +31,8 @@ enum Action {
     TakePoint(Brokers),
     /// Restore one topic into a running cluster
     RestoreTopic(cluster::RestoreTopic),
+    /// Extend, shorten or end the retention hold of restored topics
+    Hold(hold::ChangeHold),
 }
 
 #[derive(Debug, Args)]
@@ -58,6 +61,7 @@ impl Tool for Backup {
             Action::Status(brokers) => cluster::status(&brokers.client()?, out).await,
             Action::TakePoint(brokers) => cluster::take_point(&brokers.client()?, out).await,
             Action::RestoreTopic(restore) => restore.run(out).await,
+            Action::Hold(change) => change.run(out).await,
         }
     }
 }

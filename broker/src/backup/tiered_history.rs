@@ -1,0 +1,245 @@
+//! Copies the records of restored tiered topics from the backup to tiered storage.
+//!
+//! Only leaders do this, in rounds. A round downloads one chunk each of a few partitions, uploads their
+//! segments and deletes them again. It keeps no state, so a new leader loses at most one chunk.
+
+use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::FutureExt as _;
+use futures::future::{BoxFuture, join_all, ready};
+use ottla_backup::BackupError;
+use ottla_backup::restore::{DownloadTarget, HistoryChunk, PartitionPlan, download};
+use ottla_common::clock;
+use ottla_log::{LeaderEpoch, Offset, RestoredPrefix};
+
+use super::downloads::{Progress, Replicas, report};
+use super::reads::{RestoreSource, RestoringReplica};
+use super::run::FailureLog;
+use super::service::BackupService;
+use crate::partition::Partition;
+use crate::tiering::{TaskError, TieredPartition, TieredStorage};
+
+const MAX_CHUNK_BYTES: u64 = 256 << 20;
+const MAX_ROUND_BYTES: u64 = 1 << 30;
+const MAX_ROUND_PARTITIONS: usize = 16;
+/// A round takes at most the space that producers may use, divided by this.
+const FREE_SPACE_DIVISOR: u64 = 4;
+
+/// A partition that this broker leads, and whose history is incomplete.
+struct HistoryCopy<'a> {
+    replica: &'a RestoringReplica,
+    plan: &'a PartitionPlan,
+    tiered: Arc<TieredPartition>,
+    epoch: LeaderEpoch,
+    missing: Range<Offset>,
+}
+
+struct StagedChunk<'a> {
+    copy: HistoryCopy<'a>,
+    chunk: HistoryChunk,
+    prefix: RestoredPrefix,
+}
+
+struct CopyRound<'a>(Vec<StagedChunk<'a>>);
+
+/// One result for each partition that a pass has worked on.
+type CopyResults = Vec<Result<(), BackupError>>;
+
+impl BackupService {
+    /// Whether tiered storage has all of a replica's restored records.
+    pub(super) fn has_tiered_history(&self, partition: &Arc<Partition>) -> bool {
+        self.tiering
+            .as_ref()
+            .and_then(|it| it.replica(partition)?.missing_history())
+            .is_some_and(|it| it.is_empty())
+    }
+
+    pub(super) async fn copy_history(
+        &self,
+        source: &Arc<RestoreSource>,
+        replicas: &Replicas,
+        progress: Arc<Progress>,
+    ) {
+        let mut log = FailureLog::new("failed to copy restored records to tiered storage");
+        loop {
+            let mut led: Vec<_> = replicas.lock().values().cloned().collect();
+            led.retain(|it| it.partition.is_tiered() == Some(true) && it.partition.leadership().here);
+
+            let source = Arc::clone(source);
+            let tiering = self.tiering.clone();
+            let own = Arc::clone(&progress);
+            let pass = async move { copy_one_chunk_each(&source, tiering.as_deref(), &led, &own).await };
+            let results = self.run_blocking(pass.boxed()).await.flatten().unwrap_or_else(|it| vec![Err(it)]);
+
+            let has_advanced = results.iter().any(Result::is_ok);
+            let problem = results.into_iter().find_map(Result::err);
+            if has_advanced {
+                // One failing partition must not slow down the others.
+                log.note(problem.as_ref());
+                progress.lock().problem = problem;
+            } else {
+                report(&progress, &mut log, problem).await;
+            }
+        }
+    }
+}
+
+async fn copy_one_chunk_each(
+    source: &RestoreSource,
+    tiering: Option<&TieredStorage>,
+    led: &[Arc<RestoringReplica>],
+    progress: &Progress,
+) -> Result<CopyResults, BackupError> {
+    let mut queue: VecDeque<_> = led.iter().filter_map(|it| HistoryCopy::of(it, tiering?)).collect();
+    progress.lock().remaining_bytes = queue.iter().map(|it| it.plan.bytes_in(&it.missing)).sum();
+
+    let mut results = CopyResults::new();
+    let Some(first) = led.first() else { return Ok(results) };
+    let tiering =
+        tiering.ok_or_else(|| first.failure(&"tiered storage is off on this broker; set rsm.config.*"))?;
+
+    while !queue.is_empty() && tiering.accepts_imports().map_err(|it| first.failure(&it))? {
+        let round = CopyRound::begin(&mut queue, &mut results);
+        results.extend(round.run(source, progress).await?);
+    }
+    Ok(results)
+}
+
+impl<'a> HistoryCopy<'a> {
+    fn of(replica: &'a RestoringReplica, tiering: &TieredStorage) -> Option<Self> {
+        let epoch = LeaderEpoch(replica.partition.leadership().epoch);
+        replica.partition.check_leader(epoch.0).ok()?;
+
+        let tiered = tiering.replica(&replica.partition)?;
+        let missing = tiered.missing_history().filter(|it| !it.is_empty())?;
+        Some(Self { replica, plan: replica.plan()?, tiered, epoch, missing })
+    }
+
+    /// This is not charged to the producers' allowance, which notices deleted files only once a second.
+    fn round_bytes(&self) -> u64 {
+        let directory = self.replica.partition.directory();
+        let free = directory.file_system().available().saturating_sub(directory.file_system().reserve());
+        (u64::try_from(free).unwrap_or(0) / FREE_SPACE_DIVISOR).min(MAX_ROUND_BYTES)
+    }
+
+    fn stage(self, chunk: HistoryChunk, claimed: u64) -> Result<StagedChunk<'a>, BackupError> {
+        let replica = self.replica;
+        replica.check_room(chunk.bytes, claimed).map_err(|it| replica.failure(&it))?;
+
+        let prefix =
+            replica.partition.begin_staging(&chunk, clock::now()).map_err(|it| replica.failure(&it))?;
+        Ok(StagedChunk { copy: self, chunk, prefix })
+    }
+}
+
+impl<'a> CopyRound<'a> {
+    /// Takes at least one partition from the queue.
+    fn begin(queue: &mut VecDeque<HistoryCopy<'a>>, failures: &mut CopyResults) -> Self {
+        let mut chunks = Vec::new();
+        let mut claimed = 0_u64;
+        while chunks.len() < MAX_ROUND_PARTITIONS
+            && let Some(copy) = queue.pop_front()
+        {
+            let limit = copy.round_bytes();
+            let chunk = copy.plan.newest_chunk(&copy.missing, limit.min(MAX_CHUNK_BYTES));
+            let total = claimed.saturating_add(chunk.bytes);
+            if !chunks.is_empty() && total > limit {
+                queue.push_front(copy);
+                break;
+            }
+
+            match copy.stage(chunk, claimed) {
+                Ok(staged) => {
+                    chunks.push(staged);
+                    claimed = total;
+                }
+                Err(error) => failures.push(Err(error)),
+            }
+        }
+        Self(chunks)
+    }
+
+    async fn run(mut self, source: &RestoreSource, progress: &Progress) -> Result<CopyResults, BackupError> {
+        let _cleanup =
+            StagingCleanup(self.0.iter().map(|it| Arc::clone(&it.copy.replica.partition)).collect());
+        let wanted: Vec<_> = self.0.iter().map(|it| (it.copy.plan, it.chunk.offsets.clone())).collect();
+        let downloads = download(&source.repository, &wanted, &mut self).await?;
+
+        let mut uploads = Vec::new();
+        for (staged, downloaded) in self.0.into_iter().zip(downloads) {
+            uploads.push(staged.finish(downloaded, progress).boxed());
+        }
+        Ok(join_all(uploads).await)
+    }
+}
+
+/// Frees the space of a round that has failed or is canceled.
+struct StagingCleanup(Vec<Arc<Partition>>);
+
+impl Drop for StagingCleanup {
+    fn drop(&mut self) {
+        self.0.iter().for_each(|it| it.discard_staging());
+    }
+}
+
+impl StagedChunk<'_> {
+    async fn finish(
+        self,
+        downloaded: Result<(), BackupError>,
+        progress: &Progress,
+    ) -> Result<(), BackupError> {
+        downloaded?;
+        let replica = self.copy.replica;
+        let bytes = self.chunk.bytes;
+        self.upload().await.map_err(|it| replica.failure(&it))?;
+
+        let remaining = &mut progress.lock().remaining_bytes;
+        *remaining = remaining.saturating_sub(bytes);
+        Ok(())
+    }
+
+    async fn upload(self) -> Result<(), TaskError> {
+        let Self { copy, chunk, prefix } = self;
+        let partition = &copy.replica.partition;
+        let mut segments = prefix.into_staged().map_err(TaskError::Damaged)?;
+        if segments.is_empty() && chunk.offsets.start <= copy.missing.start {
+            // No record is left before this offset, and a remote segment cannot be empty.
+            partition.expire_below(copy.epoch, chunk.offsets.end)?;
+        }
+
+        while let Some((export, indexes)) = segments.export_next().map_err(TaskError::Damaged)? {
+            if !copy.tiered.import(copy.epoch, export, indexes).await? {
+                break;
+            }
+        }
+
+        // This does not block appends, as the cleanup would. A deleted replica's path may have a new owner.
+        if partition.is_restoring() {
+            drop(segments.delete());
+        }
+        Ok(())
+    }
+}
+
+impl DownloadTarget for CopyRound<'_> {
+    fn append(&mut self, index: usize, batches: Bytes) -> Result<(), BackupError> {
+        let Some(StagedChunk { copy, prefix, .. }) = self.0.get_mut(index) else { return Ok(()) };
+        copy.replica.partition.check_leader(copy.epoch.0).map_err(|it| copy.replica.failure(&it))?;
+        prefix.push(&batches).map_err(|it| copy.replica.failure(&it))
+    }
+
+    fn accept_loss(
+        &mut self,
+        index: usize,
+        offsets: Range<Offset>,
+        damage: BackupError,
+    ) -> BoxFuture<'_, Result<(), BackupError>> {
+        match self.0.get(index) {
+            Some(staged) => staged.copy.replica.accept_loss(offsets, damage).boxed(),
+            None => ready(Err(damage)).boxed(),
+        }
+    }
+}

@@ -1,0 +1,161 @@
+//! Restores a partition again on a small disk that fails at any step, and compares it with the intact log.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_backup::restore::{PartitionPlan, download};
+use ottla_backup::{BackupError, Repository};
+use ottla_log::{AbortedTxn, Log, LogConfig, Offset, Opening, RestoredPrefix, TimestampMs, segment_bytes};
+use ottla_testkit::{FaultyDisk, Rng};
+use ottla_wire::batch::{Batch, batches};
+
+const NOW: TimestampMs = TimestampMs(0);
+const FAULTY_ATTEMPTS: usize = 3;
+
+/// The content and the aborted transactions of each segment in tiered storage, by its base offset.
+type Tier = BTreeMap<Offset, (Bytes, Vec<AbortedTxn>)>;
+
+struct FaultyReplica<'a> {
+    repository: &'a Repository,
+    plan: &'a PartitionPlan,
+    disk: FaultyDisk,
+    segment_bytes: u32,
+    /// Set if the topic is tiered: how much of it fits onto the disk.
+    chunk_bytes: Option<u64>,
+    tier: Tier,
+}
+
+pub(super) async fn check_faulty_downloads(
+    repository: &Repository,
+    plan: &PartitionPlan,
+    intact: &Log,
+    rng: &mut Rng,
+) -> Result<(), BackupError> {
+    let size = usize::try_from(intact.size()).unwrap();
+    let mut replica = FaultyReplica {
+        repository,
+        plan,
+        disk: FaultyDisk::in_memory(),
+        segment_bytes: u32::try_from(200 + size / (1 + rng.below(8))).unwrap(),
+        chunk_bytes: rng.one_in(2).then_some(intact.size() / 5),
+        tier: Tier::new(),
+    };
+    drop(replica.open()?);
+    replica.disk.settle();
+
+    for _ in 0..FAULTY_ATTEMPTS {
+        replica.disk.set_changes_left(Some(rng.below(200)));
+        replica.disk.set_space_left(rng.one_in(3).then(|| rng.below(size + 1)));
+        drop(replica.restore().await);
+
+        replica.disk.set_changes_left(None);
+        replica.disk.set_space_left(None);
+        if rng.one_in(2) {
+            replica.disk.cut_power(rng.next_u64()).unwrap();
+        }
+    }
+
+    let log = replica.restore().await?;
+    let found = if replica.chunk_bytes.is_some() { replica.tiered_outcomes() } else { local_outcomes(&log) };
+    if found == local_outcomes(intact) {
+        return Ok(());
+    }
+    let chunk_bytes = replica.chunk_bytes;
+    Err(BackupError::Damaged(format!("an interrupted download differs (chunks of {chunk_bytes:?} bytes)")))
+}
+
+impl FaultyReplica<'_> {
+    fn open(&self) -> Result<Log, BackupError> {
+        let config = LogConfig { segment_bytes: self.segment_bytes, ..LogConfig::default() };
+        let restored = Some((self.plan.offsets.start, self.plan.offsets.end));
+        let opening = Opening { restored, ..Opening::default() };
+        Log::open("/restored".into(), config, Arc::new(self.disk.clone()), opening, NOW)
+            .map_err(BackupError::unavailable)
+    }
+
+    async fn restore(&mut self) -> Result<Log, BackupError> {
+        let mut log = self.open()?;
+        match self.chunk_bytes {
+            Some(bytes) => while self.copy_chunk(&log, bytes).await? {},
+            None => self.fill_log(&mut log).await?,
+        }
+        Ok(log)
+    }
+
+    async fn fill_log(&self, log: &mut Log) -> Result<(), BackupError> {
+        let Some(interrupted) = log.interrupted_restore() else { return Ok(()) };
+        let mut prefix = match interrupted.resume(NOW).map_err(BackupError::unavailable)? {
+            Some(resumed) => resumed,
+            None => log.begin_restore(NOW).map_err(BackupError::unavailable)?.unwrap(),
+        };
+
+        self.fill(&mut prefix).await?;
+        prefix.seal().and_then(|it| log.finish_restore(it, NOW)).map_err(BackupError::unavailable)
+    }
+
+    /// Returns whether there may be more to copy.
+    async fn copy_chunk(&mut self, log: &Log, max_bytes: u64) -> Result<bool, BackupError> {
+        let mut copied_from = self.tier.keys().next().copied().unwrap_or(self.plan.offsets.end);
+        if copied_from <= self.plan.offsets.start {
+            return Ok(false);
+        }
+
+        let chunk = self.plan.newest_chunk(&(self.plan.offsets.start..copied_from), max_bytes);
+        let begun = log.begin_staging(&chunk.offsets, &chunk.open_transactions, NOW);
+        let mut prefix = begun.map_err(BackupError::unavailable)?;
+        self.fill(&mut prefix).await?;
+
+        let mut staged = prefix.into_staged().map_err(BackupError::unavailable)?;
+        while let Some((export, indexes)) = staged.export_next().map_err(BackupError::unavailable)? {
+            assert_eq!(export.offsets.end, copied_from);
+            assert_eq!(export.epochs[0].start, export.offsets.start);
+
+            let content = export.read(0..export.size).map_err(BackupError::unavailable)?;
+            let aborted = segment_bytes::aborted_transactions(&Bytes::from(indexes.transactions)).unwrap();
+            copied_from = export.offsets.start;
+            self.tier.insert(copied_from, (content, aborted));
+        }
+        Ok(!staged.is_empty())
+    }
+
+    async fn fill(&self, prefix: &mut RestoredPrefix) -> Result<(), BackupError> {
+        let wanted = [(self.plan, prefix.remaining())];
+        download(self.repository, &wanted, prefix).await?.into_iter().collect()
+    }
+
+    fn tiered_outcomes(&self) -> Vec<(Bytes, bool)> {
+        let all = self.tier.values().flat_map(|(content, _)| batches(content)).map(Result::unwrap);
+        let retained = all.filter(|it| it.header.next_offset() > self.plan.offsets.start.0).collect();
+        let aborted: Vec<_> = self.tier.values().flat_map(|(_, aborted)| aborted).copied().collect();
+        outcomes(retained, &aborted)
+    }
+}
+
+fn local_outcomes(log: &Log) -> Vec<(Bytes, bool)> {
+    outcomes(read_all(log), &log.aborted_transactions(log.start_offset(), log.end_offset()).unwrap())
+}
+
+/// Each batch, and whether it has aborted records.
+fn outcomes(all: Vec<Batch>, aborted: &[AbortedTxn]) -> Vec<(Bytes, bool)> {
+    let outcome = |batch: Batch| {
+        let header = batch.header;
+        let covers = |it: &AbortedTxn| {
+            it.producer_id == header.producer_id
+                && (it.first_offset.0..it.last_offset.0).contains(&header.base_offset)
+        };
+        (batch.bytes, !header.is_control() && aborted.iter().any(covers))
+    };
+    all.into_iter().map(outcome).collect()
+}
+
+pub(super) fn read_all(log: &Log) -> Vec<Batch> {
+    let (mut all, mut next) = (Vec::new(), log.start_offset());
+    loop {
+        let slice = log.read(next, 1 << 20, log.end_offset(), true).unwrap();
+        all.extend(batches(&slice.records.read().unwrap()).map(Result::unwrap));
+        if std::mem::replace(&mut next, slice.next_offset) == slice.next_offset {
+            return all;
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! The records of a tiered topic are restored into tiered storage.
+
+use ottla_broker::node::Node;
+
+use super::*;
+use crate::common::pair::Pair;
+use crate::keys::topic::alter_topic;
+
+const TIERED: [(&str, &str); 3] =
+    [("internal.segment.bytes", "1000"), ("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
+
+/// A value that fills a segment.
+fn large(letter: &str) -> String {
+    letter.repeat(600)
+}
+
+fn local_start(node: &Node, topic: &str) -> i64 {
+    node.broker().partitions.find(topic, 0).map_or(-1, |it| it.local_start_offset().0)
+}
+
+/// Backs up a tiered topic of four offsets. Returns the cluster's ID, and what a consumer gets.
+async fn lost_cluster(store: &Store, tier: &Store) -> (String, String) {
+    let (node, mut client) = start(&store.backup(&tier.tiering())).await;
+    client.create_topic("t", 1, &TIERED).await;
+    let producer = init_transactions(&mut client, NEW_PRODUCER).await.unwrap();
+    produce_transactional(&mut client, producer, "t", "aborted").await.unwrap();
+    append(&mut client, "t", &[&large("a"), &large("b")]).await;
+    end_transaction(&mut client, producer, false).await.unwrap();
+
+    until("a segment is only remote", || local_start(&node.node, "t") > 0).await;
+    (destroy(node).await, format!("1:{} 2:{}", large("a"), large("b")))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn new_records_are_tiered_while_the_history_is_still_in_the_backup() {
+    let [store, old_tier, new_tier] = [Store::new(), Store::new(), Store::new()];
+    let (source, history) = lost_cluster(&store, &old_tier).await;
+    let (pack, _) = store.find(&source, &large("a"));
+    let intact = std::fs::read(&pack).unwrap();
+    std::fs::write(&pack, vec![0; intact.len()]).unwrap();
+
+    let settings = store.restore(&new_tier.tiering());
+    let (node, mut client) = start(&settings).await;
+    append(&mut client, "t", &[&large("c"), &large("d")]).await;
+    until("a new segment is only remote", || local_start(&node.node, "t") == 5).await;
+
+    let (node, mut client) = start_in(node.stop().await, &settings).await;
+    let new = format!("4:{} 5:{}", large("c"), large("d"));
+    assert_eq!(consume(&mut client, "t", 4).await, new);
+    assert_eq!(client.list_offset("t", 0, EARLIEST).await, 0);
+
+    std::fs::write(&pack, intact).unwrap();
+    until_downloaded(&mut client).await;
+    let (node, mut client) = start_in(node.stop().await, &new_tier.tiering()).await;
+    assert_eq!(consume(&mut client, "t", 0).await, format!("{history} {new}"));
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_status_names_a_tier_prefix_that_the_old_cluster_owns() {
+    let [store, tier] = [Store::new(), Store::new()];
+    let (_, history) = lost_cluster(&store, &tier).await;
+
+    let mut settings = store.restore(&tier.tiering());
+    let (node, mut client) = start(&settings).await;
+    let problem =
+        async || status(&mut client).await.download_problem.map(|it| it.to_string()).unwrap_or_default();
+    poll(problem, |it| it.contains("its own prefix")).await;
+    assert_eq!(consume(&mut client, "t", 0).await, history);
+
+    settings.push(("rsm.config.key.prefix", "new/"));
+    let (node, mut client) = start_in(node.stop().await, &settings).await;
+    until_downloaded(&mut client).await;
+    assert_eq!(consume(&mut client, "t", 0).await, history);
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_replica_stores_the_history_and_each_learns_its_epochs() {
+    let [store, tier] = [Store::new(), Store::new()];
+    let settings = store.backup(&tier.tiering());
+    let pair = Pair::start_with(&settings, &settings).await;
+    let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
+    client.create_on("t", &[1, 2]).await;
+    alter_topic(&mut client, "t", "remote.storage.enable", Some("true")).await.unwrap();
+    append(&mut client, "t", &["a", "b"]).await;
+    next_point(&mut client).await;
+
+    restore_topic(&mut client, copy_to("copy", None)).await.unwrap();
+    until_downloaded(&mut client).await;
+    for node in [&pair.controller, &pair.broker] {
+        assert_eq!(local_start(node, "copy"), 2);
+        let replica = node.broker().partitions.find("copy", 0).unwrap();
+        until("the replica knows the first epoch", || replica.epoch_at(0.into()).is_some()).await;
+    }
+    pair.stop().await;
+}

@@ -1,0 +1,72 @@
+//! The retention hold after a restore.
+//!
+//! A log is deleted only from its start, so held records keep all later ones too. When the disk runs low, the
+//! hold shrinks to the time in which nothing was written. The log is then as large as before the restore.
+
+use super::Log;
+use crate::error::LogError;
+use crate::types::{Offset, TimestampMs};
+
+/// The disk is low once less than its size divided by this is free.
+const LOW_SPACE_DIVISOR: u64 = 4;
+
+impl Log {
+    /// The end of the restored records, if any are left and held.
+    pub(super) fn held_end(&self) -> Option<Offset> {
+        let epoch = self.config.held_below_epoch?;
+        let first_new = self.epochs.entries().iter().find(|it| it.epoch >= epoch);
+        Some(first_new.map_or(self.end, |it| it.start)).filter(|end| self.start < *end)
+    }
+
+    /// Applies `retention.ms` to a held log, if it grows and its disk is low.
+    pub(super) fn delete_despite_hold(
+        &mut self,
+        held_end: Offset,
+        high_watermark: Offset,
+        now: TimestampMs,
+    ) -> Result<usize, LogError> {
+        if held_end == self.end || !self.is_disk_low() {
+            return Ok(0);
+        }
+
+        let keep_ms = self.config.retention_ms;
+        let pause_ms = self.pause_at(held_end)?;
+        let has_remote_prefix = self.start < self.local_start;
+        let count = self.delete_while(high_watermark, now, |segment, _| {
+            let mut written = segment.retention_time()?.0;
+            if segment.base() < held_end {
+                written = written.saturating_add(pause_ms);
+            } else if has_remote_prefix {
+                // New records with old timestamps must not take the unexamined records before them along.
+                written = written.max(segment.modified()?.0);
+            }
+            Ok(now.0.saturating_sub(written) > keep_ms)
+        })?;
+
+        if count > 0 {
+            tracing::warn!(dir = %self.dir.display(), start = %self.start,
+                "deleted expired records despite the retention hold, because the disk is over 75% full; to \
+                 keep the others, expand the disk or raise retention.ms");
+        }
+        Ok(count)
+    }
+
+    fn is_disk_low(&self) -> bool {
+        self.disk.space(&self.dir).is_ok_and(|it| it.available < it.total / LOW_SPACE_DIVISOR)
+    }
+
+    /// The time in ms from the last restored segment to the first new records.
+    fn pause_at(&self, held_end: Offset) -> Result<i64, LogError> {
+        let boundary = self.floor(held_end).unwrap_or_default();
+        let Some((_, restored)) = self.segments.range(..boundary).next_back() else { return Ok(0) };
+
+        let resumed = match self.segments.get(&boundary) {
+            Some(new) if boundary == held_end => new.first_timestamp()?,
+            // A replica that was added later can have both kinds in one segment.
+            Some(mixed) => Some(mixed.retention_time()?),
+            None => None,
+        };
+        let paused = restored.retention_time()?;
+        Ok(resumed.map_or(0, |it| it.0.saturating_sub(paused.0).max(0)))
+    }
+}

@@ -1,0 +1,63 @@
+//! Restored records enter the tier newest first, while new ones are uploaded as usual.
+
+use super::*;
+
+/// Offsets 0 to 9 are in a backup, and 10 and 11 are in the tier.
+fn restoring() -> (Tier, Log) {
+    let config = LogConfig {
+        retention_ms: 1,
+        is_downloading: true,
+        held_below_epoch: Some(LeaderEpoch(7)),
+        ..replica(&[], 1).config().clone()
+    };
+    let opening = Opening { restored: Some((Offset(0), Offset(10))), ..Opening::default() };
+    let mut log =
+        Log::open("/data/t-0".into(), config, Arc::new(FaultyDisk::in_memory()), opening, NOW).unwrap();
+    log.append_as_follower(batches(10..12, 7).concat().into(), NOW).unwrap();
+    log.roll(NOW).unwrap();
+    log.flush(NOW).unwrap();
+
+    let mut tier = Tier::new();
+    tier.offload(&mut log);
+    (tier, log)
+}
+
+fn import(tier: &mut Tier, log: &mut Log, start: i64, open: &[(i64, Offset)], content: &[Bytes]) {
+    let offsets = Offset(start)..tier.remote.covered_from(log.backup_end());
+    let mut prefix = log.begin_staging(&offsets, open, NOW).unwrap();
+    prefix.push(&content.concat().into()).unwrap();
+    let mut staged = prefix.into_staged().unwrap();
+    while let Some((export, _)) = staged.export_next().unwrap() {
+        tier.upload(export);
+    }
+
+    assert_eq!(tier.remote.covered_from(log.backup_end()), offsets.start);
+    let epochs = tier.remote.missing_epochs(&Lineage::of(&log.view()));
+    log.prepend_epochs(log.generation(), &epochs);
+}
+
+#[test]
+fn gaps_epochs_and_aborted_transactions_span_the_chunks() {
+    let (mut tier, mut log) = restoring();
+    let older = vec![transactional(1, 5), transactional(2, 6)];
+    let newer = [vec![marker(5, 6, false), marker(6, 5, false)], batches(8..10, 2)].concat();
+    import(&mut tier, &mut log, 4, &[(5, Offset(1)), (6, Offset(2))], &newer);
+    import(&mut tier, &mut log, 0, &[], &older);
+
+    tier.assert_reads(&log, 0, &[older, newer, batches(10..12, 7)].concat());
+    assert_eq!(tier.aborted(&log, 0..2).unwrap(), [5]);
+    assert_eq!(log.end_offset_for_epoch(LeaderEpoch(2)), Some((LeaderEpoch(2), Offset(10))));
+}
+
+#[test]
+fn nothing_expires_until_the_download_and_the_hold_have_ended() {
+    let (mut tier, mut log) = restoring();
+    assert_eq!(tier.view(&log).retained_start(), Offset(0));
+
+    import(&mut tier, &mut log, 0, &[], &batches(0..10, 0));
+    log.update_config(LogConfig { is_downloading: false, ..log.config().clone() });
+    assert_eq!(tier.view(&log).retained_start(), Offset(0));
+
+    log.update_config(LogConfig { held_below_epoch: None, ..log.config().clone() });
+    assert_eq!(tier.view(&log).retained_start(), Offset(12));
+}

@@ -1,4 +1,4 @@
-// Go's clients on a listener of any kind: go-clients franz|sarama|console SETTINGS.json TOPIC.
+// Go's clients on a listener of any kind: go-clients franz|sarama|console|franz-member|sarama-member SETTINGS.json TOPIC.
 // The settings have librdkafka's names.
 package main
 
@@ -15,7 +15,14 @@ type settings map[string]string
 func main() {
 	var given settings
 	check(json.Unmarshal(must(os.ReadFile(os.Args[2])), &given))
-	map[string]func(settings, string){"franz": produceUntilInputEnds, "sarama": roundTrip, "console": askAsRedpandaConsole}[os.Args[1]](given, os.Args[3])
+	programs := map[string]func(settings, string){
+		"franz":         produceUntilInputEnds,
+		"sarama":        roundTrip,
+		"console":       askAsRedpandaConsole,
+		"franz-member":  franzMember,
+		"sarama-member": saramaMember,
+	}
+	programs[os.Args[1]](given, os.Args[3])
 }
 
 // tls is nil for plain text.

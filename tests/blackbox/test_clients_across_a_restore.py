@@ -1,0 +1,129 @@
+"""No client of docs/compatibility.md skips records after a restore, if it is treated as the manual says.
+
+Each has read to offset 200 when the cluster goes back to 100, and sees the new cluster only once that has reached 400.
+"""
+
+import json
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import apache
+import backups
+import groups
+import pytest
+import test_connect
+import wordcount
+from confluent_kafka import Producer
+from nodes import Node
+
+pytestmark = [pytest.mark.full, pytest.mark.ours]
+
+TESTS = Path(__file__).parent.parent
+NAME = "events"
+KEPT = [f"kept{number}" for number in range(100)]
+LOST = [f"lost{number}" for number in range(100)]
+NEW = [f"new{number}" for number in range(300)]
+CLIENTS = ["java", "kcat", "confluent-kafka", "kafka-python", "aiokafka", "franz", "sarama", "kafkajs"]
+
+
+class Disaster:
+    def __init__(self, home: Path, topic: str):
+        self.home = home
+        self.topic = topic
+        self.node = backups.start(home / "old")
+        self.point = ""
+        produce(self.node, topic, KEPT)
+
+    def pass_the_point(self, group: str, has_read_all: Callable[[], bool]) -> None:
+        backups.until("the commit", lambda: groups.offsets(self.node.bootstrap, group).get((self.topic, 0)) == len(KEPT))
+        self.point = backups.take_point(self.node)
+        produce(self.node, self.topic, LOST)
+        backups.until("the records after the point", has_read_all)
+
+    def restore(self) -> None:
+        self.node.kill()
+        self.node = backups.start(self.home / "new", backups.RESTORE | {"ottla.restore.time": self.point}, self.node.port)
+        produce(self.node, self.topic, NEW)
+
+
+@pytest.mark.parametrize("client", CLIENTS)
+def test_a_running_group_member_reads_all_new_records(tmp_path, client):
+    disaster = Disaster(tmp_path, NAME)
+    output = tmp_path / "values"
+    command = member_command(client, disaster.node.bootstrap, tmp_path)
+    environment = os.environ | {"NODE_PATH": str(apache.PEERS / "kafkajs/node_modules")}
+
+    with output.open("w") as file, subprocess.Popen(command, stdout=file, env=environment) as member:
+        try:
+            disaster.pass_the_point(NAME, lambda: has_values(output, LOST))
+            member.send_signal(signal.SIGSTOP)
+            disaster.restore()
+            member.send_signal(signal.SIGCONT)
+            backups.until("all new records", lambda: has_values(output, NEW) or member.poll() is not None)
+        finally:
+            member.kill()
+
+    assert has_values(output, NEW), f"{client} exited with {member.returncode}"
+    disaster.node.stop()
+
+
+def test_a_restarted_connect_worker_copies_all_new_records(tmp_path):
+    disaster = Disaster(tmp_path, NAME)
+    sink = tmp_path / "sink.txt"
+    with test_connect.Worker(tmp_path, disaster.node.bootstrap, "workers") as worker:
+        worker.serves()
+        worker.create("out", "Sink", file=str(sink), topics=NAME)
+        disaster.pass_the_point("connect-out", lambda: has_values(sink, LOST))
+
+    disaster.restore()
+    with test_connect.Worker(tmp_path, disaster.node.bootstrap, "workers") as worker:
+        worker.until("new records", lambda: has_values(sink, NEW))
+    assert sink.read_text().split() == KEPT + LOST + NEW
+    disaster.node.stop()
+
+
+def test_streams_without_its_old_state_counts_all_new_records(tmp_path):
+    disaster = Disaster(tmp_path, wordcount.INPUT)
+    bootstrap = disaster.node.bootstrap
+    with wordcount.WordCount(tmp_path / "before", bootstrap, "words"):
+        disaster.pass_the_point("words", lambda: groups.offsets(bootstrap, "words").get((wordcount.INPUT, 0)) == len(KEPT + LOST))
+
+    disaster.restore()
+    tally = wordcount.Tally(bootstrap)
+    with wordcount.WordCount(tmp_path / "after", bootstrap, "words") as application:
+        application.until("counts", lambda: wordcount.read(tally.reader, tally.counts).keys() == {*KEPT, *NEW})
+    tally.reader.close()
+    disaster.node.stop()
+
+
+def member_command(client: str, bootstrap: str, home: Path) -> list:
+    if client == "java":
+        options = ["--bootstrap-server", bootstrap, "--topic", NAME, "--group", NAME, "--from-beginning"]
+        return apache.java("org.apache.kafka.tools.consumer.ConsoleConsumer", *options)
+    if client == "kcat":
+        # Without -E, it exits when no broker is reachable.
+        return ["kcat", "-b", bootstrap, "-E", "-u", "-X", "auto.offset.reset=earliest", "-G", NAME, NAME]
+    if client == "kafkajs":
+        return ["node", TESTS / "kafkajs/group-member.js", bootstrap, NAME]
+    if client in ("franz", "sarama"):
+        settings = home / "settings.json"
+        settings.write_text(json.dumps({"bootstrap.servers": bootstrap}))
+        return [apache.PEERS / "go-clients/go-clients", f"{client}-member", settings, NAME]
+    return [sys.executable, TESTS / "common/group_member.py", client, bootstrap, NAME]
+
+
+def produce(node: Node, topic: str, values: list[str]) -> None:
+    producer = Producer({"bootstrap.servers": node.bootstrap, "enable.idempotence": True})
+    errors = []
+    for value in values:
+        producer.produce(topic, value, on_delivery=lambda error, _: errors.append(error))
+    producer.flush(60)
+    assert errors == [None] * len(values)
+
+
+def has_values(path: Path, values: list[str]) -> bool:
+    return set(path.read_text().split()) >= set(values)

@@ -98,6 +98,11 @@ impl BackupService {
         wants_internal: bool,
         progress: Arc<Progress>,
     ) {
+        // The disk of a drill need not hold the backup. Only coordinators cannot read from the store.
+        if self.setup.is_drill && !wants_internal {
+            return;
+        }
+
         let mut log = FailureLog::new("failed to download from the backup");
         loop {
             let mut pending: Vec<_> = replicas.lock().values().cloned().collect();

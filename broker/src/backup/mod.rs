@@ -4,7 +4,7 @@
 //! - `run` has the loop of the coordinating broker, which takes `points` and does the `maintenance`.
 //!   `status` reports on them, and `on_demand` asks for a point between the regular ones.
 //! - `restore` creates restored topics, `downloads` fills their replicas, and `reads` serves them meanwhile.
-//!   `losses` records what they leave out of a damaged backup.
+//!   `losses` records what they leave out of a damaged backup, and `plans` stores their plans.
 //! - `tiered_history` copies restored records to tiered storage. `retention_holds` keeps them from expiring.
 //!   `topic_clients` prepares the groups and transactions of a single restored topic.
 
@@ -19,6 +19,7 @@ mod losses;
 mod maintenance;
 #[expect(clippy::disallowed_methods, reason = "limits the wait on tokio")]
 mod on_demand;
+mod plans;
 #[expect(clippy::disallowed_methods, reason = "times the points on the monotonic clock")]
 mod points;
 #[expect(clippy::disallowed_methods, reason = "runs reads on tokio")]

@@ -60,7 +60,7 @@ pub(super) struct RestoringReplica {
 impl RestoreSource {
     pub(super) async fn load(service: &Arc<BackupService>, id: &PlanId) -> Result<Self, BackupError> {
         let repository = service.repository(&id.source)?;
-        let plan = repository.load_plan(id.nonce).await?;
+        let plan = service.load_plan(id).await?;
         Ok(Self {
             repository,
             plan,

@@ -6,11 +6,13 @@ use std::time::Duration;
 use futures::FutureExt as _;
 use ottla_backup::coordinator::BackupCluster as _;
 use ottla_backup::protocol::{MetadataChange, RestoreDetails, TopicRestore, TopicRestored};
-use ottla_backup::restore::{CONSUMER_NOTICE, ClusterRestore, RestorePlan, RestoreTerms, TopicPlan};
+use ottla_backup::restore::{
+    CONSUMER_NOTICE, ClusterRestore, RestorePlan, RestoreTerms, TopicPlan, decode_record,
+};
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
 use ottla_backup::{BackupError, ChosenPoint, time};
 use ottla_common::random_uuid;
-use ottla_quorum::MetadataImage;
+use ottla_quorum::{MetadataImage, MetadataRecord};
 use tokio::time::timeout;
 use tracing::{info, warn};
 
@@ -67,7 +69,7 @@ impl BackupService {
                     .until(&|image| self.coordinates(image) || state::restored_point(image).is_some())
                     .await;
                 if state::restored_point(&image).is_none() {
-                    self.end_restore(&id, self.repository(&id.source)?.load_plan(id.nonce).await?).await?;
+                    self.end_restore(&id, self.load_plan(&id).await?).await?;
                     self.until(&|image| state::restored_point(image).is_some()).await;
                 }
                 Ok(())
@@ -104,7 +106,10 @@ impl BackupService {
                 PlanId { source, nonce: self.cluster.nonce() },
             );
             plan.revoked = repository.revoked_after(&catalog).await?;
-            repository.store_plan(id.nonce, &plan).await?;
+            if self.setup.is_drill {
+                plan.records.retain(|it| !limits_clients(it));
+            }
+            self.store_plan(&id, &plan).await?;
             self.record_losses(&plan.lost).await?;
             self.cluster.change(MetadataChange::BeginRestore(id, plan.first_producer_id)).await?;
             self.until(&has_begun).await;
@@ -207,11 +212,11 @@ impl BackupService {
             let consent = StateEntry::set(&request.new_name, state::ALLOW_DAMAGED, &id);
             self.cluster.change(MetadataChange::State(vec![consent])).await?;
         }
-        repository.store_plan(id.nonce, &plan).await?;
+        self.store_plan(&id, &plan).await?;
         let created = self.create_topics(&id, &mut plan).await;
         // After any other failure the topic may exist.
         if let Err(BackupError::Refused(_)) = created {
-            repository.delete_plan(id.nonce).await?;
+            self.delete_plan(&id).await?;
         }
         created?;
         let hold_until = plan.topics.first().map(|it| it.hold_until).unwrap_or_default();
@@ -227,6 +232,11 @@ impl BackupService {
             details: RestoreDetails { warnings, lost: plan.lost },
         })
     }
+}
+
+/// The source's quotas and cluster configs could throttle or reject the client of a drill.
+fn limits_clients(record: &[u8]) -> bool {
+    matches!(decode_record(record), Ok(MetadataRecord::ClientQuota(_) | MetadataRecord::Config(_)))
 }
 
 /// Why the restore must wait. Otherwise one broker's outdated file could decide which point is restored.
@@ -249,7 +259,6 @@ fn disagreement(image: &MetadataImage, requested: &str, brokers: usize) -> Optio
 
 #[cfg(test)]
 mod tests {
-    use ottla_quorum::MetadataRecord;
     use ottla_wire::records::metadata::RegisterBrokerRecord;
 
     use super::*;

@@ -116,7 +116,7 @@ impl BackupService {
             if *plan.source == *image.cluster_id && self.coordinator_status.lock().problem.is_some() {
                 continue;
             }
-            self.repository(&plan.source)?.delete_plan(plan.nonce).await?;
+            self.delete_plan(&plan).await?;
             let entry = StateEntry::remove(CLUSTER, &format!("{}{plan}", state::STORED_PLAN));
             self.cluster.change(MetadataChange::State(vec![entry])).await?;
             info!(source = plan.source, "restore finished: no replica needs the backup any more");

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use ottla_backup::protocol::{BackupStatus, BrokerProbe};
@@ -39,6 +40,7 @@ pub struct BackupService {
     pub(super) point_requests: PointRequests,
     /// Of the internal topics, the other local ones, and the tiered ones.
     pub(super) downloads: Mutex<BTreeMap<PlanId, [Arc<Mutex<DownloadProgress>>; 3]>>,
+    pub(super) drill_plans: Mutex<BTreeMap<PlanId, Bytes>>,
     tasks: TaskTracker,
     pub(super) stopping: CancellationToken,
 }
@@ -63,6 +65,7 @@ impl BackupService {
             coordinator_status,
             point_requests: PointRequests::default(),
             downloads,
+            drill_plans: Mutex::default(),
             tasks,
             stopping,
         });

@@ -32,6 +32,8 @@ pub struct BackupSetup {
     pub(super) has_tiering: bool,
     /// Whether the restore of the cluster may leave out missing or corrupt records.
     pub(super) allows_damaged: bool,
+    /// Whether this is the temporary broker of a restore drill.
+    pub(super) is_drill: bool,
     pub(super) memory_bytes: Option<u64>,
 }
 
@@ -41,6 +43,8 @@ impl BackupSetup {
     /// # Errors
     /// A property is missing or invalid.
     pub fn open(config: &Config) -> Result<Self, BackupError> {
+        check_drill(config)?;
+
         let mut setup = Self {
             runtime: None,
             handle: Handle::current(),
@@ -51,6 +55,7 @@ impl BackupSetup {
             hold_retention_ms: config.restore.hold_retention_ms,
             has_tiering: config.remote_storage.is_enabled,
             allows_damaged: config.restore.allows_damaged,
+            is_drill: config.restore.is_drill,
             memory_bytes: usable_memory_bytes(),
         };
         let has_restore_store = !config.restore.store.0.is_empty();
@@ -100,6 +105,17 @@ impl Drop for BackupSetup {
         // A task may drop this, and a task must not wait.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
+}
+
+fn check_drill(config: &Config) -> Result<(), BackupError> {
+    let is_temporary =
+        config.restore.brokers == 1 && !config.backup.is_enabled && !config.remote_storage.is_enabled;
+    if config.restore.is_drill && !is_temporary {
+        let message = "ottla.restore.drill is only for a temporary broker with ottla.restore.brokers=1, and \
+                       without a backup or tiered storage of its own: remove it";
+        return Err(BackupError::Refused(message.to_owned()));
+    }
+    Ok(())
 }
 
 fn backup_settings(config: &Config) -> Result<BackupSettings, BackupError> {

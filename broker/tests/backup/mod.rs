@@ -4,6 +4,7 @@ mod clients;
 mod cluster;
 mod damage;
 mod downloads;
+mod drills;
 mod last_points;
 mod refusals;
 mod requests;

@@ -49,6 +49,8 @@ pub struct RestoreConfig {
     pub allows_outdated: bool,
     /// `ottla.restore.allow.damaged`.
     pub allows_damaged: bool,
+    /// `ottla.restore.drill`.
+    pub is_drill: bool,
 }
 
 impl BackupConfig {
@@ -75,6 +77,7 @@ impl RestoreConfig {
             allows_partial: read.flag("ottla.restore.allow.partial"),
             allows_outdated: read.flag("ottla.restore.allow.outdated"),
             allows_damaged: read.flag("ottla.restore.allow.damaged"),
+            is_drill: read.flag("ottla.restore.drill"),
         }
     }
 }

@@ -1,6 +1,8 @@
 //! `ottla-backup`.
 
 mod cluster;
+mod drill;
+mod drill_broker;
 mod hold;
 mod store;
 

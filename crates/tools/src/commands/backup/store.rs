@@ -1,19 +1,23 @@
 //! The commands that read the object store.
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Instant;
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
-use ottla_backup::restore::{RestoreTerms, VerifyOptions, verify};
-use ottla_backup::{BackupError, BackupLocation, ChosenPoint, Repository, TimeStep, time};
+use ottla_backup::restore::{RestorePlan, RestoreTerms, VerifyOptions, verify};
+use ottla_backup::{BackupError, BackupLocation, ChosenPoint, PointChoice, Repository, TimeStep, time};
 use ottla_config::{BACKUP_STORE_PREFIX, Config, RESTORE_STORE_PREFIX, Sources};
 use serde_json::json;
 
+use super::drill;
+use super::drill_broker::DrillSource;
 use super::{PointOptions, size};
 use crate::output::{Output, or, plural};
 use crate::properties::Properties;
+use crate::signals::Signals;
 
 const PROGRESS_SECONDS: u64 = 5;
 /// The JSON output has all.
@@ -41,11 +45,27 @@ pub(super) struct Verify {
     /// Read about this many bytes, from the end of each partition, instead of everything
     #[arg(long, value_name = "BYTES")]
     max_bytes: Option<u64>,
+    /// Also restore the point into a temporary broker with its files in this directory, and read from it
+    #[arg(long, value_name = "DIR", env = "OTTLA_DRILL_DIRECTORY")]
+    drill_directory: Option<PathBuf>,
+}
+
+struct OpenedStore {
+    location: BackupLocation,
+    /// Without their prefix.
+    properties: BTreeMap<String, String>,
+}
+
+/// A point without damage.
+struct VerifiedPoint {
+    plan: RestorePlan,
+    bytes_read: u64,
+    warnings: Vec<String>,
 }
 
 impl StoreOptions {
     /// Other properties are ignored, so that a broker's file also works on another machine.
-    fn open(&self) -> anyhow::Result<BackupLocation> {
+    fn open(&self) -> anyhow::Result<OpenedStore> {
         let is_needed = |key: &str| {
             [BACKUP_STORE_PREFIX, RESTORE_STORE_PREFIX, "config.providers"]
                 .iter()
@@ -80,12 +100,12 @@ impl StoreOptions {
         );
         let (location, warnings) = BackupLocation::open(prefix, &properties)?;
         warnings.iter().for_each(|warning| eprintln!("WARN {warning}"));
-        Ok(location)
+        Ok(OpenedStore { location, properties })
     }
 }
 
 pub(super) async fn list(options: &StoreOptions, out: Output) -> anyhow::Result<()> {
-    let location = options.open()?;
+    let location = options.open()?.location;
     let mut clusters = location.clusters().await?;
     if clusters.is_empty() || options.cluster_id.is_some() {
         clusters = vec![location.find(options.cluster_id.as_deref()).await?.cluster_id().to_owned()];
@@ -143,8 +163,44 @@ fn steps_json(steps: &[TimeStep]) -> serde_json::Value {
 
 impl Verify {
     pub(super) async fn run(self, out: Output) -> anyhow::Result<()> {
-        let repository = self.store.open()?.find(self.store.cluster_id.as_deref()).await?;
-        let ChosenPoint { catalog, warnings } = repository.choose(self.point.choice()).await?;
+        let store = self.store.open()?;
+        let repository = store.location.find(self.store.cluster_id.as_deref()).await?;
+        let point = self.point.choice();
+
+        let Some(directory) = &self.drill_directory else {
+            self.check(&repository, point).await?.print(repository.cluster_id(), out);
+            return Ok(());
+        };
+        let source = DrillSource { store: &store.properties, cluster_id: repository.cluster_id(), point };
+        // A signal must not leave the broker running.
+        Signals::catch()?.unless(self.check_with_broker(&repository, directory, &source, out)).await
+    }
+
+    /// The broker goes first, so that only one process at a time has the index in memory.
+    async fn check_with_broker(
+        &self,
+        repository: &Repository,
+        directory: &Path,
+        source: &DrillSource<'_>,
+        out: Output,
+    ) -> anyhow::Result<()> {
+        let served = drill::run(directory, source).await;
+        let time = source.point.time.or(served.as_ref().ok().map(|it| it.point));
+
+        // If damage has stopped the broker, this names the objects.
+        let verified = self.check(repository, PointChoice { time, ..source.point }).await?;
+        let served = served.context("failed to read the backup through a temporary broker")?;
+        // A requested time in the last seconds can have got a newer point meanwhile.
+        ensure!(served.point == verified.plan.point.time, "a newer point matches --time now: try again");
+        served.compare(&verified.plan.topics)?;
+
+        out.text(served.summary());
+        verified.print(repository.cluster_id(), out);
+        Ok(())
+    }
+
+    async fn check(&self, repository: &Repository, point: PointChoice) -> anyhow::Result<VerifiedPoint> {
+        let ChosenPoint { catalog, warnings } = repository.choose(point).await?;
         let terms = RestoreTerms { now: catalog.id().time, hold_ms: 0, allows_damaged: false };
         let plan = repository.plan_cluster(&catalog, terms).await?;
         drop(catalog);
@@ -157,15 +213,21 @@ impl Verify {
             }
         };
         let options = VerifyOptions { max_bytes: self.max_bytes.unwrap_or(u64::MAX), progress: &progress };
-        let read = verify(&repository, &plan, options).await?;
+        let bytes_read = verify(repository, &plan, options).await?;
+        Ok(VerifiedPoint { plan, bytes_read, warnings })
+    }
+}
+
+impl VerifiedPoint {
+    fn print(self, id: &str, out: Output) {
+        let Self { plan, bytes_read: read, warnings } = self;
         let (point, topics, bytes) = (time::format(plan.point.time), plan.topics.len(), plan.bytes());
         warnings.iter().for_each(|it| out.warning(format_args!("Warning: {it}.")));
-        let id = repository.cluster_id();
+
         out.json(
             &json!({"clusterId": id, "point": point, "topics": topics, "bytes": bytes, "bytesRead": read}),
         );
         let content = format!("{topics} topic{}, read {} of {}", plural(topics), size(read), size(bytes));
         out.text(format_args!("Found no damage in the restore point of {point}: {content}."));
-        Ok(())
     }
 }

@@ -1,0 +1,158 @@
+//! The temporary broker process of a restore drill.
+
+use std::collections::BTreeMap;
+use std::fs::{File, Permissions};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::os::unix::fs::PermissionsExt as _;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+
+use anyhow::{Context as _, anyhow};
+use ottla_backup::restore::CONSUMER_NOTICE;
+use ottla_backup::{PointChoice, time};
+use ottla_config::RESTORE_STORE_PREFIX;
+use tempfile::TempDir;
+use tokio::process::{Child, Command};
+
+use crate::properties::Properties;
+
+const PROGRAM: &str = "ottla-broker";
+const LOG_FILE: &str = "broker.log";
+const PRINTED_LOG_LINES: usize = 20;
+const FIXED_PROPERTIES: [(&str, &str); 6] = [
+    ("controller.listener.names", "CONTROLLER"),
+    ("ottla.http.listener", ""),
+    ("ottla.restore.brokers", "1"),
+    ("ottla.restore.drill", "true"),
+    ("ottla.restore.allow.outdated", "true"),
+    // Retention would move the offsets that the drill compares.
+    ("log.initial.task.delay.ms", "86400000"),
+];
+
+/// What the broker restores.
+pub(super) struct DrillSource<'a> {
+    /// The store's properties, without their prefix.
+    pub store: &'a BTreeMap<String, String>,
+    pub cluster_id: &'a str,
+    pub point: PointChoice,
+}
+
+/// Dropping it kills the process and removes its files.
+pub(super) struct DrillBroker {
+    pub address: SocketAddr,
+    process: Child,
+    home: TempDir,
+}
+
+impl DrillBroker {
+    pub(super) fn start(parent: &Path, source: &DrillSource<'_>) -> anyhow::Result<Self> {
+        // The properties can have the store's credentials.
+        let home = tempfile::Builder::new()
+            .prefix("ottla-drill-")
+            .permissions(Permissions::from_mode(0o700))
+            .tempdir_in(parent)
+            .with_context(|| format!("failed to create a directory in {}", parent.display()))?;
+
+        let [address, controller] = free_addresses().context("failed to find free ports on 127.0.0.1")?;
+        let mut properties = source.properties();
+        properties.set("listeners", format!("PLAINTEXT://{address},CONTROLLER://{controller}"));
+        properties.set("log.dirs", home.path().join("data").display());
+
+        let process = spawn(home.path(), &properties).with_context(|| {
+            format!("failed to start {PROGRAM}, which must be next to this program or in the PATH")
+        })?;
+        Ok(Self { address, process, home })
+    }
+
+    /// Runs `work` unless the broker exits first, and then stops the broker.
+    pub(super) async fn serve<T>(
+        mut self,
+        work: impl Future<Output = anyhow::Result<T>>,
+    ) -> anyhow::Result<T> {
+        let result = tokio::select! {
+            result = work => result,
+            status = self.process.wait() => Err(anyhow!("the broker has stopped ({})", status?)),
+        };
+
+        // It may have exited already.
+        let _ = self.process.kill().await;
+        result.map_err(|error| self.with_log(error))
+    }
+
+    /// Prints the end of the broker's log, and adds its last line to the error.
+    fn with_log(&self, error: anyhow::Error) -> anyhow::Error {
+        let log = std::fs::read_to_string(self.home.path().join(LOG_FILE)).unwrap_or_default();
+        let relevant = log.lines().rev().filter(|it| !it.is_empty() && !it.contains(CONSUMER_NOTICE));
+        let newest: Vec<_> = relevant.take(PRINTED_LOG_LINES).collect();
+        newest.iter().rev().for_each(|line| eprintln!("{line}"));
+
+        match newest.first() {
+            Some(line) => anyhow!("{error:#}. The broker's log ends with: {line}"),
+            None => error,
+        }
+    }
+}
+
+impl DrillSource<'_> {
+    fn properties(&self) -> Properties {
+        let mut properties = Properties::default();
+        for (key, value) in FIXED_PROPERTIES {
+            properties.set(key, value);
+        }
+        for (key, value) in self.store {
+            properties.set(&format!("{RESTORE_STORE_PREFIX}{key}"), value);
+        }
+
+        properties.set("ottla.restore.cluster.id", self.cluster_id);
+        properties.set("ottla.restore.allow.partial", self.point.allows_partial);
+        properties.set_given("ottla.restore.time", self.point.time.map(time::format));
+        properties
+    }
+}
+
+fn free_addresses() -> io::Result<[SocketAddr; 2]> {
+    let first = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    let second = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+    Ok([first.local_addr()?, second.local_addr()?])
+}
+
+fn spawn(home: &Path, properties: &Properties) -> io::Result<Child> {
+    let file = home.join("server.properties");
+    let lines: Vec<_> =
+        properties.0.iter().map(|(key, value)| format!("{key}={}\n", escaped(value))).collect();
+    std::fs::write(&file, lines.concat())?;
+
+    let sibling = std::env::current_exe()?.with_file_name(PROGRAM);
+    let mut command = Command::new(if sibling.exists() { sibling } else { PathBuf::from(PROGRAM) });
+    // In a broker's container, these would name the directories and the quorum of the real cluster.
+    for (name, _) in std::env::vars_os() {
+        if ["KAFKA_", "OTTLA_", "CLUSTER_ID"].iter().any(|it| name.to_string_lossy().starts_with(it)) {
+            command.env_remove(name);
+        }
+    }
+
+    let log = File::create(home.join(LOG_FILE))?;
+    command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
+    command.arg(file).env("OTTLA_LOG", "warn").kill_on_drop(true).spawn()
+}
+
+fn escaped(value: &str) -> String {
+    let escape = |unit: u16| match u8::try_from(unit) {
+        Ok(byte) if byte.is_ascii_graphic() && byte != b'\\' => char::from(byte).to_string(),
+        _ => format!("\\u{unit:04x}"),
+    };
+    value.encode_utf16().map(escape).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_credential_reaches_the_broker_unchanged() {
+        let value = "{\n  \"key\": \"a\\nb=c#\u{e9}\u{1f511}\"\n}";
+        let parsed = ottla_log::properties::parse(format!("k={}\n", escaped(value)).as_bytes()).unwrap();
+        assert_eq!(parsed[0].value, value);
+    }
+}

@@ -296,3 +296,19 @@ tests:
           - {labels: '{alertname="OttlaBackupNotCurrent",ottla_cluster="a"}', value: 1}
           - {labels: '{alertname="OttlaRestoreDrillFailed",ottla_cluster="b"}', value: 1}
           - {labels: '{alertname="OttlaRestoreIncomplete",ottla_cluster="c"}', value: 1}
+
+  - name: a failing collection and a point in the future fire, but a passing failure and a small skew do not
+    interval: 1m
+    input_series:
+      - {series: 'ottla_operator_leader{pod="o"}', values: 1x40}
+      - {series: 'ottla_operator_condition{ottla_cluster="fine",condition="BackupHealthy"}', values: 1x20 0x19}
+      - {series: 'ottla_operator_condition{ottla_cluster="denied",condition="BackupHealthy"}', values: 0x40}
+      - {series: 'ottla_backup_newest_point_timestamp_seconds{ottla_cluster="fine"}', values: 30+60x40}
+      - {series: 'ottla_backup_newest_point_timestamp_seconds{ottla_cluster="ahead",pod="0"}', values: 2592000x40}
+      - {series: 'ottla_backup_newest_point_timestamp_seconds{ottla_cluster="ahead",pod="1"}', values: 0x40}
+    promql_expr_test:
+      - expr: count by (alertname, ottla_cluster) (ALERTS{alertstate="firing"})
+        eval_time: 40m
+        exp_samples:
+          - {labels: '{alertname="OttlaBackupUnhealthy",ottla_cluster="denied"}', value: 1}
+          - {labels: '{alertname="OttlaRestorePointInFuture",ottla_cluster="ahead"}', value: 1}

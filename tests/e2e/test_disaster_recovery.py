@@ -35,6 +35,7 @@ def test_a_deleted_topic_and_a_deleted_namespace_are_restored(minio, tmp_path, r
     stored = read(app)
     assert len(stored) == len(RECORDS)
     undelete_topic(app, stored)
+    change_the_hold()
     refuse_to_overwrite()
     export = export_secrets(tmp_path)
     old_id = status()["clusterId"]
@@ -69,6 +70,7 @@ def deploy():
     patch("kafkacluster", NAME, backup={"store": "minio", "retention": "7d", "interval": "2s"})
     until_all_ready()
     until_reason("BackupCurrent", "AsExpected")
+    until_reason("BackupHealthy", "AsExpected")
     data = get("secret", "app")["data"]
     keys = {"bootstrap.servers": "bootstrap.servers", "ssl.ca.pem": "cluster-ca.crt", "sasl.password": "password"}
     settings = {setting: base64.b64decode(data[key]).decode() for setting, key in keys.items()}
@@ -86,6 +88,17 @@ def undelete_topic(app, stored):
     assert read(app) == stored
     until_backed_up()
     assert "Restored the topic copy" in plugin("restore", "topic", "orders", "--new-name", "copy", "--wait")
+
+
+def change_the_hold():
+    def holds():
+        return {it["topic"]: it["until"] for it in status().get("restore", {}).get("retentionHolds", [])}
+
+    until = "2099-01-01T00:00:00.000Z"
+    plugin("backup", "hold", "--topic", "copy", "--until", until)
+    kube.until("the longer hold", lambda: holds().get("copy") == until)
+    plugin("backup", "hold", "--end")
+    kube.until("the end of all holds", lambda: not holds())
 
 
 def refuse_to_overwrite():
@@ -127,9 +140,22 @@ def drill():
     assert not condition("DrillSucceeded"), "backup list has counted as a drill"
     patch("kafkacluster", NAME, backup={"drill": {"schedule": "every minute"}})
     until_reason("DrillSucceeded", "DrillNotScheduled")
+
+    kubectl("create", "quota", "no-jobs", "--hard=count/jobs.batch=0")
     patch("kafkacluster", NAME, backup={"drill": {"schedule": "* * * * *"}})
+    kube.until("the rejected Job", lambda: "no-jobs" in kubectl("get", "events", "--field-selector=reason=FailedCreate"), 180)
+    kubectl("annotate", "--overwrite", "kafkacluster", NAME, "example.com/reconcile=drill")
+    assert "no-jobs" in until_reason("DrillSucceeded", "DrillNotStarted")
+    kubectl("delete", "quota", "no-jobs")
+
     until_reason("DrillSucceeded", "AsExpected")
-    assert "Found no damage" in plugin("backup", "verify")
+    printed = plugin("backup", "verify")
+    assert "A temporary broker restored" in printed and "Found no damage" in printed
+
+    # With frequent points, the brokers would upload the deleted packs again before the drill.
+    patch("kafkacluster", NAME, backup={"interval": "1h"})
+    until_all_ready()
+    kube.until("a point on demand", lambda: plugin("backup", "take-point"), 120)
     packs = f"backups/{status()['clusterId']}/packs"
     delete_objects(packs)
     with pytest.raises(kube.Refused, match="the backup is damaged"):

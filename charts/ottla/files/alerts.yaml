@@ -60,6 +60,16 @@ groups:
           description: >-
             A disaster would lose all records since the last point. Fix the cause that the condition BackupCurrent names.
           runbook_url: docs/operations/alerts.md#ottlabackupnotcurrent
+      - alert: OttlaBackupUnhealthy
+        expr: max by (cluster, namespace, exported_namespace, ottla_cluster) (ottla_operator_condition{condition="BackupHealthy"}) == 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The backup of KafkaCluster {{ or $labels.exported_namespace $labels.namespace }}/{{ $labels.ottla_cluster }} needs attention
+          description: >-
+            Expired objects are not deleted, a clock is wrong, or the brokers need more memory. Fix the cause that the condition BackupHealthy names.
+          runbook_url: docs/operations/alerts.md#ottlabackupunhealthy
       - alert: OttlaRestoreDrillFailed
         expr: max by (cluster, namespace, exported_namespace, ottla_cluster) (ottla_operator_condition{condition="DrillSucceeded"}) == 0
         for: 5m
@@ -314,6 +324,20 @@ groups:
             Uploads, reads, deletions or replica bootstraps fail. The brokers' logs name the object and the cause.
           runbook_url: docs/operations/alerts.md#ottlastoreoperationsfail
 
+  # The operator can share a wrong clock with the brokers, so this compares with that of Prometheus.
+  - name: ottla-backup
+    rules:
+      - alert: OttlaRestorePointInFuture
+        expr: |
+          max by (cluster, namespace, ottla_cluster) (ottla_backup_newest_point_timestamp_seconds) > time() + 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: >-
+            The newest restore point of KafkaCluster {{ $labels.namespace }}/{{ $labels.ottla_cluster }} is in the future
+          description: >-
+            A restore by time can miss its point. Synchronize the clocks of the brokers and of Prometheus.
+          runbook_url: docs/operations/alerts.md#ottlarestorepointinfuture
   - name: ottla-security
     rules:
       - alert: OttlaCertificateEnding

@@ -1,14 +1,33 @@
 //! Combines the brokers' reports on backup and restore, and limits how often they change the status.
 
-use crate::{context::readings::BackupHealth, crd::cluster::RestoreStatus};
+use crate::{
+    clock,
+    context::readings::BackupHealth,
+    crd::cluster::{RestoreStatus, RetentionHoldStatus},
+};
 use jiff::Timestamp;
-use ottla_backup::{BackupError, protocol::BackupStatus, time};
-use std::time::Duration;
+use ottla_backup::{
+    BackupError,
+    protocol::{BackupStatus, ProblemKind},
+    state::LostRange,
+    time,
+};
+use std::{collections::BTreeMap, time::Duration};
 
 /// A rolling restart or an election delays points by less than this.
 pub const TOLERATED_DELAY: Duration = Duration::from_secs(120);
 const MAX_MESSAGE_CHARS: usize = 700;
-const MAX_REVOKED: usize = 100;
+/// Of each list in the status.
+const MAX_ITEMS: usize = 100;
+/// The reasons of `BackupHealthy`, the most urgent first.
+const MAINTENANCE_REASONS: [(ProblemKind, &str); 3] = [
+    (ProblemKind::WrongClock, "ClockSkew"),
+    (ProblemKind::CollectionFailing, "CollectionFailing"),
+    (ProblemKind::LowMemory, "BackupMemoryLow"),
+];
+
+/// A condition's reason and message.
+type Problem = (&'static str, String);
 
 /// `interval` is the time between points. `old` is the last result.
 pub fn health(
@@ -17,8 +36,6 @@ pub fn health(
     interval: Duration,
     now: Timestamp,
 ) -> BackupHealth {
-    let tolerated = TOLERATED_DELAY + 2 * interval;
-    let is_recent = |point: Timestamp| point >= now || now.duration_since(point).unsigned_abs() <= tolerated;
     let coordinator = reports.iter().filter(|it| it.is_coordinator).max_by_key(|it| it.newest_point);
     let reported = coordinator.and_then(|it| {
         let at = |millis| Timestamp::from_millisecond(millis).ok();
@@ -26,30 +43,100 @@ pub fn health(
     });
     // A new coordinator knows no point until it has read the store.
     let window = reported.or_else(|| old?.window);
-    let problem = match (coordinator.and_then(|it| it.problem.as_ref()), window) {
-        (Some(error @ BackupError::Fenced(_)), _) => Some(("BackupFenced", shortened(error))),
-        (Some(error @ (BackupError::Refused(_) | BackupError::Damaged(_))), _) => {
-            Some(("BackupFailing", shortened(error)))
-        }
-        (_, Some((_, newest))) if is_recent(newest) => None,
-        (Some(error), _) => Some(("BackupFailing", shortened(error))),
-        (None, Some((_, newest))) => {
-            Some(("BackupBehind", format!("the newest restore point is from {newest:.0}")))
-        }
-        (None, None) => Some(("BackupPending", "no broker has reported a restore point yet".to_owned())),
+
+    BackupHealth {
+        window,
+        problem: point_problem(coordinator, window.map(|(_, newest)| newest), interval, now),
+        maintenance_problem: match coordinator {
+            Some(report) => maintenance_problem(report),
+            None => old.and_then(|it| it.maintenance_problem.clone()),
+        },
+        reports_maintenance: coordinator.is_some_and(|it| it.details.is_enabled),
+        restore: restore(reports),
+        download_problem: reports.iter().find_map(|it| it.download_problem.as_ref()).map(shortened),
+    }
+}
+
+/// A point must be recent by both the operator's clock and the coordinator's monotonic one.
+fn point_problem(
+    coordinator: Option<&BackupStatus>,
+    newest: Option<Timestamp>,
+    interval: Duration,
+    now: Timestamp,
+) -> Option<Problem> {
+    let reported = |kind: ProblemKind| coordinator?.details.problems.get(&kind).map(shortened);
+    let error = coordinator.and_then(|it| it.problem.as_ref());
+    let failing = error.map(|it| ("BackupFailing", shortened(it)));
+    match error {
+        Some(error @ BackupError::Fenced(_)) => return Some(("BackupFenced", shortened(error))),
+        Some(BackupError::Refused(_) | BackupError::Damaged(_)) => return failing,
+        _ => {}
+    }
+
+    let Some(newest) = newest else {
+        let message = reported(ProblemKind::NoCompletePoint)
+            .unwrap_or_else(|| "no broker has reported a restore point yet".to_owned());
+        return failing.or(Some(("BackupPending", message)));
     };
-    let download_problem = reports.iter().find_map(|it| it.download_problem.as_ref()).map(shortened);
-    BackupHealth { window, problem, restore: restore(reports), download_problem }
+
+    if clock::is_in_future(newest, now) {
+        let message = format!(
+            "the newest restore point, {newest:.0}, is in the future: synchronize the clocks of the \
+             Kubernetes nodes that run the brokers and the operator"
+        );
+        return Some(("PointInFuture", message));
+    }
+
+    let is_old = now.duration_since(newest).unsigned_abs() > TOLERATED_DELAY + 2 * interval;
+    let behind = is_old.then(|| format!("the newest restore point is from {newest:.0}"));
+    if let Some(message) = behind.or_else(|| reported(ProblemKind::StalePoint)) {
+        return failing.or(Some(("BackupBehind", message)));
+    }
+
+    reported(ProblemKind::MissingPacks).map(|message| ("PacksMissing", message))
+}
+
+/// The most urgent reason, with the messages of all problems.
+fn maintenance_problem(coordinator: &BackupStatus) -> Option<Problem> {
+    let problems = &coordinator.details.problems;
+    let (reasons, messages): (Vec<_>, Vec<_>) = MAINTENANCE_REASONS
+        .into_iter()
+        .filter_map(|(kind, reason)| Some((reason, shortened(problems.get(&kind)?))))
+        .unzip();
+    Some((*reasons.first()?, messages.join("; ")))
 }
 
 fn restore(reports: &[BackupStatus]) -> RestoreStatus {
+    let count = |items: usize| i32::try_from(items).unwrap_or(i32::MAX);
     let topics = reports.iter().map(|it| it.downloading.len()).max().unwrap_or_default();
+
+    // Brokers of an earlier release report neither losses nor holds.
+    let lost = LostRange::merged(reports.iter().flat_map(|it| &it.details.lost).cloned().collect());
+    let lengths = lost.iter().map(|it| it.offsets.end.0.saturating_sub(it.offsets.start.0));
+    let holds = retention_holds(reports);
+
     RestoreStatus {
         point: reports.iter().find_map(|it| it.restored_point).map(time::format),
-        downloading_topics: topics.try_into().unwrap_or(i32::MAX),
+        downloading_topics: count(topics),
         remaining_bytes: reports.iter().map(|it| it.remaining_bytes).fold(0, i64::saturating_add_unsigned),
-        revoked: reports.iter().take(1).flat_map(|it| &it.revoked).take(MAX_REVOKED).map(shortened).collect(),
+        revoked: reports.iter().take(1).flat_map(|it| &it.revoked).take(MAX_ITEMS).map(shortened).collect(),
+        lost_offsets: lengths.reduce(i64::saturating_add),
+        lost: lost.iter().take(MAX_ITEMS).map(shortened).collect(),
+        held_topics: (!holds.is_empty()).then(|| count(holds.len())),
+        retention_holds: holds.into_iter().take(MAX_ITEMS).collect(),
     }
+}
+
+/// In the order in which they end.
+fn retention_holds(reports: &[BackupStatus]) -> Vec<RetentionHoldStatus> {
+    let by_topic: BTreeMap<_, _> = reports.iter().flat_map(|it| &it.details.holds).collect();
+    let mut holds: Vec<_> = by_topic.into_iter().collect();
+    holds.sort_by_key(|(_, until)| **until);
+
+    holds
+        .into_iter()
+        .map(|(topic, until)| RetentionHoldStatus { topic: topic.clone(), until: time::format(*until) })
+        .collect()
 }
 
 fn shortened(text: &impl ToString) -> String {
@@ -61,10 +148,13 @@ pub fn is_due(old: &BackupHealth, new: &BackupHealth, age: Duration) -> bool {
     let verdict = |it: &BackupHealth| {
         let restore =
             (it.restore.point.is_some(), it.restore.downloading_topics > 0, it.download_problem.is_some());
-        (it.problem.as_ref().map(|it| it.0), restore)
+        let reasons = [&it.problem, &it.maintenance_problem].map(|it| it.as_ref().map(|it| it.0));
+        (reasons, it.reports_maintenance, restore, it.restore.lost_offsets.is_some())
     };
     let is_quiet = new.problem.is_none() && new.restore.downloading_topics == 0;
-    verdict(old) != verdict(new) || age >= Duration::from_secs(if is_quiet { 290 } else { 60 })
+    verdict(old) != verdict(new)
+        || old.restore.retention_holds != new.restore.retention_holds
+        || age >= Duration::from_secs(if is_quiet { 290 } else { 60 })
 }
 
 #[cfg(test)]
@@ -111,5 +201,71 @@ mod tests {
         let due = |new| [0, 60, 300].map(|age| is_due(&old, &new, Duration::from_secs(age)));
         assert_eq!(due(after(5, Some("2026-12-01T09:30:05Z"), None, None)), [false, false, true]);
         assert_eq!(due(after(200, Some(POINT), None, None)), [true; 3]);
+    }
+
+    fn coordinator_with(problems: &[ProblemKind]) -> BackupStatus {
+        let newest_point = time::parse(POINT).ok();
+        let mut report = BackupStatus { is_coordinator: true, newest_point, ..Default::default() };
+        report.details.is_enabled = true;
+        report.details.problems = problems.iter().map(|it| (*it, format!("{it:?}"))).collect();
+        report
+    }
+
+    fn judged(reports: &[BackupStatus], old: Option<&BackupHealth>) -> BackupHealth {
+        health(reports, old, Duration::from_secs(5), POINT.parse().unwrap())
+    }
+
+    #[test]
+    fn a_point_in_the_future_is_not_current_even_if_the_broker_does_not_notice() {
+        assert_eq!(after(0, Some("2026-12-01T09:30:30Z"), None, None).problem, None);
+
+        let ahead = after(0, Some("2026-12-31T09:30:00Z"), None, None);
+        assert_eq!(ahead.problem.as_ref().unwrap().0, "PointInFuture");
+        assert!(!ahead.reports_maintenance);
+        assert_eq!(judged(&[], Some(&ahead)).problem, ahead.problem);
+        assert_eq!(after(0, Some(POINT), None, Some(&ahead)).problem, None);
+    }
+
+    #[test]
+    fn each_problem_of_the_coordinator_changes_a_condition_at_once() {
+        let healthy = judged(&[coordinator_with(&[])], None);
+        for (kind, current, maintenance) in [
+            (ProblemKind::StalePoint, Some("BackupBehind"), None),
+            (ProblemKind::MissingPacks, Some("PacksMissing"), None),
+            (ProblemKind::WrongClock, None, Some("ClockSkew")),
+            (ProblemKind::CollectionFailing, None, Some("CollectionFailing")),
+            (ProblemKind::LowMemory, None, Some("BackupMemoryLow")),
+        ] {
+            let found = judged(&[coordinator_with(&[kind])], None);
+            assert!(is_due(&healthy, &found, Duration::ZERO));
+            assert_eq!(judged(&[], Some(&found)).maintenance_problem, found.maintenance_problem);
+            assert_eq!(found.problem.map(|it| it.0), current);
+            assert_eq!(found.maintenance_problem.map(|it| it.0), maintenance);
+        }
+
+        let empty = BackupStatus { newest_point: None, ..coordinator_with(&[ProblemKind::NoCompletePoint]) };
+        assert_eq!(judged(&[empty], None).problem, Some(("BackupPending", "NoCompletePoint".to_owned())));
+    }
+
+    #[test]
+    fn losses_and_holds_are_counted_once_and_their_lists_are_bounded() {
+        let mut report = coordinator_with(&[]);
+        for partition in 0..150 {
+            let mut lost = LostRange { topic: "t".to_owned(), partition, offsets: Default::default() };
+            lost.offsets.end.0 = 2;
+            report.details.lost.push(lost);
+            report
+                .details
+                .holds
+                .insert(format!("t{partition}"), time::parse("2026-12-02T09:30:00Z").unwrap());
+        }
+        report.details.holds.insert("z".to_owned(), time::parse(POINT).unwrap());
+
+        let status = restore(&[BackupStatus::default(), report.clone(), report]);
+        assert_eq!((status.lost_offsets, status.lost.len()), (Some(300), 100));
+        assert_eq!((status.held_topics, status.retention_holds.len()), (Some(151), 100));
+        assert_eq!(status.lost[0], "t-0 (offsets 0 to 1)");
+        assert_eq!(status.retention_holds[0].topic, "z");
+        assert!(status.affects_topics() && !restore(&[BackupStatus::default()]).affects_topics());
     }
 }

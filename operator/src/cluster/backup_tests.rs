@@ -205,3 +205,47 @@ fn values_that_would_stop_a_broker_or_redirect_the_backup_are_refused() {
     }
     resolved(|it| it["config"]["ottla.restore.hold.retention.ms"] = json!(1000), |_| {}).unwrap();
 }
+
+#[test]
+fn consent_and_the_hold_reach_the_brokers_only_if_they_are_set() {
+    let with_both = |it: &mut Value| {
+        it["restore"]["allowDamaged"] = json!(true);
+        it["restore"]["retentionHold"] = json!("2h");
+    };
+    let cluster = resolved(with_both, |_| {}).unwrap();
+    let restore = check::configuration::of_node(&cluster, &cluster.nodes[0]).unwrap().restore;
+    assert!(restore.allows_damaged);
+    assert_eq!(restore.hold_retention_ms, 7_200_000);
+
+    // A broker of an earlier release refuses unknown restore properties.
+    assert!(initial().backup.properties().iter().all(|(key, _)| !key.contains("damaged")));
+
+    let twice = |it: &mut Value| {
+        with_both(it);
+        it["config"]["ottla.restore.hold.retention.ms"] = json!(1000);
+    };
+    assert!(resolved(twice, |_| {}).unwrap_err().to_string().contains("retentionHold"));
+}
+
+#[test]
+fn consent_can_follow_during_the_download_but_a_running_hold_needs_the_plugin() {
+    let consent = |it: &mut Value| it["restore"]["allowDamaged"] = json!(true);
+    assert!(effect(consent, true, true).0);
+    assert!(!effect(consent, true, false).0);
+
+    let (restarts, warnings) = effect(|it| it["restore"]["retentionHold"] = json!("3d"), true, true);
+    assert!(!restarts && warnings.contains("kubectl ottla backup hold"), "{warnings}");
+}
+
+#[test]
+fn a_drill_gets_a_directory_and_memory_for_a_broker_without_a_new_flag() {
+    let large = |it: &mut Value| it["nodePools"][0]["resources"] = json!({"limits": {"memory": "8Gi"}});
+    let job = json!(build::drill::build(&resolved(large, |_| {}).unwrap(), PodIds::Image));
+    let container = &job["spec"]["jobTemplate"]["spec"]["template"]["spec"]["containers"][0];
+    let has = |list: &str, item: Value| container[list].as_array().unwrap().contains(&item);
+
+    assert!(has("env", json!({"name": "OTTLA_DRILL_DIRECTORY", "value": "/drill"})));
+    assert!(has("volumeMounts", json!({"name": "drill", "mountPath": "/drill"})));
+    assert_eq!(container["args"].as_array().unwrap().len(), 2);
+    assert_eq!(container["resources"]["limits"]["memory"], "8Gi");
+}

@@ -53,6 +53,10 @@ pub struct BackupHealth {
     pub window: Option<(Timestamp, Timestamp)>,
     /// The reason and message if `BackupCurrent` is false.
     pub problem: Option<(&'static str, String)>,
+    /// The reason and message if `BackupHealthy` is false.
+    pub maintenance_problem: Option<(&'static str, String)>,
+    /// Whether the coordinator reports such problems. That of an earlier release does not.
+    pub reports_maintenance: bool,
     /// For `status.restore`.
     pub restore: RestoreStatus,
     /// Why a download fails.

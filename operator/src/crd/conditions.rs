@@ -34,7 +34,9 @@ pub enum ConditionType {
     StoreFenced,
     /// The backup has a recent restore point.
     BackupCurrent,
-    /// The last restore drill found no damage.
+    /// Expired objects are deleted, the clocks agree, and the brokers have enough memory for the backup.
+    BackupHealthy,
+    /// The last restore drill started, and found no damage.
     DrillSucceeded,
     /// The restored topics are served, and their download is not failing.
     Restored,
@@ -55,6 +57,7 @@ impl ConditionType {
             Self::StoreReachable => "StoreReachable",
             Self::StoreFenced => "StoreFenced",
             Self::BackupCurrent => "BackupCurrent",
+            Self::BackupHealthy => "BackupHealthy",
             Self::DrillSucceeded => "DrillSucceeded",
             Self::Restored => "Restored",
         }

@@ -113,13 +113,17 @@ pub struct TopicRestoreSpec {
     #[schemars(regex(pattern = CLUSTER_ID), length(max = 64))]
     pub cluster_id: Option<String>,
 
-    /// Also restores the committed offsets of the consumer groups that have no members now.
+    /// Also restores the committed offsets of the consumer groups and share groups that have no members now.
     #[serde(default)]
     pub group_offsets: bool,
 
     /// Also accepts a point in which partitions are behind. Its transactions can be incomplete.
     #[serde(default)]
     pub allow_partial: bool,
+
+    /// Leaves out the records of missing or corrupt objects. The cluster's `status.restore.lost` lists them.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_damaged: bool,
 }
 
 fn is_empty(config: &ConfigMapping) -> bool {

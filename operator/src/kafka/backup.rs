@@ -1,7 +1,9 @@
 //! Ottla's own requests for backup and restore.
 
 use super::admin::Admin;
-use ottla_backup::protocol::{BackupCall as _, BackupStatus, StatusRequest, TopicRestore, TopicRestored};
+use ottla_backup::protocol::{
+    BackupCall as _, BackupStatus, DamagedTopicRestore, StatusRequest, TopicRestore, TopicRestored,
+};
 use std::time::Duration;
 
 const RESTORE_DEADLINE: Duration = Duration::from_mins(10);
@@ -16,11 +18,15 @@ impl Admin {
 
     /// Starts or continues the restore of a topic, and returns why the last attempt failed. The request may
     /// outlast the Lease, which is safe because it never changes an existing topic.
-    pub fn restore_topic(&self, request: TopicRestore) -> Option<String> {
-        let (key, link) = (format!("{request:?}"), self.0.clone());
+    pub fn restore_topic(&self, request: TopicRestore, allows_damaged: bool) -> Option<String> {
+        let key = format!("{request:?} {allows_damaged}");
+        let link = self.0.clone();
         self.0.restores().advance(&key, async move {
             let topic = request.new_name.clone();
-            let response = link.change_slowly(&request.into_kafka(), RESTORE_DEADLINE).await;
+            // Brokers of an earlier release know only the request without consent.
+            let request =
+                if allows_damaged { DamagedTopicRestore(request).into_kafka() } else { request.into_kafka() };
+            let response = link.change_slowly(&request, RESTORE_DEADLINE).await;
             let restored: TopicRestored = TopicRestore::result_of(&response.map_err(|it| it.to_string())?)
                 .map_err(|it| it.to_string())?;
             tracing::info!(topic, point = ottla_backup::time::format(restored.point), "restored a topic");

@@ -7,7 +7,12 @@ use crate::{
     kafka::Admin,
 };
 use kube::runtime::events::EventType;
-use ottla_backup::{PointChoice, protocol::TopicRestore, time};
+use ottla_backup::{
+    PointChoice,
+    protocol::{TopicRestore, TopicRestored},
+    restore::CONSUMER_NOTICE,
+    time,
+};
 
 const RESTORING: &str = "Restoring";
 const FAILED: &str = "RestoreFailed";
@@ -31,13 +36,16 @@ pub fn advance(admin: &Admin, topic: &Topic, spec: &TopicRestoreSpec) -> Outcome
     let failure = match spec.time.as_deref().map(time::parse).transpose() {
         Err(error) => Some(error.to_string()),
         Ok(_) if !is_announced(topic) => None,
-        Ok(time) => admin.restore_topic(TopicRestore {
-            source: spec.cluster_id.clone(),
-            topic: spec.topic.as_deref().unwrap_or(name).to_owned(),
-            new_name: name.to_owned(),
-            point: PointChoice { time, allows_partial: spec.allow_partial },
-            group_offsets: spec.group_offsets,
-        }),
+        Ok(time) => admin.restore_topic(
+            TopicRestore {
+                source: spec.cluster_id.clone(),
+                topic: spec.topic.as_deref().unwrap_or(name).to_owned(),
+                new_name: name.to_owned(),
+                point: PointChoice { time, allows_partial: spec.allow_partial },
+                group_offsets: spec.group_offsets,
+            },
+            spec.allow_damaged,
+        ),
     };
     match failure {
         Some(error) => Outcome::degraded(FAILED, format!("spec.restore: {error}"), false),
@@ -50,18 +58,42 @@ pub async fn publish(pass: &Pass<'_>) {
     for (name, restored) in pass.admin.take_restored() {
         let Some(claim) = pass.claims.get(name.as_str()) else { continue };
         let object = claim.owner.reference(&pass.input.key.namespace);
-        let note = format!("restored {} bytes as of {}", restored.bytes, time::format(restored.point));
-        report::event(pass.context, &object, EventType::Normal, "TopicRestored", note).await;
-        let skipped = Vec::from_iter(restored.groups.iter().filter(|it| !it.1).map(|it| it.0.as_str()));
-        if !skipped.is_empty() {
-            let note = format!(
-                "skipped the offsets of groups with members or without a coordinator; set them with kubectl \
-                 ottla reset-offsets: {}",
-                skipped.join(", ")
-            );
-            report::event(pass.context, &object, EventType::Warning, "OffsetsNotRestored", note).await;
+        for (type_, reason, note) in events(&restored) {
+            report::event(pass.context, &object, type_, reason, note).await;
         }
     }
+}
+
+/// The type, the reason and the note of each event.
+fn events(restored: &TopicRestored) -> Vec<(EventType, &'static str, String)> {
+    let note = format!(
+        "restored {} bytes as of {}, with a retention hold until {}. Note: {CONSUMER_NOTICE}",
+        restored.bytes,
+        time::format(restored.point),
+        time::format(restored.hold_until)
+    );
+    let mut events = vec![(EventType::Normal, "TopicRestored", note)];
+
+    let skipped = Vec::from_iter(restored.groups.iter().filter(|it| !it.1).map(|it| it.0.as_str()));
+    if !skipped.is_empty() {
+        let note = format!(
+            "skipped the offsets of groups with members or without a coordinator; set them with kubectl \
+             ottla reset-offsets: {}",
+            skipped.join(", ")
+        );
+        events.push((EventType::Warning, "OffsetsNotRestored", note));
+    }
+
+    let lost = Vec::from_iter(restored.details.lost.iter().map(ToString::to_string));
+    if !lost.is_empty() {
+        let note = format!("restored without the records of damaged objects: {}", lost.join(", "));
+        events.push((EventType::Warning, "RecordsLost", note));
+    }
+
+    events.extend(
+        restored.details.warnings.iter().map(|it| (EventType::Warning, "RestoreWarning", it.clone())),
+    );
+    events
 }
 
 #[cfg(test)]
@@ -69,6 +101,7 @@ mod tests {
     use super::super::plan::{Step, plan};
     use super::*;
     use crate::{crd::KafkaTopicStatus, fixtures, topic::status_digest::StatusDigest};
+    use ottla_backup::{protocol::RestoreDetails, state::LostRange};
     use serde_json::json;
 
     #[test]
@@ -89,5 +122,19 @@ mod tests {
         assert!(is_name_taken(&topic, &Present::default()), "a client has created it");
         let restored = plan(&topic, Some(&present));
         assert!(matches!((&restored.steps[..], restored.refused), ([Step::AlterConfig(_)], None)));
+    }
+
+    #[test]
+    fn losses_and_a_fallback_to_an_older_point_are_events() {
+        let point = time::parse("2026-12-01T09:30:00Z").unwrap();
+        let lost = LostRange { topic: "orders".to_owned(), partition: 0, offsets: Default::default() };
+        let details = RestoreDetails { warnings: vec!["an older point".to_owned()], lost: vec![lost] };
+        let all = events(&TopicRestored { point, bytes: 1, hold_until: point, groups: Vec::new(), details });
+
+        assert_eq!(
+            Vec::from_iter(all.iter().map(|it| it.1)),
+            ["TopicRestored", "RecordsLost", "RestoreWarning"]
+        );
+        assert!(all[0].2.contains(CONSUMER_NOTICE) && all[1].2.contains("orders-0"));
     }
 }

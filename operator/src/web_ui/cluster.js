@@ -184,6 +184,8 @@ function backups(cluster) {
   }
   if (restore?.point) all["Restored as of"] = plain(time(restore.point));
   if (restore?.downloadingTopics) all["Left to download"] = plain(`${bytes(restore.remainingBytes)} in ${plural(restore.downloadingTopics, "topic")}`);
+  if (restore?.heldTopics) all["Retention hold"] = plain(`${plural(restore.heldTopics, "topic")}, the first until ${time(restore.retentionHolds?.[0]?.until)}`);
+  if (restore?.lostOffsets) all["Lost in restores"] = { tone: "warn", text: plural(restore.lostOffsets, "offset") };
   return [heading("Backup"), factList(all), ...(backup?.location ? [labeled("Location:", backup.location)] : [])];
 }
 

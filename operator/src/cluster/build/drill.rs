@@ -14,7 +14,10 @@ use k8s_openapi::{
             CronJob, CronJobSpec, JobSpec, JobTemplateSpec, PodFailurePolicy,
             PodFailurePolicyOnPodConditionsPattern, PodFailurePolicyRule,
         },
-        core::v1::{Container, EnvVar, PodSpec, PodTemplateSpec, ResourceRequirements},
+        core::v1::{
+            Container, EmptyDirVolumeSource, EnvVar, PodSpec, PodTemplateSpec, ResourceRequirements, Volume,
+            VolumeMount,
+        },
     },
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::ObjectMeta},
 };
@@ -22,6 +25,9 @@ use serde_json::json;
 
 /// A drill that hangs must fail, because it blocks the next ones.
 const DEADLINE_SECONDS: i64 = 24 * 3600;
+/// Has the metadata and the internal topics of the temporary broker. Other records stay in the store.
+const SCRATCH_VOLUME: &str = "drill";
+const SCRATCH_PATH: &str = "/drill";
 
 /// `None` if the cluster has no store for backups.
 pub fn build(cluster: &ValidatedCluster, ids: PodIds) -> Option<CronJob> {
@@ -112,10 +118,40 @@ fn template(cluster: &ValidatedCluster, args: Vec<String>, ids: PodIds) -> Optio
     for (purpose, store) in cluster.backup.stores() {
         object_store::apply(&mut template, purpose, store, stateful_set::secret_mode(ids));
     }
+    add_scratch_directory(template.spec.as_mut()?);
     Some(template)
 }
 
+/// Makes the drill start a broker. An earlier release ignores the variable, but would refuse a flag.
+fn add_scratch_directory(pod: &mut PodSpec) {
+    pod.volumes.get_or_insert_default().push(Volume {
+        name: SCRATCH_VOLUME.to_owned(),
+        empty_dir: Some(EmptyDirVolumeSource::default()),
+        ..Volume::default()
+    });
+
+    for container in &mut pod.containers {
+        container.volume_mounts.get_or_insert_default().push(VolumeMount {
+            name: SCRATCH_VOLUME.to_owned(),
+            mount_path: SCRATCH_PATH.to_owned(),
+            ..VolumeMount::default()
+        });
+        container.env.get_or_insert_default().push(EnvVar {
+            name: "OTTLA_DRILL_DIRECTORY".to_owned(),
+            value: Some(SCRATCH_PATH.to_owned()),
+            value_from: None,
+        });
+    }
+}
+
+/// A drill loads the same index as a broker that restores the backup.
+fn memory_limit(broker: &Container) -> String {
+    let limit = broker.resources.as_ref().and_then(|it| it.limits.as_ref()?.get("memory"));
+    limit.filter(|it| quantity::bytes(it) > Some(2 << 30)).map_or("2Gi", |it| it.0.as_str()).to_owned()
+}
+
 fn container(cluster: &ValidatedCluster, broker: Container, args: Vec<String>) -> Container {
+    let memory_limit = memory_limit(&broker);
     let variable = |(key, value): (String, String)| EnvVar {
         name: format!("KAFKA_{}", key.to_uppercase().replace('.', "_")),
         value: Some(value),
@@ -140,7 +176,7 @@ fn container(cluster: &ValidatedCluster, broker: Container, args: Vec<String>) -
         env: Some(cluster.backup.store_properties().chain(tuning).map(variable).chain(proxies).collect()),
         resources: Some(ResourceRequirements {
             requests: amounts("100m", "256Mi"),
-            limits: amounts("1", "2Gi"),
+            limits: amounts("1", &memory_limit),
             claims: None,
         }),
         security_context: broker.security_context,

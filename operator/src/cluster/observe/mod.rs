@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod deployed;
+pub mod drill;
 pub mod kafka_state;
 pub mod last_served;
 pub mod pod;

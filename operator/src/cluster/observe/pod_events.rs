@@ -34,7 +34,10 @@ pub async fn read(
 ) -> Result<BTreeMap<String, String>, kube::Error> {
     let events = Api::namespaced(client.clone(), namespace);
     let asked = sets.iter().filter_map(|set| question(set, pods, at));
-    let heard = asked.map(async |it| newest(&events, &it).await.map(|words| Some((it.pod, words?))));
+    let heard = asked.map(async |it| {
+        let words = last_failure(&events, &it.about, it.since).await;
+        words.map(|words| Some((it.pod, words?)))
+    });
     Ok(try_join_all(heard).await?.into_iter().flatten().collect())
 }
 
@@ -84,11 +87,15 @@ fn hangs(pod: &Pod, at: Timestamp) -> bool {
         && all.all(|it| it.restart_count == 0 && is_waiting(it))
 }
 
-/// The last word, where that is a failure.
-async fn newest(events: &Api<Event>, question: &Question) -> Result<Option<String>, kube::Error> {
-    let found = permitted(events.list(&ListParams::default().fields(&question.about)).await)?;
+/// The note of the newest event with these fields, if that is a failure from `since` on.
+pub(super) async fn last_failure(
+    events: &Api<Event>,
+    fields: &str,
+    since: Option<Timestamp>,
+) -> Result<Option<String>, kube::Error> {
+    let found = permitted(events.list(&ListParams::default().fields(fields)).await)?;
     let last = found.into_iter().flat_map(|all| all.items).max_by_key(last_seen);
-    let counts = |event: &Event| is_failure(event) && last_seen(event) >= question.since;
+    let counts = |event: &Event| is_failure(event) && last_seen(event) >= since;
     Ok(last.filter(counts).and_then(|event| event.note))
 }
 

@@ -23,6 +23,8 @@ use ottla_config::JavaRegex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
+const HOLD_PROPERTY: &str = "ottla.restore.hold.retention.ms";
+
 /// Everything that brokers are rendered from. It is recorded in `status.appliedBackup`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
@@ -95,6 +97,8 @@ impl AppliedBackup {
                 ("ottla.restore.time", spec.time.clone()),
                 ("ottla.restore.allow.partial", flag(spec.allow_partial)),
                 ("ottla.restore.allow.outdated", flag(spec.allow_outdated)),
+                ("ottla.restore.allow.damaged", flag(spec.allow_damaged)),
+                (HOLD_PROPERTY, millis(&spec.retention_hold)),
             ]
         });
         let own = backup.chain(restore).filter_map(|(key, value)| Some((key.to_owned(), value?)));
@@ -154,12 +158,11 @@ pub fn resolve(
     };
     match (&mut chosen.restore, applied.restore) {
         (Some(new), Some(old)) if is_restored => {
-            if (&new.spec.time, &new.spec.cluster_id) != (&old.spec.time, &old.spec.cluster_id) {
-                let warning = "spec.restore: the change is ignored, because this cluster is already restored. \
-                               Restore into a new KafkaCluster";
-                cluster.warnings.push(warning.to_owned());
-            }
-            (new.spec, chosen.restore_brokers) = (old.spec, applied.restore_brokers);
+            cluster.warnings.extend(ignored_changes(&old.spec, &new.spec));
+            // Damage is often found only by the download.
+            let allow_damaged = if reads_other { new.spec.allow_damaged } else { old.spec.allow_damaged };
+            new.spec = RestoreSpec { allow_damaged, ..old.spec };
+            chosen.restore_brokers = applied.restore_brokers;
         }
         (Some(_), _) => chosen.restore_brokers = cluster.brokers().count(),
         (None, _) => {}
@@ -169,12 +172,33 @@ pub fn resolve(
     }
     chosen.stores().try_for_each(|(_, store)| tiering::check_service_accounts(cluster, store))?;
     cluster.brokers().try_for_each(|node| tiering::check_config(cluster, resource, node, objection))?;
+    if chosen.restore.as_ref().is_some_and(|it| it.spec.retention_hold.is_some()) {
+        cluster
+            .brokers()
+            .try_for_each(|node| tiering::check_config(cluster, resource, node, hold_conflict))?;
+    }
     let rendered = json!([chosen.properties(), Vec::from_iter(chosen.stores().map(|(_, store)| store))]);
     for node in cluster.nodes.iter_mut().filter(|it| it.is_broker()) {
         node.request = digest(&json!([node.request, rendered]));
     }
     cluster.backup = chosen;
     Ok(())
+}
+
+/// Warnings about the changes of `spec.restore` that come too late.
+fn ignored_changes(applied: &RestoreSpec, requested: &RestoreSpec) -> Vec<String> {
+    let mut warnings = Vec::new();
+    if requested.time != applied.time || requested.cluster_id != applied.cluster_id {
+        let warning = "spec.restore: the change is ignored, because this cluster is already restored. \
+                       Restore into a new KafkaCluster";
+        warnings.push(warning.to_owned());
+    }
+    if requested.retention_hold != applied.retention_hold {
+        let warning = "spec.restore.retentionHold: the change is ignored, because this cluster is already \
+                       restored. Run kubectl ottla backup hold";
+        warnings.push(warning.to_owned());
+    }
+    warnings
 }
 
 /// A change that tiered storage refuses must not move a backup in the same `KafkaObjectStore`.
@@ -213,6 +237,10 @@ fn choose<T: Clone>(
         }
     }
     Ok(Some(applied.clone()))
+}
+
+fn hold_conflict(key: &str, _: Option<&str>) -> Option<&'static str> {
+    (key == HOLD_PROPERTY).then_some("conflicts with spec.restore.retentionHold: remove it")
 }
 
 fn objection(key: &str, value: Option<&str>) -> Option<&'static str> {

@@ -1,17 +1,17 @@
-//! `status.backup` and `status.restore`, and the conditions `BackupCurrent`, `DrillSucceeded` and `Restored`.
+//! `status.backup` and `status.restore`, with their conditions and events.
 
-use super::{Findings, reporting};
+use super::{Findings, drill, reporting};
 use crate::{
     cluster::{
         act,
-        build::{drill, properties},
+        build::properties,
         observe::{self, last_served::named, pod},
         spec::{
             Node,
             object_store::{AppliedStore, StorePurpose},
         },
     },
-    context::{Context, readings::BackupHealth},
+    context::{Context, readings::BackupHealth, report::event},
     crd::{
         KafkaClusterStatus,
         cluster::{ClusterBackupStatus, RestoreStatus},
@@ -20,9 +20,8 @@ use crate::{
     names,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
-use kube::ResourceExt;
-
-const NOT_SCHEDULED: &str = "DrillNotScheduled";
+use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_backup::restore::CONSUMER_NOTICE;
 
 /// A condition, with its reason and message if it is false.
 type Verdict = (ConditionType, Option<(&'static str, String)>);
@@ -41,7 +40,11 @@ pub async fn report(
     let restore = health.as_ref().map(|it| it.restore.clone()).or_else(|| previous?.restore.clone());
     let (restore, is_requested) = (restore.unwrap_or_default(), cluster.backup.restore.is_some());
     let mut verdicts = Vec::from_iter(restored(&restore, is_requested, health.as_ref()));
-    status.restore = (is_requested || restore.downloading_topics > 0).then_some(restore);
+    for (type_, reason, note) in restore_events(previous.and_then(|it| it.restore.as_ref()), &restore) {
+        event(context, &found.resource.object_ref(&()), type_, reason, note).await;
+    }
+    status.restore = (is_requested || restore.affects_topics()).then_some(restore);
+
     let scheduled = act::backup::schedule_drill(cluster, found.observed, context).await;
     if let Some(applied) = &cluster.backup.backup {
         let location = applied.store.backup_location(cluster.cluster_id);
@@ -57,18 +60,22 @@ pub async fn report(
         } else if let Some(health) = health {
             health.set_points(backup);
             verdicts.push((ConditionType::BackupCurrent, health.problem));
+            // After a rollback of the brokers, an earlier problem must not stay forever.
+            let type_ = ConditionType::BackupHealthy;
+            if health.reports_maintenance || conditions::of(type_, found.conditions()).is_some() {
+                verdicts.push((type_, health.maintenance_problem));
+            }
         }
         if let Ok(state) =
             observe::backup::export_state(found.resource, &backup.location, context.writer.client()).await
         {
             state.clone_into(&mut backup.secrets);
         }
-        verdicts.extend(match scheduled {
-            Ok(()) => drilled(found, backup, context).await,
-            Err(error) => {
-                error.refusal().map(|it| (ConditionType::DrillSucceeded, Some((NOT_SCHEDULED, it))))
-            }
-        });
+        let drilled = match scheduled {
+            Ok(()) => drill::result(found, backup, context).await,
+            Err(error) => error.refusal().map(|it| Err((drill::NOT_SCHEDULED, it))),
+        };
+        verdicts.extend(drilled.map(|it| (ConditionType::DrillSucceeded, it.err())));
     }
     let mut all = Vec::new();
     for (type_, problem) in verdicts {
@@ -101,26 +108,39 @@ fn restored(restore: &RestoreStatus, is_requested: bool, health: Option<&BackupH
     Some((ConditionType::Restored, problem))
 }
 
-async fn drilled(
-    found: &Findings<'_>,
-    backup: &mut ClusterBackupStatus,
-    context: &Context,
-) -> Option<Verdict> {
-    let type_ = ConditionType::DrillSucceeded;
-    let last = observe::backup::last_drill(
-        &found.cluster.key(),
-        &drill::selector(found.cluster),
-        context.writer.client(),
-    )
-    .await
-    .ok()?;
-    // Deleting a failed Job must not bring back an earlier success.
-    let Some(last) = last.filter(|it| Some(it.at.to_string()) >= backup.last_drill) else {
-        let pending = ("DrillPending", "no drill has run with the current settings".to_owned());
-        let old = conditions::of(type_, found.conditions())?;
-        return (old.reason == NOT_SCHEDULED || backup.last_drill.is_none())
-            .then_some((type_, Some(pending)));
-    };
-    backup.last_drill = Some(last.at.to_string());
-    Some((type_, last.failure.map(|it| ("DrillFailed", it))))
+/// The type, the reason and the note of each event for this change of `status.restore`.
+fn restore_events(
+    old: Option<&RestoreStatus>,
+    new: &RestoreStatus,
+) -> Vec<(EventType, &'static str, String)> {
+    let mut events = Vec::new();
+    if let Some(point) = new.point.as_ref().filter(|_| old.is_some_and(|it| it.point.is_none())) {
+        let note = format!("restored the cluster as of {point}. Note: {CONSUMER_NOTICE}");
+        events.push((EventType::Normal, "ClusterRestored", note));
+    }
+
+    if new.lost_offsets > old.and_then(|it| it.lost_offsets) {
+        let note = format!("restored without the records of damaged objects: {}", new.lost.join(", "));
+        events.push((EventType::Warning, "RecordsLost", note));
+    }
+    events
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restore_and_each_further_loss_are_announced_once() {
+        let reasons = |old: &RestoreStatus, new: &RestoreStatus| {
+            Vec::from_iter(restore_events(Some(old), new).into_iter().map(|it| it.1))
+        };
+        let restored = RestoreStatus { point: Some("noon".to_owned()), ..RestoreStatus::default() };
+        let damaged = RestoreStatus { lost_offsets: Some(3), ..restored.clone() };
+
+        assert_eq!(reasons(&RestoreStatus::default(), &restored), ["ClusterRestored"]);
+        assert_eq!(reasons(&restored, &damaged), ["RecordsLost"]);
+        assert!(reasons(&damaged, &damaged).is_empty());
+        assert!(restore_events(None, &restored).is_empty(), "spec.restore was removed");
+    }
 }

@@ -2,6 +2,7 @@
 //! events follow from that. Nothing in a status changes by itself.
 
 mod backup;
+mod drill;
 mod ephemeral;
 mod findings;
 mod health;

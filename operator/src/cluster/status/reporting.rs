@@ -319,9 +319,7 @@ pub async fn write(
     status.applied_backup.clone_from(&previous.applied_backup);
     status.conditions = outcome.conditions(&previous.conditions, cluster.metadata.generation, clock::now());
     status.conditions.extend(about);
-    if conditions::of(ConditionType::BackupCurrent, &status.conditions).is_none() {
-        status.conditions.extend(failing_backup(cluster, &previous.conditions, context));
-    }
+    conditions::keep(&mut status.conditions, &failing_backup(cluster, &previous.conditions, context));
     conditions::keep(&mut status.conditions, &previous.conditions);
     drop_unused_conditions(&mut status);
     if status == previous {
@@ -334,18 +332,21 @@ pub async fn write(
 }
 
 /// A reconciliation that ends early must not hide this.
-fn failing_backup(cluster: &KafkaCluster, previous: &[Condition], context: &Context) -> Option<Condition> {
-    let problem =
-        context.readings.read(&ClusterKey::of(cluster), |it| it.backup.as_ref()?.problem.clone())??;
+fn failing_backup(cluster: &KafkaCluster, previous: &[Condition], context: &Context) -> Vec<Condition> {
+    let Some(health) = context.readings.read(&ClusterKey::of(cluster), |it| it.backup.clone()).flatten()
+    else {
+        return Vec::new();
+    };
+
     let generation = cluster.metadata.generation;
-    Some(conditions::about(
-        ConditionType::BackupCurrent,
-        false,
-        Some(problem),
-        previous,
-        generation,
-        clock::now(),
-    ))
+    [
+        (ConditionType::BackupCurrent, health.problem),
+        (ConditionType::BackupHealthy, health.maintenance_problem),
+    ]
+    .into_iter()
+    .filter(|(_, problem)| problem.is_some())
+    .map(|(type_, problem)| conditions::about(type_, false, problem, previous, generation, clock::now()))
+    .collect()
 }
 
 fn drop_unused_conditions(status: &mut KafkaClusterStatus) {
@@ -353,6 +354,7 @@ fn drop_unused_conditions(status: &mut KafkaClusterStatus) {
         (ConditionType::StoreReachable, status.tiered_storage.is_some()),
         (ConditionType::StoreFenced, status.tiered_storage.is_some()),
         (ConditionType::BackupCurrent, status.backup.is_some()),
+        (ConditionType::BackupHealthy, status.backup.is_some()),
         (ConditionType::DrillSucceeded, status.backup.is_some()),
         (ConditionType::Restored, status.restore.is_some()),
     ] {

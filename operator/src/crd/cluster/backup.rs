@@ -30,7 +30,8 @@ pub struct BackupSpec {
     #[schemars(length(max = 100), inner(length(min = 1, max = 256)))]
     pub exclude_topics: Vec<String>,
 
-    /// Regularly downloads and checks the newest restore point. Changes need no restart.
+    /// Regularly restores the newest point into a temporary broker, reads from it, and checks the stored
+    /// records. Changes need no restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub drill: Option<DrillSpec>,
 }
@@ -75,6 +76,17 @@ pub struct RestoreSpec {
     /// Restores the backup although a cluster that was restored from it has a newer one.
     #[serde(default)]
     pub allow_outdated: bool,
+
+    /// Leaves out the records of missing or corrupt objects, and lists them in `status.restore.lost`. You can
+    /// still set it during the download, which causes a rolling restart.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub allow_damaged: bool,
+
+    /// How long `retention.ms` spares restored records, such as `30m` or `3d`. To change a running hold, use
+    /// `kubectl ottla backup hold`. Default: `24h`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = "^[1-9][0-9]{0,3}[mhd]$"), length(max = 5))]
+    pub retention_hold: Option<String>,
 }
 
 /// State of the backup.
@@ -112,6 +124,34 @@ pub struct RestoreStatus {
     /// Passwords and ACLs that were revoked after the point, and came back with the restore.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub revoked: Vec<String>,
+    /// Number of offsets that restores with `allowDamaged` have left out. It can grow during the download.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lost_offsets: Option<i64>,
+    /// The first 100 ranges of those offsets. `kubectl ottla backup status` lists all.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub lost: Vec<String>,
+    /// Number of restored topics with a retention hold.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_topics: Option<i32>,
+    /// The 100 holds that end first.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub retention_holds: Vec<RetentionHoldStatus>,
+}
+
+/// A topic whose restored records do not expire yet.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RetentionHoldStatus {
+    /// The topic's name.
+    pub topic: String,
+    /// When its `retention.ms` applies again.
+    pub until: String,
+}
+
+impl RestoreStatus {
+    /// Whether a topic is being downloaded, is held, or lacks records.
+    pub fn affects_topics(&self) -> bool {
+        self.downloading_topics > 0 || self.held_topics.is_some() || self.lost_offsets.is_some()
+    }
 }
 
 impl BackupSpec {

@@ -13,7 +13,9 @@ mod tiered_storage;
 
 pub use adoption::{AdoptedNode, AdoptedNodeState, Adoption, AdoptionPhase};
 pub use authentication::{Authentication, AuthenticationType, OAuth, SaslMechanism};
-pub use backup::{BackupSpec, CLUSTER_ID, ClusterBackupStatus, DrillSpec, RestoreSpec, RestoreStatus};
+pub use backup::{
+    BackupSpec, CLUSTER_ID, ClusterBackupStatus, DrillSpec, RestoreSpec, RestoreStatus, RetentionHoldStatus,
+};
 pub use gateway::{ListenerHosts, ParentRef};
 pub use listener::{AddressType, Advertised, ExternalTrafficPolicy, Listener, ListenerType, Protocol};
 pub use pool::{AutoGrow, NodePool, Role, Storage, StorageType, Volume};

@@ -22,7 +22,7 @@ pub struct KafkaClusterStatus {
     /// `Ready`, `Progressing`, `Degraded`, `ListenersReady`, `ConfigurationApplied` and `VolumesReady`.
     /// `TransactionsEnding` (no hanging transactions) and `TopicsReplicated` (no single-replica topics in a
     /// multi-broker cluster) appear after they first become false. Tiered storage adds `StoreReachable` and
-    /// `StoreFenced`. Backups add `BackupCurrent`, `DrillSucceeded` and `Restored`.
+    /// `StoreFenced`. Backups add `BackupCurrent`, `BackupHealthy`, `DrillSucceeded` and `Restored`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     #[x_kube(merge_strategy = ListMerge::Map(vec!["type".into()]))]
     pub conditions: Vec<Condition>,
@@ -102,7 +102,8 @@ pub struct KafkaClusterStatus {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<ClusterBackupStatus>,
 
-    /// State of the restore. Set with `spec.restore`, and while a restored topic is downloaded.
+    /// State of the restore. Set with `spec.restore`, and while a restored topic is downloaded, has a
+    /// retention hold or lacks records.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restore: Option<RestoreStatus>,
 

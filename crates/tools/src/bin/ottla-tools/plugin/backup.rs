@@ -25,7 +25,13 @@ pub enum BackupCommand {
         #[arg(long)]
         restore_store: bool,
     },
-    /// Run a restore drill now: download the newest restore point and check it
+    /// Ask the brokers about the backup, downloads, lost records and retention holds
+    Status,
+    /// Take a restore point now, and wait until it is complete
+    TakePoint,
+    /// Extend, shorten or end the retention hold of restored topics
+    Hold(HoldOptions),
+    /// Run a restore drill now: read the newest restore point through a temporary broker, and check it
     Verify {
         /// Check the last point up to this time instead. The status does not record the result
         #[arg(long)]
@@ -33,6 +39,19 @@ pub enum BackupCommand {
     },
     /// Save the CAs, the Secrets and the resources to a file that restores the cluster
     Export(Export),
+}
+
+#[derive(Debug, clap::Args)]
+pub struct HoldOptions {
+    /// Change only this topic, instead of all that have a hold
+    #[arg(long)]
+    topic: Option<String>,
+    /// Keep the restored records until this time, such as 2026-12-03T09:30:00Z
+    #[arg(long, value_name = "TIME", required_unless_present = "end")]
+    until: Option<String>,
+    /// End the hold. Records that are older than retention.ms are deleted once the download has finished
+    #[arg(long, conflicts_with = "until")]
+    end: bool,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -50,12 +69,15 @@ pub enum RestoreCommand {
         /// Use the backup of another cluster, such as the one that this cluster was restored from
         #[arg(long, value_name = "ID", allow_hyphen_values = true)]
         cluster_id: Option<String>,
-        /// Also restore the committed offsets of consumer groups that have no members now
+        /// Also restore the committed offsets of consumer groups and share groups that have no members now
         #[arg(long)]
         group_offsets: bool,
         /// Also use a point in which partitions are behind. Its transactions can be incomplete
         #[arg(long)]
         allow_partial: bool,
+        /// Leave out the records of missing or corrupt packs, and list their offsets
+        #[arg(long)]
+        allow_damaged: bool,
         /// Wait until all replicas have downloaded the topic
         #[arg(long)]
         wait: bool,
@@ -64,11 +86,24 @@ pub enum RestoreCommand {
 
 impl RestoreCommand {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-        let Self::Topic { topic, new_name, time, cluster_id, group_offsets, allow_partial, wait } = self;
+        let Self::Topic {
+            topic,
+            new_name,
+            time,
+            cluster_id,
+            group_offsets,
+            allow_partial,
+            allow_damaged,
+            wait,
+        } = self;
         let values =
             [("topic", Some(topic)), ("new-name", new_name), ("time", time), ("cluster-id", cluster_id)];
-        let flags =
-            [("--group-offsets", group_offsets), ("--allow-partial", allow_partial), ("--wait", wait)];
+        let flags = [
+            ("--group-offsets", group_offsets),
+            ("--allow-partial", allow_partial),
+            ("--allow-damaged", allow_damaged),
+            ("--wait", wait),
+        ];
         let has_store = cluster.status.backup.is_some()
             || cluster.status.conditions.iter().any(|it| it.r#type == "Restored");
         ensure!(has_store, "KafkaCluster {} has no backup; set spec.backup", cluster.metadata.name);
@@ -86,6 +121,9 @@ impl BackupCommand {
         let name = &cluster.metadata.name;
         let job = match self {
             Self::Export(export) => return export.run(kubectl, cluster),
+            Self::Status => return run_tool(kubectl, cluster, "status", Vec::new()),
+            Self::TakePoint => return run_tool(kubectl, cluster, "take-point", Vec::new()),
+            Self::Hold(options) => return options.run(kubectl, cluster),
             Self::List { restore_store } => job(kubectl, name, false, |args| {
                 *args = vec![json!("list")];
                 args.extend(restore_store.then(|| json!("--restore-store")));
@@ -103,6 +141,35 @@ impl BackupCommand {
         };
         follow(kubectl, &kubectl.create(&job)?)
     }
+}
+
+impl HoldOptions {
+    fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+        ensure!(
+            !cluster.is_in_other_namespace,
+            "a shorter hold deletes records, so name the cluster's namespace with --namespace={}",
+            cluster.metadata.namespace
+        );
+
+        let arguments = [
+            self.topic.map(|it| format!("--topic={it}")),
+            self.until.map(|it| format!("--until={it}")),
+            self.end.then(|| "--end".to_owned()),
+        ];
+        run_tool(kubectl, cluster, "hold", arguments.into_iter().flatten().collect())
+    }
+}
+
+fn run_tool(
+    kubectl: &Kubectl,
+    cluster: &Cluster,
+    action: &str,
+    arguments: Vec<String>,
+) -> anyhow::Result<()> {
+    let tunnel = Tunnel::open(kubectl, cluster)?;
+    let status = tunnel.tool(&format!("backup {action}"), &[])?.args(arguments).status()?;
+    ensure!(status.success(), "backup {action} failed");
+    Ok(())
 }
 
 /// The operator reports only Jobs with the template's labels as drills.

@@ -82,6 +82,7 @@ pub struct Status {
     pub warnings: Vec<String>,
     pub tiered_storage: Option<TieredStorage>,
     pub backup: Option<Backup>,
+    pub restore: Option<Restore>,
     pub balance: Option<super::balance::BalanceStatus>,
 }
 
@@ -93,6 +94,25 @@ pub struct Backup {
     pub newest_point: Option<String>,
     pub last_drill: Option<String>,
     pub secrets: String,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Restore {
+    pub point: Option<String>,
+    pub downloading_topics: u32,
+    pub remaining_bytes: u64,
+    pub lost: Vec<String>,
+    pub lost_offsets: u64,
+    pub held_topics: u32,
+    pub retention_holds: Vec<RetentionHold>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+pub struct RetentionHold {
+    pub topic: String,
+    pub until: String,
 }
 
 #[derive(Debug, Default, Deserialize)]

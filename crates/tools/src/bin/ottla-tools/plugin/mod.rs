@@ -68,7 +68,7 @@ enum Command {
     Approve(rollout::Approve),
     /// Write a support bundle to a directory, with secrets redacted
     Bundle(bundle::Bundle),
-    /// List and verify backups, and export what a restore needs besides them
+    /// Check backups, take restore points, change retention holds, and export what a restore needs
     #[command(subcommand)]
     Backup(backup::BackupCommand),
     /// Restore from the backup into the running cluster

@@ -1,6 +1,6 @@
 //! `kubectl ottla status`.
 
-use super::cluster::{Cluster, Plan};
+use super::cluster::{Cluster, Plan, Restore};
 use super::kubectl::Kubectl;
 use super::screen::{say, table};
 use super::topics::Topic;
@@ -47,8 +47,31 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         say(format!("Backup: {}\n  Oldest point: {oldest}, newest: {newest}", it.location));
         say(format!("  Last drill: {drill}, Secrets: {}", it.secrets));
     }
+    cluster.status.restore.iter().for_each(restore);
     cluster.status.warnings.iter().for_each(|warning| say(format!("Warning: {warning}")));
     Ok(())
+}
+
+fn restore(status: &Restore) {
+    status.point.iter().for_each(|point| say(format!("Restored as of {point}")));
+    if status.downloading_topics > 0 {
+        say(format!(
+            "Topics to download: {}, {} MiB left",
+            status.downloading_topics,
+            status.remaining_bytes >> 20
+        ));
+    }
+
+    if status.lost_offsets > 0 {
+        say(format!("Offsets lost in restores: {}", status.lost_offsets));
+        say_some(status.lost.clone(), "backup status");
+    }
+
+    if status.held_topics > 0 {
+        say(format!("Topics with a retention hold: {}", status.held_topics));
+        let holds = status.retention_holds.iter().map(|it| format!("{} until {}", it.topic, it.until));
+        say_some(holds.collect(), "backup status");
+    }
 }
 
 /// `command` has the rest.

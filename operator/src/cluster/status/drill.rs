@@ -1,0 +1,112 @@
+//! The condition `DrillSucceeded`, and `status.backup.lastDrill`.
+
+use super::Findings;
+use crate::{
+    clock,
+    cluster::{
+        build,
+        observe::{self, drill::ObservedDrills},
+    },
+    context::Context,
+    crd::{
+        cluster::ClusterBackupStatus,
+        conditions::{self, ConditionType},
+    },
+};
+use jiff::Timestamp;
+
+/// The reason if Kubernetes rejects the CronJob.
+pub const NOT_SCHEDULED: &str = "DrillNotScheduled";
+const NOT_STARTED: &str = "DrillNotStarted";
+
+/// The error has the condition's reason and message.
+pub type DrillVerdict = Result<(), (&'static str, String)>;
+
+/// Updates `backup`. `None` keeps the condition as it is.
+pub async fn result(
+    found: &Findings<'_>,
+    backup: &mut ClusterBackupStatus,
+    context: &Context,
+) -> Option<DrillVerdict> {
+    let now = clock::now();
+    let selector = build::drill::selector(found.cluster);
+    let drills = observe::drill::read(found.resource, &selector, context.writer.client(), now).await.ok()?;
+
+    let old = conditions::of(ConditionType::DrillSucceeded, found.conditions());
+    judge(drills, old.map(|it| it.reason.as_str()), backup, now)
+}
+
+/// Deleting a Job that failed or did not start must not bring back an earlier success.
+fn judge(
+    drills: ObservedDrills,
+    old_reason: Option<&str>,
+    backup: &mut ClusterBackupStatus,
+    now: Timestamp,
+) -> Option<DrillVerdict> {
+    let recorded = backup.last_drill.as_ref().and_then(|it| it.parse::<Timestamp>().ok());
+    // A time from a wrong clock would hide all later results.
+    let is_misdated = recorded.is_some_and(|it| clock::is_in_future(it, now));
+    let last = drills.last.filter(|it| is_misdated || Some(it.at) >= recorded);
+    let has_new_result = last.as_ref().is_some_and(|it| Some(it.at) != recorded);
+    if let Some(last) = &last {
+        backup.last_drill = Some(last.at.to_string());
+    }
+
+    if let Some(cause) = drills.start_failure {
+        return Some(Err((NOT_STARTED, cause)));
+    }
+    if old_reason == Some(NOT_STARTED) && !has_new_result {
+        return None;
+    }
+
+    match last {
+        Some(last) => Some(last.failure.map_or(Ok(()), |cause| Err(("DrillFailed", cause)))),
+        None => (old_reason? == NOT_SCHEDULED || recorded.is_none())
+            .then(|| Err(("DrillPending", "no drill has run with the current settings".to_owned()))),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::cluster::observe::drill::DrillResult;
+
+    fn ended(second: i64, failure: Option<&str>) -> ObservedDrills {
+        let at = Timestamp::from_second(second).unwrap();
+        ObservedDrills {
+            last: Some(DrillResult { at, failure: failure.map(str::to_owned) }),
+            start_failure: None,
+        }
+    }
+
+    /// The condition's reason after each observation.
+    fn reasons<const N: usize>(observations: [ObservedDrills; N]) -> [&'static str; N] {
+        let now = Timestamp::from_second(1000).unwrap();
+        let mut backup = ClusterBackupStatus::default();
+        let mut reason: Option<&'static str> = None;
+
+        observations.map(|drills| {
+            if let Some(verdict) = judge(drills, reason, &mut backup, now) {
+                reason = Some(verdict.err().map_or("AsExpected", |it| it.0));
+            }
+            reason.unwrap()
+        })
+    }
+
+    #[test]
+    fn a_drill_that_did_not_start_is_reported_until_another_has_ended() {
+        let refused = ObservedDrills { start_failure: Some("exceeded quota".to_owned()), ..ended(10, None) };
+        assert_eq!(
+            reasons([ended(10, None), refused, ended(10, None), ended(20, None)]),
+            ["AsExpected", NOT_STARTED, NOT_STARTED, "AsExpected"]
+        );
+    }
+
+    #[test]
+    fn neither_a_success_in_the_future_nor_an_earlier_one_hides_a_failure() {
+        assert_eq!(
+            reasons([ended(1_000_000, None), ended(20, Some("damaged")), ended(10, None)]),
+            ["AsExpected", "DrillFailed", "DrillFailed"]
+        );
+    }
+}

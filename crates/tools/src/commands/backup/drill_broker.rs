@@ -77,12 +77,18 @@ impl DrillBroker {
 
         // It may have exited already.
         let _ = self.process.kill().await;
-        result.map_err(|error| self.with_log(error))
+
+        let log = std::fs::read_to_string(self.home.path().join(LOG_FILE)).unwrap_or_default();
+        let value = result.map_err(|error| Self::with_log(error, &log))?;
+        // ListGroups silently leaves out the groups of a coordinator that has failed to load.
+        match log.lines().find(|it| it.contains("ERROR ottla_broker::coordinator::")) {
+            Some(line) => Err(anyhow!("a restored coordinator has failed: {line}")),
+            None => Ok(value),
+        }
     }
 
     /// Prints the end of the broker's log, and adds its last line to the error.
-    fn with_log(&self, error: anyhow::Error) -> anyhow::Error {
-        let log = std::fs::read_to_string(self.home.path().join(LOG_FILE)).unwrap_or_default();
+    fn with_log(error: anyhow::Error, log: &str) -> anyhow::Error {
         let relevant = log.lines().rev().filter(|it| !it.is_empty() && !it.contains(CONSUMER_NOTICE));
         let newest: Vec<_> = relevant.take(PRINTED_LOG_LINES).collect();
         newest.iter().rev().for_each(|line| eprintln!("{line}"));

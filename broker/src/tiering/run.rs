@@ -18,6 +18,7 @@ use super::cluster::{ClusterEnvironment, locate};
 use super::{ClusterLinks, NextStep, StateLog, TaskError, TieredPartition, TieredStorage};
 use crate::blocking;
 use crate::config::RemoteStorageConfig;
+use crate::net::usable_memory_bytes;
 use crate::partition::ReplicaManager;
 
 /// How often new partitions, subscriptions and stale reads are looked for.
@@ -104,10 +105,14 @@ impl Drop for TieringRuntime {
 }
 
 fn open_store(config: &RemoteStorageConfig) -> Result<(Arc<dyn Store>, String), StoreConfigError> {
-    let config = StoreConfig::parse(&config.store)?;
+    let config = StoreConfig::parse_for_memory(&config.store, usable_memory_bytes())?;
     config.warnings.iter().for_each(|warning| warn!("{warning}"));
     let store = ottla_store::open(&config)?;
-    info!(location = config.location(), "configured the object store of tiered storage");
+    info!(
+        location = config.location(),
+        upload_buffer_bytes = config.upload_budget_bytes,
+        "configured the object store of tiered storage"
+    );
     Ok((store, config.prefix))
 }
 

@@ -1,8 +1,8 @@
 //! Validates the certificates of stores and token services.
 //!
-//! A certificate is accepted by the rules of the public web, or by Kafka's rules for the entries of the CA
-//! file (`docs/decisions/0028`). Neither includes the other: only Kafka's allow a server certificate with
-//! `CA:TRUE`, and only the web's allow one without the key usage `digitalSignature`.
+//! The rules of the public web apply, with one exception: a server certificate with `CA:TRUE` is validated
+//! against the CA file by Kafka's rules (`docs/decisions/0028`). Those are laxer, so they overrule no other
+//! rejection.
 
 use std::error::Error;
 use std::path::Path;
@@ -58,7 +58,9 @@ fn load_ca_file(path: &Path, roots: &mut RootCertStore) -> Result<Truststore, Bo
     for certificate in &certificates {
         roots.add(certificate.clone())?;
     }
-    Ok(Truststore::new(certificates)?)
+
+    // A file that only the web's verifier can parse is still usable.
+    Ok(Truststore::new(certificates).unwrap_or_default())
 }
 
 impl ServerCertVerifier for StoreVerifier {
@@ -70,10 +72,12 @@ impl ServerCertVerifier for StoreVerifier {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
-        self.web.verify_server_cert(leaf, intermediates, host, ocsp, now).or_else(|web| {
-            let outcome = self.kafka.verify_server_cert(leaf, intermediates, host, ocsp, now);
-            outcome.map_err(|kafka| clearer_error(web, kafka))
-        })
+        match self.web.verify_server_cert(leaf, intermediates, host, ocsp, now) {
+            Err(error) if is_ca_as_server(&error) => {
+                self.kafka.verify_server_cert(leaf, intermediates, host, ocsp, now)
+            }
+            outcome => outcome,
+        }
     }
 
     fn verify_tls12_signature(
@@ -82,7 +86,7 @@ impl ServerCertVerifier for StoreVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.kafka.verify_tls12_signature(message, certificate, signature)
+        self.web.verify_tls12_signature(message, certificate, signature)
     }
 
     fn verify_tls13_signature(
@@ -91,15 +95,16 @@ impl ServerCertVerifier for StoreVerifier {
         certificate: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        self.kafka.verify_tls13_signature(message, certificate, signature)
+        self.web.verify_tls13_signature(message, certificate, signature)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.kafka.supported_verify_schemes()
+        self.web.supported_verify_schemes()
     }
 }
 
-/// Only the web's verifier knows the public CAs, but its `Other` errors name rules that do not apply here.
-fn clearer_error(web: rustls::Error, kafka: rustls::Error) -> rustls::Error {
-    if matches!(web, rustls::Error::InvalidCertificate(CertificateError::Other(_))) { kafka } else { web }
+/// `webpki` reports this only within the certificate's validity period, which Kafka's rules can ignore.
+fn is_ca_as_server(error: &rustls::Error) -> bool {
+    let rustls::Error::InvalidCertificate(CertificateError::Other(cause)) = error else { return false };
+    matches!(cause.0.downcast_ref::<webpki::Error>(), Some(webpki::Error::CaUsedAsEndEntity))
 }

@@ -18,7 +18,7 @@ use tokio::task::JoinHandle;
 use super::bucket::Bucket;
 use super::clients::Client;
 use crate::limits::{PART_BYTES, blocking, within};
-use crate::{StoreError, UploadSource, key, source};
+use crate::{StoreError, StoreFuture, UploadSource, key, source};
 
 /// The limit of S3 and GCS.
 const MAX_PARTS: u64 = 10_000;
@@ -81,15 +81,20 @@ async fn run_multipart(
 
 impl Multipart {
     async fn send(&self, size: u64) -> Result<(), StoreError> {
-        let ranges = source::parts(size, PART_BYTES.max(size.div_ceil(MAX_PARTS))).enumerate();
-        let loaded = stream::iter(ranges).then(|(index, range)| self.load_part(index, range));
-        let sent = loaded.map_ok(|part| self.send_part(part)).try_buffer_unordered(usize::MAX);
-        let mut parts: Vec<_> = sent.try_collect().await?;
+        let mut parts = self.send_parts(size).await?;
 
         parts.sort_unstable_by_key(|(index, _)| *index);
         let parts: Vec<_> = parts.into_iter().map(|(_, part)| part).collect();
         let complete = || self.client.complete_multipart(&self.path, &self.id, parts.clone());
         self.bucket.writes.call(complete).await.map(drop)
+    }
+
+    /// Boxed, so that the `Send` check of the calling `async fn` need not relate the lifetimes in the stream.
+    fn send_parts(&self, size: u64) -> StoreFuture<'_, Vec<(usize, PartId)>> {
+        let ranges = source::parts(size, PART_BYTES.max(size.div_ceil(MAX_PARTS))).enumerate();
+        let loaded = stream::iter(ranges).then(move |(index, range)| self.load_part(index, range));
+        let sent = loaded.map_ok(move |part| self.send_part(part)).try_buffer_unordered(usize::MAX);
+        Box::pin(sent.try_collect::<Vec<_>>())
     }
 
     async fn load_part(&self, index: usize, range: Range<u64>) -> Result<LoadedPart, StoreError> {

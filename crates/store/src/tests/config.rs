@@ -1,5 +1,7 @@
 //! These tests have no runtime and send no requests.
 
+use std::collections::BTreeMap;
+
 use super::*;
 use crate::config::Backend;
 
@@ -110,4 +112,17 @@ fn endpoints_follow_from_the_properties() {
     assert_eq!(azure("AccountName=a;AccountKey=aw==;"), "https://a.blob.core.windows.net");
     assert_eq!(azure("AccountName=a;AccountKey=aw==;EndpointSuffix=test"), "https://a.blob.test");
     assert_eq!(azure("BlobEndpoint=http://b.test/a/;SharedAccessSignature=sig=1"), "http://b.test/a");
+}
+
+#[test]
+fn the_upload_budget_follows_the_memory_limit_unless_it_is_set() {
+    let budget_mib = |value: &str, limit_mib: u64| {
+        let pairs = [("backend.class", "directory"), ("root", "/tier"), ("upload.buffer.bytes", value)];
+        let properties =
+            BTreeMap::from(pairs.map(|(key, value)| (format!("storage.{key}"), value.to_owned())));
+        StoreConfig::parse_for_memory(&properties, Some(limit_mib << 20)).unwrap().upload_budget_bytes / MIB
+    };
+
+    assert_eq!([256, 512, 1024, 2048, 65_536].map(|limit| budget_mib("", limit)), [32, 32, 64, 128, 128]);
+    assert_eq!(budget_mib("67108864", 256), 64);
 }

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, ExtendedKeyUsagePurpose, IsCa, KeyPair, date_time_ymd};
 use tempfile::NamedTempFile;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -14,17 +14,21 @@ use crate::StoreErrorKind::Unavailable;
 const LOGIN: &str = "storage.proxy.username=user\nstorage.proxy.password=SECRET";
 const TOKEN: &str = r#"{"access_token":"t","expires_in":3599}"#;
 
-/// Its certificate has `CA:TRUE`, like one from `openssl req -x509`.
 struct SelfSignedServer {
     mock: Arc<Mock>,
     certificate: NamedTempFile,
 }
 
 impl SelfSignedServer {
+    /// Its certificate has `CA:TRUE`, like one from `openssl req -x509`.
     async fn start(name: &str) -> Self {
-        let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new([name.to_owned()]).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        Self::start_with(&params).await
+    }
+
+    async fn start_with(params: &CertificateParams) -> Self {
+        let key = KeyPair::generate().unwrap();
         let issued = params.self_signed(&key).unwrap();
         let certificate = NamedTempFile::new().unwrap();
         std::fs::write(&certificate, issued.pem()).unwrap();
@@ -96,6 +100,31 @@ async fn a_self_signed_ca_certificate_needs_trust_and_the_right_name() {
     ] {
         assert_fails(mock.store(&[S3, S3_KEYS, &trust]).put("key", DATA).await, Unavailable, problem);
     }
+}
+
+async fn assert_rejected_although_trusted(params: &CertificateParams, problem: &str) {
+    let server = SelfSignedServer::start_with(params).await;
+    let store = server.mock.store(&[S3, S3_KEYS, &server.trust()]);
+
+    assert_fails(store.put("key", DATA).await, Unavailable, problem);
+    assert!(server.mock.requests().is_empty());
+}
+
+#[tokio::test]
+async fn a_certificate_in_the_ca_file_expires() {
+    for is_ca in [IsCa::NoCa, IsCa::Ca(BasicConstraints::Unconstrained)] {
+        let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+        params.is_ca = is_ca;
+        params.not_after = date_time_ymd(2001, 1, 1);
+        assert_rejected_although_trusted(&params, "certificate expired").await;
+    }
+}
+
+#[tokio::test]
+async fn a_client_certificate_in_the_ca_file_does_not_identify_a_server() {
+    let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).unwrap();
+    params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+    assert_rejected_although_trusted(&params, "invalid peer certificate").await;
 }
 
 #[tokio::test]

@@ -29,6 +29,8 @@ pub(crate) enum Part {
     TransactionIndex,
     /// What a read has downloaded beyond its last batch, which ends at this position.
     Remainder(u64),
+    /// Of an uncompressed segment.
+    SmallBlock(u64),
     Block(u64),
 }
 

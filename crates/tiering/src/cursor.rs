@@ -6,7 +6,7 @@ use ottla_wire::batch::{Batch, BatchHeader, HEADER_LEN};
 
 use crate::cache::Part;
 use crate::segment_store::OpenSegment;
-use crate::source::SegmentSource;
+use crate::source::{DownloadUnit, SegmentSource};
 use crate::{SegmentStore, TieringError};
 
 /// A longer batch counts as damage, so that a damaged length cannot exhaust memory.
@@ -21,15 +21,15 @@ pub(crate) struct BatchCursor<'a> {
 }
 
 impl<'a> BatchCursor<'a> {
-    /// Starts at a known batch boundary. For `wanted`, see [`SegmentSource::new`].
+    /// Starts at a known batch boundary.
     pub(crate) fn at(
         store: &'a SegmentStore,
         segment: &'a OpenSegment,
         position: u64,
         next_offset: Offset,
-        wanted: Option<usize>,
+        unit: DownloadUnit,
     ) -> Self {
-        Self { segment, source: SegmentSource::new(store, segment, position, wanted), position, next_offset }
+        Self { segment, source: SegmentSource::new(store, segment, position, unit), position, next_offset }
     }
 
     /// Starts at or before the batch with `offset`. If the index is damaged, that is the first batch.
@@ -37,29 +37,29 @@ impl<'a> BatchCursor<'a> {
         store: &'a SegmentStore,
         segment: &'a OpenSegment,
         offset: Offset,
-        wanted: Option<usize>,
+        unit: DownloadUnit,
     ) -> Result<Self, TieringError> {
         let base = segment.offsets.start;
         if offset > base {
-            match Self::seek_by_index(store, segment, offset, wanted).await {
+            match Self::seek_by_index(store, segment, offset, unit).await {
                 Err(error) if error.is_corruption() => {}
                 cursor => return cursor,
             }
         }
-        Ok(Self::at(store, segment, 0, base, wanted))
+        Ok(Self::at(store, segment, 0, base, unit))
     }
 
     async fn seek_by_index(
         store: &'a SegmentStore,
         segment: &'a OpenSegment,
         offset: Offset,
-        wanted: Option<usize>,
+        unit: DownloadUnit,
     ) -> Result<Self, TieringError> {
         let base = segment.offsets.start;
         let index = store.get(segment, Part::OffsetIndex).await?;
         let position = segment_bytes::position_before(&index, base, offset);
 
-        let mut cursor = Self::at(store, segment, position, base, wanted);
+        let mut cursor = Self::at(store, segment, position, base, unit);
         let first = Offset(cursor.header_at(position).await?.base_offset);
         if !(base..offset).contains(&first) {
             cursor.position = 0;

@@ -11,6 +11,8 @@ use ottla_log::{AbortedTxn, Offset, TimestampMs, TimestampOffset, segment_bytes}
 use crate::cache::Part;
 use crate::cursor::BatchCursor;
 use crate::remote_log::Link;
+use crate::segment_store::SMALL_BLOCK_BYTES;
+use crate::source::DownloadUnit;
 use crate::streams::ResumePoint;
 use crate::{Lineage, RemoteLog, RemoteSegment, SegmentStore, TieringError};
 
@@ -89,10 +91,10 @@ impl RemoteReader<'_> {
 
         let share = self.store.streams.lock().share(segment.partition, request);
         let position = self.store.streams.lock().position(segment, from);
-        let wanted = share.is_none().then_some(request.max_bytes);
+        let unit = if share.is_some() { DownloadUnit::Block } else { self.smallest_unit(segment, request) };
         let mut cursor = match position {
-            Some(position) => BatchCursor::at(self.store, &open, position, from, wanted),
-            None => BatchCursor::seek(self.store, &open, from, wanted).await?,
+            Some(position) => BatchCursor::at(self.store, &open, position, from, unit),
+            None => BatchCursor::seek(self.store, &open, from, unit).await?,
         };
 
         if cursor.source.uses_blocks() {
@@ -109,6 +111,16 @@ impl RemoteReader<'_> {
             self.advance_stream(segment, &cursor, request, found);
         }
         Ok(())
+    }
+
+    /// A share group acquires only the first records of a read, and then reads the others again.
+    fn smallest_unit(&self, segment: &RemoteSegment, request: &ReadRequest) -> DownloadUnit {
+        let overlaps = self.store.streams.lock().has_returned(segment.partition, request.offsets.start);
+        if overlaps && request.max_bytes as u64 <= SMALL_BLOCK_BYTES {
+            DownloadUnit::SmallBlock
+        } else {
+            DownloadUnit::Range(request.max_bytes)
+        }
     }
 
     fn is_sequential(&self, segment: &RemoteSegment, from: Offset) -> bool {
@@ -239,7 +251,7 @@ impl RemoteReader<'_> {
         let open = self.store.open(segment).await?;
         let index = self.store.get(&open, Part::TimeIndex).await?;
         let near = segment_bytes::offset_before_time(&index, segment.offsets.start, at).max(from);
-        let mut cursor = BatchCursor::seek(self.store, &open, near, None).await?;
+        let mut cursor = BatchCursor::seek(self.store, &open, near, DownloadUnit::Block).await?;
         while let Some(size) = cursor.next_size().await? {
             let (position, batch) = (cursor.position, cursor.take(size).await?);
             if batch.header.max_timestamp >= at.0 {
@@ -271,7 +283,7 @@ impl RemoteReader<'_> {
 
     async fn has_batches_from(&self, segment: &RemoteSegment, offset: Offset) -> Result<bool, TieringError> {
         let open = self.store.open(segment).await?;
-        let mut cursor = BatchCursor::seek(self.store, &open, offset, None).await?;
+        let mut cursor = BatchCursor::seek(self.store, &open, offset, DownloadUnit::Block).await?;
         while cursor.next_offset <= offset
             && let Some(size) = cursor.next_size().await?
         {

@@ -22,6 +22,8 @@ use crate::{Manifest, RemoteSegment, SegmentKeys, TieringError};
 const INDEX_SPACING: i32 = 64 << 10;
 /// How many blocks a long read-ahead gets with one request. Stores charge per request.
 const BLOCKS_PER_REQUEST: u64 = 4;
+/// The length of a [`Part::SmallBlock`], which is that of a share group's read.
+pub(crate) const SMALL_BLOCK_BYTES: u64 = 256 << 10;
 /// About how long a manifest is, in bytes.
 const MANIFEST_BYTES: usize = 1024;
 
@@ -195,6 +197,10 @@ impl SegmentStore {
             Part::TransactionIndex => (&keys.indexes, indexes.transaction.unwrap_or_default().range(), None),
             // Without a cached one, nothing remains.
             Part::Remainder(position) => (&keys.log, position..position, None),
+            Part::SmallBlock(index) => {
+                let start = index * SMALL_BLOCK_BYTES;
+                (&keys.log, start..manifest.size.min(start + SMALL_BLOCK_BYTES), None)
+            }
             Part::Block(index) => (&keys.log, manifest.block(index), manifest.compressed_block(index)),
         };
         let (store, key) = (Arc::clone(&self.store), key.clone());

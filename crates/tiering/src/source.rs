@@ -1,55 +1,65 @@
-//! The two ways to get the bytes of a remote segment: in cached blocks, or in ranges that fit one read.
+//! The ways to get the bytes of a remote segment: in cached blocks, or in ranges that fit one read.
 
 use bytes::Bytes;
 use ottla_wire::batch::HEADER_LEN;
 
 use crate::cache::Part;
-use crate::segment_store::OpenSegment;
+use crate::segment_store::{OpenSegment, SMALL_BLOCK_BYTES};
 use crate::{SegmentStore, TieringError};
 
 /// The shortest range that is downloaded, in bytes. Stores charge per request.
 const MIN_RANGE: usize = 128 << 10;
 
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DownloadUnit {
+    Block,
+    /// For overlapping reads of more partitions than the cache has blocks.
+    SmallBlock,
+    /// Bypasses the cache. The read expects to use so many more bytes.
+    Range(usize),
+}
+
 pub(crate) struct SegmentSource<'a> {
     store: &'a SegmentStore,
     segment: &'a OpenSegment,
-    /// Set if the cache is bypassed: how many more bytes the read expects to use.
-    wanted: Option<usize>,
+    unit: DownloadUnit,
     /// The block or range that was read last.
     buffer: Bytes,
     buffer_start: u64,
 }
 
 impl<'a> SegmentSource<'a> {
-    /// For a read from `position` on. With `wanted`, it downloads ranges of about so many bytes, unless its
-    /// first block is cached or the segment is compressed.
+    /// For a read from `position` on. It ignores `unit` if its first block is cached or compressed.
     pub(crate) fn new(
         store: &'a SegmentStore,
         segment: &'a OpenSegment,
         position: u64,
-        wanted: Option<usize>,
+        unit: DownloadUnit,
     ) -> Self {
         let first_block = (segment.id, Part::Block(position / segment.manifest.block_size));
         let is_compressed = segment.manifest.compressed_block(0).is_some();
-        let wanted = wanted.filter(|_| !is_compressed && !store.cache.contains(&first_block));
+        let unit =
+            if is_compressed || store.cache.contains(&first_block) { DownloadUnit::Block } else { unit };
 
         let buffer = store.cache.take(&(segment.id, Part::Remainder(position))).unwrap_or_default();
-        Self { store, segment, wanted, buffer, buffer_start: position }
+        Self { store, segment, unit, buffer, buffer_start: position }
     }
 
     pub(crate) fn uses_blocks(&self) -> bool {
-        self.wanted.is_none()
+        self.unit == DownloadUnit::Block
     }
 
     /// The read has used `bytes` of what it wanted.
     pub(crate) fn count_used(&mut self, bytes: usize) {
-        self.wanted = self.wanted.map(|wanted| wanted.saturating_sub(bytes));
+        if let DownloadUnit::Range(wanted) = &mut self.unit {
+            *wanted = wanted.saturating_sub(bytes);
+        }
     }
 
     /// Leaves the end of the last range for the read that continues at `position`.
     pub(crate) fn keep_remainder(&self, position: u64) {
         let remainder = self.buffered(position);
-        if !self.uses_blocks() && !remainder.is_empty() {
+        if matches!(self.unit, DownloadUnit::Range(_)) && !remainder.is_empty() {
             // A copy, so that the rest of the range is freed.
             let content = Bytes::copy_from_slice(&remainder);
             self.store.cache.put((self.segment.id, Part::Remainder(position)), content);
@@ -58,7 +68,7 @@ impl<'a> SegmentSource<'a> {
 
     /// A range within the segment. The result is shorter if the object is truncated.
     pub(crate) async fn read(&mut self, position: u64, length: usize) -> Result<Bytes, TieringError> {
-        let Some(wanted) = self.wanted else { return self.read_blocks(position, length).await };
+        let DownloadUnit::Range(wanted) = self.unit else { return self.read_blocks(position, length).await };
         if self.buffered(position).len() < length {
             // The next header shows whether another batch fits.
             self.download_range(position, length.max(wanted).max(MIN_RANGE) + HEADER_LEN).await?;
@@ -98,9 +108,13 @@ impl<'a> SegmentSource<'a> {
             return Ok(buffered);
         }
 
-        let index = position / self.segment.manifest.block_size;
-        self.buffer = self.store.get(self.segment, Part::Block(index)).await?;
-        self.buffer_start = self.segment.manifest.block(index).start;
+        let is_small = self.unit == DownloadUnit::SmallBlock;
+        let block_size = if is_small { SMALL_BLOCK_BYTES } else { self.segment.manifest.block_size };
+        let index = position / block_size;
+        let part = if is_small { Part::SmallBlock(index) } else { Part::Block(index) };
+
+        self.buffer = self.store.get(self.segment, part).await?;
+        self.buffer_start = index * block_size;
         Ok(self.buffered(position))
     }
 

@@ -69,6 +69,11 @@ impl ReadStreams {
         (resume.segment == segment.id).then_some(resume.position)
     }
 
+    /// Whether a stream's last read has already returned `offset`.
+    pub(crate) fn has_returned(&self, partition: PartitionId, offset: Offset) -> bool {
+        self.find(partition, offset).is_some_and(|((_, end), _)| offset < end)
+    }
+
     /// How many bytes a read may keep in the cache. `None` if it should download only what it returns.
     pub(crate) fn share(&self, partition: PartitionId, request: &ReadRequest) -> Option<usize> {
         let own = self.find(partition, request.offsets.start);

@@ -91,3 +91,19 @@ fn a_read_that_bypasses_the_cache_leaves_a_partly_downloaded_batch_to_the_next_r
     }
     assert_eq!(tier.store.bytes(), all.concat().len() + tier.object(&tier.keys(0).manifest).len());
 }
+
+/// As a share group does, the reader uses one batch of each read.
+#[test]
+fn overlapping_reads_among_many_readers_are_not_downloaded_again() {
+    let all = sized(0..45, 0, 50_000);
+    let (tier, log) = Tier::of(&all, all.len());
+    for (offset, expected) in (0..).zip(all.windows(5)) {
+        let request = ReadRequest { readers: 100, ..request(offset, MIB / 4) };
+        let found = block_on(tier.reader(&log).records(&request)).unwrap();
+        assert!(found.batches == expected.concat(), "offset {offset}");
+    }
+    assert!(tier.store.bytes() < all.concat().len() + MIB / 2, "{} bytes", tier.store.bytes());
+
+    tier.clear_cache();
+    assert_eq!(tier.segments.cached_bytes(), 0);
+}

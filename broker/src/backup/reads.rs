@@ -101,10 +101,7 @@ impl RestoringReplica {
             (self.source.readers.acquire().await, self.plan().ok_or(PartitionError::RemoteNotReady)?);
         let hint = self.positions.lock().iter().find(|it| it.offset == offset).copied();
         let read = match plan.read(&self.source.repository, offset, hint).await {
-            Err(damage @ BackupError::Damaged(_)) => {
-                let accepted = self.accept_loss(plan.lost_with(offset), damage).await;
-                accepted.and_then(|()| plan.read_replacement(offset))
-            }
+            Err(damage @ BackupError::Damaged(_)) => self.read_past_damage(plan, offset, damage).await,
             read => read,
         };
         let slice = read.map_err(partition_error)?;
@@ -112,6 +109,20 @@ impl RestoringReplica {
         let mut positions = self.positions.lock();
         positions.push_front(slice.next);
         positions.truncate(KEPT_POSITIONS);
+        Ok(slice)
+    }
+
+    async fn read_past_damage(
+        &self,
+        plan: &PartitionPlan,
+        offset: Offset,
+        damage: BackupError,
+    ) -> Result<BackupSlice, BackupError> {
+        // Without consent, this fails before any further request to the store.
+        self.accept_loss(plan.lost_with(offset), damage.clone()).await?;
+
+        let (slice, lost) = plan.read_past_damage(&self.source.repository, offset).await?;
+        self.accept_loss(lost, damage).await?;
         Ok(slice)
     }
 

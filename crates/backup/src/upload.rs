@@ -286,7 +286,11 @@ impl PackWriter<'_> {
                 None => repository.read_extent(part).await,
             }
         });
-        let contents = futures::future::try_join_all(contents.collect::<Vec<_>>()).await?;
+        let contents = match futures::future::try_join_all(contents.collect::<Vec<_>>()).await {
+            // The log may still have the records. Reporting damage would upload the whole partition again.
+            Err(BackupError::Damaged(_)) if self.logs.is_out_of_time() => return Ok(None),
+            contents => contents?,
+        };
         for (part, content) in parts.iter().zip(contents) {
             self.buffer.extend_from_slice(&content);
             merged.absorb(part);

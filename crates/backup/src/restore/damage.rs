@@ -16,7 +16,7 @@ use super::plan::RestorePlan;
 use crate::audit::CONCURRENT_CHECKS;
 use crate::catalog::PartitionKey;
 use crate::error::BackupError;
-use crate::extent::{Extent, PackId};
+use crate::extent::{Extent, OpenTransaction, PackId};
 use crate::repository::Repository;
 use crate::state::LostRange;
 
@@ -49,12 +49,8 @@ impl PartitionPlan {
         let added = Extent { last_epoch: lost.last_epoch, ..Extent::at(start) };
         let mut filler = Self { offsets: start..start, added, ..Self::default() };
 
-        for open in earlier.last().into_iter().flat_map(|it| &it.open) {
-            let is_same = |producer_id: i64, first: Offset| producer_id == open.producer_id && first < start;
-            if !lost.open.iter().any(|it| is_same(it.producer_id, it.first)) {
-                let commit = !lost.aborted.iter().any(|it| is_same(it.producer_id, it.first));
-                filler.add_marker(*open, commit, lost.max_timestamp)?;
-            }
+        for (open, commit) in earlier.last().map(|it| ended_in(lost, &it.open)).unwrap_or_default() {
+            filler.add_marker(open, commit, lost.max_timestamp)?;
         }
 
         if filler.offsets.end < lost.offsets.end {
@@ -133,4 +129,23 @@ impl Repository {
         let cause = format!("{first} is missing. Damaged partitions: {}", names.join(", "));
         Err(without_consent(BackupError::Damaged(cause)))
     }
+}
+
+/// Those of the transactions that end in the extent, and whether each commits.
+///
+/// Aborts come first and in their order, so that none moves to a higher offset. There, a consumer could take
+/// it for the end of the producer's next aborted transaction, and deliver that one's records.
+fn ended_in(extent: &Extent, transactions: &[OpenTransaction]) -> Vec<(OpenTransaction, bool)> {
+    let mut ended = Vec::new();
+    for open in transactions {
+        let is_same =
+            |producer_id: i64, first: Offset| producer_id == open.producer_id && first < extent.offsets.start;
+        if !extent.open.iter().any(|it| is_same(it.producer_id, it.first)) {
+            let abort = extent.aborted.iter().find(|it| is_same(it.producer_id, it.first));
+            ended.push((*open, abort.map(|it| it.marker)));
+        }
+    }
+
+    ended.sort_by_key(|(_, abort)| abort.unwrap_or(Offset::MAX));
+    ended.into_iter().map(|(open, abort)| (open, abort.is_none())).collect()
 }

@@ -1,5 +1,7 @@
 //! Reads from the backup for consumers, while the download runs.
 
+use std::ops::Range;
+
 use bytes::Bytes;
 use ottla_log::segment_bytes::find_record;
 use ottla_log::{AbortedTxn, Offset, TimestampMs, TimestampOffset};
@@ -12,6 +14,8 @@ use crate::repository::Repository;
 
 /// A read returns about this much, and at least one batch.
 const SLICE_BYTES: u64 = 1 << 20;
+/// The most damaged extents that one read passes. Each costs a request.
+const MAX_LOST_EXTENTS: usize = 1000;
 pub(super) const MAX_DECOMPRESSED_BYTES: usize = 256 << 20;
 
 /// Where a batch starts within its extent. It saves a sequential reader the download of the whole extent.
@@ -63,13 +67,35 @@ impl PartitionPlan {
         Ok(self.slice(extent, 0, &repository.read_extent(extent).await?, offset))
     }
 
-    /// What a restore that allows damage serves after [`Self::read`] has found some.
+    /// What a restore that allows damage serves after [`Self::read`] has found some, and the lost offsets.
+    /// It reads on to the next intact records: librdkafka fails after about ten responses without any.
     ///
     /// # Errors
     /// The plan is corrupt.
-    pub fn read_replacement(&self, offset: Offset) -> Result<BackupSlice, BackupError> {
-        let next = ReadPosition { offset: self.lost_with(offset).end, position: 0 };
-        Ok(BackupSlice { batches: self.replacement(offset)?, aborted: Vec::new(), next })
+    pub async fn read_past_damage(
+        &self,
+        repository: &Repository,
+        offset: Offset,
+    ) -> Result<(BackupSlice, Range<Offset>), BackupError> {
+        let mut lost = self.lost_with(offset);
+        let mut content = self.replacement(offset)?.to_vec();
+        for _ in 1..MAX_LOST_EXTENTS {
+            match self.read(repository, lost.end, None).await {
+                Ok(intact) if !intact.batches.is_empty() => {
+                    content.extend_from_slice(&intact.batches);
+                    return Ok((BackupSlice { batches: content.into(), ..intact }, lost));
+                }
+                Err(BackupError::Damaged(_)) => {
+                    content.extend_from_slice(&self.replacement(lost.end)?);
+                    lost.end = self.lost_with(lost.end).end;
+                }
+                // The next read meets the gap or the failure again.
+                _ => break,
+            }
+        }
+
+        let next = ReadPosition { offset: lost.end, position: 0 };
+        Ok((BackupSlice { batches: content.into(), aborted: Vec::new(), next }, lost))
     }
 
     /// `content` starts at `position` in the extent.

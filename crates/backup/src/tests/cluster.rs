@@ -41,6 +41,8 @@ pub struct ClusterState {
     pub committing: Vec<i64>,
     pub hook: Option<Hook>,
     pub memory_bytes: Option<u64>,
+    /// Uploads are out of time after so many reads.
+    pub reads_left: Option<usize>,
     logs: BTreeMap<i32, FakeLog>,
     nonces: u64,
 }
@@ -231,6 +233,7 @@ impl LeaderLogs for FakeCluster {
         offsets: Range<Offset>,
     ) -> BackupFuture<'_, (Bytes, u64)> {
         let mut state = self.state.lock();
+        state.reads_left = state.reads_left.map(|it| it.saturating_sub(1));
         let log = state.log(key.index);
         assert_eq!(epoch, log.epoch());
         let batches: Vec<_> = log.batches.range(offsets).take(8).map(|(_, it)| it.as_slice()).collect();
@@ -241,6 +244,6 @@ impl LeaderLogs for FakeCluster {
     fn limit_cleaner(&self, _: PartitionKey, _: Offset, _: Option<Offset>) {}
 
     fn is_out_of_time(&self) -> bool {
-        false
+        self.state.lock().reads_left == Some(0)
     }
 }

@@ -99,7 +99,69 @@ fn transactions_around_a_lost_pack_keep_their_outcome() {
         committed(offset, &records, &target.log.aborted_transactions(offset, offset.plus(1)).unwrap())
     };
     assert_eq!((0..10).map(Offset).filter_map(read).collect::<Vec<_>>(), ["0:committed", "7:next"]);
-    assert_eq!(partition.read_replacement(Offset(4)).unwrap().next.offset, Offset(7));
+    let (_, lost) = block_on(partition.read_past_damage(&backup.repository, Offset(4))).unwrap();
+    assert_eq!(lost, Offset(3)..Offset(7));
+}
+
+#[test]
+fn a_replaced_abort_marker_stays_before_the_producers_next_transaction() {
+    let mut backup = Backup::new(1, settings());
+    (1..=3).for_each(|producer| backup.log().append_transactional(producer, "x"));
+    backup.point();
+    backup.log().end_transaction(3, false);
+    backup.log().append_transactional(3, "lost");
+    backup.log().end_transaction(2, false);
+    backup.log().end_transaction(1, true);
+    backup.point();
+    backup.log().append_transactional(3, "aborted");
+    backup.log().end_transaction(3, false);
+    backup.point();
+    let plan = backup.plan(NEWEST).unwrap();
+    remove_pack(&backup, 1);
+
+    let partition = &plan.partitions[&key(0)];
+    let (slice, _) = block_on(partition.read_past_damage(&backup.repository, Offset(3))).unwrap();
+    let markers = batches(&slice.batches).map(|it| it.unwrap().header).filter(|it| it.is_control());
+    let markers: Vec<_> = markers.map(|it| (it.base_offset, it.producer_id)).collect();
+    assert_eq!(markers, [(3, 3), (4, 2), (5, 1), (8, 3)]);
+    assert_eq!(Vec::from_iter(slice.aborted.iter().map(|it| it.first_offset)), [Offset(4)]);
+}
+
+#[test]
+fn one_read_passes_a_run_of_lost_packs() {
+    let mut backup = Backup::new(1, settings());
+    for _ in 0..22 {
+        backup.point_with("x");
+    }
+    let plan = backup.plan(NEWEST).unwrap();
+    (0..20).chain([21]).for_each(|extent| remove_pack(&backup, extent));
+
+    let partition = &plan.partitions[&key(0)];
+    for (start, lost_end, records, next) in [(0, 20, 1, 21), (21, 22, 0, 22)] {
+        let (slice, lost) = block_on(partition.read_past_damage(&backup.repository, Offset(start))).unwrap();
+        assert_eq!(lost, Offset(start)..Offset(lost_end));
+        assert_eq!(batches(&slice.batches).map(|it| it.unwrap().header.record_count).sum::<i32>(), records);
+        assert_eq!(slice.next.offset, Offset(next));
+    }
+}
+
+#[test]
+fn a_repair_that_runs_out_of_time_does_not_upload_the_whole_partition() {
+    let mut backup = Backup::new(1, settings());
+    (0..20).for_each(|_| backup.log().append("x"));
+    backup.point();
+    let intact = backup.point_with("x").sequence;
+    remove_pack(&backup, 0);
+    audit_pass(&mut backup);
+
+    backup.state().reads_left = Some(1);
+    backup.point();
+    assert!(backup.coordinator.problems().contains_key(&ProblemKind::MissingPacks));
+
+    backup.state().reads_left = None;
+    let repaired = backup.point().sequence;
+    assert_eq!(Vec::from_iter(backup.newest().packs().map(|it| it.sequence)), [repaired, intact]);
+    assert_eq!(backup.restored(NEWEST).matches('x').count(), 21);
 }
 
 #[test]

@@ -1,13 +1,48 @@
 //! Changes and ends the retention holds of restored topics. The logs decide what a hold keeps.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ottla_backup::BackupError;
-use ottla_backup::coordinator::BackupCluster as _;
-use ottla_backup::protocol::{MetadataChange, ProblemKind, RetentionHoldChange};
+use ottla_backup::coordinator::{BackupCluster as _, call_each, for_all};
+use ottla_backup::protocol::{MetadataChange, ProbeRequest, RetentionHoldChange};
 use ottla_backup::state::{self, HOLD_EPOCH, HOLD_UNTIL, StateEntry};
 use ottla_backup::time;
+use ottla_common::clock::{Millis, Now};
+use ottla_log::TimestampMs;
+use ottla_quorum::MetadataImage;
 use tracing::info;
 
 use super::service::BackupService;
+
+/// The time to correct a clock that has jumped far beyond the end of a hold.
+const MAX_GRACE_MS: i64 = 3_600_000;
+
+/// Delays the end of a hold by as much as it was overdue when that was first seen. A steady clock thus ends
+/// it on time, and one that has jumped does not.
+#[derive(Default)]
+pub(super) struct HoldTimer {
+    /// For each end that has passed on the wall clock.
+    deadlines: BTreeMap<TimestampMs, Millis>,
+}
+
+impl HoldTimer {
+    /// Those of the holds' ends that take effect now.
+    fn due(&mut self, ends: impl IntoIterator<Item = TimestampMs>, now: Now) -> BTreeSet<TimestampMs> {
+        let monotonic = Millis(now.monotonic_ms);
+        let known = std::mem::take(&mut self.deadlines);
+        for end in ends.into_iter().filter(|it| it.0 <= now.wall_ms) {
+            let grace_ms = now.wall_ms.saturating_sub(end.0).min(MAX_GRACE_MS);
+            self.deadlines.insert(end, known.get(&end).copied().unwrap_or(monotonic.plus(grace_ms)));
+        }
+
+        self.deadlines.iter().filter(|(_, deadline)| **deadline <= monotonic).map(|(end, _)| *end).collect()
+    }
+}
+
+/// Whether [`BackupService::expire_holds`] has anything left to remove, now or later.
+pub(super) fn has_holds(image: &MetadataImage) -> bool {
+    [HOLD_UNTIL, HOLD_EPOCH].into_iter().any(|key| !state::topics_with::<i64>(image, key).is_empty())
+}
 
 impl BackupService {
     /// Handles `BackupRequest::ChangeRetentionHold`.
@@ -40,27 +75,67 @@ impl BackupService {
         Ok(topics)
     }
 
-    /// Ends the holds whose time has passed, unless the brokers disagree about the time.
-    pub(super) async fn expire_holds(&self) -> Result<(), BackupError> {
-        if self.coordinator_status.lock().other_problems.contains_key(&ProblemKind::WrongClock) {
-            return Ok(());
-        }
-
+    /// Ends the holds whose time has passed.
+    pub(super) async fn expire_holds(&self, timer: &mut HoldTimer, now: Now) -> Result<(), BackupError> {
         let image = self.image();
-        let now = self.cluster.now();
-        let mut entries = Vec::new();
-        for (topic, _) in state::holds(&image).into_iter().filter(|(_, until)| *until <= now) {
-            entries.push(StateEntry::remove(&topic, HOLD_UNTIL));
-        }
-        if !entries.is_empty() {
-            info!(topics = entries.len(), "retention resumes for restored topics");
+        let due = timer.due(state::holds(&image).into_values(), now);
+        let expired = self.confirm_expiry(due).await?;
+        if !expired.is_empty() {
+            info!(topics = expired.len(), "retention resumes for restored topics");
         }
 
+        let mut entries: Vec<_> = expired.iter().map(|topic| StateEntry::remove(topic, HOLD_UNTIL)).collect();
         for (topic, _) in state::topics_with::<i32>(&image, HOLD_EPOCH) {
             if state::held_below_epoch(&image, &topic).is_none() {
                 entries.push(StateEntry::remove(&topic, HOLD_EPOCH));
             }
         }
         if entries.is_empty() { Ok(()) } else { self.cluster.change(MetadataChange::State(entries)).await }
+    }
+
+    /// The topics whose hold still has one of these ends, if that has passed on every broker that responds.
+    async fn confirm_expiry(&self, mut ends: BTreeSet<TimestampMs>) -> Result<Vec<String>, BackupError> {
+        if ends.is_empty() {
+            return Ok(Vec::new());
+        }
+
+        let requests = for_all(&state::active_brokers(&self.image()), &ProbeRequest);
+        let probes = call_each(&self.cluster, requests).await;
+        let earliest = probes.into_iter().filter_map(|(_, it)| Some(it.ok()?.now)).min();
+        ends.retain(|end| earliest.is_none_or(|now| *end <= now));
+
+        let mut holds = state::holds(&*self.cluster.fresh_image().await?);
+        holds.retain(|_, end| ends.contains(&*end));
+        Ok(holds.into_keys().collect())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const END_MS: i64 = 86_400_000;
+
+    fn is_due(timer: &mut HoldTimer, monotonic_ms: i64, wall_ms: i64) -> bool {
+        !timer.due([TimestampMs(END_MS)], Now { monotonic_ms, wall_ms }).is_empty()
+    }
+
+    #[test]
+    fn a_clock_jump_that_is_corrected_does_not_move_the_end_of_a_hold() {
+        let mut timer = HoldTimer::default();
+        assert!(!is_due(&mut timer, 0, 30 * END_MS));
+        assert!(!is_due(&mut timer, 6000, 30 * END_MS + 6000));
+
+        for (ms, expected) in [(END_MS - 500, false), (END_MS + 500, false), (END_MS + 1500, true)] {
+            assert_eq!(is_due(&mut timer, ms, ms), expected, "at {ms}");
+        }
+    }
+
+    #[test]
+    fn a_hold_that_has_passed_during_an_outage_ends_after_the_grace_period() {
+        let mut timer = HoldTimer::default();
+        for (ms, expected) in [(0, false), (MAX_GRACE_MS - 1, false), (MAX_GRACE_MS, true)] {
+            assert_eq!(is_due(&mut timer, ms, 30 * END_MS + ms), expected, "at {ms}");
+        }
     }
 }

@@ -10,6 +10,7 @@ use ottla_backup::garbage::Collection;
 use ottla_backup::protocol::{DownloadedRequest, MetadataChange};
 use ottla_backup::state::{self, CLUSTER, PlanId, StateEntry};
 use ottla_backup::{BackupError, PartitionKey};
+use ottla_common::clock::Now;
 use ottla_quorum::MetadataImage;
 use ottla_quorum::image::TopicImage;
 use tokio::sync::mpsc::{Sender, channel};
@@ -18,6 +19,7 @@ use tracing::{debug, info, warn};
 
 use super::changes::placement_checksum;
 use super::points::PointTaker;
+use super::retention_holds::{HoldTimer, has_holds};
 use super::service::BackupService;
 use super::status::CoordinatorStatus;
 
@@ -52,6 +54,7 @@ impl BackupService {
     async fn work(&self, collections: Sender<Collection>) {
         let mut points = PointTaker::start(self, collections);
         let mut restores = FailureLog::new("failed to finish a restore");
+        let mut holds = HoldTimer::default();
         loop {
             let image = self.until(&|image| self.has_work(image)).await;
             let began = Instant::now();
@@ -61,7 +64,7 @@ impl BackupService {
             };
 
             // With the metadata from before the point, which has thus taken over the packs of these topics.
-            restores.note(self.finish_restores(&image).await.as_ref().err());
+            restores.note(self.finish_restores(&image, &mut holds).await.as_ref().err());
             tokio::select! {
                 () = sleep_until(began + pause) => {}
                 () = self.point_requests.wait() => {}
@@ -70,11 +73,8 @@ impl BackupService {
     }
 
     fn has_work(&self, image: &MetadataImage) -> bool {
-        // Without a backup of its own, a cluster can still have restored a topic.
-        let has_holds = || !state::topics_with::<i32>(image, state::HOLD_EPOCH).is_empty();
-        self.is_enabled()
-            || state::values(image, CLUSTER).is_some()
-            || (self.location(None).is_ok() && has_holds())
+        // The hold of a restored topic outlasts the store's properties.
+        self.is_enabled() || state::values(image, CLUSTER).is_some() || has_holds(image)
     }
 
     /// Once this cluster has a complete backup, tells the backup that it was restored from.
@@ -98,14 +98,14 @@ impl BackupService {
         }
     }
 
-    async fn finish_restores(&self, image: &MetadataImage) -> Result<(), BackupError> {
+    async fn finish_restores(&self, image: &MetadataImage, holds: &mut HoldTimer) -> Result<(), BackupError> {
         let downloading = state::topics_with::<PlanId>(image, state::PLAN);
         if !downloading.is_empty() {
             let topics =
                 downloading.iter().filter_map(|(name, _)| Some(&**image.topics.by_name(name)?)).collect();
             self.end_downloads(image, topics).await?;
         }
-        self.expire_holds().await?;
+        self.expire_holds(holds, Now::read()).await?;
 
         let unfinished =
             state::get(image, CLUSTER, state::PLAN).filter(|_| state::restored_point(image).is_none());

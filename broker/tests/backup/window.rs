@@ -1,7 +1,8 @@
 //! Which points exist, and how long restored records stay.
 
 use ottla_backup::BackupError;
-use ottla_backup::protocol::{BackupCall as _, RetentionHoldChange};
+use ottla_backup::protocol::{BackupCall as _, RetentionHoldChange, TopicRestore};
+use ottla_backup::state;
 
 use super::*;
 use crate::keys::topic::{DAY, SOON, record};
@@ -114,5 +115,20 @@ async fn the_hold_is_shown_and_can_be_changed_and_ended() {
     change_hold(&mut client, None).await.unwrap();
     until_expired(&mut client, "t").await;
     assert_fails(change_hold(&mut client, Some(later)).await, "raise retention.ms");
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hold_ends_after_the_stores_properties_are_removed() {
+    let store = Store::new();
+    let source = Some(destroy(store.source(&[], &["a"]).await.0).await);
+    let (node, mut client) = start(&store.restore(&[("ottla.restore.brokers", "0")])).await;
+    restore_topic(&mut client, TopicRestore { source, ..copy_to("t", None) }).await.unwrap();
+    until("the restore has finished", || state::stored_plans(&node.node.broker().image()).is_empty()).await;
+
+    let (node, mut client) = start_in(node.stop().await, &[]).await;
+    let shorten = async || change_hold(&mut client, Some(TimestampMs(now_ms() + 500))).await;
+    assert_eq!(poll(shorten, Result::is_ok).await.unwrap(), ["t"]);
+    poll(async || status(&mut client).await.details.holds, |it| it.is_empty()).await;
     node.stop().await;
 }

@@ -168,10 +168,7 @@ pub(crate) fn with_prefix<'a>(
 
 /// The topics that have a value for `key`.
 pub fn topics_with<T: FromStr>(image: &MetadataImage, key: &str) -> Vec<(Str, T)> {
-    let all = image
-        .configs
-        .iter()
-        .filter(|(it, _)| it.resource_type == resource_type::BACKUP && *it.name != *CLUSTER);
+    let all = image.configs.of_type(resource_type::BACKUP).filter(|(it, _)| *it.name != *CLUSTER);
     all.filter_map(|(it, values)| Some((it.name.clone(), values.get(key)?.parse().ok()?))).collect()
 }
 
@@ -205,7 +202,7 @@ pub fn restored_offsets(image: &MetadataImage, topic: &str, index: i32) -> Optio
 
 /// The records that restores have left out of the existing topics.
 pub fn lost_ranges(image: &MetadataImage) -> Vec<LostRange> {
-    let topics = image.configs.iter().filter(|(it, _)| it.resource_type == resource_type::BACKUP);
+    let topics = image.configs.of_type(resource_type::BACKUP);
     LostRange::merged(topics.flat_map(|(it, _)| lost_in(image, &it.name)).collect())
 }
 

@@ -104,6 +104,15 @@ impl ConfigsImage {
         self.resources.into_iter()
     }
 
+    /// The resources of one kind, without visiting the others.
+    pub fn of_type(
+        &self,
+        resource_type: i8,
+    ) -> impl Iterator<Item = (&ConfigResource, &Arc<BTreeMap<Str, Str>>)> {
+        let first = ConfigResource { resource_type, name: Str::default() };
+        self.resources.range(first..).take_while(move |(it, _)| it.resource_type == resource_type)
+    }
+
     /// The resources whose configs differ from those in `old`.
     pub fn changed_since<'a>(&'a self, old: &'a Self) -> impl Iterator<Item = &'a ConfigResource> {
         let changes = changes(&old.resources, &self.resources).into_iter();

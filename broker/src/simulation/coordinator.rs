@@ -5,7 +5,7 @@ use std::sync::{Arc, mpsc};
 use futures::FutureExt as _;
 use ottla_common::clock::Now;
 use ottla_coordinators::group::shard::Shard;
-use ottla_coordinators::runtime::{Answer, Reply, Runtime, Settings, Start, StateMachine, WriteContext};
+use ottla_coordinators::runtime::{Answer, Job, Reply, Runtime, Settings, Start, StateMachine, WriteContext};
 use ottla_quorum::MetadataImage;
 use ottla_wire::{ErrorCode, Str};
 use tokio_util::sync::CancellationToken;
@@ -73,6 +73,15 @@ impl<M: StateMachine> SimulatedCoordinator<M> {
         let answer = self.coordinator.ask(group, request);
         self.turn_where(Runtime::serves);
         answer
+    }
+
+    /// Delivers the result of a command. Unlike a request, it also arrives during a handover.
+    pub(super) fn report(&mut self, key: &str, result: Job<M>) {
+        let index = self.coordinator.partition_for(key);
+        if let Some((_, runtime)) = self.tasks.iter_mut().find(|(task, _)| Some(task.index) == index) {
+            runtime.decide(Now::read(), result);
+        }
+        self.turn_where(Runtime::serves);
     }
 
     /// The leader epoch under which this broker coordinates a group, if it does.

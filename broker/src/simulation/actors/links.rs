@@ -86,7 +86,9 @@ pub(super) async fn write_markers(
                 if !are_written {
                     own.0.fenced_in_epoch.set(broker.transaction_leader_epoch());
                 }
-                broker.transactions.ask::<()>("", move |it, turn, _| it.on_markers(&id, are_written, turn));
+                broker
+                    .transactions
+                    .report("", Box::new(move |it, turn| it.on_markers(&id, are_written, turn)));
                 stop.cancel();
             }
             ready(Ok(()))

@@ -92,6 +92,11 @@ impl Log {
         if let Some(held_end) = self.held_end() {
             return self.delete_despite_hold(held_end, high_watermark, now);
         }
+        // This would take the remote segments along. The leader expires them once the store's clock agrees.
+        if self.config.tiering.is_some() && self.start < self.local_start.max(self.uploaded_end) {
+            return Ok(0);
+        }
+
         self.delete_while(high_watermark, now, |segment, _| {
             Ok(now.0.saturating_sub(segment.retention_time()?.0) > keep)
         })

@@ -96,8 +96,25 @@ fn disabling_gives_up_the_remote_records_and_a_read_only_tier_uses_the_total_ret
         let mut log = tiered_below(&FaultyDisk::in_memory(), 10);
         log.update_config(LogConfig { tiering, ..log.config().clone() });
         assert_eq!(bounds(&log), [start, 10, 30]);
+        log.advance_start_offset(Offset(10)).unwrap();
         log.retain(LATER, Offset(30)).unwrap();
         assert_eq!(bounds(&log), [30, 30, 30]);
+    }
+}
+
+#[test]
+fn the_local_clock_expires_no_remote_record_of_a_read_only_tier() {
+    let disk = FaultyDisk::in_memory();
+    drop(tiered_below(&disk, 10));
+    let restarted = open(&disk, 30);
+    let mut also_local = filled(&FaultyDisk::in_memory());
+    also_local.set_uploaded_end(also_local.generation(), Offset(10));
+
+    for mut log in [restarted, also_local] {
+        let tiering = Some(TieringConfig { is_copy_disabled: true, ..TIERING });
+        log.update_config(LogConfig { tiering, ..log.config().clone() });
+        assert_eq!(log.retain(LATER, Offset(30)).unwrap(), 0);
+        assert_eq!(log.start_offset(), Offset(0));
     }
 }
 

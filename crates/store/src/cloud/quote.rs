@@ -74,7 +74,13 @@ fn extract(body: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use proptest::prelude::*;
+
     use super::*;
+
+    /// The text before and after the message in each format.
+    const FORMATS: [(&str, &str); 4] =
+        [("", ""), ("<Message>", "</Message>"), ("<title>", "</title>"), (r#"{"message":""#, r#""}"#)];
 
     fn quote(body: &str) -> Option<String> {
         server_message(body, &SentSecrets::default())
@@ -107,5 +113,33 @@ mod tests {
 
         let role = "arn:aws:sts::123456789012:assumed-role/KafkaBrokers/ottla";
         assert_eq!(quote(role).unwrap(), role);
+    }
+
+    proptest! {
+        #[test]
+        fn any_body_yields_at_most_one_short_line(
+            text in "(?s)(.{0,9}|[a-z ]{0,200}|</?(Message|Details)>|&(amp|lt);| Trace ID:){0,20}",
+        ) {
+            for (start, end) in FORMATS {
+                let line = quote(&[start, text.as_str(), end].concat()).unwrap_or_default();
+                prop_assert!(line.chars().count() <= MAX_CHARACTERS);
+                prop_assert!(!line.contains(char::is_control));
+            }
+        }
+
+        #[test]
+        fn a_sent_secret_is_never_quoted(
+            secret in "[a-zA-Z0-9/+=]{16,60}",
+            before in "[ -~]{0,20}",
+            after in "[ -~]{0,20}",
+        ) {
+            let uri: Uri = format!("/key?sig={secret}").parse().unwrap();
+            let secrets = SentSecrets::of(&uri, &HeaderMap::new());
+            for (start, end) in FORMATS {
+                let body = format!("{start}{before}{secret}{after}{end}");
+                let line = server_message(&body, &secrets).unwrap_or_default();
+                prop_assert!(!line.contains(secret.as_str()));
+            }
+        }
     }
 }

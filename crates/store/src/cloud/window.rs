@@ -1,7 +1,7 @@
 //! Limits the bytes of large writes that are sent at the same time.
 //!
-//! The window starts at the upload budget. On a slow link that many requests would share the bandwidth until
-//! all of them time out, on every retry. So slow requests shrink the window, and fast ones grow it again.
+//! On a slow link, a whole upload budget of requests would share the bandwidth until all of them time out.
+//! So the window starts small. Fast requests grow it up to the budget, and slow ones shrink it.
 
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ const MIN_REQUEST_BYTES: usize = 256 << 10;
 /// A larger write counts as this much, which fits into any window.
 const MAX_REQUEST_BYTES: usize = 8 << 20;
 const MIN_WINDOW_BYTES: usize = 16 << 20;
+const INITIAL_WINDOW_BYTES: usize = 32 << 20;
 
 pub(super) struct SendWindow {
     available: Semaphore,
@@ -36,7 +37,8 @@ struct Transfer<'a> {
 
 impl SendWindow {
     pub(super) fn new(budget: usize, timeouts: Timeouts) -> Self {
-        Self { available: Semaphore::new(budget), size: Mutex::new(budget), budget, timeouts }
+        let size = budget.min(INITIAL_WINDOW_BYTES);
+        Self { available: Semaphore::new(size), size: Mutex::new(size), budget, timeouts }
     }
 
     /// Starts `request` once its body of `bytes` fits into the window.
@@ -71,7 +73,9 @@ impl SendWindow {
         if is_slow {
             *size = before.saturating_sub(bytes).max(MIN_WINDOW_BYTES).min(self.budget);
         } else if succeeded && is_fast && is_full {
-            *size = (before + bytes / 2).min(self.budget);
+            // With this much time to spare, even a saturated link carries four times the window.
+            let growth = if elapsed < timeout / 8 { 3 * bytes } else { bytes / 2 };
+            *size = (before + growth).min(self.budget);
         }
         self.available.add_permits(bytes + *size - before);
     }
@@ -121,6 +125,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn the_window_adapts_to_a_slow_link_and_recovers() {
         let window = SendWindow::new(DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
+        assert_eq!(send_parts(&window, 100, usize::MAX).await, 0);
         assert_eq!(send_parts(&window, 16, 2_000_000).await, 16);
         assert_eq!(send_parts(&window, 100, 2_000_000).await, 0);
         assert_eq!(send_parts(&window, 100, usize::MAX).await, 0);
@@ -129,5 +134,21 @@ mod tests {
         assert_eq!(send_parts(&window, 128, usize::MAX).await, 0);
         assert!(started.elapsed() < Duration::from_secs(17), "1 GiB must be sent at more than 60 MB/s");
         assert_eq!(window.available.available_permits(), DEFAULT_UPLOAD_BUDGET_BYTES);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_backlog_does_not_time_out_on_a_slow_link() {
+        for link_rate in [2_000_000, 4_000_000, 7_000_000, 15_000_000] {
+            let window = SendWindow::new(2 * DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
+            assert_eq!(send_parts(&window, 100, link_rate).await, 0, "{link_rate}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_second_round_fills_the_budget_on_a_fast_link() {
+        let window = SendWindow::new(DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
+        let started = Instant::now();
+        assert_eq!(send_parts(&window, 4 + 16, usize::MAX).await, 0);
+        assert!(started.elapsed() < Duration::from_secs(4));
     }
 }

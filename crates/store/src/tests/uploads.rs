@@ -56,20 +56,27 @@ async fn storage_class_and_checksum_apply_to_both_kinds_of_upload() {
 
 #[tokio::test]
 async fn one_upload_fills_the_budget() {
+    // These parts succeed, so that the send window grows.
+    const SENT: usize = 8;
+
     for (budget, parts) in [("", 16), ("storage.upload.buffer.bytes=8388608", 1)] {
         let hang = || Reply::new(200, "").delivered(Delivery::Never);
-        let mock = fake_bucket::start(move |it| it.query.contains_key("partNumber").then(hang)).await;
+        let mock = fake_bucket::start(move |it| {
+            let number: usize = it.query.get("partNumber")?.parse().ok()?;
+            (number > SENT).then(hang)
+        })
+        .await;
         let store = mock.store(&[GCS, GCS_TOKEN, budget, "storage.attempt.timeout.ms=600000"]);
         let part = pattern(8 * MIB);
 
         let upload = store.upload("key", source_with(1024 * MIB, move |_| Ok(part.clone())));
         let small_write = async {
-            until(|| mock.count("PUT") >= parts).await;
+            until(|| mock.count("PUT") >= SENT + parts).await;
             store.put("small", DATA).await.unwrap();
         };
         tokio::select! {
             outcome = upload => panic!("{outcome:?}"),
-            () = small_write => assert_eq!(mock.count("PUT"), parts + 1),
+            () = small_write => assert_eq!(mock.count("PUT"), SENT + parts + 1),
         }
         assert_eq!(store.upload_budget_bytes(), parts * 8 * MIB);
     }

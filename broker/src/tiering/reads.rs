@@ -25,11 +25,14 @@ use tracing::error;
 
 use super::limit::ConcurrencyLimit;
 use super::{TaskError, TieredPartition, TieredStorage, TieringCounter};
-use crate::partition::{MAX_REMOTE_BYTES, PartitionError, RemoteFetch, RemoteSlice, RemoteTier as _};
+use crate::partition::{
+    MAX_REMOTE_BYTES, Partition, PartitionError, RemoteFetch, RemoteSlice, RemoteTier as _,
+};
+use crate::request::Lifetime;
 
 /// How long a result waits for its fetch, in ms. After a failure, this is the pause before the next attempt.
 const KEEP_MS: i64 = 1000;
-/// How much longer it waits unless memory is short, for consumers that fetch seldom, in ms.
+/// How much longer it waits for a slow consumer, unless memory is short or the consumer disconnects, in ms.
 const KEEP_IDLE_MS: i64 = 300_000;
 /// The most bytes that are downloaded for the next responses to one consumer.
 const MAX_CLAIMED_BYTES: usize = 4 * MAX_REMOTE_BYTES;
@@ -41,6 +44,18 @@ struct ReadKey {
     generation: u64,
     offset: Offset,
     reads_committed: bool,
+}
+
+impl ReadKey {
+    fn of(partition: &Partition, fetch: &RemoteFetch) -> Self {
+        Self {
+            partition: PartitionId { topic_id: partition.topic_id(), partition: partition.name().partition },
+            leader_epoch: partition.leadership().epoch,
+            generation: fetch.generation,
+            offset: fetch.offsets.start,
+            reads_committed: fetch.reads_committed,
+        }
+    }
 }
 
 enum ReadState {
@@ -76,6 +91,8 @@ impl AsRef<[u8]> for SharedBatches {
 pub(super) struct PendingReads {
     /// Each with the time at which it is dropped.
     states: Mutex<BTreeMap<ReadKey, (ReadState, Millis)>>,
+    /// The connection that started each read. Lock it after `states`.
+    owners: Mutex<BTreeMap<ReadKey, Weak<Lifetime>>>,
     running: AtomicUsize,
     /// The expected bytes of the running reads.
     running_bytes: AtomicUsize,
@@ -90,6 +107,7 @@ impl PendingReads {
         let budget = budget.min(Semaphore::MAX_PERMITS);
         Self {
             states: Mutex::default(),
+            owners: Mutex::default(),
             running: AtomicUsize::new(0),
             running_bytes: AtomicUsize::new(0),
             readers: ConcurrencyLimit::default(),
@@ -131,6 +149,18 @@ impl PendingReads {
         });
     }
 
+    /// Drops the idle results of closed connections.
+    fn drop_abandoned(&self, now: Millis) {
+        let mut states = self.states.lock();
+        self.owners.lock().retain(|key, owner| {
+            let is_idle = matches!(states.get(key), Some((ReadState::Ready(_), until)) if *until <= now);
+            if is_idle && owner.strong_count() == 0 {
+                states.remove(key);
+            }
+            states.contains_key(key)
+        });
+    }
+
     /// Drops the oldest idle results until the others fit into their budget.
     fn drop_excess(&self, now: Millis) {
         let mut states = self.states.lock();
@@ -157,11 +187,23 @@ impl TieredStorage {
         self.reads.running.load(Ordering::Relaxed)
     }
 
+    /// The memory of the results that wait for a fetch or are being sent.
+    pub fn undelivered_bytes(&self) -> usize {
+        self.reads.held_bytes()
+    }
+
     /// Drops the results that no fetch has taken. Call it several times per second.
     pub fn drop_stale_reads(&self) {
         let now = self.monotonic();
         self.reads.drop_expired(now);
+        self.reads.drop_abandoned(now);
         self.reads.drop_excess(now);
+    }
+
+    /// Ties the result of a started read to a connection, so that it is dropped when the consumer leaves.
+    pub(crate) fn set_read_owner(&self, partition: &Partition, fetch: &RemoteFetch, owner: &Arc<Lifetime>) {
+        let key = ReadKey::of(partition, fetch);
+        self.reads.owners.lock().insert(key, Arc::downgrade(owner));
     }
 
     fn admits_read(&self, claimed: usize, size: usize) -> bool {
@@ -265,13 +307,7 @@ impl TieredPartition {
     }
 
     fn read_key(&self, fetch: &RemoteFetch) -> ReadKey {
-        ReadKey {
-            partition: self.id,
-            leader_epoch: self.partition.leadership().epoch,
-            generation: fetch.generation,
-            offset: fetch.offsets.start,
-            reads_committed: fetch.reads_committed,
-        }
+        ReadKey::of(&self.partition, fetch)
     }
 
     async fn complete_read(self: Arc<Self>, key: ReadKey, fetch: RemoteFetch, expected_bytes: usize) {

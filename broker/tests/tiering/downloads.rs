@@ -113,3 +113,37 @@ async fn a_throttled_fetch_leaves_its_download_to_the_next_one() {
     assert_eq!(topic_metric(&node.node, "remotefetchrequests_total").await, Some(1.0));
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_download_waits_for_its_consumer_until_it_disconnects() {
+    let store = S3Mock::start().await;
+    let (node, mut client) = start_filled(&store.settings(&[("remote.fetch.max.wait.ms", "20")]), 2).await;
+    store.hold(Operation::Read);
+    client.fetch("t", 0, 0).await;
+    store.release();
+    until("the download ends", || storage(&node.node).pending_reads() == 0).await;
+
+    sleep(Duration::from_millis(1500)).await;
+    assert!(storage(&node.node).undelivered_bytes() > 0);
+
+    drop(client);
+    until("the result is dropped", || storage(&node.node).undelivered_bytes() == 0).await;
+    node.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_fixed_partition_order_does_not_starve_the_last_partition() {
+    let store = Directory::new();
+    let cache = CACHE_BYTES.to_string();
+    let (node, mut client) = start(&store.settings(&[("ottla.remote.cache.bytes", &cache)])).await;
+    fill(&mut client, 12).await;
+
+    // The offsets stay at 0, so the first partitions never catch up.
+    let is_served = async || {
+        let mut positions: Vec<(i32, i64)> = (0..12).map(|partition| (partition, 0)).collect();
+        poll(&mut client, &mut positions).await;
+        positions[11].1 > 0
+    };
+    until_eq("whether the last partition is served", true, is_served).await;
+    node.stop().await;
+}

@@ -31,7 +31,7 @@ pub(super) async fn read(
         let rest = |read| targets.iter().skip(read).map(|target| (target, preferred(target)));
         let read_before = reading.answers.len();
         let Some(device) = pass(&mut reading, rest(read_before), limits, DiskAccess::None) else {
-            remote::start_downloads(&mut reading, targets);
+            remote::start_downloads(broker, context, &mut reading, targets, limits);
             return reading;
         };
 

@@ -44,6 +44,8 @@ pub(crate) struct Limits {
     pub(super) isolation: Isolation,
     /// Whether topics are named by ID.
     pub(super) by_id: bool,
+    /// Whether the request continues a fetch session, which rotates its partitions.
+    pub(super) is_incremental: bool,
     /// The follower that sent the request, if one did.
     pub(crate) replica: Option<Replica>,
     /// Whether the client is a consumer that may read from followers (KIP-392).
@@ -87,6 +89,7 @@ impl Limits {
             rack: request.rack_id.clone(),
             follows_redirects: true,
             by_id: api_version >= super::IDS_FROM,
+            is_incremental: request.session_epoch > 0,
         }
     }
 

@@ -4,9 +4,13 @@
 //! collects finished downloads and adds up the others. New ones start after it, as far as the fetch's share
 //! of the memory allows.
 
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
+
 use ottla_log::Offset;
 
+use super::super::RequestContext;
 use super::reading::{Limits, Reading};
+use crate::broker::Broker;
 use crate::fetch_session::{FetchTarget, has_records};
 use crate::partition::{Partition, RemoteFetch};
 
@@ -29,22 +33,44 @@ impl RemoteDownloads {
         }
         size
     }
+
+    /// Without a session, a client that never reorders its partitions would advance only the first few. The
+    /// download that the response waits for stays first.
+    fn shuffle(&mut self, seed: i32) {
+        if let Some(others) = self.missing.get_mut(usize::from(self.claimed == 0)..) {
+            let hasher = BuildHasherDefault::<DefaultHasher>::default();
+            others.sort_by_cached_key(|(row, _)| hasher.hash_one((seed, *row)));
+        }
+    }
 }
 
-/// Starts downloads in the order of the request. Call it after a complete pass over `targets`.
-pub(super) fn start_downloads(reading: &mut Reading, targets: &[FetchTarget]) {
+/// Starts the missing downloads. Call it after a complete pass over `targets`.
+pub(super) fn start_downloads(
+    broker: &Broker,
+    context: &RequestContext,
+    reading: &mut Reading,
+    targets: &[FetchTarget],
+    limits: &Limits,
+) {
+    if !limits.is_incremental {
+        reading.downloads.shuffle(context.correlation_id);
+    }
+
     let RemoteDownloads { mut claimed, missing } = std::mem::take(&mut reading.downloads);
     for (row, fetch) in missing {
         let waits_for_records = reading.answers.get(row).is_some_and(|(_, data)| {
             data.error_code == 0 && data.diverging_epoch.end_offset < 0 && data.preferred_read_replica < 0
         });
-        let tier =
-            targets.get(row).and_then(|it| it.partition.as_ref().ok()?.remote_tier(fetch.offsets.start));
+        let Some(partition) = targets.get(row).and_then(|it| it.partition.as_ref().ok()) else { continue };
+        let tier = partition.remote_tier(fetch.offsets.start);
         let Some(tier) = tier.filter(|_| waits_for_records) else { continue };
 
-        match tier.start_download(fetch, claimed) {
+        match tier.start_download(fetch.clone(), claimed) {
             Some(size) => claimed += size,
             None => return,
+        }
+        if let Some(tiering) = &broker.tiering {
+            tiering.set_read_owner(partition, &fetch, &context.lifetime);
         }
     }
 }

@@ -20,6 +20,8 @@ use crate::{Lineage, RemoteLog, RemoteSegment, SegmentStore, TieringError};
 const MAX_READ_AHEAD: usize = 32 << 20;
 /// The most segments that it reads ahead into.
 const MAX_SEGMENTS_AHEAD: usize = 32;
+/// The most segments without records that one read passes. Each costs a few requests.
+const MAX_EMPTY_SEGMENTS: usize = 100;
 /// The most bytes that a batch may decompress to in a search by timestamp.
 const MAX_DECOMPRESSED: usize = 256 << 20;
 
@@ -44,7 +46,7 @@ pub struct ReadRequest {
     pub readers: usize,
 }
 
-/// Whole batches of one segment.
+/// Whole batches. Those with records are of one segment.
 #[derive(Debug, Default)]
 pub struct RemoteRecords {
     /// Empty if there is no batch below `next_offset`, as in a formerly compacted log.
@@ -53,6 +55,7 @@ pub struct RemoteRecords {
     pub next_offset: Offset,
     /// Whether any batch is transactional. Otherwise no transaction index needs to be read.
     pub is_transactional: bool,
+    has_records: bool,
 }
 
 impl RemoteReader<'_> {
@@ -73,9 +76,27 @@ impl RemoteReader<'_> {
             if found.batches.is_empty() {
                 read?;
                 found.next_offset = end;
+            } else if found.next_offset == end {
+                self.read_past_empty_batches(request, &mut found).await;
             }
         }
         Ok(found)
+    }
+
+    /// A restore replaces lost records with empty batches, and librdkafka fails after about ten responses
+    /// without records. Errors are left to the next read.
+    async fn read_past_empty_batches(&self, request: &ReadRequest, found: &mut RemoteRecords) {
+        for _ in 0..MAX_EMPTY_SEGMENTS {
+            if found.has_records || found.next_offset >= request.offsets.end.min(self.lineage.local_start) {
+                return;
+            }
+
+            let Ok((segment, end)) = self.segment_at(found.next_offset).await else { return };
+            let read = self.read_segment(segment, end.min(request.offsets.end), request, found).await;
+            if self.checked(segment, read).is_err() || found.next_offset < end {
+                return;
+            }
+        }
     }
 
     async fn read_segment(
@@ -167,6 +188,7 @@ impl RemoteReader<'_> {
             } else if next > found.next_offset {
                 found.batches.extend_from_slice(&batch.bytes);
                 found.is_transactional |= batch.header.is_transactional();
+                found.has_records |= batch.header.record_count > 0;
                 found.next_offset = next;
                 cursor.source.count_used(size);
             }

@@ -90,3 +90,20 @@ fn consumers_skip_emptied_segments_except_the_last_that_they_can_read() {
     assert_eq!(start(15, 21), 16, "a missing segment is not skipped");
     assert_eq!([start(18, 21), start(18, 20)], [20, 19]);
 }
+
+#[test]
+fn one_read_passes_segments_that_have_only_empty_batches() {
+    let empty_batch = |offset| BatchBuilder::new(offset).leader_epoch(0).build();
+    let all: Vec<_> = (0..60).map(empty_batch).chain(batches(60..66, 0)).collect();
+    let mut log = replica(&all, 3);
+    let tiering = log.config().tiering.map(|it| TieringConfig { local_retention_bytes: 0, ..it });
+    log.update_config(LogConfig { tiering, ..log.config().clone() });
+    let mut tier = Tier::new();
+    tier.offload(&mut log);
+
+    assert_eq!(tier.read(&log, 0, MIB).unwrap().batches, all[..63].concat());
+    assert_eq!(tier.read(&log, 0, 6 * HEADER_LEN).unwrap().next_offset, Offset(6));
+
+    tier.set_state(&tier.segment(5), DeleteStarted);
+    assert_eq!(tier.read(&log, 0, MIB).unwrap().next_offset, Offset(15), "a missing segment is not passed");
+}

@@ -3,11 +3,26 @@
 
 use libfuzzer_sys::fuzz_target;
 use ottla_backup::protocol::{BackupRequest, BackupStatus, RestoreDetails, StatusDetails, TopicRestored};
-use ottla_backup::restore::RestorePlan;
+use ottla_backup::restore::{RestorePlan, replay_share_state};
 use ottla_backup::{Catalog, PackId, Point, decode, encode};
-use ottla_wire::batch::crc32c;
+use ottla_wire::Uuid;
+use ottla_wire::batch::{BatchBuilder, Record, crc32c};
+
+/// Replays the input as batches, and as one record whose key's length is the first byte.
+fn replay_shares(data: &[u8]) {
+    let topic_id = Uuid::from_bytes([0; 16]);
+    drop(replay_share_state(topic_id, data.to_vec().into()));
+
+    let Some((length, rest)) = data.split_first() else { return };
+    let (key, value) = rest.split_at(rest.len().min(usize::from(*length)));
+    let value = (!value.is_empty()).then(|| value.to_vec().into());
+    let mut batch = BatchBuilder::new(0);
+    batch.push(Record { key: Some(key.to_vec().into()), value, ..Record::default() });
+    drop(replay_share_state(topic_id, batch.build()));
+}
 
 fuzz_target!(|data: &[u8]| {
+    replay_shares(data);
     drop(decode::<Point>("input", data));
     let framed = [&b"OTBK"[..], &crc32c(data).to_be_bytes(), data].concat();
     drop(decode::<BackupRequest>("input", &framed));

@@ -47,7 +47,7 @@ async fn write_offsets(
 ) -> Result<Vec<ErrorCode>, ErrorCode> {
     let group = commit.group.clone();
     let is_from_member = commit.generation >= 0;
-    if !is_from_member && context.lifetime.has_lost_membership(&group) {
+    if !is_from_member && context.lifetime.rejects_commit(&group, broker.partitions.context().now()) {
         return Err(ErrorCode::UnknownMemberId);
     }
 

@@ -139,7 +139,7 @@ fn create_topic(
         stored(plan),
         StateEntry::set(name, state::PLAN, plan),
         StateEntry::set(name, state::HOLD_UNTIL, &topic.hold_until),
-        StateEntry::set(name, state::HOLD_EPOCH, &topic.leader_epoch),
+        StateEntry::set(&state::notes(id), state::HOLD_EPOCH, &topic.leader_epoch),
     ];
     records.extend(entries.into_iter().chain(offsets).map(|it| it.record()));
     write(controller, records)
@@ -150,9 +150,10 @@ fn end_download(controller: &mut Controller, name: &str, placement: u32) -> Resu
     if image.topics.by_name(name).is_none_or(|topic| placement_checksum(image, topic) != placement) {
         return Ok(());
     }
-    let keys = state::values(image, name).into_iter().flat_map(|it| it.keys()).filter(|key| {
-        ***key != *state::HOLD_UNTIL && ***key != *state::HOLD_EPOCH && !key.starts_with(state::LOST)
-    });
+    let keys = state::values(image, name)
+        .into_iter()
+        .flat_map(|it| it.keys())
+        .filter(|key| ***key != *state::HOLD_UNTIL);
     let records = keys.map(|key| StateEntry::remove(name, key).record()).collect();
     write(controller, records)
 }

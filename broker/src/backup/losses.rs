@@ -6,6 +6,7 @@ use ottla_backup::coordinator::BackupCluster as _;
 use ottla_backup::protocol::MetadataChange;
 use ottla_backup::restore::without_consent;
 use ottla_backup::state::{self, CLUSTER, LostRange, PlanId};
+use ottla_wire::Uuid;
 use tracing::warn;
 
 use super::service::BackupService;
@@ -21,18 +22,19 @@ impl BackupService {
         if !self.allows_damaged(plan, &lost.topic) {
             return Err(without_consent(damage));
         }
-        self.record_losses(&[lost]).await
+        let topic_id = self.image().topics.by_name(&lost.topic).map(|it| it.id).ok_or(damage)?;
+        self.record_losses(&[(topic_id, lost)]).await
     }
 
-    pub(super) async fn record_losses(&self, ranges: &[LostRange]) -> Result<(), BackupError> {
+    pub(super) async fn record_losses(&self, ranges: &[(Uuid, LostRange)]) -> Result<(), BackupError> {
         if ranges.is_empty() {
             return Ok(());
         }
 
         let image = self.cluster.fresh_image().await?;
         let mut entries = Vec::new();
-        for lost in ranges {
-            if let Some(entry) = lost.entry(&image) {
+        for (topic_id, lost) in ranges {
+            if let Some(entry) = lost.entry(&image, *topic_id) {
                 warn!(%lost, "restoring without records whose pack is missing or corrupt");
                 entries.push(entry);
             }
@@ -46,6 +48,7 @@ impl BackupService {
         let has_plan =
             |resource: &str, key: &str| state::get::<PlanId>(&image, resource, key).as_ref() == Some(plan);
         let is_configured = self.setup.allows_damaged && has_plan(CLUSTER, state::PLAN);
-        has_plan(topic, state::PLAN) && (is_configured || has_plan(topic, state::ALLOW_DAMAGED))
+        let is_requested = state::get::<String>(&image, CLUSTER, &plan.consent_key()).is_some();
+        has_plan(topic, state::PLAN) && (is_configured || is_requested)
     }
 }

@@ -53,6 +53,9 @@ pub(super) struct AuditSchedule {
     due: Instant,
     pause_between_passes: Duration,
     log: FailureLog,
+    has_failed: bool,
+    /// For the status.
+    pub(super) problem: Option<String>,
 }
 
 struct FinishedAudit {
@@ -67,6 +70,8 @@ impl AuditSchedule {
             due: Instant::now(),
             pause_between_passes: (interval * INTERVALS_BETWEEN_PASSES).min(60 * SECOND),
             log: FailureLog::new("failed to check the backup for missing objects"),
+            has_failed: false,
+            problem: None,
         }
     }
 
@@ -90,12 +95,20 @@ impl AuditSchedule {
         }));
     }
 
+    /// A single failure is no problem, because it would stay in the status until the next pass.
+    fn note_outcome(&mut self, error: Option<&BackupError>) {
+        self.log.note(error);
+        let repeated = error.filter(|_| self.has_failed);
+        self.problem = repeated.map(|it| format!("the search for missing packs fails: {it}"));
+        self.has_failed = error.is_some();
+    }
+
     /// Hands the report of a finished audit to the coordinator.
     pub(super) fn finish(&mut self, coordinator: &mut BackupCoordinator) {
         let Some(finished) = self.running.as_mut().and_then(|it| it.try_recv().ok()) else { return };
         self.running = None;
         self.due = finished.next_due;
-        self.log.note(finished.result.as_ref().err());
+        self.note_outcome(finished.result.as_ref().err());
 
         let Ok(report) = finished.result else { return };
         if report.missing_packs() > 0 {
@@ -106,5 +119,20 @@ impl AuditSchedule {
             );
         }
         coordinator.repair(report);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_audit_that_keeps_failing_is_a_problem_until_it_succeeds() {
+        let mut audits = AuditSchedule::new(SECOND);
+        let denied = BackupError::Refused("denied".to_owned());
+        for (error, is_shown) in [(Some(&denied), false), (Some(&denied), true), (None, false)] {
+            audits.note_outcome(error);
+            assert_eq!(audits.problem.as_ref().is_some_and(|it| it.contains("denied")), is_shown);
+        }
     }
 }

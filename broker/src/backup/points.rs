@@ -5,6 +5,7 @@ use std::time::Duration;
 use ottla_backup::BackupError;
 use ottla_backup::coordinator::BackupCoordinator;
 use ottla_backup::garbage::Collection;
+use ottla_backup::protocol::ProblemKind;
 use ottla_common::clock::{self, Millis};
 use tokio::sync::mpsc::Sender;
 
@@ -85,6 +86,7 @@ impl<'a> PointTaker<'a> {
         status.window = self.coordinator.window();
         status.index_bytes = self.coordinator.index_bytes();
         status.other_problems = self.coordinator.problems();
+        status.other_problems.extend(self.audits.problem.clone().map(|it| (ProblemKind::AuditFailing, it)));
         status.problem = problem.cloned();
         if problem.is_none() {
             status.last_complete = Some(began);

@@ -110,7 +110,7 @@ impl BackupService {
                 plan.records.retain(|it| !limits_clients(it));
             }
             self.store_plan(&id, &plan).await?;
-            self.record_losses(&plan.lost).await?;
+            self.record_losses(&plan.losses_with_topic_ids()).await?;
             self.cluster.change(MetadataChange::BeginRestore(id, plan.first_producer_id)).await?;
             self.until(&has_begun).await;
         }
@@ -209,7 +209,7 @@ impl BackupService {
 
         if allows_damaged {
             // It names the plan, so it has no effect if this restore fails.
-            let consent = StateEntry::set(&request.new_name, state::ALLOW_DAMAGED, &id);
+            let consent = StateEntry::set(CLUSTER, &id.consent_key(), &"");
             self.cluster.change(MetadataChange::State(vec![consent])).await?;
         }
         self.store_plan(&id, &plan).await?;

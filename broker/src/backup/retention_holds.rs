@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_backup::BackupError;
 use ottla_backup::coordinator::{BackupCluster as _, call_each, for_all};
 use ottla_backup::protocol::{MetadataChange, ProbeRequest, RetentionHoldChange};
-use ottla_backup::state::{self, HOLD_EPOCH, HOLD_UNTIL, StateEntry};
+use ottla_backup::state::{self, HOLD_UNTIL, StateEntry};
 use ottla_backup::time;
 use ottla_common::clock::{Millis, Now};
 use ottla_log::TimestampMs;
@@ -41,7 +41,7 @@ impl HoldTimer {
 
 /// Whether [`BackupService::expire_holds`] has anything left to remove, now or later.
 pub(super) fn has_holds(image: &MetadataImage) -> bool {
-    [HOLD_UNTIL, HOLD_EPOCH].into_iter().any(|key| !state::topics_with::<i64>(image, key).is_empty())
+    !state::holds(image).is_empty() || !state::outdated_notes(image).is_empty()
 }
 
 impl BackupService {
@@ -85,11 +85,7 @@ impl BackupService {
         }
 
         let mut entries: Vec<_> = expired.iter().map(|topic| StateEntry::remove(topic, HOLD_UNTIL)).collect();
-        for (topic, _) in state::topics_with::<i32>(&image, HOLD_EPOCH) {
-            if state::held_below_epoch(&image, &topic).is_none() {
-                entries.push(StateEntry::remove(&topic, HOLD_EPOCH));
-            }
-        }
+        entries.extend(state::outdated_notes(&image));
         if entries.is_empty() { Ok(()) } else { self.cluster.change(MetadataChange::State(entries)).await }
     }
 

@@ -118,7 +118,8 @@ impl BackupService {
             }
             self.delete_plan(&plan).await?;
             let entry = StateEntry::remove(CLUSTER, &format!("{}{plan}", state::STORED_PLAN));
-            self.cluster.change(MetadataChange::State(vec![entry])).await?;
+            let consent = StateEntry::remove(CLUSTER, &plan.consent_key());
+            self.cluster.change(MetadataChange::State(vec![entry, consent])).await?;
             info!(source = plan.source, "restore finished: no replica needs the backup any more");
         }
         Ok(())

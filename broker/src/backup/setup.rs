@@ -1,5 +1,6 @@
 //! Checks the settings of backup and restore, and opens their stores and threads. It contacts nothing.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_backup::coordinator::BackupSettings;
@@ -81,11 +82,7 @@ impl BackupSetup {
         prefix: &str,
         properties: &StoreProperties,
     ) -> Result<BackupLocation, BackupError> {
-        // A backlog fills the budget, which must not exhaust a small container.
-        let budget = (self.memory_bytes.unwrap_or(u64::MAX) / 8).clamp(32 << 20, 256 << 20);
-        let mut properties = properties.0.clone();
-        properties.entry(UPLOAD_BUDGET.to_owned()).or_insert_with(|| budget.to_string());
-
+        let properties = with_upload_budget(properties.0.clone(), self.memory_bytes);
         let (location, warnings) = BackupLocation::open(prefix, &properties)?;
         warnings.iter().for_each(|warning| warn!("{warning}"));
         if self.runtime.is_none() {
@@ -105,6 +102,18 @@ impl Drop for BackupSetup {
         // A task may drop this, and a task must not wait.
         self.runtime.take().into_iter().for_each(Runtime::shutdown_background);
     }
+}
+
+/// A backlog fills the budget, which must not exhaust a small container. A blank value counts as none.
+fn with_upload_budget(
+    mut properties: BTreeMap<String, String>,
+    memory_bytes: Option<u64>,
+) -> BTreeMap<String, String> {
+    let budget = properties.entry(UPLOAD_BUDGET.to_owned()).or_default();
+    if budget.trim().is_empty() {
+        *budget = (memory_bytes.unwrap_or(u64::MAX) / 8).clamp(32 << 20, 256 << 20).to_string();
+    }
+    properties
 }
 
 fn check_drill(config: &Config) -> Result<(), BackupError> {
@@ -151,4 +160,17 @@ fn cluster_restore(config: &Config) -> Result<Option<(ClusterRestore, usize)>, B
         allows_outdated: restore.allows_outdated,
     };
     Ok((restore.brokers > 0).then_some((request, restore.brokers)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_blank_upload_budget_follows_the_memory_limit() {
+        for (value, expected) in [("", "33554432"), (" ", "33554432"), ("9000000", "9000000")] {
+            let properties = [(UPLOAD_BUDGET.to_owned(), value.to_owned())].into();
+            assert_eq!(with_upload_budget(properties, Some(256 << 20))[UPLOAD_BUDGET], expected);
+        }
+    }
 }

@@ -3,11 +3,21 @@
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use ottla_common::clock::Millis;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
 
 /// In bytes, for name and version together.
 const LONGEST_SOFTWARE: usize = 256;
+/// A former member that still commits after this time, and has not joined, assigns its own partitions.
+const REJOIN_MS: i64 = 30_000;
+
+#[derive(Debug)]
+struct LostMembership {
+    group: Box<str>,
+    /// An idle client can take any time until its first commit.
+    first_rejection: Option<Millis>,
+}
 
 /// The lifetime of a connection. It ends when the client leaves, but not when this node stops. The active
 /// controller takes its end as a sign that a broker may be gone.
@@ -19,7 +29,7 @@ pub struct Lifetime {
     pub port: u16,
     software: OnceLock<(Box<str>, Box<str>)>,
     /// The group that this client must join again before it may commit offsets.
-    lost_group: Mutex<Option<Box<str>>>,
+    lost_group: Mutex<Option<LostMembership>>,
 }
 
 impl Lifetime {
@@ -42,17 +52,19 @@ impl Lifetime {
 
     /// Notes that a restored cluster does not know this client as a member of the group.
     pub(crate) fn note_lost_membership(&self, group: &str) {
-        *self.lost_group.lock() = Some(group.into());
+        *self.lost_group.lock() = Some(LostMembership { group: group.into(), first_rejection: None });
     }
 
     /// Notes that the client joins the group, after which it fetches the committed offsets.
     pub(crate) fn note_join(&self, group: &str) {
-        self.lost_group.lock().take_if(|lost| **lost == *group);
+        self.lost_group.lock().take_if(|lost| *lost.group == *group);
     }
 
-    /// Whether the client's positions in the group may be from before a restore.
-    pub(crate) fn has_lost_membership(&self, group: &str) -> bool {
-        self.lost_group.lock().as_deref() == Some(group)
+    /// Notes a commit without a generation. Returns whether its positions may be from before a restore.
+    pub(crate) fn rejects_commit(&self, group: &str, now: Millis) -> bool {
+        self.lost_group.lock().as_mut().is_some_and(|lost| {
+            *lost.group == *group && now.since(*lost.first_rejection.get_or_insert(now)) < REJOIN_MS
+        })
     }
 
     /// Notes that the client has left.
@@ -68,5 +80,22 @@ impl Lifetime {
     /// Whether this is the first heartbeat with this broker epoch on the connection.
     pub fn is_first_of(&self, epoch: i64) -> bool {
         self.witnessed.swap(epoch, Ordering::Relaxed) != epoch
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_former_member_that_never_joins_can_commit_again() {
+        let lifetime = Lifetime::default();
+        lifetime.note_lost_membership("g");
+        assert!(!lifetime.rejects_commit("other", Millis(0)));
+
+        let first = Millis(10 * REJOIN_MS);
+        for (ms, expected) in [(0, true), (REJOIN_MS - 1, true), (REJOIN_MS, false)] {
+            assert_eq!(lifetime.rejects_commit("g", first.plus(ms)), expected, "after {ms} ms");
+        }
     }
 }

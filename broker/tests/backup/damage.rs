@@ -1,6 +1,7 @@
 //! Damage costs only what is damaged, and shows in the status.
 
 use ottla_backup::protocol::{BackupCall as _, BackupStatus, DamagedTopicRestore, ProblemKind};
+use ottla_backup::state;
 
 use super::*;
 
@@ -81,6 +82,11 @@ async fn with_consent_a_topic_is_restored_without_a_missing_pack() {
     assert_eq!(copy.details.lost[0].to_string(), "copy-0 (offsets 1 to 1)");
     assert_lacks_only_the_second(&mut client, "copy").await;
     assert_eq!(lost(&mut client).await, ["copy-0 (offsets 1 to 1)"]);
+
+    // After a rollback, any other key would disable the topic's retention for good.
+    let image = node.node.broker().image();
+    let keys: Vec<_> = state::values(&image, "copy").unwrap().keys().map(ToString::to_string).collect();
+    assert_eq!(keys, [state::HOLD_UNTIL]);
     node.stop().await;
 }
 

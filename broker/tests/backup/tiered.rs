@@ -1,6 +1,8 @@
 //! The records of a tiered topic are restored into tiered storage.
 
 use ottla_broker::node::Node;
+use ottla_wire::messages::AlterPartitionReassignmentsRequest;
+use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 
 use super::*;
 use crate::common::pair::Pair;
@@ -93,5 +95,49 @@ async fn no_replica_stores_the_history_and_each_learns_its_epochs() {
         let replica = node.broker().partitions.find("copy", 0).unwrap();
         until("the replica knows the first epoch", || replica.epoch_at(0.into()).is_some()).await;
     }
+    pair.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_leader_finishes_the_copy() {
+    let [store, tier] = [Store::new(), Store::new()];
+    let settings = store.backup(&tier.tiering());
+    let pair = Pair::start_with(&settings, &settings).await;
+    let image = || pair.controller.broker().image();
+    let mut client = Client::connect(pair.controller.address("PLAINTEXT").unwrap()).await;
+    client.create_on("t", &[1, 2]).await;
+    alter_topic(&mut client, "t", "remote.storage.enable", Some("true")).await.unwrap();
+    for value in ["first", "second"] {
+        append(&mut client, "t", &[value]).await;
+        next_point(&mut client).await;
+    }
+
+    // The corrupt pack keeps the first leader from finishing.
+    let (pack, _) = store.find(&image().cluster_id, "second");
+    let intact = std::fs::read(&pack).unwrap();
+    std::fs::write(&pack, vec![0; intact.len()]).unwrap();
+    restore_topic(&mut client, copy_to("copy", None)).await.unwrap();
+    let leader = || image().partition("copy", 0).map(|it| it.leader);
+    until("the topic exists", || leader().is_some()).await;
+    let (old, new, new_id) = match leader() {
+        Some(1) => (&pair.controller, &pair.broker, 2),
+        _ => (&pair.broker, &pair.controller, 1),
+    };
+    let problem = async || old.broker().backup.status().download_problem.map(|it| it.to_string());
+    poll(problem, |it| it.as_ref().is_some_and(|it| it.contains(file_name(&pack)))).await;
+
+    let partitions = vec![ReassignablePartition { replicas: Some(vec![new_id]), ..Default::default() }];
+    let topics = vec![ReassignableTopic { name: "copy".into(), partitions, ..Default::default() }];
+    let request = AlterPartitionReassignmentsRequest { timeout_ms: 20_000, topics, ..Default::default() };
+    assert_eq!(client.call(&request, 0).await.responses[0].partitions[0].error_code, 0);
+    let has_moved =
+        |node: &Node| node.broker().image().partition("copy", 0).is_some_and(|it| it.leader == new_id);
+    until("the leader has changed", || has_moved(old) && has_moved(new)).await;
+
+    std::fs::write(&pack, intact).unwrap();
+    let mut client = Client::connect(new.address("PLAINTEXT").unwrap()).await;
+    until_downloaded(&mut client).await;
+    assert_eq!(local_start(new, "copy"), 2);
+    assert_eq!(consume(&mut client, "copy", 0).await, "0:first 1:second");
     pair.stop().await;
 }

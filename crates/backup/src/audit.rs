@@ -7,7 +7,7 @@ use futures::future::join_all;
 
 use crate::catalog::Catalog;
 use crate::error::BackupError;
-use crate::extent::PackId;
+use crate::extent::{Extent, PackId};
 use crate::listing::PAGE_KEYS;
 use crate::repository::Repository;
 
@@ -23,12 +23,16 @@ pub struct Audit {
     pages: usize,
     /// The sequence numbers from the last catalog to the newest point.
     replayed: Range<u64>,
+    /// They are downloaded, because a listing does not show corruption.
+    suspects: Vec<Extent>,
 }
 
 /// The result of an [`Audit`], for the coordinator.
 #[derive(Debug, Default)]
 pub struct AuditReport {
     pub(crate) missing_packs: Vec<PackId>,
+    /// The packs and positions of the suspects that are intact.
+    pub(crate) verified: Vec<(PackId, u64)>,
     pub(crate) lacks_point: bool,
     /// The last checked pack, unless the pass has ended.
     pub(crate) cursor: Option<PackId>,
@@ -41,6 +45,7 @@ impl Audit {
         last_catalog: u64,
         after: PackId,
         pages: usize,
+        suspects: Vec<Extent>,
     ) -> Self {
         // One more than it can list, so that running out of packs means the end of the pass.
         let count = pages * PAGE_KEYS + 1;
@@ -57,6 +62,7 @@ impl Audit {
             packs: packs.into_iter().collect(),
             pages,
             replayed: last_catalog..newest.id().sequence,
+            suspects,
         }
     }
 
@@ -65,14 +71,25 @@ impl Audit {
     /// # Errors
     /// The store failed.
     pub async fn run(self) -> Result<AuditReport, BackupError> {
-        let (checked, missing_packs) = self.repository.find_unlisted(&self.packs, self.pages).await?;
+        let (checked, mut missing_packs) = self.repository.find_unlisted(&self.packs, self.pages).await?;
+        let mut verified = Vec::new();
+        for extent in &self.suspects {
+            match self.repository.read_extent(extent).await {
+                Ok(_) => verified.push((extent.pack, extent.position)),
+                Err(BackupError::Damaged(_)) => missing_packs.push(extent.pack),
+                Err(error) => return Err(error),
+            }
+        }
+        missing_packs.sort_unstable();
+        missing_packs.dedup();
+
         if checked < self.packs.len() || checked > self.pages * PAGE_KEYS {
             let cursor = self.packs.get(checked.saturating_sub(1)).copied();
-            return Ok(AuditReport { missing_packs, lacks_point: false, cursor });
+            return Ok(AuditReport { missing_packs, verified, lacks_point: false, cursor });
         }
 
         let lacks_point = self.lacks_point().await?;
-        Ok(AuditReport { missing_packs, lacks_point, cursor: None })
+        Ok(AuditReport { missing_packs, verified, lacks_point, cursor: None })
     }
 
     async fn lacks_point(&self) -> Result<bool, BackupError> {

@@ -15,6 +15,8 @@ use crate::time;
 use crate::timeline::{ChainPosition, longest_pause_ms};
 
 const CONCURRENT_READS: usize = 32;
+/// How many of the newest points are tried to find the last writer of a damaged chain.
+const MAX_DAMAGED_HEADS: usize = 32;
 /// A restore falls back by at most this time, with a warning.
 const GAP_MS: i64 = 60_000;
 
@@ -43,6 +45,42 @@ impl Repository {
     /// The store failed, or an object is damaged.
     pub async fn newest(&self) -> Result<Catalog, BackupError> {
         self.replay(ChainPosition { sequences: 0..u64::MAX, time: ANY_TIME }).await
+    }
+
+    /// The state before the first damaged point after `base`, the last catalog. It has the ID and the writer
+    /// of the newest point, so that a coordinator can continue the chain from it.
+    pub(crate) async fn salvage(&self, base: Option<PointId>) -> Result<Catalog, BackupError> {
+        let mut catalog = match base {
+            Some(id) => self.intact_catalog(id).await?,
+            None => Catalog::default(),
+        };
+        let last = self.last_sequence(base.unwrap_or_default().sequence).await?;
+        let mut points = self.successors(catalog.id().sequence..last);
+        while let Some(point) = points.next().await {
+            match point {
+                Err(BackupError::Damaged(_)) => break,
+                point => catalog.apply(&point?)?,
+            }
+        }
+        drop(points);
+
+        // With a newer catalog, the point may have expired together with the packs of this state.
+        let intact = catalog.id().sequence;
+        if intact == last || self.last_catalog(0..u64::MAX, ANY_TIME).await? != base {
+            return Err(BackupError::unavailable("the backup has changed while it was loaded"));
+        }
+
+        for sequence in (intact + 1..=last).rev().take(MAX_DAMAGED_HEADS) {
+            let head = match self.read::<Point>(&self.point_key(sequence)).await {
+                Err(BackupError::Damaged(_)) => continue,
+                point => point?.header,
+            };
+            catalog.header.id.time = head.id.time;
+            catalog.header.writer = head.writer;
+            break;
+        }
+        catalog.header.id.sequence = last;
+        Ok(catalog)
     }
 
     /// The state at a point, or `None` if it has expired.

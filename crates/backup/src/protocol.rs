@@ -345,6 +345,8 @@ pub enum ProblemKind {
     CollectionFailing,
     /// The index will outgrow a broker's memory. The backup still works.
     LowMemory,
+    /// The search for missing packs keeps failing.
+    AuditFailing,
 }
 
 impl SampleScope {

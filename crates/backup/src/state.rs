@@ -1,5 +1,7 @@
 //! What backups and restores keep in the metadata log, as configs of a resource type of Ottla's own.
-//! The resource with the empty name is the cluster. Any other is a restored topic.
+//! The resource with the empty name is the cluster. Any other is a restored topic, or its *notes*.
+//! Earlier releases hold a topic's retention while its own resource has any key. So the keys that they would
+//! never remove are in the notes, which they ignore.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,8 +12,8 @@ use ottla_log::{LeaderEpoch, Offset, TimestampMs};
 pub use ottla_quorum::image::FIRST_PRODUCER_ID;
 use ottla_quorum::image::{ConfigResource, resource_type};
 use ottla_quorum::{MetadataImage, MetadataRecord};
-use ottla_wire::Str;
 use ottla_wire::records::metadata::ConfigRecord;
+use ottla_wire::{Str, Uuid};
 use serde::{Deserialize, Serialize};
 
 /// The name of the cluster's resource.
@@ -22,7 +24,7 @@ pub const PLAN: &str = "plan";
 pub const POINT: &str = "point";
 /// Of a topic: when its retention resumes.
 pub const HOLD_UNTIL: &str = "hold.until";
-/// Of a topic, during its download and its hold: the first leader epoch after the restore.
+/// In a topic's notes, during its download and its hold: the first leader epoch after the restore.
 pub const HOLD_EPOCH: &str = "hold.epoch";
 /// Of the cluster: access that was revoked after the restored point, one entry per line.
 pub const REVOKED: &str = "revoked";
@@ -32,13 +34,15 @@ pub const REQUESTED: &str = "requested.";
 pub const STORED_PLAN: &str = "stored.";
 /// Of a topic, followed by a partition's number: the offsets that come from the plan.
 pub const OFFSETS: &str = "offsets.";
-/// Of a topic: the plan whose missing or corrupt records may be left out.
-pub const ALLOW_DAMAGED: &str = "allow.damaged";
-/// Of a topic, followed by a partition's number, a dot and an offset: the end of the records that its restore
-/// has left out from there on.
+/// Of the cluster, followed by a plan: its missing or corrupt records may be left out.
+const ALLOW_DAMAGED: &str = "allow.damaged.";
+/// In a topic's notes, followed by a partition's number, a dot and an offset: the end of the records that its
+/// restore has left out from there on.
 pub const LOST: &str = "lost.";
 /// Of the cluster, followed by a location's checksum and a writer's nonce: the first point that it may write.
 pub(crate) const WRITER: &str = "writer.";
+/// Followed by a topic's ID: the resource with its notes. No topic's name has a slash.
+const NOTES: &str = "notes/";
 
 /// Sets or removes one value.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -70,15 +74,19 @@ pub struct LostRange {
 
 impl LostRange {
     /// The entry that adds it to the metadata, unless it is there. It extends an adjacent range.
-    pub fn entry(&self, image: &MetadataImage) -> Option<StateEntry> {
+    pub fn entry(&self, image: &MetadataImage, topic_id: Uuid) -> Option<StateEntry> {
         let mut start = self.offsets.start;
-        for known in lost_in(image, &self.topic).into_iter().filter(|it| it.reaches(self)) {
+        for known in lost_in(image, &self.topic, topic_id).into_iter().filter(|it| it.reaches(self)) {
             if known.offsets.end >= self.offsets.end {
                 return None;
             }
             start = known.offsets.start;
         }
-        Some(StateEntry::set(&self.topic, &format!("{LOST}{}.{start}", self.partition), &self.offsets.end))
+        Some(StateEntry::set(
+            &notes(topic_id),
+            &format!("{LOST}{}.{start}", self.partition),
+            &self.offsets.end,
+        ))
     }
 
     /// Sorts ranges, and joins those that touch.
@@ -131,6 +139,13 @@ impl StateEntry {
     }
 }
 
+impl PlanId {
+    /// The cluster's key that lets this restore of a topic leave out damaged records.
+    pub fn consent_key(&self) -> String {
+        format!("{ALLOW_DAMAGED}{self}")
+    }
+}
+
 impl fmt::Display for PlanId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}/{:016x}", self.source, self.nonce)
@@ -144,6 +159,36 @@ impl FromStr for PlanId {
         let (source, nonce) = text.rsplit_once('/').unwrap_or_default();
         Ok(Self { source: source.to_owned(), nonce: u64::from_str_radix(nonce, 16)? })
     }
+}
+
+/// The name of the resource with a topic's notes.
+pub fn notes(topic_id: Uuid) -> String {
+    format!("{NOTES}{topic_id}")
+}
+
+fn topics_with_notes(image: &MetadataImage) -> Vec<Uuid> {
+    let all = image.configs.of_type(resource_type::BACKUP);
+    all.filter_map(|(it, _)| it.name.strip_prefix(NOTES)?.parse().ok()).collect()
+}
+
+/// The entries that remove the notes of deleted topics and of ended holds.
+pub fn outdated_notes(image: &MetadataImage) -> Vec<StateEntry> {
+    // A cluster's restore records losses before it creates the topics.
+    if get::<PlanId>(image, CLUSTER, PLAN).is_some() && restored_point(image).is_none() {
+        return Vec::new();
+    }
+
+    let mut entries = Vec::new();
+    for id in topics_with_notes(image) {
+        let resource = notes(id);
+        let topic = image.topics.by_id(&id);
+        for (key, _) in with_prefix(image, &resource, "") {
+            if topic.is_none_or(|it| key == HOLD_EPOCH && held_below_epoch(image, &it.name).is_none()) {
+                entries.push(StateEntry::remove(&resource, key));
+            }
+        }
+    }
+    entries
 }
 
 /// All values of a resource.
@@ -185,7 +230,8 @@ pub fn is_downloading(image: &MetadataImage, topic: &str) -> bool {
 /// The leader epoch below which a topic's records are held. Earlier releases stored none, and held all.
 pub fn held_below_epoch(image: &MetadataImage, topic: &str) -> Option<LeaderEpoch> {
     let is_held = values(image, topic)?.contains_key(HOLD_UNTIL) || is_downloading(image, topic);
-    is_held.then(|| LeaderEpoch(get(image, topic, HOLD_EPOCH).unwrap_or(i32::MAX)))
+    let epoch = image.topics.by_name(topic).and_then(|it| get(image, &notes(it.id), HOLD_EPOCH));
+    is_held.then_some(LeaderEpoch(epoch.unwrap_or(i32::MAX)))
 }
 
 /// When the retention hold of each restored topic ends.
@@ -202,17 +248,17 @@ pub fn restored_offsets(image: &MetadataImage, topic: &str, index: i32) -> Optio
 
 /// The records that restores have left out of the existing topics.
 pub fn lost_ranges(image: &MetadataImage) -> Vec<LostRange> {
-    let topics = image.configs.of_type(resource_type::BACKUP);
-    LostRange::merged(topics.flat_map(|(it, _)| lost_in(image, &it.name)).collect())
+    let topics = topics_with_notes(image).into_iter().filter_map(|id| image.topics.by_id(&id));
+    LostRange::merged(topics.flat_map(|it| lost_in(image, &it.name, it.id)).collect())
 }
 
-fn lost_in(image: &MetadataImage, topic: &str) -> Vec<LostRange> {
+fn lost_in(image: &MetadataImage, topic: &str, topic_id: Uuid) -> Vec<LostRange> {
     let parse = |(key, end): (&str, &str)| {
         let (partition, start) = key.split_once('.')?;
         let offsets = Offset(start.parse().ok()?)..Offset(end.parse().ok()?);
         Some(LostRange { topic: topic.to_owned(), partition: partition.parse().ok()?, offsets })
     };
-    with_prefix(image, topic, LOST).into_iter().filter_map(parse).collect()
+    with_prefix(image, &notes(topic_id), LOST).into_iter().filter_map(parse).collect()
 }
 
 /// The time of the point that the cluster was restored to.

@@ -62,7 +62,7 @@ pub(crate) struct UploadTask {
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(crate) enum UploadWork {
-    /// New records. They must be as they were written: the cleaner may rely on records beyond the point.
+    /// New or lost records. They must be as they were written: the cleaner may rely on later records.
     Tail(LogRange),
     /// A part of a compacted log, with the log's count of cleanings when the first part was read.
     Base(LogRange, Option<u64>),

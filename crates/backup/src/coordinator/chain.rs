@@ -16,7 +16,7 @@ use crate::listing::ANY_TIME;
 use crate::protocol::MetadataChange;
 use crate::repository::Repository;
 use crate::state::{self, CLUSTER, PlanId, StateEntry, WRITER};
-use crate::timeline::{StepKind, TimeStep, longest_pause_ms};
+use crate::timeline::{StepKind, TimeStep, longest_pause_ms, next_time};
 
 const NONCE_MS: u64 = 60_000;
 
@@ -36,6 +36,10 @@ pub(super) struct Chain {
     nonce: Option<(u64, TimestampMs)>,
     /// The store has changed, so the chain must be loaded again.
     pub(super) is_outdated: bool,
+    /// Why `catalog` lacks the changes of the newest points, until [`Self::bridge_damage`] has run.
+    damage: Option<BackupError>,
+    /// The stored points do not add up to `catalog`, so it must be written before the next point.
+    pub(super) needs_catalog: bool,
 }
 
 impl Chain {
@@ -44,8 +48,14 @@ impl Chain {
         settings: &BackupSettings,
     ) -> Result<Self, BackupError> {
         let last_catalog = repository.last_catalog(0..u64::MAX, ANY_TIME).await?;
+        let (catalog, damage) = match repository.newest().await {
+            Err(damage @ BackupError::Damaged(_)) => (repository.salvage(last_catalog).await?, Some(damage)),
+            newest => (newest?, None),
+        };
         let mut chain = Self {
-            catalog: repository.newest().await?,
+            catalog,
+            needs_catalog: damage.is_some(),
+            damage,
             unpublished: None,
             oldest_catalog: repository.oldest_catalog().await?,
             last_catalog,
@@ -65,6 +75,28 @@ impl Chain {
             chain.note_jump(TimeStep { from, to }, settings);
         }
         Ok(chain)
+    }
+
+    /// Follows a damaged chain with a partial point that changes nothing. Its conditional write stops any
+    /// coordinator that still has the lost state, so its catalog can safely go back to the salvaged one.
+    pub(super) async fn bridge_damage(
+        &mut self,
+        cluster: &dyn BackupCluster,
+        repository: &Repository,
+        settings: &BackupSettings,
+    ) -> Result<(), BackupError> {
+        if self.damage.is_none() {
+            return Ok(());
+        }
+
+        let mut header = self.catalog.header.clone();
+        header.writer = self.claim(cluster, repository).await?;
+        header.id.sequence += 1;
+        header.id.time = next_time(header.id.time, header.id.time);
+        header.interval_ms = settings.interval_ms;
+        header.problem = self.damage.take().map(|it| it.to_string());
+        self.append(&Point { header, ..Point::default() }, settings);
+        Ok(())
     }
 
     /// Makes a point the unpublished one, and returns its size. The catalog has its partitions' changes.
@@ -166,6 +198,7 @@ impl Chain {
         repository.write(&repository.catalog_key(id), encode(&self.catalog)).await?;
         self.oldest_catalog.get_or_insert(id);
         self.last_catalog = Some(id);
+        self.needs_catalog = false;
         Ok(())
     }
 

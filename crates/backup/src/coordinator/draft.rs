@@ -10,7 +10,7 @@ use super::planning::{PendingBase, common_extents, has_outgrown, next_rewrites, 
 use super::sampling::ClusterSample;
 use crate::catalog::{Catalog, PartitionChange, PartitionKey, Point};
 use crate::error::BackupError;
-use crate::extent::PackId;
+use crate::extent::{Extent, PackId};
 use crate::protocol::{EpochsRequest, PartitionSample};
 use crate::repository::Repository;
 use crate::state::{self, PlanId};
@@ -167,7 +167,7 @@ impl PointDraft<'_> {
         }
         match base {
             Some(base) => work.push(base.next_work(stored.start)),
-            None => work.extend(next_rewrites(&stored.extents, self.missing, self.wasteful, self.settings)),
+            None => work.extend(next_rewrites(stored, self.missing, self.wasteful, self.settings)),
         }
         work
     }
@@ -198,6 +198,7 @@ impl PointDraft<'_> {
         let mut ranked: Vec<_> = tasks
             .iter()
             .map(|task| match &task.work {
+                UploadWork::Tail(_) if self.repaired_by(task).is_some() => (2, 0),
                 UploadWork::Tail(range) => (0, range.end.0.abs_diff(range.from.offsets.end.0)),
                 UploadWork::Base(range, _) => (1, u64::from(!is_needed(&task.key, range.end))),
                 UploadWork::Rewrite(parts) => (2, parts.last().map_or(0, |it| it.pack.sequence)),
@@ -209,12 +210,47 @@ impl PointDraft<'_> {
         *tasks = ranked.into_iter().filter_map(|(_, index): (_, usize)| tasks.get(index).cloned()).collect();
     }
 
+    /// The extent that a task replaces, if it is a tail whose records the backup already has.
+    fn repaired_by(&self, task: &UploadTask) -> Option<&Extent> {
+        let UploadWork::Tail(range) = &task.work else { return None };
+        let extents = &self.catalog.partitions.get(&task.key)?.extents;
+        let index = extents.binary_search_by_key(&range.end, |it| it.offsets.end).ok()?;
+        extents.get(index).filter(|_| range.from.offsets.end < range.end)
+    }
+
+    /// A repair that has failed or ended early is repeated with the next point.
+    fn take_repair(
+        &mut self,
+        task: &UploadTask,
+        lost: Extent,
+        mut outcome: TaskOutcome,
+    ) -> Result<(), BackupError> {
+        if outcome.needs_base {
+            let end = self.catalog.partitions.get(&task.key).map_or(lost.offsets.end, |it| it.offsets().end);
+            let damage = format!("{} is missing or corrupt", self.repository.pack_key(lost.pack));
+            let base = self.bases.entry(task.key).or_insert_with(|| PendingBase::new(task.epoch, end));
+            base.repairs = Some(BackupError::Damaged(damage));
+            return Ok(());
+        }
+
+        let Some(last) = outcome.extents.last_mut().filter(|it| it.offsets.end == lost.offsets.end) else {
+            return Ok(());
+        };
+        // A transaction can have begun below the log start offset.
+        last.open = lost.open;
+        self.change(task.key, PartitionChange::Extents(outcome.extents))
+    }
+
     fn take_outcome(
         &mut self,
         broker: i32,
         task: &UploadTask,
         outcome: TaskOutcome,
     ) -> Result<(), BackupError> {
+        if let Some(lost) = self.repaired_by(task).cloned() {
+            return self.take_repair(task, lost, outcome);
+        }
+
         let TaskOutcome { extents, cleanings, needs_base, error } = outcome;
         let (key, has_progress) = (task.key, needs_base || !extents.is_empty());
         let Some((_, sample)) = self.sample.partitions.get(&key) else { return Ok(()) };

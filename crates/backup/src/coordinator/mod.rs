@@ -17,19 +17,22 @@ pub use self::environment::{BackupCluster, BackupFuture, BackupSettings, call_ea
 use self::planning::{PendingBase, wasteful_packs};
 use self::probes::BrokerProbes;
 use crate::audit::{Audit, AuditReport};
-use crate::catalog::{PartitionKey, Point, PointHeader, PointId};
+use crate::catalog::{Catalog, PartitionKey, Point, PointHeader, PointId};
 use crate::error::BackupError;
-use crate::extent::PackId;
+use crate::extent::{Extent, PackId};
 use crate::garbage::{Collection, CollectionScope};
 use crate::metadata::record_changes;
 use crate::protocol::{ProbeRequest, ProblemKind};
 use crate::repository::Repository;
+use crate::state::{self, LostRange};
 use crate::timeline::{next_time, retention_start};
 
 /// The most points between two catalogs: one hour at the default interval.
 const POINTS_PER_CATALOG: u64 = 720;
 /// The audit lists one page for each such period of the interval.
 const AUDIT_PAGE_MS: i64 = 5000;
+/// The most extents that one step of the audit downloads.
+const SUSPECTS_PER_AUDIT: usize = 16;
 
 /// Takes the points of one cluster.
 pub struct BackupCoordinator {
@@ -45,6 +48,10 @@ pub struct BackupCoordinator {
     audited: PackId,
     /// Packs that the newest point needs and the store has lost.
     missing: BTreeSet<PackId>,
+    /// What restores have left out. An undeleted topic can have taken over the corrupt extents.
+    lost: Vec<LostRange>,
+    /// The packs and positions of the extents in `lost` that the audit has found intact.
+    verified: BTreeSet<(PackId, u64)>,
     /// The store has lost a point since the last catalog.
     lacks_point: bool,
     has_collected: bool,
@@ -76,6 +83,8 @@ impl BackupCoordinator {
             index_bytes: 0,
             audited: PackId::default(),
             missing: BTreeSet::new(),
+            lost: Vec::new(),
+            verified: BTreeSet::new(),
             lacks_point: false,
             has_collected: false,
         }
@@ -95,8 +104,8 @@ impl BackupCoordinator {
     pub fn problems(&self) -> BTreeMap<ProblemKind, String> {
         let missing = self.missing.first().map(|first| {
             format!(
-                "{} is missing (missing packs: {}), so the brokers upload its records again: check what \
-                 deletes objects from the store",
+                "{} is missing or corrupt (damaged packs: {}), so the brokers upload its records again: \
+                 check what deletes objects from the store",
                 self.repository.pack_key(*first),
                 self.missing.len()
             )
@@ -119,7 +128,24 @@ impl BackupCoordinator {
             chain.last_catalog?.sequence,
             self.audited,
             pages,
+            self.suspects(&chain.catalog),
         ))
+    }
+
+    /// Some of the unchecked extents with offsets that a restore has left out.
+    fn suspects(&self, catalog: &Catalog) -> Vec<Extent> {
+        let overlapping = self.lost.iter().filter_map(|lost| {
+            let key = catalog.topics.get(&lost.topic)?.key(lost.partition);
+            let extents = &catalog.partitions.get(&key)?.extents;
+            let first = extents.partition_point(|it| it.offsets.end <= lost.offsets.start);
+            extents.get(first..extents.partition_point(|it| it.offsets.start < lost.offsets.end))
+        });
+        let unchecked = overlapping.flatten().filter(|it| {
+            it.bytes > 0
+                && !self.missing.contains(&it.pack)
+                && !self.verified.contains(&(it.pack, it.position))
+        });
+        unchecked.take(SUSPECTS_PER_AUDIT).cloned().collect()
     }
 
     /// Has the next points replace what an audit has found missing.
@@ -127,6 +153,7 @@ impl BackupCoordinator {
         self.audited = report.cursor.unwrap_or_default();
         self.lacks_point |= report.lacks_point;
         self.missing.extend(report.missing_packs);
+        self.verified.extend(report.verified);
     }
 
     /// Takes and publishes the next point. It may be cancelled.
@@ -157,9 +184,10 @@ impl BackupCoordinator {
         chain: &mut Chain,
         cluster: &dyn BackupCluster,
     ) -> Result<PointTaken, BackupError> {
+        chain.bridge_damage(cluster, &self.repository, &self.settings).await?;
         chain.publish(&self.repository).await?;
         // The window starts at the first catalog.
-        if chain.last_catalog.is_none() && chain.catalog.id().sequence > 0 {
+        if chain.needs_catalog || (chain.last_catalog.is_none() && chain.catalog.id().sequence > 0) {
             chain.write_catalog(&self.repository).await?;
         }
 
@@ -185,6 +213,7 @@ impl BackupCoordinator {
         let writer = chain.claim(cluster, &self.repository).await?;
         let sample = &sampling::sample(cluster, &self.settings).await?;
         let now = self.read_clocks(cluster, &sample.brokers).await;
+        self.lost = state::lost_ranges(&sample.image);
 
         let Self { repository, settings, bases, wasteful, missing, .. } = self;
         let previous = chain.catalog.id();

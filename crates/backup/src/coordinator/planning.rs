@@ -77,19 +77,34 @@ pub(super) fn has_outgrown(
     sample.compacted_bytes.is_some_and(|local| total_bytes(&stored.extents) > limit(local))
 }
 
-/// Repairs come before merges. If the log no longer has an extent's bytes, its failure starts a new base.
+/// Repairs come before merges. If the log no longer has an extent's records, a new base replaces it.
 pub(super) fn next_rewrites(
-    extents: &[Extent],
+    stored: &PartitionBackup,
     missing: &BTreeSet<PackId>,
     wasteful: &BTreeSet<PackId>,
     settings: &BackupSettings,
 ) -> Vec<UploadWork> {
-    let lost = extents.iter().filter(|it| it.bytes > 0 && missing.contains(&it.pack));
-    let mut runs: Vec<_> = lost.take(REPAIRS_PER_POINT).map(std::slice::from_ref).collect();
-    if runs.is_empty() {
-        runs.extend(next_rewrite(extents, wasteful, settings));
+    let extents = &stored.extents;
+    let lost = extents.iter().enumerate().filter(|(_, it)| it.bytes > 0 && missing.contains(&it.pack));
+    let mut work: Vec<_> =
+        lost.take(REPAIRS_PER_POINT).map(|(index, it)| repair(stored, index, it)).collect();
+    if work.is_empty() {
+        work.extend(next_rewrite(extents, wasteful, settings).map(|it| UploadWork::Rewrite(it.to_vec())));
     }
-    runs.into_iter().map(|it| UploadWork::Rewrite(it.to_vec())).collect()
+    work
+}
+
+/// Uncleaned records are uploaded like new ones. Unlike a rewrite, that needs none below the log start,
+/// and tells a failed read from records that the cleaner has removed.
+fn repair(stored: &PartitionBackup, index: usize, lost: &Extent) -> UploadWork {
+    if lost.is_compacted {
+        return UploadWork::Rewrite(vec![lost.clone()]);
+    }
+
+    let mut range =
+        range_after(stored.extents.get(..index).unwrap_or_default(), stored.start, lost.offsets.end);
+    range.from.level = lost.level;
+    UploadWork::Tail(range)
 }
 
 /// The first run of small extents to merge, or the first extent in a pack that is mostly unused.

@@ -40,8 +40,9 @@ impl PartitionPlan {
         extent.map_or(offset..offset, |it| it.offsets.start.max(self.offsets.start)..it.offsets.end)
     }
 
-    /// The batches that replace the extent that contains `offset`.
-    pub(super) fn replacement(&self, offset: Offset) -> Result<Bytes, BackupError> {
+    /// The batches that replace the extent that contains `offset`. None spans `limit`, because tiered storage
+    /// can already have the rest of the extent.
+    pub(super) fn replacement(&self, offset: Offset, limit: Offset) -> Result<Bytes, BackupError> {
         let (earlier, rest) =
             self.extents.split_at(self.extents.partition_point(|it| it.offsets.end <= offset));
         let Some(lost) = rest.first() else { return Ok(Bytes::new()) };
@@ -53,8 +54,9 @@ impl PartitionPlan {
             filler.add_marker(open, commit, lost.max_timestamp)?;
         }
 
-        if filler.offsets.end < lost.offsets.end {
-            let last = lost.offsets.end.0 - 1;
+        let end = lost.offsets.end.min(limit);
+        if filler.offsets.end < end {
+            let last = end.0 - 1;
             let mut header =
                 BatchHeader::parse(&BatchBuilder::new(0).build()).map_err(BackupError::damaged)?;
             // Only a compacted log has more offsets in one extent, and it may have gaps.
@@ -69,6 +71,15 @@ impl PartitionPlan {
 }
 
 impl RestorePlan {
+    /// The known losses in the restored topics.
+    pub fn losses_with_topic_ids(&self) -> Vec<(Uuid, LostRange)> {
+        let with_id = |lost: &LostRange| {
+            let topic = self.topics.iter().find(|it| it.name == lost.topic)?;
+            Some((Uuid::from_bytes(topic.id), lost.clone()))
+        };
+        self.lost.iter().filter_map(with_id).collect()
+    }
+
     /// The records in these ascending packs.
     fn ranges_in(&self, packs: &[PackId]) -> Vec<LostRange> {
         let mut ranges = Vec::new();

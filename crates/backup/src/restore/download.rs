@@ -83,9 +83,11 @@ pub async fn download(
             let Some(state) = remaining.get_mut(index) else { continue };
             let Ok(count) = *state else { continue };
             let content = match (content, wanted.get(index)) {
-                (Err(damage), Some((plan, _))) => {
-                    let accepted = target.accept_loss(index, plan.lost_with(offset), damage).await;
-                    accepted.and_then(|()| plan.replacement(offset))
+                (Err(damage), Some((plan, range))) => {
+                    let mut lost = plan.lost_with(offset);
+                    lost.end = lost.end.min(range.end);
+                    let accepted = target.accept_loss(index, lost, damage).await;
+                    accepted.and_then(|()| plan.replacement(offset, range.end))
                 }
                 (content, _) => content,
             };

@@ -22,6 +22,7 @@ pub use groups::GroupOffset;
 pub use partition::PartitionPlan;
 pub use plan::{RestorePlan, RestoreTerms, RestoredTopic, TopicPlan};
 pub use read::{BackupSlice, ReadPosition};
+pub use shares::replay_share_state;
 pub use source::{ClusterRestore, TopicRestore};
 pub use verify::{VerifyOptions, restore_log, verify};
 

@@ -78,7 +78,7 @@ impl PartitionPlan {
         offset: Offset,
     ) -> Result<(BackupSlice, Range<Offset>), BackupError> {
         let mut lost = self.lost_with(offset);
-        let mut content = self.replacement(offset)?.to_vec();
+        let mut content = self.replacement(offset, Offset::MAX)?.to_vec();
         for _ in 1..MAX_LOST_EXTENTS {
             match self.read(repository, lost.end, None).await {
                 Ok(intact) if !intact.batches.is_empty() => {
@@ -86,7 +86,7 @@ impl PartitionPlan {
                     return Ok((BackupSlice { batches: content.into(), ..intact }, lost));
                 }
                 Err(BackupError::Damaged(_)) => {
-                    content.extend_from_slice(&self.replacement(lost.end)?);
+                    content.extend_from_slice(&self.replacement(lost.end, Offset::MAX)?);
                     lost.end = self.lost_with(lost.end).end;
                 }
                 // The next read meets the gap or the failure again.

@@ -31,6 +31,15 @@ pub(super) struct ShareReplay {
     pub(super) lost: Vec<LostRange>,
 }
 
+/// Replays batches of `__share_group_state` without a store, for the fuzzer.
+///
+/// # Errors
+/// A record cannot be decoded.
+pub fn replay_share_state(topic_id: Uuid, content: Bytes) -> Result<(), BackupError> {
+    ShareReplay { topic_id, allows_damaged: false, starts: BTreeMap::new(), lost: Vec::new() }
+        .append(0, content)
+}
+
 impl ShareReplay {
     /// Replays the topic's share state as of the catalog's point.
     pub(super) async fn load(

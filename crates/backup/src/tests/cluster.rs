@@ -22,7 +22,7 @@ use crate::protocol::{
     MetadataChange, PartitionSample, ProbeRequest, ReleaseRequest, SampleScope,
 };
 use crate::upload::{LeaderLogs, UploadRequest, upload};
-use crate::{PartitionKey, Repository};
+use crate::{BackupError, PartitionKey, Repository};
 
 pub const BROKER: i32 = 1;
 const TOPIC_ID: Uuid = Uuid::from_bytes([1; 16]);
@@ -58,6 +58,7 @@ pub struct FakeLog {
     pub start: Offset,
     pub batches: BTreeMap<Offset, Vec<u8>>,
     pub is_compacted: bool,
+    pub fails_reads: bool,
     end: Offset,
     epochs: EpochHistory,
     cleanings: u64,
@@ -236,6 +237,9 @@ impl LeaderLogs for FakeCluster {
         state.reads_left = state.reads_left.map(|it| it.saturating_sub(1));
         let log = state.log(key.index);
         assert_eq!(epoch, log.epoch());
+        if log.fails_reads {
+            return Box::pin(ready(Err(BackupError::unavailable("the disk failed"))));
+        }
         let batches: Vec<_> = log.batches.range(offsets).take(8).map(|(_, it)| it.as_slice()).collect();
         Box::pin(ready(Ok((Bytes::from(batches.concat()), log.cleanings))))
     }

@@ -4,12 +4,14 @@ use std::ops::Range;
 
 use futures::future::{BoxFuture, ready};
 use ottla_log::{Log, LogConfig, Opening};
-use ottla_quorum::MetadataImage;
+use ottla_quorum::MetadataRecord;
+use ottla_wire::Uuid;
+use ottla_wire::records::metadata::RemoveTopicRecord;
 
 use super::*;
 use crate::protocol::ProblemKind;
 use crate::restore::{DownloadTarget, VerifyOptions, download, verify};
-use crate::state::{LostRange, lost_ranges};
+use crate::state::{self, LostRange, lost_ranges};
 
 /// A replica whose restore allows damage.
 struct ConsentingLog {
@@ -166,14 +168,15 @@ fn a_repair_that_runs_out_of_time_does_not_upload_the_whole_partition() {
 
 #[test]
 fn adjacent_losses_share_one_metadata_entry() {
-    let mut image = MetadataImage::default();
+    let mut image = Backup::new(1, settings()).state().image.clone();
+    let id = key(0).topic_id();
     for range in [lost(0, 2), lost(2, 5), lost(7, 8)] {
-        let entry = range.entry(&image).unwrap();
+        let entry = range.entry(&image, id).unwrap();
         image.apply(&entry.record()).unwrap();
     }
 
-    assert_eq!(lost(2, 5).entry(&image), None);
-    assert_eq!(crate::state::values(&image, "t").unwrap().len(), 2);
+    assert_eq!(lost(2, 5).entry(&image, id), None);
+    assert_eq!(state::values(&image, &state::notes(id)).unwrap().len(), 2);
     assert_eq!(lost_ranges(&image), [lost(0, 5), lost(7, 8)]);
 }
 
@@ -224,4 +227,119 @@ fn a_missing_point_is_bridged_by_a_new_catalog() {
     audit_pass(&mut backup);
     backup.point();
     assert_eq!(backup.restored(NEWEST), "0:a 1:b 2:c");
+}
+
+#[test]
+fn a_new_coordinator_continues_after_a_damaged_point() {
+    let settings = || BackupSettings { retention_ms: 3_600_000, ..settings() };
+    for (index, is_missing) in [(2, true), (2, false), (3, false)] {
+        let mut backup = Backup::new(1, settings());
+        let points = ["a", "b", "c", "d"].map(|it| backup.point_with(it));
+        let damaged = backup.repository.point_key(points[index].sequence);
+        match is_missing {
+            true => backup.store.remove(&damaged),
+            false => backup.store.flip(&damaged, 12),
+        }
+
+        let new = BackupCoordinator::new(backup.repository.clone(), settings());
+        let mut former = std::mem::replace(&mut backup.coordinator, new);
+        backup.point_with("e");
+        assert_fails(block_on(former.take_point(&backup.cluster)), &["has changed the backup"]);
+
+        assert_eq!(backup.restored(NEWEST), "0:a 1:b 2:c 3:d 4:e");
+        assert_eq!(backup.restored(at(points[1])), "0:a 1:b");
+        assert_eq!(backup.newest().packs().next().unwrap().sequence, points[0].sequence);
+    }
+}
+
+#[test]
+fn a_damaged_point_does_not_let_a_clone_take_over() {
+    let mut backup = Backup::new(1, BackupSettings { retention_ms: 3_600_000, ..settings() });
+    let [_, missing] = ["a", "b"].map(|it| backup.point_with(it));
+    let cloned = backup.state().image.clone();
+    backup.idle(30);
+    backup.store.remove(&backup.repository.point_key(missing.sequence));
+
+    backup.state().image = cloned;
+    backup.restart();
+    assert!(matches!(backup.try_point(), Err(BackupError::Fenced(_))));
+}
+
+fn record_loss(backup: &mut Backup, range: &LostRange) {
+    let entry = range.entry(&backup.state().image, key(0).topic_id()).unwrap();
+    backup.state().apply(&entry.record());
+}
+
+#[test]
+fn the_losses_of_a_deleted_topic_are_forgotten() {
+    let mut backup = Backup::new(1, settings());
+    record_loss(&mut backup, &lost(0, 1));
+    let cluster = backup.state();
+    assert!(state::outdated_notes(&cluster.image).is_empty());
+
+    let topic_id = key(0).topic_id();
+    cluster.apply(&MetadataRecord::RemoveTopic(RemoveTopicRecord { topic_id, ..Default::default() }));
+    cluster.add_topic("t", Uuid::from_bytes([9; 16]));
+    assert!(lost_ranges(&cluster.image).is_empty());
+
+    state::outdated_notes(&cluster.image).iter().for_each(|it| cluster.apply(&it.record()));
+    assert_eq!(state::values(&cluster.image, &state::notes(topic_id)), None);
+}
+
+#[test]
+fn a_corrupt_extent_that_a_restore_has_left_out_leaves_the_backup() {
+    let mut backup = Backup::new(1, settings());
+    backup.point_with("a");
+    backup.store.flip(&backup.repository.pack_key(backup.newest().packs().next().unwrap()), 65);
+    backup.log().clean(0..1);
+    record_loss(&mut backup, &lost(0, 1));
+    backup.point_with("b");
+
+    audit_pass(&mut backup);
+    assert!(backup.coordinator.problems().contains_key(&ProblemKind::MissingPacks));
+    assert!((0..5).any(|_| backup.try_point().unwrap().problem.is_none()));
+    assert_eq!(backup.restored(NEWEST), "1:b");
+
+    audit_pass(&mut backup);
+    assert!(backup.coordinator.problems().is_empty());
+}
+
+#[test]
+fn neither_a_failed_read_nor_the_log_start_makes_a_repair_upload_the_whole_partition() {
+    let mut backup = Backup::new(1, settings());
+    backup.log().append("a");
+    backup.point_with("b");
+    let intact = backup.point_with("c").sequence;
+    remove_pack(&backup, 0);
+    audit_pass(&mut backup);
+
+    backup.log().fails_reads = true;
+    backup.point();
+    assert!(backup.coordinator.problems().contains_key(&ProblemKind::MissingPacks));
+
+    backup.log().fails_reads = false;
+    backup.log().start = Offset(1);
+    backup.log().batches.remove(&Offset(0));
+    let repaired = backup.point().sequence;
+    assert_eq!(Vec::from_iter(backup.newest().packs().map(|it| it.sequence)), [repaired, intact]);
+    assert_eq!(backup.restored(NEWEST), "1:b 2:c");
+}
+
+#[test]
+fn the_replacement_of_a_half_tiered_extent_ends_with_the_chunk() {
+    let mut backup = Backup::new(1, settings());
+    (0..4).for_each(|_| backup.log().append("x"));
+    backup.point();
+    let plan = backup.plan(NEWEST).unwrap();
+    remove_pack(&backup, 0);
+
+    let disk = Arc::new(FaultyDisk::in_memory());
+    let path = Path::new("/logs/t-0").to_owned();
+    let log = Log::open(path, LogConfig::default(), disk, Opening::default(), TERMS.now).unwrap();
+    let mut target = ConsentingLog { log, lost: Vec::new() };
+    let wanted = [(&plan.partitions[&key(0)], Offset(0)..Offset(2))];
+    assert_eq!(block_on(download(&backup.repository, &wanted, &mut target)), Ok(vec![Ok(())]));
+
+    assert_eq!(target.log.end_offset(), Offset(2));
+    assert_eq!(target.lost, ["0..2"]);
 }

@@ -218,6 +218,7 @@ fn details_travel_in_a_field_of_their_own() {
 
     let kinds = [NoCompletePoint, StalePoint, MissingPacks, WrongClock, CollectionFailing, LowMemory];
     assert_eq!(crate::encode(&kinds), field("00 01 02 03 04 05").data);
+    assert_eq!(crate::encode(&ProblemKind::AuditFailing), field("06").data);
 
     let problems = [(WrongClock, "a".to_owned())].into();
     let holds = [("t".to_owned(), TimestampMs(4))].into();

@@ -20,9 +20,10 @@ const MAX_MESSAGE_CHARS: usize = 700;
 /// Of each list in the status.
 const MAX_ITEMS: usize = 100;
 /// The reasons of `BackupHealthy`, the most urgent first.
-const MAINTENANCE_REASONS: [(ProblemKind, &str); 3] = [
+const MAINTENANCE_REASONS: [(ProblemKind, &str); 4] = [
     (ProblemKind::WrongClock, "ClockSkew"),
     (ProblemKind::CollectionFailing, "CollectionFailing"),
+    (ProblemKind::AuditFailing, "AuditFailing"),
     (ProblemKind::LowMemory, "BackupMemoryLow"),
 ];
 
@@ -234,6 +235,7 @@ mod tests {
             (ProblemKind::MissingPacks, Some("PacksMissing"), None),
             (ProblemKind::WrongClock, None, Some("ClockSkew")),
             (ProblemKind::CollectionFailing, None, Some("CollectionFailing")),
+            (ProblemKind::AuditFailing, None, Some("AuditFailing")),
             (ProblemKind::LowMemory, None, Some("BackupMemoryLow")),
         ] {
             let found = judged(&[coordinator_with(&[kind])], None);

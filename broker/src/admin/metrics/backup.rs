@@ -60,7 +60,7 @@ impl Collector for BackupState {
 }
 
 /// The name, the help text and the value of each gauge.
-fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64); 8] {
+fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64); 9] {
     let has = |kind: ProblemKind| u64::from(details.problems.contains_key(&kind));
     [
         (
@@ -92,6 +92,11 @@ fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64);
             "ottla_backup_memory_low",
             "1 if the backup's index is about to outgrow a broker's memory",
             has(ProblemKind::LowMemory),
+        ),
+        (
+            "ottla_backup_audit_failing",
+            "1 if the search for missing packs keeps failing",
+            has(ProblemKind::AuditFailing),
         ),
         (
             "ottla_backup_index_bytes",

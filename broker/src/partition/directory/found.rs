@@ -131,13 +131,13 @@ impl Found {
                 Ok(()) => {
                     warn!(
                         partition = %name, kept_as = %to.display(),
-                        "renamed a stray partition directory that is not in the cluster metadata; its data \
-                         is kept: delete the directory if you do not need it"
+                        "renamed a stray partition directory that no replica uses; its data is kept: delete \
+                         the directory once the partition is online elsewhere or no longer needed"
                     );
                 }
                 Err(error) => {
                     warn!(partition = %name, %error, "failed to rename a stray partition directory, \
-                         which is not in the cluster metadata; check the disk and its permissions");
+                         which no replica uses; check the disk and its permissions");
                 }
             }
         }

@@ -246,13 +246,18 @@ impl Catalog {
             self.records.remove(record);
         }
         self.records.extend(point.added_records.iter().cloned());
+
+        // There can be millions, which a replay must not visit for every point.
+        if point.header.oldest != self.header.oldest {
+            self.late_packs.retain(|_, since| *since > point.header.oldest);
+        }
+
         self.header = point.header.clone();
         if self.header.problem.is_none() {
             self.last_complete = Some(self.id());
             self.first_complete = self.first_complete.or(self.last_complete);
         }
         self.deleted.retain(|it| it.last_point.sequence >= point.header.oldest);
-        self.late_packs.retain(|_, since| *since > point.header.oldest);
     }
 
     fn mismatch(&self) -> BackupError {

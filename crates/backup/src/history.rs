@@ -1,5 +1,6 @@
 //! Finds a point, and loads its state from the last catalog before it.
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 
 use futures::stream::BoxStream;
@@ -80,6 +81,11 @@ impl Repository {
             break;
         }
         catalog.header.id.sequence = last;
+
+        // A catalog of the skipped points can still appear, through a slow upload or a repair of the bucket.
+        // A collection that starts from it must keep the packs that those points had stopped using.
+        let mut reused: BTreeMap<_, _> = catalog.packs().map(|pack| (pack, last + 1)).collect();
+        catalog.late_packs.append(&mut reused);
         Ok(catalog)
     }
 

@@ -265,6 +265,32 @@ fn a_damaged_point_does_not_let_a_clone_take_over() {
     assert!(matches!(backup.try_point(), Err(BackupError::Fenced(_))));
 }
 
+#[test]
+fn a_repaired_catalog_does_not_expire_the_packs_of_a_salvaged_state() {
+    let mut backup = Backup::new(1, settings());
+    let [_, missing] = ["a", "b"].map(|it| backup.point_with(it));
+    backup.log().start = Offset(1);
+    let [skipped, head] = ["c", "d"].map(|it| backup.point_with(it));
+    let catalog_key = backup.repository.catalog_key(skipped);
+    backup.store.remove(&backup.repository.point_key(missing.sequence));
+    backup.store.flip(&catalog_key, 12);
+
+    backup.restart();
+    backup.point();
+    backup.store.flip(&catalog_key, 12);
+    backup.idle(6);
+    assert_eq!(block_on(backup.repository.oldest_catalog()), Ok(Some(skipped)));
+
+    let salvaged = block_on(backup.repository.state_at(head.sequence + 1)).unwrap().unwrap();
+    let packs: Vec<_> = salvaged.packs().collect();
+    assert_eq!(packs.len(), 1);
+    assert_eq!(block_on(backup.repository.find_missing(&packs)), Ok(Vec::new()));
+
+    backup.idle(6);
+    assert_eq!(block_on(backup.repository.find_missing(&packs)).unwrap(), packs);
+    assert!(backup.newest().late_packs.is_empty());
+}
+
 fn record_loss(backup: &mut Backup, range: &LostRange) {
     let entry = range.entry(&backup.state().image, key(0).topic_id()).unwrap();
     backup.state().apply(&entry.record());

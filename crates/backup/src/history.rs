@@ -8,7 +8,7 @@ use futures::{StreamExt, stream};
 use ottla_log::TimestampMs;
 use serde::{Deserialize, Serialize};
 
-use crate::catalog::{Catalog, Point, PointId};
+use crate::catalog::{Catalog, Point, PointHeader, PointId};
 use crate::error::BackupError;
 use crate::listing::ANY_TIME;
 use crate::repository::Repository;
@@ -16,8 +16,6 @@ use crate::time;
 use crate::timeline::{ChainPosition, longest_pause_ms};
 
 const CONCURRENT_READS: usize = 32;
-/// How many of the newest points are tried to find the last writer of a damaged chain.
-const MAX_DAMAGED_HEADS: usize = 32;
 /// A restore falls back by at most this time, with a warning.
 const GAP_MS: i64 = 60_000;
 
@@ -71,15 +69,9 @@ impl Repository {
             return Err(BackupError::unavailable("the backup has changed while it was loaded"));
         }
 
-        for sequence in (intact + 1..=last).rev().take(MAX_DAMAGED_HEADS) {
-            let head = match self.read::<Point>(&self.point_key(sequence)).await {
-                Err(BackupError::Damaged(_)) => continue,
-                point => point?.header,
-            };
-            catalog.header.id.time = head.id.time;
-            catalog.header.writer = head.writer;
-            break;
-        }
+        let head = self.last_readable_header(last).await?;
+        catalog.header.id.time = head.id.time;
+        catalog.header.writer = head.writer;
         catalog.header.id.sequence = last;
 
         // A catalog of the skipped points can still appear, through a slow upload or a repair of the bucket.
@@ -87,6 +79,22 @@ impl Repository {
         let mut reused: BTreeMap<_, _> = catalog.packs().map(|pack| (pack, last + 1)).collect();
         catalog.late_packs.append(&mut reused);
         Ok(catalog)
+    }
+
+    /// It goes back by at most one point. A copy of the cluster's disks could know the writer of an earlier
+    /// one, and would then take over the backup.
+    async fn last_readable_header(&self, last: u64) -> Result<PointHeader, BackupError> {
+        let point = match self.read::<Point>(&self.point_key(last)).await {
+            Err(BackupError::Damaged(_)) if last > 1 => self.read::<Point>(&self.point_key(last - 1)).await,
+            point => point,
+        };
+        match point {
+            Err(BackupError::Damaged(cause)) => Err(BackupError::Damaged(format!(
+                "{cause}. Without its newest points, the backup's owner is unknown: repair that object, or \
+                 back up to another prefix"
+            ))),
+            point => Ok(point?.header),
+        }
     }
 
     /// The state at a point, or `None` if it has expired.

@@ -266,6 +266,21 @@ fn a_damaged_point_does_not_let_a_clone_take_over() {
 }
 
 #[test]
+fn a_run_of_corrupt_points_does_not_let_a_clone_take_over() {
+    let mut backup = Backup::new(1, BackupSettings { retention_ms: 3_600_000, ..settings() });
+    backup.point_with("a");
+    let cloned = backup.state().image.clone();
+    for _ in 0..30 {
+        let point = backup.point();
+        backup.store.flip(&backup.repository.point_key(point.sequence), 12);
+    }
+
+    backup.state().image = cloned;
+    backup.restart();
+    assert_fails(backup.try_point(), &["owner is unknown"]);
+}
+
+#[test]
 fn a_repaired_catalog_does_not_expire_the_packs_of_a_salvaged_state() {
     let mut backup = Backup::new(1, settings());
     let [_, missing] = ["a", "b"].map(|it| backup.point_with(it));

@@ -85,6 +85,9 @@ impl RemoteReader<'_> {
 
     /// A restore replaces lost records with empty batches, and librdkafka fails after about ten responses
     /// without records. Errors are left to the next read.
+    ///
+    /// A marker counts as a record. A restore can repeat an abort marker in two segments, and each lists the
+    /// transaction in its own index.
     async fn read_past_empty_batches(&self, request: &ReadRequest, found: &mut RemoteRecords) {
         for _ in 0..MAX_EMPTY_SEGMENTS {
             if found.has_records || found.next_offset >= request.offsets.end.min(self.lineage.local_start) {

@@ -50,6 +50,20 @@ fn gaps_epochs_and_aborted_transactions_span_the_chunks() {
 }
 
 #[test]
+fn no_read_has_both_copies_of_a_repeated_abort_marker() {
+    let (mut tier, mut log) = restoring();
+    let empty_batch = |offset| BatchBuilder::new(offset).leader_epoch(0).build();
+    let replaced = [transactional(0, 5), marker(1, 5, false), empty_batch(2), empty_batch(3)];
+    let intact = [vec![marker(4, 5, false)], batches(5..10, 0)].concat();
+    import(&mut tier, &mut log, 4, &[(5, Offset(0))], &intact);
+    import(&mut tier, &mut log, 0, &[], &replaced);
+
+    assert_eq!(tier.read(&log, 1, MIB).unwrap().next_offset, Offset(4));
+    assert_eq!(tier.read(&log, 2, MIB).unwrap().next_offset, Offset(10));
+    assert_eq!(tier.aborted(&log, 2..10).unwrap(), [5]);
+}
+
+#[test]
 fn nothing_expires_until_the_download_and_the_hold_have_ended() {
     let (mut tier, mut log) = restoring();
     assert_eq!(tier.view(&log).retained_start(), Offset(0));

@@ -29,6 +29,6 @@ pub use verify::{VerifyOptions, restore_log, verify};
 pub use crate::metadata::decode_record;
 
 /// For the output of a restore. A broker cannot tell that a fetch has an offset from before the restore.
-pub const CONSUMER_NOTICE: &str = "consumers that keep their own offsets, in memory or outside Kafka, \
-    can skip new records. Stop them and rewind them before producers write (see \
+pub const CONSUMER_NOTICE: &str = "aiokafka consumers, and consumers that keep their own offsets in memory \
+    or outside Kafka, can skip new records. Stop them and rewind them before producers write (see \
     docs/operations/disaster-recovery.md#clients-after-a-restore)";

@@ -89,14 +89,14 @@ fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64);
             has(ProblemKind::CollectionFailing),
         ),
         (
-            "ottla_backup_memory_low",
-            "1 if the backup's index is about to outgrow a broker's memory",
-            has(ProblemKind::LowMemory),
-        ),
-        (
             "ottla_backup_audit_failing",
             "1 if the search for missing packs keeps failing",
             has(ProblemKind::AuditFailing),
+        ),
+        (
+            "ottla_backup_memory_low",
+            "1 if the backup's index is about to outgrow a broker's memory",
+            has(ProblemKind::LowMemory),
         ),
         (
             "ottla_backup_index_bytes",
@@ -113,4 +113,18 @@ fn health_gauges(details: &StatusDetails) -> [(&'static str, &'static str, u64);
                 .fold(0, u64::saturating_add),
         ),
     ]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_failing_audit_has_a_gauge() {
+        let problems = [(ProblemKind::AuditFailing, String::new())].into();
+        let gauges = health_gauges(&StatusDetails { problems, ..StatusDetails::default() });
+
+        let raised: Vec<_> = gauges.iter().filter(|it| it.2 == 1).map(|it| it.0).collect();
+        assert_eq!(raised, ["ottla_backup_audit_failing"]);
+    }
 }

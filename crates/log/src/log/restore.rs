@@ -7,7 +7,7 @@
 
 use std::io::ErrorKind;
 use std::ops::Range;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -222,6 +222,13 @@ impl Log {
     /// # Errors
     /// The disk failed.
     pub fn discard_restore(&self) -> Result<(), LogError> {
+        let dir = self.dir.join(DIRECTORY);
+        if self.disk.list(&dir).is_err_and(|error| error.kind() == ErrorKind::NotFound) {
+            return Ok(());
+        }
+
+        // A killed process may have moved a segment out of it without a sync.
+        self.sync_moves()?;
         self.remove_progress()?;
         self.remove_subdirectory(DIRECTORY)
     }
@@ -232,29 +239,32 @@ impl Log {
     /// The disk failed. The log has no gap then, and the rest can be restored again.
     pub fn finish_restore(&mut self, prefix: SealedPrefix, now: TimestampMs) -> Result<(), LogError> {
         self.check_usable()?;
-        if self.awaits_prefix() && self.local_start == prefix.end {
-            self.remove_progress()?;
-            // A replay of the producers must not begin below this offset.
-            self.ensure_snapshot(prefix.end, now)?;
-            sync_if_there(&*self.disk, &self.snapshots.path(prefix.end))?;
-            self.prepend_epochs(self.generation, &prefix.epochs);
-            self.epochs.save()?;
-            for (base, _) in &prefix.segments {
-                [names::INDEX, names::TIME_INDEX, names::TXN_INDEX]
-                    .into_iter()
-                    .try_for_each(|it| self.move_up(*base, it))?;
-            }
-            self.sync_moves()?;
-            for (base, size) in prefix.segments.into_iter().rev() {
-                self.move_up(base, names::LOG)?;
-                self.sync_moves()?;
-                self.segments
-                    .insert(base, Box::new(Segment::existing(&self.disk, &self.dir, base, size, now)));
-                self.local_start = base.max(self.start);
-            }
-            self.local_start = self.start;
+        if !self.awaits_prefix() || self.local_start != prefix.end {
+            return self.discard_restore();
         }
-        self.discard_restore()
+
+        self.remove_progress()?;
+        // A replay of the producers must not begin below this offset.
+        self.ensure_snapshot(prefix.end, now)?;
+        sync_if_there(&*self.disk, &self.snapshots.path(prefix.end))?;
+        self.prepend_epochs(self.generation, &prefix.epochs);
+        self.epochs.save()?;
+
+        for (base, _) in &prefix.segments {
+            [names::INDEX, names::TIME_INDEX, names::TXN_INDEX]
+                .into_iter()
+                .try_for_each(|it| self.move_up(*base, it))?;
+        }
+        self.sync_moves()?;
+
+        for (base, size) in prefix.segments.into_iter().rev() {
+            self.move_up(base, names::LOG)?;
+            self.sync_moves()?;
+            self.segments.insert(base, Box::new(Segment::existing(&self.disk, &self.dir, base, size, now)));
+            self.local_start = base.max(self.start);
+        }
+        self.local_start = self.start;
+        self.remove_subdirectory(DIRECTORY)
     }
 
     /// Ends the opening of a log whose offsets from `start` to `end` come from a backup.
@@ -267,10 +277,10 @@ impl Log {
     }
 
     /// A rename between two directories is durable once both are synced.
-    fn sync_moves(&mut self) -> Result<(), LogError> {
-        let source = self.dir.join(DIRECTORY);
-        self.sync_dir()?;
-        self.disk.sync_dir(&source).map_err(|error| LogError::sync(&source, error))
+    fn sync_moves(&self) -> Result<(), LogError> {
+        let sync = |dir: &Path| self.disk.sync_dir(dir).map_err(|error| LogError::sync(dir, error));
+        sync(&self.dir)?;
+        sync(&self.dir.join(DIRECTORY))
     }
 
     fn move_up(&self, base: Offset, extension: &str) -> Result<(), LogError> {

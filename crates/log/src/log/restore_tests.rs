@@ -122,6 +122,27 @@ fn a_power_cut_at_any_step_leaves_no_gap_and_the_restore_resumes() {
 }
 
 #[test]
+fn a_restore_that_was_killed_at_any_step_is_durable_once_it_has_finished() {
+    for seed in 0..8 {
+        for changes in 0.. {
+            println!("seed {seed}, killed after {changes} changes");
+            let (disk, mut log) = in_use(0);
+            disk.set_changes_left(Some(changes));
+            let is_done = restore(&mut log).is_ok();
+            drop(log);
+            disk.set_changes_left(None);
+
+            restore(&mut open(&disk, restoring(0))).unwrap();
+            disk.cut_power(1000 * seed + changes as u64).unwrap();
+            assert_complete(&open(&disk, restoring(0)), 0);
+            if is_done {
+                break;
+            }
+        }
+    }
+}
+
+#[test]
 fn the_log_can_start_within_a_batch() {
     let (disk, mut log) = in_use(5);
     restore(&mut log).unwrap();

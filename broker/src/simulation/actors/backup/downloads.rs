@@ -58,11 +58,20 @@ pub(super) async fn check_faulty_downloads(
 
     let log = replica.restore().await?;
     let found = if replica.chunk_bytes.is_some() { replica.tiered_outcomes() } else { local_outcomes(&log) };
-    if found == local_outcomes(intact) {
+    let expected = local_outcomes(intact);
+    if found == expected {
         return Ok(());
     }
-    let chunk_bytes = replica.chunk_bytes;
-    Err(BackupError::Damaged(format!("an interrupted download differs (chunks of {chunk_bytes:?} bytes)")))
+
+    let first = found.iter().zip(&expected).take_while(|(found, expected)| found == expected).count();
+    let describe =
+        |(bytes, is_aborted): &(Bytes, bool)| (batches(bytes).next().unwrap().unwrap().header, *is_aborted);
+    Err(BackupError::Damaged(format!(
+        "an interrupted download (chunks of {:?} bytes) has {:?} instead of {:?}",
+        replica.chunk_bytes,
+        found.get(first).map(describe),
+        expected.get(first).map(describe)
+    )))
 }
 
 impl FaultyReplica<'_> {

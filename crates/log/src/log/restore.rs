@@ -132,7 +132,7 @@ impl RestoredPrefix {
 
         if self.log.segment_count() > segments {
             self.log.flush(self.began)?;
-            self.write_progress()?;
+            self.write_progress(self.log.recovery_checkpoint())?;
         }
         self.dirty_bytes += records.len();
         if self.dirty_bytes >= WRITE_BACK_BYTES {
@@ -143,10 +143,10 @@ impl RestoredPrefix {
     }
 
     /// The file is synced only once it saves the download of a whole segment.
-    fn write_progress(&self) -> Result<(), LogError> {
+    fn write_progress(&self, recovery_point: Offset) -> Result<(), LogError> {
         let disk = &*self.log.disk;
         let path = self.log.dir.join(PROGRESS_FILE);
-        let line = format!("{} {}\n", self.end, self.log.recovery_checkpoint());
+        let line = format!("{} {recovery_point}\n", self.end);
         if self.log.segment_count() > 1 {
             return checkpoint::replace(disk, &path, line.as_bytes());
         }
@@ -213,7 +213,8 @@ impl Log {
 
         let log = self.open_subdirectory(DIRECTORY, self.start, now)?;
         let prefix = RestoredPrefix::new(log, self.local_start, true, now);
-        prefix.write_progress()?;
+        // Not the start offset: the first batch can begin below it, and would then count as flushed.
+        prefix.write_progress(Offset::ZERO)?;
         Ok(Some(prefix))
     }
 

@@ -2,7 +2,7 @@ use super::world::bytes_of;
 use super::*;
 use crate::config::TieringConfig;
 use crate::error::AppendError;
-use crate::testing::FaultyDisk;
+use crate::testing::{FaultyDisk, Rng};
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, Record, batches};
 
@@ -139,6 +139,35 @@ fn a_restore_that_was_killed_at_any_step_is_durable_once_it_has_finished() {
                 break;
             }
         }
+    }
+}
+
+#[test]
+fn a_restore_survives_a_series_of_kills_full_disks_and_power_cuts() {
+    for seed in 0..300 {
+        println!("seed {seed}");
+        let mut rng = Rng::new(seed);
+        let start = i64::try_from(rng.below(6)).unwrap();
+        let (disk, _) = in_use(start);
+
+        for _ in 0..4 {
+            let mut log = open(&disk, restoring(start));
+            assert_no_gap(&log, start);
+            disk.set_changes_left(Some(rng.below(120)));
+            disk.set_space_left(rng.one_in(4).then(|| rng.below(2500)));
+            drop(restore(&mut log));
+            drop(log);
+
+            disk.set_changes_left(None);
+            disk.set_space_left(None);
+            if rng.one_in(2) {
+                disk.cut_power(rng.next_u64()).unwrap();
+            }
+        }
+
+        restore(&mut open(&disk, restoring(start))).unwrap();
+        disk.cut_power(seed).unwrap();
+        assert_complete(&open(&disk, restoring(start)), start);
     }
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use futures::future::{BoxFuture, join_all};
 use ottla_backup::protocol::{EpochHistory, HeldCoordinator, PartitionSample, SampleScope};
 use ottla_backup::upload::LeaderLogs;
-use ottla_backup::{BackupError, PartitionKey};
+use ottla_backup::{BackupError, PartitionKey, state};
 use ottla_common::clock::Millis;
 use ottla_coordinators::runtime::{StateMachine as _, WriteContext};
 use ottla_coordinators::transaction::Transactions;
@@ -40,10 +40,6 @@ impl HostedLogs {
     pub(super) fn find(&self, key: PartitionKey) -> Option<Arc<Partition>> {
         let topic = self.image.topics.by_id(&key.topic_id())?;
         self.partitions.find(&topic.name, key.index).filter(|it| it.topic_id() == topic.id)
-    }
-
-    fn elapsed_ms(&self) -> i64 {
-        self.partitions.context().now().since(self.began)
     }
 
     /// Handles `BackupRequest::Sample`.
@@ -98,6 +94,17 @@ impl LeaderLogs for HostedLogs {
 
     fn is_out_of_time(&self) -> bool {
         self.elapsed_ms() >= UPLOAD_MS
+    }
+
+    fn elapsed_ms(&self) -> i64 {
+        self.partitions.context().now().since(self.began)
+    }
+
+    fn is_restoring(&self, key: PartitionKey, offset: Offset) -> bool {
+        self.find(key)
+            .filter(|it| it.is_restoring())
+            .and_then(|it| state::restored_offsets(&self.image, &it.name().topic, key.index))
+            .is_some_and(|(_, end)| offset < end)
     }
 }
 

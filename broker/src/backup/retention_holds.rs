@@ -48,7 +48,8 @@ impl BackupService {
     /// Handles `BackupRequest::ChangeRetentionHold`.
     ///
     /// # Errors
-    /// The time has passed, there is no hold to extend, or the controller is not available.
+    /// The time has passed, the topic is unknown, there is no hold to extend, or the controller is not
+    /// available.
     pub async fn change_holds(&self, change: RetentionHoldChange) -> Result<Vec<String>, BackupError> {
         if let Some(until) = change.until.filter(|it| *it <= self.cluster.now()) {
             let until = time::format(until);
@@ -58,6 +59,10 @@ impl BackupService {
         }
 
         let image = self.cluster.fresh_image().await?;
+        if let Some(topic) = change.topic.as_deref().filter(|it| image.topics.by_name(it).is_none()) {
+            return Err(BackupError::Refused(format!("the topic {topic} does not exist: check the name")));
+        }
+
         let mut topics: Vec<_> = image.topics.iter().map(|it| it.name.to_string()).collect();
         topics.retain(|it| change.topic.as_ref().is_none_or(|wanted| wanted == it));
         topics.retain(|it| state::held_below_epoch(&image, it).is_some());

@@ -132,3 +132,14 @@ async fn a_hold_ends_after_the_stores_properties_are_removed() {
     poll(async || status(&mut client).await.details.holds, |it| it.is_empty()).await;
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn ending_the_hold_of_an_unknown_topic_fails() {
+    let store = Store::new();
+    let (node, mut client) = start(&store.backup(&[])).await;
+    assert_fails(change_hold(&mut client, None).await, "the topic t does not exist");
+
+    client.create_topic("t", 1, &[]).await;
+    assert!(change_hold(&mut client, None).await.unwrap().is_empty());
+    node.stop().await;
+}

@@ -307,7 +307,8 @@ fn partial_warning(found: &Catalog, used: PointId) -> Option<String> {
     } else {
         format!(
             "fell back to the older restore point of {}, because the point of {partial} is partial: \
-             {problem}. To get the later records, restore again and allow partial points",
+             {problem}. To get the later records, restore again with the time {partial} and allow \
+             partial points",
             time::format(used.time)
         )
     })

@@ -22,6 +22,10 @@ const WANTED_PUTS: u64 = 16;
 const MAX_PUTS: u64 = 32;
 /// About so many full packs of new records are uploaded for one point.
 const TAIL_PACKS: u64 = 32;
+/// How long a backlog is read for one point. At 5 MB/s per connection, [`TAIL_PACKS`] fit into this time.
+const BACKLOG_TURN_MS: i64 = 10_000;
+/// The same for records that a restore has not downloaded yet. Their PUTs take about as long again.
+const RESTORE_TURN_MS: i64 = 3000;
 
 /// The logs that a broker leads.
 pub trait LeaderLogs: Sync {
@@ -40,6 +44,12 @@ pub trait LeaderLogs: Sync {
 
     /// Whether the upload should end with what it has, before its request times out.
     fn is_out_of_time(&self) -> bool;
+
+    /// The time since the request arrived.
+    fn elapsed_ms(&self) -> i64;
+
+    /// Whether a read at this offset goes to the backup that the partition is restored from.
+    fn is_restoring(&self, key: PartitionKey, offset: Offset) -> bool;
 }
 
 /// What one broker uploads for one point.
@@ -127,6 +137,7 @@ pub async fn upload(
         failure,
         written: 0,
         limit: 0,
+        deadlines: BTreeMap::new(),
     };
     let (mut outcomes, mut tail_bytes) = (Vec::new(), 0);
     for task in &tasks {
@@ -156,6 +167,14 @@ fn limit_cleaners(logs: &dyn LeaderLogs, tasks: &[UploadTask]) {
     }
 }
 
+/// The tasks that share a time limit. Each kind has its own, so that none starves another.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum UploadTurn {
+    Tails,
+    Bases,
+    Restores,
+}
+
 struct PackWriter<'a> {
     repository: &'a Repository,
     logs: &'a dyn LeaderLogs,
@@ -168,6 +187,8 @@ struct PackWriter<'a> {
     failure: Option<BackupError>,
     written: u64,
     limit: u64,
+    /// When each turn that has begun ends, in [`LeaderLogs::elapsed_ms`].
+    deadlines: BTreeMap<UploadTurn, i64>,
 }
 
 impl PackWriter<'_> {
@@ -190,32 +211,60 @@ impl PackWriter<'_> {
         self.written < self.limit && self.failure.is_none() && !self.logs.is_out_of_time()
     }
 
+    /// Starts the task's turn, unless an earlier task has.
+    fn join_turn(&mut self, task: &UploadTask, range: &LogRange) -> UploadTurn {
+        let turn = match task.work {
+            _ if self.logs.is_restoring(task.key, range.from.offsets.end) => UploadTurn::Restores,
+            UploadWork::Base(..) => UploadTurn::Bases,
+            _ => UploadTurn::Tails,
+        };
+
+        let duration_ms = if turn == UploadTurn::Restores { RESTORE_TURN_MS } else { BACKLOG_TURN_MS };
+        let deadline = self.logs.elapsed_ms().saturating_add(duration_ms);
+        self.deadlines.entry(turn).or_insert(deadline);
+        turn
+    }
+
+    fn is_over(&self, turn: UploadTurn) -> bool {
+        self.deadlines.get(&turn).is_some_and(|it| self.logs.elapsed_ms() >= *it)
+    }
+
     async fn copy(
         &mut self,
         task: &UploadTask,
         range: &LogRange,
         outcome: &mut TaskOutcome,
     ) -> Result<(), BackupError> {
+        // Other tasks always get one read. Otherwise many short tails on a slow disk would never all finish.
+        let turn = self.join_turn(task, range);
+        if turn == UploadTurn::Restores && self.is_over(turn) {
+            return Ok(());
+        }
+
         let mut extent = range.from.clone();
         while extent.offsets.end < range.end && self.has_room() {
             self.make_room(1).await;
             let position = self.buffer.len();
-            let filled = self.fill(task, range, &mut extent, outcome).await;
+            let filled = self.fill(task, range, turn, &mut extent, outcome).await;
             if filled.is_err() || outcome.needs_base {
                 self.buffer.truncate(position);
                 return filled;
             }
             let next = extent.successor();
             outcome.extents.push(self.place(std::mem::replace(&mut extent, next), position));
+            if self.is_over(turn) {
+                break;
+            }
         }
         Ok(())
     }
 
-    /// Adds batches until the range ends or the pack is full.
+    /// Adds batches until the range or the turn ends, or the pack is full.
     async fn fill(
         &mut self,
         task: &UploadTask,
         range: &LogRange,
+        turn: UploadTurn,
         extent: &mut Extent,
         outcome: &mut TaskOutcome,
     ) -> Result<(), BackupError> {
@@ -233,6 +282,7 @@ impl PackWriter<'_> {
             if outcome.needs_base
                 || extent.offsets.end >= range.end
                 || self.buffer.len() as u64 >= self.pack_bytes
+                || self.is_over(turn)
                 || self.logs.is_out_of_time()
             {
                 return Ok(());
@@ -272,6 +322,11 @@ impl PackWriter<'_> {
 
     async fn rewrite(&mut self, task: &UploadTask, parts: &[Extent]) -> Result<Option<Extent>, BackupError> {
         let Some(first) = parts.first().filter(|_| self.has_room()) else { return Ok(None) };
+        // These reads would go to the source of the restore too.
+        if self.is_over(UploadTurn::Restores) && self.logs.is_restoring(task.key, first.offsets.start) {
+            return Ok(None);
+        }
+
         self.make_room(total_bytes(parts)).await;
         let level = first.level.saturating_add(u8::from(parts.len() > 1));
         let (mut merged, position) = (Extent { level, ..Extent::at(first.offsets.start) }, self.buffer.len());

@@ -14,7 +14,7 @@ use crate::extent::{Extent, PackId};
 use crate::protocol::{EpochsRequest, PartitionSample};
 use crate::repository::Repository;
 use crate::state::{self, PlanId};
-use crate::upload::{TaskOutcome, UploadRequest, UploadTask, UploadWork};
+use crate::upload::{LogRange, TaskOutcome, UploadRequest, UploadTask, UploadWork};
 
 /// The most rewrites in one request, which lists all their extents.
 const REWRITES_PER_REQUEST: usize = 512;
@@ -199,6 +199,8 @@ impl PointDraft<'_> {
             .iter()
             .map(|task| match &task.work {
                 UploadWork::Tail(_) if self.repaired_by(task).is_some() => (2, 0),
+                // Few offsets can still take long if they come from another backup.
+                UploadWork::Tail(range) if self.is_restored(task.key, range) => (0, u64::MAX),
                 UploadWork::Tail(range) => (0, range.end.0.abs_diff(range.from.offsets.end.0)),
                 UploadWork::Base(range, _) => (1, u64::from(!is_needed(&task.key, range.end))),
                 UploadWork::Rewrite(parts) => (2, parts.last().map_or(0, |it| it.pack.sequence)),
@@ -208,6 +210,12 @@ impl PointDraft<'_> {
         ranked.sort_unstable();
         ranked.truncate(ranked.partition_point(|((kind, _), _)| *kind < 2) + REWRITES_PER_REQUEST);
         *tasks = ranked.into_iter().filter_map(|(_, index): (_, usize)| tasks.get(index).cloned()).collect();
+    }
+
+    /// Whether the range begins with records from a restore.
+    fn is_restored(&self, key: PartitionKey, range: &LogRange) -> bool {
+        state::restored_offsets(&self.sample.image, self.topic_name(key), key.index)
+            .is_some_and(|(_, end)| range.from.offsets.end < end)
     }
 
     /// The extent that a task replaces, if it is a tail whose records the backup already has.

@@ -45,6 +45,8 @@ pub struct ClusterState {
     pub reads_left: Option<usize>,
     logs: BTreeMap<i32, FakeLog>,
     nonces: u64,
+    /// The time that the reads of the last upload took.
+    pub upload_ms: i64,
 }
 
 /// Changes `t-0` once, before the first matching request.
@@ -59,6 +61,9 @@ pub struct FakeLog {
     pub batches: BTreeMap<Offset, Vec<u8>>,
     pub is_compacted: bool,
     pub fails_reads: bool,
+    pub read_ms: i64,
+    /// The records below it come from another backup.
+    pub restored_end: Offset,
     end: Offset,
     epochs: EpochHistory,
     cleanings: u64,
@@ -211,6 +216,7 @@ impl BackupCluster for FakeCluster {
         }
         match BackupRequest::carried_by(&request.wrap()).unwrap() {
             BackupRequest::Upload(request) => {
+                state.upload_ms = 0;
                 Box::pin(
                     async move { Ok(UploadRequest::respond(&upload(&self.repository, self, request).await)) },
                 )
@@ -235,6 +241,9 @@ impl LeaderLogs for FakeCluster {
     ) -> BackupFuture<'_, (Bytes, u64)> {
         let mut state = self.state.lock();
         state.reads_left = state.reads_left.map(|it| it.saturating_sub(1));
+        let read_ms = state.log(key.index).read_ms;
+        state.upload_ms += read_ms;
+
         let log = state.log(key.index);
         assert_eq!(epoch, log.epoch());
         if log.fails_reads {
@@ -249,5 +258,13 @@ impl LeaderLogs for FakeCluster {
 
     fn is_out_of_time(&self) -> bool {
         self.state.lock().reads_left == Some(0)
+    }
+
+    fn elapsed_ms(&self) -> i64 {
+        self.state.lock().upload_ms
+    }
+
+    fn is_restoring(&self, key: PartitionKey, offset: Offset) -> bool {
+        offset < self.state.lock().log(key.index).restored_end
     }
 }

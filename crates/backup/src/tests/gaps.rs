@@ -40,6 +40,11 @@ fn an_undelete_names_the_partial_point_that_it_skips_or_uses() {
         }
     }
     assert_eq!(undelete(&backup, at(complete)), (complete, String::new()));
+
+    // Without a time, a second restore would find the first one's copy.
+    let advice = format!("restore again with the time {}", time::format(partial.time));
+    assert!(undelete(&backup, NEWEST).1.contains(&advice));
+    assert_eq!(undelete(&backup, PointChoice { allows_partial: true, ..at(partial) }).0, partial);
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The coordinator, uploads and restores together, with a fake cluster and a store in memory.
 
+mod backlogs;
 mod clocks;
 mod cluster;
 mod consistency;

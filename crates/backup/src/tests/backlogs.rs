@@ -1,0 +1,46 @@
+//! The backlog of some partitions does not stop the points of the others.
+
+use super::*;
+
+/// `t-0` is empty. Each other partition has so many records, and takes a second to read eight of them.
+fn with_slow_partitions(count: i32, records: usize, restored_end: Offset) -> Backup {
+    let mut backup = Backup::new(count + 1, settings());
+    for index in 1..=count {
+        let log = backup.state().log(index);
+        log.read_ms = 1000;
+        log.restored_end = restored_end;
+        (0..records).for_each(|_| log.append("old"));
+    }
+    backup
+}
+
+/// Each partial point must come in time and have all of `t-0`. A complete one must follow.
+fn assert_catches_up(mut backup: Backup, partial_points: usize, limit_ms: i64) {
+    for round in 1..=partial_points {
+        (0..20).for_each(|_| backup.log().append("x"));
+        let taken = backup.try_point().unwrap();
+
+        assert!(backup.state().upload_ms <= limit_ms);
+        assert!(taken.has_backlog);
+        assert!(taken.problem.unwrap().contains("is behind"));
+        let restored = backup.restored(PointChoice { allows_partial: true, ..NEWEST });
+        assert_eq!(restored.matches('x').count(), 20 * round);
+    }
+    backup.point();
+}
+
+#[test]
+fn points_continue_during_a_slow_backlog() {
+    assert_catches_up(with_slow_partitions(1, 320, Offset::ZERO), 3, 2 * INTERVAL_MS);
+}
+
+#[test]
+fn points_continue_during_a_restore_from_another_backup() {
+    assert_catches_up(with_slow_partitions(1, 96, Offset(96)), 3, INTERVAL_MS);
+    assert_catches_up(with_slow_partitions(12, 8, Offset(8)), 3, INTERVAL_MS);
+}
+
+#[test]
+fn many_short_tails_on_a_slow_disk_give_a_complete_point() {
+    with_slow_partitions(20, 1, Offset::ZERO).point();
+}

@@ -24,7 +24,7 @@ pub(crate) fn default_upload_budget(memory_bytes: Option<u64>) -> usize {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Timeouts {
-    /// One attempt, including the response body.
+    /// One attempt. Neither this nor `operation` counts the time in which a download makes progress.
     pub(crate) attempt: Duration,
     /// One request with its queueing and retries.
     pub(crate) operation: Duration,
@@ -63,7 +63,11 @@ pub(crate) async fn within<T>(
     work: impl Future<Output = Result<T, StoreError>>,
 ) -> Result<T, StoreError> {
     let outcome = tokio::time::timeout(limit, work).await;
-    outcome.map_err(|_| unavailable(format!("timed out after {} ms", limit.as_millis())))?
+    outcome.map_err(|_| timed_out(limit))?
+}
+
+pub(crate) fn timed_out(limit: Duration) -> StoreError {
+    unavailable(format!("timed out after {} ms", limit.as_millis()))
 }
 
 /// Runs `work` on a blocking thread. It continues if the caller stops waiting, so it must own its permits.

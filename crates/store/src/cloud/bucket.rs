@@ -10,6 +10,7 @@ use object_store::{Attribute, Attributes, GetOptions, ObjectMeta, PutMode, PutOp
 
 use super::clients::Clients;
 use super::http::{Connector, Streamed};
+use super::progress::RequestProgress;
 use super::retry::RequestQueue;
 use super::window::SendWindow;
 use super::{azure, classify, gcs, s3};
@@ -104,7 +105,7 @@ impl Bucket {
             return Ok(Bytes::new());
         }
         let path = key::parse(key)?;
-        self.reads.run(|| self.read_once(&path, &extent)).await.map(|(data, _)| data)
+        self.download(&path, &extent).await.map(|(data, _)| data)
     }
 
     /// Reads one byte. The response to a HEAD request has no error code, so a missing bucket or a proxy's 404
@@ -114,14 +115,24 @@ impl Bucket {
         let first_byte = Extent::Range(0..1);
         let empty_object = Extent::Whole { max_bytes: 0 };
 
-        let mut outcome = self.reads.run(|| self.read_once(&path, &first_byte)).await;
+        let mut outcome = self.download(&path, &first_byte).await;
         if outcome.as_ref().is_err_and(|error| error.kind == StoreErrorKind::Corrupt) {
-            outcome = self.reads.run(|| self.read_once(&path, &empty_object)).await;
+            outcome = self.download(&path, &empty_object).await;
         }
         if_found(outcome.map(|(_, metadata)| metadata))
     }
 
-    async fn read_once(&self, path: &Path, extent: &Extent) -> Result<(Bytes, ObjectMetadata), StoreError> {
+    async fn download(&self, path: &Path, extent: &Extent) -> Result<(Bytes, ObjectMetadata), StoreError> {
+        let progress = self.reads.progress();
+        self.reads.run_with(&progress, || self.read_once(path, extent, &progress)).await
+    }
+
+    async fn read_once(
+        &self,
+        path: &Path,
+        extent: &Extent,
+        progress: &RequestProgress<'_>,
+    ) -> Result<(Bytes, ObjectMetadata), StoreError> {
         let mut options = GetOptions::default();
         options.extensions.insert(Streamed(extent.clone()));
         if let Extent::Range(range) = extent {
@@ -135,6 +146,7 @@ impl Bucket {
         while data.len() <= length
             && let Some(chunk) = body.try_next().await.map_err(classify::library)?
         {
+            progress.received(data.len(), data.len() + chunk.len());
             data.extend_from_slice(&chunk);
         }
         if data.len() != length {

@@ -10,6 +10,7 @@ mod credentials;
 mod dialer;
 mod gcs;
 mod http;
+mod progress;
 mod quote;
 mod retry;
 mod s3;

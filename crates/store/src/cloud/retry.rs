@@ -6,10 +6,12 @@ use std::panic::AssertUnwindSafe;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use object_store::RetryConfig;
+use tokio::sync::OwnedSemaphorePermit;
 
 use super::classify;
+use super::progress::{RequestProgress, Stopwatch, unless_stalled};
 use crate::error::{failure, unavailable};
-use crate::limits::{Limit, Timeouts, within};
+use crate::limits::{Limit, Timeouts};
 use crate::{StoreError, StoreErrorKind, StoreFuture};
 
 /// Runs one class of requests, either reads or writes.
@@ -17,11 +19,13 @@ use crate::{StoreError, StoreErrorKind, StoreFuture};
 pub(super) struct RequestQueue {
     limit: Limit,
     timeouts: Timeouts,
+    /// Since any request has made progress.
+    stalled: Stopwatch,
 }
 
 impl RequestQueue {
     pub(super) fn new(concurrency: usize, timeouts: Timeouts) -> Self {
-        Self { limit: Limit::new(concurrency), timeouts }
+        Self { limit: Limit::new(concurrency), timeouts, stalled: Stopwatch::start() }
     }
 
     /// Runs a request that is one call of the library.
@@ -36,13 +40,30 @@ impl RequestQueue {
     where
         F: Future<Output = Result<T, StoreError>>,
     {
+        self.run_with(&self.progress(), request).await
+    }
+
+    pub(super) fn progress(&self) -> RequestProgress<'_> {
+        RequestProgress::new(&self.stalled)
+    }
+
+    /// Runs a request that reports to `progress`.
+    pub(super) async fn run_with<T, F>(
+        &self,
+        progress: &RequestProgress<'_>,
+        request: impl Fn() -> F,
+    ) -> Result<T, StoreError>
+    where
+        F: Future<Output = Result<T, StoreError>>,
+    {
+        // Held during the pauses too, so that a throttling store gets fewer requests.
+        let _permit = self.admit(&progress.operation).await?;
+
         let mut last = None;
         let attempts = async {
-            // Held during the pauses too, so that a throttling store gets fewer requests.
-            let _permit = self.limit.acquire(1).await?;
             let mut retries = 0;
             loop {
-                match self.attempt(request()).await {
+                match self.attempt(&progress.attempt, Box::pin(request())).await {
                     Err(error) if retries < max_retries(&error) => last = Some(error),
                     outcome => return Ok(outcome),
                 }
@@ -51,21 +72,34 @@ impl RequestQueue {
                 retries += 1;
             }
         };
-        let outcome = within(self.timeouts.operation, attempts).await;
+        let outcome =
+            unless_stalled(self.timeouts.operation, || progress.operation.elapsed(), attempts).await;
         outcome.map_err(|timeout| match last {
             Some(last) => failure(last.kind, format!("{timeout} (last error: {last})")),
             None => timeout,
         })?
     }
 
+    /// The wait behind requests that make progress does not count.
+    async fn admit(&self, operation: &Stopwatch) -> Result<OwnedSemaphorePermit, StoreError> {
+        let stalled = || operation.elapsed().min(self.stalled.elapsed());
+        let permit = unless_stalled(self.timeouts.operation, stalled, self.limit.acquire(1)).await?;
+
+        operation.discount(operation.elapsed().saturating_sub(stalled()));
+        Ok(permit)
+    }
+
     async fn attempt<T>(
         &self,
+        stalled: &Stopwatch,
         request: impl Future<Output = Result<T, StoreError>>,
     ) -> Result<T, StoreError> {
         // The library panics on some malformed responses, such as a bulk delete result for an unknown key.
         let request = AssertUnwindSafe(request).catch_unwind();
         let request = request.map(|it| it.unwrap_or_else(|_| Err(unavailable("the response is malformed"))));
-        within(self.timeouts.attempt, request).await
+
+        stalled.restart();
+        unless_stalled(self.timeouts.attempt, || stalled.elapsed(), request).await
     }
 }
 
@@ -80,5 +114,56 @@ fn max_retries(error: &StoreError) -> u32 {
         // The credentials may have rotated since the request was signed.
         StoreErrorKind::AccessDenied => 2,
         _ => 0,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use tokio::time::{Instant, sleep};
+
+    use super::super::progress::STEP_BYTES;
+    use super::{RequestQueue, StoreError, Timeouts};
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn queue() -> RequestQueue {
+        RequestQueue::new(1, Timeouts { attempt: 20 * SECOND, operation: 60 * SECOND, backoff: SECOND / 5 })
+    }
+
+    /// Receives `burst` bytes at once, and then `rate` bytes in each of 100 seconds.
+    async fn download(queue: &RequestQueue, burst: usize, rate: usize) -> Result<(), StoreError> {
+        let progress = &queue.progress();
+        let request = || async move {
+            progress.received(0, burst);
+            for second in 0..100 {
+                sleep(SECOND).await;
+                progress.received(burst + second * rate, burst + (second + 1) * rate);
+            }
+            Ok(())
+        };
+        queue.run_with(progress, request).await
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_slow_download_and_the_one_behind_it_need_one_attempt_each() {
+        let queue = queue();
+        let began = Instant::now();
+        let slow = || download(&queue, 0, STEP_BYTES / 10);
+
+        futures::future::try_join(slow(), slow()).await.unwrap();
+        assert_eq!(began.elapsed().as_secs(), 200);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_download_that_hangs_or_trickles_gets_no_extra_time() {
+        for (burst, rate) in [(0, 0), (10 * STEP_BYTES, 0), (0, 100)] {
+            let began = Instant::now();
+            let error = download(&queue(), burst, rate).await.unwrap_err();
+
+            assert!(error.to_string().contains("timed out after 20000 ms"), "{error}");
+            assert_eq!(began.elapsed().as_secs(), 60);
+        }
     }
 }

@@ -1,0 +1,73 @@
+//! Timeouts that tell a slow download from a stalled one. A retry on a slow link only adds to its load.
+
+use std::pin::pin;
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, timeout};
+
+use crate::StoreError;
+use crate::limits::timed_out;
+
+/// Less is not progress, so that a trickle cannot hold a request for days.
+pub(super) const STEP_BYTES: usize = 64 << 10;
+
+/// The time from which a timeout counts.
+#[derive(Debug)]
+pub(super) struct Stopwatch(Mutex<Instant>);
+
+impl Stopwatch {
+    pub(super) fn start() -> Self {
+        Self(Mutex::new(Instant::now()))
+    }
+
+    pub(super) fn elapsed(&self) -> Duration {
+        self.0.lock().elapsed()
+    }
+
+    pub(super) fn restart(&self) {
+        *self.0.lock() = Instant::now();
+    }
+
+    pub(super) fn discount(&self, time: Duration) {
+        *self.0.lock() += time;
+    }
+}
+
+/// For how long one request has made no progress.
+pub(super) struct RequestProgress<'a> {
+    pub(super) attempt: Stopwatch,
+    pub(super) operation: Stopwatch,
+    queue: &'a Stopwatch,
+}
+
+impl<'a> RequestProgress<'a> {
+    pub(super) fn new(queue: &'a Stopwatch) -> Self {
+        Self { attempt: Stopwatch::start(), operation: Stopwatch::start(), queue }
+    }
+
+    /// The response body has grown from `before` to `after` bytes.
+    pub(super) fn received(&self, before: usize, after: usize) {
+        if before / STEP_BYTES < after / STEP_BYTES {
+            self.operation.discount(self.attempt.elapsed());
+            self.attempt.restart();
+            self.queue.restart();
+        }
+    }
+}
+
+/// Fails once `stalled` reaches the limit.
+pub(super) async fn unless_stalled<T>(
+    limit: Duration,
+    stalled: impl Fn() -> Duration,
+    work: impl Future<Output = Result<T, StoreError>>,
+) -> Result<T, StoreError> {
+    let mut work = pin!(work);
+    loop {
+        match timeout(limit.saturating_sub(stalled()), work.as_mut()).await {
+            Ok(outcome) => return outcome,
+            Err(_) if stalled() >= limit => return Err(timed_out(limit)),
+            Err(_) => {}
+        }
+    }
+}

@@ -119,3 +119,25 @@ async fn a_failing_collection_shows_in_the_status_until_it_works_again() {
     poll(async || problem(status(&mut client).await), Option::is_none).await;
     node.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn verify_lists_the_records_of_missing_and_of_corrupt_packs() {
+    let store = Store::new();
+    let (node, ..) = source_with_three_packs(&store).await;
+    let [missing, corrupt] = ["first", "third"].map(|it| store.find(&cluster_id(&node), it).0);
+    node.stop().await;
+    std::fs::remove_file(&missing).unwrap();
+    std::fs::write(&corrupt, vec![0; std::fs::read(&corrupt).unwrap().len()]).unwrap();
+
+    let mut command = tokio::process::Command::new(env!("CARGO_BIN_EXE_ottla-broker"));
+    command.arg0("ottla-tools").args(["backup", "verify"]).kill_on_drop(true);
+    command.env("KAFKA_OTTLA_BACKUP_STORE_STORAGE_BACKEND_CLASS", "directory");
+    command.env("KAFKA_OTTLA_BACKUP_STORE_STORAGE_ROOT", store.root());
+    let output = tokio::time::timeout(TEST_TIMEOUT, command.output()).await.unwrap().unwrap();
+
+    let report = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success());
+    for part in [file_name(&missing), file_name(&corrupt), "t-0 (offsets 0 to 0), t-0 (offsets 2 to 2)"] {
+        assert!(report.contains(part), "{report}");
+    }
+}

@@ -81,7 +81,7 @@ impl RestorePlan {
     }
 
     /// The records in these ascending packs.
-    fn ranges_in(&self, packs: &[PackId]) -> Vec<LostRange> {
+    pub(super) fn ranges_in(&self, packs: &[PackId]) -> Vec<LostRange> {
         let mut ranges = Vec::new();
         for topic in &self.topics {
             let key = |index| PartitionKey::new(Uuid::from_bytes(topic.id), index);
@@ -122,24 +122,25 @@ impl Repository {
         Ok(())
     }
 
-    /// Checks that all of the plan's packs exist.
-    pub(super) async fn check_all_packs(&self, plan: &RestorePlan) -> Result<(), BackupError> {
+    /// All of the plan's packs that do not exist, in ascending order.
+    pub(super) async fn missing_packs_of(&self, plan: &RestorePlan) -> Result<Vec<PackId>, BackupError> {
         let packs: Vec<_> = plan.packs().into_iter().collect();
         let (_, missing) = self.find_unlisted(&packs, usize::MAX).await?;
-        self.refuse_missing(plan, &missing)
+        Ok(missing)
     }
 
     fn refuse_missing(&self, plan: &RestorePlan, missing: &[PackId]) -> Result<(), BackupError> {
         let Some(first) = missing.first().map(|it| self.pack_key(*it)) else { return Ok(()) };
-        let lost = plan.ranges_in(missing);
-
-        let mut names: Vec<_> = lost.iter().take(RANGES_IN_MESSAGE).map(ToString::to_string).collect();
-        if lost.len() > RANGES_IN_MESSAGE {
-            names.push(format!("and {} more", lost.len() - RANGES_IN_MESSAGE));
-        }
-        let cause = format!("{first} is missing. Damaged partitions: {}", names.join(", "));
-        Err(without_consent(BackupError::Damaged(cause)))
+        Err(report_losses(&format!("{first} is missing"), &plan.ranges_in(missing)))
     }
+}
+
+pub(super) fn report_losses(cause: &str, lost: &[LostRange]) -> BackupError {
+    let mut names: Vec<_> = lost.iter().take(RANGES_IN_MESSAGE).map(ToString::to_string).collect();
+    if lost.len() > RANGES_IN_MESSAGE {
+        names.push(format!("and {} more", lost.len() - RANGES_IN_MESSAGE));
+    }
+    without_consent(BackupError::Damaged(format!("{cause}. Damaged partitions: {}", names.join(", "))))
 }
 
 /// Those of the transactions that end in the extent, and whether each commits.

@@ -1,20 +1,25 @@
 //! Checks that a plan can be restored, without a cluster and without writing to the store.
 
+use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use futures::future::{BoxFuture, ready};
 use ottla_log::disk::Disk;
-use ottla_log::{Log, LogConfig, Opening, RestoredPrefix, TimestampMs};
+use ottla_log::{Log, LogConfig, Offset, Opening, RestoredPrefix, TimestampMs};
 use ottla_wire::batch::batches;
 
+use super::damage::report_losses;
 use super::download::{DownloadTarget, download};
 use super::partition::PartitionPlan;
 use super::plan::RestorePlan;
+use crate::catalog::PartitionKey;
 use crate::error::BackupError;
-use crate::extent::Extent;
+use crate::extent::{Extent, PackId};
 use crate::metadata::decode_record;
 use crate::repository::Repository;
+use crate::state::LostRange;
 
 /// How much to verify.
 pub struct VerifyOptions<'a> {
@@ -35,7 +40,7 @@ pub async fn verify(
     options: VerifyOptions<'_>,
 ) -> Result<u64, BackupError> {
     plan.records.iter().try_for_each(|it| decode_record(it).map(drop))?;
-    repository.check_all_packs(plan).await?;
+    let losses = Losses::of_missing_packs(repository, plan).await?;
 
     let (total, mut wanted, mut scanned) = (plan.bytes().max(1), Vec::new(), Vec::new());
     for partition in plan.partitions.values() {
@@ -49,8 +54,10 @@ pub async fn verify(
         scanned.push(Extent::at(first.offsets.start));
     }
     let total = wanted.iter().fold(0_u64, |sum, (it, range)| sum.saturating_add(it.bytes_in(range)));
-    let mut scan = Scan { scanned, read: 0, total, progress: options.progress };
+    let mut scan = Scan { scanned, losses, read: 0, total, progress: options.progress };
     let results = download(repository, &wanted, &mut scan).await?;
+    scan.losses.into_result()?;
+
     let mut failures = plan.partitions.keys().zip(results).filter_map(|(key, it)| Some((key, it.err()?)));
     match failures.next() {
         None => Ok(total),
@@ -62,7 +69,56 @@ pub async fn verify(
     }
 }
 
+/// The records in missing and corrupt packs.
+struct Losses<'a> {
+    plan: &'a RestorePlan,
+    partitions: Vec<(&'a PartitionKey, &'a PartitionPlan)>,
+    missing: Vec<PackId>,
+    first_missing: Option<String>,
+    first_corrupt: Option<String>,
+    ranges: Vec<LostRange>,
+}
+
+impl<'a> Losses<'a> {
+    async fn of_missing_packs(repository: &Repository, plan: &'a RestorePlan) -> Result<Self, BackupError> {
+        let missing = repository.missing_packs_of(plan).await?;
+        Ok(Self {
+            plan,
+            partitions: plan.partitions.iter().collect(),
+            first_missing: missing.first().map(|it| format!("{} is missing", repository.pack_key(*it))),
+            first_corrupt: None,
+            ranges: [plan.ranges_in(&missing), plan.lost.clone()].concat(),
+            missing,
+        })
+    }
+
+    fn add(&mut self, index: usize, offsets: Range<Offset>, cause: String) {
+        let Some(&(key, partition)) = self.partitions.get(index) else { return };
+        if partition
+            .extents_in(&offsets)
+            .first()
+            .is_some_and(|it| self.missing.binary_search(&it.pack).is_ok())
+        {
+            return;
+        }
+
+        let topic = self.plan.topics.iter().find(|it| it.id == *key.topic_id().as_bytes());
+        let topic = topic.map(|it| it.name.clone()).unwrap_or_default();
+        self.ranges.push(LostRange { topic, partition: key.index, offsets });
+        self.first_corrupt.get_or_insert(cause);
+    }
+
+    fn into_result(self) -> Result<(), BackupError> {
+        let causes: Vec<_> = self.first_missing.into_iter().chain(self.first_corrupt).collect();
+        if causes.is_empty() {
+            return Ok(());
+        }
+        Err(report_losses(&causes.join(", and "), &LostRange::merged(self.ranges)))
+    }
+}
+
 struct Scan<'a> {
+    losses: Losses<'a>,
     /// Sums up each partition.
     scanned: Vec<Extent>,
     read: u64,
@@ -85,6 +141,17 @@ impl DownloadTarget for Scan<'_> {
         self.read += content.len() as u64;
         (self.progress)(self.read.min(self.total), self.total);
         Ok(())
+    }
+
+    fn accept_loss(
+        &mut self,
+        index: usize,
+        offsets: Range<Offset>,
+        damage: BackupError,
+    ) -> BoxFuture<'_, Result<(), BackupError>> {
+        let BackupError::Damaged(cause) = damage else { return Box::pin(ready(Err(damage))) };
+        self.losses.add(index, offsets, cause);
+        Box::pin(ready(Ok(())))
     }
 
     fn finish(&mut self, index: usize) -> Result<(), BackupError> {

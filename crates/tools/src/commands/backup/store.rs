@@ -202,7 +202,14 @@ impl Verify {
     async fn check(&self, repository: &Repository, point: PointChoice) -> anyhow::Result<VerifiedPoint> {
         let ChosenPoint { catalog, warnings } = repository.choose(point).await?;
         let terms = RestoreTerms { now: catalog.id().time, hold_ms: 0, allows_damaged: false };
-        let plan = repository.plan_cluster(&catalog, terms).await?;
+        let (plan, refusal) = match repository.plan_cluster(&catalog, terms).await {
+            // Planning stops at the first damage, but the report must have all of it.
+            Err(damage @ BackupError::Damaged(_)) => {
+                let terms = RestoreTerms { allows_damaged: true, ..terms };
+                (repository.plan_cluster(&catalog, terms).await?, Some(damage))
+            }
+            plan => (plan?, None),
+        };
         drop(catalog);
 
         let (began, reported) = (Instant::now(), AtomicU64::new(0));
@@ -214,6 +221,7 @@ impl Verify {
         };
         let options = VerifyOptions { max_bytes: self.max_bytes.unwrap_or(u64::MAX), progress: &progress };
         let bytes_read = verify(repository, &plan, options).await?;
+        refusal.map_or(Ok(()), Err)?;
         Ok(VerifiedPoint { plan, bytes_read, warnings })
     }
 }

@@ -585,3 +585,26 @@ fn whoever_waits_for_the_high_watermark_is_told_where_it_is_in_the_end() {
     });
     assert_eq!(outdated.into_inner(), 0, "of {rounds} rounds");
 }
+
+#[test]
+fn a_held_log_on_a_low_disk_frees_its_space_without_the_delete_delay() {
+    for (is_held, free, waits) in [(true, 1 << 20, false), (true, 1 << 60, true), (false, 1 << 20, true)] {
+        let mut fixture = Fixture::new(1, &[]);
+        let partition = fixture.create(0);
+        append(&partition, 3).unwrap();
+        let expire = |log: &mut ottla_log::Log| {
+            let mut config = log.config().clone();
+            config.held_below_epoch = is_held.then_some(LeaderEpoch(i32::MAX));
+            config.retention_bytes = 1;
+            log.update_config(config);
+            log.roll(clock::now())
+        };
+        partition.with_log(expire).unwrap().unwrap();
+        append(&partition, 1).unwrap();
+
+        fixture.disks[0].set_space_left(Some(free));
+        fixture.partitions.retain(clock::now());
+        assert_eq!(partition.log_start_offset(), Offset(3));
+        assert_eq!(partition.look(ottla_log::Log::has_files_to_purge), Some(waits));
+    }
+}

@@ -129,6 +129,11 @@ impl FileSystem {
         self.low.load(Ordering::Relaxed)
     }
 
+    /// Whether it is over 75% full, which is when a retention hold gives way. Waits for the disk.
+    pub fn is_mostly_full(&self) -> bool {
+        self.space().is_ok_and(|it| it.available < it.total / 4)
+    }
+
     /// Bytes kept back.
     pub fn reserve(&self) -> i64 {
         self.reserve.load(Ordering::Relaxed)
@@ -166,10 +171,13 @@ impl FileSystem {
         let reserve = self.reserve_of(space);
         let left =
             if reserve == 0 { PLENTY } else { signed(space.available).saturating_sub(signed(reserve)) };
-        self.available.store(signed(space.available), Ordering::Relaxed);
+        let before = self.available.swap(signed(space.available), Ordering::Relaxed);
         self.reserve.store(signed(reserve), Ordering::Relaxed);
         self.left.store(left, Ordering::Relaxed);
-        let refused = self.refused.swap(false, Ordering::Relaxed);
+
+        // A refusal is outdated if space has been freed since.
+        let has_grown = signed(space.available).saturating_sub(before) > signed(reserve / 16);
+        let refused = self.refused.swap(false, Ordering::Relaxed) && !has_grown;
         let was_low = self.is_low();
         // A little more than the reserve, so that the answer does not change every second.
         let low = if was_low { left < signed(reserve / 16) } else { reserve > 0 && (left < 0 || refused) };
@@ -288,6 +296,20 @@ mod tests {
         disk.set_space_left(Some(9 * MB));
         file_system.look();
         assert!(!file_system.is_low() && file_system.take(100, Writer::Client));
+    }
+
+    #[test]
+    fn a_refusal_counts_only_if_no_space_was_freed_since() {
+        for (free, is_low) in [(10 * MB, true), (30 * MB, false)] {
+            let (_dir, disk, file_system) = file_system(Some(8 << 20));
+            disk.set_space_left(Some(10 * MB));
+            file_system.look();
+            assert!(!file_system.take(3 * MB, Writer::Client));
+
+            disk.set_space_left(Some(free));
+            file_system.look();
+            assert_eq!(file_system.is_low(), is_low);
+        }
     }
 
     #[test]

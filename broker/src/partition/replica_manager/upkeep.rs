@@ -36,6 +36,12 @@ impl ReplicaManager {
                 // With `remote.log.copy.disable`, retention itself moves the start offset.
                 self.persist_tiered_start(partition);
                 info!(partition = %partition.name(), segments = deleted, "retention deleted old log segments");
+
+                // A hold gives way only when space is short. The disk could fill up during the delete delay.
+                let is_held = partition.look(|log| log.config().held_below_epoch.is_some()) == Some(true);
+                if is_held && directory.file_system().is_mostly_full() {
+                    partition.purge_files(TimestampMs(i64::MAX))?;
+                }
             }
             Ok(())
         });

@@ -94,7 +94,7 @@ async fn copy_one_chunk_each(
     progress: &Progress,
 ) -> Result<CopyResults, BackupError> {
     let mut queue: VecDeque<_> = led.iter().filter_map(|it| HistoryCopy::of(it, tiering?)).collect();
-    progress.lock().remaining_bytes = queue.iter().map(|it| it.plan.bytes_in(&it.missing)).sum();
+    progress.lock().remaining_bytes = led.iter().map(|it| missing_bytes(it, tiering)).sum();
 
     let mut results = CopyResults::new();
     let Some(first) = led.first() else { return Ok(results) };
@@ -106,6 +106,13 @@ async fn copy_one_chunk_each(
         results.extend(round.run(source, progress).await?);
     }
     Ok(results)
+}
+
+/// All restored records count until the remote segments are known.
+fn missing_bytes(replica: &RestoringReplica, tiering: Option<&TieredStorage>) -> u64 {
+    let known = tiering.and_then(|it| it.replica(&replica.partition)?.missing_history());
+    let missing = known.unwrap_or_else(|| replica.partition.offsets_in_backup());
+    replica.plan().filter(|_| !missing.is_empty()).map_or(0, |it| it.bytes_in(&missing))
 }
 
 impl<'a> HistoryCopy<'a> {

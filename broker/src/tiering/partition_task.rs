@@ -200,6 +200,10 @@ impl RemoteTier for TieredPartition {
         Box::pin(self.search(at))
     }
 
+    fn max_timestamp(&self) -> Option<TimestampMs> {
+        self.reader().ok().map(|it| it.max_timestamp())
+    }
+
     fn remote_log(&self) -> Option<Arc<RemoteLog>> {
         self.storage.state.remote_log(self.storage.log_of(self.id), self.id)
     }

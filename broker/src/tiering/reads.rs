@@ -378,7 +378,7 @@ impl TieredPartition {
         result.await.unwrap_or(Err(PartitionError::NotLeader))
     }
 
-    fn reader(&self) -> Result<RemoteReader<'_>, PartitionError> {
+    pub(super) fn reader(&self) -> Result<RemoteReader<'_>, PartitionError> {
         let backup_end = self.partition.offsets_in_backup().end;
         let mut lineage = self.partition.lineage()?;
         lineage.start = lineage.start.max(backup_end);

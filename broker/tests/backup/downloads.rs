@@ -88,7 +88,7 @@ async fn a_restart_does_not_download_a_pack_again() {
     node.stop().await;
 }
 
-async fn offset_of_max_timestamp(client: &mut Client) -> i64 {
+pub(super) async fn offset_of_max_timestamp(client: &mut Client) -> i64 {
     let partitions = vec![ListOffsetsPartition { timestamp: MAX_TIMESTAMP, ..Default::default() }];
     let topics = vec![ListOffsetsTopic { name: "t".into(), partitions, ..Default::default() }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };

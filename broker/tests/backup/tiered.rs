@@ -4,9 +4,10 @@ use ottla_broker::node::Node;
 use ottla_wire::messages::AlterPartitionReassignmentsRequest;
 use ottla_wire::messages::alter_partition_reassignments_request::{ReassignablePartition, ReassignableTopic};
 
+use super::downloads::offset_of_max_timestamp;
 use super::*;
 use crate::common::pair::Pair;
-use crate::keys::topic::alter_topic;
+use crate::keys::topic::{alter_topic, record};
 
 const TIERED: [(&str, &str); 3] =
     [("internal.segment.bytes", "1000"), ("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
@@ -68,6 +69,7 @@ async fn the_status_names_a_tier_prefix_that_the_old_cluster_owns() {
     let problem =
         async || status(&mut client).await.download_problem.map(|it| it.to_string()).unwrap_or_default();
     poll(problem, |it| it.contains("its own prefix")).await;
+    assert!(status(&mut client).await.remaining_bytes >= 1200);
     assert_eq!(consume(&mut client, "t", 0).await, history);
 
     settings.push(("rsm.config.key.prefix", "new/"));
@@ -140,4 +142,21 @@ async fn a_new_leader_finishes_the_copy() {
     assert_eq!(local_start(new, "copy"), 2);
     assert_eq!(consume(&mut client, "copy", 0).await, "0:first 1:second");
     pair.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_largest_timestamp_is_found_when_all_restored_records_are_remote() {
+    let [store, old_tier, new_tier] = [Store::new(), Store::new(), Store::new()];
+    let (node, mut client) = start(&store.backup(&old_tier.tiering())).await;
+    client.create_topic("t", 1, &TIERED).await;
+    append(&mut client, "t", &[&large("a"), &large("b")]).await;
+    assert_eq!(client.produce("t", 0, record(now_ms() + 60_000, 1)).await.error_code, 0);
+    append(&mut client, "t", &[&large("c")]).await;
+    destroy(node).await;
+
+    let (node, mut client) = start(&store.restore(&new_tier.tiering())).await;
+    until_downloaded(&mut client).await;
+    let (node, mut client) = start_in(node.stop().await, &new_tier.tiering()).await;
+    assert_eq!(offset_of_max_timestamp(&mut client).await, 2);
+    node.stop().await;
 }

@@ -248,6 +248,20 @@ impl RemoteReader<'_> {
             .ok_or_else(|| TieringError::unreadable(&open.keys.indexes, "the transaction index is damaged"))
     }
 
+    /// The largest timestamp of the segments that are only remote, from their metadata.
+    #[must_use]
+    pub fn max_timestamp(&self) -> TimestampMs {
+        let mut max = TimestampMs::NONE;
+        let mut from = self.remote.first_offset(&self.lineage);
+        while from < self.lineage.local_start
+            && let Some((segment, end)) = self.remote.find(&self.lineage, from)
+        {
+            max = max.max(segment.max_timestamp);
+            from = end;
+        }
+        max
+    }
+
     /// The first remote record with this timestamp or a later one.
     ///
     /// # Errors

@@ -55,7 +55,7 @@ pub trait RemoteTier: Send + Sync {
         at: TimestampMs,
     ) -> BoxFuture<'static, Result<Option<TimestampOffset>, PartitionError>>;
 
-    /// The largest timestamp in a backup. As in Kafka, that search leaves out tiered storage.
+    /// The largest timestamp of the remote records, if it is known.
     fn max_timestamp(&self) -> Option<TimestampMs> {
         None
     }
@@ -270,11 +270,27 @@ impl Partition {
         let search = blocking::disk_read(self.device(), move || Ok(partition.offset_of_max_timestamp()));
         let local = search.await.map_err(|error| PartitionError::Storage(error.to_string()))??;
 
-        let Some(backup) = backup else { return Ok(local) };
+        let Some(backup) = backup else {
+            return if local.is_some() { Ok(local) } else { self.find_restored_max_timestamp().await };
+        };
         match backup.max_timestamp().filter(|max| local.is_none_or(|it| it.timestamp <= *max)) {
             Some(max) => Ok(backup.find_timestamp(max).await?.or(local)),
             None => Ok(local),
         }
+    }
+
+    /// Kafka leaves tiered storage out of this search. But a restore puts even the newest records only there.
+    async fn find_restored_max_timestamp(&self) -> Result<Option<TimestampOffset>, PartitionError> {
+        /// A restore derives its epoch from the time. Elections alone do not get this far.
+        const MIN_RESTORED_EPOCH: i32 = 1 << 20;
+
+        if self.leadership().epoch < MIN_RESTORED_EPOCH || !self.is_remote(self.log_start_offset()) {
+            return Ok(None);
+        }
+
+        let tier = self.tier.get()?;
+        let max = tier.max_timestamp().ok_or(PartitionError::RemoteNotReady)?;
+        tier.find_timestamp(max).await
     }
 
     /// Wakes the fetches that wait for remote records.

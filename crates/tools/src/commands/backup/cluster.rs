@@ -157,6 +157,7 @@ async fn wait_for_download(client: &Client, topic: &String) -> anyhow::Result<()
             Some(error @ ottla_backup::BackupError::Damaged(_)) => return Err(error.into()),
             _ if poll % 10 != 0 => {}
             Some(error) => eprintln!("WARN {error}; the brokers keep trying"),
+            None if status.remaining_bytes == 0 => {}
             None => eprintln!("{} left to download", size(status.remaining_bytes)),
         }
         tokio::time::sleep(Duration::from_millis(500)).await;
@@ -195,10 +196,12 @@ pub(super) async fn status(client: &Client, out: Output) -> anyhow::Result<()> {
     restored.iter().for_each(|it| line("Restored as of:", it));
     status.revoked.iter().for_each(|it| line("Revoked after that:", it));
     if !status.downloading.is_empty() {
-        line(
-            "Downloading:",
-            &format_args!("{} ({} left)", joined(&status.downloading, ", "), size(status.remaining_bytes)),
-        );
+        // The size is unknown until the brokers have loaded the plan.
+        let left = match status.remaining_bytes {
+            0 => String::new(),
+            bytes => format!(" ({} left)", size(bytes)),
+        };
+        line("Downloading:", &format_args!("{}{left}", joined(&status.downloading, ", ")));
     }
     status.details.lost.iter().for_each(|it| line("Lost records:", it));
     hold_lines(&status.details.holds).iter().for_each(|it| line("Retention hold:", it));

@@ -9,7 +9,7 @@ import backups
 import disks
 import pytest
 import raw
-from confluent_kafka import Consumer, TopicPartition
+from confluent_kafka import Consumer, Producer, TopicPartition
 from confluent_kafka.admin import AdminClient, NewTopic
 from disks import MIB
 from nodes import Node
@@ -82,8 +82,11 @@ def value_at(offset: int) -> bytes:
 
 def write(node: Node, first: int, count: int) -> int:
     """Writes about 5 MB/s without retries. Returns the log end offset."""
+    producer = Producer({"bootstrap.servers": node.bootstrap, "retries": 0, "linger.ms": 0})
+    delivered = []
     for offset in range(first, first + count):
-        assert raw.produce(node.port, "history", raw.batch(value_at(offset))) == (0, offset), node.tail()
+        producer.produce("history", value_at(offset), on_delivery=lambda error, message: delivered.append((error, message.offset())))
+        assert producer.flush(60) == 0 and delivered.pop() == (None, offset), node.tail()
         assert raw.produce(node.port, "other", raw.batch(b"probe"))[0] == 0, node.tail()
         time.sleep(0.1)
     return first + count

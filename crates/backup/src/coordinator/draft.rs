@@ -280,7 +280,10 @@ impl PointDraft<'_> {
             _ => self.change(key, PartitionChange::Extents(extents))?,
         }
         if self.catalog.partitions.get(&key).is_some_and(|it| it.offsets().end < sample.end) {
-            self.has_backlog |= has_progress;
+            // Other partitions can use up the request's limits before this one starts.
+            let is_deferred =
+                error.is_none() && matches!(&task.work, UploadWork::Tail(it) if it.from.offsets.end < it.end);
+            self.has_backlog |= has_progress || is_deferred;
             if let Some(error) = error {
                 self.note_problem(key, &format_args!("broker {broker} failed to upload it: {error}"));
             }

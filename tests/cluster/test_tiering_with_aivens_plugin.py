@@ -48,6 +48,8 @@ def test_each_kind_reads_and_bootstraps_from_the_others_segments(tmp_path):
         topic.assert_readable()
         offsets["returned"][first] = lookups(topic)
 
+    # The harder case: Apache Kafka does not clean up after a topic that Ottla led.
+    cluster.lead("__remote_log_metadata", dict.fromkeys(cluster.describe("__remote_log_metadata"), APACHE))
     for topic in topics.values():
         objects = f"{topic.prefix}*/0/0*"
         assert list(root.glob(objects))

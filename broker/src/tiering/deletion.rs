@@ -58,7 +58,7 @@ impl TieredPartition {
 
 impl TieredStorage {
     /// Deletes the segments of deleted topics. The leader of each metadata partition does this, so that it
-    /// also happens if the topic had no leader.
+    /// also happens if the topic had no leader. Its other readers step in if it does not.
     ///
     /// # Errors
     /// The store, the controller or the internal topic is not available.

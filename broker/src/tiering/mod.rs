@@ -10,6 +10,7 @@
 //!   implements it, `run` drives the steps on a runtime of their own, and the simulation replaces both.
 
 mod bootstrap;
+mod cleanup_watch;
 #[expect(clippy::disallowed_methods, reason = "the clock, threads and network that simulations replace")]
 mod cluster;
 mod deletion;

@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
+use super::cleanup_watch::CleanupWatch;
 use super::cluster::{ClusterEnvironment, locate};
 use super::{ClusterLinks, NextStep, StateLog, TaskError, TieredPartition, TieredStorage};
 use crate::blocking;
@@ -190,12 +191,13 @@ impl Driver {
         }
     }
 
-    /// Loads a partition of an internal topic. While this broker leads it, cleans up after deleted topics.
+    /// Loads a partition of an internal topic, and cleans up after deleted topics.
     async fn maintain(self, log: StateLog) {
         let (mut retry, name) = (Retry::up_to(LONGEST_PAUSE), log.name());
+        let mut watch = CleanupWatch::default();
         loop {
             let mut result = self.storage.load(log).await;
-            if result.is_ok() && self.leads(log) {
+            if result.is_ok() && (self.leads(log) || self.is_cleanup_overdue(log, &mut watch)) {
                 result = self.storage.delete_orphans(log, &self.cluster.links.controller.image()).await;
             }
             // The check of the claim deletes old claims.
@@ -206,6 +208,11 @@ impl Driver {
                 sleep(self.interval()).await;
             }
         }
+    }
+
+    fn is_cleanup_overdue(&self, log: StateLog, watch: &mut CleanupWatch) -> bool {
+        let bytes = self.storage.undeleted_bytes(log, &self.cluster.links.controller.image());
+        watch.is_overdue(bytes, self.interval(), self.storage.monotonic())
     }
 
     async fn consume(self, leader: i32) {

@@ -111,7 +111,7 @@ spec:
                 nullable: true
                 properties:
                   drill:
-                    description: Regularly downloads and checks the newest restore point. Changes need no restart.
+                    description: Regularly restores the newest point into a temporary broker, reads from it, and checks the stored records. Changes need no restart.
                     nullable: true
                     properties:
                       maxSize: {description: "Reads only about this much of the newest records, such as `100Gi`. The drill still checks that all objects exist. Default: all records.", maxLength: 8, nullable: true, pattern: "^[1-9][0-9]{0,5}[MGT]i?$", type: string}
@@ -1174,9 +1174,11 @@ spec:
                 description: Starts a new cluster from a backup. It is refused for a cluster that already has data, and ignored once the cluster is restored.
                 nullable: true
                 properties:
+                  allowDamaged: {description: "Leaves out the records of missing or corrupt objects, and lists them in `status.restore.lost`. You can still set it during the download, which causes a rolling restart.", type: boolean}
                   allowOutdated: {default: false, description: "Restores the backup although a cluster that was restored from it has a newer one.", type: boolean}
                   allowPartial: {default: false, description: "Also accepts a point in which partitions are behind. Its transactions can be incomplete.", type: boolean}
                   clusterId: {description: "The `status.clusterId` of the cluster that was backed up. Required if the store has several backups.", maxLength: 64, nullable: true, pattern: "^[A-Za-z0-9_-]+$", type: string}
+                  retentionHold: {description: "How long `retention.ms` spares restored records, such as `30m` or `3d`. To change a running hold, use `kubectl ottla backup hold`. Default: `24h`.", maxLength: 5, nullable: true, pattern: "^[1-9][0-9]{0,3}[mhd]$", type: string}
                   store: {description: "Name of the `KafkaObjectStore` with the backup, in the same namespace.", maxLength: 253, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}
                   time: {description: "Restores the last point up to this time, such as `2026-12-01T09:30:00Z`. Default: the newest point.", maxLength: 64, nullable: true, type: string}
                 required: [store]
@@ -1325,7 +1327,7 @@ spec:
                 type: object
               clusterId: {description: "Kafka cluster ID.", nullable: true, type: string}
               conditions:
-                description: '`Ready`, `Progressing`, `Degraded`, `ListenersReady`, `ConfigurationApplied` and `VolumesReady`. `TransactionsEnding` (no hanging transactions) and `TopicsReplicated` (no single-replica topics in a multi-broker cluster) appear after they first become false. Tiered storage adds `StoreReachable` and `StoreFenced`. Backups add `BackupCurrent`, `DrillSucceeded` and `Restored`.'
+                description: '`Ready`, `Progressing`, `Degraded`, `ListenersReady`, `ConfigurationApplied` and `VolumesReady`. `TransactionsEnding` (no hanging transactions) and `TopicsReplicated` (no single-replica topics in a multi-broker cluster) appear after they first become false. Tiered storage adds `StoreReachable` and `StoreFenced`. Backups add `BackupCurrent`, `BackupHealthy`, `DrillSucceeded` and `Restored`.'
                 items:
                   description: Condition contains details for one aspect of the current state of this API Resource.
                   properties:
@@ -1472,12 +1474,28 @@ spec:
                 required: [brokers, pending]
                 type: object
               restore:
-                description: State of the restore. Set with `spec.restore`, and while a restored topic is downloaded.
+                description: State of the restore. Set with `spec.restore`, and while a restored topic is downloaded, has a retention hold or lacks records.
                 nullable: true
                 properties:
                   downloadingTopics: {description: "Number of restored topics that brokers are still downloading.", format: int32, type: integer}
+                  heldTopics: {description: "Number of restored topics with a retention hold.", format: int32, nullable: true, type: integer}
+                  lost:
+                    description: The first 100 ranges of those offsets. `kubectl ottla backup status` lists all.
+                    items: {type: string}
+                    type: array
+                  lostOffsets: {description: "Number of offsets that restores with `allowDamaged` have left out. It can grow during the download.", format: int64, nullable: true, type: integer}
                   point: {description: "The point that the whole cluster was restored to.", nullable: true, type: string}
                   remainingBytes: {description: "Bytes that all replicas together have left to download.", format: int64, type: integer}
+                  retentionHolds:
+                    description: The 100 holds that end first.
+                    items:
+                      description: A topic whose restored records do not expire yet.
+                      properties:
+                        topic: {description: "The topic's name.", type: string}
+                        until: {description: "When its `retention.ms` applies again.", type: string}
+                      required: [topic, until]
+                      type: object
+                    type: array
                   revoked:
                     description: Passwords and ACLs that were revoked after the point, and came back with the restore.
                     items: {type: string}

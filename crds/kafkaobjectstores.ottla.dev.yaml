@@ -31,6 +31,7 @@ spec:
                 nullable: true
                 properties:
                   account: {description: "Name of the storage account.", maxLength: 63, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]*$", type: string}
+                  caSecret: {description: "Name of a Secret with additional CA certificates, such as those of a proxy. See `s3.caSecret`.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}
                   container: {description: "Name of an existing container.", maxLength: 63, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]*$", type: string}
                   endpoint: {description: "URL of the blob service. Default: `https://ACCOUNT.blob.core.windows.net`.", maxLength: 512, nullable: true, pattern: "^https?://([A-Za-z0-9][A-Za-z0-9._-]*|\\[[0-9A-Fa-f:]+\\])(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$", type: string}
                   useSasToken: {default: false, description: "Whether `credentials.secret` has a shared access signature (`sas-token`) instead of an `account-key`. Default: `false`.", type: boolean}
@@ -50,16 +51,33 @@ spec:
                 nullable: true
                 properties:
                   bucket: {description: "Name of an existing bucket.", maxLength: 255, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]*$", type: string}
+                  caSecret: {description: "Name of a Secret with additional CA certificates, such as those of a proxy. See `s3.caSecret`.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}
                   endpoint: {description: "URL of the XML API. Default: `https://storage.googleapis.com`.", maxLength: 512, nullable: true, pattern: "^https?://([A-Za-z0-9][A-Za-z0-9._-]*|\\[[0-9A-Fa-f:]+\\])(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$", type: string}
                 required: [bucket]
                 type: object
               prefix: {description: "Directory in the bucket, such as `kafka/prod`. Each cluster writes under `PREFIX/CLUSTER_ID/`, so clusters can share a store. Default: the root of the bucket.", maxLength: 256, nullable: true, pattern: "^[A-Za-z0-9_=-][A-Za-z0-9._=-]*(/[A-Za-z0-9_=-][A-Za-z0-9._=-]*)*/?$", type: string}
+              proxy:
+                description: 'HTTP proxy for the connections to the store and the cloud''s token service. Default: none.'
+                nullable: true
+                properties:
+                  secret: {description: "Name of a Secret with the keys `username` and `password`. Changing its values needs no restart. Default: no authentication.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}
+                  url: {description: "URL of the proxy, such as `http://proxy.example.com:3128`.", maxLength: 512, pattern: "^http://([A-Za-z0-9][A-Za-z0-9._-]*|\\[[0-9A-Fa-f:]+\\])(:[0-9]{1,5})?/?$", type: string}
+                required: [url]
+                type: object
               s3:
                 description: A bucket in Amazon S3 or on a compatible server.
                 nullable: true
                 properties:
                   bucket: {description: "Name of an existing bucket.", maxLength: 255, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]*$", type: string}
                   caSecret: {description: "Name of a Secret whose key `ca.crt` has the server's CA certificates (PEM, at most 16 KiB). Brokers trust them in addition to the public CAs. Changing the certificates causes a rolling restart.", maxLength: 253, nullable: true, pattern: "^[a-z0-9]([a-z0-9.-]*[a-z0-9])?$", type: string}
+                  encryption:
+                    description: 'Requests server-side encryption for each new object, as some bucket policies demand. Default: the bucket''s default encryption.'
+                    nullable: true
+                    properties:
+                      algorithm: {description: "`AES256` (SSE-S3), `aws:kms` (SSE-KMS) or `aws:kms:dsse` (DSSE-KMS).", maxLength: 12, pattern: "^(AES256|aws:kms|aws:kms:dsse)$", type: string}
+                      kmsKeyId: {description: "ID, alias or ARN of the KMS key. Not allowed with `AES256`. Default: the key that AWS manages.", maxLength: 2048, nullable: true, pattern: "^[A-Za-z0-9][A-Za-z0-9._:/-]*$", type: string}
+                    required: [algorithm]
+                    type: object
                   endpoint: {description: "URL of a compatible server, such as `https://minio.example.com:9000`. Default: Amazon S3.", maxLength: 512, nullable: true, pattern: "^https?://([A-Za-z0-9][A-Za-z0-9._-]*|\\[[0-9A-Fa-f:]+\\])(:[0-9]{1,5})?(/[A-Za-z0-9._/-]*)?$", type: string}
                   pathStyle: {description: "Puts the bucket in the URL's path instead of its host name. Default: `true` with an `endpoint`, or if the bucket name is not one DNS label.", nullable: true, type: boolean}
                   region: {description: "Region of the bucket. Required for Amazon S3. Default with an `endpoint`: `us-east-1`.", maxLength: 63, nullable: true, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]*$", type: string}

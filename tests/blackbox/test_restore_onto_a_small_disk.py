@@ -85,7 +85,9 @@ def write(node: Node, first: int, count: int) -> int:
     producer = Producer({"bootstrap.servers": node.bootstrap, "retries": 0, "linger.ms": 0})
     delivered = []
     for offset in range(first, first + count):
-        producer.produce("history", value_at(offset), on_delivery=lambda error, message: delivered.append((error, message.offset())))
+        producer.produce(
+            "history", value_at(offset), on_delivery=lambda error, message: delivered.append((error, message.offset()))
+        )
         assert producer.flush(60) == 0 and delivered.pop() == (None, offset), node.tail()
         assert raw.produce(node.port, "other", raw.batch(b"probe"))[0] == 0, node.tail()
         time.sleep(0.1)

@@ -317,7 +317,7 @@ fn plugins_settings_pass_through() {
 
 #[test]
 fn the_table_is_whole_and_every_default_is_a_value_of_its_key() {
-    assert_eq!(keys::all(Scope::Broker).count(), 382 + 33);
+    assert_eq!(keys::all(Scope::Broker).count(), 382 + 35);
     assert_eq!(keys::all(Scope::Topic).count(), 38);
     for key in keys::all(Scope::Broker).chain(keys::all(Scope::Topic)) {
         if let DefaultValue::Text(text) = key.default {

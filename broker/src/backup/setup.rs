@@ -111,7 +111,7 @@ fn with_upload_budget(
 ) -> BTreeMap<String, String> {
     let budget = properties.entry(UPLOAD_BUDGET.to_owned()).or_default();
     if budget.trim().is_empty() {
-        *budget = (memory_bytes.unwrap_or(u64::MAX) / 8).clamp(32 << 20, 256 << 20).to_string();
+        *budget = (memory_bytes.unwrap_or(u64::MAX) / 8).clamp(32 << 20, 384 << 20).to_string();
     }
     properties
 }

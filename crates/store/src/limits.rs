@@ -10,8 +10,8 @@ use crate::error::unavailable;
 
 pub(crate) const CONCURRENT_READS: usize = 64;
 pub(crate) const CONCURRENT_WRITES: usize = 32;
-/// Sixteen parts, which carry 80 MB/s if each connection is limited to 5 MB/s.
-pub(crate) const DEFAULT_UPLOAD_BUDGET_BYTES: usize = 128 << 20;
+/// 24 parts, which carry up to 120 MB/s if each connection is limited to 5 MB/s.
+pub(crate) const DEFAULT_UPLOAD_BUDGET_BYTES: usize = 192 << 20;
 /// The default in a small container.
 const SMALL_UPLOAD_BUDGET_BYTES: usize = 32 << 20;
 pub(crate) const PART_BYTES: u64 = 8 << 20;

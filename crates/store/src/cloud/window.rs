@@ -73,11 +73,20 @@ impl SendWindow {
         if is_slow {
             *size = before.saturating_sub(bytes).max(MIN_WINDOW_BYTES).min(self.budget);
         } else if succeeded && is_fast && is_full {
-            // With this much time to spare, even a saturated link carries four times the window.
-            let growth = if elapsed < timeout / 8 { 3 * bytes } else { bytes / 2 };
-            *size = (before + growth).min(self.budget);
+            *size = (before + growth(bytes, elapsed, timeout)).min(self.budget);
         }
         self.available.add_permits(bytes + *size - before);
+    }
+}
+
+/// Even a saturated link then sends the larger window in three quarters of the timeout.
+fn growth(bytes: usize, elapsed: Duration, timeout: Duration) -> usize {
+    if elapsed < timeout / 8 {
+        3 * bytes
+    } else if elapsed < timeout / 4 {
+        2 * bytes
+    } else {
+        bytes / 2
     }
 }
 
@@ -126,7 +135,7 @@ mod tests {
     async fn the_window_adapts_to_a_slow_link_and_recovers() {
         let window = SendWindow::new(DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
         assert_eq!(send_parts(&window, 100, usize::MAX).await, 0);
-        assert_eq!(send_parts(&window, 16, 2_000_000).await, 16);
+        assert_eq!(send_parts(&window, 24, 2_000_000).await, 24);
         assert_eq!(send_parts(&window, 100, 2_000_000).await, 0);
         assert_eq!(send_parts(&window, 100, usize::MAX).await, 0);
 
@@ -138,17 +147,29 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn the_first_backlog_does_not_time_out_on_a_slow_link() {
-        for link_rate in [2_000_000, 4_000_000, 7_000_000, 15_000_000] {
+        for link_rate in [2_000_000, 4_000_000, 7_000_000, 9_000_000, 15_000_000, 30_000_000] {
             let window = SendWindow::new(2 * DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
             assert_eq!(send_parts(&window, 100, link_rate).await, 0, "{link_rate}");
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn the_second_round_fills_the_budget_on_a_fast_link() {
+    async fn the_second_round_is_four_times_as_large_on_a_fast_link() {
         let window = SendWindow::new(DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
         let started = Instant::now();
         assert_eq!(send_parts(&window, 4 + 16, usize::MAX).await, 0);
         assert!(started.elapsed() < Duration::from_secs(4));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_third_round_of_backup_packs_fills_the_budget() {
+        let window = SendWindow::new(DEFAULT_UPLOAD_BUDGET_BYTES, TIMEOUTS);
+        let link = Arc::new(usize::MAX);
+        let transmit_pack = || async { transmit(&link).await.and(transmit(&link).await) };
+
+        let started = Instant::now();
+        join_all((0..4 + 12 + 24).map(|_| window.send(2 * MAX_REQUEST_BYTES, Box::pin(transmit_pack()))))
+            .await;
+        assert!(started.elapsed() < Duration::from_secs(11));
     }
 }

@@ -123,6 +123,6 @@ fn the_upload_budget_follows_the_memory_limit_unless_it_is_set() {
         StoreConfig::parse_for_memory(&properties, Some(limit_mib << 20)).unwrap().upload_budget_bytes / MIB
     };
 
-    assert_eq!([256, 512, 1024, 2048, 65_536].map(|limit| budget_mib("", limit)), [32, 32, 64, 128, 128]);
+    assert_eq!([256, 512, 1024, 2048, 65_536].map(|limit| budget_mib("", limit)), [32, 32, 64, 128, 192]);
     assert_eq!(budget_mib("67108864", 256), 64);
 }

@@ -57,9 +57,9 @@ async fn storage_class_and_checksum_apply_to_both_kinds_of_upload() {
 #[tokio::test]
 async fn one_upload_fills_the_budget() {
     // These parts succeed, so that the send window grows.
-    const SENT: usize = 8;
+    const SENT: usize = 12;
 
-    for (budget, parts) in [("", 16), ("storage.upload.buffer.bytes=8388608", 1)] {
+    for (budget, parts) in [("", 24), ("storage.upload.buffer.bytes=8388608", 1)] {
         let hang = || Reply::new(200, "").delivered(Delivery::Never);
         let mock = fake_bucket::start(move |it| {
             let number: usize = it.query.get("partNumber")?.parse().ok()?;

@@ -19,7 +19,7 @@ import tomllib
 from pathlib import Path
 
 ROOT = Path(__file__).parent.parent
-PACKAGES = {"broker": "ottla-broker", "desk": "ottla-broker", "operator": "ottla-operator", "tools": "ottla-tools"}
+PACKAGES = {"broker": "ottla-broker", "desk": "ottla-broker", "operator": "ottla-operator", "tools": "ottla-kubectl"}
 KEPT_CONFIG = ("User", "ExposedPorts", "Env", "Entrypoint", "Cmd", "WorkingDir")
 Entries = dict[str, tuple[tarfile.TarInfo, bytes]]
 

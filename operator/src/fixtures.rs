@@ -13,8 +13,6 @@ use crate::{
         Backoff, Context, FullVolumes, PodIds, Readings, RequestedReplication, Rolls, Troubles,
         report::Events,
     },
-    crd::{KafkaCluster, KafkaTenant, KafkaUser},
-    ids::Uuid,
     kafka::Pool,
     kube_nodes,
     lease::Leadership,
@@ -26,6 +24,7 @@ use crate::{
 };
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::Client;
+use ottla_api::{KafkaCluster, KafkaTenant, KafkaUser, ids::Uuid};
 use serde_json::{Value, json};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
@@ -175,7 +174,7 @@ pub fn volumes_there(cluster: &KafkaCluster) -> Observed {
             ),
         };
         let name = node.stateful_set.metadata.name.clone().unwrap();
-        pod.metadata.name = Some(crate::names::pod(&name));
+        pod.metadata.name = Some(ottla_api::names::pod(&name));
         there.pods.push(pod);
         there.stateful_sets.push(node.stateful_set);
     }

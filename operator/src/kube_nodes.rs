@@ -1,7 +1,6 @@
 //! Watches Kubernetes nodes. Listeners may advertise their addresses, and brokers must leave a node that is
 //! being drained. Nodes are cluster-scoped, so the operator also works without permission to read them.
 
-use crate::crd::cluster::TopologyKey;
 use futures::{Stream, StreamExt, stream};
 use ipnet::IpNet;
 use k8s_openapi::api::core::v1::Node;
@@ -10,6 +9,7 @@ use kube::{
     api::ListParams,
     runtime::{WatchStreamExt, watcher},
 };
+use ottla_api::cluster::TopologyKey;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;

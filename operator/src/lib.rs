@@ -21,7 +21,6 @@ pub mod kube_nodes;
 pub mod lease;
 mod memo;
 pub mod metadata;
-pub mod names;
 pub mod run;
 pub mod secret_watch;
 #[cfg(test)]

@@ -3,7 +3,7 @@
 //! There is no label filter, because user-provided passwords have none of the operator's labels. Without
 //! permission to list and watch Secrets, nothing is known and the readers poll.
 
-use crate::{cluster::observe::api, context::Context, names, triggers::ClusterKey};
+use crate::{cluster::observe::api, context::Context, triggers::ClusterKey};
 use futures::StreamExt;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{
@@ -14,6 +14,7 @@ use kube::{
         watcher::{self, Event, watcher},
     },
 };
+use ottla_api::names;
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 

@@ -3,13 +3,7 @@
 //! Each watch starts only once a cluster needs it. Until then the operator needs neither the CRD nor the
 //! permission, which an upgrade may not have installed.
 
-use crate::{
-    cluster::observe::api,
-    context::Context,
-    crd::{KafkaClusterSpec, KafkaObjectStore, cluster::ListenerType, tls_route::TlsRoute},
-    names,
-    triggers::ClusterKey,
-};
+use crate::{cluster::observe::api, context::Context, triggers::ClusterKey};
 use futures::StreamExt;
 use k8s_openapi::api::batch::v1::Job;
 use kube::{
@@ -17,6 +11,7 @@ use kube::{
     core::{NamespaceResourceScope, PartialObjectMeta},
     runtime::{WatchStreamExt, watcher},
 };
+use ottla_api::{KafkaClusterSpec, KafkaObjectStore, cluster::ListenerType, names, tls_route::TlsRoute};
 use std::{fmt::Debug, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 

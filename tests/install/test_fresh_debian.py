@@ -54,7 +54,7 @@ def test_the_programs_of_make_up_and_make_test_are_installed():
 
 def test_cargo_installs_the_broker_and_the_tools_from_a_clone(tmp_path):
     """As the manual says. Debian 12's cargo-web fails at `--git` with any repository, because of its libgit2."""
-    for package in ("broker", "crates/tools"):
+    for package in ("broker", "crates/kubectl"):
         shell(f"cargo install {CARGO_OPTIONS} --root /usr/local --path {package}")
     with broker("ottla-broker", tmp_path) as address:
         topic = f"--bootstrap-server {address} --topic orders"

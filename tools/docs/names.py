@@ -45,10 +45,9 @@ def find(pattern: str | re.Pattern[str], sources: dict[str, str]) -> set[str]:
 
 def check_reasons(repository: Repository) -> Iterator[str]:
     page = pages.read(repository, CONDITIONS)
-    controllers = {name: text for name, text in repository.rust("operator/").items() if "/crd/" not in name}
-    used = find(REASON_LITERAL, controllers) - NOT_REASONS
+    used = find(REASON_LITERAL, repository.rust("operator/")) - NOT_REASONS
     # The plugin has reasons of its own, and the conditions module has the default reasons and the condition types.
-    others = {name: text for name, text in repository.rust("").items() if re.search("/plugin/|/crd/conditions", name)}
+    others = repository.rust("crates/kubectl/", "crates/api/src/conditions")
     known = used | find(f'"({REASON})"', others)
     documented = {it for it in page.table_keys() if re.fullmatch(REASON, it)}
     hint = ". If it is not a reason, add it to NOT_REASONS in tools/docs/names.py"

@@ -1,5 +1,6 @@
 //! Converts broker and topic properties, using the broker's own key tables and validation.
 
+use ottla_api::properties::is_operator_owned;
 use ottla_config::keys::{self, Key, Status, Visibility};
 use ottla_config::value::Type;
 use ottla_config::{Config, Sources};
@@ -18,27 +19,17 @@ pub const CUSTOM_AUTHORIZER: &str = "only Kafka ACLs are supported. Without this
     checks ACLs instead: add them to the KafkaUsers (docs/operations/users.md)";
 pub const TIERED_STORAGE: &str = "Java storage plugins cannot run in Ottla. Add a KafkaObjectStore and \
     spec.tieredStorage to the output (docs/operations/tiered-storage.md)";
-/// Prefixes of the properties that the operator sets.
-const MANAGED: [&str; 20] = [
+/// Prefixes of the properties that the operator manages, besides those of [`is_operator_owned`].
+const MANAGED: [&str; 10] = [
     "advertised.",
-    "broker.id",
+    "broker.id.",
     "broker.rack",
-    "config.providers",
-    "controller.listener.names",
+    "config.providers.",
     "controller.quorum.auto.join",
-    "controller.quorum.bootstrap.servers",
-    "controller.quorum.voters",
     "cordoned.log.dirs",
     "early.start.listeners",
-    "inter.broker.listener.name",
-    "listeners",
-    "log.dirs",
-    "metadata.log.dir",
-    "node.id",
     "ottla.",
-    "process.roles",
     "sasl.mechanism.",
-    "security.inter.broker.protocol",
     "ssl.endpoint.identification.algorithm",
 ];
 /// Security properties that do not depend on files or on the source's listeners.
@@ -116,7 +107,9 @@ fn objection(name: &str, value: &str) -> Option<(Outcome, &'static str)> {
     let secures_listener = match name {
         "listener.security.protocol.map" => Some(!is_plaintext(value)),
         "listeners" => Some(["SSL", "SASL"].iter().any(|it| value.to_ascii_uppercase().contains(it))),
-        _ if name == "log.dir" || starts_with(&MANAGED) => Some(false),
+        // Dropping an authorizer would widen access.
+        "authorizer.class.name" => None,
+        _ if is_operator_owned(name) || starts_with(&MANAGED) => Some(false),
         _ if starts_with(&["ssl.", "sasl."]) && !PORTABLE.contains(&name) => Some(!value.is_empty()),
         _ => None,
     };

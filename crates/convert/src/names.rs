@@ -1,16 +1,12 @@
 //! Fits source names into Ottla's limits. The result depends only on the name, so that resources that are
 //! converted separately still refer to each other.
 
+use ottla_api::names::{MAX_CLUSTER_NAME, MAX_LABEL, MAX_LISTENER_NAME, MAX_NODE_NAME, RESERVED_LISTENERS};
+
 use crate::field::Field;
 
-const MAX_CLUSTER: usize = 28;
-const MAX_STATEFUL_SET: usize = 52;
-const MAX_LISTENER: usize = 12;
-const MAX_RESOURCE: usize = 63;
-const RESERVED_LISTENERS: [&str; 4] = ["controller", "replication", "http", "admin"];
-
 pub fn cluster(source: &Field<'_>, name: &str) -> String {
-    reported(source, name, dns_label(name, MAX_CLUSTER))
+    reported(source, name, dns_label(name, MAX_CLUSTER_NAME))
 }
 
 pub fn pool(source: &Field<'_>, name: &str, limit: usize) -> String {
@@ -20,7 +16,7 @@ pub fn pool(source: &Field<'_>, name: &str, limit: usize) -> String {
 /// The longest pool name that fits the StatefulSets `CLUSTER-POOL-ID` and the Services
 /// `CLUSTER-POOL-ID-LISTENER`. `listener` is the length of the longest name of a listener with such Services.
 pub fn pool_limit(cluster: &str, highest_id: i64, listener: usize) -> usize {
-    let node = MAX_STATEFUL_SET.min(MAX_RESOURCE - 1 - listener.min(MAX_LISTENER));
+    let node = MAX_NODE_NAME.min(MAX_LABEL - 1 - listener.min(MAX_LISTENER_NAME));
     node.saturating_sub(format!("{cluster}--{highest_id}").len())
 }
 
@@ -30,12 +26,12 @@ pub fn listener(source: &Field<'_>, name: &str) -> String {
     if RESERVED_LISTENERS.contains(&fitted.as_str()) {
         fitted.push('1');
     }
-    reported(source, &name, dns_label(&fitted, MAX_LISTENER).replace('-', ""))
+    reported(source, &name, dns_label(&fitted, MAX_LISTENER_NAME).replace('-', ""))
 }
 
 /// The name of the resource for a Kafka topic or user.
 pub fn resource(name: &str) -> String {
-    if is_resource_name(name) { name.to_owned() } else { dns_label(name, MAX_RESOURCE) }
+    if is_resource_name(name) { name.to_owned() } else { dns_label(name, MAX_LABEL) }
 }
 
 /// Whether a KafkaTopic can manage this topic. Reports `source` otherwise.

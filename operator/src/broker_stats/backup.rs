@@ -1,11 +1,8 @@
 //! Combines the brokers' reports on backup and restore, and limits how often they change the status.
 
-use crate::{
-    clock,
-    context::readings::BackupHealth,
-    crd::cluster::{RestoreStatus, RetentionHoldStatus},
-};
+use crate::{clock, context::readings::BackupHealth};
 use jiff::Timestamp;
+use ottla_api::cluster::{RestoreStatus, RetentionHoldStatus};
 use ottla_backup::{
     BackupError,
     protocol::{BackupStatus, ProblemKind},

@@ -10,18 +10,14 @@ mod load;
 mod rates;
 mod tiering;
 
-use crate::{
-    clock,
-    context::Context,
-    crd::{
-        KafkaCluster,
-        cluster::{BackupSpec, RestoreStatus, Role},
-    },
-    names,
-    triggers::ClusterKey,
-};
+use crate::{clock, context::Context, triggers::ClusterKey};
 use futures::future::{join, join_all};
 use hanging::Suspects;
+use ottla_api::{
+    KafkaCluster,
+    cluster::{BackupSpec, RestoreStatus, Role},
+    names,
+};
 use ottla_client::admin::{Activity, AdminClient, AdminError, LateTransaction, TieringReport};
 use rates::Counters;
 use std::{

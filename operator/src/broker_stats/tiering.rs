@@ -1,6 +1,7 @@
 //! Combines the brokers' reports on the object store, and limits how often they change the status.
 
-use crate::{context::readings::StoreHealth, crd::cluster::StoreUsage, names};
+use crate::context::readings::StoreHealth;
+use ottla_api::{cluster::StoreUsage, names};
 use ottla_client::admin::{StoreState, TieringReport};
 use std::{collections::BTreeMap, time::Duration};
 

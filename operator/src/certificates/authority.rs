@@ -7,9 +7,9 @@
 
 pub use super::signer::Signer;
 use super::{BACKDATED, DAY, Facts, IssueError, bytes, each, later, text};
-use crate::{crd::cluster::AuthoritySpec, names};
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
+use ottla_api::{cluster::AuthoritySpec, names};
 use rcgen::KeyPair;
 use std::{collections::BTreeMap, fmt};
 

@@ -16,10 +16,10 @@ pub use authority::CertificateAuthority;
 pub use leaf::{Due, Signed, Wanted};
 pub use store::{key_store, trust_store};
 
-use crate::names;
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::ResourceExt;
+use ottla_api::names;
 use std::{collections::BTreeSet, net::IpAddr};
 use x509_parser::extensions::GeneralName;
 

@@ -2,9 +2,9 @@
 //! any node receives it.
 
 use super::{CertificateAuthority, DAY, Facts, Signed, Wanted, authority::Signer, each, text};
-use crate::names::{AUTHORITIES_FILE, CERTIFICATE_FILE, KEY_FILE};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
+use ottla_api::names::{AUTHORITIES_FILE, CERTIFICATE_FILE, KEY_FILE};
 use ottla_client::admin::{Identity, Purpose};
 use rcgen::KeyPair;
 use std::collections::BTreeSet;

@@ -11,20 +11,18 @@ use super::{
     spec::{self, Node, ValidatedCluster},
     status::reporting::{self, Interruption},
 };
-use crate::{
-    context::Context,
-    crd::{
-        KafkaCluster, KafkaClusterStatus,
-        cluster::{
-            AdoptedNodeState::{Adopted, Adopting, Returning},
-            Adoption,
-        },
-        conditions::{Outcome, State},
-    },
-    ids, names,
-};
+use crate::{context::Context, ids};
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::{Api, ResourceExt, api::ListParams};
+use ottla_api::{
+    KafkaCluster, KafkaClusterStatus,
+    cluster::{
+        AdoptedNodeState::{Adopted, Adopting, Returning},
+        Adoption,
+    },
+    conditions::{Outcome, State},
+    names,
+};
 use std::{collections::BTreeSet, time::Duration};
 
 /// No watch reports the end of an old pod.

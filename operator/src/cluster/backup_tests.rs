@@ -11,8 +11,9 @@ use super::{
         tiering::StoreProblem,
     },
 };
-use crate::{context::PodIds, fixtures, names};
+use crate::{context::PodIds, fixtures};
 use kube::ResourceExt;
+use ottla_api::names;
 use ottla_config::{Config, JavaRegex, Sources};
 use ottla_store::StoreConfig;
 use serde_json::{Value, json};

@@ -14,14 +14,9 @@ use super::{
 };
 use crate::{
     context::{Context, RECONCILE_DEADLINE, report},
-    crd::{
-        Guarded, KafkaCluster,
-        cluster::{AdoptionPhase, Mode},
-    },
     fault_injection::Bug,
     ids,
     lease::HOLD,
-    names,
     triggers::ClusterKey,
 };
 use futures::{Stream, StreamExt, TryStreamExt, future, stream::BoxStream};
@@ -40,6 +35,11 @@ use kube::{
         reflector::{self, ObjectRef, Store},
         watcher,
     },
+};
+use ottla_api::{
+    Guarded, KafkaCluster,
+    cluster::{AdoptionPhase, Mode},
+    names,
 };
 use std::{fmt::Debug, sync::Arc, time::Duration};
 use tokio::time::Instant;

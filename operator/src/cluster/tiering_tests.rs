@@ -11,9 +11,10 @@ use super::{
         tiering::{self, StoreChoice, StoreProblem},
     },
 };
-use crate::{crd::KafkaCluster, fixtures, names};
+use crate::fixtures;
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use kube::ResourceExt;
+use ottla_api::{KafkaCluster, names};
 use ottla_config::RemoteStorageConfig;
 use ottla_store::StoreConfig;
 use serde_json::{Value, json};

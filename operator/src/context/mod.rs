@@ -23,16 +23,11 @@ pub use troubles::Troubles;
 use report::Events;
 
 use crate::{
-    crd::conditions::{Outcome, State},
-    kafka::Pool,
-    kube_nodes,
-    metadata::Metadata,
-    telemetry::Metrics,
-    triggers::Triggers,
-    write::Writer,
+    kafka::Pool, kube_nodes, metadata::Metadata, telemetry::Metrics, triggers::Triggers, write::Writer,
 };
 use k8s_openapi::{api::core::v1::ObjectReference, apimachinery::pkg::apis::meta::v1::Condition};
 use kube::runtime::events::EventType;
+use ottla_api::conditions::{Outcome, State};
 use std::{
     collections::HashMap,
     sync::{Arc, Mutex, PoisonError},

@@ -1,11 +1,9 @@
 //! What brokers have reported lately. It is kept in memory alone, for conditions and for the page.
 
 use super::load::ClusterLoad;
-use crate::{
-    crd::cluster::{ClusterBackupStatus, RestoreStatus, Role, StoreUsage},
-    triggers::ClusterKey,
-};
+use crate::triggers::ClusterKey;
 use jiff::Timestamp;
+use ottla_api::cluster::{ClusterBackupStatus, RestoreStatus, Role, StoreUsage};
 use ottla_client::admin::LateTransaction;
 use serde::Serialize;
 use std::{

@@ -1,13 +1,7 @@
 //! Telling users: events, and the status of objects that cannot be read.
 
 use super::Context;
-use crate::{
-    clock,
-    crd::conditions::{self, Outcome},
-    lease::REQUEST,
-    names::FIELD_MANAGER,
-    write::WriteError,
-};
+use crate::{clock, lease::REQUEST, write::WriteError};
 use jiff::Timestamp;
 use k8s_openapi::{api::core::v1::ObjectReference, apimachinery::pkg::apis::meta::v1::Condition};
 use kube::{
@@ -15,6 +9,10 @@ use kube::{
     api::DynamicObject,
     core::{ApiResource, error_boundary::InvalidObject},
     runtime::events::{Event, EventType, Recorder, Reporter},
+};
+use ottla_api::{
+    conditions::{self, Outcome},
+    names::FIELD_MANAGER,
 };
 use serde_json::{Value, json};
 use std::{

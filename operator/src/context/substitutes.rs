@@ -1,9 +1,7 @@
 //! Stand-ins for `KafkaCluster`s that do not parse, so that their topics and users are still reconciled.
 
-use crate::{
-    crd::{Guarded, KafkaCluster},
-    triggers::ClusterKey,
-};
+use crate::triggers::ClusterKey;
+use ottla_api::{Guarded, KafkaCluster};
 use std::{
     collections::HashMap,
     sync::{Mutex, MutexGuard, PoisonError},

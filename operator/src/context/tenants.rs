@@ -1,10 +1,8 @@
 //! What the controllers of tenants, topics and users tell each other about tenants.
 
-use crate::{
-    crd::KafkaTenant,
-    triggers::{ClusterKey, Triggers},
-};
+use crate::triggers::{ClusterKey, Triggers};
 use kube::{ResourceExt, core::DeserializeGuard, runtime::reflector::Store};
+use ottla_api::KafkaTenant;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},

@@ -1,7 +1,8 @@
 //! Since when something is wrong. What is over by itself within seconds, as while nodes stop and start, is
 //! told to nobody: an alarm that comes with every rollout is one that people learn to overlook.
 
-use crate::{crd::conditions::ConditionType, triggers::ClusterKey};
+use crate::triggers::ClusterKey;
+use ottla_api::conditions::ConditionType;
 use std::{
     collections::HashMap,
     sync::{Mutex, MutexGuard, PoisonError},

@@ -1,9 +1,9 @@
 //! The rules, evaluated without an API server. The tests on kind meet the real one.
 
-use super::{KafkaCluster, KafkaObjectStore, KafkaTopic};
 use crate::fixtures::cluster_json;
 use kube::CustomResourceExt;
 use kube_cel::Validator;
+use ottla_api::{KafkaCluster, KafkaObjectStore, KafkaTopic};
 use serde_json::{Value, json};
 
 fn schema<K: CustomResourceExt>() -> Value {
@@ -129,7 +129,7 @@ fn listeners_do_not_get_into_each_others_way() {
 
 #[test]
 fn keys_that_the_operator_writes_are_refused_by_name() {
-    for (key, _) in super::OPERATOR_OWNED_KEYS {
+    for (key, _) in ottla_api::properties::OPERATOR_OWNED_KEYS {
         refuses_new(
             |s| s["config"][*key] = json!("x"),
             &format!("spec.config[{key}] is set by the operator"),

@@ -1,13 +1,13 @@
 //! Every row of `tests/wrong-specs.json` against the CRDs' schemas and rules, and the operator's own
 //! judgement; without an API server.
 
-use super::{KafkaCluster, KafkaTopic, KafkaUser};
 use crate::{
     cluster::{check::configuration, observe::Observed},
     fixtures::validated,
 };
 use kube::CustomResourceExt;
 use kube_cel::Validator;
+use ottla_api::{KafkaCluster, KafkaTopic, KafkaUser};
 use serde::Deserialize;
 use serde_json::{Map, Value};
 use std::collections::BTreeMap;

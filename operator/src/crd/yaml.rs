@@ -1,8 +1,8 @@
 //! The CRDs as YAML, the way they lie in `crds/` and in the chart.
 
-use super::{KafkaCluster, KafkaObjectStore, KafkaTenant, KafkaTopic, KafkaUser};
 use anyhow::{Context, bail, ensure};
 use kube::CustomResourceExt;
+use ottla_api::{KafkaCluster, KafkaObjectStore, KafkaTenant, KafkaTopic, KafkaUser};
 use serde_yaml::Value;
 use std::{fs, path::Path};
 

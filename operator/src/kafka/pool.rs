@@ -4,10 +4,10 @@
 use super::{admin::Admin, error::KafkaError, identities::Identities, topic_restores::TopicRestores};
 use crate::{
     lease::{Leadership, WRITE},
-    names,
     telemetry::Metrics,
     triggers::ClusterKey,
 };
+use ottla_api::names;
 use ottla_client::{CallError, Connection, Options, Security};
 use ottla_wire::{Request, Str, messages::DescribeClusterRequest};
 use std::{

@@ -94,7 +94,7 @@ async fn a_topic_s_configuration_is_what_is_set_on_it() {
     assert_eq!((keys["retention.ms"], keys["preallocate"]), (ConfigKind::Long, ConfigKind::Boolean));
 }
 
-const ID: crate::ids::Uuid = crate::ids::Uuid::from_bytes([1; 16]);
+const ID: ottla_api::ids::Uuid = ottla_api::ids::Uuid::from_bytes([1; 16]);
 
 fn endpoint() -> Endpoint {
     Endpoint { listener: "CONTROLLER".into(), host: "demo-main-1.shop.svc".into(), port: 9090 }

@@ -4,7 +4,7 @@ use super::{
     admin::{Admin, TIMEOUT_MS},
     error::KafkaError,
 };
-use crate::ids::ClusterId;
+use ottla_api::ids::ClusterId;
 use ottla_client::CallError;
 use ottla_wire::{
     ErrorCode, Uuid,

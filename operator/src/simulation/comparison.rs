@@ -13,7 +13,7 @@ use super::{
     play::Player,
     world::World,
 };
-use crate::names;
+use ottla_api::names;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

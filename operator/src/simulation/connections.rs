@@ -9,8 +9,8 @@ use super::{
     play::{Player, RESYNC_SECONDS, ensure},
     world::World,
 };
-use crate::names;
 use jiff::Timestamp;
+use ottla_api::names;
 use ottla_client::admin::Identity;
 use rcgen::{CertificateParams, KeyPair};
 use serde_json::json;

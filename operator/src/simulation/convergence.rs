@@ -9,7 +9,8 @@ use super::{
     play::{Player, RESYNC_SECONDS, Wanted, ensure},
     world::World,
 };
-use crate::{certificates, names, user::scram::Mechanism};
+use crate::{certificates, user::scram::Mechanism};
+use ottla_api::names;
 
 /// How long convergence may take, in seconds.
 const CONVERGENCE_TIMEOUT: u64 = 900;

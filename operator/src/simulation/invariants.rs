@@ -9,8 +9,9 @@ use super::{
 };
 use crate::{
     certificates::{self, CertificateAuthority, Facts},
-    clock, metadata, names,
+    clock, metadata,
 };
+use ottla_api::names;
 use ottla_quorum::MetadataImage;
 use ottla_wire::Uuid;
 use std::collections::{BTreeMap, BTreeSet};

@@ -7,7 +7,8 @@ use super::{
     kafka::{Kafka, Node},
     world::{Ms, World},
 };
-use crate::{certificates, ids, names};
+use crate::{certificates, ids};
+use ottla_api::names;
 use ottla_config::{Config, Sources};
 use ottla_wire::Uuid;
 use serde_json::{Value, json};

@@ -11,7 +11,7 @@ use super::{
     tiering::WantedStore,
     world::World,
 };
-use crate::names;
+use ottla_api::names;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

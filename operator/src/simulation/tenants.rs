@@ -404,7 +404,7 @@ fn after_a_restore_users_keep_their_access_until_their_resources_return_or_the_g
         // The exported record names another KafkaCluster, and the teams have not applied their users yet.
         let mut world = player.harness.world.lock();
         let uid = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["metadata"]["uid"].to_string();
-        let record = key(CONFIG_MAPS, &crate::names::tenant_user_record(CLUSTER));
+        let record = key(CONFIG_MAPS, &ottla_api::names::tenant_user_record(CLUSTER));
         let users = text(&world.store.get(&record).unwrap()["data"]["users"]).replace(&uid, "\"lost\"");
         world.store.patch(&record, Actor::User, &json!({"data": {"users": users}})).unwrap();
         for user in TEAMS.into_iter().flat_map(|team| APPS.map(|name| of_team(USERS, team, name))) {

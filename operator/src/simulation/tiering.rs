@@ -10,7 +10,8 @@ use super::{
     play::{Player, Wanted, ensure},
     world::World,
 };
-use crate::{certificates, cluster::spec::tiering::INTERNAL_TOPICS, metadata, names};
+use crate::{certificates, cluster::spec::tiering::INTERNAL_TOPICS, metadata};
+use ottla_api::names;
 use ottla_client::admin::StoreState;
 use ottla_testkit::Rng;
 use serde_json::{Value, json};

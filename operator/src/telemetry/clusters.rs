@@ -2,8 +2,8 @@
 //! asks, and so the same on every instance of the operator.
 
 use super::ClusterLabels;
-use crate::crd::{Guarded, KafkaClusterStatus, cluster::Stage, rollout::RolloutState};
 use kube::{ResourceExt, runtime::reflector::Store};
+use ottla_api::{Guarded, KafkaClusterStatus, cluster::Stage, rollout::RolloutState};
 use prometheus_client::{
     collector::Collector,
     encoding::{DescriptorEncoder, EncodeLabelSet, EncodeMetric},

@@ -7,7 +7,6 @@ use crate::{
         Context, RECONCILE_DEADLINE, report,
         tenants::{GuardedTenant, cluster_of},
     },
-    crd::{Guarded, KafkaTenant},
     triggers::ClusterKey,
 };
 use futures::{StreamExt, future, stream};
@@ -20,6 +19,7 @@ use kube::{
         watcher::{self, Event, watcher},
     },
 };
+use ottla_api::{Guarded, KafkaTenant};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;

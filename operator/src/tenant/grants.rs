@@ -4,10 +4,10 @@
 
 use crate::{
     cluster::spec::{enforcement, protections},
-    crd::{KafkaCluster, KafkaTenant, cluster::Stage, conditions::Outcome, tenant::TenantUsage},
     triggers::ClusterKey,
 };
 use kube::ResourceExt;
+use ottla_api::{KafkaCluster, KafkaTenant, cluster::Stage, conditions::Outcome, tenant::TenantUsage};
 use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, ops::Bound};
 

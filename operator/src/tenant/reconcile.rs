@@ -4,19 +4,13 @@ use super::{
     grants::{self, Grants},
     status::{self, ClusterFacts},
 };
-use crate::{
-    clock,
-    context::Context,
-    crd::{
-        KafkaCluster, KafkaTenant,
-        conditions::{self, Outcome},
-        tenant::{KafkaTenantStatus, TenantUsage},
-    },
-    kafka::KafkaError,
-    triggers::ClusterKey,
-    write::WriteError,
-};
+use crate::{clock, context::Context, kafka::KafkaError, triggers::ClusterKey, write::WriteError};
 use kube::{Resource, ResourceExt};
+use ottla_api::{
+    KafkaCluster, KafkaTenant,
+    conditions::{self, Outcome},
+    tenant::{KafkaTenantStatus, TenantUsage},
+};
 use ottla_config::PARTITION_LIMITS;
 use ottla_quorum::{MetadataImage, image::ConfigResource};
 

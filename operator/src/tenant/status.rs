@@ -1,8 +1,8 @@
 //! The status of a tenant, and the partition limits that Kafka is to enforce. Pure.
 
 use super::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED};
-use crate::crd::{KafkaTenant, conditions::Outcome, tenant::TenantUsage};
 use kube::ResourceExt;
+use ottla_api::{KafkaTenant, conditions::Outcome, tenant::TenantUsage};
 
 /// The value of the broker property with the limits. `None` if no tenant has one.
 pub fn partition_limits(grants: &Grants) -> Option<String> {
@@ -73,10 +73,8 @@ fn excess(tenant: &KafkaTenant, usage: TenantUsage) -> Option<(&'static str, Str
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{
-        crd::conditions::State,
-        fixtures::{secured_cluster, tenant},
-    };
+    use crate::fixtures::{secured_cluster, tenant};
+    use ottla_api::conditions::State;
     use serde_json::json;
 
     #[test]

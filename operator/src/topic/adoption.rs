@@ -9,7 +9,8 @@ use super::{
     resource::{Overrides, Topic},
     status_update::InKafka,
 };
-use crate::{ids::Uuid, kafka::configs};
+use crate::kafka::configs;
+use ottla_api::ids::Uuid;
 use std::collections::BTreeMap;
 
 /// Whether resetting this topic config can delete records or make them less durable.

@@ -5,10 +5,8 @@ use super::{
     plan::{self, Step},
     restore,
 };
-use crate::{
-    crd::conditions::Outcome,
-    kafka::{Admin, ConfigChange, KafkaError, NewTopic, topics::Results},
-};
+use crate::kafka::{Admin, ConfigChange, KafkaError, NewTopic, topics::Results};
+use ottla_api::conditions::Outcome;
 use ottla_quorum::image::ConfigResource;
 use ottla_wire::ErrorCode;
 use std::{

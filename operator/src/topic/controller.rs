@@ -13,7 +13,6 @@ use super::{
 };
 use crate::{
     context::{Context, report},
-    crd::{Guarded, KafkaTopic},
     lease::Leadership,
     telemetry::Usage,
     tenant::grants::Grants,
@@ -29,6 +28,7 @@ use kube::{
         watcher::Event,
     },
 };
+use ottla_api::{Guarded, KafkaTopic};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::{

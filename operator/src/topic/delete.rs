@@ -13,7 +13,8 @@ use super::{
     record_maps::RecordMaps,
     resource::Topic,
 };
-use crate::{crd::DeletionPolicy, fault_injection::Bug, ids::Uuid, kafka::KafkaError};
+use crate::{fault_injection::Bug, kafka::KafkaError};
+use ottla_api::{DeletionPolicy, ids::Uuid};
 use ottla_quorum::MetadataImage;
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,8 +1,9 @@
 //! When a missing resource deletes its topic, through whole reconciliations.
 
 use super::*;
-use crate::{crd::topic::TopicDeletion, topic::deletion_plan::CONFIRM};
+use crate::topic::deletion_plan::CONFIRM;
 use kube::ResourceExt;
+use ottla_api::topic::TopicDeletion;
 
 const CRD: &str = "/kafkatopics.ottla.dev";
 const NAMESPACE: &str = "/namespaces/shop";

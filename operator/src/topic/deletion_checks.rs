@@ -7,14 +7,12 @@ use super::{
     resource::Sighted,
     tenancy,
 };
-use crate::{
-    cluster::observe::permitted,
-    crd::{KafkaCluster, KafkaTenant},
-};
+use crate::cluster::observe::permitted;
 use k8s_openapi::{
     api::core::v1::Namespace, apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
 };
 use kube::{Api, ResourceExt, api::ListParams, core::PartialObjectMeta};
+use ottla_api::{KafkaCluster, KafkaTenant};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Topics that the API server lists at once.

@@ -3,10 +3,10 @@
 use super::deletion_plan::{self, Surroundings};
 use crate::{
     context::{Context, report},
-    crd::KafkaCluster,
     kafka::KafkaError,
 };
 use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::KafkaCluster;
 use std::collections::BTreeSet;
 
 /// Topics that an event names.

@@ -9,7 +9,8 @@
 //! A deletion that the watch did not show needs confirmation too: the policy may have become `Retain` first.
 
 use super::record::Record;
-use crate::{digest::digest, fault_injection::Bug, ids::Uuid};
+use crate::{digest::digest, fault_injection::Bug};
+use ottla_api::ids::Uuid;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,

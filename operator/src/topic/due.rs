@@ -9,8 +9,8 @@ use super::{
     restore,
     status_update::{InKafka, StatusUpdate},
 };
-use crate::crd::conditions::{Outcome, State};
 use jiff::Timestamp;
+use ottla_api::conditions::{Outcome, State};
 use ottla_quorum::{MetadataImage, image::TopicImage};
 use std::{collections::BTreeMap, time::Duration};
 

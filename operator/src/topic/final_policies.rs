@@ -1,7 +1,8 @@
 //! The `deletionPolicy` that resources had when they were deleted. Only a watch's delete event has it: the
 //! record can lack a last change to `Retain`.
 
-use crate::{crd::DeletionPolicy, triggers::ClusterKey};
+use crate::triggers::ClusterKey;
+use ottla_api::DeletionPolicy;
 use std::{
     collections::{BTreeMap, HashMap},
     mem,

@@ -4,13 +4,13 @@ use super::{adoption, resource::Topic, restore};
 use crate::{
     cluster::plan::reassignment::{headed_for, settings::THROTTLED},
     context::ReplicationFactors,
-    crd::{
-        conditions::{Outcome, State},
-        topic::TopicRestoreSpec,
-    },
-    ids::Uuid,
     kafka::{ConfigChange, configs},
     metadata::{REMOTE_STORAGE, is_tiered},
+};
+use ottla_api::{
+    conditions::{Outcome, State},
+    ids::Uuid,
+    topic::TopicRestoreSpec,
 };
 use ottla_quorum::{
     MetadataImage,

@@ -16,17 +16,17 @@ use super::{
 use crate::{
     clock,
     context::{Context, report},
-    crd::{
-        KafkaCluster,
-        conditions::{self, Outcome},
-    },
     kafka::{Admin, KafkaError},
-    names::unqualify,
     tenant::grants::{self, Grants},
     triggers::ClusterKey,
     write::{TOLD_AFTER, WriteError},
 };
 use kube::{Resource, runtime::events::EventType};
+use ottla_api::{
+    KafkaCluster,
+    conditions::{self, Outcome},
+    names::unqualify,
+};
 use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::sync::Semaphore;

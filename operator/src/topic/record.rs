@@ -5,8 +5,8 @@
 //! names: Kubernetes takes no object of more than a megabyte, and a new topic has only its own part written
 //! again.
 
-use crate::ids::Uuid;
 use k8s_openapi::api::core::v1::ConfigMap;
+use ottla_api::ids::Uuid;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 

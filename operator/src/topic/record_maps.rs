@@ -1,9 +1,10 @@
 //! Reads and writes the ConfigMaps of a [`Record`].
 
 use super::record::{Data, PARTS, Record};
-use crate::{context::Context, crd::KafkaCluster, names, write::WriteError};
+use crate::{context::Context, write::WriteError};
 use k8s_openapi::{api::core::v1::ConfigMap, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::{Api, Resource, ResourceExt};
+use ottla_api::{KafkaCluster, names};
 
 /// The ConfigMaps of one record. They are all in the cluster's namespace.
 pub struct RecordMaps<'a> {

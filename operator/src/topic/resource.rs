@@ -2,21 +2,18 @@
 //! hundred bytes, the object as the API server sends it ten times as much.
 
 use super::status_digest::StatusDigest;
-use crate::{
-    crd::{
-        ConfigValueError, DeletionPolicy, GROUP, KafkaTopic, KafkaTopicSpec, KafkaTopicStatus,
-        topic::TopicRestoreSpec,
-    },
-    kafka::configs::MAX_VALUE_BYTES,
-    names::{qualify, unqualify},
-    triggers::ClusterKey,
-};
+use crate::{kafka::configs::MAX_VALUE_BYTES, triggers::ClusterKey};
 use k8s_openapi::{
     NamespaceResourceScope,
     api::core::v1::ObjectReference,
     apimachinery::pkg::apis::meta::v1::{ObjectMeta, Time},
 };
 use kube::{Resource, core::error_boundary::InvalidObject};
+use ottla_api::{
+    ConfigValueError, DeletionPolicy, GROUP, KafkaTopic, KafkaTopicSpec, KafkaTopicStatus,
+    names::{qualify, unqualify},
+    topic::TopicRestoreSpec,
+};
 use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use std::{borrow::Cow, collections::BTreeMap};
@@ -219,7 +216,7 @@ impl Resource for Sighted {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::crd::conditions::Outcome;
+    use ottla_api::conditions::Outcome;
     use serde_json::json;
 
     fn sighted(object: Value) -> Result<(ClusterKey, Topic), Box<InvalidObject>> {

@@ -1,12 +1,9 @@
 //! `KafkaTopic.spec.restore`: a missing topic is restored instead of created.
 
 use super::{adoption, plan::Present, reconcile::Pass, resource::Topic};
-use crate::{
-    context::report,
-    crd::{conditions::Outcome, topic::TopicRestoreSpec},
-    kafka::Admin,
-};
+use crate::{context::report, kafka::Admin};
 use kube::runtime::events::EventType;
+use ottla_api::{conditions::Outcome, topic::TopicRestoreSpec};
 use ottla_backup::{
     PointChoice,
     protocol::{TopicRestore, TopicRestored},
@@ -100,7 +97,8 @@ fn events(restored: &TopicRestored) -> Vec<(EventType, &'static str, String)> {
 mod tests {
     use super::super::plan::{Step, plan};
     use super::*;
-    use crate::{crd::KafkaTopicStatus, fixtures, topic::status_digest::StatusDigest};
+    use crate::{fixtures, topic::status_digest::StatusDigest};
+    use ottla_api::KafkaTopicStatus;
     use ottla_backup::{protocol::RestoreDetails, state::LostRange};
     use serde_json::json;
 

@@ -3,11 +3,11 @@
 use super::{due::REFUSED_FOR, reconcile::Input, status_digest::StatusDigest, status_update::StatusUpdate};
 use crate::{
     context::{Context, report},
-    crd::{KafkaTopic, conditions::State},
     write::WriteError,
 };
 use futures::{StreamExt, stream::FuturesUnordered};
 use kube::runtime::events::EventType;
+use ottla_api::{KafkaTopic, conditions::State};
 use std::{collections::BTreeMap, time::Duration};
 use tokio::sync::Semaphore;
 

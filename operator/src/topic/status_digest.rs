@@ -2,15 +2,13 @@
 //! keep the transition times of the conditions.
 
 use super::{resource::Overrides, status_update::InKafka};
-use crate::{
-    crd::{
-        KafkaTopicStatus,
-        conditions::{self, ConditionType},
-    },
-    ids::Uuid,
-};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use ottla_api::{
+    KafkaTopicStatus,
+    conditions::{self, ConditionType},
+    ids::Uuid,
+};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
 /// The conditions that a topic has.
@@ -120,7 +118,7 @@ fn hash(text: &str) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::crd::conditions::Outcome;
+    use ottla_api::conditions::Outcome;
 
     fn status(outcome: &Outcome, before: &StatusDigest, second: i64) -> KafkaTopicStatus {
         let now = Timestamp::from_second(second).unwrap();

@@ -4,11 +4,8 @@ use super::{
     resource::{Overrides, Topic},
     status_digest::StatusDigest,
 };
-use crate::{
-    crd::{KafkaTopicStatus, conditions::Outcome},
-    ids::Uuid,
-};
 use jiff::Timestamp;
+use ottla_api::{KafkaTopicStatus, conditions::Outcome, ids::Uuid};
 
 /// What is known of the topic in Kafka that a resource is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

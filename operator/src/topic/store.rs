@@ -5,8 +5,9 @@ use super::{
     resource::{Sighted, Topic},
     status_digest::StatusDigest,
 };
-use crate::{names::qualify, triggers::ClusterKey};
+use crate::triggers::ClusterKey;
 use kube::{core::error_boundary::InvalidObject, runtime::watcher::Event};
+use ottla_api::names::qualify;
 use std::{
     borrow::Borrow,
     cmp::Ordering,

@@ -9,13 +9,13 @@ use super::{
 };
 use crate::{
     context::tenants::Readers,
-    crd::{
-        KafkaCluster, KafkaTenant,
-        tenant::{TenantUsage, TopicConfigPolicy},
-    },
     tenant::grants::{self, Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
 };
 use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster, KafkaTenant,
+    tenant::{TenantUsage, TopicConfigPolicy},
+};
 use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,8 +1,8 @@
 //! When to make a pass over which cluster: a level-triggered queue, bounded by the number of clusters. A key
 //! is never worked on twice at the same time; what comes in meanwhile is one more pass afterwards.
 
-use crate::crd::conditions::Outcome;
 use kube::{Resource, ResourceExt};
+use ottla_api::conditions::Outcome;
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,

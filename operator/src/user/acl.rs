@@ -1,9 +1,7 @@
 //! Access control entries: what a resource asks for, what the cluster has, and both as text.
 
-use crate::{
-    crd::user::{AclRule, Operation, PatternType, Permission, ResourceType},
-    kafka::AclEntry,
-};
+use crate::kafka::AclEntry;
+use ottla_api::user::{AclRule, Operation, PatternType, Permission, ResourceType};
 use ottla_quorum::image::AclRecords;
 use std::{
     collections::{BTreeMap, BTreeSet},

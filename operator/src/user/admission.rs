@@ -11,11 +11,11 @@ use super::{
 };
 use crate::{
     context::tenants::{Readers, UserCounts},
-    crd::{KafkaTenant, KafkaUser, conditions::Outcome},
     kafka::AclEntry,
     tenant::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
 };
 use kube::ResourceExt;
+use ottla_api::{KafkaTenant, KafkaUser, conditions::Outcome};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The decision about one resource.

@@ -1,12 +1,10 @@
 //! The certificate of a user: signed by the cluster's authority for clients, and made anew in good time.
 
 use super::secret::text;
-use crate::{
-    certificates::{CertificateAuthority, DAY, Due, Facts, IssueError, Signed, Wanted, key_store},
-    crd::user::Authentication,
-};
+use crate::certificates::{CertificateAuthority, DAY, Due, Facts, IssueError, Signed, Wanted, key_store};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
+use ottla_api::user::Authentication;
 use ottla_client::admin::Purpose;
 use rcgen::KeyPair;
 use std::collections::BTreeSet;

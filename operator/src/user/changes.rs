@@ -1,10 +1,8 @@
 //! Carries out what passes have to change in Kafka, many users in one request.
 
 use super::{plan::principal, scram::Mechanism, work::Work};
-use crate::{
-    crd::user::AuthenticationType,
-    kafka::{AclEntry, Admin, KafkaError, access::Outcomes},
-};
+use crate::kafka::{AclEntry, Admin, KafkaError, access::Outcomes};
+use ottla_api::user::AuthenticationType;
 use std::time::Duration;
 
 /// Changes in one request: what a controller does well within the time that a request has.

@@ -1,18 +1,15 @@
 //! The listeners that the clients of a cluster's users connect to.
 
 use super::scram::Mechanism;
-use crate::{
-    certificates::text,
-    context::Context,
-    crd::{
-        KafkaCluster,
-        cluster::{self, Listener, ListenerType, SaslMechanism},
-        user::AuthenticationType,
-    },
-    names,
-};
+use crate::{certificates::text, context::Context};
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster,
+    cluster::{self, Listener, ListenerType, SaslMechanism},
+    names,
+    user::AuthenticationType,
+};
 
 /// The connection settings of one listener.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -2,11 +2,9 @@
 //! ends.
 
 use super::{plan::principal, reconcile::Pass, work::Work};
-use crate::{
-    kafka::{AclEntry, Admin, KafkaError},
-    names,
-};
+use crate::kafka::{AclEntry, Admin, KafkaError};
 use futures::future;
+use ottla_api::names;
 use std::time::Duration;
 
 /// How long to wait for a change to reach all brokers. A healthy broker applies it within moments.

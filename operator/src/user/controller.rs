@@ -6,7 +6,6 @@ use super::{
 };
 use crate::{
     context::{Context, RECONCILE_DEADLINE, report},
-    crd::{Guarded, KafkaUser},
     lease::Leadership,
     triggers::{ClusterKey, Triggers},
     write::TOLD_AFTER,
@@ -25,6 +24,7 @@ use kube::{
         watcher::{self, Event, watcher},
     },
 };
+use ottla_api::{Guarded, KafkaUser};
 use std::{
     collections::{BTreeSet, HashMap},
     sync::Arc,

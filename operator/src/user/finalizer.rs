@@ -11,17 +11,14 @@ use super::{
     tombstone,
     work::{FINALIZER, Known, UserAction, Work, has_credentials},
 };
-use crate::{
-    cluster::observe::permitted,
-    context::Context,
-    crd::{KafkaUser, KafkaUserStatus},
-};
+use crate::{cluster::observe::permitted, context::Context};
 use k8s_openapi::{
     api::core::v1::{Namespace, Secret},
     apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kube::{Api, ResourceExt, core::PartialObjectMeta};
+use ottla_api::{KafkaUser, KafkaUserStatus};
 use serde_json::json;
 use std::{collections::HashMap, sync::Arc};
 

@@ -12,18 +12,17 @@ use super::{
 };
 use crate::{
     certificates::{BACKDATED, CertificateAuthority, DAY, Due, later},
-    clock,
-    crd::{
-        conditions::{Outcome, State},
-        user::AuthenticationType,
-    },
-    ids,
+    clock, ids,
     kafka::Salted,
     write::WriteError,
 };
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
 use kube::ResourceExt;
+use ottla_api::{
+    conditions::{Outcome, State},
+    user::AuthenticationType,
+};
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -2,12 +2,10 @@
 //! Secret, else a new one. One that there is, is never replaced by one that is made up.
 
 use super::secret::{PASSWORD, USER_OF, is_ours, text};
-use crate::{
-    crd::{KafkaUser, conditions::Outcome},
-    ids, names,
-};
+use crate::ids;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt};
+use ottla_api::{KafkaUser, conditions::Outcome, names};
 
 /// Characters of a password, and of how many kinds each is.
 const LENGTH: usize = 32;

@@ -8,15 +8,13 @@ use super::{
     acl::{self, Entries},
     scram::Mechanism,
 };
-use crate::{
-    crd::{
-        KafkaUser,
-        conditions::Outcome,
-        user::{AuthenticationType, Made, Quotas},
-    },
-    kafka::QuotaChange,
-};
+use crate::kafka::QuotaChange;
 use kube::ResourceExt;
+use ottla_api::{
+    KafkaUser,
+    conditions::Outcome,
+    user::{AuthenticationType, Made, Quotas},
+};
 use ottla_quorum::{MetadataImage, image::QuotaEntity};
 use ottla_wire::{Str, records::metadata::UserScramCredentialRecord};
 use std::{

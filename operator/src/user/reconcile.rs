@@ -18,19 +18,19 @@ use super::{
 use crate::{
     certificates::{self, CertificateAuthority},
     context::Context,
-    crd::{
-        KafkaCluster, KafkaUser,
-        conditions::{self, Outcome},
-        user::AuthenticationType,
-    },
     kafka::{Admin, KafkaError},
-    names,
     telemetry::Expiries,
     triggers::ClusterKey,
     write::{TOLD_AFTER, WriteError},
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster, KafkaUser,
+    conditions::{self, Outcome},
+    names,
+    user::AuthenticationType,
+};
 use ottla_client::admin::RevocationList;
 use ottla_quorum::MetadataImage;
 use std::{

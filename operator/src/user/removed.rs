@@ -9,9 +9,10 @@ use super::{
     revocation,
     work::{Known, has_credentials},
 };
-use crate::{clock, context::Context, crd::KafkaUser};
+use crate::{clock, context::Context};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
 use kube::ResourceExt;
+use ottla_api::KafkaUser;
 use std::{
     collections::{BTreeMap, HashMap},
     sync::Arc,

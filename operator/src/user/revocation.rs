@@ -17,14 +17,13 @@ use crate::{
     },
     clock,
     context::{Context, report},
-    crd::{KafkaUser, conditions, user::AuthenticationType},
-    names,
     triggers::ClusterKey,
 };
 use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ObjectReference, Secret};
 use kube::{Api, Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::{KafkaUser, conditions, names, user::AuthenticationType};
 use ottla_client::admin::{Revocation, RevocationList};
 use std::{
     collections::{BTreeSet, HashMap},

@@ -3,8 +3,9 @@
 //! A stored password is compared by hashing with the salt that it has: what is the same is not written again,
 //! which a new salt each time would make impossible to tell.
 
-use crate::{crd::user::AuthenticationType, kafka::Salted, memo};
+use crate::{kafka::Salted, memo};
 use aws_lc_rs::constant_time::verify_slices_are_equal;
+use ottla_api::user::AuthenticationType;
 use ottla_client::ScramHash;
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::num::NonZeroU32;

@@ -8,13 +8,10 @@ use super::{
     client_listeners::{ClientListener, ClientListeners},
 };
 pub use crate::certificates::text;
-use crate::{
-    certificates::{Signed, bytes},
-    crd::{KafkaUser, cluster::SaslMechanism, user::AuthenticationType},
-    names::FIELD_MANAGER,
-};
+use crate::certificates::{Signed, bytes};
 use k8s_openapi::{ByteString, api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::ResourceExt;
+use ottla_api::{KafkaUser, cluster::SaslMechanism, names::FIELD_MANAGER, user::AuthenticationType};
 use std::collections::BTreeMap;
 
 /// Label: name of the `KafkaCluster` whose user it is for. Not that of the cluster's own objects: no user's

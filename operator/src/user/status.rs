@@ -10,15 +10,15 @@ use super::{
 use crate::{
     clock,
     context::{Context, report},
-    crd::{
-        KafkaUser, KafkaUserStatus,
-        conditions::{self, ConditionType, Outcome},
-        user::AuthenticationType,
-    },
     write::WriteError,
 };
 use futures::{StreamExt, stream};
 use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::{
+    KafkaUser, KafkaUserStatus,
+    conditions::{self, ConditionType, Outcome},
+    user::AuthenticationType,
+};
 use std::{
     collections::{BTreeMap, HashMap},
     sync::{

@@ -6,13 +6,12 @@
 
 use crate::{
     context::Context,
-    crd::KafkaUser,
-    names,
     triggers::ClusterKey,
     write::{self, WriteError},
 };
 use k8s_openapi::{api::core::v1::ConfigMap, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::{Api, ResourceExt};
+use ottla_api::{KafkaUser, names};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

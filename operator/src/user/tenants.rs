@@ -15,12 +15,12 @@ use super::{
 };
 use crate::{
     context::Context,
-    crd::{KafkaUser, conditions::Outcome},
     kafka::AclEntry,
     tenant::grants::{self, Grants},
     triggers::ClusterKey,
 };
 use kube::ResourceExt;
+use ottla_api::{KafkaUser, conditions::Outcome};
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
     sync::{Arc, atomic::AtomicUsize},

@@ -10,19 +10,14 @@ use super::{
     reconcile::{Pass, PassError},
     work::{Known, Work},
 };
-use crate::{
-    context::Context,
-    crd::{KafkaUser, KafkaUserSpec, KafkaUserStatus, user::Made},
-    fault_injection::Bug,
-    names,
-    triggers::ClusterKey,
-};
+use crate::{context::Context, fault_injection::Bug, triggers::ClusterKey};
 use jiff::Timestamp;
 use k8s_openapi::{
     api::core::v1::{ConfigMap, PersistentVolumeClaim},
     apimachinery::pkg::apis::meta::v1::{ObjectMeta, OwnerReference, Time},
 };
 use kube::{Api, Resource, ResourceExt, api::ListParams};
+use ottla_api::{KafkaUser, KafkaUserSpec, KafkaUserStatus, names, user::Made};
 use serde_json::json;
 use std::{collections::BTreeSet, sync::Arc};
 

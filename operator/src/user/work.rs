@@ -7,18 +7,16 @@ use super::{
     reconcile::PassError,
     scram::Mechanism,
 };
-use crate::{
-    crd::{
-        KafkaUser, KafkaUserStatus,
-        conditions::{Outcome, State},
-        user::{AuthenticationType, Made},
-    },
-    kafka::{KafkaError, Salted},
-};
+use crate::kafka::{KafkaError, Salted};
 use bytes::Bytes;
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
+use ottla_api::{
+    KafkaUser, KafkaUserStatus,
+    conditions::{Outcome, State},
+    user::{AuthenticationType, Made},
+};
 use ottla_wire::records::metadata::UserScramCredentialRecord;
 use std::{
     collections::BTreeMap,

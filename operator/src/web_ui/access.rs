@@ -2,7 +2,7 @@
 //! localhost. Every other client may belong to another tenant.
 
 use super::view::ClusterView;
-use crate::crd::cluster::SecurityStatus;
+use ottla_api::cluster::SecurityStatus;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 /// Replaces text that can quote the spec or a broker, and so a user name or an address.

@@ -8,7 +8,7 @@ mod sample_clusters;
 mod tests;
 mod view;
 
-use crate::{context::Context, crd::Guarded, triggers::ClusterKey};
+use crate::{context::Context, triggers::ClusterKey};
 use axum::{
     Router,
     extract::{ConnectInfo, Path, Request, State},
@@ -18,6 +18,7 @@ use axum::{
     routing::get,
 };
 use kube::ResourceExt;
+use ottla_api::Guarded;
 use serde::Serialize;
 use std::{net::SocketAddr, sync::Arc};
 use view::ClusterView;

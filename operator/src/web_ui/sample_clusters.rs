@@ -6,18 +6,18 @@ use crate::{
         Context,
         readings::{DeployedNode, Disk, Lag, Lags, Rates},
     },
-    crd::{
-        Guarded,
-        cluster::Role,
-        conditions::{self, ConditionType, Outcome, State},
-    },
     fixtures::{SecretStore, cluster_json},
-    names,
     telemetry::Expiries,
     triggers::ClusterKey,
 };
 use jiff::Timestamp;
 use kube::runtime::{reflector::store, watcher::Event};
+use ottla_api::{
+    Guarded,
+    cluster::Role,
+    conditions::{self, ConditionType, Outcome, State},
+    names,
+};
 use ottla_quorum::{MetadataImage, image::resource_type};
 use ottla_wire::records::metadata::{ConfigRecord, FeatureLevelRecord, PartitionChangeRecord};
 use serde_json::{Value, json};

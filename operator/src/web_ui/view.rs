@@ -7,10 +7,10 @@ use crate::{
         readings::{DeployedNode, Disk, Lags, Rates, Reading},
         rolls::Roll,
     },
-    crd::{Guarded, KafkaCluster, KafkaClusterStatus, cluster::StoreUsage},
-    metadata, names,
+    metadata,
     triggers::ClusterKey,
 };
+use ottla_api::{Guarded, KafkaCluster, KafkaClusterStatus, cluster::StoreUsage, names};
 use ottla_quorum::{
     MetadataImage,
     image::{PartitionImage, TopicImage},

@@ -5,7 +5,6 @@ mod applied;
 
 use crate::{
     lease::{Leadership, REQUEST},
-    names::{self, FIELD_MANAGER},
     telemetry::Metrics,
 };
 use applied::Applied;
@@ -16,6 +15,7 @@ use kube::{
     api::{DeleteParams, DynamicObject, Patch, PatchParams, Preconditions},
     core::{ApiResource, NamespaceResourceScope},
 };
+use ottla_api::names::{self, FIELD_MANAGER};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, fmt::Debug, sync::Arc, time::Duration};

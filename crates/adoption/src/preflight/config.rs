@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_api::properties::is_operator_owned;
 use ottla_config::keys::{self, Status, UpdateMode};
 use serde_json::{Value, json};
 
@@ -22,24 +23,11 @@ const ALWAYS_PINNED: [&str; 6] = [
     "transaction.state.log.replication.factor",
 ];
 
-/// Other fields of the KafkaCluster express these. A final dot makes a prefix.
-const STRUCTURAL: [&str; 25] = [
-    "advertised.listeners",
-    "broker.id",
+/// Other fields of the KafkaCluster express these, and those of [`is_operator_owned`].
+/// A final dot makes a prefix.
+const STRUCTURAL: [&str; 11] = [
     "broker.rack",
-    "config.providers",
     "config.providers.",
-    "controller.listener.names",
-    "controller.quorum.bootstrap.servers",
-    "controller.quorum.voters",
-    "inter.broker.listener.name",
-    "listener.security.protocol.map",
-    "listeners",
-    "log.dir",
-    "log.dirs",
-    "metadata.log.dir",
-    "node.id",
-    "process.roles",
     "sasl.enabled.mechanisms",
     "sasl.jaas.config",
     "sasl.mechanism.",
@@ -69,6 +57,7 @@ fn treatment(key: &str, value: &str) -> Treatment {
     match name {
         _ if STRUCTURAL.iter().any(is_structural) || (is_class && is_default) => Treatment::Omit,
         "authorizer.class.name" if value == STANDARD_AUTHORIZER => Treatment::Omit,
+        _ if is_operator_owned(name) && !is_class => Treatment::Omit,
         "replica.selector.class" if value.ends_with(".RackAwareReplicaSelector") => Treatment::Keep,
         "remote.log.storage.system.enable" if value.eq_ignore_ascii_case("true") => {
             Treatment::Refuse("a cluster with tiered storage cannot be adopted")

@@ -13,13 +13,11 @@ use crate::{
         observe::{Observed, pod},
         spec::{Node, ValidatedCluster},
     },
-    crd::cluster::Mode,
-    ids::NodeId,
-    names,
 };
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use ottla_api::{cluster::Mode, ids::NodeId, names};
 use ottla_client::admin::{self, Address, AdminClient, AdminError, Identity};
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -9,12 +9,6 @@ use crate::{
         spec::ValidatedCluster,
     },
     context::Context,
-    crd::{
-        KafkaCluster,
-        cluster::{KafkaClusterStatus, Mode},
-    },
-    ids::NodeId,
-    names,
     write::WriteError,
 };
 use k8s_openapi::api::{
@@ -24,6 +18,12 @@ use k8s_openapi::api::{
     policy::v1::PodDisruptionBudget,
 };
 use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster,
+    cluster::{KafkaClusterStatus, Mode},
+    ids::NodeId,
+    names,
+};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -12,12 +12,11 @@ use crate::{
         },
     },
     context::Context,
-    crd::KafkaCluster,
-    names,
     write::{self, WriteError},
 };
 use k8s_openapi::api::batch::v1::CronJob;
 use kube::{Api, Client, ResourceExt};
+use ottla_api::{KafkaCluster, names};
 use ottla_backup::state::{self, PlanId};
 use ottla_quorum::MetadataImage;
 use serde_json::json;

@@ -5,12 +5,12 @@
 
 use crate::{
     cluster::observe::{Observed, pod::is_served},
-    names,
     write::{WriteError, Writer},
 };
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::Service;
 use kube::ResourceExt;
+use ottla_api::names;
 use serde_json::json;
 
 /// Has bootstrap Services lead to all brokers where none is ready. The way back is part of what is rendered.

@@ -7,12 +7,11 @@ use crate::{
         spec::ValidatedCluster,
     },
     context::Context,
-    crd::cluster::Mode,
     kafka::{Placement, Quorum},
-    names,
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use ottla_api::{cluster::Mode, names};
 use std::time::Duration;
 
 /// For the DescribeQuorum request, which the next reconciliation repeats.

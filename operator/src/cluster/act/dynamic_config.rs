@@ -7,17 +7,17 @@ use crate::{
         spec::{Node, ValidatedCluster, configuration},
     },
     context::Context,
-    crd::{
-        KafkaCluster,
-        cluster::{LiveStatus, Mode},
-    },
-    ids::NodeId,
     kafka::{Admin, ConfigChange, KafkaError, Pool, configs},
-    names,
     write::WriteError,
 };
 use futures::future::join_all;
 use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster,
+    cluster::{LiveStatus, Mode},
+    ids::NodeId,
+    names,
+};
 use ottla_client::CallError;
 use ottla_quorum::{
     MetadataImage,

@@ -16,13 +16,13 @@
 
 use crate::{
     cluster::observe::{Observed, pod},
-    names::{self, pool_and_id},
     write::{WriteError, Writer},
 };
 use futures::future::try_join_all;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use ottla_api::names::{self, pool_and_id};
 use ottla_client::environment::connect;
 use ottla_quorum::MetadataImage;
 use std::{io::ErrorKind, time::Duration};

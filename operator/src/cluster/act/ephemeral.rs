@@ -4,12 +4,12 @@ use super::restart::Asking;
 use crate::{
     cluster::plan::ephemeral,
     context::{Context, report},
-    crd::KafkaCluster,
-    ids, names,
+    ids,
     write::WriteError,
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::{KafkaCluster, names};
 
 /// Removes the scheduling gate of the `waiting` pods that may start.
 ///

@@ -7,8 +7,8 @@ use crate::{
         spec::ValidatedCluster,
     },
     context::Context,
-    crd::rollout::FinalizationStatus,
 };
+use ottla_api::rollout::FinalizationStatus;
 use ottla_quorum::MetadataVersion;
 use std::time::Duration;
 

@@ -9,8 +9,6 @@ use crate::{
         spec::{Node, ValidatedCluster},
     },
     context::Context,
-    crd::cluster::{AdoptedNodeState, Adoption},
-    names,
     write::{WriteError, failed},
 };
 use k8s_openapi::{
@@ -21,6 +19,10 @@ use k8s_openapi::{
     },
 };
 use kube::{Api, ResourceExt};
+use ottla_api::{
+    cluster::{AdoptedNodeState, Adoption},
+    names,
+};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -7,11 +7,10 @@
 use crate::{
     cluster::{observe::KafkaState, spec::ValidatedCluster},
     context::{Context, report},
-    crd::KafkaCluster,
-    ids::Uuid,
     kafka::{KafkaError, log_dirs::LogDirectory},
 };
 use kube::{Resource, runtime::events::EventType};
+use ottla_api::{KafkaCluster, ids::Uuid};
 use ottla_quorum::{MetadataImage, image::BrokerImage};
 use std::{collections::BTreeSet, time::Duration};
 

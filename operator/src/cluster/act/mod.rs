@@ -34,17 +34,13 @@ use super::{
     plan::{self, scale_down::LeavingNode},
     spec::{ValidatedCluster, protections},
 };
-use crate::{
-    context::Context,
-    crd::{
-        KafkaCluster,
-        cluster::{Mode, Stage},
-    },
-    triggers::ClusterKey,
-    write::WriteError,
-};
+use crate::{context::Context, triggers::ClusterKey, write::WriteError};
 use addresses::Told;
 use dynamic_config::Configured;
+use ottla_api::{
+    KafkaCluster,
+    cluster::{Mode, Stage},
+};
 use security::Secured;
 
 /// What came of a pass.

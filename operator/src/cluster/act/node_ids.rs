@@ -8,11 +8,11 @@ use crate::{
         spec::{self, Invalid, Node, ValidatedCluster},
     },
     context::{Context, report},
-    crd::KafkaCluster,
-    ids, names,
+    ids,
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::{KafkaCluster, names};
 
 /// Validates the spec, and chooses the node IDs. The PVCs then record the choice.
 ///

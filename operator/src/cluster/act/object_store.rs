@@ -12,13 +12,13 @@ use crate::{
         },
     },
     context::Context,
-    crd::{KafkaCluster, KafkaObjectStore, KafkaObjectStoreSpec},
-    metadata, names,
+    metadata,
     triggers::ClusterKey,
     write::WriteError,
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, core::DeserializeGuard};
+use ottla_api::{KafkaCluster, KafkaObjectStore, KafkaObjectStoreSpec, names};
 use serde_json::json;
 
 /// The CA certificates are copied into the status and the pod template.

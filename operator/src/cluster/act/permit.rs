@@ -4,18 +4,15 @@
 //! A permit holds for half a minute and for one node of the cluster. The controller keeps to that, whoever
 //! asks, and so does the one that leads after it.
 
-use crate::{
-    cluster::{
-        observe::{KafkaState, Observed, pod},
-        plan::restart::Restart,
-        spec::ValidatedCluster,
-    },
-    ids::NodeId,
-    names,
+use crate::cluster::{
+    observe::{KafkaState, Observed, pod},
+    plan::restart::Restart,
+    spec::ValidatedCluster,
 };
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use ottla_api::{ids::NodeId, names};
 use ottla_client::admin::{AdminClient, AdminError, CaughtUp, Cost, Identity, Permit};
 use std::time::Duration;
 
@@ -280,7 +277,7 @@ mod tests {
             observed.pods.push(pod);
             observed.stateful_sets.push(node.stateful_set);
         }
-        let directory = crate::ids::Uuid::from_bytes([1; 16]);
+        let directory = ottla_api::ids::Uuid::from_bytes([1; 16]);
         let voters = (0..nodes).map(|id| Replica { id, directory, caught_up_ms: 0, fetched_ms: 0 }).collect();
         let quorum = Some(Quorum { leader, voters, observers: Vec::new() });
         (cluster, observed, KafkaState { quorum, ..KafkaState::default() })

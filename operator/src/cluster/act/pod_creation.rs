@@ -2,11 +2,11 @@
 
 use crate::{
     cluster::observe::{Observed, pod_events},
-    names,
     write::{WriteError, Writer},
 };
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
+use ottla_api::names;
 use serde_json::json;
 
 /// Has Kubernetes try again to make the pods that it was not allowed to make.

@@ -8,11 +8,11 @@ use crate::{
         spec::ValidatedCluster,
     },
     context::Context,
-    names::{self, pool_and_id},
     write::WriteError,
 };
 use k8s_openapi::api::core::v1::{ConfigMap, PersistentVolumeClaim};
 use kube::{Resource, ResourceExt};
+use ottla_api::names::{self, pool_and_id};
 
 /// StatefulSets are not pruned: a node's end is a decision of its own, not the absence of a line.
 async fn services_and_config(

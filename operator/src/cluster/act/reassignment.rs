@@ -14,10 +14,10 @@ use crate::{
         spec::ValidatedCluster,
     },
     context::Context,
-    crd::{KafkaCluster, KafkaClusterStatus},
     kafka::{KafkaError, Target},
     write::WriteError,
 };
+use ottla_api::{KafkaCluster, KafkaClusterStatus};
 use ottla_quorum::MetadataImage;
 use ottla_wire::Str;
 

@@ -12,16 +12,14 @@ use crate::{
         spec::ValidatedCluster,
     },
     context::{Context, rolls::Absence},
-    crd::{KafkaCluster, rollout::Unprotected},
     fault_injection::Bug,
-    ids::NodeId,
-    names,
     telemetry::Metrics,
     triggers::ClusterKey,
     write::WriteError,
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::{Resource, ResourceExt, core::NamespaceResourceScope};
+use ottla_api::{KafkaCluster, ids::NodeId, names, rollout::Unprotected};
 use ottla_client::admin::Identity;
 use ottla_wire::Str;
 use serde::de::DeserializeOwned;

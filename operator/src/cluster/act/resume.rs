@@ -14,14 +14,14 @@ use crate::{
         spec::protections,
     },
     context::Context,
-    crd::{
-        KafkaCluster,
-        cluster::Stage,
-        conditions::{self, ConditionType},
-    },
     fault_injection::Bug,
     triggers::ClusterKey,
     write::WriteError,
+};
+use ottla_api::{
+    KafkaCluster,
+    cluster::Stage,
+    conditions::{self, ConditionType},
 };
 
 /// Loads whatever is not in memory yet. Makes no request once the certificate is loaded.

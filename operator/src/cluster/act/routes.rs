@@ -8,14 +8,14 @@ use crate::{
         spec::ValidatedCluster,
     },
     context::Context,
-    crd::{
-        cluster::{KafkaClusterStatus, ListenerType},
-        tls_route::{RouteProblem, TlsRoute},
-    },
-    names,
     write::{self, WriteError},
 };
 use kube::ResourceExt;
+use ottla_api::{
+    cluster::{KafkaClusterStatus, ListenerType},
+    names,
+    tls_route::{RouteProblem, TlsRoute},
+};
 
 /// Applies the routes. If the API server does not allow that, the rest of the cluster is still reconciled.
 ///

@@ -4,8 +4,8 @@ use super::{certificates::Certificates, dynamic_config::PENDING};
 use crate::{
     clock,
     cluster::{plan::security_enforcement, spec::ValidatedCluster},
-    crd::cluster::SecurityStatus,
 };
+use ottla_api::cluster::SecurityStatus;
 use std::time::Duration;
 
 /// A node does not protect what the spec says.

@@ -7,13 +7,12 @@ use crate::{
         spec::{ValidatedCluster, last_valid},
     },
     context::Context,
-    crd::KafkaCluster,
-    names,
     triggers::ClusterKey,
     write::WriteError,
 };
 use k8s_openapi::api::core::v1::ConfigMap;
 use kube::ResourceExt;
+use ottla_api::{KafkaCluster, names};
 use serde_json::json;
 
 /// Records the spec of `resource` as the last valid one, before any of it is applied.

@@ -8,8 +8,8 @@ use crate::{
     },
     context::Context,
     kafka::{KafkaError, quorum::Endpoint},
-    names,
 };
+use ottla_api::names;
 
 /// Adds or removes at most one voter.
 pub async fn carry_out(

@@ -7,11 +7,11 @@ use crate::{
         observe::Observed,
         spec::{Node, ValidatedCluster},
     },
-    crd::cluster::{Listener, ListenerType},
     kube_nodes::KubeNodes,
 };
 use k8s_openapi::api::core::v1::{Pod, PodStatus, Service};
 use kube::ResourceExt;
+use ottla_api::cluster::{Listener, ListenerType};
 use ottla_client::admin::Address;
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,11 +1,11 @@
 //! What an adopted cluster renders in addition (docs/decisions/0039).
 
-use crate::{
-    cluster::spec::{Node, ValidatedCluster},
-    crd::cluster::{AdoptedNode, Listener, ListenerType},
+use crate::cluster::spec::{Node, ValidatedCluster};
+use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
+use ottla_api::{
+    cluster::{AdoptedNode, Listener, ListenerType},
     names,
 };
-use k8s_openapi::api::discovery::v1::{Endpoint, EndpointConditions, EndpointPort, EndpointSlice};
 use std::net::IpAddr;
 
 /// Lines of `server.properties`.

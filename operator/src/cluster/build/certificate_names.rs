@@ -4,15 +4,13 @@ use super::{
     address::{Addresses, When},
     names,
 };
-use crate::{
-    cluster::{
-        observe::Observed,
-        spec::{Node, ValidatedCluster},
-    },
-    crd::cluster::{Listener, ListenerType},
+use crate::cluster::{
+    observe::Observed,
+    spec::{Node, ValidatedCluster},
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use ottla_api::cluster::{Listener, ListenerType};
 use std::collections::BTreeSet;
 
 /// Where clients in pods look for Services that they name in full; the domain is another one in few clusters.

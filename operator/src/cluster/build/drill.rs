@@ -6,7 +6,6 @@ use crate::{
     cluster::spec::{ValidatedCluster, quantity},
     context::PodIds,
     digest::digest,
-    names,
 };
 use k8s_openapi::{
     api::{
@@ -21,6 +20,7 @@ use k8s_openapi::{
     },
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::ObjectMeta},
 };
+use ottla_api::names;
 use serde_json::json;
 
 /// A drill that hangs must fail, because it blocks the next ones.

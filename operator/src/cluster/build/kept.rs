@@ -2,22 +2,20 @@
 //! again as it was. Its disk is formatted where that is due, and it finds the controllers of today.
 
 use super::{CONTROLLERS, NodeWorkload, Workload, names, stateful_set};
-use crate::{
-    cluster::{
-        observe::{
-            Observed,
-            last_served::{self, LastServed},
-            pod::is_ready,
-        },
-        spec::{Node, ValidatedCluster, unknown_fields},
+use crate::cluster::{
+    observe::{
+        Observed,
+        last_served::{self, LastServed},
+        pod::is_ready,
     },
-    ids::NodeId,
+    spec::{Node, ValidatedCluster, unknown_fields},
 };
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ConfigMap, Container, PodTemplateSpec},
 };
 use kube::{Resource, ResourceExt};
+use ottla_api::ids::NodeId;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 

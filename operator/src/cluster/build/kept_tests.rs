@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 /// What is there of a cluster of one node that serves, and the pass over it once `change` is asked for.
 fn served(change: impl FnOnce(&mut Value)) -> (Observed, ValidatedCluster, Workload) {
     let mut observed = volumes_there(&cluster(|_| {}));
-    let pass = |observed: &Observed, wanted: &crate::crd::KafkaCluster| {
+    let pass = |observed: &Observed, wanted: &ottla_api::KafkaCluster| {
         let cluster = validated(wanted, observed).unwrap();
         let workload = workload(&cluster, observed, &Addresses::default());
         (cluster, workload)

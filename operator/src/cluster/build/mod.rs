@@ -23,11 +23,6 @@ use super::{
     observe::{Observed, pod},
     spec::{Node, ValidatedCluster, unknown_fields},
 };
-use crate::{
-    crd::cluster::{Listener, ListenerType},
-    ids::NodeId,
-    names,
-};
 use address::Addresses;
 use k8s_openapi::{
     api::{
@@ -37,6 +32,11 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kube::ResourceExt;
+use ottla_api::{
+    cluster::{Listener, ListenerType},
+    ids::NodeId,
+    names,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What stands before the pods.

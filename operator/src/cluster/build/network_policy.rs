@@ -2,13 +2,7 @@
 //! its clients. They take effect where the Kubernetes cluster's network enforces any.
 
 use super::names;
-use crate::{
-    cluster::spec::ValidatedCluster,
-    crd::{
-        cluster::Listener,
-        network::{NetworkPolicies, Peer, Selector},
-    },
-};
+use crate::cluster::spec::ValidatedCluster;
 use k8s_openapi::{
     api::networking::v1::{
         IPBlock, NetworkPolicy, NetworkPolicyIngressRule, NetworkPolicyPeer, NetworkPolicyPort,
@@ -18,6 +12,10 @@ use k8s_openapi::{
         apis::meta::v1::{LabelSelector, LabelSelectorRequirement},
         util::intstr::IntOrString,
     },
+};
+use ottla_api::{
+    cluster::Listener,
+    network::{NetworkPolicies, Peer, Selector},
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -96,7 +94,7 @@ fn peer(given: &Peer) -> NetworkPolicyPeer {
 }
 
 fn selector(given: &Selector) -> LabelSelector {
-    let expression = |e: &crate::crd::network::Expression| LabelSelectorRequirement {
+    let expression = |e: &ottla_api::network::Expression| LabelSelectorRequirement {
         key: e.key.clone(),
         operator: format!("{:?}", e.operator),
         values: Some(e.values.clone()).filter(|v| !v.is_empty()),

@@ -1,14 +1,12 @@
 //! Adds the object store's credentials and CA to a broker's pod. No missing Secret keeps the pod from
 //! starting, because local records must stay available.
 
-use crate::{
-    cluster::spec::object_store::{AppliedStore, StorePurpose},
-    names,
-};
+use crate::cluster::spec::object_store::{AppliedStore, StorePurpose};
 use k8s_openapi::api::core::v1::{
     DownwardAPIVolumeFile, DownwardAPIVolumeSource, ObjectFieldSelector, PodTemplateSpec, SecretVolumeSource,
     Volume, VolumeMount,
 };
+use ottla_api::names;
 
 /// AKS injects a token only into pods with this label. EKS and GKE need only the ServiceAccount.
 const AZURE_IDENTITY: &str = "azure.workload.identity/use";

@@ -4,14 +4,9 @@
 //! (docs/decisions/0009-a-budget-for-each-node.md).
 
 use super::names;
-use crate::{
-    cluster::{
-        observe::{Observed, pod},
-        spec::ValidatedCluster,
-    },
-    crd::cluster::Mode,
-    ids::NodeId,
-    names::pool_and_id,
+use crate::cluster::{
+    observe::{Observed, pod},
+    spec::ValidatedCluster,
 };
 use k8s_openapi::{
     api::{
@@ -21,6 +16,7 @@ use k8s_openapi::{
     apimachinery::pkg::{apis::meta::v1::LabelSelector, util::intstr::IntOrString},
 };
 use kube::ResourceExt;
+use ottla_api::{cluster::Mode, ids::NodeId, names::pool_and_id};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The budgets of all nodes that are asked for or still there. `evictable` nodes have open ones. So does a

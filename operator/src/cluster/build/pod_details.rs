@@ -1,13 +1,11 @@
 //! What the user says about pods, put into a rendered template. `podOverrides` are merged after it.
 
 use super::names;
-use crate::{
-    cluster::spec::{Node, ValidatedCluster},
-    crd::pods::{ProbeSettings, Spread},
-};
+use crate::cluster::spec::{Node, ValidatedCluster};
 use k8s_openapi::api::core::v1::{
     Container, LocalObjectReference, PodSpec, PodTemplateSpec, Probe, TopologySpreadConstraint,
 };
+use ottla_api::pods::{ProbeSettings, Spread};
 
 /// Puts `node.pods` into `template`.
 pub fn apply(template: &mut PodTemplateSpec, cluster: &ValidatedCluster, node: &Node) {

@@ -4,10 +4,10 @@ use crate::{
         observe::Observed,
     },
     fixtures::{cluster, validated},
-    names,
 };
 use k8s_openapi::api::core::v1::PodTemplateSpec;
 use kube::ResourceExt;
+use ottla_api::names;
 use serde_json::{Value, json};
 
 fn template(change: impl FnOnce(&mut Value)) -> PodTemplateSpec {
@@ -128,7 +128,7 @@ fn every_field_has_its_effect_and_restarts_the_pod() {
 
 #[test]
 fn no_field_is_without_a_test() {
-    let schema = serde_json::to_value(schemars::schema_for!(crate::crd::pods::PodSettings)).unwrap();
+    let schema = serde_json::to_value(schemars::schema_for!(ottla_api::pods::PodSettings)).unwrap();
     let mut declared: Vec<_> = schema["properties"].as_object().unwrap().keys().map(String::as_str).collect();
     let mut tested: Vec<_> = fields().iter().map(|f| f.0).collect();
     tested.dedup();

@@ -5,11 +5,9 @@ use super::{
     address::{Addresses, When},
     names, security,
 };
-use crate::{
-    cluster::spec::{Node, ValidatedCluster, configuration, tiering},
-    crd::cluster::{Listener, ListenerType},
-};
+use crate::cluster::spec::{Node, ValidatedCluster, configuration, tiering};
 use k8s_openapi::api::core::v1::Pod;
+use ottla_api::cluster::{Listener, ListenerType};
 use ottla_client::admin::Address;
 
 const OFFSETS_REPLICAS: &str = "offsets.topic.replication.factor";

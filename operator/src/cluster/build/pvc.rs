@@ -3,17 +3,15 @@
 //! ([`marks`]).
 
 use super::names;
-use crate::{
-    cluster::{
-        build::pvc,
-        spec::{Node, NodeVolume, ValidatedCluster, backup},
-    },
-    crd::DeletionPolicy,
+use crate::cluster::{
+    build::pvc,
+    spec::{Node, NodeVolume, ValidatedCluster, backup},
 };
 use k8s_openapi::{
     api::core::v1::{PersistentVolumeClaim, PersistentVolumeClaimSpec, VolumeResourceRequirements},
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
+use ottla_api::DeletionPolicy;
 use std::collections::BTreeMap;
 
 /// The claims of one node.

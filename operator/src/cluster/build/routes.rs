@@ -4,16 +4,14 @@
 //! route's status becomes, because a Gateway goes on forwarding while its controller is down.
 
 use super::{kept, names};
-use crate::{
-    cluster::{
-        observe::{Observed, last_served},
-        spec::{Node, ValidatedCluster},
-    },
-    crd::{
-        cluster::{Listener, ListenerType},
-        tls_route::{RouteProblem, TlsRoute, TlsRouteSpec},
-    },
+use crate::cluster::{
+    observe::{Observed, last_served},
+    spec::{Node, ValidatedCluster},
+};
+use ottla_api::{
+    cluster::{Listener, ListenerType},
     ids::NodeId,
+    tls_route::{RouteProblem, TlsRoute, TlsRouteSpec},
 };
 use ottla_client::admin::Address;
 use ottla_quorum::MetadataImage;

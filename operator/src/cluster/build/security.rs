@@ -3,10 +3,8 @@
 //! node follows it while it runs (docs/decisions/0020).
 
 use super::{names, properties};
-use crate::{
-    cluster::spec::{Node, ValidatedCluster, configuration, protections},
-    crd::cluster::{Listener, OAuth, SaslMechanism, Stage},
-};
+use crate::cluster::spec::{Node, ValidatedCluster, configuration, protections};
+use ottla_api::cluster::{Listener, OAuth, SaslMechanism, Stage};
 use ottla_client::admin::Lack;
 use std::{collections::BTreeMap, fmt};
 

@@ -8,17 +8,15 @@
 
 use super::adoption;
 use super::names;
-use crate::{
-    cluster::{
-        observe::{Observed, pod::is_served},
-        spec::{Node, ValidatedCluster},
-    },
-    crd::cluster::{Advertised, Listener, ListenerType},
+use crate::cluster::{
+    observe::{Observed, pod::is_served},
+    spec::{Node, ValidatedCluster},
 };
 use k8s_openapi::{
     api::core::v1::{Service, ServicePort, ServiceSpec},
     apimachinery::pkg::{apis::meta::v1::ObjectMeta, util::intstr::IntOrString},
 };
+use ottla_api::cluster::{Advertised, Listener, ListenerType};
 use std::collections::BTreeMap;
 
 /// All Services of a cluster.

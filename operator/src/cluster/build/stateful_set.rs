@@ -5,7 +5,6 @@ use super::{names, requests, security};
 use crate::{
     cluster::spec::{Node, ValidatedCluster, configuration, object_store::StorePurpose},
     context::PodIds,
-    crd::cluster::ListenerType,
     digest::digest,
 };
 use k8s_openapi::{
@@ -27,6 +26,7 @@ use k8s_openapi::{
     },
 };
 use kube::ResourceExt;
+use ottla_api::cluster::ListenerType;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 

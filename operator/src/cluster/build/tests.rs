@@ -175,7 +175,7 @@ fn who_comes_later_does_not_begin_a_quorum_of_its_own() {
         })
         .collect();
     let first = |id: i32, directory: u8| {
-        format!("{id}@demo-main-{id}.shop.svc:9090:{}", crate::ids::Uuid::from_bytes([directory; 16]))
+        format!("{id}@demo-main-{id}.shop.svc:9090:{}", ottla_api::ids::Uuid::from_bytes([directory; 16]))
     };
     let initial = format!("--initial-controllers={},{},{}", first(0, 2), first(1, 3), first(2, 4));
     let later = "--no-initial-controllers".to_owned();

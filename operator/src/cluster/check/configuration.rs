@@ -12,10 +12,11 @@ use crate::{
         spec::{Invalid, Node, ValidatedCluster, configuration},
     },
     kafka::{ConfigKind, KafkaError, Pool},
-    memo, names,
+    memo,
 };
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use ottla_api::names;
 use ottla_config::{Config, ConfigError, ConfigErrors, Nothing, Origin, Sources, keys, passes_through};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -226,9 +227,9 @@ mod tests {
             include_str!("../../../../kind/demo.yaml"),
         ] {
             let mut documents = text.split("\n---\n");
-            let mut example: crate::crd::KafkaCluster =
+            let mut example: ottla_api::KafkaCluster =
                 serde_yaml::from_str(documents.next().unwrap()).unwrap();
-            let users = documents.map(serde_yaml::from_str::<crate::crd::KafkaUser>);
+            let users = documents.map(serde_yaml::from_str::<ottla_api::KafkaUser>);
             assert!(users.map(Result::unwrap).all(|user| user.spec.cluster == example.name_any()));
             example.metadata.uid = Some("uid".to_owned());
             let example = validated(&example, &Observed::default()).unwrap();

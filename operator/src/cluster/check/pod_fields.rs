@@ -6,11 +6,11 @@ use crate::{
         observe::Observed,
         spec::{Invalid, ValidatedCluster, unknown_fields},
     },
-    names,
     write::{WriteError, Writer},
 };
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
+use ottla_api::names;
 
 /// Asks the API server about the pools whose pods have such fields and are to be made or changed.
 ///

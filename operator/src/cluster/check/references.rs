@@ -1,22 +1,20 @@
 //! Checks whether the objects exist that pods refer to by name. Without them a pod does not start. Found
 //! here, before anything restarts, the running ones go on.
 
-use crate::{
-    cluster::{
-        build::Workload,
-        observe::{Observed, permitted},
-        spec::{
-            Invalid, ValidatedCluster,
-            pods::{Kind, Reference, references},
-        },
+use crate::cluster::{
+    build::Workload,
+    observe::{Observed, permitted},
+    spec::{
+        Invalid, ValidatedCluster,
+        pods::{Kind, Reference, references},
     },
-    names,
 };
 use k8s_openapi::api::{
     core::v1::{ConfigMap, PersistentVolumeClaim, Secret, ServiceAccount},
     scheduling::v1::PriorityClass,
 };
 use kube::{Api, Client, Resource, ResourceExt, core::NamespaceResourceScope};
+use ottla_api::names;
 use serde::de::DeserializeOwned;
 use std::{collections::BTreeSet, fmt::Debug};
 

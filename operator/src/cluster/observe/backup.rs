@@ -1,8 +1,9 @@
 //! Reads whether the export of the Secrets is current.
 
-use crate::{crd::KafkaCluster, names, triggers::ClusterKey};
+use crate::triggers::ClusterKey;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Api, Client, ResourceExt, api::ListParams};
+use ottla_api::{KafkaCluster, names};
 use ottla_client::admin::fingerprint;
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
 //! The image and roles of each node, for the web UI.
 
 use super::Observed;
-use crate::{context::readings::DeployedNode, crd::cluster::Role, names};
+use crate::context::readings::DeployedNode;
 use k8s_openapi::{api::core::v1::PodSpec, apimachinery::pkg::apis::meta::v1::ObjectMeta};
+use ottla_api::{cluster::Role, names};
 use std::collections::BTreeMap;
 
 /// By node ID. A node without a pod has the values that its StatefulSet would start it with.

@@ -1,7 +1,7 @@
 //! Reads the result of the last restore drill, and why the next one does not start.
 
 use super::{pod, pod_events::last_failure};
-use crate::{clock, crd::KafkaCluster, names, triggers::ClusterKey};
+use crate::{clock, triggers::ClusterKey};
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::{
     batch::v1::{Job, JobCondition},
@@ -9,6 +9,7 @@ use k8s_openapi::api::{
     events::v1::Event,
 };
 use kube::{Api, Client, ResourceExt, api::ListParams};
+use ottla_api::{KafkaCluster, names};
 
 /// Long enough for an autoscaler to add a node, and for the image to be pulled.
 const START_TIMEOUT: SignedDuration = SignedDuration::from_secs(600);

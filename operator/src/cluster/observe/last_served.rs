@@ -1,7 +1,6 @@
 //! What each node last served with, as noted on its StatefulSet and on its ConfigMap. If one of the two is
 //! lost, it is made again from the other one, as it was, whatever change waits.
 
-use crate::names;
 use k8s_openapi::{
     api::{
         apps::v1::{StatefulSet, StatefulSetSpec},
@@ -10,6 +9,7 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::ObjectMeta,
 };
 use kube::{Resource, ResourceExt};
+use ottla_api::names;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use std::collections::BTreeMap;

@@ -12,9 +12,7 @@ pub mod resource;
 use crate::{
     clock,
     context::{Context, PodIds},
-    crd::KafkaCluster,
     kube_nodes::KubeNodes,
-    names,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::{
@@ -29,6 +27,7 @@ use kube::{
     Api, Client, Resource, ResourceExt, api::ListParams, core::NamespaceResourceScope,
     runtime::reflector::Lookup,
 };
+use ottla_api::{KafkaCluster, names};
 use serde::de::DeserializeOwned;
 use std::{
     collections::{BTreeMap, BTreeSet},

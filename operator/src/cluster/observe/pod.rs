@@ -1,12 +1,12 @@
 //! What a pod says of its node: whether the process runs, whether it is ready, what it waits for.
 
-use crate::names;
 use jiff::Timestamp;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ContainerStateRunning, ContainerStatus, Pod, PodCondition},
 };
 use kube::ResourceExt;
+use ottla_api::names;
 
 /// Its container; none before the machine has taken the pod.
 pub fn container(pod: &Pod) -> Option<&ContainerStatus> {

@@ -2,7 +2,6 @@
 //! attached. Kubernetes says so only in events.
 
 use super::{permitted, pod};
-use crate::names;
 use futures::future::try_join_all;
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::{
@@ -11,6 +10,7 @@ use k8s_openapi::api::{
     events::v1::Event,
 };
 use kube::{Api, Client, ResourceExt, api::ListParams};
+use ottla_api::names;
 use std::collections::BTreeMap;
 
 /// A pod whose containers have not begun by then is asked about.

@@ -1,13 +1,11 @@
 //! Reads a `KafkaCluster` from the API server, even if this release cannot parse its spec.
 
-use crate::{
-    crd::{KafkaCluster, KafkaClusterStatus, rollout::Rollout},
-    triggers::ClusterKey,
-};
+use crate::triggers::ClusterKey;
 use kube::{
     Api, Client,
     api::{ApiResource, DynamicObject},
 };
+use ottla_api::{KafkaCluster, KafkaClusterStatus, rollout::Rollout};
 use serde::Deserialize;
 use serde_json::{Value, json};
 

@@ -2,15 +2,13 @@
 //! `Delete`, once the cluster's metadata knows nothing of the node any more.
 
 use super::scale_down;
-use crate::{
-    cluster::{
-        observe::{KafkaState, Observed},
-        spec::ValidatedCluster,
-    },
-    names,
+use crate::cluster::{
+    observe::{KafkaState, Observed},
+    spec::ValidatedCluster,
 };
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
+use ottla_api::names;
 
 /// The claims to delete.
 pub fn of_gone_nodes<'a>(
@@ -50,9 +48,9 @@ mod tests {
     use super::*;
     use crate::{
         fixtures::{cluster, validated},
-        ids::NodeId,
         kafka::{Quorum, quorum::Replica},
     };
+    use ottla_api::ids::NodeId;
     use ottla_quorum::{MetadataImage, MetadataRecord};
     use ottla_wire::records::metadata::RegisterBrokerRecord;
     use serde_json::json;
@@ -88,7 +86,7 @@ mod tests {
             assert!(
                 gone(&scale_down, &KafkaState { image: Some(Arc::new(image)), ..answers.clone() }).is_empty()
             );
-            let directory = crate::ids::Uuid::from_bytes([1; 16]);
+            let directory = ottla_api::ids::Uuid::from_bytes([1; 16]);
             let voters = vec![Replica { id: 2, directory, caught_up_ms: 0, fetched_ms: 0 }];
             answers.quorum = Some(Quorum { voters, ..Quorum::default() });
             assert!(gone(&scale_down, &answers).is_empty());

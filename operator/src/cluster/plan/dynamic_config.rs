@@ -3,10 +3,9 @@
 
 use crate::{
     cluster::spec::{ValidatedCluster, configuration},
-    crd::cluster::LiveStatus,
-    ids::NodeId,
     kafka::{ConfigChange, configs},
 };
+use ottla_api::{cluster::LiveStatus, ids::NodeId};
 use ottla_quorum::{MetadataImage, image::ConfigResource};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -9,18 +9,18 @@
 //! - Every other pod starts without a vote, and only while there is a quorum to copy from.
 
 use super::restart;
-use crate::{
-    cluster::{
-        build::Workload,
-        observe::{Observed, last_served::named, pod},
-        spec::{ValidatedCluster, identity},
-    },
-    ids::{ClusterId, Uuid},
-    names,
+use crate::cluster::{
+    build::Workload,
+    observe::{Observed, last_served::named, pod},
+    spec::{ValidatedCluster, identity},
 };
 use aws_lc_rs::digest::{SHA256, digest};
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use ottla_api::{
+    ids::{ClusterId, Uuid},
+    names,
+};
 use serde_json::{Value, json};
 
 const JOIN: &str = "--no-initial-controllers";

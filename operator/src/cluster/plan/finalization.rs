@@ -1,9 +1,9 @@
 //! Decides when `metadata.version` and the [`FEATURES`] are raised. That ends the way back to an older
 //! release, so all nodes run the newer one for a while before.
 
-use crate::crd::rollout::{FinalizationStatus, Rollout};
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use ottla_api::rollout::{FinalizationStatus, Rollout};
 use ottla_quorum::{
     MetadataImage, MetadataVersion,
     features::{GROUP_VERSION, SHARE_VERSION, STREAMS_VERSION, TRANSACTION_VERSION},

@@ -5,17 +5,17 @@
 //! last, so that somebody records that the brokers have gone. No permit is asked for, as nobody is left who
 //! would miss them.
 
-use crate::{
-    cluster::{
-        observe::{Observed, pod},
-        spec::ValidatedCluster,
-    },
-    crd::cluster::Mode,
-    ids::NodeId,
-    names::{self, pool_and_id},
+use crate::cluster::{
+    observe::{Observed, pod},
+    spec::ValidatedCluster,
 };
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::Pod};
 use kube::ResourceExt;
+use ottla_api::{
+    cluster::Mode,
+    ids::NodeId,
+    names::{self, pool_and_id},
+};
 use std::collections::BTreeSet;
 
 /// A StatefulSet that is to have another number of pods.

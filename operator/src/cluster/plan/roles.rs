@@ -7,10 +7,10 @@ use crate::{
         spec::Node,
     },
     kafka::{Quorum, quorum::Replica},
-    names,
 };
 use k8s_openapi::api::apps::v1::StatefulSet;
 use kube::ResourceExt;
+use ottla_api::names;
 
 /// Why `node` has to stay as `set` starts it, with a role that it is to lose.
 pub fn held(node: &Node, set: &StatefulSet, answers: &KafkaState) -> Option<String> {

@@ -9,10 +9,10 @@ use crate::{
         spec::ValidatedCluster,
     },
     fixtures::{cluster, validated},
-    ids::NodeId,
     kafka::{Partition, Placement},
 };
 use k8s_openapi::api::core::v1::Pod;
+use ottla_api::ids::NodeId;
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
@@ -37,7 +37,7 @@ fn spec(pools: Pools<'_>) -> impl FnOnce(&mut Value) {
 }
 
 fn replica(id: i32) -> Replica {
-    Replica { id, directory: crate::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
+    Replica { id, directory: ottla_api::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
 }
 
 fn pod(set: &StatefulSet) -> Pod {

@@ -6,15 +6,15 @@
 //! grows again, the same node comes back with them.
 
 use super::reassignment;
-use crate::{
-    cluster::{
-        observe::{KafkaState, Observed, pod},
-        spec::ValidatedCluster,
-    },
+use crate::cluster::{
+    observe::{KafkaState, Observed, pod},
+    spec::ValidatedCluster,
+};
+use kube::ResourceExt;
+use ottla_api::{
     ids::NodeId,
     names::{self, pool_and_id},
 };
-use kube::ResourceExt;
 use ottla_quorum::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -210,7 +210,7 @@ mod tests {
     use serde_json::json;
 
     fn replica(id: i32) -> Replica {
-        Replica { id, directory: crate::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
+        Replica { id, directory: ottla_api::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
     }
 
     fn answers(voters: &[i32], replicas: &[i32]) -> KafkaState {

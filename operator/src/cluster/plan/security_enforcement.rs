@@ -7,10 +7,10 @@
 use crate::{
     certificates::later,
     cluster::spec::{ValidatedCluster, protections},
-    crd::cluster::{ProposedAcl, ProposedResource, SecurityStatus, Stage, Target},
 };
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use ottla_api::cluster::{ProposedAcl, ProposedResource, SecurityStatus, Stage, Target};
 use ottla_client::admin::{AT_MOST, AccessReport, Denial, OpenClient};
 use std::collections::{BTreeMap, BTreeSet};
 

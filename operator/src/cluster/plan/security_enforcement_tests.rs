@@ -78,6 +78,6 @@ fn what_would_be_refused_is_proposed_as_entries_of_a_user() {
         {"resource": {"type": "topic", "name": "orders"}, "operations": ["Read", "Write"]},
     ]);
     assert_eq!(json!(status.proposed_acls), json!({"ada": acls}));
-    serde_json::from_value::<crate::crd::user::Authorization>(json!({"type": "simple", "acls": acls}))
+    serde_json::from_value::<ottla_api::user::Authorization>(json!({"type": "simple", "acls": acls}))
         .unwrap();
 }

@@ -6,10 +6,10 @@ use crate::{
         observe::{KafkaState, Observed},
         spec::{ValidatedCluster, tiering},
     },
-    crd::reassignment::Rebalance,
     kafka::Setting,
 };
 use kube::ResourceExt;
+use ottla_api::reassignment::Rebalance;
 use ottla_quorum::{
     MetadataImage,
     image::{ConfigResource, PartitionImage},

@@ -1,15 +1,13 @@
 //! Checks `spec.adoption` against the PVCs, and resolves what an adopted cluster has inherited.
 
 use super::{Invalid, Node, ValidatedCluster};
-use crate::{
-    cluster::observe::Observed,
-    crd::{
-        KafkaCluster,
-        cluster::{AdoptedNode, Adoption, AdoptionPhase, Mode},
-    },
+use crate::cluster::observe::Observed;
+use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster,
+    cluster::{AdoptedNode, Adoption, AdoptionPhase, Mode},
     names,
 };
-use kube::ResourceExt;
 
 /// The operator must never take an adopted PVC for missing, or start an empty node in place of an old one.
 pub(super) fn check(cluster: &KafkaCluster, nodes: &[Node], observed: &Observed) -> Result<(), Invalid> {

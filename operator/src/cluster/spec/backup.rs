@@ -8,17 +8,13 @@ use super::{
     object_store::{AppliedStore, StorePurpose},
     tiering::{self, StoreProblem},
 };
-use crate::{
-    cluster::observe::Observed,
-    crd::{
-        KafkaCluster,
-        cluster::{BackupSpec, RestoreSpec},
-        duration,
-    },
-    digest::digest,
-    names,
-};
+use crate::{cluster::observe::Observed, digest::digest};
 use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster,
+    cluster::{BackupSpec, RestoreSpec},
+    duration, names,
+};
 use ottla_config::JavaRegex;
 use serde::{Deserialize, Serialize};
 use serde_json::json;

@@ -1,13 +1,12 @@
 //! Turns `spec.rack.clients` into the dynamic broker properties that map client addresses to racks.
 
 use super::{Invalid, ValidatedCluster};
-use crate::{
-    crd::cluster::{ClientRacksSpec, Rack, TopologyKey},
-    kafka::configs::MAX_VALUE_BYTES,
-    kube_nodes::KubeNodes,
+use crate::{kafka::configs::MAX_VALUE_BYTES, kube_nodes::KubeNodes};
+use ipnet::IpNet;
+use ottla_api::{
+    cluster::{ClientRacksSpec, Rack, TopologyKey},
     names,
 };
-use ipnet::IpNet;
 use ottla_config::{CLIENT_RACK_LISTENERS, CLIENT_RACK_SUBNETS};
 use std::collections::BTreeMap;
 

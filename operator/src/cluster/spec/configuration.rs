@@ -6,10 +6,7 @@
 //! (docs/decisions/0013).
 
 use super::{Invalid, Node, ValidatedCluster, validate::rendered};
-use crate::{
-    crd::{ConfigMapping, KafkaCluster, cluster::NodePool},
-    ids::NodeId,
-};
+use ottla_api::{ConfigMapping, KafkaCluster, cluster::NodePool, ids::NodeId};
 use ottla_config::{
     is_dynamic,
     keys::{self, UpdateMode, Visibility},
@@ -49,7 +46,7 @@ pub fn overrides(cluster: &KafkaCluster, pool: &NodePool, id: NodeId) -> Result<
     for (field, config) in given {
         for (key, value) in rendered(&field, config)? {
             let field = format!("{field}[{key}]");
-            if is_live(&key, &value) && !pool.roles.contains(&crate::crd::cluster::Role::Broker) {
+            if is_live(&key, &value) && !pool.roles.contains(&ottla_api::cluster::Role::Broker) {
                 let reason = "is a dynamic property, which can be set per node only on brokers, and this \
                     pool has no broker role: set it in spec.config";
                 return Err(Invalid::Spec { field, reason: reason.to_owned() });

@@ -3,12 +3,11 @@
 //! clients is rejected. One that changes how clients are authenticated or authorized is reported.
 
 use super::{Invalid, Node};
-use crate::{
-    crd::{
-        KafkaClusterSpec, OPERATOR_OWNED_KEYS,
-        cluster::{Listener, Target},
-    },
+use ottla_api::{
+    KafkaClusterSpec,
+    cluster::{Listener, Target},
     names,
+    properties::owned_hint,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -137,7 +136,7 @@ fn objection(spec: &KafkaClusterSpec, key: &str, value: Option<&str>) -> Option<
         );
     }
     if is_secured && key == "ottla.security.config.path" {
-        let hint = OPERATOR_OWNED_KEYS.iter().find(|(owned, _)| *owned == key).map_or("remove it", |it| it.1);
+        let hint = owned_hint(key).unwrap_or("remove it");
         return Some(format!("is set by the operator: {hint}"));
     }
     let mut listeners = spec.listeners.iter().filter(|_| !is_permissive);

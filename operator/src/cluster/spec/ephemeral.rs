@@ -8,20 +8,18 @@ use super::{
     identity::{Directory, Removal},
     quantity,
 };
-use crate::{
-    cluster::observe::{Observed, pod},
-    crd::{
-        KafkaCluster, KafkaClusterSpec,
-        cluster::{Mode, NodePool, Role},
-    },
-    ids::{ClusterId, Uuid},
-    names,
-};
+use crate::cluster::observe::{Observed, pod};
 use k8s_openapi::{
     api::{apps::v1::StatefulSet, core::v1::EmptyDirVolumeSource},
     apimachinery::pkg::api::resource::Quantity,
 };
 use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster, KafkaClusterSpec,
+    cluster::{Mode, NodePool, Role},
+    ids::{ClusterId, Uuid},
+    names,
+};
 use std::borrow::Cow;
 
 impl ValidatedCluster {

@@ -1,7 +1,7 @@
 //! Checks the host names of listeners behind a proxy, which depend on the node IDs.
 
 use super::{Invalid, Node};
-use crate::crd::cluster::{Listener, ListenerType};
+use ottla_api::cluster::{Listener, ListenerType};
 use std::collections::BTreeMap;
 
 /// # Errors

@@ -6,16 +6,17 @@
 //! changes. Each of the first voters writes the same list into its empty log, however late it comes. A
 //! controller that is added later starts with an empty list, and becomes a voter afterwards.
 
-use crate::{
-    crd::{KafkaCluster, cluster::Role},
-    ids::{ClusterId, NodeId, Uuid},
-    names::{self, pool_and_id},
-};
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{PersistentVolumeClaim, Pod},
 };
 use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster,
+    cluster::Role,
+    ids::{ClusterId, NodeId, Uuid},
+    names::{self, pool_and_id},
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The ids of a whole cluster.

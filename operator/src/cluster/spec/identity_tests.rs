@@ -4,8 +4,8 @@ use super::*;
 use crate::{
     cluster::observe::Observed,
     fixtures::{cluster, ids, validated},
-    names::pool_and_id,
 };
+use ottla_api::names::pool_and_id;
 use serde_json::json;
 
 /// So many nodes, those with `leaving` not among them, after a pass that had `before`; `sets` run and
@@ -22,8 +22,7 @@ fn stay(replicas: i32, leaving: &[i32], before: &[i32], sets: &[i32], claims: &[
         s["nodePools"][0]["replicas"] = json!(replicas);
         s["nodePools"][0]["leaving"] = json!(leaving);
     });
-    resource.status =
-        Some(crate::crd::KafkaClusterStatus { node_ids: before.to_vec(), ..Default::default() });
+    resource.status = Some(ottla_api::KafkaClusterStatus { node_ids: before.to_vec(), ..Default::default() });
     assign(&resource, &claims, &sets, ids()).unwrap().nodes.into_keys().map(|id| id.0).collect()
 }
 

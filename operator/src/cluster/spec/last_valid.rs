@@ -4,11 +4,9 @@
 //! The record is a ConfigMap, which more users may write than a `KafkaCluster`. So it counts only if its
 //! digest is in the cluster's status.
 
-use crate::{
-    cluster::observe::Observed,
-    crd::{DeletionPolicy, KafkaCluster, KafkaClusterSpec, rollout::Approval},
-};
+use crate::cluster::observe::Observed;
 use kube::ResourceExt;
+use ottla_api::{DeletionPolicy, KafkaCluster, KafkaClusterSpec, rollout::Approval};
 use ottla_client::admin::fingerprint;
 use std::collections::BTreeMap;
 

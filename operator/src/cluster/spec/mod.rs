@@ -23,20 +23,7 @@ pub mod unknown_fields;
 pub mod validate;
 mod warnings;
 
-use crate::{
-    crd::{
-        DeletionPolicy,
-        cluster::{
-            Adoption, Authorization, Listener, Mode, ReplicationDefaults, Role, Security, Stage, TopologyKey,
-        },
-        network::NetworkPolicies,
-        pods::{Metadata, Resources},
-        rollout::Rollout,
-    },
-    ids::{ClusterId, NodeId},
-    names,
-    triggers::ClusterKey,
-};
+use crate::triggers::ClusterKey;
 use configuration::Entries;
 use identity::{Directory, IdentityError};
 use k8s_openapi::{
@@ -45,6 +32,17 @@ use k8s_openapi::{
 };
 use kube::ResourceExt;
 use object_store::AppliedStore;
+use ottla_api::{
+    DeletionPolicy,
+    cluster::{
+        Adoption, Authorization, Listener, Mode, ReplicationDefaults, Role, Security, Stage, TopologyKey,
+    },
+    ids::{ClusterId, NodeId},
+    names,
+    network::NetworkPolicies,
+    pods::{Metadata, Resources},
+    rollout::Rollout,
+};
 use pods::{PodDetails, Reference};
 use std::collections::{BTreeMap, BTreeSet};
 use tiering::StoreProblem;

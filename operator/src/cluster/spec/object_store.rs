@@ -1,9 +1,10 @@
 //! A `KafkaObjectStore` as one cluster uses it: its location and its broker properties.
 
-use crate::{
-    crd::{KafkaObjectStoreSpec, object_store::S3Encryption},
+use ottla_api::{
+    KafkaObjectStoreSpec,
     ids::{ClusterId, Uuid},
     names,
+    object_store::S3Encryption,
 };
 use serde::{Deserialize, Serialize};
 use std::net::Ipv6Addr;

@@ -3,8 +3,8 @@
 //! Kubernetes' objects in the spec are read strictly.
 
 use super::{Invalid, pods, unknown_fields};
-use crate::{crd::cluster::NodePool, names};
 use k8s_openapi::api::core::v1::PodTemplateSpec;
+use ottla_api::{cluster::NodePool, names};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 

@@ -2,19 +2,18 @@
 //! to by name.
 
 use super::{Invalid, overrides::strict};
-use crate::{
-    crd::{
-        KafkaCluster, OPERATOR_OWNED_KEYS,
-        cluster::NodePool,
-        pods::{
-            ExtraVolume, KeyOf, PodSettings, ProbeSettings, Spread, Toleration, TolerationOperator, Variable,
-        },
-    },
-    names,
-};
 use k8s_openapi::api::core::v1::{
     self as core, Affinity, ConfigMapKeySelector, EnvVar, EnvVarSource, PodTemplateSpec, SecretKeySelector,
     Volume, VolumeMount,
+};
+use ottla_api::{
+    KafkaCluster,
+    cluster::NodePool,
+    names,
+    pods::{
+        ExtraVolume, KeyOf, PodSettings, ProbeSettings, Spread, Toleration, TolerationOperator, Variable,
+    },
+    properties::owned_hint,
 };
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -187,7 +186,7 @@ pub fn is_free(field: &str, variable: &str) -> Result<(), Invalid> {
         };
     };
     let key = rest.strip_prefix("CFG_").unwrap_or(rest).to_ascii_lowercase().replace('_', ".");
-    let owned = OPERATOR_OWNED_KEYS.iter().find(|(owned, _)| *owned == key).map(|(_, hint)| *hint);
+    let owned = owned_hint(&key);
     let owned = owned.or((variable == names::RACK).then_some("set spec.rack"));
     match owned {
         Some(hint) => Err(refuse(field.to_owned(), format!("is set by the operator: {hint}"))),

@@ -1,7 +1,7 @@
 //! Which protections a cluster has, and which of them are only on trial. That follows from the spec and from
 //! how far each was before. Only `target: open` takes back what was enforced.
 
-use crate::crd::{
+use ottla_api::{
     KafkaCluster, KafkaClusterStatus,
     cluster::{Stage, Target},
 };

@@ -1,12 +1,12 @@
 //! What the resource says about moving replicas: the spec, and what the operator has noted in the status.
 
 use super::{Invalid, quantity};
-use crate::crd::{
+use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
+use ottla_api::{
     KafkaCluster, KafkaClusterStatus,
     balance::{BalanceMode, BalanceSpec, BalanceStatus},
     reassignment::{ReassignmentStatus, Rebalance},
 };
-use k8s_openapi::apimachinery::pkg::api::resource::Quantity;
 use ottla_config::JavaRegex;
 use ottla_quorum::MetadataImage;
 use std::collections::BTreeSet;

@@ -6,12 +6,10 @@ use super::{
     configuration::{self, Entries},
     pods, validate,
 };
-use crate::{
-    crd::{
-        KafkaCluster,
-        cluster::{Listener, NodePool},
-    },
-    digest::digest,
+use crate::digest::digest;
+use ottla_api::{
+    KafkaCluster,
+    cluster::{Listener, NodePool},
 };
 use std::collections::BTreeMap;
 

@@ -1,16 +1,14 @@
 //! What a spec says about who may connect and do what, as far as single fields cannot be judged alone.
 
 use super::{Invalid, Node, protections};
-use crate::{
-    cluster::observe::Observed,
-    crd::{
-        KafkaCluster, KafkaClusterSpec,
-        cluster::{SaslMechanism, Stage, Target},
-    },
-    names,
-};
+use crate::cluster::observe::Observed;
 use k8s_openapi::api::{apps::v1::StatefulSet, core::v1::ConfigMap};
 use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster, KafkaClusterSpec,
+    cluster::{SaslMechanism, Stage, Target},
+    names,
+};
 
 /// Refuses a listener that asks nobody who he is, where the installation wants none such.
 ///

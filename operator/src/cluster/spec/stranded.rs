@@ -4,8 +4,9 @@
 //! Its objects are rendered as if it were part of its pool, until it has a StatefulSet. The usual scale-down
 //! then moves its replicas and removes it.
 
-use crate::{cluster::observe::Observed, crd::KafkaCluster, ids::NodeId, names};
+use crate::cluster::observe::Observed;
 use kube::ResourceExt;
+use ottla_api::{KafkaCluster, ids::NodeId, names};
 use ottla_quorum::MetadataImage;
 use std::collections::BTreeSet;
 

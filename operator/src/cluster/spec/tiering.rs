@@ -7,9 +7,10 @@ use super::{
     Invalid, Node, ValidatedCluster, configuration, enforcement,
     object_store::{AppliedStore, is_https_url},
 };
-use crate::{cluster::observe::Observed, crd::KafkaCluster, digest::digest, fault_injection::Bug, names};
+use crate::{cluster::observe::Observed, digest::digest, fault_injection::Bug};
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
+use ottla_api::{KafkaCluster, names};
 use serde_json::json;
 use std::{num::NonZeroU64, ops::RangeInclusive};
 

@@ -8,10 +8,10 @@ use crate::{
     },
     fixtures::{cluster, validated},
     lease::Leadership,
-    names,
     write::tests::{steps, writer},
 };
 use kube::ResourceExt;
+use ottla_api::names;
 
 /// With `overrides` on a pool of two: the cluster, and what it is rendered to.
 fn rendered(overrides: &Value) -> (ValidatedCluster, Workload) {

@@ -5,19 +5,17 @@ use super::{
     identity::{self, Directory, Identity},
     overrides, pods, protections, quantity, reassignment, request, security, warnings,
 };
-use crate::{
-    cluster::observe::Observed,
-    crd::{
-        ConfigMapping, KafkaCluster, OPERATOR_OWNED_KEYS,
-        cluster::{AdoptedNode, Listener, NodePool, ReplicationDefaults, Volume},
-        pods::Resources,
-    },
-    fault_injection::Bug,
-    ids::Uuid,
-    names,
-};
+use crate::{cluster::observe::Observed, fault_injection::Bug};
 use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::api::resource::Quantity};
 use kube::{Resource, ResourceExt};
+use ottla_api::{
+    ConfigMapping, KafkaCluster,
+    cluster::{AdoptedNode, Listener, NodePool, ReplicationDefaults, Volume},
+    ids::Uuid,
+    names,
+    pods::Resources,
+    properties::owned_hint,
+};
 use ottla_config::keys::{self, Visibility};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -160,7 +158,7 @@ fn spec(field: impl Into<String>, reason: impl Into<String>) -> Invalid {
 pub fn rendered(field: &str, config: &ConfigMapping) -> Result<BTreeMap<String, String>, Invalid> {
     let config = config.rendered().map_err(|e| spec(format!("{field}[{}]", e.key), e.reason))?;
     for key in config.keys() {
-        let owned = OPERATOR_OWNED_KEYS.iter().find(|(k, _)| k == key).map(|(_, hint)| *hint);
+        let owned = owned_hint(key);
         let family = ["controller.quorum.voters", "listener.name.controller.", "listener.name.replication."];
         if let Some(hint) = owned {
             return Err(spec(format!("{field}[{key}]"), format!("is set by the operator: {hint}")));

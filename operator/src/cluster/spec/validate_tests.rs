@@ -2,8 +2,8 @@ use super::*;
 use crate::{
     cluster::spec::{Invalid, ValidatedCluster},
     fixtures::{claims, cluster, ids, validated},
-    ids::NodeId,
 };
+use ottla_api::ids::NodeId;
 use serde_json::json;
 
 fn refused(change: impl FnOnce(&mut serde_json::Value)) -> String {
@@ -211,7 +211,7 @@ fn pools(found: &ValidatedCluster) -> Vec<(i32, &str)> {
     found.nodes.iter().map(|n| (n.id.0, n.pool.as_str())).collect()
 }
 
-fn two_pools(first: i32, second: i32) -> crate::crd::KafkaCluster {
+fn two_pools(first: i32, second: i32) -> ottla_api::KafkaCluster {
     cluster(|s| {
         let mut other = s["nodePools"][0].clone();
         s["nodePools"][0]["replicas"] = json!(first);
@@ -301,7 +301,7 @@ fn what_annotations_have_said_counts_while_it_is_carried_out() {
     let plan = |approved: bool, restart: Option<&str>| {
         let plan = json!({"id": "a1", "nodes": [], "approved": approved, "restart": restart});
         let plan = Some(serde_json::from_value(plan).unwrap());
-        Some(crate::crd::KafkaClusterStatus { plan, ..Default::default() })
+        Some(ottla_api::KafkaClusterStatus { plan, ..Default::default() })
     };
     cluster.status = plan(true, Some("monday"));
     assert_eq!(

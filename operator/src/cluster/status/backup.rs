@@ -12,15 +12,15 @@ use crate::{
         },
     },
     context::{Context, readings::BackupHealth, report::event},
-    crd::{
-        KafkaClusterStatus,
-        cluster::{ClusterBackupStatus, RestoreStatus},
-        conditions::{self, ConditionType},
-    },
-    names,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::{
+    KafkaClusterStatus,
+    cluster::{ClusterBackupStatus, RestoreStatus},
+    conditions::{self, ConditionType},
+    names,
+};
 use ottla_backup::restore::CONSUMER_NOTICE;
 
 /// A condition, with its reason and message if it is false.

@@ -8,12 +8,12 @@ use crate::{
         observe::{self, drill::ObservedDrills},
     },
     context::Context,
-    crd::{
-        cluster::ClusterBackupStatus,
-        conditions::{self, ConditionType},
-    },
 };
 use jiff::Timestamp;
+use ottla_api::{
+    cluster::ClusterBackupStatus,
+    conditions::{self, ConditionType},
+};
 
 /// The reason if Kubernetes rejects the CronJob.
 pub const NOT_SCHEDULED: &str = "DrillNotScheduled";

@@ -1,11 +1,8 @@
 //! The status of a cluster whose controllers have ephemeral storage.
 
 use super::Findings;
-use crate::{
-    cluster::{observe::pod, plan::ephemeral},
-    crd::conditions::Outcome,
-    names,
-};
+use crate::cluster::{observe::pod, plan::ephemeral};
+use ottla_api::{conditions::Outcome, names};
 
 /// An ephemeral quorum gets its ID only when its first pod starts.
 pub fn cluster_id(found: &Findings<'_>) -> Option<String> {

@@ -1,23 +1,21 @@
 //! All that a pass has found out about a cluster, and the status that follows from it.
 
 use super::health::Trouble;
-use crate::{
-    cluster::{
-        act::Done,
-        build::address::Addresses,
-        observe::{Observed, pod},
-        spec::ValidatedCluster,
-    },
-    crd::{
-        KafkaCluster, KafkaClusterStatus,
-        cluster::{Listener, ListenerStatus, Mode, NodeStatus, ReplicationDefaults},
-        conditions::{Outcome, State},
-    },
-    ids::NodeId,
-    names,
+use crate::cluster::{
+    act::Done,
+    build::address::Addresses,
+    observe::{Observed, pod},
+    spec::ValidatedCluster,
 };
 use k8s_openapi::{api::core::v1::Pod, apimachinery::pkg::apis::meta::v1::Condition};
 use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster, KafkaClusterStatus,
+    cluster::{Listener, ListenerStatus, Mode, NodeStatus, ReplicationDefaults},
+    conditions::{Outcome, State},
+    ids::NodeId,
+    names,
+};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// What a pass has found out. [`super::outcome`] makes the conditions out of it.

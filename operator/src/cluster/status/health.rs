@@ -2,13 +2,12 @@
 //! controllers know whether the others hear of it.
 
 use super::{Findings, outcome};
-use crate::{
-    cluster::spec::ValidatedCluster,
-    context::Context,
-    crd::conditions::{self, ConditionType, Outcome, State},
+use crate::{cluster::spec::ValidatedCluster, context::Context};
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use ottla_api::{
+    conditions::{self, ConditionType, Outcome, State},
     names,
 };
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use ottla_quorum::MetadataImage;
 use tokio::time::Instant;
 

@@ -20,15 +20,15 @@ pub use outcome::outcome;
 use super::{act::finalization, observe::pod, plan::restart::gate::Held, spec::protections, volumes};
 use crate::{
     context::{Context, report},
-    crd::{
-        KafkaClusterStatus,
-        conditions::{ConditionType, Outcome, State},
-    },
-    ids::NodeId,
     write::WriteError,
 };
 use health::Trouble;
 use kube::{Resource, runtime::events::EventType};
+use ottla_api::{
+    KafkaClusterStatus,
+    conditions::{ConditionType, Outcome, State},
+    ids::NodeId,
+};
 use std::time::Duration;
 
 /// Looked at again without a change, to mend what no watch tells.

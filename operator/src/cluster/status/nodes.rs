@@ -1,16 +1,13 @@
 //! What keeps single nodes from serving: their claims, their pods, their containers.
 
 use super::Findings;
-use crate::{
-    cluster::{
-        observe::{Observed, StorageClasses, pod},
-        spec::Node,
-    },
-    crd::conditions::Outcome,
-    names,
+use crate::cluster::{
+    observe::{Observed, StorageClasses, pod},
+    spec::Node,
 };
 use k8s_openapi::api::core::v1::{ContainerStatus, PersistentVolumeClaim, Pod};
 use kube::ResourceExt;
+use ottla_api::{conditions::Outcome, names};
 
 /// No machine takes a pod.
 pub const UNSCHEDULABLE: &str = "PodUnschedulable";

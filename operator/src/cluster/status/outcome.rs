@@ -6,24 +6,22 @@ use super::{
     health::Trouble,
     nodes::{UNSCHEDULABLE, pod_not_ready, volume_not_bound},
 };
-use crate::{
-    cluster::{
-        act::{
-            dynamic_config::{PENDING, UNREACHED},
-            security::NOT_IN_FORCE,
-        },
-        plan::{pause, quorum},
+use crate::cluster::{
+    act::{
+        dynamic_config::{PENDING, UNREACHED},
+        security::NOT_IN_FORCE,
     },
-    crd::{
-        cluster::Mode,
-        conditions::{self, ConditionType, Outcome, State},
-        rollout::{RolloutState, RolloutStatus},
-    },
-    ids::NodeId,
-    names,
+    plan::{pause, quorum},
 };
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::ResourceExt;
+use ottla_api::{
+    cluster::Mode,
+    conditions::{self, ConditionType, Outcome, State},
+    ids::NodeId,
+    names,
+    rollout::{RolloutState, RolloutStatus},
+};
 use std::collections::BTreeSet;
 
 type Finding = fn(&Findings<'_>) -> Option<Outcome>;

@@ -1,9 +1,9 @@
 use super::{super::tests, *};
 use crate::{
     cluster::{act::Done, observe::Observed, plan::restart::gate::Held, spec::ValidatedCluster},
-    crd::{KafkaCluster, KafkaClusterStatus},
     fixtures::{claims, cluster, validated},
 };
+use ottla_api::{KafkaCluster, KafkaClusterStatus};
 use serde_json::json;
 
 /// All that findings are made of.

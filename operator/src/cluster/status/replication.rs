@@ -2,12 +2,9 @@
 //! single replica. Also the warning about a low `min.insync.replicas`.
 
 use super::Findings;
-use crate::{
-    clock,
-    cluster::plan::size_defaults,
-    crd::conditions::{self, ConditionType},
-};
+use crate::{clock, cluster::plan::size_defaults};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use ottla_api::conditions::{self, ConditionType};
 use ottla_quorum::MetadataImage;
 
 /// Topics that the message names.

@@ -11,12 +11,7 @@ use crate::{
         Context, RECONCILE_DEADLINE,
         report::{self, ReportError},
     },
-    crd::{
-        KafkaCluster, KafkaClusterStatus,
-        conditions::{self, ConditionType, Outcome},
-    },
     kafka::KafkaError,
-    names,
     triggers::ClusterKey,
     write::WriteError,
 };
@@ -24,6 +19,11 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{
     Resource, ResourceExt,
     runtime::{controller::Action, events::EventType},
+};
+use ottla_api::{
+    KafkaCluster, KafkaClusterStatus,
+    conditions::{self, ConditionType, Outcome},
+    names,
 };
 use std::time::Duration;
 use tokio::time::Instant;

@@ -7,11 +7,13 @@ use crate::{
         plan::{quorum, restart, scale_down},
         spec::ValidatedCluster,
     },
-    crd::rollout::{RolloutState, RolloutStatus},
     fixtures::{cluster, validated},
-    names,
 };
 use kube::ResourceExt;
+use ottla_api::{
+    names,
+    rollout::{RolloutState, RolloutStatus},
+};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 

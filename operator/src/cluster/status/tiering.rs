@@ -5,14 +5,14 @@ use crate::{
     clock,
     cluster::spec::{configuration, tiering::ENABLE},
     context::{Context, readings::StoreHealth, report},
-    crd::{
-        cluster::TieredStorageStatus,
-        conditions::{self, ConditionType},
-    },
     metadata,
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{Resource, runtime::events::EventType};
+use ottla_api::{
+    cluster::TieredStorageStatus,
+    conditions::{self, ConditionType},
+};
 use ottla_quorum::MetadataImage;
 
 /// `None` without tiered storage.

@@ -1,11 +1,9 @@
 //! The condition `TransactionsEnding`. A cluster gets it with the first transaction that hangs.
 
 use super::{Findings, reporting};
-use crate::{
-    context::Context,
-    crd::conditions::{self, ConditionType},
-};
+use crate::context::Context;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
+use ottla_api::conditions::{self, ConditionType};
 use ottla_client::admin::LateTransaction;
 use std::collections::BTreeSet;
 

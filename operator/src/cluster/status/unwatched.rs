@@ -7,15 +7,15 @@
 use crate::{
     clock,
     context::{Context, report::ReportError},
-    crd::{
-        Guarded, KafkaCluster, KafkaClusterStatus,
-        conditions::{self, ConditionType},
-    },
     lease::Leadership,
 };
 use jiff::Timestamp;
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
 use kube::{Api, ResourceExt, api::ListParams};
+use ottla_api::{
+    Guarded, KafkaCluster, KafkaClusterStatus,
+    conditions::{self, ConditionType},
+};
 use std::{sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;
 
@@ -105,7 +105,8 @@ fn unwatched(cluster: &KafkaCluster, operator: &str, now: Timestamp) -> Option<K
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{crd::conditions::Outcome, fixtures};
+    use crate::fixtures;
+    use ottla_api::conditions::Outcome;
 
     #[test]
     fn nobody_knows_whether_a_cluster_is_ready_that_was_let_go() {

@@ -5,11 +5,10 @@ use super::{Note, PresentVolume, present};
 use crate::{
     cluster::observe::{Observed, pod},
     context::Context,
-    crd::KafkaCluster,
-    ids::NodeId,
     triggers::ClusterKey,
 };
 use kube::ResourceExt;
+use ottla_api::{KafkaCluster, ids::NodeId};
 use ottla_quorum::MetadataImage;
 use std::collections::BTreeMap;
 

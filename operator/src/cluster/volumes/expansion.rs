@@ -5,10 +5,10 @@ use super::{Note, PresentVolume, present, requested};
 use crate::{
     cluster::{observe::Observed, spec::quantity},
     context::{Context, report},
-    crd::KafkaCluster,
 };
 use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::api::resource::Quantity};
 use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::KafkaCluster;
 use serde_json::json;
 use std::collections::BTreeMap;
 

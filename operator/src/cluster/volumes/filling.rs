@@ -6,13 +6,7 @@ use super::{expansion, requested};
 use crate::{
     cluster::spec::{configuration, quantity},
     context::{Context, readings::Disk, report},
-    crd::{
-        Guarded, KafkaCluster,
-        cluster::{AutoGrow, NodePool, NodeStatus, Role},
-    },
-    ids::NodeId,
     kafka::LogDirectory,
-    names,
     triggers::ClusterKey,
 };
 use futures::future::join_all;
@@ -20,6 +14,12 @@ use k8s_openapi::{api::core::v1::PersistentVolumeClaim, apimachinery::pkg::api::
 use kube::{
     Api, Resource, ResourceExt,
     runtime::{events::EventType, reflector::Store},
+};
+use ottla_api::{
+    Guarded, KafkaCluster,
+    cluster::{AutoGrow, NodePool, NodeStatus, Role},
+    ids::NodeId,
+    names,
 };
 use serde_json::json;
 use std::{collections::HashMap, sync::Arc, time::Duration};

@@ -9,10 +9,8 @@ use crate::{
     clock,
     cluster::observe::{Observed, pod},
     context::{Context, report},
-    crd::{KafkaCluster, cluster::Role},
-    ids::{self, NodeId},
+    ids,
     kafka::{Placement, Quorum},
-    names,
     triggers::ClusterKey,
 };
 use k8s_openapi::{
@@ -20,6 +18,12 @@ use k8s_openapi::{
     apimachinery::pkg::apis::meta::v1::Time,
 };
 use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::{
+    KafkaCluster,
+    cluster::Role,
+    ids::{NodeId, Uuid},
+    names,
+};
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -244,7 +248,7 @@ async fn ask(cluster: &KafkaCluster, context: &Context) -> Others {
 
 /// What an emptied directory's claim says from now on: another id, to be formatted, and no longer what the
 /// quorum began with, unless there was nobody else.
-pub fn anew(others: &Others, id: ids::Uuid) -> Value {
+pub fn anew(others: &Others, id: Uuid) -> Value {
     json!({"metadata": {"annotations": {
         names::DIRECTORY_ID: id.to_string(),
         names::FORMATTED: null,

@@ -30,7 +30,7 @@ const EMPTY: &str = "ERROR log directory /var/lib/ottla/0/log is not formatted: 
 fn others(isr: &[i32], up: &[i32]) -> Others {
     let replica = |id: &i32| Replica {
         id: *id,
-        directory: ids::Uuid::from_bytes([1; 16]),
+        directory: Uuid::from_bytes([1; 16]),
         caught_up_ms: if up.contains(id) { 1_000_000 } else { 0 },
         fetched_ms: 0,
     };
@@ -120,7 +120,7 @@ fn permission_is_for_one_directory() {
 fn a_volume_that_begins_anew_has_another_id_and_no_old_vote() {
     let (cluster, mut observed) = world(EMPTY, false);
     let old = observed.claims[2].annotations()[names::DIRECTORY_ID].clone();
-    let change = anew(&others(&[0, 1], &[0, 1]), ids::Uuid::from_bytes([77; 16]));
+    let change = anew(&others(&[0, 1], &[0, 1]), Uuid::from_bytes([77; 16]));
     let annotations = observed.claims[2].metadata.annotations.as_mut().unwrap();
     for (key, value) in change["metadata"]["annotations"].as_object().unwrap() {
         match value.as_str() {

@@ -11,11 +11,11 @@ use crate::{
     cluster::observe::{Observed, api},
     context::Context,
     lease::Leadership,
-    names,
     write::Writer,
 };
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{ResourceExt, api::ListParams};
+use ottla_api::names;
 use serde_json::{Value, json};
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio_util::sync::CancellationToken;

@@ -15,19 +15,19 @@ use super::{observe::Observed, spec::identity::Removal};
 use crate::{
     clock,
     context::{Context, report},
-    crd::{
-        KafkaCluster,
-        cluster::{NodePool, Role, Volume},
-        conditions::{self, ConditionType},
-    },
-    ids::NodeId,
-    names,
 };
 use k8s_openapi::{
     api::core::v1::{PersistentVolumeClaim, Pod},
     apimachinery::pkg::{api::resource::Quantity, apis::meta::v1::Condition},
 };
 use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::{
+    KafkaCluster,
+    cluster::{NodePool, Role, Volume},
+    conditions::{self, ConditionType},
+    ids::NodeId,
+    names,
+};
 use std::time::Duration;
 
 /// Looked at again while something is under way that no watch tells of.

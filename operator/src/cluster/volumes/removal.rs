@@ -11,17 +11,16 @@ use crate::{
         spec::identity::Removal,
     },
     context::{Context, report},
-    crd::{DeletionPolicy, KafkaCluster},
     kafka::{
         KafkaError, LogDirectory,
         log_dirs::{Move, Replica},
     },
-    names,
     triggers::ClusterKey,
 };
 use futures::future::join_all;
 use k8s_openapi::api::core::v1::PersistentVolumeClaim;
 use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::{DeletionPolicy, KafkaCluster, names};
 use serde_json::json;
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -2,7 +2,7 @@
 
 use super::{AdoptionRun, source};
 use crate::{
-    clock, names,
+    clock,
     simulation::{
         api::{Actor, Key, Store, items, store::Written, text},
         kafka::Kafka,
@@ -14,6 +14,7 @@ use ottla_adoption::{
     AdoptionError, Platform, kinds,
     platform::{ClusterMetadata, Dependents, EffectiveConfig, NodeEndpoint, PartitionReplicas},
 };
+use ottla_api::names;
 use ottla_quorum::MetadataVersion;
 use serde_json::Value;
 use std::collections::BTreeMap;

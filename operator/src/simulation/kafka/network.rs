@@ -2,14 +2,12 @@
 //! NetworkPolicies and the traffic between nodes are not modeled.
 
 use super::{Kafka, admin_port, node::unix_time, requests};
-use crate::{
-    names,
-    simulation::{
-        api::{Key, SERVICES, items},
-        kubelet::Sandbox,
-        world::{Shared, World},
-    },
+use crate::simulation::{
+    api::{Key, SERVICES, items},
+    kubelet::Sandbox,
+    world::{Shared, World},
 };
+use ottla_api::names;
 use ottla_client::{admin::Identity, environment::Stream};
 use std::{
     io::{self, Cursor, ErrorKind},

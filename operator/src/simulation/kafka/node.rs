@@ -3,13 +3,14 @@
 use super::network::Handshake;
 use crate::{
     certificates::{Facts, text},
-    clock, names,
+    clock,
     simulation::{
         api::{Object, store::timestamp},
         world::Ms,
     },
 };
 use jiff::Timestamp;
+use ottla_api::names;
 use ottla_client::admin::{
     AccessReport, Address, Addresses, Identity, Purpose, REVOCATION_FILE, RevocationList, UnixTime,
     fingerprint,

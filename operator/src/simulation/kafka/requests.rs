@@ -129,7 +129,7 @@ fn versions(_: ApiVersionsRequest) -> ApiVersionsResponse {
 }
 
 fn log_directories(_: DescribeLogDirsRequest) -> DescribeLogDirsResponse {
-    let log_dir = crate::names::log_directory(0).into();
+    let log_dir = ottla_api::names::log_directory(0).into();
     let result = message!(describe_log_dirs_response::DescribeLogDirsResult {
         log_dir,
         total_bytes: 5 << 30,

@@ -1,17 +1,17 @@
 //! The two authorities of a cluster, after the step that is due for each.
 
 use super::renewal::{Fresh, Renewal, Situation, common_secrets, operators};
-use crate::{
-    certificates::{
-        CertificateAuthority, IssueError,
-        authority::{self, DesiredCa, Step},
-        each, text,
-        user_provided::{self, Unusable},
-    },
-    crd::cluster::{AuthoritySpec, AuthorityStatus},
-    names,
+use crate::certificates::{
+    CertificateAuthority, IssueError,
+    authority::{self, DesiredCa, Step},
+    each, text,
+    user_provided::{self, Unusable},
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Time;
+use ottla_api::{
+    cluster::{AuthoritySpec, AuthorityStatus},
+    names,
+};
 
 const REPLACED: &str = "nodes load the new certificates within about two minutes, without a restart; TLS \
     clients need the new ca.crt, and mTLS users need new certificates";

@@ -3,11 +3,11 @@
 use crate::{
     certificates::{Facts, each, text},
     cluster::build::security::SecurityFile,
-    names,
     telemetry::Expiries,
 };
 use k8s_openapi::api::core::v1::Secret;
 use kube::ResourceExt;
+use ottla_api::names;
 
 /// By kind and name. Where nodes differ, the earliest time counts.
 pub fn of<'a>(cluster: &str, secrets: impl IntoIterator<Item = &'a Secret>) -> Expiries {

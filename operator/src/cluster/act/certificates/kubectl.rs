@@ -8,14 +8,13 @@ use crate::{
     certificates::{BACKDATED, CertificateAuthority, Wanted, later},
     clock,
     context::Context,
-    crd::KafkaCluster,
-    names,
     triggers::ClusterKey,
     write::WriteError,
 };
 use jiff::Timestamp;
 use k8s_openapi::{api::core::v1::ConfigMap, apimachinery::pkg::apis::meta::v1::ObjectMeta};
 use kube::{Api, Resource, ResourceExt};
+use ottla_api::{KafkaCluster, names};
 use ottla_client::admin::Purpose;
 use rcgen::SubjectPublicKeyInfo;
 use std::collections::{BTreeMap, BTreeSet};

@@ -22,14 +22,17 @@ use crate::{
         spec::ValidatedCluster,
     },
     context::Context,
-    crd::cluster::{AuthorityStatus, SecurityStatus, Stage},
-    ids, names,
+    ids,
     write::{self, WriteError},
 };
 use futures::future::try_join_all;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::{Api, Client, ResourceExt};
 use node_file::Taken;
+use ottla_api::{
+    cluster::{AuthorityStatus, SecurityStatus, Stage},
+    names,
+};
 use ottla_client::admin::Identity;
 use rcgen::KeyPair;
 use renewal::{Fresh, Renewal, Situation};

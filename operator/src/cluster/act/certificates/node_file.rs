@@ -12,11 +12,10 @@ use crate::{
         observe::pod,
         spec::Node,
     },
-    crd::cluster::Listener,
-    names,
 };
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
+use ottla_api::{cluster::Listener, names};
 
 const CHAIN: &str = "ssl.keystore.certificate.chain";
 

@@ -11,12 +11,11 @@ use crate::{
         observe::Observed,
         spec::{Node, ValidatedCluster},
     },
-    crd::cluster::AuthorityStatus,
-    names,
 };
 use jiff::Timestamp;
 use k8s_openapi::{ByteString, api::core::v1::Secret};
 use kube::ResourceExt;
+use ottla_api::{cluster::AuthorityStatus, names};
 use ottla_client::admin::{OPERATOR, Purpose, fingerprint};
 use rcgen::KeyPair;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,16 +1,13 @@
 //! Asks the nodes that serve which settings and certificates they have in force.
 
-use crate::{
-    cluster::{
-        observe::{Observed, pod},
-        plan::security_enforcement::Reports,
-        spec::{Node, ValidatedCluster},
-    },
-    ids::NodeId,
-    names,
+use crate::cluster::{
+    observe::{Observed, pod},
+    plan::security_enforcement::Reports,
+    spec::{Node, ValidatedCluster},
 };
 use futures::future::join_all;
 use kube::ResourceExt;
+use ottla_api::{ids::NodeId, names};
 use ottla_client::admin::{AccessReport, AdminClient, AdminError, Identity};
 use std::{collections::BTreeMap, time::Duration};
 

@@ -3,14 +3,13 @@
 
 use crate::{
     cluster::{build::pvc, observe::Observed, spec::ValidatedCluster},
-    crd::DeletionPolicy,
     fault_injection::Bug,
-    names,
     triggers::ClusterKey,
     write::{WriteError, Writer},
 };
 use k8s_openapi::{api::core::v1::Secret, apimachinery::pkg::apis::meta::v1::OwnerReference};
 use kube::ResourceExt;
+use ottla_api::{DeletionPolicy, names};
 use serde_json::{Value, json};
 
 /// Whether the Secret holds one of the cluster's CAs, or the truststore whose password clients have.

@@ -13,14 +13,13 @@ use crate::{
     clock,
     cluster::{observe::Observed, spec::ValidatedCluster},
     context::Context,
-    crd::cluster::Listener,
-    names,
     triggers::ClusterKey,
     write::{self, WriteError},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{Pod, Secret};
 use kube::ResourceExt;
+use ottla_api::{cluster::Listener, names};
 use ottla_client::admin::{REVOCATION_FILE, RevocationList, fingerprint};
 use serde_json::json;
 use std::collections::BTreeSet;

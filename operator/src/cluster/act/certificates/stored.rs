@@ -10,13 +10,13 @@ use crate::{
     clock,
     cluster::{build::security::SecurityFile, observe::Observed},
     context::Context,
-    names,
     triggers::ClusterKey,
     write::{self, WriteError},
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Secret;
 use kube::{Client, ResourceExt};
+use ottla_api::names;
 use ottla_client::admin::{Identity, Purpose};
 use rcgen::KeyPair;
 use serde_json::json;

@@ -22,16 +22,13 @@ pub use resize::headed_for;
 pub use situation::Situation;
 
 use crate::{
-    cluster::spec::reassignment::Reassignment,
-    context::ReplicationFactors,
-    crd::{
-        balance::BalanceStatus,
-        reassignment::{ReassignmentStatus, Rebalance},
-    },
-    kafka::Setting,
-    metadata,
+    cluster::spec::reassignment::Reassignment, context::ReplicationFactors, kafka::Setting, metadata,
 };
 use layout::Layout;
+use ottla_api::{
+    balance::BalanceStatus,
+    reassignment::{ReassignmentStatus, Rebalance},
+};
 use ottla_quorum::{MetadataImage, image::PartitionImage};
 use ottla_wire::Str;
 use room::Room;

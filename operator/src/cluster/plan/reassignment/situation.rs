@@ -9,10 +9,9 @@ use crate::{
         spec::{ValidatedCluster, reassignment::Reassignment, tiering::INTERNAL_TOPICS},
     },
     context::{ReplicationFactors, load::ClusterLoad},
-    crd::reassignment::Rebalance,
-    names,
 };
 use kube::ResourceExt;
+use ottla_api::{names, reassignment::Rebalance};
 use ottla_quorum::MetadataImage;
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -161,8 +160,8 @@ mod tests {
     use crate::{
         cluster::plan::reassignment::world::World,
         fixtures::{cluster, validated, volumes_there},
-        ids::NodeId,
     };
+    use ottla_api::ids::NodeId;
 
     #[test]
     fn the_offsets_of_groups_have_as_many_replicas_as_brokers_allow() {

@@ -205,7 +205,7 @@ fn nothing_is_planned_from_metadata_that_lacks_what_was_begun() {
 fn brokers_are_new_where_the_cluster_was_there_before_them() {
     let mut resource = fixtures::cluster(|_| {});
     let brokers = BTreeSet::from([0, 1]);
-    let filling = |resource: &crate::crd::KafkaCluster, image: &MetadataImage| {
+    let filling = |resource: &ottla_api::KafkaCluster, image: &MetadataImage| {
         let mut given = Reassignment::of(resource).unwrap();
         given.note_added(&brokers, image);
         given.record.filling
@@ -218,7 +218,7 @@ fn brokers_are_new_where_the_cluster_was_there_before_them() {
         [0],
         "it is no broker yet, and there are partitions already"
     );
-    let status = crate::crd::KafkaClusterStatus { node_ids: vec![0], ..Default::default() };
+    let status = ottla_api::KafkaClusterStatus { node_ids: vec![0], ..Default::default() };
     resource.status = Some(status);
     assert_eq!(filling(&resource, &MetadataImage::default()), [1]);
     assert_eq!(Reassignment::of(&resource).unwrap().throttle, 50 << 20);

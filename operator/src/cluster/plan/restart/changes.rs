@@ -1,11 +1,12 @@
 //! What a restart will change in a node, in words of the spec: by field, without the values of configuration,
 //! among which there may be secrets.
 
-use crate::{cluster::build::NodeWorkload, names};
+use crate::cluster::build::NodeWorkload;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
     core::v1::{ConfigMap, Pod, PodTemplateSpec},
 };
+use ottla_api::names;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -153,7 +154,7 @@ mod tests {
 
     /// What differs for the first node when this is asked for.
     fn between(change: impl FnOnce(&mut Value)) -> Vec<String> {
-        let nodes = |cluster: &crate::crd::KafkaCluster| {
+        let nodes = |cluster: &ottla_api::KafkaCluster| {
             let cluster = validated(cluster, &Observed::default()).unwrap();
             workload(&cluster, &Observed::default(), &Addresses::default()).nodes
         };

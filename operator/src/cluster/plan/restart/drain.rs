@@ -16,13 +16,12 @@ use crate::{
         },
         spec::ValidatedCluster,
     },
-    ids::NodeId,
     kafka::Partition,
-    names,
 };
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::Pod;
 use kube::ResourceExt;
+use ottla_api::{ids::NodeId, names};
 use std::collections::BTreeSet;
 
 /// Whether a node is to leave its machine.

@@ -8,9 +8,10 @@ use crate::{
         spec::{Node, ValidatedCluster, identity},
     },
     kafka::{Quorum, quorum::Replica},
-    metadata, names,
+    metadata,
 };
 use kube::ResourceExt;
+use ottla_api::names;
 
 /// Checks that the other nodes can rebuild this one. The error is the reason to wait.
 pub fn can_discard(view: &View<'_>, views: &[View<'_>], answers: &KafkaState) -> Result<(), String> {
@@ -94,8 +95,8 @@ mod tests {
             plan::restart::view::views,
         },
         fixtures::{ephemeral_cluster, validated, volumes_there},
-        ids::Uuid,
     };
+    use ottla_api::ids::Uuid;
     use ottla_quorum::MetadataImage;
     use ottla_wire::records::metadata::{PartitionRecord, TopicRecord};
     use serde_json::json;

@@ -1,8 +1,8 @@
 //! Whether nodes may take a changed spec at all now: a pause, somebody's consent, a window. Consent to the
 //! very plan opens all but a pause.
 
-use crate::crd::rollout::{Approval, Day, Rollout, Window};
 use jiff::Timestamp;
+use ottla_api::rollout::{Approval, Day, Rollout, Window};
 use std::{fmt, time::Duration};
 
 const DAY: i64 = 24 * 60;

@@ -28,19 +28,19 @@ use crate::{
         observe::{KafkaState, Observed, pod},
         spec::ValidatedCluster,
     },
-    crd::{
-        cluster::Mode,
-        rollout::{PlanStatus, PlannedRestart, RolloutState, RolloutStatus},
-    },
     digest::digest,
     fault_injection::Bug,
-    ids::NodeId,
-    names,
 };
 use gate::Held;
 use jiff::Timestamp;
 use kube::ResourceExt;
 use new_nodes::RunningImage;
+use ottla_api::{
+    cluster::Mode,
+    ids::NodeId,
+    names,
+    rollout::{PlanStatus, PlannedRestart, RolloutState, RolloutStatus},
+};
 use ottla_wire::Str;
 use std::collections::{BTreeMap, BTreeSet};
 use turn::{RestartBatch, can_restart, next, order};

@@ -1,7 +1,8 @@
 //! New nodes join with the image that the cluster runs, so that scaling does not begin an upgrade.
 
 use super::view::{Change, View};
-use crate::{cluster::spec::ValidatedCluster, names};
+use crate::cluster::spec::ValidatedCluster;
+use ottla_api::names;
 
 /// The image for new nodes while an upgrade waits.
 #[derive(Clone, Debug, PartialEq, Eq)]

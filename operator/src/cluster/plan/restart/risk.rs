@@ -6,9 +6,9 @@ use crate::{
         observe::KafkaState,
         spec::{Node, ValidatedCluster},
     },
-    crd::rollout::Unprotected,
     kafka::Quorum,
 };
+use ottla_api::rollout::Unprotected;
 use ottla_quorum::{MetadataImage, image::TopicImage};
 
 const MIN_ISR: &str = "min.insync.replicas";

@@ -102,7 +102,7 @@ fn note(cluster: &ValidatedCluster, observed: &mut Observed) {
 }
 
 fn replica(id: i32) -> Replica {
-    Replica { id, directory: crate::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
+    Replica { id, directory: ottla_api::ids::Uuid::from_bytes([1; 16]), caught_up_ms: 0, fetched_ms: 0 }
 }
 
 fn pod(set: &StatefulSet, ready: bool) -> Pod {

@@ -5,9 +5,9 @@ use crate::{
     cluster::observe::KafkaState,
     fault_injection::Bug,
     kafka::{Partition, Placement},
-    names,
 };
 use jiff::{SignedDuration, Timestamp};
+use ottla_api::names;
 
 /// So long a pod is ready before the next one goes. Clients reach it only when every machine has its new
 /// address: kube-proxy takes in changes once a second, and later on a busy machine. Without the wait, clients

@@ -1,19 +1,16 @@
 //! One node as a restart sees it: what is rendered, what is there, and how they differ.
 
 use super::turn::SETTLING;
-use crate::{
-    cluster::{
-        build::{
-            NodeWorkload, Workload,
-            kept::{self, Keeps},
-        },
-        observe::{
-            Observed,
-            pod::{self, condition, is_ready, is_running, readiness},
-        },
-        spec::{Node, ValidatedCluster},
+use crate::cluster::{
+    build::{
+        NodeWorkload, Workload,
+        kept::{self, Keeps},
     },
-    names,
+    observe::{
+        Observed,
+        pod::{self, condition, is_ready, is_running, readiness},
+    },
+    spec::{Node, ValidatedCluster},
 };
 use jiff::{SignedDuration, Timestamp};
 use k8s_openapi::api::{
@@ -21,6 +18,7 @@ use k8s_openapi::api::{
     core::v1::{ConfigMap, Pod},
 };
 use kube::ResourceExt;
+use ottla_api::names;
 
 /// So long a node that does not serve is waited for before its restart is thought to help: it may need
 /// others, which start as well.

@@ -6,11 +6,9 @@ mod report;
 mod search;
 
 use super::{Move, Situation, headed_for, name, parse_name, room::Room, under_way::UnderWay};
-use crate::{
-    cluster::spec::reassignment::BalanceSettings,
-    crd::balance::{BalanceMode, BalanceStatus},
-};
+use crate::cluster::spec::reassignment::BalanceSettings;
 use model::{BalanceStep, Goal, LoadModel};
+use ottla_api::balance::{BalanceMode, BalanceStatus};
 use search::{BalanceSearch, BatchLimits};
 use std::collections::BTreeSet;
 

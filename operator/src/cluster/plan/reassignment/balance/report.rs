@@ -5,11 +5,8 @@ use super::{
     model::{BalanceStep, Goal, LoadModel, PartitionModel},
     search::BalanceSearch,
 };
-use crate::{
-    cluster::spec::reassignment::BalanceSettings,
-    context::load::BrokerSpace,
-    crd::balance::{BalanceStatus, BrokerBalance, RequestedCopy},
-};
+use crate::{cluster::spec::reassignment::BalanceSettings, context::load::BrokerSpace};
+use ottla_api::balance::{BalanceStatus, BrokerBalance, RequestedCopy};
 
 const LISTED_STEPS: usize = 20;
 

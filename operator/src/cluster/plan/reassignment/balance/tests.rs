@@ -2,8 +2,8 @@ use super::super::{Plan, Situation, world::World};
 use crate::{
     cluster::spec::reassignment::BalanceSettings,
     context::load::{BrokerSpace, ClusterLoad, PartitionLoad},
-    crd::balance::{BalanceMode, BalanceStatus},
 };
+use ottla_api::balance::{BalanceMode, BalanceStatus};
 use serde_json::{Value, json};
 use std::{
     collections::{BTreeMap, BTreeSet},

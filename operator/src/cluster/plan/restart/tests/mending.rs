@@ -105,7 +105,7 @@ fn a_cluster_that_has_never_served_takes_what_mends_it_without_consent() {
 fn a_disk_that_was_lost_is_formatted_though_the_plan_is_held() {
     let mut world = world(three, held);
     let before = world.templates();
-    world.cluster.nodes[1].volumes[0].directory.id = crate::ids::Uuid::from_bytes([77; 16]);
+    world.cluster.nodes[1].volumes[0].directory.id = ottla_api::ids::Uuid::from_bytes([77; 16]);
     world.crash(1);
     let plan = world.plan();
     assert_eq!((ids(&plan), &plan.mend), (vec![], &BTreeMap::from([(NodeId(1), Keeps::Present)])));

@@ -1,0 +1,309 @@
+//! `spec.listeners`: client listeners and their advertised addresses.
+
+use super::{Authentication, AuthenticationType, ListenerHosts, ParentRef, SaslMechanism};
+use crate::{ids::NodeId, network::Peer, pods::Metadata};
+use kube::KubeSchema;
+use ottla_config::SecurityProtocol;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// A listener for client connections.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("self.type == 'nodeport' || !has(self.nodePort)")
+        .message("spec.listeners[].nodePort is only allowed for type nodeport"),
+    validation = Rule::new("self.type == 'nodeport' || !has(self.advertised) || self.advertised.all(a, !has(a.nodePort))")
+        .message("spec.listeners[].advertised[].nodePort is only allowed for type nodeport"),
+    validation = Rule::new("!(self.name in ['controller', 'replication', 'http', 'admin'])")
+        .message("spec.listeners[].name: controller, replication, http and admin are reserved for the operator"),
+    validation = Rule::new("!(self.port in [9090, 9091, 9404, 9405])")
+        .message("spec.listeners[].port: 9090, 9091, 9404 and 9405 are reserved for the controller, replication, HTTP and admin listeners"),
+    validation = Rule::new("self.type == 'nodeport' || !has(self.preferredAddressTypes)")
+        .message("spec.listeners[].preferredAddressTypes is only allowed for type nodeport"),
+    validation = Rule::new("self.type in ['nodeport', 'loadbalancer'] || !has(self.externalTrafficPolicy)")
+        .message("spec.listeners[].externalTrafficPolicy is only allowed for types nodeport and loadbalancer"),
+    validation = Rule::new("self.type in ['cluster-ip', 'gateway', 'nodeport', 'loadbalancer'] || !has(self.advertised) || self.advertised.all(a, !has(a.annotations))")
+        .message("spec.listeners[].advertised[].annotations is only allowed for types with a Service per broker: cluster-ip, gateway, nodeport and loadbalancer"),
+    validation = Rule::new("!has(self.nodePort) || !has(self.advertised) || self.advertised.all(a, !has(a.nodePort) || a.nodePort != self.nodePort)")
+        .message("spec.listeners[].nodePort: the bootstrap Service and a broker cannot share a node port"),
+    validation = Rule::new("!has(self.authentication) || self.authentication.type != 'tls' || (has(self.tls) && self.tls)")
+        .message("spec.listeners[].authentication.type: tls (mTLS) requires tls: true on the listener"),
+    validation = Rule::new("!has(self.alternativeNames) || (has(self.tls) && self.tls)")
+        .message("spec.listeners[].alternativeNames requires tls: true"),
+    validation = Rule::new("!has(self.certificateSecret) || (has(self.tls) && self.tls)")
+        .message("spec.listeners[].certificateSecret requires tls: true"),
+    validation = Rule::new("self.type != 'gateway' || (has(self.hosts) && has(self.parentRefs))")
+        .message("spec.listeners[]: type gateway requires hosts and parentRefs"),
+    validation = Rule::new("self.type == 'gateway' || !has(self.parentRefs)")
+        .message("spec.listeners[].parentRefs is only allowed for type gateway"),
+    validation = Rule::new("!has(self.hosts) || (self.type in ['gateway', 'cluster-ip'] && has(self.tls) && self.tls)")
+        .message("spec.listeners[].hosts requires tls: true, and type gateway or cluster-ip"),
+)]
+pub struct Listener {
+    /// Listener name, unique in the cluster. Kafka uses it in upper case. `controller`, `replication`, `http`
+    /// and `admin` are reserved. It can end with `-PORT`, as in a cluster that was adopted from Strimzi.
+    #[schemars(regex(pattern = r"^[a-z][a-z0-9]{0,11}(-[0-9]{4,5})?$"), length(max = 18))]
+    pub name: String,
+
+    /// Port on the pods and Services. 9090, 9091, 9404 and 9405 are reserved.
+    #[schemars(range(min = 1024, max = 65535))]
+    pub port: i32,
+
+    /// How the listener is exposed. `internal` advertises each broker's Service DNS name. `cluster-ip`,
+    /// `nodeport` and `loadbalancer` create a Service of that type for each broker, plus one for bootstrap.
+    /// `gateway` adds a Gateway API TLSRoute to each Service of `cluster-ip`. `pod-ip` advertises pod IPs.
+    /// Changing it causes a rolling restart.
+    #[serde(rename = "type")]
+    pub type_: ListenerType,
+
+    /// Has no effect: `tls` and `authentication` determine the security protocol. Default: `PLAINTEXT`.
+    #[serde(default)]
+    pub protocol: Protocol,
+
+    /// Enables TLS encryption. Broker certificates cover all advertised addresses. Clients find the CA
+    /// certificate in the Secret `CLUSTER-cluster-ca-cert`. Default: `false`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub tls: bool,
+
+    /// Name of a Secret with your own server certificate in `tls.crt` and `tls.key`. It must be valid for
+    /// every advertised host. Requires `tls`. Changes need no restart. Default: certificates issued by the
+    /// cluster CA.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(regex(pattern = r"^[a-z0-9]([-a-z0-9.]*[a-z0-9])?$"), length(max = 253))]
+    pub certificate_secret: Option<String>,
+
+    /// Enables client authentication. If unset, all clients connect as `User:ANONYMOUS`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub authentication: Option<Authentication>,
+
+    /// Additional subject alternative names (SANs) for the broker certificates, such as a DNS name of the
+    /// bootstrap Service. Requires `tls`. Changes need no restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(
+        length(min = 1, max = 16),
+        inner(regex(pattern = r"^(\*\.)?[0-9A-Za-z]([-0-9A-Za-z.:]*[0-9A-Za-z])?$"), length(max = 253))
+    )]
+    pub alternative_names: Vec<String>,
+
+    /// Host names behind a proxy that routes by SNI. Required for type `gateway`, and allowed for
+    /// `cluster-ip`. Requires `tls`. Changes need no restart.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hosts: Option<ListenerHosts>,
+
+    /// Gateways that the TLSRoutes attach to, for type `gateway`. Changes need no restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 1, max = 8))]
+    pub parent_refs: Vec<ParentRef>,
+
+    /// Node port of the bootstrap Service, for type `nodeport`. Default: assigned by Kubernetes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub node_port: Option<i32>,
+
+    /// Node address types to advertise, in order of preference, for type `nodeport`. Changes need no restart.
+    /// Default and fallback: the Kubernetes node's internal IP in the primary IP family.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 1, max = 5))]
+    #[x_kube(merge_strategy = ListMerge::Atomic, validation = Rule::new("self.all(t, self.exists_one(o, o == t))").message("spec.listeners[].preferredAddressTypes must not contain duplicates"))]
+    pub preferred_address_types: Vec<AddressType>,
+
+    /// Per-broker overrides of the advertised host and port, the node port and the Service annotations.
+    /// Changes need no restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(max = 100))]
+    #[x_kube(merge_strategy = ListMerge::Map(vec!["node".into()]))]
+    pub advertised: Vec<Advertised>,
+
+    /// NetworkPolicy peers that may connect. Requires a network plugin that enforces NetworkPolicies. Changes
+    /// need no restart. Default: all sources.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    #[schemars(length(min = 1, max = 32))]
+    pub allow_from: Vec<Peer>,
+
+    /// `externalTrafficPolicy` of the listener's Services. The CRD shows the description of the enum.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub external_traffic_policy: Option<ExternalTrafficPolicy>,
+
+    /// Labels and annotations for the listener's Services and TLSRoutes. Changes need no restart.
+    #[serde(default, skip_serializing_if = "Metadata::is_empty")]
+    pub metadata: Metadata,
+}
+
+/// How a listener is exposed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "kebab-case")]
+pub enum ListenerType {
+    /// Inside Kubernetes, by the DNS name of each broker's Service.
+    Internal,
+    /// By the IP of a per-broker Service, or through a proxy that `advertised` names.
+    ClusterIp,
+    /// Outside Kubernetes, through one address of a Gateway.
+    Gateway,
+    /// Outside Kubernetes, through node ports.
+    Nodeport,
+    /// Outside Kubernetes, through one load balancer per broker and one for bootstrap.
+    #[serde(rename = "loadbalancer")]
+    Loadbalancer,
+    /// By pod IP, on networks that route to pods.
+    PodIp,
+}
+
+impl ListenerType {
+    /// As in the resource.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Internal => "internal",
+            Self::ClusterIp => "cluster-ip",
+            Self::Gateway => "gateway",
+            Self::Nodeport => "nodeport",
+            Self::Loadbalancer => "loadbalancer",
+            Self::PodIp => "pod-ip",
+        }
+    }
+
+    /// Each broker has a Service for it.
+    pub fn has_node_services(self) -> bool {
+        matches!(self, Self::ClusterIp | Self::Gateway | Self::Nodeport | Self::Loadbalancer)
+    }
+}
+
+/// `externalTrafficPolicy` of the Services, for types `nodeport` and `loadbalancer`. `Local` preserves client
+/// source IPs, which `allowFrom` with `ipBlock` needs on many networks. Changes need no restart. Default:
+/// `Cluster`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum ExternalTrafficPolicy {
+    /// Every Kubernetes node accepts and forwards connections.
+    Cluster,
+    /// Only the Kubernetes node that runs the pod accepts connections.
+    Local,
+}
+
+impl ExternalTrafficPolicy {
+    /// As Kubernetes writes it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Cluster => "Cluster",
+            Self::Local => "Local",
+        }
+    }
+}
+
+/// Address type of a Kubernetes node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum AddressType {
+    /// IP address that is reachable from outside the cluster.
+    #[serde(rename = "ExternalIP")]
+    ExternalIp,
+    /// IP address that is reachable inside the cluster.
+    #[serde(rename = "InternalIP")]
+    InternalIp,
+    /// Host name.
+    Hostname,
+    /// External DNS name.
+    #[serde(rename = "ExternalDNS")]
+    ExternalDns,
+    /// Internal DNS name.
+    #[serde(rename = "InternalDNS")]
+    InternalDns,
+}
+
+impl AddressType {
+    /// As Kubernetes writes it.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::ExternalIp => "ExternalIP",
+            Self::InternalIp => "InternalIP",
+            Self::Hostname => "Hostname",
+            Self::ExternalDns => "ExternalDNS",
+            Self::InternalDns => "InternalDNS",
+        }
+    }
+}
+
+impl Listener {
+    /// A node's entry in `advertised`.
+    pub fn advertised_by(&self, node: NodeId) -> Option<&Advertised> {
+        self.advertised.iter().find(|it| it.node == node.0)
+    }
+
+    /// The host that the spec gives a broker, in `advertised` or by `hosts`.
+    pub fn host_of(&self, node: NodeId) -> Option<String> {
+        let own = self.advertised_by(node).and_then(|it| it.host.as_deref());
+        let own = own.map(|it| it.trim_start_matches('[').trim_end_matches(']').to_owned());
+        own.or_else(|| Some(self.hosts.as_ref()?.of(node)))
+    }
+
+    /// Kafka's security protocol.
+    pub fn security_protocol(&self) -> SecurityProtocol {
+        let sasl = self.authentication.as_ref().filter(|it| it.type_ != AuthenticationType::Tls);
+        match (self.tls, sasl) {
+            (false, None) => SecurityProtocol::Plaintext,
+            (true, None) => SecurityProtocol::Ssl,
+            (false, Some(_)) => SecurityProtocol::SaslPlaintext,
+            (true, Some(_)) => SecurityProtocol::SaslSsl,
+        }
+    }
+
+    /// Kafka's names of the enabled SASL mechanisms, the strongest first.
+    pub fn mechanisms(&self) -> Vec<&'static str> {
+        self.authentication.as_ref().map(Authentication::mechanism_names).unwrap_or_default()
+    }
+
+    /// Whether `authentication.mechanisms` lists this mechanism.
+    pub fn offers(&self, mechanism: SaslMechanism) -> bool {
+        self.authentication.as_ref().is_some_and(|it| it.mechanisms.contains(&mechanism))
+    }
+
+    /// Whether clients have to show a certificate.
+    pub fn asks_for_certificates(&self) -> bool {
+        self.authentication.as_ref().is_some_and(|it| it.type_ == AuthenticationType::Tls)
+    }
+}
+
+/// Value of the ignored `protocol` field.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub enum Protocol {
+    /// The only accepted value.
+    #[default]
+    #[serde(rename = "PLAINTEXT")]
+    Plaintext,
+}
+
+/// Overrides for one broker on this listener.
+#[derive(KubeSchema, Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[x_kube(
+    validation = Rule::new("has(self.host) || has(self.port) || has(self.nodePort) || has(self.annotations)")
+        .message("spec.listeners[].advertised[]: set at least one of host, port, nodePort, annotations"),
+)]
+pub struct Advertised {
+    /// Node ID of the broker.
+    #[schemars(range(min = 0, max = 99999))]
+    pub node: i32,
+
+    /// Advertised host name or IP address. Default: determined by the listener type.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(
+        regex(pattern = r"^([0-9A-Za-z]([-0-9A-Za-z.]*[0-9A-Za-z])?|\[[0-9A-Fa-f:.]+\])$"),
+        length(max = 253)
+    )]
+    pub host: Option<String>,
+
+    /// Advertised port, for use behind a proxy or port mapping. Default: the listener's port, or the node
+    /// port for type `nodeport`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub port: Option<i32>,
+
+    /// Node port of this broker's Service, for type `nodeport`. Default: assigned by Kubernetes.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[schemars(range(min = 1, max = 65535))]
+    pub node_port: Option<i32>,
+
+    /// Annotations for this broker's Service, such as those of ExternalDNS. They override the listener's.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(schema_with = "crate::pods::annotations_schema")]
+    pub annotations: BTreeMap<String, String>,
+}

@@ -1,0 +1,297 @@
+//! Conditions: `Ready`, `Progressing`, `Degraded`, and of clusters some that are about one thing each, a list
+//! map by type. A transition time changes with the status alone, so that writing the same outcome twice is no
+//! change.
+//!
+//! While a spec is being carried out, or cannot be, what was there before serves on: `Ready` holds, and its
+//! `observedGeneration` is that of the last spec that was carried out. `kubectl wait` looks at that, and
+//! waits.
+
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+
+/// The types that every resource here carries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum ConditionType {
+    /// What the spec asks for is there and serves.
+    Ready,
+    /// Work towards it goes on; the next pass may change something.
+    Progressing,
+    /// Something stands in the way that waiting alone does not mend.
+    Degraded,
+    /// Clients can reach all brokers on all listeners, as far as addresses go.
+    ListenersReady,
+    /// What is set while brokers run is in effect on all of them.
+    ConfigurationApplied,
+    /// The volumes are there, have what they hold, and are as large as asked for.
+    VolumesReady,
+    /// No partition holds a transaction open that no coordinator will end.
+    TransactionsEnding,
+    /// No topic has a single replica although there are several brokers.
+    TopicsReplicated,
+    /// The brokers can use the object store.
+    StoreReachable,
+    /// The store's prefix is not this cluster's, so uploads and deletions are stopped.
+    StoreFenced,
+    /// The backup has a recent restore point.
+    BackupCurrent,
+    /// Expired objects are deleted, the clocks agree, and the brokers have enough memory for the backup.
+    BackupHealthy,
+    /// The last restore drill started, and found no damage.
+    DrillSucceeded,
+    /// The restored topics are served, and their download is not failing.
+    Restored,
+}
+
+impl ConditionType {
+    /// As in `type`.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::Ready => "Ready",
+            Self::Progressing => "Progressing",
+            Self::Degraded => "Degraded",
+            Self::ListenersReady => "ListenersReady",
+            Self::ConfigurationApplied => "ConfigurationApplied",
+            Self::VolumesReady => "VolumesReady",
+            Self::TransactionsEnding => "TransactionsEnding",
+            Self::TopicsReplicated => "TopicsReplicated",
+            Self::StoreReachable => "StoreReachable",
+            Self::StoreFenced => "StoreFenced",
+            Self::BackupCurrent => "BackupCurrent",
+            Self::BackupHealthy => "BackupHealthy",
+            Self::DrillSucceeded => "DrillSucceeded",
+            Self::Restored => "Restored",
+        }
+    }
+}
+
+/// What a pass came to, the source of all three conditions.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Outcome {
+    /// One CamelCase word.
+    pub reason: &'static str,
+    /// For people; names the field or the object in question.
+    pub message: String,
+    /// Which of the states it is.
+    pub state: State,
+}
+
+/// The states of a resource; the conditions follow from it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum State {
+    /// Ready, nothing to do.
+    Ready,
+    /// Serves, and a change is being carried out.
+    ReadyProgressing,
+    /// Does not serve yet, and work goes on.
+    Progressing,
+    /// Something is wrong while what was there before still serves.
+    ReadyDegraded,
+    /// Something is wrong and it does not serve.
+    Degraded,
+    /// Does not serve, as was asked for.
+    Stopped,
+}
+
+impl Outcome {
+    /// Ready, with nothing left to do.
+    pub fn ready(message: impl Into<String>) -> Self {
+        Self { reason: "Ready", message: message.into(), state: State::Ready }
+    }
+
+    /// On the way, for `reason`.
+    pub fn progressing(reason: &'static str, message: impl Into<String>) -> Self {
+        Self { reason, message: message.into(), state: State::Progressing }
+    }
+
+    /// Wrong, for `reason`; `serving` says whether what was there before still serves.
+    pub fn degraded(reason: &'static str, message: impl Into<String>, serving: bool) -> Self {
+        let state = if serving { State::ReadyDegraded } else { State::Degraded };
+        Self { reason, message: message.into(), state }
+    }
+
+    /// The three conditions, with the transition times of `previous` where the status is the same.
+    pub fn conditions(
+        &self,
+        previous: &[Condition],
+        generation: Option<i64>,
+        now: Timestamp,
+    ) -> Vec<Condition> {
+        let (ready, progressing, degraded) = match self.state {
+            State::Ready => (true, false, false),
+            State::ReadyProgressing => (true, true, false),
+            State::Progressing => (false, true, false),
+            State::ReadyDegraded => (true, false, true),
+            State::Degraded => (false, false, true),
+            State::Stopped => (false, false, false),
+        };
+        let condition = |type_, holds, tells| {
+            let why = if tells { (self.reason, self.message.clone()) } else { AS_EXPECTED };
+            condition(type_, holds, why, previous, generation, now)
+        };
+        let serves_as_before = matches!(self.state, State::ReadyProgressing | State::ReadyDegraded);
+        let before =
+            previous.iter().find(|it| it.type_ == ConditionType::Ready.as_str() && it.status == "True");
+        let carried_out = before.filter(|_| serves_as_before).map_or(generation, |it| it.observed_generation);
+        // `Ready` always tells why; the others only where they hold.
+        vec![
+            Condition { observed_generation: carried_out, ..condition(ConditionType::Ready, ready, true) },
+            condition(ConditionType::Progressing, progressing, progressing),
+            condition(ConditionType::Degraded, degraded, degraded),
+        ]
+    }
+}
+
+const AS_EXPECTED: (&str, String) = ("AsExpected", String::new());
+
+fn condition(
+    type_: ConditionType,
+    holds: bool,
+    (reason, message): (&str, String),
+    previous: &[Condition],
+    generation: Option<i64>,
+    now: Timestamp,
+) -> Condition {
+    let status = if holds { "True" } else { "False" };
+    let before = previous.iter().find(|c| c.type_ == type_.as_str() && c.status == status);
+    Condition {
+        type_: type_.as_str().to_owned(),
+        status: status.to_owned(),
+        reason: reason.to_owned(),
+        message,
+        observed_generation: generation,
+        last_transition_time: before.map_or(Time(now), |c| c.last_transition_time.clone()),
+    }
+}
+
+/// A condition about one thing: whether it `holds`, for a reason with a message where there is one.
+pub fn about(
+    type_: ConditionType,
+    holds: bool,
+    why: Option<(&'static str, String)>,
+    previous: &[Condition],
+    generation: Option<i64>,
+    now: Timestamp,
+) -> Condition {
+    condition(type_, holds, why.unwrap_or(AS_EXPECTED), previous, generation, now)
+}
+
+/// Adds the last word on what `conditions` say nothing about.
+pub fn keep(conditions: &mut Vec<Condition>, previous: &[Condition]) {
+    let is_missing = |c: &&Condition| conditions.iter().all(|now| now.type_ != c.type_);
+    let kept: Vec<_> = previous.iter().filter(is_missing).cloned().collect();
+    conditions.extend(kept);
+}
+
+/// The condition of this type.
+pub fn of(type_: ConditionType, conditions: &[Condition]) -> Option<&Condition> {
+    conditions.iter().find(|c| c.type_ == type_.as_str())
+}
+
+/// Whether `conditions` has this one, and it does not hold, for this reason.
+pub fn lacks(type_: ConditionType, reason: &str, conditions: &[Condition]) -> bool {
+    of(type_, conditions).is_some_and(|c| c.status != "True" && c.reason == reason)
+}
+
+/// Whether `conditions` has this one, and it holds.
+pub fn holds(type_: ConditionType, conditions: &[Condition]) -> bool {
+    of(type_, conditions).is_some_and(|c| c.status == "True")
+}
+
+/// The generation of the last spec that was carried out, as `Ready` has it.
+pub fn carried_out(conditions: &[Condition]) -> Option<i64> {
+    of(ConditionType::Ready, conditions)?.observed_generation
+}
+
+/// Whether `conditions` has `Ready` = `True`.
+pub fn is_ready(conditions: &[Condition]) -> bool {
+    holds(ConditionType::Ready, conditions)
+}
+
+/// Whether the condition reports a problem or unfinished work. An unknown type is expected to be `True`.
+pub fn is_abnormal(condition: &Condition) -> bool {
+    let negative = [ConditionType::Degraded, ConditionType::Progressing, ConditionType::StoreFenced];
+    let normal = if negative.iter().any(|it| it.as_str() == condition.type_) { "False" } else { "True" };
+    condition.status != normal
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(second: i64) -> Timestamp {
+        Timestamp::from_second(second).unwrap()
+    }
+
+    #[test]
+    fn the_same_outcome_later_is_the_same_status() {
+        let first =
+            Outcome::progressing("PodsStarting", "waiting for pod a-0").conditions(&[], Some(1), at(10));
+        let second =
+            Outcome::progressing("PodsStarting", "waiting for pod a-0").conditions(&first, Some(1), at(99));
+        assert_eq!(first, second);
+    }
+
+    #[test]
+    fn a_transition_takes_the_new_time_and_the_others_keep_theirs() {
+        let first = Outcome::progressing("PodsStarting", "x").conditions(&[], Some(1), at(10));
+        let second = Outcome::ready("all nodes serve").conditions(&first, Some(1), at(99));
+        assert!(is_ready(&second) && !is_ready(&first));
+        let times: Vec<_> = second.iter().map(|c| c.last_transition_time.0.as_second()).collect();
+        assert_eq!(times, [99, 99, 10]);
+    }
+
+    #[test]
+    fn degraded_may_still_serve() {
+        let conditions =
+            Outcome::degraded("InvalidSpec", "spec.config[a]", true).conditions(&[], None, at(1));
+        let status: Vec<_> = conditions.iter().map(|c| c.status.as_str()).collect();
+        assert_eq!(status, ["True", "False", "True"]);
+    }
+
+    #[test]
+    fn ready_speaks_of_the_last_spec_that_was_carried_out() {
+        let state = |state| Outcome { reason: "x", message: String::new(), state };
+        let mut conditions = state(State::Progressing).conditions(&[], Some(1), at(1));
+        let mut after = |next, generation| {
+            conditions = state(next).conditions(&conditions, Some(generation), at(2));
+            (
+                conditions[0].status == "True",
+                conditions[0].observed_generation,
+                conditions[1].observed_generation,
+            )
+        };
+        assert_eq!(
+            after(State::ReadyProgressing, 1),
+            (true, Some(1), Some(1)),
+            "it has never served with another one"
+        );
+        assert_eq!(after(State::Ready, 1), (true, Some(1), Some(1)));
+        assert_eq!(after(State::ReadyProgressing, 2), (true, Some(1), Some(2)));
+        assert_eq!(after(State::ReadyDegraded, 3), (true, Some(1), Some(3)));
+        assert_eq!(after(State::Ready, 3), (true, Some(3), Some(3)));
+        assert_eq!(after(State::Degraded, 4), (false, Some(4), Some(4)));
+    }
+
+    #[test]
+    fn one_thing_has_a_condition_of_its_own_that_stays_until_there_is_news() {
+        let about = |lacking: Option<&str>, previous: &[Condition], second| {
+            let lacking = lacking.map(|message| ("AddressPending", message.to_owned()));
+            let holds = lacking.is_none();
+            super::about(ConditionType::ListenersReady, holds, lacking, previous, Some(second), at(second))
+        };
+        let first = about(Some("Service a"), &[], 1);
+        let second = about(Some("Service b"), std::slice::from_ref(&first), 2);
+        assert_eq!((&*second.status, &*second.message), ("False", "Service b"));
+        assert_eq!(second.last_transition_time, first.last_transition_time);
+        let known = about(None, &[second], 3);
+        assert_eq!(
+            (&*known.status, &*known.reason, known.last_transition_time.0),
+            ("True", "AsExpected", at(3))
+        );
+        let mut conditions = Outcome::ready("x").conditions(&[], None, at(4));
+        keep(&mut conditions, std::slice::from_ref(&known));
+        assert_eq!(conditions.last(), Some(&known));
+        keep(&mut conditions, &[about(Some("Service c"), &[], 5)]);
+        assert_eq!((conditions.len(), conditions.last()), (4, Some(&known)));
+    }
+}

@@ -1,0 +1,437 @@
+//! Names, labels and annotations of what the operator makes, and the ports that it keeps for itself.
+
+use crate::ids::NodeId;
+use std::collections::BTreeMap;
+
+/// Field manager of every server-side apply.
+pub const FIELD_MANAGER: &str = "ottla-operator";
+
+/// Label: name of the `KafkaCluster`.
+pub const CLUSTER: &str = "ottla.dev/cluster";
+/// Label: name of the node pool.
+pub const POOL: &str = "ottla.dev/pool";
+/// Label: the node's id.
+pub const NODE: &str = "ottla.dev/node-id";
+/// Label on pods that clients may be sent to.
+pub const BROKER: &str = "ottla.dev/broker";
+/// Label on pods that are found through Services.
+pub const REACHED: &str = "ottla.dev/reached";
+/// Label on pods that vote or are to vote.
+pub const CONTROLLER: &str = "ottla.dev/controller";
+/// Label of a pod whose data is in an `emptyDir`.
+pub const EPHEMERAL: &str = "ottla.dev/ephemeral";
+/// Scheduling gate of the pods of an ephemeral quorum, until the operator has decided how they are formatted.
+pub const FORMAT_GATE: &str = "ottla.dev/format";
+/// Annotation of such a pod: the quorum option of its format container.
+pub const FORMAT_OPTION: &str = "ottla.dev/format-option";
+/// Annotation of such a pod, if it is one of the initial voters: all of them, with their directory IDs.
+pub const INITIAL_VOTERS: &str = "ottla.dev/initial-voters";
+/// Annotation of a PVC, or of a pod of an ephemeral quorum: Kafka's cluster ID.
+pub const CLUSTER_ID: &str = "ottla.dev/cluster-id";
+/// Annotation of a claim: the log directory's id.
+pub const DIRECTORY_ID: &str = "ottla.dev/directory-id";
+/// Annotation of a claim: the directory was formatted once, and is never formatted again.
+pub const FORMATTED: &str = "ottla.dev/formatted";
+/// Annotation of a pod: ids of the directories that it was made to format, joined by commas.
+pub const FORMATS: &str = "ottla.dev/formats";
+/// Annotation of a claim: how far its volume is on its way out of the node.
+pub const LEAVING: &str = "ottla.dev/leaving";
+/// Annotation of a claim: bytes that its file system had when the volume last grew by itself.
+pub const GROWN_FROM: &str = "ottla.dev/grown-from-bytes";
+/// Annotation of a claim, set by users: id of the directory that may begin anew although other copies of what
+/// was in it are missing.
+pub const REBUILD: &str = "ottla.dev/rebuild";
+/// Annotation of a claim: whether the node is among those that the quorum began with, and still has the
+/// directory that it had then.
+pub const FIRST_VOTER: &str = "ottla.dev/first-voter";
+/// Annotation of a claim: id of the volume in the pool.
+pub const VOLUME: &str = "ottla.dev/volume-id";
+/// Annotation of StatefulSet and pod: digest of what the pod was rendered to.
+pub const TEMPLATE: &str = "ottla.dev/template";
+/// Annotation of a StatefulSet: digest of all in it and in the node's configuration that makes a difference
+/// to a node that runs.
+pub const CONTENT: &str = "ottla.dev/content";
+/// Annotation of a node's StatefulSet and ConfigMap: what [`TEMPLATE`] was when the node last served.
+pub const SERVED: &str = "ottla.dev/served";
+/// Annotation of a node's StatefulSet and ConfigMap: all that it served with then.
+pub const FORMER: &str = "ottla.dev/former";
+/// Annotation of a StatefulSet: digest of what was asked for when it was rendered.
+pub const REQUEST: &str = "ottla.dev/request";
+/// Annotation of a `KafkaCluster`: another value restarts all nodes, with what this operator renders. Of a
+/// pod: that node alone, as it is.
+pub const RESTART: &str = "ottla.dev/restart";
+/// Annotation of a pod: digest of the certificates that it is to have. A change has its machine look at the
+/// pod's Secrets at once, where it would take a minute otherwise.
+pub const CERTIFICATE: &str = "ottla.dev/certificate";
+/// Annotation of a pod: digest of the revocation list in its Secret. A change makes the kubelet update the
+/// mounted files.
+pub const REVOCATIONS: &str = "ottla.dev/revocations";
+/// Annotation of a StatefulSet: when Kubernetes was last asked to try again to make its pod.
+pub const TRIED: &str = "ottla.dev/tried";
+
+/// Annotation of a `KafkaCluster`: id of the plan that may begin, whatever else holds it.
+pub const APPROVE: &str = "ottla.dev/approve";
+/// Annotation of a `KafkaCluster`: ID of a change of the object store's location that the user confirms.
+pub const STORE_CHANGE: &str = "ottla.dev/store-change";
+/// Annotation of a `KafkaCluster`: number of the claim on the store's prefix that brokers may replace.
+pub const STORE_TAKEOVER: &str = "ottla.dev/store-takeover";
+/// Annotation of a PVC: location of the cluster's remote segments.
+pub const STORE_LOCATION: &str = "ottla.dev/store-location";
+/// Annotation of a PVC: digest of the cluster ID and the time in `spec.restore`.
+pub const RESTORE_TARGET: &str = "ottla.dev/restore-target";
+/// Annotation of a `KafkaCluster`: digest of the Secrets' versions that the kubectl plugin has exported.
+pub const SECRETS_EXPORTED: &str = "ottla.dev/secrets-exported";
+/// Annotation of an adopted PVC: the name that the operator would have given it.
+pub const ADOPTED_AS: &str = "ottla.dev/adopted-as";
+/// Annotation of a Service or Secret of an old cluster: the `KafkaCluster` that may maintain it.
+pub const ADOPTED_BY: &str = "ottla.dev/adopted-by";
+/// Label of a drill's Job and pod: the name of the cluster.
+pub const DRILL_OF: &str = "ottla.dev/drill-of";
+/// Label of a drill's Job and pod: digest of the location that it reads.
+pub const BACKUP_LOCATION: &str = "ottla.dev/backup-location";
+/// The container of a drill.
+pub const DRILL_CONTAINER: &str = "drill";
+
+/// The controllers' listener.
+pub const CONTROLLER_PORT: i32 = 9090;
+/// The listener of the brokers among themselves, and of the operator.
+pub const REPLICATION_PORT: i32 = 9091;
+/// Health and metrics.
+pub const HTTP_PORT: i32 = 9404;
+/// Questions of the operator, over TLS.
+pub const ADMIN_PORT: i32 = 9405;
+/// Name of that port on pods and Services.
+pub const ADMIN: &str = "admin";
+
+/// The longest label value, DNS label or Service name.
+pub const MAX_LABEL: usize = 63;
+/// The longest name of a StatefulSet. Its label `controller-revision-hash` has up to 11 characters more.
+pub const MAX_NODE_NAME: usize = MAX_LABEL - 11;
+/// The longest name of a `KafkaCluster`.
+pub const MAX_CLUSTER_NAME: usize = 28;
+/// The longest name of a listener, without the optional port suffix.
+pub const MAX_LISTENER_NAME: usize = 12;
+/// The names of the operator's own listeners and ports.
+pub const RESERVED_LISTENERS: [&str; 4] = ["controller", "replication", "http", ADMIN];
+
+/// User and group of the processes, as in the images.
+pub const USER: i64 = 65532;
+
+/// Where the node's configuration is mounted.
+pub const CONFIG_DIRECTORY: &str = "/etc/ottla";
+/// Name of the properties file in [`CONFIG_DIRECTORY`].
+pub const CONFIG_FILE: &str = "server.properties";
+
+/// Where the certificates of the admin port are mounted.
+pub const ADMIN_DIRECTORY: &str = "/etc/ottla-admin";
+/// In a Secret: the certificate.
+pub const CERTIFICATE_FILE: &str = "tls.crt";
+/// In a Secret: its key.
+pub const KEY_FILE: &str = "tls.key";
+/// In a Secret: certificates of the authorities that count.
+pub const AUTHORITIES_FILE: &str = "ca.crt";
+
+/// In the Secret of a node that encrypts: its key and its certificate in one file, as Kafka reads them.
+pub const KEY_STORE_FILE: &str = "tls.pem";
+/// In the Secret of a node that asks clients for certificates: those of the authorities that count.
+pub const CLIENTS_AUTHORITIES_FILE: &str = "clients-ca.crt";
+/// In a node's Secret: the keys of security, which the node follows while it runs.
+pub const SECURITY_FILE: &str = "security.properties";
+/// In a node's Secret: the `--command-config` of the tools in its pod.
+pub const CLIENT_FILE: &str = "client.properties";
+/// The variable that tells a node where that file is. Earlier releases take no notice of it.
+pub const SECURITY_PATH: &str = "KAFKA_OTTLA_SECURITY_CONFIG_PATH";
+/// In a Secret for clients: the authorities for Java, and the password of that file.
+pub const TRUST_STORE_FILES: [&str; 2] = ["ca.p12", "ca.password"];
+
+/// Kafka's configuration: whether nodes take connections of each other that are not encrypted.
+pub const PLAINTEXT_BETWEEN_NODES: &str = "ottla.nodes.plaintext.enable";
+
+/// The container that serves.
+pub const BROKER_CONTAINER: &str = "broker";
+/// The init container that formats a new node's storage.
+pub const FORMAT_CONTAINER: &str = "format";
+
+/// Label: whose instance something is. Argo CD takes what carries it and has no owner for part of the
+/// application of that name, and deletes it as such.
+pub const INSTANCE: &str = "app.kubernetes.io/instance";
+
+/// Whether a label or annotation is one that the operator writes.
+pub fn is_own_key(key: &str) -> bool {
+    const LABELS: [&str; 3] = ["app.kubernetes.io/name", INSTANCE, "app.kubernetes.io/managed-by"];
+    key.starts_with("ottla.dev/") || LABELS.contains(&key)
+}
+
+/// Whether a volume of a pod is one that the operator makes.
+pub fn is_own_volume(name: &str) -> bool {
+    name == "config" || name == ADMIN || name.starts_with("data-")
+}
+
+/// Labels of everything that belongs to `cluster`.
+pub fn labels(cluster: &str) -> BTreeMap<String, String> {
+    BTreeMap::from([
+        ("app.kubernetes.io/name".into(), "ottla".into()),
+        (INSTANCE.into(), cluster.into()),
+        ("app.kubernetes.io/managed-by".into(), FIELD_MANAGER.into()),
+        (CLUSTER.into(), cluster.into()),
+    ])
+}
+
+/// Labels of what belongs to one node.
+pub fn node_labels(cluster: &str, pool: &str, node: NodeId) -> BTreeMap<String, String> {
+    let mut labels = labels(cluster);
+    labels.insert(POOL.into(), pool.into());
+    labels.insert(NODE.into(), node.to_string());
+    labels
+}
+
+/// Labels of a node's claims, which may outlive the cluster and have no owner then.
+pub fn claim_labels(cluster: &str, pool: &str, node: NodeId) -> BTreeMap<String, String> {
+    let mut labels = node_labels(cluster, pool, node);
+    labels.remove(INSTANCE);
+    labels
+}
+
+/// Selects the objects of one cluster.
+pub fn cluster_selector(cluster: &str) -> String {
+    format!("{CLUSTER}={cluster},app.kubernetes.io/managed-by={FIELD_MANAGER}")
+}
+
+/// Selects the objects of all clusters.
+pub fn any_cluster_selector() -> String {
+    format!("{CLUSTER},app.kubernetes.io/managed-by={FIELD_MANAGER}")
+}
+
+/// A node's StatefulSet, Service and ConfigMap.
+pub fn node(cluster: &str, pool: &str, node: NodeId) -> String {
+    format!("{cluster}-{pool}-{node}")
+}
+
+/// The CronJob of the restore drill.
+pub fn drill(cluster: &str) -> String {
+    format!("{cluster}-drill")
+}
+
+/// The pod of a node.
+pub fn pod(node_name: &str) -> String {
+    format!("{node_name}-0")
+}
+
+/// The claim of one volume of a node.
+pub fn claim(node_name: &str, volume: i32) -> String {
+    format!("data-{volume}-{node_name}")
+}
+
+/// The volume, pool and node that a claim is named after; none where it is none of the cluster's.
+pub fn claimed(cluster: &str, claim: &str) -> Option<(i32, String, NodeId)> {
+    let (volume, node) = claim.strip_prefix("data-")?.split_once('-')?;
+    let (pool, id) = node.strip_prefix(cluster)?.strip_prefix('-')?.rsplit_once('-')?;
+    Some((volume.parse().ok()?, pool.to_owned(), NodeId(id.parse().ok()?)))
+}
+
+/// A PVC's name for [`claimed`].
+pub fn standard_name(claim: &impl kube::ResourceExt) -> String {
+    claim.annotations().get(ADOPTED_AS).cloned().unwrap_or_else(|| claim.name_any())
+}
+
+/// The name of a listener's container port, which can have at most 15 characters.
+pub fn container_port(listener: &str) -> String {
+    match listener.rsplit_once('-') {
+        Some((name, port)) => format!("{name:.9}-{port}"),
+        None => listener.to_owned(),
+    }
+}
+
+/// Pool and id that the labels of a node's object say.
+pub fn pool_and_id<K: kube::Resource>(object: &K) -> Option<(String, NodeId)> {
+    let id = object.meta().labels.as_ref()?.get(NODE)?.parse().ok().map(NodeId)?;
+    Some((object.meta().labels.as_ref()?.get(POOL)?.clone(), id))
+}
+
+/// The Service of one listener of a node, where it has one.
+pub fn node_listener(node_name: &str, listener: &str) -> String {
+    format!("{node_name}-{listener}")
+}
+
+/// The bootstrap Service of a listener.
+pub fn bootstrap(cluster: &str, listener: &str) -> String {
+    format!("{cluster}-{listener}-bootstrap")
+}
+
+/// The NetworkPolicy over all nodes.
+pub fn nodes_policy(cluster: &str) -> String {
+    format!("{cluster}-nodes")
+}
+
+/// The NetworkPolicy for the clients of a listener.
+pub fn clients_policy(cluster: &str, listener: &str) -> String {
+    format!("{cluster}-{listener}-clients")
+}
+
+/// The record of the topics that were made for resources of a cluster.
+pub fn topic_record(cluster: &str) -> String {
+    format!("{cluster}-topics")
+}
+
+/// The record of the topics of a tenant's namespace.
+pub fn tenant_topic_record(cluster: &str, namespace: &str) -> String {
+    format!("{}.ns.{namespace}", topic_record(cluster))
+}
+
+/// The record of the tenants' users that have access.
+pub fn tenant_user_record(cluster: &str) -> String {
+    format!("{cluster}.tenant-users")
+}
+
+/// The ConfigMap with the last spec that passed all checks. No node's name has a dot.
+pub fn last_valid_spec(cluster: &str) -> String {
+    format!("{cluster}.last-valid-spec")
+}
+
+/// The Secret with the authority that signs the certificates of a cluster's nodes, its key among it.
+pub fn authority_secret(cluster: &str) -> String {
+    format!("{cluster}-admin-ca")
+}
+
+/// The Secret with the authority that signs the certificates of a cluster's users, its key among it.
+pub fn clients_authority_secret(cluster: &str) -> String {
+    format!("{cluster}-clients-ca")
+}
+
+/// The Secret with what clients check the brokers' certificates with.
+pub fn trust_secret(cluster: &str) -> String {
+    format!("{cluster}-cluster-ca-cert")
+}
+
+/// The Secret with which the operator asks a cluster's nodes.
+pub fn operator_secret(cluster: &str) -> String {
+    format!("{cluster}-admin-operator")
+}
+
+/// The Secret that a node's pod mounts.
+pub fn node_secret(node_name: &str) -> String {
+    format!("{node_name}-admin")
+}
+
+/// Where a node answers the operator.
+pub fn admin_address(node_name: &str, namespace: &str) -> String {
+    format!("{}:{ADMIN_PORT}", service_host(node_name, namespace))
+}
+
+/// A Service's name in cluster DNS, which every pod's search list completes.
+pub fn service_host(service: &str, namespace: &str) -> String {
+    format!("{service}.{namespace}.svc")
+}
+
+/// Where a node with the role controller is reached as one.
+pub fn voter_address(node_name: &str, namespace: &str) -> String {
+    format!("{}:{CONTROLLER_PORT}", service_host(node_name, namespace))
+}
+
+/// Where a broker is reached by the others, and by the operator.
+pub fn replication_address(service: &str, namespace: &str) -> String {
+    format!("{}:{REPLICATION_PORT}", service_host(service, namespace))
+}
+
+/// Puts a tenant's namespace before a name. Neither resources nor topics can have a slash in theirs.
+pub fn qualify(tenant_namespace: Option<&str>, name: &str) -> String {
+    tenant_namespace.map_or_else(|| name.to_owned(), |namespace| format!("{namespace}/{name}"))
+}
+
+/// The inverse of [`qualify`].
+pub fn unqualify(name: &str) -> (Option<&str>, &str) {
+    name.split_once('/').map_or((None, name), |(namespace, name)| (Some(namespace), name))
+}
+
+/// Kafka's name of a listener.
+pub fn kafka_listener(name: &str) -> String {
+    name.to_ascii_uppercase()
+}
+
+/// Variable of the pod: what clients are told when it starts.
+pub const ADVERTISED_LISTENERS: &str = "KAFKA_ADVERTISED_LISTENERS";
+/// Name of that variable's value in the node's ConfigMap: addresses change, and the pod's template does not.
+pub const ADDRESSES: &str = "advertised.listeners";
+
+/// Variable of the container that formats, and its value's name in the node's ConfigMap: what it is told of
+/// the first voters. Kubernetes may run that container again, as after a reboot of the machine; by then a
+/// disk that is empty was lost, and is not what the quorum began with.
+pub const FIRST_CONTROLLERS: &str = "FIRST_CONTROLLERS";
+
+/// Variable of the pod: the address of its machine.
+pub const HOST_IP: &str = "HOST_IP";
+
+/// Variable of the pod: its own address.
+pub const POD_IP: &str = "OTTLA_POD_IP";
+
+/// Variable of the pod: the rack, from the pod's own label.
+pub const RACK: &str = "KAFKA_BROKER_RACK";
+
+/// The pod's environment variable for the longest time by which a broker delays a shutdown that would harm
+/// availability.
+pub const SHUTDOWN_DELAY_TIMEOUT: &str = "KAFKA_OTTLA_STOP_PATIENCE_MS";
+
+/// Variable of the pod: the cluster's id. A broker refuses the disks of another one.
+pub const OWN_CLUSTER_ID: &str = "OTTLA_CLUSTER_ID";
+
+/// Where a volume is mounted.
+pub fn mount_path(volume: i32) -> String {
+    format!("/var/lib/ottla/{volume}")
+}
+
+/// The log directory on a volume: below the mount point, which may hold `lost+found`.
+pub fn log_directory(volume: i32) -> String {
+    format!("/var/lib/ottla/{volume}/log")
+}
+
+/// The volume whose log directory this is.
+pub fn volume_of(log_directory: &str) -> Option<i32> {
+    log_directory.strip_prefix("/var/lib/ottla/")?.strip_suffix("/log")?.parse().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_claim_is_of_the_node_that_it_is_named_after() {
+        let name = claim(&node("demo", "quick-ssd", NodeId(12)), 3);
+        assert_eq!(claimed("demo", &name), Some((3, "quick-ssd".to_owned(), NodeId(12))));
+        for other in
+            ["data-0-demos-main-0", "data-0-demo-0", "data-x-demo-main-0", "data-0-demo-main-x", "old"]
+        {
+            assert_eq!(claimed("demo", other), None, "{other}");
+        }
+    }
+
+    #[test]
+    fn the_crd_enforces_the_same_limits() {
+        let crd = <crate::KafkaCluster as kube::CustomResourceExt>::crd();
+        let crd = serde_json::to_string(&crd).unwrap();
+
+        for rule in [
+            format!("name.matches('^[a-z]([-a-z0-9]{{0,{}}}[a-z0-9])?$')", MAX_CLUSTER_NAME - 2),
+            format!("size(p.name) <= {})", MAX_NODE_NAME - "--0".len()),
+            format!("^[a-z][a-z0-9]{{0,{}}}(-", MAX_LISTENER_NAME - 1),
+            format!("self.name in ['{}']", RESERVED_LISTENERS.join("', '")),
+        ] {
+            assert!(crd.contains(&rule), "{rule}");
+        }
+    }
+
+    #[test]
+    fn a_log_directory_is_that_of_its_volume() {
+        assert_eq!(volume_of(&log_directory(12)), Some(12));
+        assert_eq!(volume_of("/var/lib/ottla/12"), None);
+    }
+
+    #[test]
+    fn a_pool_name_of_12_characters_always_fits() {
+        let node_name = node(&"c".repeat(28), &"p".repeat(12), NodeId(99_999));
+        // The StatefulSet controller appends `-` and ten characters in the label `controller-revision-hash`.
+        assert!(node_name.len() + 11 <= 63);
+        assert!(node_listener(&node_name, &"l".repeat(12)).len() <= 63);
+        assert!(bootstrap(&"c".repeat(28), &"l".repeat(12)).len() <= 63);
+        assert!(topic_record(&"c".repeat(28)).len() <= 63);
+    }
+}

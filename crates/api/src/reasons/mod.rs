@@ -1,0 +1,110 @@
+//! The condition reasons of each resource, and what to do about them.
+//!
+//! `kubectl ottla why` prints the advice. A test compares it with `docs/operations/conditions.md`.
+
+mod cluster;
+mod tenant;
+mod topic;
+mod user;
+
+const BY_KIND: [(&str, &[Reason]); 4] = [
+    ("KafkaCluster", cluster::REASONS),
+    ("KafkaTopic", topic::REASONS),
+    ("KafkaUser", user::REASONS),
+    ("KafkaTenant", tenant::REASONS),
+];
+
+/// A reason in a condition, or in a finding of `kubectl ottla why`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reason {
+    /// The value of the condition's `reason`.
+    pub name: &'static str,
+    /// What to do, in Markdown. Links are relative to `docs/operations`.
+    pub advice: &'static str,
+    /// The command that fixes the problem or shows details.
+    pub next_step: Option<NextStep>,
+}
+
+/// A kubectl command to suggest for a cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NextStep {
+    /// Describe the affected pod.
+    DescribePod,
+    /// Read the affected pod's log.
+    ReadLogs,
+    /// Describe the cluster's StatefulSets.
+    DescribeStatefulSets,
+    /// Describe the cluster's Services.
+    DescribeServices,
+    /// Describe the cluster's PVCs.
+    DescribePvcs,
+    /// List the StorageClasses.
+    ListStorageClasses,
+    /// Edit the `KafkaCluster`.
+    EditCluster,
+    /// Abort the hanging transactions.
+    AbortHanging,
+}
+
+impl Reason {
+    /// Looks up a reason of this kind of resource. That of a newer operator may be unknown.
+    pub fn find(kind: &str, name: &str) -> Option<&'static Self> {
+        let (_, reasons) = BY_KIND.into_iter().find(|(it, _)| *it == kind)?;
+        reasons.iter().find(|it| it.name == name)
+    }
+
+    const fn new(name: &'static str, advice: &'static str) -> Self {
+        Self { name, advice, next_step: None }
+    }
+
+    const fn then(self, step: NextStep) -> Self {
+        Self { next_step: Some(step), ..self }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::collections::BTreeSet;
+
+    const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/operations/conditions.md");
+
+    /// Each reason in the kind's three-column tables, with its advice.
+    fn documented<'a>(page: &'a str, kind: &str) -> BTreeSet<(&'a str, &'a str)> {
+        let section = page.split("\n## ").find(|it| it.starts_with(&format!("`{kind}`"))).unwrap();
+
+        let mut rows = BTreeSet::new();
+        for line in section.lines() {
+            if let [_, names, _, advice, _] = Vec::from_iter(line.split('|'))[..] {
+                rows.extend(names.split('`').skip(1).step_by(2).map(|name| (name, advice.trim())));
+            }
+        }
+        rows
+    }
+
+    #[test]
+    fn the_manual_has_the_same_reasons_and_advice() {
+        let page = std::fs::read_to_string(PAGE).unwrap();
+
+        for (kind, reasons) in BY_KIND {
+            let manual = documented(&page, kind);
+            let table = BTreeSet::from_iter(reasons.iter().map(|it| (it.name, it.advice)));
+            assert!(
+                manual == table,
+                "{kind}: only in conditions.md: {:#?}, only in the table: {:#?}",
+                &manual - &table,
+                &table - &manual
+            );
+        }
+    }
+
+    #[test]
+    fn no_reason_is_listed_twice() {
+        for (kind, reasons) in BY_KIND {
+            let mut names = BTreeSet::new();
+            for reason in reasons {
+                assert!(names.insert(reason.name), "{kind} {}", reason.name);
+            }
+        }
+    }
+}

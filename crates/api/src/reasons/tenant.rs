@@ -1,0 +1,16 @@
+//! The reasons of a `KafkaTenant`.
+
+use super::Reason;
+
+pub(super) const REASONS: &[Reason] = &[
+    Reason::new("ClusterNotFound", "Create the cluster, or check its conditions."),
+    Reason::new("ClusterNotReady", "Create the cluster, or check its conditions."),
+    Reason::new("PrefixOverlaps", "Create the tenant again with another prefix."),
+    Reason::new(
+        "AuthorizationNotEnforced",
+        "[Enforce authorization](enable-security.md), or remove the property that the message names.",
+    ),
+    Reason::new("InvalidNamespace", "Remove the namespace, or add it to the Helm value `watchNamespaces`."),
+    Reason::new("LimitExceeded", "Raise the limit, or have the team delete what it does not need."),
+    Reason::new("LimitNotEnforced", "Upgrade the brokers to the operator's release."),
+];

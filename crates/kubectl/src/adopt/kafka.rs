@@ -1,0 +1,259 @@
+//! Asks single Kafka nodes, old or adopted, through forwarded ports.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::process::Stdio;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context as _, Result, bail};
+use ottla_adoption::platform::{
+    ClusterMetadata, EffectiveConfig, NodeCredentials, NodeEndpoint, PartitionReplicas,
+};
+use ottla_client::pkix::{OwnKeys, PeerRole, ServerVerifier};
+use ottla_client::{
+    CallError, ClientConfig, Connection, Encryption, Login, Mechanism, Options, Security, stores,
+};
+use ottla_wire::messages::describe_configs_request::DescribeConfigsResource;
+use ottla_wire::messages::describe_quorum_request::{PartitionData, TopicData};
+use ottla_wire::messages::update_features_request::FeatureUpdateKey;
+use ottla_wire::messages::{
+    ApiVersionsRequest, DescribeConfigsRequest, DescribeQuorumRequest, DescribeUserScramCredentialsRequest,
+    MetadataRequest, UpdateFeaturesRequest,
+};
+use ottla_wire::{ErrorCode, Request, Str};
+use rustls::pki_types::UnixTime;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::kubectl::Kubectl;
+use crate::tunnel::{Tunnel, local_address};
+
+/// A resource type of DescribeConfigs, and the `ConfigSource`s of its own values.
+pub const TOPIC: (i8, &[i8]) = (2, &[1]);
+pub const BROKER: (i8, &[i8]) = (4, &[2, 3, 4]);
+/// The sources of one broker's and of all brokers' dynamic values.
+const DYNAMIC: &[i8] = &[2, 3];
+/// A voter that had the whole log this recently has caught up.
+const CAUGHT_UP_MS: i64 = 5000;
+const CLIENT_ID: &str = "kubectl-ottla";
+
+pub struct ForwardedNodes {
+    kubectl: Kubectl,
+    connections: RefCell<BTreeMap<(String, u16), Connection>>,
+    tunnel: Tunnel,
+    runtime: Runtime,
+}
+
+impl ForwardedNodes {
+    pub fn new(kubectl: &Kubectl) -> Result<Self> {
+        let runtime = Builder::new_current_thread().enable_all().build()?;
+        Ok(Self {
+            kubectl: kubectl.clone(),
+            connections: RefCell::default(),
+            tunnel: Tunnel::closed()?,
+            runtime,
+        })
+    }
+
+    pub fn voters(&self, node: &NodeEndpoint) -> Result<BTreeMap<i32, bool>> {
+        let topic = TopicData {
+            topic_name: "__cluster_metadata".into(),
+            partitions: vec![PartitionData::default()],
+            ..Default::default()
+        };
+        let response =
+            self.send(node, &DescribeQuorumRequest { topics: vec![topic], ..Default::default() })?;
+        check(node, response.error_code, None)?;
+        let quorum = response
+            .topics
+            .into_iter()
+            .flat_map(|it| it.partitions)
+            .next()
+            .context("no quorum is described")?;
+        check(node, quorum.error_code, None)?;
+        let times = || quorum.current_voters.iter().map(|it| (it.replica_id, it.last_caught_up_timestamp));
+        let now = times().map(|it| it.1).max().unwrap_or_default();
+        Ok(times().map(|(id, time)| (id, time >= 0 && now - time <= CAUGHT_UP_MS)).collect())
+    }
+
+    pub fn metadata(&self, node: &NodeEndpoint) -> Result<ClusterMetadata> {
+        let response = self.send(node, &MetadataRequest { topics: None, ..Default::default() })?;
+        let topics = response.topics.into_iter().map(|topic| {
+            let partitions = topic.partitions.into_iter().map(|it| {
+                (
+                    it.partition_index,
+                    PartitionReplicas { leader: it.leader_id, replicas: it.replica_nodes, isr: it.isr_nodes },
+                )
+            });
+            (topic.name.unwrap_or_default().to_string(), partitions.collect())
+        });
+        Ok(ClusterMetadata {
+            brokers: response.brokers.iter().map(|it| it.node_id).collect(),
+            topics: topics.collect(),
+        })
+    }
+
+    pub fn configs(
+        &self,
+        node: &NodeEndpoint,
+        (resource_type, own): (i8, &[i8]),
+        names: &[String],
+    ) -> Result<BTreeMap<String, EffectiveConfig>> {
+        let resource = |name: &String| DescribeConfigsResource {
+            resource_type,
+            resource_name: name.as_str().into(),
+            configuration_keys: None,
+            ..Default::default()
+        };
+        let mut found = BTreeMap::new();
+        for names in names.chunks(500) {
+            let request = DescribeConfigsRequest {
+                resources: names.iter().map(resource).collect(),
+                ..Default::default()
+            };
+            for result in self.send(node, &request)?.results {
+                check(node, result.error_code, result.error_message.as_ref())?;
+                let values = |sources: Option<&[i8]>| {
+                    let entries = result
+                        .configs
+                        .iter()
+                        .filter(|it| sources.is_none_or(|all| all.contains(&it.config_source)));
+                    entries
+                        .filter_map(|it| Some((it.name.to_string(), it.value.as_ref()?.to_string())))
+                        .collect()
+                };
+                found.insert(
+                    result.resource_name.to_string(),
+                    EffectiveConfig {
+                        all: values(None),
+                        own: values(Some(own)),
+                        dynamic: values(Some(DYNAMIC)),
+                    },
+                );
+            }
+        }
+        Ok(found)
+    }
+
+    pub fn scram_credentials(&self, node: &NodeEndpoint) -> Result<Vec<(String, String)>> {
+        let response = self.send(node, &DescribeUserScramCredentialsRequest::default())?;
+        check(node, response.error_code, response.error_message.as_ref())?;
+        let name = |code| if code == 1 { Mechanism::ScramSha256 } else { Mechanism::ScramSha512 }.name();
+        let all = response.results.iter().flat_map(|result| {
+            result.credential_infos.iter().map(|it| (result.user.to_string(), name(it.mechanism).to_owned()))
+        });
+        Ok(all.collect())
+    }
+
+    pub fn accepts_login(&self, node: &NodeEndpoint) -> Result<bool> {
+        let result = self.runtime.block_on(self.connect(node));
+        self.connections.borrow_mut().clear();
+        self.tunnel.stop_processes();
+        match result {
+            Err(error) if matches!(error.downcast_ref(), Some(CallError::Denied(_))) => Ok(false),
+            result => result.map(|_| true),
+        }
+    }
+
+    pub fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>> {
+        let request = ApiVersionsRequest {
+            client_software_name: CLIENT_ID.into(),
+            client_software_version: env!("CARGO_PKG_VERSION").into(),
+            ..Default::default()
+        };
+        let response = self.send(node, &request)?;
+        check(node, response.error_code, None)?;
+        Ok(response.finalized_features.iter().map(|it| (it.name.to_string(), it.max_version_level)).collect())
+    }
+
+    pub fn upgrade_feature(&self, node: &NodeEndpoint, feature: &str, level: i16) -> Result<()> {
+        let update = FeatureUpdateKey {
+            feature: feature.into(),
+            max_version_level: level,
+            upgrade_type: 1,
+            ..Default::default()
+        };
+        let response =
+            self.send(node, &UpdateFeaturesRequest { feature_updates: vec![update], ..Default::default() })?;
+        check(node, response.error_code, response.error_message.as_ref())
+    }
+
+    fn send<R: Request>(&self, node: &NodeEndpoint, request: &R) -> Result<R::Response> {
+        let (key, mut connections) = ((node.pod.clone(), node.port), self.connections.borrow_mut());
+        let response = self.runtime.block_on(async {
+            let mut connection = match connections.remove(&key) {
+                Some(connection) => connection,
+                None => self.connect(node).await?,
+            };
+            let response = connection.send(request).await?;
+            connections.insert(key, connection);
+            anyhow::Ok(response)
+        });
+        if response.is_err() {
+            // A forward stays bound to a pod that is gone, and retries must not pile up processes.
+            connections.clear();
+            self.tunnel.stop_processes();
+        }
+        response.with_context(|| format!("pod {}, port {}", node.pod, node.port))
+    }
+
+    async fn connect(&self, node: &NodeEndpoint) -> Result<Connection> {
+        let (pod, port) = (format!("pod/{}", node.pod), format!(":{}", node.port));
+        let mut command = self.kubectl.command(&["port-forward", "--address=127.0.0.1", &pod, &port]);
+        let address = local_address(self.tunnel.spawn(command.stderr(Stdio::null()))?);
+        let address = address.context("kubectl port-forward failed; check the pod and your permissions")?;
+        let options = Options {
+            client_id: CLIENT_ID.into(),
+            deadline: Duration::from_secs(30),
+            longest_answer: 256 << 20,
+            security: security(&node.credentials)?,
+        };
+        Ok(Connection::open(&address, options).await?)
+    }
+}
+
+fn check(node: &NodeEndpoint, code: i16, message: Option<&Str>) -> Result<()> {
+    if code != 0 {
+        let name = ErrorCode::try_from(code).unwrap_or(ErrorCode::UnknownServerError).name();
+        bail!("pod {}: {}", node.pod, message.map_or(name, |it| it));
+    }
+    Ok(())
+}
+
+fn security(credentials: &NodeCredentials) -> Result<Security> {
+    Ok(match credentials {
+        NodeCredentials::Anonymous => Security::default(),
+        NodeCredentials::Sasl { mechanism, username, password } => {
+            let known = [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512];
+            let mechanism = known
+                .into_iter()
+                .find(|it| it.name() == mechanism)
+                .context("only PLAIN and SCRAM are supported")?;
+            let login =
+                Login { mechanism, user: username.clone(), password: password.clone(), is_token: false };
+            Security { encryption: None, login: Some(Arc::new(login)) }
+        }
+        NodeCredentials::Tls { keystore, truststore } => {
+            let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
+            // The host is localhost here. The certificate must still be from the cluster CA.
+            let verifier = ServerVerifier {
+                truststore: stores::read_truststore(truststore.as_bytes(), None)?,
+                checks_host: false,
+            };
+            let keys = OwnKeys::new(
+                stores::read_keystore(keystore.as_bytes(), None, None)?,
+                PeerRole::Client,
+                &provider,
+                UnixTime::now(),
+            )?;
+            let builder =
+                ClientConfig::builder_with_provider(provider).with_safe_default_protocol_versions()?;
+            let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
+            let config = Arc::new(builder.with_client_cert_resolver(Arc::new(keys)));
+            Security {
+                encryption: Some(Encryption::new(move || Some(Arc::clone(&config)), true)),
+                login: None,
+            }
+        }
+    })
+}

@@ -1,0 +1,137 @@
+//! An adoption's I/O through kubectl, with the user's permissions.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_adoption::platform::{ClusterMetadata, Dependents, EffectiveConfig, NodeEndpoint};
+use ottla_adoption::{AdoptionError, Platform};
+use serde_json::Value;
+
+use super::kafka::{self, ForwardedNodes};
+use crate::kubectl::Kubectl;
+use crate::screen;
+
+type Result<T> = std::result::Result<T, AdoptionError>;
+
+pub struct KubectlPlatform {
+    kubectl: Kubectl,
+    nodes: ForwardedNodes,
+}
+
+impl KubectlPlatform {
+    pub fn new(kubectl: &Kubectl) -> anyhow::Result<Self> {
+        Ok(Self { kubectl: kubectl.clone(), nodes: ForwardedNodes::new(kubectl)? })
+    }
+
+    /// Objects go through standard input, because arguments are visible to other users and limited in size.
+    fn send(&self, arguments: &[&str], object: &Value) -> Result<()> {
+        self.kubectl.run_with_input(arguments, object).map(drop).map_err(failed)
+    }
+}
+
+fn failed(error: anyhow::Error) -> AdoptionError {
+    AdoptionError::Request(format!("{error:#}"))
+}
+
+fn empty_without_crd<T: Default>(result: anyhow::Result<T>) -> Result<T> {
+    match result {
+        Err(error) if error.to_string().contains("doesn't have a resource type") => Ok(T::default()),
+        result => result.map_err(failed),
+    }
+}
+
+impl Platform for KubectlPlatform {
+    fn get(&self, kind: &str, name: &str) -> Result<Option<Value>> {
+        empty_without_crd(self.kubectl.get(&format!("{kind}/{name}")))
+    }
+
+    fn list(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
+        empty_without_crd(self.kubectl.list(&[kind, &format!("--selector={selector}")]))
+    }
+
+    fn list_everywhere(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
+        self.kubectl.list(&[kind, "--all-namespaces", &format!("--selector={selector}")]).map_err(failed)
+    }
+
+    fn create(&self, _: &str, object: &Value) -> Result<()> {
+        self.kubectl.create(object).map(drop).map_err(failed)
+    }
+
+    fn dry_run(&self, object: &Value) -> Result<()> {
+        self.send(&["create", "--filename=-", "--dry-run=server"], object)
+    }
+
+    fn patch(&self, kind: &str, name: &str, patch: &Value) -> Result<()> {
+        self.send(&["patch", &format!("{kind}/{name}"), "--type=merge", "--patch-file=/dev/stdin"], patch)
+    }
+
+    fn delete(&self, kind: &str, name: &str, dependents: Dependents) -> Result<()> {
+        let cascade =
+            if dependents == Dependents::Orphan { "--cascade=orphan" } else { "--cascade=background" };
+        let arguments = ["delete", &format!("{kind}/{name}"), "--ignore-not-found", "--wait=false", cascade];
+        empty_without_crd(self.kubectl.run(&arguments).map(drop))
+    }
+
+    fn is_allowed(&self, verb: &str, kind: &str) -> Result<bool> {
+        let is_cluster_wide = kind == "*" || kind.ends_with(".admissionregistration.k8s.io");
+        let scope = format!("--all-namespaces={is_cluster_wide}");
+        let answer = self.kubectl.command(&["auth", "can-i", verb, kind, &scope]).output();
+        Ok(answer.map_err(|error| failed(error.into()))?.status.success())
+    }
+
+    fn exec(&self, pod: &str, command: &[&str]) -> Result<String> {
+        let output = self.kubectl.run(&[&["exec", pod, "--container=kafka", "--"], command].concat());
+        output.map_err(|error| failed(error.context(format!("pod {pod}: {}", command.join(" ")))))
+    }
+
+    fn voters(&self, controller: &NodeEndpoint) -> Result<BTreeMap<i32, bool>> {
+        self.nodes.voters(controller).map_err(failed)
+    }
+
+    fn metadata(&self, broker: &NodeEndpoint) -> Result<ClusterMetadata> {
+        self.nodes.metadata(broker).map_err(failed)
+    }
+
+    fn broker_config(&self, broker: &NodeEndpoint, id: i32) -> Result<EffectiveConfig> {
+        let mut found = self.nodes.configs(broker, kafka::BROKER, &[id.to_string()]).map_err(failed)?;
+        found
+            .remove(&id.to_string())
+            .ok_or_else(|| AdoptionError::Request(format!("broker {id} did not describe its configuration")))
+    }
+
+    fn topic_configs(
+        &self,
+        broker: &NodeEndpoint,
+        topics: &[String],
+    ) -> Result<BTreeMap<String, EffectiveConfig>> {
+        self.nodes.configs(broker, kafka::TOPIC, topics).map_err(failed)
+    }
+
+    fn scram_credentials(&self, broker: &NodeEndpoint) -> Result<Vec<(String, String)>> {
+        self.nodes.scram_credentials(broker).map_err(failed)
+    }
+
+    fn accepts_login(&self, broker: &NodeEndpoint) -> Result<bool> {
+        self.nodes.accepts_login(broker).map_err(failed)
+    }
+
+    fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>> {
+        self.nodes.features(node).map_err(failed)
+    }
+
+    fn upgrade_feature(&self, controller: &NodeEndpoint, feature: &str, level: i16) -> Result<()> {
+        self.nodes.upgrade_feature(controller, feature, level).map_err(failed)
+    }
+
+    fn now(&self) -> i64 {
+        jiff::Timestamp::now().as_second()
+    }
+
+    fn sleep(&self, seconds: u32) {
+        std::thread::sleep(Duration::from_secs(seconds.into()));
+    }
+
+    fn say(&self, line: &str) {
+        screen::say(line);
+    }
+}

@@ -1,0 +1,191 @@
+//! `kubectl ottla bundle`. It reads no Secret and no ConfigMap, and hides what users write into specs.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use anyhow::Context as _;
+use ottla_api::names;
+use serde_json::Value;
+
+use super::cluster::{Cluster, MEMBERS};
+use super::kubectl::Kubectl;
+use super::screen::say;
+
+const HIDDEN: &str = "(hidden)";
+const MADE: &str = "statefulsets,pods,persistentvolumeclaims,services,poddisruptionbudgets,networkpolicies";
+/// Parts of the names of keys whose values are secret.
+const SECRET_KEYS: [&str; 7] = ["password", "secret", "jaas", "credential", ".key", "-key", "token"];
+/// Annotations that hold a copy of a spec, or of a node's configuration.
+const COPIES: [&str; 3] = ["kubectl.kubernetes.io/last-applied-configuration", names::SERVED, names::FORMER];
+
+#[derive(Debug, clap::Args)]
+pub struct Bundle {
+    /// Directory to create (default: named after the cluster and the current time)
+    directory: Option<PathBuf>,
+}
+
+impl Bundle {
+    pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+        let now = jiff::Timestamp::now().strftime("%Y%m%dT%H%M%S");
+        let directory =
+            self.directory.unwrap_or_else(|| format!("ottla-{}-{now}", cluster.metadata.name).into());
+        std::fs::create_dir(&directory)
+            .with_context(|| format!("failed to create directory {}", directory.display()))?;
+        let mut secrets = Secrets::default();
+        let mut files = objects(kubectl, cluster, &mut secrets);
+        files.extend(logs(kubectl, cluster)?);
+        for (name, text) in files {
+            // What the user may not read is named in its place. The rest is still of use.
+            let text = text.unwrap_or_else(|error| format!("not collected: {error:#}\n"));
+            std::fs::write(directory.join(name), secrets.out_of(text))?;
+        }
+        say(format!(
+            "Wrote {}. It contains names of topics, users and Kubernetes nodes: review it before you share it.",
+            directory.display()
+        ));
+        Ok(())
+    }
+}
+
+type File = (String, anyhow::Result<String>);
+
+fn objects(kubectl: &Kubectl, cluster: &Cluster, secrets: &mut Secrets) -> Vec<File> {
+    let (reference, selector) = (cluster.reference(), cluster.selector());
+    let wanted: [(&str, &[&str]); 5] = [
+        ("cluster.json", &["get", &reference]),
+        ("topics-and-users.json", &["get", MEMBERS]),
+        ("objects.json", &["get", MADE, &selector]),
+        ("events.json", &["get", "events"]),
+        ("kubernetes.json", &["version"]),
+    ];
+    let mut read = |name: &str, arguments: &[&str]| {
+        eprintln!("{name}");
+        let mut found = serde_json::from_str(&kubectl.run(&[arguments, &["--output=json"]].concat())?)?;
+        secrets.hide("", &mut found);
+        Ok(serde_json::to_string_pretty(&found)?)
+    };
+    wanted.map(|(name, arguments)| (name.to_owned(), read(name, arguments))).into()
+}
+
+fn logs(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Vec<File>> {
+    let read = |kubectl: &Kubectl, name: String, arguments: &[&str]| {
+        eprintln!("{name}");
+        (name, kubectl.run(&[&["logs", "--tail=10000"], arguments].concat()))
+    };
+    let mut files = Vec::new();
+    for pod in cluster.pods(kubectl)?.into_iter().map(|pod| pod.metadata.name) {
+        files.push(read(kubectl, format!("{pod}.log"), &[&pod, "--all-containers", "--ignore-errors"]));
+        let earlier =
+            read(kubectl, format!("{pod}.previous.log"), &[&pod, "--container=broker", "--previous"]);
+        files.extend(Some(earlier).filter(|(_, text)| text.is_ok()));
+    }
+    if let Some((namespace, _)) = cluster.status.operator.as_deref().and_then(|it| it.split_once('/')) {
+        let operator = "--selector=app.kubernetes.io/name=ottla-operator";
+        files.push(read(&kubectl.within(namespace), "operator.log".to_owned(), &[operator]));
+    }
+    Ok(files)
+}
+
+fn sounds_secret(name: &str) -> bool {
+    let name = name.to_lowercase();
+    SECRET_KEYS.iter().any(|part| name.contains(part))
+}
+
+/// The values that have been hidden. A log or an event may quote them.
+#[derive(Debug, Default)]
+struct Secrets(BTreeSet<String>);
+
+impl Secrets {
+    /// `field` is the name of the field that holds `value`.
+    fn hide(&mut self, field: &str, value: &mut Value) {
+        match value {
+            Value::Array(words) if matches!(field, "args" | "command") => self.hide_arguments(words),
+            Value::Array(items) => items.iter_mut().for_each(|item| self.hide(field, item)),
+            Value::Object(fields) => {
+                fields.retain(|name, _| !COPIES.contains(&&**name));
+                let is_ours = |name: &str| name.starts_with("OTTLA_") || name.starts_with("KAFKA_OTTLA_");
+                let is_users =
+                    field == "env" && !fields.get("name").and_then(Value::as_str).is_some_and(is_ours);
+                for (name, value) in fields {
+                    match field {
+                        "config" | "annotations" | "volumeAttributes" if sounds_secret(name) => {
+                            self.take(value);
+                        }
+                        "httpHeaders" if name == "value" => self.take(value),
+                        "env" if is_users && name == "value" => self.take(value),
+                        _ => self.hide(name, value),
+                    }
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Hides `--password=WORD`, the word after `--password`, and a script that speaks of one.
+    fn hide_arguments(&mut self, words: &mut [Value]) {
+        let mut follows_option = false;
+        for word in words {
+            let text = word.as_str().unwrap_or_default().to_owned();
+            let is_option = text.starts_with('-') && !text.contains(['=', ' ']);
+            if follows_option || (sounds_secret(&text) && !is_option) {
+                self.take(word);
+                // A log may quote the value alone.
+                if let Some((_, value)) = text.split_once('=') {
+                    self.take(&mut value.into());
+                }
+            }
+            follows_option = is_option && sounds_secret(&text);
+        }
+    }
+
+    fn take(&mut self, value: &mut Value) {
+        let text = match std::mem::replace(value, HIDDEN.into()) {
+            Value::String(text) => text,
+            other => other.to_string(),
+        };
+        // Hiding each `true` or `10` would make logs unreadable.
+        if text.len() >= 6 {
+            self.0.insert(Value::from(&*text).to_string().trim_matches('"').to_owned());
+            self.0.insert(text);
+        }
+    }
+
+    fn out_of(&self, text: String) -> String {
+        // Backwards, so that a secret goes before another with which it begins.
+        self.0.iter().rev().fold(text, |text, secret| text.replace(secret, HIDDEN))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn what_users_write_into_specs_is_hidden_wherever_it_appears() {
+        let config = json!({"delegation.token.secret.key": "of \"tokens\"", "ssl.key.password": 20261231, "num.partitions": 3});
+        let env = json!([{"name": "PASS", "value": "of a variable"}, {"name": "OTTLA_CLUSTER_ID", "value": "the id"}]);
+        let annotations = json!({COPIES[0]: "a copy", "vault/token": "of a vault"});
+        let mut object = json!({"metadata": {"annotations": annotations}, "spec": {"nodePools": [{"config": config, "env": env}]}});
+        let mut secrets = Secrets::default();
+        secrets.hide("", &mut object);
+        let all = secrets.out_of(format!("{object} {config} {env} of \"tokens\" of a vault"));
+        for secret in ["tokens", "20261231", "variable", "a copy", "a vault"] {
+            assert!(!all.contains(secret), "{all}");
+        }
+        assert!(object.to_string().contains("\"num.partitions\":3") && object.to_string().contains("the id"));
+    }
+
+    #[test]
+    fn what_a_sidecar_is_started_or_probed_with_is_hidden() {
+        let args = ["--password=opens-a", "--token", "opens-b", "--port", "9000"];
+        let probe = json!({"httpGet": {"httpHeaders": [{"name": "Authorization", "value": "opens-c"}]}});
+        let mut object =
+            json!({"args": args, "command": ["sh", "-c", "SECRET=opens-d run"], "livenessProbe": probe});
+        let mut secrets = Secrets::default();
+        secrets.hide("", &mut object);
+        let all = secrets.out_of(format!("{object} opens-a opens-b opens-c"));
+        assert!(!all.contains("opens") && all.contains(r#""--port","9000""#), "{all}");
+    }
+}

@@ -1,0 +1,170 @@
+//! The client certificate for a cluster's inter-broker port.
+//!
+//! The plugin generates a key and puts the public half into an annotation of the `KafkaCluster`. The operator
+//! responds in a ConfigMap with a certificate that is valid for one hour.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, anyhow, bail};
+use aws_lc_rs::encoding::AsDer as _;
+use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1_SIGNING, EcdsaKeyPair, KeyPair as _};
+use base64::prelude::{BASE64_STANDARD, Engine as _};
+use ottla_api::names;
+
+use super::cluster::Cluster;
+use super::kubectl::Kubectl;
+
+/// Followed by the ID of a request.
+const ANNOTATION_PREFIX: &str = "certificate.ottla.dev/";
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// Runs kubectl and returns its output.
+type Run<'a> = &'a dyn Fn(&[&str]) -> anyhow::Result<String>;
+
+/// All in PEM.
+struct Credentials {
+    key: String,
+    certificate: String,
+    ca: String,
+}
+
+/// The client's TLS properties. Brokers of a release without inter-broker TLS need none.
+pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<String> {
+    if !cluster.has_inter_broker_tls() {
+        return Ok(String::new());
+    }
+    let Credentials { key, certificate, ca } = obtain(&|it| kubectl.run(it), cluster, RESPONSE_TIMEOUT)?;
+    // No certificate is for 127.0.0.1. The cluster CA still has to have signed the brokers' certificates.
+    let header = "security.protocol=SSL\nssl.endpoint.identification.algorithm=\n".to_owned();
+    let values =
+        [("keystore.key", key), ("keystore.certificate.chain", certificate), ("truststore.certificates", ca)];
+    let lines = values.map(|(name, pem)| format!("ssl.{name}={}\n", pem.replace('\n', "\\n")));
+    Ok(header + &lines.concat())
+}
+
+/// The operator's own certificate is the fallback, because the plugin is needed most when the operator is
+/// down.
+fn obtain(run: Run<'_>, cluster: &Cluster, timeout: Duration) -> anyhow::Result<Credentials> {
+    request(run, cluster, timeout).or_else(|error| {
+        let secret = format!("secret/{}", names::operator_secret(&cluster.metadata.name));
+        eprintln!(
+            "warning: no short-lived certificate was issued for this command: {error:#}. Using the \
+             long-lived key in {secret} instead"
+        );
+        read_secret(run, &secret)
+    })
+}
+
+fn request(run: Run<'_>, cluster: &Cluster, timeout: Duration) -> anyhow::Result<Credentials> {
+    let failed = |_| anyhow!("failed to generate a key for the plugin's client certificate");
+    let pair = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(failed)?;
+    let key = pem("PRIVATE KEY", pair.to_pkcs8v1().map_err(failed)?.as_ref());
+    let public_key = pem("PUBLIC KEY", pair.public_key().as_der().map_err(failed)?.as_ref());
+    let mut random = [0; 8];
+    aws_lc_rs::rand::fill(&mut random).map_err(failed)?;
+    let id = format!("{:016x}", u64::from_be_bytes(random));
+
+    let (reference, now) = (cluster.reference(), jiff::Timestamp::now());
+    run(&["annotate", &reference, &format!("{ANNOTATION_PREFIX}{id}={now}\n{public_key}")])?;
+    let response = await_response(run, cluster, &id, timeout);
+    // An annotation that stays behind is harmless: the certificate expires an hour after the time in it.
+    let _ = run(&["annotate", &reference, &format!("{ANNOTATION_PREFIX}{id}-")]);
+    response.map(|(certificate, ca)| Credentials { key, certificate, ca })
+}
+
+/// The certificate and the CA bundle.
+fn await_response(
+    run: Run<'_>,
+    cluster: &Cluster,
+    id: &str,
+    timeout: Duration,
+) -> anyhow::Result<(String, String)> {
+    let (name, start) = (format!("configmap/{}.kubectl", cluster.metadata.name), Instant::now());
+    loop {
+        let data = run(&["get", &name, "--ignore-not-found", "--output=jsonpath={.data}"])?;
+        let mut data: BTreeMap<String, String> = serde_json::from_str(&data).unwrap_or_default();
+        if let Some(response) = data.remove(id).zip(data.remove("ca.crt")) {
+            return Ok(response);
+        }
+        if start.elapsed() >= timeout {
+            bail!(
+                "the operator did not respond (it is down or older than this plugin, or this machine's \
+                 clock is wrong)"
+            );
+        }
+        std::thread::sleep(POLL_INTERVAL);
+    }
+}
+
+fn read_secret(run: Run<'_>, secret: &str) -> anyhow::Result<Credentials> {
+    let data: BTreeMap<String, String> =
+        serde_json::from_str(&run(&["get", secret, "--output=jsonpath={.data}"])?)?;
+    let file = |name: &str| -> anyhow::Result<String> {
+        let encoded = data.get(name).with_context(|| format!("{secret} lacks {name}"))?;
+        Ok(String::from_utf8(BASE64_STANDARD.decode(encoded)?)?)
+    };
+    Ok(Credentials { key: file("tls.key")?, certificate: file("tls.crt")?, ca: file("ca.crt")? })
+}
+
+fn pem(label: &str, der: &[u8]) -> String {
+    // 48 bytes are one line of 64 characters.
+    let lines: String = der.chunks(48).map(|chunk| BASE64_STANDARD.encode(chunk) + "\n").collect();
+    format!("-----BEGIN {label}-----\n{lines}-----END {label}-----\n")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use rustls::pki_types::pem::PemObject as _;
+    use rustls::pki_types::{PrivatePkcs8KeyDer, SubjectPublicKeyInfoDer};
+    use serde_json::json;
+
+    use super::*;
+
+    /// Returns the credentials and kubectl's last arguments. This operator's certificate is the request.
+    fn obtained(operator_responds: bool) -> (Credentials, Vec<String>) {
+        let (commands, response) = (RefCell::new(Vec::new()), RefCell::new(String::new()));
+        let run = |arguments: &[&str]| {
+            commands.borrow_mut().push(arguments[1..].join(" "));
+            let request = arguments[2].strip_prefix(ANNOTATION_PREFIX).and_then(|it| it.split_once('='));
+            if let Some((id, value)) = request.filter(|_| operator_responds) {
+                response.replace(json!({id: value, "ca.crt": "the CA"}).to_string());
+            }
+            let stored = BASE64_STANDARD.encode("stored");
+            Ok(match arguments[1] {
+                "secret/demo-admin-operator" => {
+                    json!({"tls.key": stored, "tls.crt": stored, "ca.crt": stored}).to_string()
+                }
+                "configmap/demo.kubectl" => response.borrow().clone(),
+                _ => String::new(),
+            })
+        };
+        let cluster = serde_json::from_value(json!({"metadata": {"name": "demo"}})).unwrap();
+        (obtain(&run, &cluster, Duration::ZERO).unwrap(), commands.take())
+    }
+
+    #[test]
+    fn only_the_public_key_leaves_this_machine_and_no_secret_is_read() {
+        let (credentials, commands) = obtained(true);
+        assert!(commands.iter().all(|it| !it.contains("secret/") && !it.contains("PRIVATE")), "{commands:?}");
+        assert!(commands.last().unwrap().ends_with('-'), "the annotation is removed: {commands:?}");
+
+        let (time, public_key) = credentials.certificate.split_once('\n').unwrap();
+        time.parse::<jiff::Timestamp>().unwrap();
+        let sent = SubjectPublicKeyInfoDer::from_pem_slice(public_key.as_bytes()).unwrap();
+        let key = PrivatePkcs8KeyDer::from_pem_slice(credentials.key.as_bytes()).unwrap();
+        let pair = EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_ASN1_SIGNING, key.secret_pkcs8_der()).unwrap();
+        assert!(sent.ends_with(pair.public_key().as_ref()));
+        assert_eq!(credentials.ca, "the CA");
+    }
+
+    #[test]
+    fn without_a_response_the_stored_certificate_is_used() {
+        let (credentials, commands) = obtained(false);
+        assert_eq!(credentials.key, "stored");
+        assert!(commands.iter().any(|it| it.ends_with('-')), "the annotation is removed: {commands:?}");
+    }
+}

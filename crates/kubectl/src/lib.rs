@@ -1,0 +1,140 @@
+//! `kubectl ottla`. It asks Kubernetes through `kubectl`, and brokers through Kafka's tools and a `tunnel`.
+
+mod adopt;
+mod backup;
+mod balance;
+mod bundle;
+mod cluster;
+mod completion;
+mod convert;
+mod credentials;
+pub mod export;
+mod groups;
+mod held_topics;
+mod kubectl;
+mod lenient;
+mod records;
+mod rollout;
+mod screen;
+mod status;
+mod topics;
+mod transactions;
+mod tunnel;
+mod why;
+
+use std::process::ExitCode;
+
+use clap::{Parser, Subcommand};
+
+use cluster::Cluster;
+pub use completion::complete;
+use kubectl::Kubectl;
+
+/// Inspect a KafkaCluster, produce and consume records, and restart its nodes.
+#[derive(Debug, Parser)]
+#[command(name = "kubectl-ottla", bin_name = "kubectl ottla", version)]
+struct Cli {
+    #[command(flatten)]
+    kubectl: Kubectl,
+    /// Name of the KafkaCluster (required if there are several)
+    #[arg(long, short, global = true, value_name = "NAME")]
+    kafka: Option<String>,
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Debug, Subcommand)]
+enum Command {
+    /// Show nodes, listeners, pending restarts, and offline or under-replicated partitions
+    Status,
+    /// Explain why the cluster is not ready and suggest fixes
+    Why,
+    /// List topics
+    Topics,
+    /// List groups and their lag
+    Groups,
+    /// Show the balancing proposal, with the load of each broker before and after
+    Balance,
+    /// Print the records of a topic as they arrive
+    Tail(records::Tail),
+    /// Write each line of standard input to a topic
+    Produce(records::Produce),
+    /// Preview and reset a group's offsets
+    ResetOffsets(groups::ResetOffsets),
+    /// List hanging transactions and abort them
+    AbortHanging(transactions::AbortHanging),
+    /// Start a rolling restart of all nodes, or restart one node
+    Restart(rollout::Restart),
+    /// Show the pending restart plan and approve it
+    Approve(rollout::Approve),
+    /// Write a support bundle to a directory, with secrets redacted
+    Bundle(bundle::Bundle),
+    /// Check backups, take restore points, change retention holds, and export what a restore needs
+    #[command(subcommand)]
+    Backup(backup::BackupCommand),
+    /// Restore from the backup into the running cluster
+    #[command(subcommand)]
+    Restore(backup::RestoreCommand),
+    /// Take over a running Strimzi or Bitnami cluster, or give it back
+    Adopt(adopt::Adopt),
+    /// Convert Strimzi resources or Bitnami chart values to Ottla resources, offline
+    Convert(convert::Convert),
+    /// Print the KafkaCluster, its KafkaTopics and its KafkaUsers without server-side fields
+    Manifests,
+}
+
+/// Does what the command line asks for.
+pub fn run() -> ExitCode {
+    match carry_out(Cli::parse()) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(error) => {
+            eprintln!("kubectl ottla: {error:#}");
+            ExitCode::FAILURE
+        }
+    }
+}
+
+fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
+    match command {
+        Command::Adopt(it) => return it.run(&kubectl, kafka.as_deref()),
+        Command::Convert(it) => return it.run(kafka, kubectl.namespace),
+        _ => {}
+    }
+    let cluster = Cluster::find(&mut kubectl, kafka.as_deref())?;
+    if cluster.is_in_other_namespace {
+        eprintln!("using KafkaCluster {} in namespace {}", cluster.metadata.name, cluster.metadata.namespace);
+    }
+    if !cluster.unreadable.is_empty() {
+        eprintln!(
+            "warning: ignoring {} of KafkaCluster {}; install the plugin of the operator's release",
+            cluster.unreadable.join(", "),
+            cluster.metadata.name
+        );
+    }
+    if matches!(command, Command::Restart(_) | Command::Approve(_)) {
+        cluster.ensure_readable("/spec/adoption")?;
+        cluster.ensure_readable("/status/plan")?;
+    }
+
+    match command {
+        Command::Status => status::show(&kubectl, &cluster),
+        Command::Manifests => export::print_manifests(&kubectl, &cluster),
+        Command::Why => why::show(&kubectl, &cluster),
+        Command::Topics => topics::list(&kubectl, &cluster),
+        Command::Groups => groups::list(&kubectl, &cluster),
+        Command::Balance => balance::show(&cluster),
+        Command::Tail(it) => it.run(&kubectl, &cluster),
+        Command::Produce(it) => it.run(&kubectl, &cluster),
+        Command::ResetOffsets(it) => it.run(&kubectl, &cluster),
+        Command::AbortHanging(it) => it.run(&kubectl, &cluster),
+        Command::Restart(_) | Command::Approve(_) if cluster.is_migrating() => {
+            anyhow::bail!("the operator restarts no node until you run `kubectl ottla adopt --commit`")
+        }
+        Command::Restart(it) => it.run(&kubectl, &cluster),
+        Command::Approve(it) => it.run(&kubectl, &cluster),
+        Command::Bundle(it) => it.run(&kubectl, &cluster),
+        Command::Backup(it) => it.run(&kubectl, &cluster),
+        Command::Restore(it) => it.run(&kubectl, &cluster),
+        Command::Adopt(_) | Command::Convert(_) => unreachable!("they need no KafkaCluster"),
+    }
+}

@@ -1,0 +1,121 @@
+//! `kubectl ottla restart` and `approve`. Both set an annotation, and then follow what the operator does.
+
+use std::time::{Duration, Instant};
+
+use anyhow::{Context as _, bail};
+use ottla_api::names;
+use ottla_api::rollout::PlanStatus;
+
+use super::cluster::{Cluster, Metadata, Pod};
+use super::kubectl::Kubectl;
+use super::screen::{Consent, say};
+use super::{status, why};
+
+#[derive(Debug, clap::Args)]
+pub struct Restart {
+    /// Restart only the node with this ID
+    #[arg(long, value_name = "ID")]
+    node: Option<i32>,
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    following: Following,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Approve {
+    #[command(flatten)]
+    consent: Consent,
+    #[command(flatten)]
+    following: Following,
+}
+
+#[derive(Debug, clap::Args)]
+struct Following {
+    /// Exit without waiting. The operator continues the restart, as it does after Ctrl-C
+    #[arg(long)]
+    no_wait: bool,
+}
+
+impl Restart {
+    pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+        if cluster.status.conditions.iter().any(|it| matches!(&*it.reason, "Paused" | "Pausing")) {
+            bail!(
+                "KafkaCluster {} is hibernated; to start it, set spec.mode to running",
+                cluster.metadata.name
+            );
+        }
+        if cluster.is_in_other_namespace {
+            let Metadata { name, namespace, .. } = &cluster.metadata;
+            self.consent.ask(&format!("{name} is in another namespace, {namespace}. Restart it?"))?;
+        }
+        let (mut pods, mut target) = (cluster.pods(kubectl)?, cluster.reference());
+        if let Some(id) = self.node {
+            let node = cluster.status.nodes.iter().find(|node| node.id == id);
+            let pod = node
+                .with_context(|| format!("node {id} does not exist; `kubectl ottla status` lists the nodes"))?
+                .pod();
+            pods.retain(|it| it.metadata.name == pod);
+            target = format!("pod/{pod}");
+        }
+        let wish = jiff::Timestamp::now().to_string();
+        kubectl.run(&["annotate", "--overwrite", &target, &format!("{}={wish}", names::RESTART)])?;
+        self.following.follow(kubectl, cluster, &pods, |plan| plan.restart.as_ref() == Some(&wish))
+    }
+}
+
+impl Approve {
+    pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+        let plan = cluster.status.plan.as_ref().context("there is no restart plan to approve")?;
+        say(status::plan(plan));
+        self.consent.ask("Approve this plan?")?;
+        let nodes = cluster.status.nodes.iter().filter(|node| plan.nodes.iter().any(|it| it.node == node.id));
+        let (planned, mut pods) = (Vec::from_iter(nodes.map(|node| node.pod())), cluster.pods(kubectl)?);
+        pods.retain(|pod| planned.contains(&pod.metadata.name));
+        kubectl.run(&[
+            "annotate",
+            "--overwrite",
+            &cluster.reference(),
+            &format!("{}={}", names::APPROVE, plan.id),
+        ])?;
+        self.following.follow(kubectl, cluster, &pods, |now| now.approved || now.id != plan.id)
+    }
+}
+
+impl Following {
+    /// Tells each step until these pods have successors that serve. It fails where the plan is held although
+    /// the operator `has_heard` us.
+    fn follow(
+        &self,
+        kubectl: &Kubectl,
+        cluster: &Cluster,
+        old: &[Pod],
+        has_heard: impl Fn(&PlanStatus) -> bool,
+    ) -> anyhow::Result<()> {
+        if self.no_wait {
+            return Ok(());
+        }
+        let (began, mut told) = (Instant::now(), String::new());
+        loop {
+            let (pods, now) = (cluster.pods(kubectl)?, cluster.again(kubectl)?);
+            let is_new = |old: &&Pod| {
+                let pod = pods.iter().find(|pod| pod.metadata.name == old.metadata.name);
+                pod.is_some_and(|pod| pod.metadata.uid != old.metadata.uid && pod.is_ready())
+            };
+            let done = old.iter().filter(is_new).count();
+            if let Some((_, rollout)) = now.held().filter(|(plan, _)| has_heard(plan)) {
+                bail!("the restart plan is blocked: {}", rollout.reason.as_deref().unwrap_or_default());
+            }
+            let step = why::findings(&now, &[]).first().map(why::Finding::headline).unwrap_or_default();
+            let line = format!("{done} of {} restarted  {step}", old.len());
+            if line != told {
+                say(format!("{:4} s  {}", began.elapsed().as_secs(), line.trim_end()));
+                told = line;
+            }
+            if done == old.len() {
+                return Ok(());
+            }
+            std::thread::sleep(Duration::from_secs(2));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! `kubectl ottla abort-hanging`: `kafka-transactions find-hanging` for each broker, and then `abort`.
+
+use std::collections::BTreeSet;
+
+use ottla_api::names;
+use serde::Deserialize;
+
+use super::cluster::Cluster;
+use super::kubectl::Kubectl;
+use super::screen::{Consent, say, table};
+use super::tunnel::Tunnel;
+
+const TOOL: &str = "transactions";
+/// In minutes. Brokers report no transaction sooner, however short their longest timeout is.
+const SILENT: &str = "--max-transaction-timeout=5";
+
+#[derive(Debug, clap::Args)]
+pub struct AbortHanging {
+    #[command(flatten)]
+    consent: Consent,
+}
+
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Hanging {
+    topic: String,
+    partition: i32,
+    start_offset: i64,
+    producer_id: i64,
+}
+
+impl AbortHanging {
+    pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+        let tunnel = Tunnel::open(kubectl, cluster)?;
+        // Each replica of a partition lists its transactions.
+        let mut all = BTreeSet::<Hanging>::new();
+        let pods = cluster.pods(kubectl)?;
+        let brokers = pods.iter().filter(|pod| pod.is_ready() && pod.is_broker());
+        for id in brokers.filter_map(|pod| pod.metadata.labels.get(names::NODE)) {
+            all.extend(tunnel.ask::<Hanging>(TOOL, &["find-hanging", "--broker-id", id, SILENT])?);
+        }
+        if all.is_empty() {
+            say("No hanging transactions found.");
+            return Ok(());
+        }
+        let rows = all.iter().map(|it| {
+            [
+                it.topic.clone(),
+                it.partition.to_string(),
+                it.start_offset.to_string(),
+                it.producer_id.to_string(),
+            ]
+        });
+        say(table(["TOPIC", "PARTITION", "FROM OFFSET", "PRODUCER"], rows));
+        self.consent.ask(
+            "Abort these transactions? Consumers with read_committed will never receive their records.",
+        )?;
+        for Hanging { topic, partition, start_offset, .. } in all {
+            let place = [
+                ("topic", topic.clone()),
+                ("partition", partition.to_string()),
+                ("start-offset", start_offset.to_string()),
+            ];
+            let [name, number, offset] = place.map(|(option, value)| format!("--{option}={value}"));
+            tunnel.ask::<serde_json::Value>(TOOL, &["abort", &name, &number, &offset])?;
+            say(format!("Aborted the transaction at offset {start_offset} of {topic}-{partition}."));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,149 @@
+//! Runs Kafka's tools on this machine against a cluster's port for nodes, through a forwarded port for each
+//! broker. They present a certificate of the cluster CA, so they need no listener and no user.
+
+use std::collections::BTreeMap;
+use std::fs::OpenOptions;
+use std::io::{self, BufRead as _, BufReader, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::{Arc, Mutex, PoisonError};
+
+use anyhow::{Context as _, anyhow, ensure};
+use ottla_api::cluster::AdoptedNodeState;
+use serde::de::DeserializeOwned;
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::cluster::Cluster;
+use super::credentials;
+use super::kubectl::Kubectl;
+
+/// Where brokers listen for each other and for the operator.
+const PORT: u16 = 9091;
+
+/// The way to a cluster's brokers. It closes when it is dropped, or when a signal ends the program.
+pub struct Tunnel {
+    traces: Arc<Traces>,
+    bootstrap: String,
+}
+
+/// What must not outlive the program.
+struct Traces {
+    children: Mutex<Vec<Child>>,
+    /// The tools' properties, with a private key.
+    file: PathBuf,
+}
+
+impl Traces {
+    fn remove(&self) {
+        // Tools stop before their port forwards, or they would report a lost connection.
+        for mut child in self.children.lock().unwrap_or_else(PoisonError::into_inner).drain(..).rev() {
+            let _ = child.kill().and_then(|()| child.wait());
+        }
+        let _ = std::fs::remove_file(&self.file);
+    }
+
+    fn remove_at_a_signal(self: Arc<Self>) -> io::Result<()> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
+            let (mut signal, traces) = (runtime.block_on(async { signal(kind) })?, Arc::clone(&self));
+            runtime.spawn(async move {
+                signal.recv().await;
+                traces.remove();
+                std::process::exit(128 + kind.as_raw_value());
+            });
+        }
+        std::thread::spawn(move || runtime.block_on(std::future::pending::<()>()));
+        Ok(())
+    }
+}
+
+impl Drop for Tunnel {
+    fn drop(&mut self) {
+        self.traces.remove();
+    }
+}
+
+impl Tunnel {
+    /// To the brokers that are ready now.
+    pub fn open(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Self> {
+        cluster.ensure_readable("/spec/adoption")?;
+        ensure!(
+            cluster.adoption_nodes().iter().all(|it| it.state == AdoptedNodeState::Adopted),
+            "not all nodes are adopted yet; finish `kubectl ottla adopt`, or use Kafka's tools"
+        );
+        let mut pods = cluster.pods(kubectl)?;
+        pods.retain(|pod| pod.is_ready() && pod.is_broker());
+        ensure!(!pods.is_empty(), "no broker is ready; run `kubectl ottla why` for details");
+        let mut tunnel = Self::closed()?;
+        let started = pods.iter().map(|pod| {
+            let (pod, port) = (format!("pod/{}", pod.metadata.name), format!(":{PORT}"));
+            tunnel.spawn(&mut kubectl.command(&["port-forward", "--address=127.0.0.1", &pod, &port]))
+        });
+        let forwards = started.collect::<anyhow::Result<Vec<_>>>()?;
+        let mut addresses = BTreeMap::new();
+        for (pod, said) in pods.iter().map(|pod| &pod.metadata).zip(forwards) {
+            let node = pod.name.strip_suffix("-0").unwrap_or(&pod.name);
+            let local =
+                local_address(said).with_context(|| format!("failed to port-forward to pod {}", pod.name))?;
+            addresses.insert(format!("{node}.{}.svc:{PORT}", pod.namespace), local);
+        }
+        tunnel.bootstrap = Vec::from_iter(addresses.values().cloned()).join(",");
+        let pairs =
+            Vec::from_iter(addresses.iter().map(|(advertised, local)| format!("{advertised}={local}")));
+        let mut file =
+            OpenOptions::new().write(true).create_new(true).mode(0o600).open(&tunnel.traces.file)?;
+        writeln!(file, "ottla.forwarded.addresses={}\ndefault.api.timeout.ms=15000", pairs.join(","))?;
+        writeln!(file, "client.id=kubectl-ottla\n{}", credentials::properties(kubectl, cluster)?)?;
+        Ok(tunnel)
+    }
+
+    /// Ends the processes of [`Self::spawn`].
+    pub fn stop_processes(&self) {
+        self.traces.remove();
+    }
+
+    /// One without any forwarded port yet.
+    pub fn closed() -> anyhow::Result<Self> {
+        let mut random = [0; 8];
+        aws_lc_rs::rand::fill(&mut random).map_err(|_| anyhow!("failed to generate random bytes"))?;
+        let file = std::env::temp_dir().join(format!("kubectl-ottla-{:x}", u64::from_be_bytes(random)));
+        let traces = Arc::new(Traces { children: Mutex::default(), file });
+        Arc::clone(&traces).remove_at_a_signal()?;
+        Ok(Self { traces, bootstrap: String::new() })
+    }
+
+    /// Starts a process that ends with the tunnel. Returns what it prints.
+    pub fn spawn(&self, command: &mut Command) -> anyhow::Result<BufReader<ChildStdout>> {
+        let mut children = self.traces.children.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut child = command.stdout(Stdio::piped()).spawn()?;
+        let printed = child.stdout.take().context("failed to capture the output of a child process")?;
+        children.push(child);
+        Ok(BufReader::new(printed))
+    }
+
+    /// One of Kafka's tools, not yet started. `name` can include a subcommand.
+    pub fn tool(&self, name: &str, arguments: &[&str]) -> anyhow::Result<Command> {
+        let mut command = Command::new(std::env::current_exe()?);
+        command.arg0("ottla-tools").args(name.split(' ')).args(["--bootstrap-server", &self.bootstrap]);
+        command.arg("--command-config").arg(&self.traces.file).args(arguments);
+        Ok(command)
+    }
+
+    /// What a tool answers in JSON. A failure has its words.
+    pub fn ask<T: DeserializeOwned>(&self, name: &str, arguments: &[&str]) -> anyhow::Result<Vec<T>> {
+        let done = self.tool(name, arguments)?.args(["--output", "json"]).output()?;
+        ensure!(done.status.success(), "{}", String::from_utf8_lossy(&done.stderr).trim());
+        Ok(serde_json::Deserializer::from_slice(&done.stdout).into_iter().collect::<Result<_, _>>()?)
+    }
+}
+
+/// Reads `Forwarding from 127.0.0.1:40123 -> 9091`.
+pub fn local_address(mut said: BufReader<ChildStdout>) -> Option<String> {
+    let mut line = String::new();
+    said.read_line(&mut line).ok()?;
+    // kubectl tells of each connection, and ends if nobody reads that.
+    std::thread::spawn(move || io::copy(&mut said, &mut io::sink()));
+    line.split_whitespace().find(|word| word.starts_with("127.0.0.1:")).map(str::to_owned)
+}

@@ -127,8 +127,9 @@ pub(super) const REASONS: &[Reason] = &[
     .then(NextStep::ReadLogs),
     Reason::new(
         "PartitionsOffline",
-        "Repair or restore that volume, then delete its pod. An unclean leader election is the last resort, \
-         because it loses records. See [Disks](disks.md) and [Failures](failures.md).",
+        "Bring back the brokers that the message names. If a volume has failed, repair or restore it, then \
+         delete its pod. An unclean leader election is the last resort, because it loses records. See \
+         [Disks](disks.md) and [Failures](failures.md).",
     )
     .then(NextStep::ReadLogs),
     Reason::new(
@@ -267,6 +268,7 @@ pub(super) const REASONS: &[Reason] = &[
          clocks](disaster-recovery.md#wrong-clocks).",
     ),
     Reason::new("PacksMissing", "Remove the rule or job that deletes objects."),
+    Reason::new("LastPointFailed", "Resume the cluster, fix the cause, and hibernate again."),
     Reason::new(
         "CollectionFailing",
         "Allow deletes in the bucket, or repair the object that the message names.",
@@ -295,8 +297,9 @@ pub(super) const REASONS: &[Reason] = &[
     Reason::new("DrillPending", "Wait, or run `kubectl ottla backup verify`."),
     Reason::new(
         "RestoreRefused",
-        "Remove the field to keep the data. To replace it, verify the backup, and [delete the cluster and \
-         its PVCs](continuous-backup.md#restore-a-cluster).",
+        "If the CAs differ, run `kubectl ottla restore cluster` as the message says. If the PVCs have data, \
+         remove the field to keep it. To replace it, verify the backup, and [delete the cluster and its \
+         PVCs](continuous-backup.md#restore-a-cluster).",
     ),
     Reason::new(
         "RestorePending",
@@ -374,6 +377,14 @@ pub(super) const REASONS: &[Reason] = &[
         "Closing",
         "Migrate the clients and add the ACLs that `status.security` lists, then wait for `quietSeconds` \
          with `security.target: closed`. See [Enable security](enable-security.md).",
+    ),
+    Reason::new(
+        "NotExported",
+        "Run `kubectl ottla backup export FILE`, and keep the file outside this Kubernetes cluster.",
+    ),
+    Reason::new(
+        "ExportOutdated",
+        "Run `kubectl ottla backup export FILE`, and keep the file outside this Kubernetes cluster.",
     ),
     Reason::new(
         "TopicDeletionHeld",

@@ -5,7 +5,8 @@ use super::Reason;
 pub(super) const REASONS: &[Reason] = &[
     Reason::new(
         "ClusterNotFound",
-        "Create the `KafkaCluster`, or re-create the `KafkaTopic` with the correct `spec.cluster`.",
+        "Create the `KafkaCluster`, or re-create the `KafkaTopic` with the correct `spec.cluster` and \
+         `spec.clusterNamespace`.",
     ),
     Reason::new("ClusterNotReady", "Wait. If this lasts, check the conditions of the `KafkaCluster`."),
     Reason::new("Creating", "Wait. If this lasts, check the conditions of the `KafkaCluster`."),
@@ -19,7 +20,11 @@ pub(super) const REASONS: &[Reason] = &[
         "Fix the quota, policy or permission that the message names, so that the operator can write its \
          ConfigMaps.",
     ),
-    Reason::new("Conflict", "Delete one of the two `KafkaTopic`s. The topic is kept."),
+    Reason::new(
+        "Conflict",
+        "Delete the wrong `KafkaTopic`, or designate the owner. See [Resolve a \
+         conflict](topics.md#resolve-a-conflict).",
+    ),
     Reason::new(
         "NotPermitted",
         "Change the field that the message names, or ask the cluster's owner for a grant.",
@@ -33,6 +38,7 @@ pub(super) const REASONS: &[Reason] = &[
         "TenantsUnknown",
         "Wait. If this lasts, check that the operator watches the cluster's namespace.",
     ),
+    Reason::new("UnknownReader", "Correct the name, or ask the cluster's owner to create the tenant."),
     Reason::new("Restoring", "Wait."),
     Reason::new(
         "RestoreFailed",

@@ -5,7 +5,8 @@ use super::Reason;
 pub(super) const REASONS: &[Reason] = &[
     Reason::new(
         "ClusterNotFound",
-        "Create the `KafkaCluster`, or re-create the `KafkaUser` with the correct `spec.cluster`.",
+        "Create the `KafkaCluster`, or re-create the `KafkaUser` with the correct `spec.cluster` and \
+         `spec.clusterNamespace`.",
     ),
     Reason::new("ClusterNotReady", "Wait. If this lasts, check the conditions of the `KafkaCluster`."),
     Reason::new("Creating", "Wait. If this lasts, check the conditions of the `KafkaCluster`."),
@@ -19,7 +20,11 @@ pub(super) const REASONS: &[Reason] = &[
         "Fix the quota, policy or permission that the message names, so that the operator can write the \
          Secret and the status.",
     ),
-    Reason::new("Conflict", "Delete one of the two `KafkaUser`s."),
+    Reason::new(
+        "Conflict",
+        "Delete the wrong `KafkaUser`, or designate the owner. See [Resolve a \
+         conflict](topics.md#resolve-a-conflict).",
+    ),
     Reason::new(
         "NotPermitted",
         "Change the field that the message names, or ask the cluster's owner for a grant.",
@@ -48,6 +53,11 @@ pub(super) const REASONS: &[Reason] = &[
         "PasswordExists",
         "Provide the password in `spec.authentication.password`, or delete it: `kafka-configs.sh --alter \
          --entity-type users --entity-name NAME --delete-config SCRAM-SHA-512`.",
+    ),
+    Reason::new(
+        "AccessWithdrawn",
+        "Delete or correct the resource. To grant the access again, remove its annotation \
+         `ottla.dev/exported-at`.",
     ),
     Reason::new(
         "AddressPending",

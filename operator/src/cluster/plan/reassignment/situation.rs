@@ -104,7 +104,15 @@ impl<'a> Situation<'a> {
             .into_iter()
             .chain(INTERNAL_TOPICS.map(|topic| (topic, self.tiering)))
             .filter_map(|(topic, asked)| Some((topic.into(), self.of_internal(topic, asked, brokers)?)));
-        self.asked.clone().into_iter().chain(internal).collect()
+        let asked = self.asked.iter().filter(|(topic, size)| self.is_feasible(topic, **size));
+        asked.map(|(topic, size)| (topic.clone(), *size)).chain(internal).collect()
+    }
+
+    /// An increase beyond the brokers that stay would never finish, and would block scaling and balancing.
+    fn is_feasible(&self, topic: &str, size: usize) -> bool {
+        let mut partitions =
+            self.image.topics.by_name(topic).into_iter().flat_map(|it| it.partitions.values());
+        size <= self.staying.len() || partitions.all(|it| headed_for(it) >= size)
     }
 
     /// Not fewer than they have, unless there are fewer `brokers`; and not more either, where new ones are to

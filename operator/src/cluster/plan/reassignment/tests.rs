@@ -223,3 +223,18 @@ fn brokers_are_new_where_the_cluster_was_there_before_them() {
     assert_eq!(filling(&resource, &MetadataImage::default()), [1]);
     assert_eq!(Reassignment::of(&resource).unwrap().throttle, 50 << 20);
 }
+
+#[test]
+fn more_replicas_than_brokers_stay_do_not_block_a_scale_down() {
+    for asked in [3, 11] {
+        let mut world = World::new(&PLAIN);
+        world.topic("orders", &[&[0], &[2]]);
+        world.asked = [("orders".into(), asked)].into();
+        world.leave(2);
+        assert_eq!(world.plan().refused, None);
+
+        world.settled();
+        assert_eq!(world.has(2), (0, 0));
+        assert!(world.partitions().all(|(.., it)| it.replicas.len() == 1));
+    }
+}

@@ -296,3 +296,10 @@ fn four_replicas_in_two_racks_stay_two_and_two() {
     assert!(settle(&mut world, || false) > 0);
     assert_eq!((world.has(0).0, world.has(1).0), (12, 12));
 }
+
+#[test]
+fn more_replicas_than_brokers_do_not_block_balancing() {
+    let mut world = uneven(json!({"mode": "auto"}));
+    world.asked = [("orders".into(), 33)].into();
+    assert!(world.plan().record.balancing);
+}

@@ -21,6 +21,7 @@ pub mod kube_nodes;
 pub mod lease;
 mod memo;
 pub mod metadata;
+pub mod ownership;
 pub mod run;
 pub mod secret_watch;
 #[cfg(test)]

@@ -41,6 +41,9 @@ pub const GROWN_FROM: &str = "ottla.dev/grown-from-bytes";
 /// Annotation of a claim, set by users: id of the directory that may begin anew although other copies of what
 /// was in it are missing.
 pub const REBUILD: &str = "ottla.dev/rebuild";
+/// Annotation of a `KafkaTopic`, `KafkaUser` or `KafkaTenant`: its own name, as [`qualify`] returns it. The
+/// resource then wins a conflict that has no other owner.
+pub const OWNER: &str = "ottla.dev/owner";
 /// Annotation of a claim: whether the node is among those that the quorum began with, and still has the
 /// directory that it had then.
 pub const FIRST_VOTER: &str = "ottla.dev/first-voter";

@@ -139,6 +139,15 @@ pub struct KafkaTenantStatus {
     /// Current usage, to compare with `spec.limits`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub usage: Option<TenantUsage>,
+
+    /// Users with the prefix that have access but no KafkaUser, up to 100. They are revoked when the tenant
+    /// is deleted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unmanaged_users: Vec<String>,
+
+    /// Number of such users, including those that are not listed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unmanaged_user_count: Option<i64>,
 }
 
 /// What a tenant uses.

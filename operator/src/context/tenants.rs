@@ -15,6 +15,8 @@ pub type GuardedTenant = DeserializeGuard<KafkaTenant>;
 pub type Readers = BTreeMap<String, BTreeSet<String>>;
 /// The number of users with access, by tenant.
 pub type UserCounts = BTreeMap<String, i64>;
+/// The users that have access but no `KafkaUser`, by tenant.
+pub type UnmanagedUsers = BTreeMap<String, BTreeSet<String>>;
 
 /// The shared state. Whatever is missing here is unknown, which is not the same as empty.
 #[derive(Default)]
@@ -32,6 +34,7 @@ struct Known {
     stores: BTreeMap<Option<String>, Store<GuardedTenant>>,
     readers: BTreeMap<ClusterKey, Arc<Readers>>,
     users: BTreeMap<ClusterKey, UserCounts>,
+    unmanaged_users: BTreeMap<ClusterKey, Arc<UnmanagedUsers>>,
 }
 
 impl TenantState {
@@ -86,11 +89,25 @@ impl TenantState {
         }
     }
 
+    /// The users of a cluster's tenants that have no resource.
+    pub fn unmanaged_users(&self, cluster: &ClusterKey) -> Option<Arc<UnmanagedUsers>> {
+        self.lock().unmanaged_users.get(cluster).cloned()
+    }
+
+    /// Sets them, and has the tenants reconciled if they have changed.
+    pub fn set_unmanaged_users(&self, cluster: &ClusterKey, users: UnmanagedUsers) {
+        let users = Arc::new(users);
+        if self.lock().unmanaged_users.insert(cluster.clone(), Arc::clone(&users)) != Some(users) {
+            self.tenant_triggers.call(cluster.clone(), Duration::ZERO);
+        }
+    }
+
     /// Drops what was derived for a cluster that is gone.
     pub fn forget(&self, cluster: &ClusterKey) {
         let mut known = self.lock();
         known.readers.remove(cluster);
         known.users.remove(cluster);
+        known.unmanaged_users.remove(cluster);
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {

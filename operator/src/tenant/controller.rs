@@ -1,6 +1,6 @@
 //! Watches `KafkaTenant`s, and schedules the reconciliations that depend on them.
 
-use super::reconcile::reconcile;
+use super::{grants::PREFIX_OVERLAPS, reconcile::reconcile};
 use crate::{
     cluster::observe::api,
     context::{
@@ -168,5 +168,11 @@ impl TenantController {
 
 fn is_reconciled(tenant: &KafkaTenant) -> bool {
     let observed = tenant.status.as_ref().and_then(|it| it.observed_generation);
-    observed == tenant.metadata.generation && tenant.metadata.deletion_timestamp.is_none()
+    // An annotation ends these states, and changes no generation.
+    let mut conditions = tenant.status.iter().flat_map(|it| &it.conditions);
+    let awaits_annotation =
+        conditions.any(|it| it.reason == PREFIX_OVERLAPS || it.reason == "AccessWithdrawn");
+    !awaits_annotation
+        && observed == tenant.metadata.generation
+        && tenant.metadata.deletion_timestamp.is_none()
 }

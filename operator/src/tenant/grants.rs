@@ -2,8 +2,10 @@
 //!
 //! The prefixes of the tenants in effect never overlap, so a name has at most one tenant.
 
+use super::prefixes::{self, PrefixVerdict};
 use crate::{
     cluster::spec::{enforcement, protections},
+    ownership::{OwnedKind, OwnerRecords},
     triggers::ClusterKey,
 };
 use kube::ResourceExt;
@@ -17,6 +19,8 @@ pub const NOT_PERMITTED: &str = "NotPermitted";
 pub const LIMIT_EXCEEDED: &str = "LimitExceeded";
 /// Condition reason while the cluster does not enforce ACLs.
 pub const NOT_ENFORCED: &str = "AuthorizationNotEnforced";
+/// Condition reason of a tenant that does not own its prefix.
+pub const PREFIX_OVERLAPS: &str = "PrefixOverlaps";
 
 /// The tenants of one cluster.
 #[derive(Clone, Debug)]
@@ -25,6 +29,10 @@ pub struct Grants {
     by_prefix: BTreeMap<String, KafkaTenant>,
     /// Tenants without effect, each with the reason.
     pub overlapping: Vec<(KafkaTenant, String)>,
+    /// The prefixes in a conflict without a recorded owner.
+    undecided: Vec<String>,
+    /// The owners of contested prefixes. Save them before a tenant's resources change anything.
+    pub owners: OwnerRecords,
     /// Why the cluster does not isolate tenants now. Their resources then change nothing.
     pub suspension: Option<String>,
     /// `spec.authorization.superUsers`.
@@ -32,29 +40,32 @@ pub struct Grants {
 }
 
 impl Grants {
-    /// Of two tenants whose prefixes overlap, the older one is in effect.
-    pub fn new(cluster: &KafkaCluster, mut tenants: Vec<KafkaTenant>) -> Self {
+    /// Of tenants whose prefixes overlap, at most one is in effect.
+    pub fn new(cluster: &KafkaCluster, mut tenants: Vec<KafkaTenant>, image: &MetadataImage) -> Self {
+        let mut grants = Self {
+            cluster: ClusterKey::of(cluster),
+            by_prefix: BTreeMap::new(),
+            overlapping: Vec::new(),
+            undecided: Vec::new(),
+            owners: OwnerRecords::read(OwnedKind::Prefix, image),
+            suspension: suspension(cluster),
+            super_users: cluster.spec.authorization.iter().flat_map(|it| &it.super_users).cloned().collect(),
+        };
+
         tenants.retain(|it| it.metadata.deletion_timestamp.is_none());
-        tenants.sort_by_cached_key(|it| (it.creation_timestamp(), it.name_any()));
-        let (mut by_prefix, mut overlapping) = (BTreeMap::<_, KafkaTenant>::new(), Vec::new());
-        for tenant in tenants {
-            match by_prefix.values().find(|it| overlap(&it.spec.prefix, &tenant.spec.prefix)) {
-                Some(older) => {
-                    let message = format!(
-                        "spec.prefix: {} overlaps the prefix {} of the older KafkaTenant {}, so this one has \
-                         no effect; create it again with another prefix",
-                        tenant.spec.prefix,
-                        older.spec.prefix,
-                        older.name_any()
-                    );
-                    overlapping.push((tenant, message));
+        let verdicts = prefixes::assign(&mut tenants, &mut grants.owners, image);
+        for (tenant, verdict) in tenants.into_iter().zip(verdicts) {
+            let prefix = tenant.spec.prefix.clone();
+            match verdict {
+                PrefixVerdict::Owner => drop(grants.by_prefix.insert(prefix, tenant)),
+                PrefixVerdict::Rejected(message) => grants.overlapping.push((tenant, message)),
+                PrefixVerdict::Undecided(message) => {
+                    grants.undecided.push(prefix);
+                    grants.overlapping.push((tenant, message));
                 }
-                None => drop(by_prefix.insert(tenant.spec.prefix.clone(), tenant)),
             }
         }
-        let super_users = cluster.spec.authorization.iter().flat_map(|it| &it.super_users).cloned().collect();
-        let suspension = suspension(cluster);
-        Self { cluster: ClusterKey::of(cluster), by_prefix, overlapping, suspension, super_users }
+        grants
     }
 
     /// The tenants that are in effect.
@@ -64,9 +75,20 @@ impl Grants {
 
     /// The tenant that lets `namespace` use `name`.
     pub fn find(&self, namespace: &str, name: &str) -> Option<&KafkaTenant> {
+        self.tenant_of_name(name).filter(|it| it.includes(namespace))
+    }
+
+    /// The tenant whose prefix `name` has.
+    pub fn tenant_of_name(&self, name: &str) -> Option<&KafkaTenant> {
         let (prefix, tenant) =
             self.by_prefix.range::<str, _>((Bound::Unbounded, Bound::Included(name))).next_back()?;
-        (name.starts_with(prefix) && tenant.includes(namespace)).then_some(tenant)
+        name.starts_with(prefix).then_some(tenant)
+    }
+
+    /// Whether several tenants claim the prefix of `name`, and none is known to own it. Nothing under such a
+    /// prefix may be changed or revoked.
+    pub fn is_undecided(&self, name: &str) -> bool {
+        self.undecided.iter().any(|it| name.starts_with(it)) && self.tenant_of_name(name).is_none()
     }
 
     /// The condition of a resource for which [`Self::find`] has no tenant. `field` sets its name in Kafka.
@@ -74,7 +96,12 @@ impl Grants {
         let granted = self.tenants().filter(|it| it.includes(namespace));
         let prefixes = Vec::from_iter(granted.map(|it| it.spec.prefix.as_str())).join(" or ");
         let ClusterKey { namespace: home, name: cluster } = &self.cluster;
+        let is_claimant = self.overlapping.iter().any(|(it, _)| it.includes(namespace));
         let message = match prefixes.is_empty() {
+            _ if is_claimant && self.is_undecided(name) => format!(
+                "{field}: several KafkaTenants in namespace {home} claim the prefix of {name}, so nothing \
+                 under it is changed; ask the cluster's owner to resolve the conflict"
+            ),
             true => format!(
                 "spec.clusterNamespace: no KafkaTenant in namespace {home} grants namespace {namespace} \
                  access to KafkaCluster {cluster}; ask the cluster's owner for one"
@@ -108,12 +135,6 @@ pub fn topic_usage(image: &MetadataImage, prefix: &str) -> TenantUsage {
     usage
 }
 
-/// Kafka rejects topics that differ only in `.` and `_`, so one tenant could block another's names.
-fn overlap(left: &str, right: &str) -> bool {
-    let unify = |byte| if byte == b'_' { b'.' } else { byte };
-    left.bytes().zip(right.bytes()).all(|(left, right)| unify(left) == unify(right))
-}
-
 fn suspension(cluster: &KafkaCluster) -> Option<String> {
     let security = cluster.status.as_ref().and_then(|it| it.security.as_ref());
     let stage = security.and_then(|it| it.protections.get(protections::AUTHORIZATION));
@@ -136,10 +157,10 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn the_older_of_two_overlapping_tenants_is_in_effect() {
+    fn the_older_of_two_new_tenants_gets_an_unused_prefix() {
         for (prefix, overlaps) in [("shop.eu.", true), ("shop_", true), ("shop.", true), ("shop-", false)] {
             let tenants = vec![tenant("a", 1, &json!({"prefix": prefix})), tenant("shop", 2, &json!({}))];
-            let grants = Grants::new(&secured_cluster(), tenants);
+            let grants = Grants::new(&secured_cluster(), tenants, &MetadataImage::default());
             assert_eq!(grants.overlapping.len(), usize::from(overlaps), "{prefix}");
             assert_eq!(grants.find("a", &format!("{prefix}x")).is_some(), !overlaps, "{prefix}");
             assert!(grants.find("shop", "shop.x").is_some());
@@ -148,7 +169,8 @@ mod tests {
 
     #[test]
     fn a_rejection_names_the_missing_grant_or_the_prefix() {
-        let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))]);
+        let grants =
+            Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &MetadataImage::default());
         assert!(grants.find("red", "blue.x").or(grants.find("red", "reda")).is_none());
         assert!(grants.rejection("red", "blue.x", "f").message.contains("blue.x does not start with red."));
         assert!(grants.find("blue", "red.x").is_none());

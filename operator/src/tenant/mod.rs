@@ -6,5 +6,7 @@
 
 pub mod controller;
 pub mod grants;
+mod prefixes;
 mod reconcile;
 mod status;
+pub mod withdrawals;

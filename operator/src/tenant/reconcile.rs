@@ -1,14 +1,16 @@
-//! One reconciliation of a cluster's tenants: set their partition limits in Kafka, and write their statuses.
+//! One reconciliation of a cluster's tenants: save their prefixes' owners and their partition limits in Kafka,
+//! and write their statuses.
 
 use super::{
-    grants::{self, Grants},
+    grants::{self, Grants, PREFIX_OVERLAPS},
     status::{self, ClusterFacts},
+    withdrawals,
 };
-use crate::{clock, context::Context, kafka::KafkaError, triggers::ClusterKey, write::WriteError};
+use crate::{clock, context::Context, kafka::KafkaError, ownership, triggers::ClusterKey, write::WriteError};
 use kube::{Resource, ResourceExt};
 use ottla_api::{
     KafkaCluster, KafkaTenant,
-    conditions::{self, Outcome},
+    conditions::{self, ConditionType, Outcome},
     tenant::{KafkaTenantStatus, TenantUsage},
 };
 use ottla_config::PARTITION_LIMITS;
@@ -39,38 +41,70 @@ pub async fn reconcile(
     let Some(cluster) = cluster else {
         context.tenants.forget(key);
         for tenant in &tenants {
-            write(tenant, &key.not_found(), None, context).await?;
+            write(tenant, &key.not_found(), KafkaTenantStatus::default(), context).await?;
         }
         return Ok(());
     };
-    let grants = Grants::new(&cluster, tenants);
-    for (tenant, why) in &grants.overlapping {
-        write(tenant, &Outcome::degraded("PrefixOverlaps", why, false), None, context).await?;
+    let Some(image) = context.metadata.image(key).filter(|it| !ownership::is_restoring(&cluster, it)) else {
+        return report_waiting(key, &tenants, context).await;
+    };
+
+    let grants = Grants::new(&cluster, tenants, &image);
+    if !grants.owners.is_empty() {
+        grants.owners.save(&context.kafka.any_broker(key)).await?;
     }
-    let Some(image) = context.metadata.image(key) else { return report_waiting(key, &grants, context).await };
+    for (tenant, why) in &grants.overlapping {
+        let outcome = Outcome::degraded(PREFIX_OVERLAPS, why, false);
+        write(tenant, &outcome, KafkaTenantStatus::default(), context).await?;
+    }
+
     let limits_error = set_limits(key, &grants, &image, context).await?;
-    let facts = ClusterFacts { grants: &grants, watched, limits_error };
+    report_owners(key, &ClusterFacts { grants: &grants, watched, limits_error }, &image, context).await
+}
+
+/// Writes the statuses of the tenants in effect. Their users stay as reported until those are reconciled.
+async fn report_owners(
+    key: &ClusterKey,
+    facts: &ClusterFacts<'_>,
+    image: &MetadataImage,
+    context: &Context,
+) -> Result<(), TenantError> {
     let counts = context.tenants.user_counts(key);
-    for tenant in grants.tenants() {
+    let unmanaged = context.tenants.unmanaged_users(key);
+    for tenant in facts.grants.tenants() {
+        let mut observed = tenant.status.clone().unwrap_or_default();
         let users = match &counts {
             Some(counts) => counts.get(&tenant.name_any()).copied(),
-            None => tenant.status.as_ref().and_then(|it| Some(it.usage?.users)),
+            None => observed.usage.map(|it| it.users),
         };
         let usage =
-            TenantUsage { users: users.unwrap_or(0), ..grants::topic_usage(&image, &tenant.spec.prefix) };
-        write(tenant, &status::outcome(tenant, usage, &facts), Some(usage), context).await?;
+            TenantUsage { users: users.unwrap_or(0), ..grants::topic_usage(image, &tenant.spec.prefix) };
+        observed.usage = Some(usage);
+        if let Some(unmanaged) = &unmanaged {
+            status::set_unmanaged_users(&mut observed, unmanaged.get(&tenant.name_any()));
+        }
+
+        let outcome =
+            withdrawals::outcome(tenant, image).unwrap_or_else(|| status::outcome(tenant, usage, facts));
+        write(tenant, &outcome, observed, context).await?;
     }
     Ok(())
 }
 
-/// A tenant whose spec was applied keeps its status while the cluster is unavailable.
-async fn report_waiting(key: &ClusterKey, grants: &Grants, context: &Context) -> Result<(), TenantError> {
+/// A tenant whose spec was applied or rejected keeps its status while the cluster is unavailable. Every
+/// tenant keeps its usage, which shows that it owns its prefix.
+async fn report_waiting(
+    key: &ClusterKey,
+    tenants: &[KafkaTenant],
+    context: &Context,
+) -> Result<(), TenantError> {
     let outcome = key.not_ready("is not ready yet");
-    for tenant in grants.tenants() {
+    for tenant in tenants {
         let status = tenant.status.clone().unwrap_or_default();
         let is_applied = status.observed_generation == tenant.metadata.generation && status.usage.is_some();
-        if !is_applied && !conditions::is_ready(&status.conditions) {
-            write(tenant, &outcome, None, context).await?;
+        let is_rejected = conditions::lacks(ConditionType::Ready, PREFIX_OVERLAPS, &status.conditions);
+        if !is_applied && !is_rejected && !conditions::is_ready(&status.conditions) {
+            write(tenant, &outcome, status, context).await?;
         }
     }
     Ok(())
@@ -83,8 +117,10 @@ async fn set_limits(
     image: &MetadataImage,
     context: &Context,
 ) -> Result<Option<String>, KafkaError> {
-    let wanted = status::partition_limits(grants);
-    if image.configs.default_broker().get(PARTITION_LIMITS).map(|it| &**it) == wanted.as_deref() {
+    let configs = image.configs.default_broker();
+    let current = configs.get(PARTITION_LIMITS).map(|it| &**it);
+    let wanted = status::partition_limits(grants, current.unwrap_or_default());
+    if current == wanted.as_deref() {
         return Ok(None);
     }
     let admin = context.kafka.any_broker(key);
@@ -99,12 +135,12 @@ async fn set_limits(
 async fn write(
     tenant: &KafkaTenant,
     outcome: &Outcome,
-    usage: Option<TenantUsage>,
+    observed: KafkaTenantStatus,
     context: &Context,
 ) -> Result<(), WriteError> {
     let (before, generation) = (tenant.status.clone().unwrap_or_default(), tenant.metadata.generation);
     let conditions = outcome.conditions(&before.conditions, generation, clock::now());
-    let status = KafkaTenantStatus { observed_generation: generation, conditions, usage };
+    let status = KafkaTenantStatus { observed_generation: generation, conditions, ..observed };
     if status != before {
         let namespace = tenant.namespace().unwrap_or_default();
         context.writer.status::<KafkaTenant>(&namespace, &tenant.name_any(), &status).await?;

@@ -2,12 +2,28 @@
 
 use super::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED};
 use kube::ResourceExt;
-use ottla_api::{KafkaTenant, conditions::Outcome, tenant::TenantUsage};
+use ottla_api::{
+    KafkaTenant,
+    conditions::Outcome,
+    tenant::{KafkaTenantStatus, TenantUsage},
+};
+use std::collections::BTreeSet;
 
-/// The value of the broker property with the limits. `None` if no tenant has one.
-pub fn partition_limits(grants: &Grants) -> Option<String> {
+/// The most names in `status.unmanagedUsers`.
+const MAX_UNMANAGED_USERS: usize = 100;
+
+/// The value of the broker property with the limits. `None` if no tenant has one. A prefix with an undecided
+/// owner keeps its entry of the `current` value.
+pub fn partition_limits(grants: &Grants, current: &str) -> Option<String> {
     let limit = |it: &KafkaTenant| Some(format!("{}:{}", it.spec.prefix, it.limits().partitions?));
-    Some(Vec::from_iter(grants.tenants().filter_map(limit)).join(",")).filter(|it| !it.is_empty())
+    let kept = current.split(',').filter(|it| grants.is_undecided(it)).map(str::to_owned);
+    Some(Vec::from_iter(grants.tenants().filter_map(limit).chain(kept)).join(",")).filter(|it| !it.is_empty())
+}
+
+/// Lists the users that have no resource.
+pub fn set_unmanaged_users(status: &mut KafkaTenantStatus, users: Option<&BTreeSet<String>>) {
+    status.unmanaged_users = users.into_iter().flatten().take(MAX_UNMANAGED_USERS).cloned().collect();
+    status.unmanaged_user_count = users.and_then(|it| i64::try_from(it.len()).ok()).filter(|it| *it > 0);
 }
 
 /// What applies to all tenants of a cluster.
@@ -75,13 +91,28 @@ mod tests {
     use super::*;
     use crate::fixtures::{secured_cluster, tenant};
     use ottla_api::conditions::State;
+    use ottla_quorum::MetadataImage;
     use serde_json::json;
+
+    #[test]
+    fn the_list_of_unmanaged_users_is_bounded() {
+        let mut status = KafkaTenantStatus::default();
+        let users: BTreeSet<_> = (0..150).map(|index| format!("red.{index}")).collect();
+        set_unmanaged_users(&mut status, Some(&users));
+        assert_eq!(status.unmanaged_users.len(), 100);
+        assert_eq!(status.unmanaged_user_count, Some(150));
+
+        set_unmanaged_users(&mut status, Some(&BTreeSet::new()));
+        assert_eq!(status, KafkaTenantStatus::default());
+    }
 
     #[test]
     fn only_tenants_in_effect_have_a_partition_limit() {
         let limited =
             |name, age, prefix| tenant(name, age, &json!({"prefix": prefix, "limits": {"partitions": age}}));
-        let of = |tenants| partition_limits(&Grants::new(&secured_cluster(), tenants));
+        let of = |tenants| {
+            partition_limits(&Grants::new(&secured_cluster(), tenants, &MetadataImage::default()), "")
+        };
         let tenants = vec![limited("b", 3, "b."), limited("a", 2, "a-"), limited("c", 1, "b.c.")];
         assert_eq!(of(tenants).as_deref(), Some("a-:2,b.:3"));
         assert_eq!(of(vec![tenant("a", 0, &json!({}))]), None);
@@ -90,7 +121,7 @@ mod tests {
     #[test]
     fn a_tenant_reports_what_keeps_its_spec_from_taking_effect() {
         let red = tenant("red", 0, &json!({"limits": {"partitions": 4}}));
-        let grants = Grants::new(&secured_cluster(), vec![red.clone()]);
+        let grants = Grants::new(&secured_cluster(), vec![red.clone()], &MetadataImage::default());
         let found = |partitions, watched: &[String], limits_error| {
             let facts = ClusterFacts { grants: &grants, watched, limits_error };
             let outcome = outcome(&red, TenantUsage { partitions, ..TenantUsage::default() }, &facts);

@@ -5,7 +5,11 @@ use super::{
     plan::{self, Step},
     restore,
 };
-use crate::kafka::{Admin, ConfigChange, KafkaError, NewTopic, topics::Results};
+use crate::{
+    cluster::spec::tiering,
+    kafka::{Admin, ConfigChange, KafkaError, NewTopic, topics::Results},
+    metadata::REMOTE_STORAGE,
+};
 use ottla_api::conditions::Outcome;
 use ottla_quorum::image::ConfigResource;
 use ottla_wire::ErrorCode;
@@ -133,6 +137,18 @@ fn judge(step: &Step, error: &KafkaError) -> Option<Outcome> {
     if !error.is_final() {
         return None;
     }
+    // The brokers name a property that the operator sets itself.
+    if *code == ErrorCode::InvalidConfig
+        && message.contains(REMOTE_STORAGE)
+        && message.contains(tiering::ENABLE)
+    {
+        let message = format!(
+            "spec.config[{REMOTE_STORAGE}]: tiered storage is not enabled on the brokers; set \
+             spec.tieredStorage in the KafkaCluster and wait for its rolling restart, or remove this property"
+        );
+        return Some(Outcome::degraded("InvalidConfig", message, false));
+    }
+
     let field = plan::field(step, *code, message);
     let reason = match code {
         ErrorCode::InvalidConfig => "InvalidConfig",
@@ -143,4 +159,20 @@ fn judge(step: &Step, error: &KafkaError) -> Option<Outcome> {
         _ => "Refused",
     };
     Some(Outcome::degraded(reason, format!("{field}: {message}"), false))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tiering_without_a_store_names_the_field_of_the_cluster() {
+        let message = "remote.storage.enable=true requires tiered storage: set \
+                       remote.log.storage.system.enable=true on all brokers and controllers";
+        let error = KafkaError::Broker { code: ErrorCode::InvalidConfig, message: message.to_owned() };
+
+        let outcome = judge(&Step::AlterConfig(Vec::new()), &error).unwrap();
+        assert_eq!(outcome.reason, "InvalidConfig");
+        assert!(outcome.message.contains("spec.tieredStorage") && !outcome.message.contains(tiering::ENABLE));
+    }
 }

@@ -14,8 +14,9 @@ use super::{
 use crate::{
     context::{Context, report},
     lease::Leadership,
+    ownership,
     telemetry::Usage,
-    tenant::grants::Grants,
+    tenant::{grants::Grants, withdrawals},
     triggers::ClusterKey,
 };
 use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream, stream::FuturesUnordered};
@@ -189,9 +190,20 @@ impl Controller {
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
         let cluster = cluster.and_then(|it| self.context.substitutes.resolve(&it));
+
+        let image = self.context.metadata.image(key);
+        let image =
+            image.filter(|image| cluster.as_ref().is_some_and(|it| !ownership::is_restoring(it, image)));
+        let grants = cluster.as_ref().zip(image.as_deref()).and_then(|(cluster, image)| {
+            let mut tenants = self.context.tenants.of(key)?;
+            withdrawals::withhold(&mut tenants, image);
+            Some(Grants::new(cluster, tenants, image))
+        });
+
         Input {
             key: key.clone(),
-            grants: cluster.as_ref().and_then(|it| Some(Grants::new(it, self.context.tenants.of(key)?))),
+            image,
+            grants,
             cluster,
             topics: self.topics.of(key),
             deleted,

@@ -3,7 +3,7 @@
 //! Each namespace with resources has its own record, so the safeguards apply to each tenant separately.
 
 use super::{
-    deletion_checks,
+    adoption, deletion_checks,
     deletion_events::{report_retained, tell_deleted, tell_held, tell_kept},
     deletion_plan::{self, Confirmed, Decision, GoneSince, SETTLE, Surroundings},
     due::Situation,
@@ -53,7 +53,8 @@ pub async fn keep_records(
     memory: &mut Memory,
 ) -> Result<Option<Duration>, PassError> {
     let Pass { input, claims, .. } = *pass;
-    let situation = Situation { claims, image, tried: &memory.tried, now: input.now };
+    let situation =
+        Situation { claims, image, grants: input.grants.as_ref(), tried: &memory.tried, now: input.now };
     let granted = input.grants.iter().flat_map(|it| it.tenants()).flat_map(|it| &it.spec.namespaces);
     let mut owners: BTreeMap<_, Vec<_>> = granted.map(|it| (Some(it.as_str()), Vec::new())).collect();
     owners.insert(None, Vec::new());
@@ -90,16 +91,32 @@ struct Changes {
     add: Vec<(String, Uuid)>,
     /// Those that are to stay.
     remove: Vec<String>,
-    /// Whether topics in the record have no resource.
+    /// Whether topics in the record have no resource in effect.
     is_missing: bool,
 }
 
 impl Source<'_> {
+    /// The resource that decides about the deletion of a recorded topic. One that has not taken effect does
+    /// not: the topic counts as deleted unobserved, so it is held until a resource is applied.
+    fn manager(&self, name: &str, record: &Record) -> Option<&Topic> {
+        let Situation { claims, image, .. } = self.situation;
+        let claim = claims.get(name)?;
+        let id = record.topics.get(name)?;
+        if image.topics.by_id(id).is_none() || Bug::AnyClaimLiftsHold.is_injected() {
+            return Some(claim.owner);
+        }
+
+        let was_in_effect = !record.held.contains(name) && adoption::is_managed(claim.owner, *id);
+        let is_in_effect = was_in_effect || self.situation.is_applied(name, claim.owner);
+        (is_in_effect && claim.has_manager(image)).then_some(claim.owner)
+    }
+
     fn changes(&self, record: &Record, deleted: &FinalPolicies) -> Changes {
-        let (Situation { claims, image, .. }, namespace) = (self.situation, self.maps.tenant_namespace);
+        let image = self.situation.image;
+        let namespace = self.maps.tenant_namespace;
         let mut changes = Changes::default();
         for name in record.topics.keys() {
-            let owner = claims.get(name.as_str()).map(|it| it.owner);
+            let owner = self.manager(name, record);
             let policy = owner.map(|it| it.deletion_policy).or_else(|| deleted.get(name).copied());
             let is_granted =
                 |namespace| self.pass.input.grants.iter().any(|it| it.find(namespace, name).is_some());
@@ -122,14 +139,16 @@ impl Source<'_> {
 
     async fn keep_record(&self, memory: &mut DeletionMemory) -> Result<Option<Duration>, PassError> {
         let Pass { input, cluster, claims, context, .. } = *self.pass;
-        // A resource that came back starts over if it is deleted again.
-        memory.gone.retain(|name, _| !claims.contains_key(name.as_str()));
         memory.confirmed.topics.retain(|name| !claims.contains_key(name.as_str()));
         let may_have_new_namespace = memory.record.is_none() && self.maps.tenant_namespace.is_some();
         let before = match memory.record.take() {
             Some(record) => record,
             None => self.maps.read().await?,
         };
+        // A resource that came back starts over if it is deleted again.
+        memory
+            .gone
+            .retain(|name, _| before.topics.contains_key(name) && self.manager(name, &before).is_none());
         memory.final_policies.retain(|name, _| before.topics.contains_key(name));
         let changes = self.changes(&before, &memory.final_policies);
         // A restored record gets the current UIDs right away, so that later deletions count.
@@ -142,8 +161,10 @@ impl Source<'_> {
         let mut record = before.clone();
         changes.remove.iter().for_each(|name| _ = record.topics.remove(name));
         let surroundings = self.surroundings(&record, memory).await?;
-        let live = record.topics.keys().filter(|name| claims.contains_key(name.as_str())).cloned().collect();
-        let decision = deletion_plan::decide(&record, &live, &surroundings, &mut memory.gone, input.now);
+        let live =
+            record.topics.keys().filter(|name| self.manager(name, &record).is_some()).cloned().collect();
+        let mut decision = deletion_plan::decide(&record, &live, &surroundings, &mut memory.gone, input.now);
+        decision.spare(|name| claims.contains_key(name));
         memory.confirmed =
             Confirmed { value: surroundings.confirmed.clone(), topics: decision.confirmed.clone() };
         match surroundings.is_terminating() {
@@ -171,7 +192,7 @@ impl Source<'_> {
         if memory.confirmed.value == found.confirmed {
             found.already_confirmed.clone_from(&memory.confirmed.topics);
         }
-        let missing = record.topics.keys().filter(|name| !self.pass.claims.contains_key(name.as_str()));
+        let missing = record.topics.keys().filter(|name| self.manager(name, record).is_none());
         let missing = missing.filter(|_| !Bug::RestoreDeletesTopic.is_injected());
         found.unobserved =
             missing.filter(|name| !memory.final_policies.contains_key(*name)).cloned().collect();

@@ -37,6 +37,13 @@ impl Managed {
         }
     }
 
+    /// Creates the resource of `t0` again, with a field that is rejected.
+    fn apply_rejected(&self, field: &str, value: Value) {
+        let mut object = resource("t0");
+        object["spec"][field] = value;
+        lock(&self.scene.topics).take(None, Event::Apply(serde_json::from_value(object).unwrap()));
+    }
+
     fn delete(&self, range: std::ops::Range<usize>) {
         range.for_each(|index| self.scene.delete(&[&format!("t{index}")]));
     }
@@ -103,7 +110,8 @@ async fn a_rejected_resource_deletes_its_topic_only_if_it_has_taken_effect_befor
         valid["spec"]["partitions"] = json!(2);
         let mut invalid = valid.clone();
         invalid["spec"][*field] = value.clone();
-        for object in was_ready.then_some(valid).into_iter().chain([invalid]) {
+        for mut object in was_ready.then_some(valid).into_iter().chain([invalid]) {
+            object["status"] = lock(&cluster.scene.statuses).get("t0").cloned().unwrap_or_default();
             lock(&cluster.scene.topics).take(None, Event::Apply(serde_json::from_value(object).unwrap()));
             assert_eq!(cluster.settle().await, 1);
         }
@@ -278,4 +286,35 @@ async fn retained_and_unobserved_deletions_do_not_hide_a_mass_deletion() {
     cluster.delete_unobserved(1);
     cluster.delete(2..3);
     assert_eq!(cluster.settle().await, 3);
+}
+
+#[tokio::test]
+async fn a_resource_that_never_takes_effect_does_not_lift_a_hold() {
+    let rejected =
+        [("restore", json!({})), ("replicas", json!(9)), ("config", json!({"cleanup.policy": INVALID}))];
+    for (field, value) in rejected {
+        let mut cluster = Managed::new(3).await;
+        cluster.delete(0..3);
+        cluster.settle().await;
+
+        cluster.apply_rejected(field, value);
+        cluster.settle().await;
+        cluster.delete(0..1);
+        assert_eq!(cluster.settle().await, 3, "{field}");
+
+        cluster.confirm(1).await;
+        assert_eq!(cluster.settle().await, 0, "{field}");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_restore_neither_hides_a_mass_deletion_nor_blocks_its_confirmation() {
+    let mut cluster = Managed::new(3).await;
+    cluster.delete(0..3);
+    cluster.apply_rejected("restore", json!({}));
+    assert_eq!(cluster.settle().await, 3);
+    assert!(lock(&cluster.scene.statuses)["t0"].to_string().contains("never deleted"));
+
+    cluster.confirm(1).await;
+    assert_eq!(cluster.settle().await, 1);
 }

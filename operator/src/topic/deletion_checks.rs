@@ -84,8 +84,8 @@ pub async fn are_gone(
             return Ok(false);
         }
     }
-    let mut unseen: BTreeSet<_> =
-        record.topics.keys().map(String::as_str).filter(|name| pass.claims.contains_key(name)).collect();
+    let claimed = record.topics.keys().map(String::as_str).filter(|name| pass.claims.contains_key(name));
+    let mut unseen: BTreeSet<_> = claimed.filter(|name| !record.held.contains(*name)).collect();
     let granted = tenants.values().flat_map(|it| &it.spec.namespaces);
     for namespace in granted.chain([&cluster.namespace]).collect::<BTreeSet<_>>() {
         let Some(names) = claimed_in(pass, namespace, tenant_namespace).await? else { return Ok(false) };

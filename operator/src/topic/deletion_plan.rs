@@ -82,6 +82,19 @@ pub struct Decision {
     pub look_again: bool,
 }
 
+impl Decision {
+    /// Keeps holding the topics that a resource names without being in effect, even if they are confirmed.
+    pub fn spare(&mut self, is_named: impl Fn(&str) -> bool) {
+        self.hold.extend(self.delete.keys().filter(|name| is_named(name)).cloned());
+        self.delete.retain(|name, _| !is_named(name));
+        self.confirmed.retain(|name| !is_named(name));
+
+        if self.hold.iter().all(|name| is_named(name)) {
+            self.confirmation = None;
+        }
+    }
+}
+
 /// When each topic's resource was first seen to be gone, as a time since any fixed point.
 pub type GoneSince = BTreeMap<String, Duration>;
 
@@ -97,7 +110,7 @@ pub struct Confirmed {
 
 type Topics = BTreeMap<String, Uuid>;
 
-/// Decides. `live` are the topics that a resource is about, `gone` is kept from decision to decision.
+/// Decides. `live` are the topics with a resource in effect, `gone` is kept from decision to decision.
 pub fn decide(
     record: &Record,
     live: &BTreeSet<String>,

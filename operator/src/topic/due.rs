@@ -6,9 +6,10 @@ use super::{
     adoption,
     plan::{self, Claims, Plan, Present, Step},
     resource::{Overrides, Topic},
-    restore,
     status_update::{InKafka, StatusUpdate},
+    tenancy::{self, UNKNOWN_READER},
 };
+use crate::tenant::grants::Grants;
 use jiff::Timestamp;
 use ottla_api::conditions::{Outcome, State};
 use ottla_quorum::{MetadataImage, image::TopicImage};
@@ -97,6 +98,8 @@ pub struct Situation<'a, 'k> {
     pub claims: &'a Claims<'a>,
     /// The cluster's metadata.
     pub image: &'k MetadataImage,
+    /// The cluster's tenants, unless they are unknown.
+    pub grants: Option<&'k Grants>,
     /// What was tried.
     pub tried: &'k Tried,
     /// Time since any fixed point.
@@ -124,7 +127,7 @@ impl<'a> Situation<'a, '_> {
                 add(owner);
             }
             let others = claim.others.iter().map(|topic| Due { name, topic, steps: Vec::new() });
-            others.filter(|it| is_news(it, plan::conflict(claim.owner, it.topic))).for_each(&mut add);
+            others.filter(|it| is_news(it, claim.conflict(it.topic))).for_each(&mut add);
         }
         (due, count)
     }
@@ -146,6 +149,7 @@ impl<'a> Situation<'a, '_> {
         });
         let outcome = wrong
             .or_else(|| plan::lacking(owner, self.image))
+            .or_else(|| tenancy::unknown_reader(owner, self.grants?))
             .unwrap_or_else(|| ready(&adoption::adopted_config(owner, present.as_ref())));
         (steps, outcome)
     }
@@ -153,26 +157,24 @@ impl<'a> Situation<'a, '_> {
     /// What is to be said to a topic once the pass has changed what it could; nothing where the cluster has
     /// not answered to its steps.
     pub fn update(&self, it: &Due<'a>, is_answered: bool, at: Timestamp) -> Option<StatusUpdate<'a>> {
-        let owner = self.claims.get(it.name)?.owner;
-        if owner.name != it.topic.name {
-            return self.put(it, plan::conflict(owner, it.topic), at);
+        let claim = self.claims.get(it.name)?;
+        if claim.owner.name != it.topic.name {
+            return self.put(it, claim.conflict(it.topic), at);
         }
         let (steps, outcome) = self.judge(it.name, it.topic);
         // Made a moment ago, and the controller that answers does not know it yet.
         let is_to_come = !steps.is_empty() && self.image.topics.by_name(it.name).is_none();
         let outcome = match is_to_come {
-            true => Outcome::progressing("Creating", "the topic is being created"),
+            true => Outcome::progressing(plan::CREATING, "the topic is being created"),
             false => outcome,
         };
         (steps.is_empty() || is_answered).then(|| self.put(it, outcome, at)).flatten()
     }
 
     fn is_owner(&self, it: &Due<'_>) -> bool {
-        let is_taken = || {
-            Present::of(it.name, self.image).is_some_and(|present| restore::is_name_taken(it.topic, &present))
-        };
-        self.claims.get(it.name).is_some_and(|claim| claim.owner.name == it.topic.name)
-            && (it.topic.restore.is_none() || !is_taken())
+        self.claims
+            .get(it.name)
+            .is_some_and(|claim| claim.owner.name == it.topic.name && claim.has_manager(self.image))
     }
 
     fn put(&self, it: &Due<'a>, outcome: Outcome, at: Timestamp) -> Option<StatusUpdate<'a>> {
@@ -193,7 +195,8 @@ impl<'a> Situation<'a, '_> {
     /// Whether the topic matches its resource, apart from replicas that are still being moved.
     pub fn is_applied(&self, name: &str, owner: &Topic) -> bool {
         let (steps, outcome) = self.judge(name, owner);
-        steps.is_empty() && matches!(outcome.state, State::Ready | State::ReadyProgressing)
+        let is_ready = matches!(outcome.state, State::Ready | State::ReadyProgressing);
+        steps.is_empty() && (is_ready || outcome.reason == UNKNOWN_READER)
     }
 
     /// Whether the next status of `it` completes the adoption of an existing topic.

@@ -1,7 +1,7 @@
 use super::*;
 use crate::{
     cluster::plan::reassignment::world::World,
-    fixtures::topic,
+    fixtures::{secured_cluster, tenant, topic},
     topic::{plan::claimants, status_digest::StatusDigest},
 };
 use ottla_quorum::image::ConfigResource;
@@ -14,7 +14,7 @@ fn world() -> World {
 }
 
 fn situation<'a, 'k>(claims: &'a Claims<'a>, world: &'k World, tried: &'k Tried) -> Situation<'a, 'k> {
-    Situation { claims, image: &world.image, tried, now: NOW }
+    Situation { claims, image: &world.image, grants: None, tried, now: NOW }
 }
 
 fn names(due: &[Due<'_>]) -> Vec<String> {
@@ -145,4 +145,20 @@ fn a_request_has_no_more_than_it_can_carry() {
     assert_eq!(of(&[1, 1, 1, 1]), [3, 1]);
     assert_eq!(of(&[6, 5, 5, 1]), [1, 2, 1]);
     assert_eq!(of(&[99, 1, 99]), [1, 1, 1], "a large one goes alone");
+}
+
+#[test]
+fn a_reader_that_names_no_tenant_is_reported_and_the_topic_is_still_applied() {
+    let mut world = world();
+    world.topic("a", &[&[0]]);
+    let tried = Tried::default();
+    let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &world.image);
+
+    for (reader, expected) in [("red", "Ready"), ("rde", UNKNOWN_READER)] {
+        let wanted = topic("a", 0, &json!({"readers": [reader]}));
+        let claims = claimants([&wanted].into_iter());
+        let situation = Situation { grants: Some(&grants), ..situation(&claims, &world, &tried) };
+        assert_eq!(reason(&situation, &situation.due(9, |_| false).0[0], true), Some(expected));
+        assert!(situation.is_applied("a", &wanted));
+    }
 }

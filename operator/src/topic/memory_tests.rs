@@ -114,7 +114,8 @@ fn a_topic_is_some_two_kilobytes() {
     let pass = measure(|| {
         let topics = topics.of(&key);
         let claims = plan::claimants(topics.iter().map(AsRef::as_ref));
-        let situation = Situation { claims: &claims, image: &image, tried: &tried, now: Duration::ZERO };
+        let situation =
+            Situation { claims: &claims, image: &image, grants: None, tried: &tried, now: Duration::ZERO };
         assert_eq!(situation.due(500, |_| false).1, TOPICS, "another id than its status says");
     });
     let pass = usize::try_from(pass.bytes_max).unwrap() / TOPICS;

@@ -4,7 +4,7 @@
 //! topics to reconcile, [`deletion_plan`] decides which topics to delete, and [`record`] holds the state for
 //! that decision. [`reconcile`] runs one reconciliation, and sends its requests through [`changes`],
 //! [`delete`] and [`status`]. [`controller`] schedules reconciliations from the state in [`watch`] and
-//! [`store`]. [`tenancy`] admits the resources of other namespaces.
+//! [`store`]. [`tenancy`] admits the resources of other namespaces, and `owners` resolves conflicts.
 
 pub mod adoption;
 pub mod changes;
@@ -16,6 +16,7 @@ mod deletion_events;
 pub mod deletion_plan;
 pub mod due;
 pub mod final_policies;
+mod owners;
 pub mod plan;
 pub mod reconcile;
 pub mod record;

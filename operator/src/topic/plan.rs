@@ -22,52 +22,77 @@ use std::{
     sync::Arc,
 };
 
+/// Condition reason of a resource that does not own its topic.
+pub const CONFLICT: &str = "Conflict";
+/// Condition reason of a resource that cannot restore its topic, because the name is taken.
+pub const TOPIC_EXISTS: &str = "TopicExists";
+/// Condition reason until the metadata shows a new topic.
+pub const CREATING: &str = "Creating";
+
 /// Resources by the topic that they are about.
 pub type Claims<'a> = BTreeMap<&'a str, Claimants<'a>>;
 
-/// The resources about one topic: one owns it, the others are in conflict.
+/// The resources about one topic: at most one owns it, and the others are in conflict.
 #[derive(Clone, Debug)]
 pub struct Claimants<'a> {
-    /// The oldest.
+    /// The owner. If there is none, this is any of the resources, and `refusal` is a [`CONFLICT`].
     pub owner: &'a Topic,
     /// The others.
     pub others: Vec<&'a Topic>,
-    /// Why the owner's tenant does not let it change the topic.
+    /// Why `owner` may not change the topic.
     pub refusal: Option<Box<Refusal>>,
 }
 
-/// Groups resources by topic. The cluster's own namespace comes before tenants, then the oldest resource,
-/// and then the first by name.
+impl<'a> Claimants<'a> {
+    /// All of the resources.
+    pub fn all(&self) -> impl Iterator<Item = &'a Topic> {
+        std::iter::once(self.owner).chain(self.others.iter().copied())
+    }
+
+    /// Whether `owner` manages the topic. Otherwise no field of its spec may have any effect.
+    pub fn has_manager(&self, image: &MetadataImage) -> bool {
+        let is_taken = self.owner.restore.is_some()
+            && Present::of(self.owner.topic_name(), image)
+                .is_some_and(|it| restore::is_name_taken(self.owner, &it));
+        self.unresolved().is_none() && !is_taken
+    }
+
+    /// The condition of one of the other resources.
+    pub fn conflict(&self, other: &Topic) -> Outcome {
+        if let Some(refusal) = self.unresolved() {
+            return Outcome::degraded(CONFLICT, &refusal.message, false);
+        }
+
+        let owner = self.owner;
+        let manager = match (owner.tenant_namespace(), other.tenant_namespace()) {
+            (None, Some(_)) => format!("KafkaTopic {} in the cluster's namespace", owner.name),
+            _ if owner.created <= other.created => format!("the older KafkaTopic {}", owner.name),
+            _ => format!("KafkaTopic {}", owner.name),
+        };
+        let message = format!(
+            "spec.topicName: topic {} is already managed by {manager}, so this one has no effect",
+            owner.topic_name()
+        );
+        Outcome::degraded(CONFLICT, message, false)
+    }
+
+    fn unresolved(&self) -> Option<&Refusal> {
+        self.refusal.as_deref().filter(|it| it.reason == CONFLICT)
+    }
+}
+
+/// Groups resources by topic. The first one stands in as the owner until `owners::assign` has decided.
 pub fn claimants<'a>(topics: impl Iterator<Item = &'a Topic>) -> Claims<'a> {
-    let age = |topic: &Topic| (topic.tenant_namespace().is_some(), topic.created, topic.name.clone());
     let mut claims = Claims::new();
     for topic in topics {
         match claims.entry(topic.topic_name()) {
             Entry::Vacant(free) => {
                 free.insert(Claimants { owner: topic, others: Vec::new(), refusal: None });
             }
-            Entry::Occupied(taken) => {
-                let claim = taken.into_mut();
-                let is_older = age(topic) < age(claim.owner);
-                let later = if is_older { std::mem::replace(&mut claim.owner, topic) } else { topic };
-                claim.others.push(later);
-            }
+            Entry::Occupied(taken) => taken.into_mut().others.push(topic),
         }
     }
     claims
-}
-
-/// The condition of a resource whose topic is another's.
-pub fn conflict(owner: &Topic, other: &Topic) -> Outcome {
-    let manager = match (owner.tenant_namespace(), other.tenant_namespace()) {
-        (None, Some(_)) => format!("KafkaTopic {} in the cluster's namespace", owner.name),
-        _ => format!("the older KafkaTopic {}", owner.name),
-    };
-    let message = format!(
-        "spec.topicName: topic {} is already managed by {manager}, so this one has no effect",
-        owner.topic_name()
-    );
-    Outcome::degraded("Conflict", message, false)
 }
 
 /// One change to a topic.
@@ -147,9 +172,10 @@ pub fn plan(topic: &Topic, present: Option<&Present>) -> Plan {
         return Plan { steps: vec![topic.restore.clone().map_or(step, Step::Restore)], refused: None };
     };
     if restore::is_name_taken(topic, present) {
-        let message = "spec.restore: a topic with this name already exists, so nothing was restored. Restore \
+        let message = "spec.restore: a topic with this name already exists, so nothing was restored. It was \
+                       never deleted (a deletion can await confirmation), or it was created again. Restore \
                        under another name, or remove spec.restore to adopt that topic";
-        return refuse("TopicExists", message.to_owned());
+        return refuse(TOPIC_EXISTS, message.to_owned());
     }
     let mut plan = Plan::default();
     match topic.partitions {
@@ -188,11 +214,15 @@ fn tiering_omitted() -> Refusal {
 
 /// How many replicas the topics are to have, where resources say so. The cluster's own pass sees to it
 /// (`cluster::plan::reassignment`).
-pub fn replication_factors(claims: &Claims<'_>) -> ReplicationFactors {
+pub fn replication_factors(claims: &Claims<'_>, image: &MetadataImage) -> ReplicationFactors {
     let size = |(name, claim): (&&str, &Claimants<'_>)| {
         Some(((*name).into(), usize::try_from(claim.owner.replicas?).ok()?))
     };
-    claims.iter().filter(|(_, claim)| claim.refusal.is_none()).filter_map(size).collect()
+    claims
+        .iter()
+        .filter(|(_, claim)| claim.refusal.is_none() && claim.has_manager(image))
+        .filter_map(size)
+        .collect()
 }
 
 /// What is to be said of a topic with another number of replicas than asked for.

@@ -101,19 +101,20 @@ fn a_value_that_is_no_scalar_changes_nothing() {
 }
 
 #[test]
-fn the_oldest_resource_owns_the_topic() {
+fn the_oldest_resource_owns_a_new_topic() {
     let topics = [
         topic("young", 1, &json!({"topicName": "orders"})),
         topic("orders", 50, &json!({})),
         topic("twin", 50, &json!({"topicName": "orders"})),
         topic("other", 9, &json!({})),
     ];
-    let found = claimants(topics.iter());
+    let mut found = claimants(topics.iter());
+    crate::topic::owners::assign(&mut found, &MetadataImage::default());
     let orders = &found["orders"];
     assert_eq!(&*orders.owner.name, "orders");
     assert_eq!(orders.others.iter().map(|t| &*t.name).collect::<Vec<_>>(), ["young", "twin"]);
     assert!(found["other"].others.is_empty());
-    assert!(conflict(orders.owner, orders.others[0]).message.contains("older KafkaTopic orders"));
+    assert!(orders.conflict(orders.others[0]).message.contains("older KafkaTopic orders"));
 }
 
 #[test]

@@ -6,6 +6,7 @@ use super::{
     delete::{DeletionMemory, keep_records},
     due::{Due, REFUSED_FOR, Situation, Tried},
     final_policies::FinalPolicies,
+    owners,
     plan::{self, Claims},
     resource::{Overrides, Topic},
     restore,
@@ -69,7 +70,9 @@ pub struct Input {
     pub key: ClusterKey,
     /// The cluster, if there is one that can be read.
     pub cluster: Option<KafkaCluster>,
-    /// The cluster's tenants, unless they are unknown.
+    /// Its metadata, unless that is stale or still being restored.
+    pub image: Option<Arc<MetadataImage>>,
+    /// The cluster's tenants, unless they or the metadata are unknown.
     pub grants: Option<Grants>,
     /// All resources that name it.
     pub topics: Vec<Arc<Topic>>,
@@ -147,7 +150,7 @@ pub async fn pass(
 ) -> Result<(), PassError> {
     let Some(cluster) = &input.cluster else {
         *memory = Memory::default();
-        return tell_all(input, &input.key.not_found(), |_| true, memory, done, context).await;
+        return tell_all(input, &input.key.not_found_for_member(), |_| true, memory, done, context).await;
     };
     if memory.cluster != cluster.metadata.uid {
         *memory = Memory { cluster: cluster.metadata.uid.clone(), ..Memory::default() };
@@ -155,22 +158,15 @@ pub async fn pass(
     if cluster.metadata.deletion_timestamp.is_some() {
         return Ok(());
     }
-    let (image, grants) = (context.metadata.image(&input.key), input.grants.as_ref());
-    let claims =
-        tenancy::claims(&input.topics, grants, image.as_deref(), tenancy::default_partitions(cluster));
-    if grants.is_some() {
-        context.tenants.set_readers(&input.key, tenancy::readers(&claims));
+    let image = input.image.clone();
+    let default_partitions = tenancy::default_partitions(cluster);
+    let claims = tenancy::claims(&input.topics, input.grants.as_ref(), image.as_deref(), default_partitions);
+    if let Some(image) = &image {
+        share_requests(input, &claims, image, context);
     }
     memory.note_deletions(&input.deleted, &claims);
     if context.metadata.is_too_large(&input.key) {
         report_too_large(cluster, context).await;
-    }
-    let is_lacking =
-        |image: &MetadataImage| claims.values().any(|it| plan::lacking(it.owner, image).is_some());
-    if context.requested_replication.note(&input.key, plan::replication_factors(&claims))
-        && image.as_deref().is_none_or(is_lacking)
-    {
-        context.metadata.call(&input.key);
     }
     // A node that is away keeps nobody from making room, say. One that starts for the first time is waited
     // for: what is made before would lie on the others.
@@ -181,12 +177,34 @@ pub async fn pass(
         // topic's.
         let what = if is_paused { "is hibernated" } else { "is not ready yet" };
         let outcome = input.key.not_ready(what);
-        return tell_all(input, &outcome, |topic| !topic.is_carried_out(), memory, done, context).await;
+        return tell_all(input, &outcome, is_waiting, memory, done, context).await;
     }
     let admin = context.kafka.any_broker(&input.key);
     let pass = Pass { input, cluster, claims: &claims, admin, context };
     pass.reconcile(image.ok_or(PassError::Unknown)?, memory, done).await?;
     tell_each(input, |topic| rejection(topic, input), memory, done, context).await
+}
+
+/// Passes the owners' `spec.readers` and `spec.replicas` on to the reconcilers that apply them.
+fn share_requests(input: &Input, claims: &Claims<'_>, image: &MetadataImage, context: &Context) {
+    if input.grants.is_some() {
+        context.tenants.set_readers(&input.key, tenancy::readers(claims, image));
+    }
+
+    // Reassignments wait until the replication factors are known.
+    let is_first = context.requested_replication.of(&input.key).is_none();
+    if context.requested_replication.note(&input.key, plan::replication_factors(claims, image))
+        && (is_first || claims.values().any(|it| plan::lacking(it.owner, image).is_some()))
+    {
+        context.metadata.call(&input.key);
+    }
+}
+
+/// Whether a resource reports that its cluster is unavailable. A rejected one keeps its reason, by which an
+/// export leaves it out.
+fn is_waiting(topic: &Topic) -> bool {
+    let is_rejected = topic.is_rejected() && topic.status_digest.is_of(topic.generation);
+    !is_rejected && !topic.is_carried_out()
 }
 
 /// The status of a resource without a grant. It loses its topic ID, so that a later grant starts with an
@@ -227,9 +245,12 @@ impl Pass<'_> {
         memory: &mut Memory,
         done: &mut Done,
     ) -> Result<(), PassError> {
+        self.record_owners(&image).await?;
+
         let (claims, now) = (self.claims, self.input.now);
+        let grants = self.input.grants.as_ref();
         memory.tried.retain(|name| claims.contains_key(name), now);
-        let before = Situation { claims, image: &image, tried: &memory.tried, now };
+        let before = Situation { claims, image: &image, grants, tried: &memory.tried, now };
         let (due, count) = before.due(AT_ONCE, |name| memory.silent.is(name, now));
         done.pending = count;
         let is_adopting = due.iter().any(|it| before.is_adopting(it));
@@ -246,7 +267,7 @@ impl Pass<'_> {
         note_idle(claims, &image, due.iter().filter(|it| is_taken(it)), &mut memory.tried, now);
 
         let settled = keep_records(self, &image, memory).await?;
-        let after = Situation { claims, image: &image, tried: &memory.tried, now };
+        let after = Situation { claims, image: &image, grants, tried: &memory.tried, now };
         let audible = due.iter().filter(|it| !memory.silent.is(&it.topic.name, now));
         let audible = audible.filter(|it| !(postpones_adoption && after.is_adopting(it)));
         let updates = audible.filter_map(|it| after.update(it, is_taken(it), clock::now())).collect();
@@ -258,6 +279,14 @@ impl Pass<'_> {
             None if postpones_adoption => Err(PassError::Unknown),
             None => Ok(()),
         }
+    }
+
+    /// Records the owners first, because a conflict about something that exists is not decided by age.
+    async fn record_owners(&self, image: &MetadataImage) -> Result<(), KafkaError> {
+        if let Some(grants) = &self.input.grants {
+            grants.owners.save(&self.admin).await?;
+        }
+        owners::records(self.claims, image).save(&self.admin).await
     }
 
     /// The metadata with all that the cluster has confirmed until now; none where that takes too long.
@@ -278,7 +307,7 @@ fn note_idle<'a>(
     tried: &mut Tried,
     now: Duration,
 ) {
-    let situation = Situation { claims, image, tried, now };
+    let situation = Situation { claims, image, grants: None, tried, now };
     let idle: Vec<_> = taken.map(|it| (it.name, situation.idle(it))).collect();
     for (name, step) in idle.iter().flat_map(|(name, steps)| steps.iter().map(move |step| (name, step))) {
         tried.idle(name, step, now);
@@ -313,9 +342,7 @@ pub async fn report_failure(
         _ => None,
     };
     match outcome {
-        Some(outcome) => {
-            tell_all(input, &outcome, |topic| !topic.is_carried_out(), memory, done, context).await
-        }
+        Some(outcome) => tell_all(input, &outcome, is_waiting, memory, done, context).await,
         None => Ok(()),
     }
 }

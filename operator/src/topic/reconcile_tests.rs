@@ -33,6 +33,8 @@ use std::{
 mod adoption;
 #[path = "delete_tests.rs"]
 mod delete;
+#[path = "owners_tests.rs"]
+mod duplicates;
 
 /// What there is, and what was asked for.
 struct Scene {
@@ -209,8 +211,11 @@ impl Scene {
                 for it in &request.resources {
                     let is_invalid = it.configs.iter().any(|it| it.value.as_deref() == Some(INVALID));
                     for config in it.configs.iter().filter(|_| !is_invalid) {
-                        let topic = ConfigResource::topic(it.resource_name.clone());
-                        world.set(topic, &config.name, config.value.as_deref());
+                        let resource = ConfigResource {
+                            resource_type: it.resource_type,
+                            name: it.resource_name.clone(),
+                        };
+                        world.set(resource, &config.name, config.value.as_deref());
                     }
                     let error = if is_invalid { ErrorCode::InvalidConfig } else { ErrorCode::None };
                     responses.push(AlterConfigsResourceResponse {
@@ -243,6 +248,7 @@ impl Scene {
         Input {
             key: self.key.clone(),
             deleted,
+            image: Some(Arc::new(lock(&self.world).image.clone())),
             grants: None,
             cluster: Some(lock(&self.cluster).clone()),
             topics: lock(&self.topics).of(&self.key),
@@ -256,7 +262,7 @@ impl Scene {
     /// due at once.
     async fn pass(&self, address: &str, memory: &mut Memory, at: u64) -> (usize, bool) {
         let input = self.input(at);
-        let claims = plan::claimants(input.topics.iter().map(AsRef::as_ref));
+        let claims = tenancy::claims(&input.topics, None, input.image.as_deref(), 1);
         memory.note_deletions(&input.deleted, &claims);
         let admin = self.context.kafka.admin(&self.key, address);
         let cluster = input.cluster.as_ref().unwrap();
@@ -339,4 +345,12 @@ async fn a_ready_cluster_has_half_a_minute_to_answer() {
     assert_eq!(told(&input), (30, "ClusterUnreachable"));
     input.cluster.as_mut().unwrap().status = None;
     assert_eq!(told(&input), (TOLD_AFTER.as_secs(), "ClusterNotReady"));
+}
+
+#[tokio::test]
+async fn a_missing_cluster_points_to_the_cluster_namespace() {
+    let (scene, _) = Scene::new(1).await;
+    let input = Input { cluster: None, ..scene.input(0) };
+    pass(&input, &mut Memory::default(), &mut Done::default(), &scene.context).await.unwrap();
+    assert!(lock(&scene.statuses)["topic-0000"].to_string().contains("spec.clusterNamespace"));
 }

@@ -1,7 +1,10 @@
 //! A `KafkaTopic` as the operator keeps it. There may be tens of thousands: what passes need of each is a few
 //! hundred bytes, the object as the API server sends it ten times as much.
 
-use super::status_digest::StatusDigest;
+use super::{
+    plan::{CONFLICT, TOPIC_EXISTS},
+    status_digest::StatusDigest,
+};
 use crate::{kafka::configs::MAX_VALUE_BYTES, triggers::ClusterKey};
 use k8s_openapi::{
     NamespaceResourceScope,
@@ -29,6 +32,8 @@ pub struct Topic {
     pub generation: Option<i64>,
     /// When it was made, in seconds since 1970.
     pub created: i64,
+    /// Whether the annotation `ottla.dev/owner` names this resource.
+    pub is_designated: bool,
     /// `spec.topicName`.
     pub topic_name: Option<Box<str>>,
     /// `spec.partitions`.
@@ -73,8 +78,10 @@ impl Topic {
         // A status is written by name, so it can reach the next resource of that name. That one has adopted
         // nothing yet. Earlier releases recorded no UID.
         let status = status.filter(|it| it.resource_uid.is_none() || it.resource_uid == metadata.uid);
+        let name = qualify(tenant, &text(&metadata.name));
         Self {
-            name: qualify(tenant, &text(&metadata.name)).into(),
+            is_designated: metadata.annotations.as_ref().is_some_and(|it| it.owner.as_ref() == Some(&name)),
+            name: name.into(),
             uid: text(&metadata.uid),
             generation: metadata.generation,
             created: metadata.creation_timestamp.as_ref().map_or(i64::MIN, |at| at.0.as_second()),
@@ -109,6 +116,11 @@ impl Topic {
     /// Whether the topic is as its spec is now, by its status.
     pub fn is_carried_out(&self) -> bool {
         self.status_digest.is_ready_at(self.generation)
+    }
+
+    /// Whether its status shows that the topic is not its own.
+    pub fn is_rejected(&self) -> bool {
+        [CONFLICT, TOPIC_EXISTS].iter().any(|it| self.status_digest.has_reason(it))
     }
 
     /// For events.
@@ -154,6 +166,13 @@ struct Metadata {
     resource_version: Option<String>,
     generation: Option<i64>,
     creation_timestamp: Option<Time>,
+    annotations: Option<Annotations>,
+}
+
+#[derive(Deserialize)]
+struct Annotations {
+    #[serde(rename = "ottla.dev/owner")]
+    owner: Option<String>,
 }
 
 #[derive(Deserialize)]

@@ -11,7 +11,7 @@ use ottla_backup::{
     time,
 };
 
-const RESTORING: &str = "Restoring";
+pub const RESTORING: &str = "Restoring";
 const FAILED: &str = "RestoreFailed";
 
 /// Whether another topic has the name. Adopting it would report a restore that did not happen.

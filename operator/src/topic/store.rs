@@ -5,7 +5,7 @@ use super::{
     resource::{Sighted, Topic},
     status_digest::StatusDigest,
 };
-use crate::triggers::ClusterKey;
+use crate::{fault_injection::Bug, triggers::ClusterKey};
 use kube::{core::error_boundary::InvalidObject, runtime::watcher::Event};
 use ottla_api::names::qualify;
 use std::{
@@ -107,9 +107,11 @@ impl Topics {
             None => self.clusters.entry(key.clone()).or_default(),
         };
         let topic = ByName(Arc::new(topic));
-        let before = topics.get(&*topic.0.name).map(|it| (it.0.uid.clone(), it.0.generation));
-        let is_known =
-            before.is_some_and(|(uid, generation)| uid == topic.0.uid && generation == topic.0.generation);
+        let is_known = topics.get(&*topic.0.name).is_some_and(|ByName(it)| {
+            it.uid == topic.0.uid
+                && it.generation == topic.0.generation
+                && it.is_designated == topic.0.is_designated
+        });
         topics.replace(topic);
         if is_known { News::Nothing } else { News::Topics(key) }
     }
@@ -135,8 +137,10 @@ impl Topics {
                 let location = located(&key, &topic);
                 self.take_out(&location.0, &location.1);
                 self.unreadable.remove(&location);
-                let name = qualify(topic.tenant_namespace(), topic.topic_name());
-                self.deletions.insert(&key, &name, topic.deletion_policy);
+                if !topic.is_rejected() || Bug::AnyClaimLiftsHold.is_injected() {
+                    let name = qualify(topic.tenant_namespace(), topic.topic_name());
+                    self.deletions.insert(&key, &name, topic.deletion_policy);
+                }
                 News::Topics(key)
             }
             Err(invalid) => {

@@ -4,6 +4,7 @@
 //! rule of its tenant keeps its claim, so that its topic is neither changed nor deleted.
 
 use super::{
+    owners,
     plan::{self, Claims, Refusal},
     resource::Topic,
 };
@@ -14,10 +15,14 @@ use crate::{
 use kube::ResourceExt;
 use ottla_api::{
     KafkaCluster, KafkaTenant,
+    conditions::Outcome,
     tenant::{TenantUsage, TopicConfigPolicy},
 };
 use ottla_quorum::MetadataImage;
 use std::{collections::BTreeMap, sync::Arc};
+
+/// Condition reason of a topic whose `spec.readers` names no tenant.
+pub const UNKNOWN_READER: &str = "UnknownReader";
 
 /// The topics of all tenants share requests, and the controller rejects one that is too large as a whole.
 const MAX_CONFIG_BYTES: usize = 16 << 10;
@@ -31,8 +36,8 @@ fn tenant_of<'a>(topic: &Topic, grants: &'a Grants) -> Option<&'a KafkaTenant> {
     grants.find(topic.tenant_namespace()?, topic.topic_name())
 }
 
-/// Groups the granted resources by topic. Limits are checked only with an `image`, without which no topic is
-/// changed either.
+/// Groups the granted resources by topic. Owners and limits are checked only with an `image`, without which
+/// no topic is changed either.
 pub fn claims<'a>(
     topics: &'a [Arc<Topic>],
     grants: Option<&Grants>,
@@ -40,9 +45,14 @@ pub fn claims<'a>(
     default_partitions: i64,
 ) -> Claims<'a> {
     let mut claims = plan::claimants(topics.iter().map(AsRef::as_ref).filter(|it| is_granted(it, grants)));
+    if let Some(image) = image {
+        owners::assign(&mut claims, image);
+    }
+
     let Some(grants) = grants else { return claims };
+    let resolved = claims.values_mut().filter(|claim| claim.refusal.is_none());
     let mut owned: Vec<_> =
-        claims.values_mut().filter_map(|claim| Some((tenant_of(claim.owner, grants)?, claim))).collect();
+        resolved.filter_map(|claim| Some((tenant_of(claim.owner, grants)?, claim))).collect();
     owned.sort_by_key(|(_, claim)| claim.owner.created);
     let mut usages = BTreeMap::new();
     for (tenant, claim) in owned {
@@ -55,7 +65,12 @@ pub fn claims<'a>(
         let exceeding = || {
             let image = image?;
             let usage = usages.entry(prefix).or_insert_with(|| grants::topic_usage(image, prefix));
-            let message = reserve(growth(topic, image, default_partitions), usage, tenant).err()?;
+            let mut reserved = *usage;
+            let result = reserve(growth(topic, image, default_partitions), &mut reserved, tenant);
+            if claim.has_manager(image) && !is_impossible(topic, image) {
+                *usage = reserved;
+            }
+            let message = result.err()?;
             Some(Refusal { reason: LIMIT_EXCEEDED, message })
         };
         claim.refusal = suspended.or_else(forbidden).or_else(exceeding).map(Box::new);
@@ -71,9 +86,30 @@ pub fn default_partitions(cluster: &KafkaCluster) -> i64 {
 }
 
 /// `spec.readers` of the resources that own a topic.
-pub fn readers(claims: &Claims<'_>) -> Readers {
-    let shared = claims.iter().filter(|(_, claim)| !claim.owner.readers.is_empty());
+pub fn readers(claims: &Claims<'_>, image: &MetadataImage) -> Readers {
+    let shared =
+        claims.iter().filter(|(_, claim)| !claim.owner.readers.is_empty() && claim.has_manager(image));
     shared.map(|(name, claim)| ((*name).to_owned(), claim.owner.readers.iter().cloned().collect())).collect()
+}
+
+/// The condition of a topic with a reader that is not a tenant in effect.
+pub fn unknown_reader(topic: &Topic, grants: &Grants) -> Option<Outcome> {
+    let reader = topic
+        .readers
+        .iter()
+        .find(|name| grants.tenants().all(|it| it.metadata.name.as_ref() != Some(*name)))?;
+    let message = format!(
+        "spec.readers: no KafkaTenant {reader} is in effect on this cluster, so that entry grants nothing; \
+         correct or remove it"
+    );
+    Some(Outcome::degraded(UNKNOWN_READER, message, true))
+}
+
+/// Whether the spec is certain to be rejected, so that it must take no room from the tenant's other topics.
+fn is_impossible(topic: &Topic, image: &MetadataImage) -> bool {
+    let is_new = topic.restore.is_none() && image.topics.by_name(topic.topic_name()).is_none();
+    let replicas = topic.replicas.and_then(|it| usize::try_from(it).ok()).unwrap_or_default();
+    topic.config.is_err() || (is_new && replicas > image.cluster.brokers.len())
 }
 
 fn forbidden_restore(topic: &Topic, tenant: &KafkaTenant) -> Option<String> {

@@ -26,7 +26,7 @@ fn image(topics: &[(&str, i32)]) -> MetadataImage {
 
 /// The reason for each claimed topic, or "" if it is applied.
 fn reasons(spec: &Value, topics: &[Arc<Topic>], existing: &[(&str, i32)]) -> Vec<&'static str> {
-    let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, spec)]);
+    let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, spec)], &image(existing));
     let claims = claims(topics, Some(&grants), Some(&image(existing)), 1);
     claims.values().map(|it| it.refusal.as_ref().map_or("", |it| it.reason)).collect()
 }
@@ -80,9 +80,9 @@ fn properties_that_can_harm_other_tenants_must_be_listed() {
 fn the_clusters_own_namespace_wins_a_conflict_and_decides_on_readers() {
     let own = Arc::new(fixtures::topic("red.a", 0, &json!({"readers": ["blue"]})));
     let topics = [topic("red", "red.a", 9, &json!({"readers": ["green"]})), own];
-    let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))]);
-    let claims = claims(&topics, Some(&grants), None, 1);
-    assert_eq!(readers(&claims), [("red.a".to_owned(), ["blue".to_owned()].into())].into());
+    let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &image(&[]));
+    let claims = claims(&topics, Some(&grants), Some(&image(&[])), 1);
+    assert_eq!(readers(&claims, &image(&[])), [("red.a".to_owned(), ["blue".to_owned()].into())].into());
 }
 
 #[test]
@@ -105,7 +105,8 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
             topic(NAMESPACES[dice.below(3)], &format!("t{index}"), 0, &spec)
         };
         let topics: Vec<_> = (0..8).map(resource).collect();
-        let claims = claims(&topics, Some(&Grants::new(&secured_cluster(), tenants.clone())), None, 1);
+        let claims =
+            claims(&topics, Some(&Grants::new(&secured_cluster(), tenants.clone(), &image(&[]))), None, 1);
         // A name belongs to the oldest tenant whose prefix it has, if `.` and `_` are the same.
         let owns = |topic: &Topic, name: &str| {
             let unified = |text: &str| text.replace('_', ".");
@@ -122,4 +123,25 @@ fn no_admitted_topic_reaches_outside_the_prefixes_of_its_namespace() {
         }
     }
     assert!(applied > 100, "only {applied} restores were admitted");
+}
+
+#[test]
+fn a_topic_with_too_many_replicas_takes_no_room_from_others() {
+    let topics = [topic("red", "red.a", 2, &json!({"replicas": 11})), topic("red", "red.b", 1, &json!({}))];
+    assert_eq!(reasons(&json!({"limits": {"topics": 1}}), &topics, &[]), ["", ""]);
+}
+
+#[test]
+fn a_failed_restore_and_an_unresolved_conflict_set_neither_replicas_nor_readers() {
+    let own = |name, restore: Value| {
+        let spec = json!({"topicName": "a", "replicas": 1, "readers": ["red"], "restore": restore});
+        Arc::new(fixtures::topic(name, 0, &spec))
+    };
+    let image = image(&[("a", 1)]);
+
+    for topics in [vec![own("a", json!({}))], vec![own("a", Value::Null), own("b", Value::Null)]] {
+        let claims = claims(&topics, None, Some(&image), 1);
+        assert!(readers(&claims, &image).is_empty());
+        assert!(plan::replication_factors(&claims, &image).is_empty());
+    }
 }

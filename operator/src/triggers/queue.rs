@@ -30,6 +30,15 @@ impl ClusterKey {
         Outcome::degraded("ClusterNotFound", message, false)
     }
 
+    /// The same for a `KafkaTopic` or a `KafkaUser`, whose cluster can be in another namespace.
+    pub fn not_found_for_member(&self) -> Outcome {
+        let mut outcome = self.not_found();
+        outcome.message.push_str(
+            "; if it is in another namespace, create this resource again with that spec.clusterNamespace",
+        );
+        outcome
+    }
+
     /// The condition of a resource that waits for its cluster, which `state`, such as "is hibernated".
     pub fn not_ready(&self, state: &str) -> Outcome {
         Outcome::progressing("ClusterNotReady", format!("KafkaCluster {} {state}", self.name))

@@ -1,0 +1,149 @@
+//! Decides which of several resources owns a topic, a prefix or a user (docs/decisions/0041).
+//!
+//! Creation times are lost when resources are re-created, so they decide only about names that do not exist
+//! in Kafka yet. [`choose`] is pure, and [`OwnerRecords`] keeps its decisions in Kafka.
+
+mod records;
+
+pub use records::OwnerRecords;
+
+use crate::fault_injection::Bug;
+use ottla_api::{KafkaCluster, conditions, names::OWNER};
+use ottla_backup::state::{self, PlanId};
+use ottla_quorum::MetadataImage;
+use std::collections::BTreeMap;
+
+/// The most resources that a message lists.
+const MAX_LISTED: usize = 5;
+
+/// The kinds of names that a resource can own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OwnedKind {
+    /// Owned by a `KafkaTopic`.
+    Topic,
+    /// Owned by a `KafkaTenant`.
+    Prefix,
+    /// Owned by a `KafkaUser`.
+    User,
+}
+
+impl OwnedKind {
+    /// This is part of the stored records, so it must not change.
+    fn as_str(self) -> &'static str {
+        match self {
+            Self::Topic => "topic",
+            Self::Prefix => "prefix",
+            Self::User => "user",
+        }
+    }
+
+    fn field(self) -> &'static str {
+        match self {
+            Self::Topic => "spec.topicName",
+            Self::Prefix => "spec.prefix",
+            Self::User => "spec.userName",
+        }
+    }
+}
+
+/// A resource that claims a name.
+#[derive(Clone, Copy, Debug)]
+pub struct Claimant<'a> {
+    /// The resource's name, or `NAMESPACE/NAME` outside of the cluster's namespace.
+    pub resource: &'a str,
+    /// Its creation time, in Unix seconds.
+    pub created: i64,
+    /// Whether its status shows that it manages the name.
+    pub is_in_effect: bool,
+    /// See [`is_designated`].
+    pub is_designated: bool,
+}
+
+/// Why none of the claimants may act.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NoOwner {
+    /// This recorded owner is missing. A GitOps tool can bring it back at any time.
+    Reserved(String),
+    /// Nothing shows which is the owner. Has the first few claimants.
+    Undecided(Vec<String>),
+}
+
+impl NoOwner {
+    /// The condition message of `resource`, which claims `name`.
+    pub fn message(&self, kind: OwnedKind, name: &str, resource: &str) -> String {
+        let problem = match self {
+            Self::Reserved(owner) => format!(
+                "is reserved for the resource {owner}, which is missing, so this one has no effect. Apply \
+                 {owner} again"
+            ),
+            Self::Undecided(claimants) => format!(
+                "is claimed by several resources ({}) and has no recorded owner, so none of them has any \
+                 effect. Delete the wrong ones",
+                claimants.join(", ")
+            ),
+        };
+        format!(
+            "{}: {} {name} {problem}, or make this resource the owner by setting its annotation {OWNER} to \
+             {resource}",
+            kind.field(),
+            kind.as_str()
+        )
+    }
+}
+
+/// Whether a resource is annotated as the owner. The value is its own name, so that a copy is not.
+pub fn is_designated(annotations: &BTreeMap<String, String>, resource: &str) -> bool {
+    annotations.get(OWNER).is_some_and(|it| it == resource)
+}
+
+/// Returns the index of the owner. `exists` is whether Kafka has something under the name.
+///
+/// # Errors
+/// No claimant may act.
+pub fn choose(claimants: &[Claimant<'_>], recorded: Option<&str>, exists: bool) -> Result<usize, NoOwner> {
+    let oldest = claimants.iter().enumerate().min_by_key(|(_, it)| (it.created, it.resource)).map(|it| it.0);
+    if let Some(index) = oldest.filter(|_| Bug::OwnerChosenByAge.is_injected()) {
+        return Ok(index);
+    }
+
+    if let Some(index) = only(claimants, |it| Some(it.resource) == recorded) {
+        return Ok(index);
+    }
+
+    let designated = only(claimants, |it| it.is_designated);
+    if let Some(owner) = recorded.filter(|_| exists) {
+        return designated.ok_or_else(|| NoOwner::Reserved(owner.to_owned()));
+    }
+
+    only(claimants, |it| it.is_in_effect)
+        .or(designated)
+        .or_else(|| oldest.filter(|_| claimants.len() == 1 || !exists))
+        .ok_or_else(|| undecided(claimants))
+}
+
+/// Whether the cluster's metadata is still being restored. The records of owners arrive after the topics.
+pub fn is_restoring(cluster: &KafkaCluster, image: &MetadataImage) -> bool {
+    if cluster.spec.restore.is_none() || state::restored_point(image).is_some() {
+        return false;
+    }
+
+    let has_begun = state::get::<PlanId>(image, state::CLUSTER, state::PLAN).is_some();
+    let is_ready = cluster.status.as_ref().is_some_and(|it| conditions::is_ready(&it.conditions));
+    has_begun || (!is_ready && image.topics.iter().all(|it| it.name.starts_with("__")))
+}
+
+/// The index of the matching claimant, if there is exactly one.
+fn only(claimants: &[Claimant<'_>], is_match: impl Fn(&Claimant<'_>) -> bool) -> Option<usize> {
+    let mut matching = claimants.iter().enumerate().filter(|(_, it)| is_match(it));
+    let (index, _) = matching.next()?;
+    matching.next().is_none().then_some(index)
+}
+
+fn undecided(claimants: &[Claimant<'_>]) -> NoOwner {
+    let mut names: Vec<_> = claimants.iter().map(|it| it.resource).collect();
+    names.sort_unstable();
+    NoOwner::Undecided(names.into_iter().take(MAX_LISTED).map(str::to_owned).collect())
+}
+
+#[cfg(test)]
+mod tests;

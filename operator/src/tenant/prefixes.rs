@@ -1,0 +1,146 @@
+//! Applies the rules of [`crate::ownership`] to the prefixes of tenants. Pure.
+
+use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords};
+use kube::ResourceExt;
+use ottla_api::KafkaTenant;
+use ottla_quorum::MetadataImage;
+use std::cmp::Reverse;
+
+/// Whether a tenant owns its prefix.
+pub enum PrefixVerdict {
+    Owner,
+    /// Another tenant owns it. Has the condition's message.
+    Rejected(String),
+    /// This tenant may be the owner, so its users keep their access. Has the condition's message.
+    Undecided(String),
+}
+
+/// Sorts the tenants, and returns their verdicts in that order. The owners' prefixes never overlap.
+pub fn assign(
+    tenants: &mut [KafkaTenant],
+    records: &mut OwnerRecords,
+    image: &MetadataImage,
+) -> Vec<PrefixVerdict> {
+    // Overlap is not transitive. The strongest claims come first, so that their losers contest no others.
+    tenants.sort_by_cached_key(|tenant| {
+        let it = claimant(tenant);
+        let is_recorded = records.owner(&tenant.spec.prefix) == Some(it.resource);
+        (Reverse((is_recorded, it.is_in_effect, it.is_designated)), it.created, tenant.name_any())
+    });
+    let tenants = &*tenants;
+
+    let mut owners = Vec::new();
+    let mut verdicts = Vec::new();
+    for tenant in tenants {
+        verdicts.push(match choose(tenant, tenants, &owners, records, image) {
+            Ok(owner) if name(owner) == name(tenant) => {
+                owners.push(tenant);
+                PrefixVerdict::Owner
+            }
+            Ok(owner) => PrefixVerdict::Rejected(overlap_message(tenant, owner)),
+            Err(problem) => without_owner(tenant, &problem),
+        });
+    }
+
+    update_records(records, tenants, &owners, image);
+    verdicts
+}
+
+/// The owner of a tenant's prefix, given the `owners` that are decided already.
+fn choose<'a>(
+    tenant: &KafkaTenant,
+    tenants: &'a [KafkaTenant],
+    owners: &[&'a KafkaTenant],
+    records: &OwnerRecords,
+    image: &MetadataImage,
+) -> Result<&'a KafkaTenant, NoOwner> {
+    let prefix = tenant.spec.prefix.as_str();
+    if let Some(owner) = owner_of(prefix, owners) {
+        return Ok(owner);
+    }
+
+    let overlapping = tenants.iter().filter(|it| overlap(&it.spec.prefix, prefix));
+    let mut rivals: Vec<_> = overlapping.filter(|it| owner_of(&it.spec.prefix, owners).is_none()).collect();
+    let claimants: Vec<_> = rivals.iter().copied().map(claimant).collect();
+
+    // Removing a grant revokes its users, so a prefix stays reserved even if nothing is left under it.
+    let recorded = recorded_owner(prefix, records);
+    let exists =
+        recorded.is_some() || (rivals.len() > 1 && rivals.iter().any(|it| is_used(&it.spec.prefix, image)));
+    let index = ownership::choose(&claimants, recorded, exists)?;
+    Ok(rivals.swap_remove(index))
+}
+
+fn update_records(
+    records: &mut OwnerRecords,
+    tenants: &[KafkaTenant],
+    owners: &[&KafkaTenant],
+    image: &MetadataImage,
+) {
+    let claims = |prefix: &str| tenants.iter().filter(|it| overlap(&it.spec.prefix, prefix)).count();
+    for owner in owners {
+        let prefix = owner.spec.prefix.as_str();
+        let is_contested = claims(prefix) > 1 || recorded_owner(prefix, records).is_some();
+        records.confirm(prefix, name(owner), is_contested);
+    }
+
+    records.forget_unused(|it| owner_of(it, owners).is_none() && (claims(it) > 0 || is_used(it, image)));
+}
+
+fn owner_of<'a>(prefix: &str, owners: &[&'a KafkaTenant]) -> Option<&'a KafkaTenant> {
+    owners.iter().copied().find(|it| overlap(&it.spec.prefix, prefix))
+}
+
+fn recorded_owner<'a>(prefix: &str, records: &'a OwnerRecords) -> Option<&'a str> {
+    records.owner(prefix).or_else(|| records.owner(records.names().find(|it| overlap(it, prefix))?))
+}
+
+fn name(tenant: &KafkaTenant) -> &str {
+    tenant.metadata.name.as_deref().unwrap_or_default()
+}
+
+fn claimant(tenant: &KafkaTenant) -> Claimant<'_> {
+    Claimant {
+        resource: name(tenant),
+        created: tenant.creation_timestamp().map_or(i64::MIN, |it| it.0.as_second()),
+        is_in_effect: tenant.status.as_ref().is_some_and(|it| it.usage.is_some()),
+        is_designated: ownership::is_designated(tenant.annotations(), name(tenant)),
+    }
+}
+
+/// Whether Kafka has a topic or a user with the prefix.
+fn is_used(prefix: &str, image: &MetadataImage) -> bool {
+    let mut with_acls = image.security.acls.values().filter_map(|it| it.principal.strip_prefix("User:"));
+    image.topics.with_prefix(prefix).next().is_some()
+        || image.security.scram.keys().any(|(_, user)| user.starts_with(prefix))
+        || with_acls.any(|user| user.strip_prefix("CN=").unwrap_or(user).starts_with(prefix))
+}
+
+/// Kafka rejects topics that differ only in `.` and `_`, so one tenant could block another's names.
+fn overlap(left: &str, right: &str) -> bool {
+    let unify = |byte| if byte == b'_' { b'.' } else { byte };
+    left.bytes().zip(right.bytes()).all(|(left, right)| unify(left) == unify(right))
+}
+
+fn overlap_message(tenant: &KafkaTenant, owner: &KafkaTenant) -> String {
+    let older = if owner.creation_timestamp() <= tenant.creation_timestamp() { "the older " } else { "" };
+    format!(
+        "spec.prefix: {} overlaps the prefix {} of {older}KafkaTenant {}, so this one has no effect; create it \
+         again with another prefix",
+        tenant.spec.prefix,
+        owner.spec.prefix,
+        name(owner)
+    )
+}
+
+fn without_owner(tenant: &KafkaTenant, problem: &NoOwner) -> PrefixVerdict {
+    let message = problem.message(OwnedKind::Prefix, &tenant.spec.prefix, name(tenant));
+    match problem {
+        NoOwner::Reserved(_) => PrefixVerdict::Rejected(message),
+        NoOwner::Undecided(_) => PrefixVerdict::Undecided(message),
+    }
+}
+
+#[cfg(test)]
+#[path = "prefixes_tests.rs"]
+mod tests;

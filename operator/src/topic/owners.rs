@@ -1,0 +1,82 @@
+//! Applies the rules of [`crate::ownership`] to topics. Pure.
+
+use super::{
+    adoption,
+    plan::{CONFLICT, CREATING, Claimants, Claims, Present, Refusal},
+    resource::Topic,
+    restore,
+};
+use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords};
+use ottla_api::names::unqualify;
+use ottla_quorum::MetadataImage;
+
+/// Sets the owner of each topic, or refuses all of its resources.
+pub fn assign(claims: &mut Claims<'_>, image: &MetadataImage) {
+    let records = OwnerRecords::read(OwnedKind::Topic, image);
+    for (name, claim) in claims {
+        let recorded = records.owner(name);
+        if claim.others.is_empty() && recorded.is_none() {
+            continue;
+        }
+
+        match choose(claim, recorded, Present::of(name, image).as_ref()) {
+            Ok(owner) => {
+                claim.others = claim.all().filter(|it| it.name != owner.name).collect();
+                claim.owner = owner;
+            }
+            Err(problem) => claim.refusal = Some(Box::new(refusal(claim, &problem))),
+        }
+    }
+}
+
+/// The records that Kafka must have before any of these resources acts.
+pub fn records(claims: &Claims<'_>, image: &MetadataImage) -> OwnerRecords {
+    let exists = |name: &str| image.topics.by_name(name).is_some();
+    let mut records = OwnerRecords::read(OwnedKind::Topic, image);
+    for (name, claim) in claims.iter().filter(|(_, claim)| claim.has_manager(image)) {
+        // A tenant gets no records for topics beyond its limits.
+        let is_contested = !claim.others.is_empty() && (claim.refusal.is_none() || exists(name));
+        records.confirm(name, &claim.owner.name, is_contested);
+    }
+
+    records.forget_unused(exists);
+    records
+}
+
+fn choose<'a>(
+    claim: &Claimants<'a>,
+    mut recorded: Option<&str>,
+    present: Option<&Present>,
+) -> Result<&'a Topic, NoOwner> {
+    let mut topics: Vec<_> = claim.all().collect();
+
+    // The cluster's namespace comes before tenants, but a failed restore displaces nothing.
+    let has_failed = |topic: &Topic| present.is_some_and(|it| restore::is_name_taken(topic, it));
+    if topics.iter().any(|it| it.tenant_namespace().is_none() && !has_failed(it)) {
+        topics.retain(|it| it.tenant_namespace().is_none());
+        recorded = recorded.filter(|it| unqualify(it).0.is_none());
+    }
+
+    let claimants: Vec<_> = topics.iter().map(|it| claimant(it, present)).collect();
+    let index = ownership::choose(&claimants, recorded, present.is_some())?;
+    Ok(topics.swap_remove(index))
+}
+
+fn claimant<'a>(topic: &'a Topic, present: Option<&Present>) -> Claimant<'a> {
+    let is_creating = [CREATING, restore::RESTORING].iter().any(|it| topic.status_digest.has_reason(it));
+    Claimant {
+        resource: &topic.name,
+        created: topic.created,
+        is_in_effect: is_creating || present.is_some_and(|it| adoption::is_managed(topic, it.id)),
+        is_designated: topic.is_designated,
+    }
+}
+
+/// All resources of the topic get the same message.
+fn refusal(claim: &Claimants<'_>, problem: &NoOwner) -> Refusal {
+    let value = match claim.others.is_empty() {
+        true => &*claim.owner.name,
+        false => "its own name (NAMESPACE/NAME in a tenant's namespace)",
+    };
+    Refusal { reason: CONFLICT, message: problem.message(OwnedKind::Topic, claim.owner.topic_name(), value) }
+}

@@ -1,0 +1,143 @@
+//! Several resources for one topic, through whole reconciliations.
+
+use super::*;
+use ottla_api::names::OWNER;
+
+const TOPIC: &str = "ledger";
+
+/// A cluster with the topic `ledger`, whose retention is unlimited.
+struct Contested {
+    scene: Arc<Scene>,
+    address: String,
+    memory: Memory,
+    now: u64,
+}
+
+fn claiming(name: &str, retention: i64) -> Value {
+    let mut object = resource(name);
+    object["spec"] = json!({"cluster": "demo", "topicName": TOPIC, "config": {"retention.ms": retention}});
+    object
+}
+
+fn owner() -> Value {
+    claiming("ledger", -1)
+}
+
+/// Its name sorts first.
+fn duplicate() -> Value {
+    claiming("clicks", 1000)
+}
+
+impl Contested {
+    async fn unmanaged() -> Self {
+        let (scene, address) = Scene::new(0).await;
+        lock(&scene.world).topic(TOPIC, &[&[0]]);
+        lock(&scene.world).set(ConfigResource::topic(TOPIC.into()), "retention.ms", Some("-1"));
+        Self { scene, address, memory: Memory::default(), now: 0 }
+    }
+
+    async fn with_rejected_duplicate() -> Self {
+        let mut it = Self::unmanaged().await;
+        it.apply(&[owner()]).await;
+        it.apply(&[duplicate()]).await;
+        assert_eq!(it.reason("clicks"), "Conflict");
+        it
+    }
+
+    async fn apply(&mut self, objects: &[Value]) {
+        for object in objects {
+            lock(&self.scene.topics)
+                .take(None, Event::Apply(serde_json::from_value(object.clone()).unwrap()));
+        }
+        self.settle().await;
+    }
+
+    async fn delete(&mut self, objects: &[Value]) {
+        for object in objects {
+            let mut object = object.clone();
+            object["status"] = self.status(object["metadata"]["name"].as_str().unwrap());
+            lock(&self.scene.topics).take(None, Event::Delete(serde_json::from_value(object).unwrap()));
+        }
+        self.settle().await;
+    }
+
+    async fn settle(&mut self) {
+        for _ in 0..3 {
+            self.now += 1000;
+            self.scene.pass(&self.address, &mut self.memory, self.now).await;
+        }
+    }
+
+    fn lose_namespace(&mut self) {
+        *lock(&self.scene.topics) = Topics::default();
+        lock(&self.scene.maps).clear();
+        lock(&self.scene.statuses).clear();
+        self.memory = Memory::default();
+    }
+
+    fn status(&self, name: &str) -> Value {
+        lock(&self.scene.statuses)[name].clone()
+    }
+
+    fn reason(&self, name: &str) -> Value {
+        let status = self.status(name);
+        let ready = status["conditions"].as_array().unwrap().iter().find(|it| it["type"] == "Ready");
+        ready.unwrap()["reason"].clone()
+    }
+
+    fn retention(&self) -> String {
+        let present = plan::Present::of(TOPIC, &lock(&self.scene.world).image).expect("the topic exists");
+        present.config.get("retention.ms").unwrap().to_string()
+    }
+}
+
+#[tokio::test]
+async fn a_duplicate_that_is_re_created_long_before_the_owner_has_no_effect() {
+    let mut cluster = Contested::with_rejected_duplicate().await;
+    cluster.lose_namespace();
+
+    cluster.apply(&[duplicate()]).await;
+    assert_eq!(cluster.retention(), "-1");
+
+    cluster.apply(&[owner()]).await;
+    assert_eq!(cluster.reason("ledger"), "Ready");
+    assert_eq!(cluster.reason("clicks"), "Conflict");
+}
+
+#[tokio::test]
+async fn without_a_record_neither_resource_acts_until_one_is_deleted() {
+    let mut cluster = Contested::unmanaged().await;
+    cluster.apply(&[duplicate(), claiming("ledger", 5000)]).await;
+    assert_eq!(cluster.reason("ledger"), "Conflict");
+    assert_eq!(cluster.reason("clicks"), "Conflict");
+    assert_eq!(cluster.retention(), "-1");
+
+    cluster.delete(&[duplicate()]).await;
+    assert_eq!(cluster.retention(), "5000");
+}
+
+#[tokio::test]
+async fn a_duplicate_succeeds_a_deleted_owner_only_with_the_annotation() {
+    let mut cluster = Contested::with_rejected_duplicate().await;
+    cluster.delete(&[owner()]).await;
+    assert_eq!(cluster.retention(), "-1");
+
+    let mut successor = duplicate();
+    successor["metadata"]["annotations"] = json!({OWNER: "clicks"});
+    cluster.apply(&[successor]).await;
+    assert_eq!(cluster.retention(), "1000");
+
+    cluster.lose_namespace();
+    cluster.apply(&[owner(), duplicate()]).await;
+    assert_eq!(cluster.reason("clicks"), "Ready");
+}
+
+#[tokio::test]
+async fn the_deletion_policy_of_a_duplicate_never_counts() {
+    let mut cluster = Contested::with_rejected_duplicate().await;
+    let mut retaining = owner();
+    retaining["spec"]["deletionPolicy"] = json!("Retain");
+
+    cluster.delete(&[retaining, duplicate()]).await;
+    assert_eq!(cluster.retention(), "-1");
+}

@@ -84,7 +84,7 @@ impl OwnerRecords {
                 match result {
                     Err(error) if error.is_final() => tracing::warn!(
                         record = &*group, %error,
-                        "failed to record an owner in Kafka; delete the duplicate resource, or upgrade the brokers"
+                        "failed to record an owner in Kafka; delete the duplicate, or upgrade the brokers"
                     ),
                     result => result?,
                 }

@@ -1,6 +1,6 @@
 //! Watches `KafkaTenant`s, and schedules the reconciliations that depend on them.
 
-use super::{grants::PREFIX_OVERLAPS, reconcile::reconcile};
+use super::{grants::PREFIX_OVERLAPS, reconcile::reconcile, withdrawals::ACCESS_WITHDRAWN};
 use crate::{
     cluster::observe::api,
     context::{
@@ -171,7 +171,7 @@ fn is_reconciled(tenant: &KafkaTenant) -> bool {
     // An annotation ends these states, and changes no generation.
     let mut conditions = tenant.status.iter().flat_map(|it| &it.conditions);
     let awaits_annotation =
-        conditions.any(|it| it.reason == PREFIX_OVERLAPS || it.reason == "AccessWithdrawn");
+        conditions.any(|it| it.reason == PREFIX_OVERLAPS || it.reason == ACCESS_WITHDRAWN);
     !awaits_annotation
         && observed == tenant.metadata.generation
         && tenant.metadata.deletion_timestamp.is_none()

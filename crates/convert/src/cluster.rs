@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_api::names::{ADMIN_PORT, CONTROLLER_PORT, HTTP_PORT, REPLICATION_PORT, bootstrap};
 use serde_json::{Value, json};
 
 use crate::config::{self, Properties};
@@ -17,9 +18,9 @@ pub const METRICS: &str = "Prometheus metrics, including consumer lag, are built
 pub const RELEASE: &str = "nodes run the operator's Ottla release";
 pub const LOAD_BALANCER_CLASS: &str = "the default load balancer is used, and may be public. Select or \
     restrict it with annotations in the listener's metadata";
-const RESERVED_PORTS: [i64; 4] = [9090, 9091, 9404, 9405];
-const MAX_LISTENERS: usize = 8;
-const MAX_POOLS: usize = 16;
+const RESERVED_PORTS: [i32; 4] = [CONTROLLER_PORT, REPLICATION_PORT, HTTP_PORT, ADMIN_PORT];
+pub const MAX_LISTENERS: usize = 8;
+pub const MAX_POOLS: usize = 16;
 
 #[derive(Default)]
 pub struct Cluster {
@@ -124,6 +125,12 @@ impl Cluster {
         self.pools.iter().any(|it| it.roles.contains(&role) && !it.source_ids.is_empty())
     }
 
+    /// Whether the operator requires mTLS on the ports between nodes.
+    pub fn is_secured(&self) -> bool {
+        self.spec.get("authorization").is_some()
+            || self.listeners.iter().any(|it| it.spec.get("authentication").is_some())
+    }
+
     pub fn node_count(&self) -> i64 {
         self.pools.iter().flat_map(|it| &it.source_ids).map(|_| 1).sum()
     }
@@ -151,7 +158,7 @@ impl Cluster {
         }
         let is_free = |port: &i64| {
             *port >= 1024
-                && !RESERVED_PORTS.contains(port)
+                && !RESERVED_PORTS.map(i64::from).contains(port)
                 && self.listeners.iter().all(|it| it.port != *port)
         };
         let free = std::iter::once(port).chain(19092..).find(is_free).unwrap_or(port);
@@ -159,8 +166,8 @@ impl Cluster {
             source.changed(&format!("port {port} is reserved or taken, so the listener uses {free}"));
         }
         source.changed(&format!(
-            "clients bootstrap from the Service {}-{name}-bootstrap, port {free}",
-            self.name
+            "clients bootstrap from the Service {}, port {free}",
+            bootstrap(&self.name, &name)
         ));
         let source_name = source_name.to_ascii_lowercase();
         Listener { name, source_name, port: free, advertised: BTreeMap::new(), spec: json!({"type": kind}) }
@@ -182,9 +189,7 @@ impl Cluster {
             source
                 .invalid("a cluster needs 1 to 8 listeners that can be converted: add or remove a listener");
         }
-        if self.spec.get("authorization").is_none()
-            && self.listeners.iter().all(|it| it.spec.get("authentication").is_none())
-        {
+        if !self.is_secured() {
             source.changed(
                 "no listener authenticates clients, so the ports between nodes do not require mTLS \
                  either, and rely on a NetworkPolicy. See docs/operations/enable-security.md",

@@ -1,39 +1,36 @@
 //! Converts broker and topic properties, using the broker's own key tables and validation.
 
-use ottla_api::properties::is_operator_owned;
-use ottla_config::keys::{self, Key, Status, Visibility};
+use std::collections::BTreeMap;
+
+use ottla_config::keys::{self, Key};
 use ottla_config::value::Type;
 use ottla_config::{Config, Sources};
 use serde_json::{Map, Value};
 
 use crate::cluster::Cluster;
 use crate::field::{Field, boolean, scalar};
+use crate::property::{ALLOW_EVERYONE, PREALLOCATION, PropertyClass, classify, classify_known};
 use crate::report::Outcome;
-use crate::sensitive::{is_plaintext, is_sensitive};
+use crate::sensitive::{is_sensitive, protects};
+use crate::tls;
 
 pub type Properties = Map<String, Value>;
+/// The properties in effect on the nodes of one pool, by key.
+pub type EffectiveProperties<'a> = BTreeMap<String, Property<'a>>;
 
-pub const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
-pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 pub const CUSTOM_AUTHORIZER: &str = "only Kafka ACLs are supported. Without this authorizer, the cluster \
     checks ACLs instead: add them to the KafkaUsers (docs/operations/users.md)";
 pub const TIERED_STORAGE: &str = "Java storage plugins cannot run in Ottla. Add a KafkaObjectStore and \
     spec.tieredStorage to the output (docs/operations/tiered-storage.md)";
-/// Prefixes of the properties that the operator manages, besides those of [`is_operator_owned`].
-const MANAGED: [&str; 10] = [
-    "advertised.",
-    "broker.id.",
-    "broker.rack",
-    "config.providers.",
-    "controller.quorum.auto.join",
-    "cordoned.log.dirs",
-    "early.start.listeners",
-    "ottla.",
-    "sasl.mechanism.",
-    "ssl.endpoint.identification.algorithm",
-];
-/// Security properties that do not depend on files or on the source's listeners.
-const PORTABLE: [&str; 5] = [
+const TEMPLATE: &str = "contains a template or variable: replace it with its value";
+const TIERED_STORAGE_PREFIXES: [&str; 4] =
+    ["remote.log.storage.", "remote.log.metadata.manager.", "rsm.", "rlmm."];
+/// Prefixes of properties that may look like security settings, but belong to components that Ottla lacks.
+const OBSOLETE_PREFIXES: [&str; 4] =
+    ["zookeeper.", "cruise.control.", "strimzi.authorization.", "inter.broker.protocol.version"];
+/// The properties that a single listener can keep.
+const LISTENER_OVERRIDES: [&str; 6] = [
+    "connections.max.reauth.ms",
     "ssl.cipher.suites",
     "ssl.enabled.protocols",
     "ssl.protocol",
@@ -53,7 +50,8 @@ pub struct Property<'a> {
 impl Property<'_> {
     /// Reports the property as lost, which is an error for security and retention settings.
     pub fn lose<T>(&self, reason: &str) -> Option<T> {
-        self.reject(if is_sensitive(&self.key) { Outcome::Unsupported } else { Outcome::Dropped }, reason)
+        let outcome = if protects(&self.key, &self.value) { Outcome::Unsupported } else { Outcome::Dropped };
+        self.reject(outcome, reason)
     }
 
     fn reject<T>(&self, outcome: Outcome, reason: &str) -> Option<T> {
@@ -87,13 +85,13 @@ pub fn broker(property: &Property<'_>, cluster: &Cluster) -> Option<(String, Val
         return listener_override(property, rest, cluster);
     }
     if name == ALLOW_EVERYONE {
-        if cluster.spec.get("authorization").is_none() {
-            return property.reject(Outcome::Dropped, "has no effect without an authorizer");
-        }
-        return Some((name.to_owned(), (boolean(&property.value) == Some(true)).into()));
+        return Some((name.to_owned(), allows_everyone(property, cluster)?.into()));
     }
-    let key = keys::broker(name).filter(|it| it.visibility != Visibility::DynamicOnly);
-    let mut value = checked(property, key, keys::Scope::Broker)?;
+
+    let mut value = checked(property, keys::broker(name), keys::Scope::Broker)?;
+    if cluster.is_secured() && tls::excludes_tls13(name, &property.value) {
+        return property.reject(Outcome::Unsupported, "the operator connects with TLS 1.3: allow that too");
+    }
     if [".replication.factor", ".min.isr", "min.insync.replicas"].iter().any(|it| name.ends_with(it))
         && let Some(replicas) = value.as_i64()
     {
@@ -102,50 +100,51 @@ pub fn broker(property: &Property<'_>, cluster: &Cluster) -> Option<(String, Val
     Some((name.to_owned(), value))
 }
 
+/// Kafka reads every value other than `true` as false.
+fn allows_everyone(property: &Property<'_>, cluster: &Cluster) -> Option<bool> {
+    if cluster.spec.get("authorization").is_none() {
+        return property.reject(Outcome::Dropped, "has no effect without an authorizer");
+    }
+
+    let is_true = property.value.trim().eq_ignore_ascii_case("true");
+    if !is_true && boolean(&property.value) != Some(false) {
+        property.source.changed("became false. To allow access to resources without ACLs, write true");
+    }
+    Some(is_true)
+}
+
+/// Why a broker property cannot be kept, apart from the reasons that [`checked`] finds.
 fn objection(name: &str, value: &str) -> Option<(Outcome, &'static str)> {
     let starts_with = |prefixes: &[&str]| prefixes.iter().any(|it| name.starts_with(it));
-    let secures_listener = match name {
-        "listener.security.protocol.map" => Some(!is_plaintext(value)),
-        "listeners" => Some(["SSL", "SASL"].iter().any(|it| value.to_ascii_uppercase().contains(it))),
-        // Dropping an authorizer would widen access.
-        "authorizer.class.name" => None,
-        _ if is_operator_owned(name) || starts_with(&MANAGED) => Some(false),
-        _ if starts_with(&["ssl.", "sasl."]) && !PORTABLE.contains(&name) => Some(!value.is_empty()),
-        _ => None,
-    };
-    Some(match secures_listener {
-        Some(true) => (
+    Some(match classify(name, value) {
+        PropertyClass::Default => (Outcome::Dropped, "this is the default"),
+        PropertyClass::TieredStorage => (Outcome::Unsupported, TIERED_STORAGE),
+        _ if starts_with(&TIERED_STORAGE_PREFIXES) => (Outcome::Unsupported, TIERED_STORAGE),
+        _ if starts_with(&OBSOLETE_PREFIXES) => (Outcome::Dropped, "does not apply to Ottla"),
+        PropertyClass::Security if !value.is_empty() => (
             Outcome::Unsupported,
             "set tls and authentication on the converted listeners instead (docs/operations/security.md)",
         ),
-        Some(false) => (Outcome::Dropped, "the operator sets it"),
-        None if name == "remote.log.storage.system.enable" && boolean(value) == Some(false) => {
-            (Outcome::Dropped, "tiered storage is disabled by default")
+        PropertyClass::Security | PropertyClass::Managed | PropertyClass::Cordoned => {
+            (Outcome::Dropped, "the operator sets it")
         }
-        None if starts_with(&["remote.log.storage.", "remote.log.metadata.manager.", "rsm.", "rlmm."]) => {
-            (Outcome::Unsupported, TIERED_STORAGE)
-        }
-        None if starts_with(&[
-            "zookeeper.",
-            "cruise.control.",
-            "strimzi.authorization.",
-            "inter.broker.protocol.version",
-        ]) =>
-        {
-            (Outcome::Dropped, "does not apply to Ottla")
-        }
-        None if name == "principal.builder.class" && !value.ends_with(".DefaultKafkaPrincipalBuilder") => {
+        PropertyClass::Plugin if name == "principal.builder.class" => {
             (Outcome::Unsupported, "Java plugins cannot run in Ottla: use ssl.principal.mapping.rules")
         }
-        None => return None,
+        PropertyClass::Plugin => (Outcome::Unsupported, "Java plugins cannot run in Ottla: remove it"),
+        PropertyClass::NoEffect if !is_sensitive(name) => (Outcome::Dropped, "has no effect in Ottla"),
+        PropertyClass::Portable
+        | PropertyClass::NoEffect
+        | PropertyClass::Unknown
+        | PropertyClass::Preallocation
+        | PropertyClass::Secret => return None,
     })
 }
 
 fn listener_override(property: &Property<'_>, rest: &str, cluster: &Cluster) -> Option<(String, Value)> {
     let (name, key) = rest.split_once('.').unwrap_or_default();
     let listener = cluster.listeners.iter().find(|it| it.source_name.eq_ignore_ascii_case(name));
-    let Some(listener) = listener.filter(|_| key == "connections.max.reauth.ms" || PORTABLE.contains(&key))
-    else {
+    let Some(listener) = listener.filter(|_| LISTENER_OVERRIDES.contains(&key)) else {
         return property.lose("cannot be set for this listener: use the fields of spec.listeners");
     };
     let value = checked(property, keys::broker(key), keys::Scope::Broker)?;
@@ -176,30 +175,51 @@ pub fn topic(field: &Field<'_>, cluster: Option<&Cluster>) -> Properties {
 fn checked(property: &Property<'_>, key: Option<&Key>, scope: keys::Scope) -> Option<Value> {
     let Some(key) = key else { return unknown(property, scope) };
     if property.value.contains("${") || property.value.contains("{{") {
-        return property
-            .reject(Outcome::Unsupported, "contains a template or variable: replace it with its value");
+        return property.reject(Outcome::Unsupported, TEMPLATE);
     }
-    if key.is_sensitive() {
-        let reason = "a secret does not belong in spec.config: set it from a Secret with spec.pods.env";
-        return property.reject(Outcome::Unsupported, reason);
-    }
+
     let flag = boolean(&property.value).filter(|_| key.value_type == Type::Boolean).map(|it| it.to_string());
     let text = match key.understood(flag.as_ref().unwrap_or(&property.value)) {
         Ok(text) => text,
         Err(reason) => return property.reject(Outcome::Unsupported, &format!("correct the value: {reason}")),
     };
-    if key.status == Status::NoEffect {
-        if key.default_text() == Some(&text) || !is_sensitive(key.name) {
-            return property.reject(Outcome::Dropped, "has no effect in Ottla");
+
+    match classify_known(key, &text) {
+        PropertyClass::Secret => {
+            let reason = "a secret does not belong in spec.config: set it from a Secret with spec.pods.env";
+            property.reject(Outcome::Unsupported, reason)
         }
-        return property
-            .lose("has no effect in Ottla: see docs/operations/configuration.md for what is supported");
+        PropertyClass::NoEffect
+            if key.default_text().unwrap_or_default() == text || !is_sensitive(key.name) =>
+        {
+            property.reject(Outcome::Dropped, "has no effect in Ottla")
+        }
+        PropertyClass::NoEffect => property
+            .lose("has no effect in Ottla: see docs/operations/configuration.md for what is supported"),
+        PropertyClass::Preallocation => property.reject(Outcome::Dropped, PREALLOCATION),
+        _ => Some(typed(with_usable_suites(property, text))),
     }
-    Some(match (text.parse::<i64>(), text.parse::<bool>()) {
+}
+
+/// Adapts a cipher list to the operator's certificates. Any other value stays as it is.
+fn with_usable_suites(property: &Property<'_>, value: String) -> String {
+    if tls::loses_tls12(&property.key, &value) {
+        property.source.changed("TLS 1.2 clients cannot connect: add an ECDHE suite with GCM or ChaCha20");
+    }
+
+    let Some(extended) = tls::with_ecdsa_suites(&property.key, &value) else { return value };
+    property
+        .source
+        .changed("added the ECDSA counterparts of the RSA suites, for the operator's certificates");
+    extended
+}
+
+fn typed(text: String) -> Value {
+    match (text.parse::<i64>(), text.parse::<bool>()) {
         (Ok(number), _) if number.unsigned_abs() < MAX_EXACT_INTEGER => number.into(),
         (_, Ok(flag)) => flag.into(),
         _ => text.into(),
-    })
+    }
 }
 
 fn unknown(property: &Property<'_>, scope: keys::Scope) -> Option<Value> {

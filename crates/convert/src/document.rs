@@ -10,6 +10,9 @@ use crate::output::text_at;
 use crate::report::{Finding, Outcome};
 use crate::sensitive::{contains_sensitive, is_off, is_sensitive};
 
+const SENSITIVE_LEFTOVER: &str = "this security or retention setting is unknown or has no equivalent. Check \
+    its spelling and position, or configure it in the output as docs/operations/convert.md describes";
+
 /// An outcome, the path of its field, and a message.
 pub type Note = (Outcome, String, String);
 
@@ -61,7 +64,12 @@ impl Document {
 
     /// All findings, including one for each field that was not consumed.
     pub fn finish(self) -> Vec<Finding> {
-        self.report_leftovers(&self.root());
+        self.finish_with(None)
+    }
+
+    /// Like [`Self::finish`], with another message for the fields that were not consumed.
+    pub fn finish_with(self, message: Option<&str>) -> Vec<Finding> {
+        self.report_leftovers(&self.root(), message);
         let object = match self.kind() {
             "" => "values".to_owned(),
             kind => format!("{kind}/{}", self.name()),
@@ -76,7 +84,7 @@ impl Document {
         self.notes.take().into_iter().map(finding).collect()
     }
 
-    fn report_leftovers(&self, field: &Field<'_>) {
+    fn report_leftovers(&self, field: &Field<'_>, message: Option<&str>) {
         // In chart values an empty value means "unset". In a resource, `{}` can enable a feature.
         let is_values = self.kind().is_empty();
         if self.consumed.borrow().contains(&field.path)
@@ -88,17 +96,13 @@ impl Document {
         let is_opened = self.opened.borrow().contains(&field.path);
         let is_guarded = || is_sensitive(&field.path) || contains_sensitive(field.value);
         if is_opened && field.value.is_object() {
-            field.entries().iter().for_each(|(_, it)| self.report_leftovers(it));
+            field.entries().iter().for_each(|(_, it)| self.report_leftovers(it, message));
         } else if is_opened && field.value.is_array() {
-            field.items().iter().for_each(|it| self.report_leftovers(it));
+            field.items().iter().for_each(|it| self.report_leftovers(it, message));
         } else if is_values && is_off(field.value) || !is_guarded() {
-            field.report(Outcome::Dropped, "unknown, unused or without an equivalent");
+            field.report(Outcome::Dropped, message.unwrap_or("unknown, unused or without an equivalent"));
         } else {
-            field.report(
-                Outcome::Unsupported,
-                "this security or retention setting is unknown or has no equivalent. Check its spelling and \
-                 position, or configure it in the output as docs/operations/convert.md describes",
-            );
+            field.report(Outcome::Unsupported, message.unwrap_or(SENSITIVE_LEFTOVER));
         }
     }
 }

@@ -2,19 +2,27 @@
 //!
 //! Reading a field marks it as consumed, and every field that is left over is reported. A security or
 //! retention setting that cannot be kept is an error, and a conversion with errors yields no resources.
+//!
+//! The public modules have the rules that an adoption shares with a conversion.
 
+#[cfg(test)]
+mod api_tests;
 mod bitnami;
 mod cluster;
 mod config;
 mod document;
 mod field;
 mod input;
+pub mod live;
 mod names;
 mod output;
 mod pods;
+pub mod property;
 mod report;
 mod sensitive;
 mod strimzi;
+pub mod super_users;
+pub mod tls;
 
 use std::collections::BTreeSet;
 

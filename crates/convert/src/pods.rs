@@ -1,5 +1,6 @@
 //! Converts the Kubernetes settings that both sources share: scheduling, resources and metadata.
 
+use ottla_api::names::{BROKER_CONTAINER, CLUSTER, POOL};
 use serde_json::{Map, Value, json};
 
 use crate::Outcome;
@@ -11,7 +12,6 @@ pub const JVM: &str = "Ottla does not run on a JVM";
 pub const PROBES: &str = "Ottla has its own probes, which spec.pods can tune";
 pub const EXTRAS: &str = "written for the source's image. If you still need it, see docs/operations/pods.md";
 const TEMPLATE: &str = "contains a Helm template: replace it with its result";
-const BROKER_CONTAINER: &str = "broker";
 /// Labels and annotations that belong to a tool. Copying them would hand it the new objects.
 const OWNED_KEYS: [&str; 9] = [
     "strimzi.io/",
@@ -178,10 +178,10 @@ fn rewrite_selectors(value: &mut Value, cluster: &str, relabel: Relabel<'_>) {
     }
     // Other clusters in the namespace can have pools of the same name.
     if let Some(Value::Object(selector)) =
-        value.get_mut("labelSelector").filter(|it| it.to_string().contains("\"ottla.dev/pool\""))
+        value.get_mut("labelSelector").filter(|it| it.to_string().contains(POOL))
         && let Value::Object(labels) = selector.entry("matchLabels").or_insert_with(|| json!({}))
     {
-        labels.entry("ottla.dev/cluster").or_insert_with(|| cluster.into());
+        labels.entry(CLUSTER).or_insert_with(|| cluster.into());
     }
     match value {
         Value::Object(map) => map.values_mut().for_each(|it| rewrite_selectors(it, cluster, relabel)),
@@ -254,8 +254,8 @@ mod tests {
     #[test]
     fn a_selector_for_a_pool_also_names_the_cluster() {
         let mut term = json!({"labelSelector": {"matchLabels": {"old": "kafka"}}});
-        rewrite_selectors(&mut term, "demo", &|_, pool| Some(("ottla.dev/pool", pool.to_owned())));
-        let labels = json!({"ottla.dev/cluster": "demo", "ottla.dev/pool": "kafka"});
+        rewrite_selectors(&mut term, "demo", &|_, pool| Some((POOL, pool.to_owned())));
+        let labels = json!({CLUSTER: "demo", POOL: "kafka"});
         assert_eq!(term, json!({"labelSelector": {"matchLabels": labels}}));
     }
 }

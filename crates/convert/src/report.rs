@@ -1,5 +1,7 @@
 //! Findings about source fields, and the report that lists them.
 
+use std::fmt;
+
 /// What happened to a field.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Outcome {
@@ -47,6 +49,14 @@ impl Finding {
 
     fn id(&self) -> String {
         format!("{}:{}", self.object, self.path)
+    }
+}
+
+impl fmt::Display for Finding {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { object, path, message, .. } = self;
+        let separator = if path.is_empty() { "" } else { ": " };
+        formatter.write_str(&format!("{object}: {path}{separator}{message}").replace(char::is_control, " "))
     }
 }
 

@@ -50,6 +50,23 @@ pub fn is_sensitive(key: &str) -> bool {
         || words.split(' ').any(|word| WORDS.contains(&word) || STEMS.iter().any(|it| word.starts_with(it)))
 }
 
+/// Whether losing this Kafka or Java property can remove a protection.
+pub fn protects(key: &str, value: &str) -> bool {
+    // Ottla has no JMX port to protect, and no JVM that needs a source of randomness.
+    let is_for_jvm = key.contains(".jmxremote") || key.ends_with("java.security.egd");
+    is_sensitive(key) && !is_for_jvm && !is_plaintext(value)
+}
+
+/// A line has either one property or several command line options.
+fn has_protection(line: &str) -> bool {
+    let is_protection = |text: &str| text.split_once('=').is_some_and(|(key, value)| protects(key, value));
+    if line.trim_start().starts_with('-') {
+        line.split_whitespace().any(is_protection)
+    } else {
+        is_protection(line)
+    }
+}
+
 /// Whether a value has a sensitive key at any depth, including in embedded properties.
 pub fn contains_sensitive(value: &Value) -> bool {
     match value {
@@ -58,8 +75,7 @@ pub fn contains_sensitive(value: &Value) -> bool {
         }
         Value::Array(list) => list.iter().any(contains_sensitive),
         Value::String(text) => {
-            text.lines().filter_map(|it| it.split_once('=')).any(|(key, _)| is_sensitive(key))
-                || text.starts_with("KAFKA_") && is_sensitive(text)
+            text.lines().any(has_protection) || text.starts_with("KAFKA_") && is_sensitive(text)
         }
         _ => false,
     }

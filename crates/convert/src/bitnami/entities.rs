@@ -8,35 +8,32 @@ use crate::field::Field;
 use crate::output::{put, resource, text_at};
 use crate::{Outcome, config, names};
 
+/// The sections with the logins of older charts, by falling precedence. Some charts read both.
+const LEGACY_LOGINS: [&str; 2] = ["auth.sasl.jaas", "auth.jaas"];
+
 /// The KafkaUsers, and a Secret if the values contain passwords.
 pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
-    let sasl = chart.versioned("sasl", &["auth.sasl.jaas", "auth.jaas"]);
-    let [users, passwords] = if chart.is_legacy {
-        ["clientUsers", "clientPasswords"]
-    } else {
-        ["client.users", "client.passwords"]
-    }
-    .map(|it| sasl.at(it));
     let Some(kind) = credential_type(cluster) else {
-        sasl.dropped("no client listener uses SASL");
-        chart
-            .versioned("sasl", &["auth.sasl", "auth.saslMechanisms"])
-            .dropped("no client listener uses SASL");
+        let all: &[&str] =
+            if chart.is_legacy { &["auth.sasl", "auth.jaas", "auth.saslMechanisms"] } else { &["sasl"] };
+        chart.values.drop_all(all, "no client listener uses SASL");
         return Vec::new();
     };
-    let unused =
-        ["oauthbearer", "interBrokerUser", "interBrokerPassword", "zookeeperUser", "zookeeperPassword"];
-    sasl.drop_all(&unused, "only the client users are converted");
+    report_other_logins(chart);
+
+    let users = sasl_field(chart, "client.users", "clientUsers");
+    let passwords = sasl_field(chart, "client.passwords", "clientPasswords");
+    let own_secret = sasl_field(chart, "existingSecret", "existingSecret");
     let default = if chart.is_legacy { "user" } else { "user1" };
     let logins = if users.exists() { users.texts() } else { vec![default.to_owned()] };
-    let existing = existing_secret(&sasl.at("existingSecret"), logins.len());
-    let mut inline = inline_passwords(&passwords, sasl.at("existingSecret").is_set()).into_iter();
+    let existing = existing_secret(&own_secret, logins.len());
+    let mut inline = inline_passwords(&passwords, own_secret.is_set()).into_iter();
     let (secret_name, mut data, mut resources) =
         (format!("{}-client-passwords", cluster.name), Map::new(), Vec::new());
     for login in logins {
         names::check_user(&users, &login);
         let name = names::resource(&login);
-        let reference = inline.next().filter(|it| !it.is_empty()).map(|password| {
+        let reference = inline.next().map(|password| {
             data.insert(name.clone(), password.into());
             json!({"name": secret_name, "key": name})
         });
@@ -53,6 +50,22 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
         resources.insert(0, secret(&secret_name, &cluster.namespace, data));
     }
     resources
+}
+
+fn sasl_field<'a>(chart: &Chart<'a>, current: &str, legacy: &str) -> Field<'a> {
+    let [newer, older] = LEGACY_LOGINS.map(|it| format!("{it}.{legacy}"));
+    let field = chart.renamed(&format!("sasl.{current}"), &[newer.as_str(), older.as_str()]);
+    // An empty list of users is not the same as the default list.
+    if chart.is_legacy && !field.exists() && chart.at(&older).exists() { chart.at(&older) } else { field }
+}
+
+fn report_other_logins(chart: &Chart<'_>) {
+    let keys =
+        ["oauthbearer", "interBrokerUser", "interBrokerPassword", "zookeeperUser", "zookeeperPassword"];
+    let sections: &[&str] = if chart.is_legacy { &LEGACY_LOGINS } else { &["sasl"] };
+    for section in sections {
+        chart.at(section).drop_all(&keys, "only the client users are converted");
+    }
 }
 
 fn secret(name: &str, namespace: &str, data: Map<String, Value>) -> Value {
@@ -92,16 +105,26 @@ fn existing_secret(field: &Field<'_>, users: usize) -> Option<Value> {
     Some(json!({"name": field.text()?, "key": "client-passwords"}))
 }
 
-/// Empty entries stay, because passwords belong to users by position.
+/// The chart joins the passwords with commas, and its scripts split the first line of the result again.
 fn inline_passwords(field: &Field<'_>, has_secret: bool) -> Vec<String> {
     if has_secret {
         field.dropped("existingSecret overrides it");
-        Vec::new()
-    } else if field.value.is_array() {
+        return Vec::new();
+    }
+
+    let written: Vec<String> = if field.value.is_array() {
         field.items().iter().map(|it| it.text().unwrap_or_default()).collect()
     } else {
-        field.text().unwrap_or_default().split(',').map(str::to_owned).collect()
+        field.text().iter().flat_map(|it| it.split(',')).map(str::to_owned).collect()
+    };
+    let joined = written.join(",");
+    let words = joined.lines().next().unwrap_or_default().split([',', ';', ' ', '\t']);
+    let passwords: Vec<_> = words.filter(|it| !it.is_empty()).map(str::to_owned).collect();
+
+    if passwords != written {
+        field.changed("split at commas, semicolons and spaces, and without empty entries, as in the chart");
     }
+    passwords
 }
 
 pub fn topics(source: &Field<'_>, cluster: &Cluster) -> Vec<Value> {

@@ -100,6 +100,17 @@ impl<'a> Chart<'a> {
         older.unwrap_or_else(|| self.at(current))
     }
 
+    /// Like [`Self::versioned`], for a value that some older charts accept under several names.
+    pub fn renamed(&self, current: &str, legacy: &[&str]) -> Field<'a> {
+        let used = self.versioned(current, legacy);
+        for other in legacy.iter().filter(|_| self.is_legacy).map(|it| self.at(it)) {
+            if other.path != used.path {
+                other.dropped(&format!("{} overrides it", used.path));
+            }
+        }
+        used
+    }
+
     /// A global value. Those of an umbrella chart take precedence.
     pub fn global(&self, key: &str) -> Field<'a> {
         self.values.document.root().at("global").key(key).or(self.at("global").key(key))

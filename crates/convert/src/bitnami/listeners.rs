@@ -88,7 +88,10 @@ fn security(chart: &Chart<'_>, source: &Field<'_>) -> Value {
     if protocol.to_ascii_lowercase().starts_with("sasl") {
         put(&mut spec, "authentication", sasl(chart));
     }
-    if protocol == "mtls" || !chart.is_legacy && requires_certificate(chart, source, protocol) {
+    if protocol == "mtls"
+        || protocol == "tls" && has_legacy_mtls(chart)
+        || !chart.is_legacy && requires_certificate(chart, source, protocol)
+    {
         source.changed(
             "clients need a certificate from a KafkaUser of type tls, or from a CA in \
              authentication.trustSecret",
@@ -96,6 +99,13 @@ fn security(chart: &Chart<'_>, source: &Field<'_>) -> Value {
         put(&mut spec, "authentication.type", "tls");
     }
     spec
+}
+
+/// Older charts set `ssl.client.auth` for the whole broker, so one `mtls` listener also secures a `tls` one.
+fn has_legacy_mtls(chart: &Chart<'_>) -> bool {
+    chart.at("auth.clientProtocol").value == "mtls"
+        || chart.at("auth.externalClientProtocol").value == "mtls"
+            && chart.at("externalAccess.enabled").is_true()
 }
 
 /// As in Kafka, the chart-wide setting applies only to listeners without SASL.
@@ -121,7 +131,7 @@ fn requires_certificate(chart: &Chart<'_>, source: &Field<'_>, protocol: &str) -
 }
 
 fn sasl(chart: &Chart<'_>) -> Value {
-    let field = chart.versioned("sasl.enabledMechanisms", &["auth.sasl.mechanisms", "auth.saslMechanisms"]);
+    let field = chart.renamed("sasl.enabledMechanisms", &["auth.sasl.mechanisms", "auth.saslMechanisms"]);
     let given: Vec<_> = field.texts().iter().map(|it| it.to_ascii_lowercase()).collect();
     if given.iter().any(|it| !MECHANISMS.contains(&it.as_str())) {
         field.unsupported(

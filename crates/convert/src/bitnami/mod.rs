@@ -1,7 +1,9 @@
 //! Converts the values of Bitnami's Kafka chart. A value that is not set has the chart's default.
 
+mod authorization;
 mod entities;
 mod external;
+mod formats;
 mod layout;
 mod listeners;
 mod network_policy;

@@ -1,5 +1,6 @@
 //! Converts the chart's NetworkPolicy into the `allowFrom` of the listeners.
 
+use ottla_api::names::CLUSTER;
 use serde_json::{Value, json};
 
 use super::layout::Chart;
@@ -41,7 +42,7 @@ pub fn convert(chart: &Chart<'_>, cluster: &mut Cluster) {
 
 fn rule_per_port(source: &Field<'_>, cluster: &mut Cluster) {
     let (namespaces, external) = (source.at("explicitNamespacesSelector"), source.at("externalAccess.from"));
-    let nodes = select(json!({"ottla.dev/cluster": cluster.name}));
+    let nodes = select(json!({CLUSTER: cluster.name}));
     let mut clients = Vec::new();
     if source.at("allowExternal").flag() == Some(false) {
         let mut labeled = labeled_clients(source, cluster);
@@ -82,7 +83,7 @@ fn shared_rule(source: &Field<'_>, cluster: &mut Cluster) {
         let unused = [&selectors[..], &["addExternalClientAccess"]].concat();
         return source.drop_all(&unused, "has no effect while allowExternal is true");
     }
-    let mut peers = vec![select(json!({"ottla.dev/cluster": cluster.name}))];
+    let mut peers = vec![select(json!({CLUSTER: cluster.name}))];
     if source.at("addExternalClientAccess").flag() != Some(false) {
         peers.push(labeled_clients(source, cluster));
     }

@@ -1,5 +1,6 @@
 //! Converts the chart's StatefulSets into pools.
 
+use ottla_api::names::{CLUSTER, POOL};
 use serde_json::{Value, json};
 
 use super::layout::Chart;
@@ -183,10 +184,10 @@ fn affinity(source: &Field<'_>, cluster: &str, pool: &str) -> Value {
         key.strip_prefix("app.kubernetes.io/")?,
         value,
     ) {
-        ("name" | "part-of" | "component", "kafka") => Some(("ottla.dev/cluster", cluster.to_owned())),
-        ("instance", release) if release.contains("kafka") => Some(("ottla.dev/cluster", cluster.to_owned())),
-        ("component", "controller-eligible") => Some(("ottla.dev/pool", "controller".to_owned())),
-        ("component", "broker") => Some(("ottla.dev/pool", "broker".to_owned())),
+        ("name" | "part-of" | "component", "kafka") => Some((CLUSTER, cluster.to_owned())),
+        ("instance", release) if release.contains("kafka") => Some((CLUSTER, cluster.to_owned())),
+        ("component", "controller-eligible") => Some((POOL, "controller".to_owned())),
+        ("component", "broker") => Some((POOL, "broker".to_owned())),
         _ => None,
     })
 }
@@ -203,7 +204,7 @@ fn affinity_presets(source: &Field<'_>, cluster: &str, pool: &str) -> Value {
         if preset.is_set() {
             let term = json!({
                 "topologyKey": source.at("topologyKey").text().as_deref().unwrap_or("kubernetes.io/hostname"),
-                "labelSelector": {"matchLabels": {"ottla.dev/cluster": cluster, "ottla.dev/pool": pool}},
+                "labelSelector": {"matchLabels": {CLUSTER: cluster, POOL: pool}},
             });
             put(
                 &mut affinity,

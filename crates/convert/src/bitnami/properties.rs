@@ -1,19 +1,15 @@
 //! Collects broker properties from every place where the chart accepts them, in its order of precedence.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use serde_json::json;
-
 use super::layout::{Chart, FIRST_WITH_ROLES};
+use super::{authorization, formats};
 use crate::cluster::Cluster;
-use crate::config::{self, ALLOW_EVERYONE, Properties, Property};
+use crate::config::{self, EffectiveProperties, Properties, Property};
 use crate::field::Field;
-use crate::output::{put, text_at};
-use crate::{Outcome, pods};
+use crate::output::put;
+use crate::property::{ALLOW_EVERYONE, AUTHORIZER, SUPER_USERS};
 
-const AUTHORIZER: &str = "authorizer.class.name";
-const SUPER_USERS: &str = "super.users";
 /// The values that add properties, by rising precedence, with the chart versions that read them.
 const ADDITIONS: [(&str, Range<u32>); 4] = [
     ("extraConfig", FIRST_WITH_ROLES..FIRST_WITH_OVERRIDES),
@@ -63,9 +59,6 @@ const LEGACY_DEFAULTS: [(&str, &str); 10] = [
     ("transactionStateLogReplicationFactor", "1"),
 ];
 
-/// The effective properties of one pool.
-type Effective<'a> = BTreeMap<String, Property<'a>>;
-
 /// `sources` has the values of each pool.
 pub fn convert<'a>(chart: &Chart<'a>, sources: &[Field<'a>], cluster: &mut Cluster) {
     let uses = |key: &str| sources.iter().chain([&chart.values]).any(|it| it.at(key).is_set());
@@ -79,8 +72,9 @@ pub fn convert<'a>(chart: &Chart<'a>, sources: &[Field<'a>], cluster: &mut Clust
         );
     }
     let mut pools: Vec<_> = sources.iter().map(|it| effective(chart, it)).collect();
-    authorization(&mut pools, cluster);
-    let convert = |pool: &Effective<'_>| pool.values().filter_map(|it| config::broker(it, cluster)).collect();
+    authorization::convert(&mut pools, cluster);
+    let convert =
+        |pool: &EffectiveProperties<'_>| pool.values().filter_map(|it| config::broker(it, cluster)).collect();
     let configs: Vec<Properties> = pools.iter().map(convert).collect();
     let is_broker: Vec<_> = cluster.pools.iter().map(|it| it.roles.contains(&"broker")).collect();
     let of_brokers = || configs.iter().zip(&is_broker).filter(|(_, is_broker)| **is_broker).map(|it| it.0);
@@ -99,23 +93,22 @@ pub fn convert<'a>(chart: &Chart<'a>, sources: &[Field<'a>], cluster: &mut Clust
     }
 }
 
-fn effective<'a>(chart: &Chart<'a>, pool: &Field<'a>) -> Effective<'a> {
+fn effective<'a>(chart: &Chart<'a>, pool: &Field<'a>) -> EffectiveProperties<'a> {
     let levels = if chart.is_legacy { vec![pool] } else { vec![&chart.values, pool] };
     let file = pool.at("config").or(chart.at("config"));
     let mut all = legacy(chart, file.is_set());
-    all.extend(text_or_mapping(&file));
+    all.extend(match chart.version {
+        Some(FIRST_WITH_OVERRIDES..) => formats::yaml_or_mapping(&file),
+        _ => formats::text_or_mapping(&file),
+    });
     all.extend(additions(chart, &levels, file.is_set()));
     for level in &levels {
-        all.extend(level.at("extraEnvVars").items().into_iter().filter_map(variable));
-        for key in ["existingConfigmap", "existingSecretConfig", "extraEnvVarsCM", "extraEnvVarsSecret"] {
-            level.at(key).unsupported(&format!(
-                "its content is not in the input, and can hold security and retention settings: copy its \
-                 properties into {}",
-                place_for_properties(chart)
-            ));
-        }
+        let variables = level.at("extraEnvVars").items().into_iter().filter_map(formats::variable);
+        all.extend(variables.filter_map(|it| applied_variable(chart, it, file.is_set())));
+        report_references(chart, level, file.is_set());
     }
-    let mut effective = Effective::new();
+
+    let mut effective = EffectiveProperties::new();
     for property in all {
         if let Some(earlier) = effective.get(&property.key).filter(|it| it.value != property.value) {
             earlier.source.changed(&format!("overridden by {}", property.source.path));
@@ -128,30 +121,102 @@ fn effective<'a>(chart: &Chart<'a>, pool: &Field<'a>) -> Effective<'a> {
 fn additions<'a>(chart: &Chart<'a>, levels: &[&Field<'a>], has_file: bool) -> Vec<Property<'a>> {
     let mut all = Vec::new();
     for (key, versions) in ADDITIONS {
-        for field in levels.iter().map(|level| level.at(key)) {
-            let properties = text_or_mapping(&field);
-            if let Some(version) = chart.version.filter(|it| !versions.contains(it)) {
-                let place = place_for_properties(chart);
-                let reason = format!("chart {version} ignores {key}. To apply it, set it in {place}");
-                for property in properties {
+        let ignored = match chart.version {
+            Some(version) if !versions.contains(&version) => Some(format!("chart {version} ignores {key}")),
+            _ if chart.is_legacy => Some(format!("charts before version 24 ignore {key}")),
+            _ if has_file && key.starts_with("extra") => {
+                Some(format!("the chart ignores {key} when config is set"))
+            }
+            _ => None,
+        };
+
+        for field in levels.iter().map(|level| level.at(key)).filter(Field::is_set) {
+            if let Some(reason) = &ignored {
+                let reason =
+                    format!("{reason}. To apply it, set it in {}", place_for_properties(chart, has_file));
+                for property in formats::text_or_mapping(&field) {
                     property.lose::<()>(&reason);
                 }
                 continue;
             }
-            if has_file && field.is_set() && key.starts_with("extra") {
-                field.changed("applied, although the chart ignores it when config is set");
+
+            if chart.version.is_none() {
+                report_assumed_version(&field, &versions);
             }
-            all.extend(properties);
+            all.extend(match key {
+                "overrideConfiguration" => formats::yaml_or_mapping(&field),
+                _ => formats::text_or_mapping(&field),
+            });
         }
     }
     all
 }
 
+/// Reports a field that is applied although only these chart versions read it.
+fn report_assumed_version(field: &Field<'_>, versions: &Range<u32>) {
+    let others = match (versions.start, versions.end) {
+        (FIRST_WITH_ROLES, u32::MAX) => return,
+        (first, u32::MAX) => format!("before {first}"),
+        (..=FIRST_WITH_ROLES, end) => format!("from {end}"),
+        (first, end) => format!("before {first} and from {end}"),
+    };
+    field.changed(&format!("assumed to be in effect, but charts {others} ignore it: pass --chart-version"));
+}
+
+/// The image applies `KAFKA_CFG_` variables only if no `server.properties` is mounted. Charts from version 24
+/// always mount one.
+fn applied_variable<'a>(chart: &Chart<'_>, property: Property<'a>, has_file: bool) -> Option<Property<'a>> {
+    if !chart.is_legacy || has_file {
+        let reason = format!(
+            "charts from version 24 ignore KAFKA_CFG_ variables, as do older ones when config is set. To \
+             apply it, set {} in {}",
+            property.key,
+            place_for_properties(chart, has_file)
+        );
+        if chart.version.is_none() && !has_file {
+            return property.lose(&format!("{reason}. To confirm the version, pass --chart-version"));
+        }
+        property.source.dropped(&reason);
+        return None;
+    }
+
+    if property.source.at("valueFrom").is_set() {
+        return property.lose("its value is not in the input: replace valueFrom with the value");
+    }
+    if chart.version.is_none() {
+        report_assumed_version(&property.source, &(0..FIRST_WITH_ROLES));
+    }
+    Some(property)
+}
+
+/// Reports the ConfigMaps and Secrets that configure the nodes.
+fn report_references(chart: &Chart<'_>, level: &Field<'_>, has_file: bool) {
+    let copy = format!("copy its properties into {}", place_for_properties(chart, has_file));
+    let replace = format!("{copy}, and remove all others, because the ConfigMap replaces them");
+    let variables = if chart.is_legacy && !has_file {
+        copy.as_str()
+    } else {
+        "check its variables, except those with the prefix KAFKA_CFG_, which the chart ignores"
+    };
+
+    for (key, advice) in [
+        ("existingConfigmap", replace.as_str()),
+        ("existingSecretConfig", copy.as_str()),
+        ("extraEnvVarsCM", variables),
+        ("extraEnvVarsSecret", variables),
+    ] {
+        level.at(key).unsupported(&format!(
+            "its content is not in the input, and can hold security and retention settings: {advice}"
+        ));
+    }
+}
+
 /// Where this version of the chart accepts further properties.
-fn place_for_properties(chart: &Chart<'_>) -> &'static str {
+fn place_for_properties(chart: &Chart<'_>, has_file: bool) -> &'static str {
     match chart.version {
-        _ if chart.is_legacy => "extraEnvVars, with the prefix KAFKA_CFG_",
         Some(FIRST_WITH_OVERRIDES..) => "overrideConfiguration",
+        _ if has_file => "config",
+        _ if chart.is_legacy => "extraEnvVars, with the prefix KAFKA_CFG_",
         Some(_) => "extraConfig",
         None => "extraConfig (overrideConfiguration from chart 32)",
     }
@@ -172,11 +237,12 @@ fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
             return property(&given?).lose(&format!(
                 "ignored by charts from version 24, and when config is set. To apply it, set \
                  {key} in {}",
-                place_for_properties(chart)
+                place_for_properties(chart, has_file)
             ));
         }
-        if let Some(value) = given {
-            return Some(property(&value));
+        // An empty value also replaces the chart's default.
+        if source.exists() {
+            return given.as_deref().map(property);
         }
         let (_, default) = LEGACY_DEFAULTS
             .iter()
@@ -187,108 +253,4 @@ fn legacy<'a>(chart: &Chart<'a>, has_file: bool) -> Vec<Property<'a>> {
         chart.version.map(|_| property(default))
     };
     LEGACY.into_iter().filter_map(property).collect()
-}
-
-fn text_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
-    let Some(text) = field.value.as_str() else { return config::properties(field) };
-    field.consume();
-    let parsed = ottla_log::properties::parse(text.as_bytes()).unwrap_or_else(|error| {
-        field.invalid(&error.to_string());
-        Vec::new()
-    });
-    let property = |it: ottla_log::properties::Property| {
-        let source = Field { path: format!("{}[{}]", field.path, it.key), ..field.clone() };
-        if it.key.contains("{{") {
-            field.invalid("contains a template: replace it with its result");
-        }
-        Property { key: it.key, value: it.value.trim().trim_matches('"').to_owned(), source }
-    };
-    parsed.into_iter().map(property).collect()
-}
-
-/// The image turns `KAFKA_CFG_NUM_PARTITIONS` into `num.partitions`.
-fn variable(source: Field<'_>) -> Option<Property<'_>> {
-    let name = text_at(source.value, "/name");
-    let Some(key) = name.strip_prefix("KAFKA_CFG_") else {
-        pods::variable(&source, name);
-        return None;
-    };
-    source.at("name").consume();
-    let value = source.at("value").parsed("must be a string", |it| Some(it.to_owned())).unwrap_or_default();
-    let property = Property { key: key.to_ascii_lowercase().replace('_', "."), value, source };
-    if property.source.at("valueFrom").is_set() {
-        return property.lose("its value is not in the input: replace valueFrom with the value");
-    }
-    Some(property)
-}
-
-/// Moves the authorizer's properties into `spec.authorization`, which covers all pools.
-fn authorization(pools: &mut [Effective<'_>], cluster: &mut Cluster) {
-    let mut take = |key: &str| -> Vec<_> {
-        pools.iter_mut().map(|it| it.remove(key).filter(|it| !it.value.is_empty())).collect()
-    };
-    let (authorizers, super_users) = (take(AUTHORIZER), take(SUPER_USERS));
-    if authorizers.iter().all(Option::is_none) {
-        return super_users
-            .iter()
-            .flatten()
-            .for_each(|it| it.source.dropped("has no effect without an authorizer"));
-    }
-    for Property { value, source, .. } in authorizers.iter().flatten() {
-        if [
-            config::STANDARD_AUTHORIZER,
-            "kafka.security.authorizer.AclAuthorizer",
-            "kafka.security.auth.SimpleAclAuthorizer",
-        ]
-        .contains(&value.as_str())
-        {
-            source
-                .changed("became spec.authorization. The values contain no ACLs: add them to the KafkaUsers");
-        } else {
-            source.unsupported(config::CUSTOM_AUTHORIZER);
-        }
-    }
-    let names = broker_super_users(&super_users, cluster);
-    put(&mut cluster.spec, "authorization", json!({"type": "simple"}));
-    put(&mut cluster.spec, "authorization.superUsers", names);
-}
-
-/// `lists` has the `super.users` of each pool. A super user of dedicated controllers, which is often
-/// `ANONYMOUS`, must not gain access to the brokers.
-fn broker_super_users<'a>(lists: &'a [Option<Property<'_>>], cluster: &Cluster) -> Vec<&'a str> {
-    let (brokers, controllers): (Vec<_>, Vec<_>) =
-        lists.iter().zip(&cluster.pools).partition(|(_, pool)| pool.roles.contains(&"broker"));
-    let distinct: BTreeSet<BTreeSet<_>> =
-        brokers.iter().map(|(list, _)| list.iter().flat_map(|it| principals(&it.value)).collect()).collect();
-    let mut names = Vec::new();
-    for Property { value, source, .. } in brokers.into_iter().filter_map(|(list, _)| list.as_ref()) {
-        if distinct.len() > 1 {
-            source.invalid(
-                "differs between the pools with brokers, but a cluster has one list: make them equal",
-            );
-        }
-        for principal in principals(value) {
-            match principal.strip_prefix("User:") {
-                Some(name) if names.contains(&name) => {}
-                Some(name) if !name.is_empty() && !name.contains('{') => names.push(name),
-                _ => source.report(
-                    Outcome::Unsupported,
-                    &format!("{principal} is not a user: write it as User:NAME"),
-                ),
-            }
-        }
-    }
-    for Property { value, source, .. } in controllers.into_iter().filter_map(|(list, _)| list.as_ref()) {
-        for principal in principals(value).filter(|it| distinct.iter().all(|list| !list.contains(it))) {
-            source.report(
-                Outcome::Dropped,
-                &format!("{principal} is a super user only on dedicated controllers, so it is omitted"),
-            );
-        }
-    }
-    names
-}
-
-fn principals(list: &str) -> impl Iterator<Item = &str> {
-    list.split(';').map(str::trim).filter(|it| !it.is_empty())
 }

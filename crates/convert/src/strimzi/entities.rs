@@ -50,14 +50,14 @@ pub fn topic(root: &Field<'_>, name: &str, cluster: Option<&Cluster>) -> Option<
     Some(spec)
 }
 
-pub fn user(root: &Field<'_>, name: &str, cluster: Option<&Cluster>) -> Value {
+pub fn user(root: &Field<'_>, name: &str) -> Value {
     let (source, mut spec) = (root.at("spec"), json!({}));
     if names::resource(name) != name {
         names::check_user(&root.at("metadata.name"), name);
         put(&mut spec, "userName", name);
     }
     if source.at("authentication").is_set() {
-        put(&mut spec, "authentication", authentication(&source.at("authentication"), cluster));
+        put(&mut spec, "authentication", authentication(&source.at("authentication")));
     }
     let authorization = source.at("authorization");
     if authorization.is_set() {
@@ -85,13 +85,11 @@ pub fn user(root: &Field<'_>, name: &str, cluster: Option<&Cluster>) -> Value {
     spec
 }
 
-fn authentication(source: &Field<'_>, cluster: Option<&Cluster>) -> Value {
-    let kind =
-        source.at("type").required().one_of(&["scram-sha-512", "tls", "tls-external"]).unwrap_or_default();
+fn authentication(source: &Field<'_>) -> Value {
+    let kind = authentication_type(source);
     let mut converted = json!({"type": kind});
     match kind {
         "tls" => {
-            source.changed("the user gets a new certificate from the new clients CA");
             let validity = source.at("validityDays").number(2..=3650);
             let days = validity.unwrap_or(365);
             let renewal = source.at("renewalDays").number(1..=days - 1);
@@ -100,17 +98,38 @@ fn authentication(source: &Field<'_>, cluster: Option<&Cluster>) -> Value {
                 put(&mut converted, "renewalDays", renewal.unwrap_or(30.min(days / 2)));
             }
         }
-        "tls-external" => {
-            source.changed("add the CA of its certificate to the listener's authentication.trustSecret");
-        }
-        _ if source.at("password").is_set() => {
+        "scram-sha-512" if source.at("password").is_set() => {
             let reference = source.at("password.valueFrom.secretKeyRef");
             reference.at("optional").dropped("the Secret is required");
             let [name, key] = ["name", "key"].map(|it| reference.at(it).required().text());
             put(&mut converted, "password.valueFrom.secretKeyRef", json!({"name": name, "key": key}));
         }
+        _ => {}
+    }
+    converted
+}
+
+fn authentication_type(source: &Field<'_>) -> &'static str {
+    source.at("type").required().one_of(&["scram-sha-512", "tls", "tls-external"]).unwrap_or_default()
+}
+
+/// Reports how a user's login differs in a new cluster.
+pub fn report_new_credentials(root: &Field<'_>, cluster: Option<&Cluster>) {
+    let source = root.at("spec.authentication");
+    if !source.is_set() {
+        return;
+    }
+
+    let kind = authentication_type(&source);
+    match kind {
+        "tls" => source.changed("the user gets a new certificate from the new clients CA"),
+        "tls-external" => {
+            source.changed("add the CA of its certificate to the listener's authentication.trustSecret");
+        }
+        _ if source.at("password").is_set() => {}
         _ => source.changed("the user gets a new password. To keep the old one, set password.valueFrom"),
     }
+
     let needed = kind.trim_end_matches("-external");
     if cluster
         .is_some_and(|it| it.listeners.iter().all(|it| text_at(&it.spec, "/authentication/type") != needed))
@@ -119,7 +138,6 @@ fn authentication(source: &Field<'_>, cluster: Option<&Cluster>) -> Value {
             .at("type")
             .changed("no listener has this authentication type, so the user will report NoListener");
     }
-    converted
 }
 
 fn acl(source: &Field<'_>) -> Value {
@@ -141,7 +159,11 @@ fn acl(source: &Field<'_>) -> Value {
         }
     }
     put(&mut rule, "operations", operations);
-    put(&mut rule, "host", source.at("host").text());
+    let host = source.at("host");
+    if host.exists() && !host.is_set() {
+        host.invalid("is empty: set an IP address, or * for all hosts");
+    }
+    put(&mut rule, "host", host.text());
     put(&mut rule, "type", source.at("type").one_of(&["allow", "deny"]));
     rule
 }

@@ -7,8 +7,10 @@ use crate::cluster::{Cluster, METRICS, RELEASE};
 use crate::document::Document;
 use crate::field::Field;
 use crate::output::put;
+use crate::property::STANDARD_AUTHORIZER;
 use crate::{Options, config, names, pods};
 
+pub const LOGGING: &str = "Ottla has other logger names and no Log4j: set spec.loggers";
 pub const REBALANCING: &str = "the operator moves replicas when brokers are added or removed. To \
     balance by load, set spec.reassignment.balance. See docs/operations/balance.md";
 
@@ -32,10 +34,7 @@ pub fn convert(document: &Document, pools: Vec<&Document>, options: &Options) ->
             cluster.config.extend(config::broker(&property, &cluster));
         }
     }
-    for key in ["clusterCa", "clientsCa"] {
-        certificate_authority(&spec.at(key), key);
-    }
-    report_components(&spec, &kafka);
+    report_dropped(&spec);
     let mut converted = cluster.finish(&kafka, &kafka.at("config"));
     put(&mut converted, "metadata", metadata);
     (cluster, converted)
@@ -61,7 +60,7 @@ fn authorization(source: &Field<'_>) -> Option<Value> {
     if !source.exists() {
         return None;
     }
-    let is_standard = source.at("authorizerClass").text().is_some_and(|it| it == config::STANDARD_AUTHORIZER);
+    let is_standard = source.at("authorizerClass").text().is_some_and(|it| it == STANDARD_AUTHORIZER);
     if is_standard {
         source.at("supportsAdminApi").dropped("ACLs can always be managed through the Admin API");
     }
@@ -96,9 +95,8 @@ fn rack(source: &Field<'_>) -> Option<String> {
 }
 
 fn root_log_level(logging: &Field<'_>) -> Option<String> {
-    const REASON: &str = "Ottla has other logger names and no Log4j: set spec.loggers";
     if logging.at("type").text().as_deref() != Some("inline") {
-        logging.dropped(REASON);
+        logging.dropped(LOGGING);
         return None;
     }
     let mut root = None;
@@ -110,10 +108,18 @@ fn root_log_level(logging: &Field<'_>) -> Option<String> {
             field.consume();
             root = Some(level);
         } else {
-            field.dropped(REASON);
+            field.dropped(LOGGING);
         }
     }
     root
+}
+
+/// Reports the settings of the CAs, and of the components that Ottla lacks.
+pub fn report_dropped(spec: &Field<'_>) {
+    for key in ["clusterCa", "clientsCa"] {
+        certificate_authority(&spec.at(key), key);
+    }
+    report_components(spec, &spec.at("kafka"));
 }
 
 fn certificate_authority(source: &Field<'_>, key: &str) {

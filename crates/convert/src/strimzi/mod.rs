@@ -1,9 +1,9 @@
 //! Converts Strimzi resources, and connects pools, topics and users to their Kafka.
 
 mod authentication;
-mod entities;
+pub mod entities;
 mod hosts;
-mod kafka;
+pub mod kafka;
 mod listeners;
 mod pools;
 
@@ -13,8 +13,9 @@ use crate::cluster::Cluster;
 use crate::document::Document;
 use crate::field::Field;
 use crate::output::{put, resource, text_at};
-use crate::{Options, names, pods};
+use crate::{Options, Outcome, names, pods};
 
+const CONVERTED_KINDS: [&str; 4] = ["Kafka", "KafkaNodePool", "KafkaTopic", "KafkaUser"];
 /// Metadata that the API server and controllers add to an exported object.
 const SERVER_METADATA: [&str; 8] = [
     "uid",
@@ -27,8 +28,14 @@ const SERVER_METADATA: [&str; 8] = [
     "ownerReferences",
 ];
 
+/// Includes resources with a missing or misspelled `apiVersion`, so that they fail instead of being skipped.
 pub fn recognizes(document: &Document) -> bool {
-    text_at(&document.value, "/apiVersion").starts_with("kafka.strimzi.io/")
+    let version = text_at(&document.value, "/apiVersion");
+    let has_label = document.value.pointer("/metadata/labels/strimzi.io~1cluster").is_some();
+    let is_likely = version.is_empty()
+        || version.contains("strimzi")
+        || has_label && !version.starts_with(ottla_api::GROUP);
+    version.starts_with("kafka.strimzi.io/") || is_likely && CONVERTED_KINDS.contains(&document.kind())
 }
 
 pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
@@ -50,15 +57,26 @@ pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
             ),
             "Kafka" | "KafkaNodePool" => {}
             "KafkaTopic" | "KafkaUser" => resources.extend(entity(document, cluster(), options)),
-            kind => document.skip(advice(kind)),
+            _ => skip(document),
         }
     }
     resources
 }
 
-fn advice(kind: &str) -> &'static str {
-    match kind {
-        "KafkaConnect" | "KafkaConnector" => {
+/// An unknown kind is an error, because it is more likely misspelled than new.
+fn skip(document: &Document) {
+    if let Some(advice) = advice(document.kind()) {
+        return document.skip(advice);
+    }
+
+    let reason = format!("is not a kind of Strimzi: correct it to one of {}", CONVERTED_KINDS.join(", "));
+    document.root().consume();
+    document.root().at("kind").report(Outcome::Unsupported, &reason);
+}
+
+fn advice(kind: &str) -> Option<&'static str> {
+    Some(match kind {
+        "KafkaConnect" | "KafkaConnectS2I" | "KafkaConnector" => {
             "run Apache's Connect workers as docs/operations/kafka-connect.md describes"
         }
         "KafkaMirrorMaker" | "KafkaMirrorMaker2" => {
@@ -66,8 +84,8 @@ fn advice(kind: &str) -> &'static str {
         }
         "KafkaBridge" => "Ottla has no HTTP bridge. Keep running this one, with the new bootstrap address",
         "KafkaRebalance" => kafka::REBALANCING,
-        _ => "Ottla has no equivalent of this kind",
-    }
+        _ => return None,
+    })
 }
 
 fn cluster_label(document: &Document) -> Field<'_> {
@@ -111,7 +129,7 @@ fn header(document: &Document) -> (String, Value) {
         "kafka.strimzi.io/v1beta1",
         "kafka.strimzi.io/v1alpha1",
     ];
-    root.at("apiVersion").one_of(&versions);
+    root.at("apiVersion").required().one_of(&versions);
     root.at("kind").consume();
     let metadata = root.at("metadata");
     for field in ["name", "namespace"].map(|it| metadata.at(it)) {
@@ -135,7 +153,10 @@ fn entity(document: &Document, cluster: Option<&Cluster>, options: &Options) -> 
     let (name, metadata) = header(document);
     let mut spec = match document.kind() {
         "KafkaTopic" => entities::topic(&root, &name, cluster)?,
-        _ => entities::user(&root, &name, cluster),
+        _ => {
+            entities::report_new_credentials(&root, cluster);
+            entities::user(&root, &name)
+        }
     };
     let labeled = || label.text().or_else(|| options.cluster.clone()).map(|it| names::cluster(&label, &it));
     let cluster_name = cluster.map(|it| it.name.clone()).or_else(labeled);

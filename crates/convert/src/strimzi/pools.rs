@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_api::names::{CLUSTER, POOL};
 use serde_json::{Value, json};
 
 use super::header;
@@ -120,8 +121,8 @@ fn relabel(
     key: &str,
     value: &str,
 ) -> Option<(&'static str, String)> {
-    let whole_cluster = Some(("ottla.dev/cluster", cluster.name.clone()));
-    let pool = |name: &str| Some(("ottla.dev/pool", names::pool(pod, name, cluster.max_pool_name)));
+    let whole_cluster = Some((CLUSTER, cluster.name.clone()));
+    let pool = |name: &str| Some((POOL, names::pool(pod, name, cluster.max_pool_name)));
     let has_zookeeper = kafka.value.pointer("/spec/zookeeper").is_some()
         && kafka.value.pointer("/spec/kafka/replicas").is_some();
     match (key, value.strip_prefix(kafka.name())) {

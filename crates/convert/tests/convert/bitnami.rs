@@ -40,9 +40,9 @@ fn properties_follow_the_precedence_of_the_chart() {
 #[test]
 fn passwords_belong_to_users_by_position_and_are_not_reported() {
     let it = converted(UMBRELLA);
-    check(&it, "/2/spec/authentication", "{type: scram-sha-512}");
-    check(&it, "/3/spec/userName", "Price_Feed");
-    let key = it.resources[3].pointer("/spec/authentication/password/valueFrom/secretKeyRef/key").unwrap();
+    check(&it, "/3/spec/authentication", "{type: scram-sha-512}");
+    check(&it, "/2/spec/userName", "Price_Feed");
+    let key = it.resources[2].pointer("/spec/authentication/password/valueFrom/secretKeyRef/key").unwrap();
     check(&it, "/1/stringData", &format!("{key}: example-password"));
     assert!(!it.report().contains("example-password"));
 }
@@ -179,4 +179,21 @@ fn users_need_no_change_for_another_scram_mechanism() {
 fn the_minimum_isr_of_a_topic_is_limited_to_the_brokers() {
     let it = converted(&UMBRELLA.replace("cleanup.policy: compact", "min.insync.replicas: 3"));
     check(&it, "/4/spec/config", "{min.insync.replicas: 2}");
+}
+
+#[test]
+fn passwords_are_split_as_the_chart_splits_them() {
+    for passwords in ["'first, second'", "'first;second'", "',first,,second'", "['first second', third]"] {
+        let it = converted(&format!("sasl: {{client: {{users: [shop, ledger], passwords: {passwords}}}}}"));
+        check(&it, "/1/stringData", "{shop: first, ledger: second}");
+        assert!(it.report().contains("split at commas"));
+    }
+}
+
+#[test]
+fn jvm_options_need_approval_only_if_they_protect_kafka() {
+    let jmx = "-Dcom.sun.management.jmxremote.authenticate=false -Dcom.sun.management.jmxremote.ssl=false";
+    let values = |options: &str| format!("extraEnvVars: [{{name: KAFKA_JMX_OPTS, value: '{options}'}}]");
+    assert!(has(&converted(&values(jmx)), Outcome::Dropped, "extraEnvVars[0]"));
+    waived(&values("-Da=b -Djava.security.auth.login.config=/jaas"), "extraEnvVars[0]");
 }

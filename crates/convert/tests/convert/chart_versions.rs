@@ -1,9 +1,5 @@
 use super::*;
 
-fn chart(version: u32) -> Options {
-    Options { chart_version: Some(version), ..Options::default() }
-}
-
 #[test]
 fn properties_that_the_chart_ignores_are_lost() {
     let values = "extraConfig: num.partitions=2\noverrideConfiguration: {num.partitions: 4}";
@@ -38,4 +34,81 @@ fn the_network_policy_follows_the_chart_version() {
     let restricted = values(&format!("enabled: true, externalAccess: {{from: {peers}}}"));
     check(&converted_with(&restricted, &chart(26)), "/0/spec/listeners/1/allowFrom", peers);
     waived(&restricted, "networkPolicy.externalAccess.from");
+}
+
+const VARIABLES: &str = "extraEnvVars:
+  - {name: KAFKA_CFG_LOG_RETENTION_HOURS, value: '1'}
+  - {name: KAFKA_CFG_ALLOW_EVERYONE_IF_NO_ACL_FOUND, value: 'true'}";
+const RETENTION: &str = "/0/spec/config/log.retention.hours";
+
+#[test]
+fn variables_have_no_effect_where_the_chart_mounts_a_file() {
+    for (version, key) in [(20, "config"), (24, "extraConfig"), (31, "extraConfig"), (32, "secretConfig")] {
+        let values =
+            format!("{VARIABLES}\n{key}: authorizer.class.name=kafka.security.authorizer.AclAuthorizer");
+        let it = converted_with(&values, &chart(version));
+        check(&it, "/0/spec/authorization", "{type: simple}");
+        for key in ["log.retention.hours", "allow.everyone.if.no.acl.found"] {
+            assert!(!it.yaml().contains(key) && it.report().contains(key), "{version}: {key}");
+        }
+    }
+}
+
+#[test]
+fn variables_of_an_old_chart_are_applied_and_never_guessed_away() {
+    check(&converted_with(VARIABLES, &chart(23)), RETENTION, "1");
+    assert!(has(&attempt(&[file(VARIABLES)]).unwrap(), Outcome::Unsupported, "extraEnvVars[0]"));
+
+    let indirect = file(VARIABLES.replace("value: '1'", "valueFrom: {a: b}"));
+    let it = ottla_convert::convert(&[indirect], &chart(23)).unwrap();
+    assert!(has(&it, Outcome::Unsupported, "extraEnvVars[0]"));
+}
+
+#[test]
+fn chart_32_reads_text_only_as_yaml() {
+    for key in ["overrideConfiguration", "config"] {
+        let yaml = format!("{key}: |\n  log.retention.hours: '1' # short\n");
+        check(&converted_with(&yaml, &chart(32)), RETENTION, "1");
+
+        let path = format!("{key}[log.retention.hours]");
+        for text in ["log.retention.hours=1", "log.retention.hours: 1\n  num.partitions=2"] {
+            let options = Options { allow_drop: vec![path.clone()], ..chart(32) };
+            let it = converted_with(&format!("{key}: |\n  {text}\n"), &options);
+            check(&it, RETENTION, "null");
+            assert!(has(&it, Outcome::Dropped, &path));
+        }
+    }
+}
+
+#[test]
+fn config_replaces_extra_config() {
+    let values = "config: num.partitions=2\nextraConfig: log.retention.hours=1";
+    check(&waived(values, "extraConfig[log.retention.hours]"), RETENTION, "null");
+}
+
+#[test]
+fn properties_that_depend_on_an_unknown_version_are_reported() {
+    for (key, version) in [("extraConfig", 31), ("extraConfigYaml", 31), ("overrideConfiguration", 32)] {
+        let values = format!("{key}: {{log.retention.hours: 1}}");
+        assert!(has(&converted(&values), Outcome::Changed, key));
+        assert!(!has(&converted_with(&values, &chart(version)), Outcome::Changed, key));
+    }
+}
+
+#[test]
+fn an_ignored_plaintext_map_needs_no_approval() {
+    let it =
+        converted_with("extraConfig: listener.security.protocol.map=A:PLAINTEXT,B:PLAINTEXT", &chart(32));
+    assert!(has(&it, Outcome::Dropped, "extraConfig[listener.security.protocol.map]"));
+}
+
+#[test]
+fn both_spellings_of_the_old_sasl_keys_are_read() {
+    let values = "auth:
+  clientProtocol: plaintext
+  sasl: {mechanisms: plain, jaas: {clientUsers: [ada], clientPasswords: [], interBrokerUser: admin}}
+  saslMechanisms: plain
+  jaas: {clientUsers: [user], clientPasswords: [first], interBrokerUser: admin}";
+    assert_eq!(converted_with(values, &chart(14)).resources.len(), 1);
+    check(&converted_with(&values.replace("plaintext", "sasl"), &chart(14)), "/1/stringData", "{ada: first}");
 }

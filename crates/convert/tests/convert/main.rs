@@ -1,6 +1,7 @@
 //! Converts whole inputs through the public API.
 #![cfg(test)]
 
+mod access;
 mod bitnami;
 mod chart_versions;
 mod input;
@@ -16,6 +17,10 @@ const UMBRELLA: &str = include_str!("../fixtures/bitnami-umbrella.yaml");
 
 fn file(bytes: impl AsRef<[u8]>) -> Input {
     Input { name: "input.yaml".to_owned(), bytes: bytes.as_ref().to_vec(), from_directory: false }
+}
+
+fn chart(version: u32) -> Options {
+    Options { chart_version: Some(version), ..Options::default() }
 }
 
 fn attempt(inputs: &[Input]) -> Result<Conversion, ConvertError> {

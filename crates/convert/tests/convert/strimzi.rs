@@ -202,3 +202,39 @@ fn losing_the_token_type_check_needs_approval() {
         waived(&text, "spec.kafka.listeners[0].authentication.checkAccessTokenType");
     }
 }
+
+#[test]
+fn a_misspelled_kind_or_api_version_is_an_error() {
+    for typo in ["kind: KafkaTopik", "kind: kafkatopic", "knd: KafkaTopic"] {
+        waived(&SECURED.replace("kind: KafkaTopic", typo), "kind");
+    }
+    for typo in ["kafka.strimzi.com/v1beta2", "kafka.strmzi.io/v1beta2", ""] {
+        let it = attempt(&[file(SECURED.replace("kafka.strimzi.io/v1beta2", typo))]).unwrap();
+        assert!(has(&it, Outcome::Invalid, "apiVersion"), "{typo}");
+    }
+    assert!(has(&converted(&SECURED.replace("KafkaTopic", "KafkaBridge")), Outcome::Dropped, ""));
+}
+
+#[test]
+fn tls_properties_fit_the_certificates_of_the_operator() {
+    let with = |property: &str| SECURED.replace("log.retention.ms: -1", property);
+    let suites = "TLS_AES_256_GCM_SHA384,TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384";
+    let it = converted(&with(&format!("ssl.cipher.suites: '{suites}'")));
+    check(
+        &it,
+        "/0/spec/config/ssl.cipher.suites",
+        &format!("{suites},TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"),
+    );
+    assert!(has(&it, Outcome::Changed, "spec.kafka.config[ssl.cipher.suites]"));
+
+    waived(&with("ssl.enabled.protocols: TLSv1.2"), "spec.kafka.config[ssl.enabled.protocols]");
+}
+
+#[test]
+fn preallocation_is_not_carried_over() {
+    let text = SECURED.replace("log.retention.ms: -1", "log.preallocate: true");
+    let it = converted(&text.replace("807}", "807, preallocate: true}"));
+    assert!(!it.yaml().contains("preallocate"));
+    assert!(has(&it, Outcome::Dropped, "spec.kafka.config[log.preallocate]"));
+    assert!(has(&it, Outcome::Dropped, "spec.config.preallocate"));
+}

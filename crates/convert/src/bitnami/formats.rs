@@ -1,0 +1,79 @@
+//! Reads broker properties in each format that the chart and its image accept.
+
+use crate::config::{self, Property};
+use crate::field::{Field, scalar};
+use crate::output::text_at;
+use crate::property::{ALLOW_EVERYONE, SUPER_USERS};
+use crate::{Input, input, pods};
+
+/// A mapping, or text in the format of `server.properties`.
+pub fn text_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
+    let Some(text) = field.value.as_str() else { return config::properties(field) };
+    field.consume();
+    let parsed = ottla_log::properties::parse(text.as_bytes()).unwrap_or_else(|error| {
+        field.invalid(&error.to_string());
+        Vec::new()
+    });
+
+    let property = |it: ottla_log::properties::Property| {
+        // Kafka keeps the quotes. It starts with them in these two values, which then grant nothing.
+        let keeps_quotes = [ALLOW_EVERYONE, SUPER_USERS].contains(&it.key.as_str());
+        let value = if keeps_quotes { it.value.trim() } else { it.value.trim().trim_matches('"') };
+        embedded(field, &it.key, value)
+    };
+    parsed.into_iter().map(property).collect()
+}
+
+/// A mapping, or text that chart 32 parses as YAML. The chart ignores any other text without an error.
+pub fn yaml_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
+    let Some(text) = field.value.as_str() else { return config::properties(field) };
+    field.consume();
+    if text.contains("{{") {
+        field.invalid("contains a template: replace it with its result");
+        return Vec::new();
+    }
+
+    let input = Input { name: String::new(), bytes: text.into(), from_directory: false };
+    let documents = input::parse(&input).unwrap_or_default();
+    // The parser turns the items of a list into documents, but the chart rejects a list.
+    let is_list = text.trim_start().starts_with('[') || text.lines().any(|it| it.starts_with("- "));
+    let Some(entries) = documents.first().and_then(|it| it.value.as_object()).filter(|_| !is_list) else {
+        for property in text_or_mapping(field) {
+            property.lose::<()>(
+                "chart 32 ignores text that is not a YAML mapping. To apply it, use key: value lines",
+            );
+        }
+        return Vec::new();
+    };
+
+    let mut properties = Vec::new();
+    for (key, value) in entries {
+        match scalar(value) {
+            Some(value) => properties.push(embedded(field, key, &value)),
+            None => embedded(field, key, "").source.invalid("must be a single value"),
+        }
+    }
+    properties
+}
+
+/// A property in the text of `field`.
+fn embedded<'a>(field: &Field<'a>, key: &str, value: &str) -> Property<'a> {
+    if key.contains("{{") {
+        field.invalid("contains a template: replace it with its result");
+    }
+    let source = Field { path: format!("{}[{key}]", field.path), ..field.clone() };
+    Property { key: key.to_owned(), value: value.to_owned(), source }
+}
+
+/// The image turns `KAFKA_CFG_NUM_PARTITIONS` into `num.partitions`. Any other variable is reported.
+pub fn variable(source: Field<'_>) -> Option<Property<'_>> {
+    let name = text_at(source.value, "/name");
+    let Some(key) = name.strip_prefix("KAFKA_CFG_") else {
+        pods::variable(&source, name);
+        return None;
+    };
+
+    source.at("name").consume();
+    let value = source.at("value").parsed("must be a string", |it| Some(it.to_owned())).unwrap_or_default();
+    Some(Property { key: key.to_ascii_lowercase().replace('_', "."), value, source })
+}

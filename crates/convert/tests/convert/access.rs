@@ -1,0 +1,53 @@
+//! A conversion grants no access that the source did not, unless its report says so.
+
+use super::*;
+
+const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+
+#[test]
+fn only_true_opens_resources_without_acls() {
+    for (value, expected) in [("TRUE", "true"), ("yes", "false"), ("\"true\"", "false")] {
+        let it = converted(&format!("extraConfig: |\n  {AUTHORIZER}\n  {ALLOW_EVERYONE}={value}"));
+        check(&it, &format!("/0/spec/config/{ALLOW_EVERYONE}"), expected);
+    }
+}
+
+#[test]
+fn a_super_user_that_was_not_in_effect_is_not_added() {
+    let quoted = format!("extraConfig: |\n  {AUTHORIZER}\n  super.users=\"User:eve\"");
+    check(&waived(&quoted, "extraConfig[super.users]"), "/0/spec/authorization", "{type: simple}");
+
+    let emptied = "authorizerClassName: kafka.security.authorizer.AclAuthorizer\nsuperUsers: ''";
+    check(&converted_with(emptied, &chart(20)), "/0/spec/authorization", "{type: simple}");
+}
+
+#[test]
+fn new_access_to_dedicated_controllers_is_reported() {
+    let values = format!(
+        "extraConfig: {AUTHORIZER}
+controller: {{controllerOnly: true}}
+broker:
+  replicaCount: 1
+  extraConfig: |
+    super.users=User:ada
+    {ALLOW_EVERYONE}=true"
+    );
+    let it = converted_with(&values, &chart(31));
+    for key in ["super.users", ALLOW_EVERYONE] {
+        assert!(has(&it, Outcome::Changed, &format!("broker.extraConfig[{key}]")), "{}", it.report());
+    }
+}
+
+#[test]
+fn mtls_in_an_old_chart_also_covers_its_tls_listener() {
+    let values = "auth: {clientProtocol: mtls, externalClientProtocol: tls}\nexternalAccess: {enabled: true}";
+    check(&converted(values), "/0/spec/listeners/1/authentication", "{type: tls}");
+    check(&converted(&values.replace("mtls", "tls")), "/0/spec/listeners/1/authentication", "null");
+}
+
+#[test]
+fn an_empty_host_does_not_become_all_hosts() {
+    let it = attempt(&[file(SECURED.replace("operation: Write", "operation: Write, host: ''"))]).unwrap();
+    assert!(has(&it, Outcome::Invalid, "spec.authorization.acls[0].host"));
+}

@@ -147,6 +147,14 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
     Ok(conversion)
 }
 
+/// The objects in a file, with Lists flattened.
+///
+/// # Errors
+/// The file is not YAML or JSON, or exceeds a limit.
+pub fn read_objects(input: &Input) -> Result<Vec<Value>, ConvertError> {
+    Ok(input::parse(input)?.into_iter().map(|it| it.value).collect())
+}
+
 fn check_unique(resources: &[Value]) -> Result<(), ConvertError> {
     let mut seen = BTreeSet::new();
     for resource in resources {

@@ -46,24 +46,43 @@ struct ParentStatus {
 pub struct RouteProblem {
     /// The reason of the condition `ListenersReady`.
     pub reason: &'static str,
+    /// The route's name, unless the problem is common to all routes.
+    pub route: Option<String>,
     /// The cause, in the Gateway's own words if it has any.
-    pub message: String,
+    pub cause: String,
     /// Whether all Gateways have accepted the route, and only its Service is not resolved.
     pub is_accepted: bool,
 }
 
+impl RouteProblem {
+    /// The cause, after the route's name.
+    pub fn message(&self) -> String {
+        match &self.route {
+            Some(route) => format!("TLSRoute {route}: {}", self.cause),
+            None => self.cause.clone(),
+        }
+    }
+}
+
 impl TlsRoute {
+    /// Its parents, with their defaults.
+    pub fn parents(&self) -> impl Iterator<Item = ParentRef> {
+        let namespace = self.metadata.namespace.as_deref().unwrap_or_default();
+        self.spec.parent_refs.iter().map(move |it| it.with_defaults(namespace))
+    }
+
+    /// Whether `parent`, given with its defaults, has accepted the current generation.
+    pub fn is_accepted_by(&self, parent: &ParentRef) -> bool {
+        self.parents().any(|it| it == *parent) && self.unmet(parent, "Accepted").is_none()
+    }
+
     /// `None` if every parent reports `Accepted` and `ResolvedRefs` for the current generation.
     pub fn problem(&self) -> Option<RouteProblem> {
         let of_type = |type_| self.spec.parent_refs.iter().find_map(|parent| self.unmet(parent, type_));
         let unaccepted = of_type("Accepted");
         let is_accepted = unaccepted.is_none();
-        let (reason, message) = unaccepted.or_else(|| of_type("ResolvedRefs"))?;
-        Some(RouteProblem {
-            reason,
-            message: format!("TLSRoute {}: {message}", self.name_any()),
-            is_accepted,
-        })
+        let (reason, cause) = unaccepted.or_else(|| of_type("ResolvedRefs"))?;
+        Some(RouteProblem { reason, route: Some(self.name_any()), cause, is_accepted })
     }
 
     fn unmet(&self, parent: &ParentRef, type_: &str) -> Option<(&'static str, String)> {

@@ -14,6 +14,8 @@ use tokio::time::Instant;
 const PASSING: Duration = Duration::from_secs(30);
 /// Partitions without a leader, which clients wait for.
 const SHORT: Duration = Duration::from_secs(10);
+/// A Gateway reports within seconds, unless its controller is restarting.
+const ROUTE: Duration = Duration::from_secs(120);
 /// Load balancers take minutes, and DNS after them.
 const LONG: Duration = Duration::from_secs(300);
 
@@ -53,6 +55,7 @@ fn patience(reason: &str) -> Duration {
     match reason {
         "ControllersUnreachable" | "BrokerFenced" | "BrokerUnreached" => PASSING,
         "PartitionsOffline" => SHORT,
+        "RoutePending" => ROUTE,
         "AddressPending" => LONG,
         _ => Duration::ZERO,
     }
@@ -73,6 +76,7 @@ mod tests {
         assert!(!lasts((ready, "PartitionsOffline"), 30), "that has only begun");
         assert!(!lasts((listeners, "AddressPending"), 30));
         assert!(lasts((ready, "ConfigurationRefused"), 30), "that does not go by itself");
+        assert!(!lasts((listeners, "RoutePending"), 0) && lasts((listeners, "RoutePending"), 120));
         troubles.are_over(&key, ready);
         assert!(!lasts(fenced, 31) && lasts((listeners, "AddressPending"), 330));
         troubles.forget(&key);

@@ -1,7 +1,7 @@
 //! Histories of a cluster with a `gateway` listener, and a model of the Gateway's controller.
 
 use super::{
-    api::{Actor, CLUSTERS, PODS, ROUTES, SETS, items, store::timestamp, text},
+    api::{Actor, CLUSTERS, Object, PODS, ROUTES, SETS, items, store::timestamp, text},
     harness::Verdict,
     history::{History, Step},
     manifests::{CLUSTER, NAMESPACE, key},
@@ -9,10 +9,13 @@ use super::{
     script,
     world::World,
 };
-use serde_json::json;
+use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 const LISTENER: &str = "EDGE";
+/// The Gateway that always exists.
+const GATEWAY: &str = "edge";
+const HOSTS: [&str; 4] = ["b0.example.org", "b1.example.org", "b2.example.org", "kafka.example.org"];
 
 /// The Gateway API of the world.
 #[derive(Default)]
@@ -23,40 +26,70 @@ pub struct Gateway {
     is_rejecting: bool,
     /// A domain that the Gateway does not serve. It accepts a route that has any other name.
     foreign_domain: Option<&'static str>,
-    /// The host names that the data plane forwards.
-    forwarded: BTreeSet<String>,
+    /// A second Gateway, which DNS points to as soon as it exists.
+    successor: Option<&'static str>,
+    /// The host names that are forwarded by the Gateway that DNS points to.
+    pub forwarded: BTreeSet<String>,
     /// Whether clients use the listener, so that every replica must be reachable.
     has_clients: bool,
+}
+
+impl Gateway {
+    fn serves(&self, host: &str) -> bool {
+        !self.is_rejecting && self.foreign_domain.is_none_or(|it| !host.ends_with(it))
+    }
+
+    /// The route's `status.parents`. No controller reports for a Gateway that does not exist.
+    fn reports(&self, route: &Object, accepts: bool) -> Vec<Value> {
+        let (status, reason) =
+            if accepts { ("True", "Accepted") } else { ("False", "NotAllowedByListeners") };
+        let conditions = ["Accepted", "ResolvedRefs"].map(|type_| {
+            json!({"type": type_, "status": status, "reason": reason, "message": "",
+                "observedGeneration": route["metadata"]["generation"], "lastTransitionTime": timestamp(0)})
+        });
+
+        let exists = |name: &str| name == GATEWAY || self.successor == Some(name);
+        let parents = items(&route["spec"]["parentRefs"]).iter().filter(|it| exists(text(&it["name"])));
+        parents.map(|it| json!({"parentRef": it, "conditions": conditions})).collect()
+    }
+}
+
+/// Whether the route's status has these reports already, apart from their times.
+fn has_reports(route: &Object, reports: &[Value]) -> bool {
+    let present = items(&route["status"]["parents"]);
+    let is_same = |(a, b): (&Value, &Value)| {
+        ["status", "observedGeneration"]
+            .into_iter()
+            .all(|it| a["conditions"][0][it] == b["conditions"][0][it])
+    };
+    present.len() == reports.len() && present.iter().zip(reports).all(is_same)
 }
 
 impl World {
     pub fn run_gateway(&mut self) {
         let routes = self.store.list(ROUTES, NAMESPACE);
+        let in_dns = self.gateway.successor.unwrap_or(GATEWAY);
+
         let mut forwarded = BTreeSet::new();
         for route in routes.iter().filter(|it| !self.gateway.delayed.contains(&it.key.name)) {
-            let Gateway { is_rejecting, foreign_domain, .. } = self.gateway;
-            let is_served =
-                |host: &&str| !is_rejecting && foreign_domain.is_none_or(|it| !host.ends_with(it));
-            let hosts: Vec<_> =
-                items(&route["spec"]["hostnames"]).iter().map(text).filter(is_served).collect();
-            let accepts = !hosts.is_empty();
-            forwarded.extend(hosts.into_iter().map(str::to_owned));
-            let (status, reason) =
-                if accepts { ("True", "Accepted") } else { ("False", "NotAllowedByListeners") };
-            let (generation, reported) =
-                (&route["metadata"]["generation"], &route["status"]["parents"][0]["conditions"][0]);
-            if reported["observedGeneration"] != *generation || reported["status"] != status {
-                let conditions = ["Accepted", "ResolvedRefs"].map(|type_| {
-                    json!({"type": type_, "status": status, "reason": reason, "message": "",
-                        "observedGeneration": generation, "lastTransitionTime": timestamp(0)})
-                });
-                let parents =
-                    json!([{"parentRef": route["spec"]["parentRefs"][0], "conditions": conditions}]);
+            let hosts: Vec<_> = items(&route["spec"]["hostnames"])
+                .iter()
+                .map(text)
+                .filter(|it| self.gateway.serves(it))
+                .collect();
+            let reports = self.gateway.reports(route, !hosts.is_empty());
+            if reports.iter().any(|it| it["parentRef"]["name"] == in_dns) {
+                forwarded.extend(hosts.into_iter().map(str::to_owned));
+            }
+
+            // Like Traefik, the controller leaves a stale status on a route that has none of its Gateways.
+            if !reports.is_empty() && !has_reports(route, &reports) {
                 self.store
-                    .patch(&route.key, Actor::Kubernetes, &json!({"status": {"parents": parents}}))
+                    .patch(&route.key, Actor::Kubernetes, &json!({"status": {"parents": reports}}))
                     .unwrap();
             }
         }
+
         self.gateway.forwarded = forwarded;
         if let Some(id) = self.unreachable_broker().filter(|_| self.gateway.has_clients) {
             self.violate(format!("7: broker {id} can get replicas, although clients cannot reach it"));
@@ -83,7 +116,7 @@ fn simulate(set_up: impl FnOnce(&mut Gateway) + Send, run: impl FnOnce(&mut Play
 }
 
 impl Player {
-    fn await_condition(&mut self, type_: &str, reason: &str, words: &str) -> Verdict {
+    pub fn await_condition(&mut self, type_: &str, reason: &str, words: &str) -> Verdict {
         self.apply();
         self.harness.run_until(400, |world| {
             let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
@@ -105,6 +138,13 @@ impl Player {
         let world = self.harness.world.lock();
         let listeners = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["status"]["listeners"].to_string();
         ensure(listeners.contains(address), listeners)
+    }
+
+    fn await_route_count(&mut self, count: usize) -> Verdict {
+        self.harness.run_until(400, |world| {
+            let found = world.store.list(ROUTES, NAMESPACE).len();
+            ensure(found == count, format!("there are {found} routes"))
+        })
     }
 
     fn expect_hosts(&self, expected: &[&str]) -> Verdict {
@@ -132,7 +172,7 @@ fn a_new_broker_starts_only_once_its_route_is_accepted_and_a_removed_one_keeps_i
             player.harness.world.lock().faults.crashed_after = None;
             player.harness.world.lock().gateway.delayed.clear();
             player.play(&[Step::EditStatic, Step::Settle, Step::Scale(3)])?;
-            player.expect_hosts(&["b0.example.org", "b1.example.org", "b2.example.org", "kafka.example.org"])
+            player.expect_hosts(&HOSTS)
         },
     );
 }
@@ -217,12 +257,7 @@ fn all_host_names_stay_until_the_gateway_serves_the_new_ones() {
             player.wanted.spec.gateway_domain = Some("example.net");
             player.await_condition("ListenersReady", "RouteRejected", "")?;
             player.play(&[Step::DeleteOfNode(PODS, 1), Step::Wait { seconds: 60 }])?;
-            player.expect_hosts(&[
-                "b0.example.org",
-                "b1.example.org",
-                "b2.example.org",
-                "kafka.example.org",
-            ])?;
+            player.expect_hosts(&HOSTS)?;
             player.expect_bootstrap("kafka.example.org:")?;
             player.harness.world.lock().gateway.foreign_domain = None;
             player.connect_clients()?;
@@ -251,6 +286,111 @@ fn a_broker_that_waits_for_its_route_blocks_no_rolling_restart() {
             player
                 .harness
                 .run_until(600, |world| ensure(uids(world).is_disjoint(&before), "a pod has not restarted"))
+        },
+    );
+}
+
+#[test]
+fn routes_stay_on_their_gateway_through_mistyped_parents_and_their_correction() {
+    simulate(
+        |_| {},
+        |player| {
+            player.connect_clients()?;
+            player.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
+            player.wanted.spec.gateway_parents = vec!["egde"];
+            player.await_condition(
+                "ListenersReady",
+                "RoutePending",
+                "the previous parentRefs stay in effect",
+            )?;
+            player.harness.world.lock().faults.crashed_after = None;
+
+            player.wanted.spec.gateway_parents = vec!["edgy"];
+            let once = "demo-main-1-edge, demo-main-2-edge: waiting for Gateway shop/edgy";
+            player.await_condition("Degraded", "RoutePending", once)?;
+            player.play(&[Step::EditStatic])?;
+            player.expect_hosts(&HOSTS)?;
+
+            player.wanted.spec.gateway_parents = vec![GATEWAY];
+            player.await_condition("Degraded", "AsExpected", "")?;
+            player.await_route_count(4)?;
+            player.expect_hosts(&HOSTS)
+        },
+    );
+}
+
+#[test]
+fn old_host_names_stay_on_the_old_gateway_until_the_new_one_exists() {
+    simulate(
+        |_| {},
+        |player| {
+            player.connect_clients()?;
+            player.wanted.spec.gateway_parents = vec!["next"];
+            player.wanted.spec.gateway_domain = Some("example.net");
+            player.await_condition("ListenersReady", "RoutePending", "shop/next")?;
+            player.play(&[])?;
+            player.expect_hosts(&HOSTS)?;
+            player.expect_bootstrap("kafka.example.org:")?;
+
+            player.harness.world.lock().gateway.successor = Some("next");
+            player.await_route_count(4)?;
+            player.expect_hosts(&["b0.example.net", "b1.example.net", "b2.example.net", "kafka.example.net"])
+        },
+    );
+}
+
+#[test]
+fn a_gateway_is_detached_only_once_the_remaining_ones_have_accepted_every_route() {
+    simulate(
+        |_| {},
+        |player| {
+            player.connect_clients()?;
+            player.wanted.spec.gateway_parents = vec![GATEWAY, "next"];
+            player.await_condition("ListenersReady", "RoutePending", "shop/next")?;
+            player.wanted.spec.gateway_parents = vec!["next"];
+            player.await_condition("ListenersReady", "RoutePending", "previous parentRefs")?;
+
+            player.harness.world.lock().gateway.delayed.insert("demo-edge-bootstrap".to_owned());
+            player.harness.world.lock().gateway.successor = Some("next");
+            player.harness.run_for(60)?;
+            player.await_route_count(8)?;
+
+            player.harness.world.lock().gateway.delayed.clear();
+            player.await_route_count(4)?;
+            player.expect_hosts(&HOSTS)
+        },
+    );
+}
+
+#[test]
+fn a_broker_that_is_removed_under_mistyped_parents_stays_reachable_to_the_end() {
+    simulate(
+        |_| {},
+        |player| {
+            player.play(&[Step::Scale(4)])?;
+            player.connect_clients()?;
+            player.wanted.spec.gateway_parents = vec!["egde"];
+            player.await_condition("ListenersReady", "RoutePending", "shop/egde")?;
+
+            player.play(&[Step::Scale(3)])?;
+            player.expect_hosts(&HOSTS)
+        },
+    );
+}
+
+#[test]
+fn rejected_routes_degrade_the_cluster_after_a_grace_period_unless_it_hibernates() {
+    simulate(
+        |_| {},
+        |player| {
+            player.await_condition("ListenersReady", "AsExpected", "")?;
+            player.harness.world.lock().gateway.is_rejecting = true;
+            player.expect_degraded_for(20, "AsExpected")?;
+            player.await_condition("Degraded", "RouteRejected", "listener edge")?;
+
+            player.take(Step::ToggleHibernation)?;
+            player.await_condition("Ready", "Paused", "")?;
+            player.expect_degraded_for(60, "AsExpected")
         },
     );
 }

@@ -60,3 +60,45 @@ pub struct ParentRef {
     #[schemars(length(min = 1, max = 63))]
     pub kind: Option<String>,
 }
+
+impl ParentRef {
+    /// The reference with an explicit kind and namespace, so that it can be compared. `namespace` is the
+    /// route's.
+    #[must_use]
+    pub fn with_defaults(&self, namespace: &str) -> Self {
+        let mut explicit = self.clone();
+        explicit.kind.get_or_insert_with(|| "Gateway".to_owned());
+        explicit.namespace.get_or_insert_with(|| namespace.to_owned());
+        explicit
+    }
+
+    /// Whether one route may have both references. The Gateway API allows the same parent twice only with
+    /// two different section names, and with a port in both or neither.
+    pub fn can_share_route_with(&self, other: &Self) -> bool {
+        let is_same_parent =
+            self.kind == other.kind && self.namespace == other.namespace && self.name == other.name;
+        let sections = self.section_name.as_ref().zip(other.section_name.as_ref());
+        !is_same_parent
+            || (sections.is_some_and(|(a, b)| a != b) && self.port.is_some() == other.port.is_some())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_route_has_the_same_gateway_twice_only_with_different_sections() {
+        let parent = |name: &str, section: Option<&str>| ParentRef {
+            name: name.to_owned(),
+            section_name: section.map(str::to_owned),
+            ..ParentRef::default()
+        };
+        let kafka = parent("edge", Some("kafka"));
+
+        assert!(kafka.can_share_route_with(&parent("next", None)));
+        assert!(kafka.can_share_route_with(&parent("edge", Some("tls"))));
+        assert!(!kafka.can_share_route_with(&parent("edge", None)));
+        assert!(!kafka.can_share_route_with(&kafka));
+    }
+}

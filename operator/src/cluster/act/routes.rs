@@ -48,20 +48,29 @@ async fn apply(
     let present = present.map_err(|error| write::failed::<TlsRoute>(&cluster.name, error))?;
     let wanted =
         routes::build(cluster, observed, &present, context.metadata.image(&cluster.key()).as_deref());
-    let applied = writer.apply(namespace, &wanted, &present).await?;
-    // A broker that is being removed keeps its route for as long as its Service.
+
+    // The previous routes must exist before the others give up a host name or a parent.
+    let (previous, current): (Vec<_>, Vec<_>) =
+        wanted.into_iter().partition(|it| it.name_any().ends_with(routes::PREVIOUS));
+    let mut applied = writer.apply(namespace, &previous, &present).await?;
+    applied.extend(writer.apply(namespace, &current, &present).await?);
+
+    // A broker that is being removed keeps its routes for as long as its Service.
     let is_leaving = |route: &&TlsRoute| {
         names::pool_and_id(*route).is_some_and(|(_, id)| cluster.nodes.iter().all(|it| it.id != id))
-            && observed.services.iter().any(|it| it.name_any() == route.name_any())
+            && observed
+                .services
+                .iter()
+                .any(|it| it.name_any() == route.name_any().trim_end_matches(routes::PREVIOUS))
     };
     let kept: Vec<_> =
-        wanted.iter().chain(present.iter().filter(is_leaving)).map(ResourceExt::name_any).collect();
+        applied.iter().chain(present.iter().filter(is_leaving)).map(ResourceExt::name_any).collect();
     writer.prune(namespace, &cluster.owner.uid, &present, &kept).await?;
     Ok(applied)
 }
 
 fn lasting_problem(error: &WriteError) -> Option<RouteProblem> {
-    let (reason, message) = match error.status() {
+    let (reason, cause) = match error.status() {
         Some(404) => {
             let fix = "install the Gateway API 1.5 or later";
             (
@@ -75,5 +84,5 @@ fn lasting_problem(error: &WriteError) -> Option<RouteProblem> {
         ),
         _ => ("RouteRejected", error.refusal()?),
     };
-    Some(RouteProblem { reason, message, is_accepted: false })
+    Some(RouteProblem { reason, route: None, cause, is_accepted: false })
 }

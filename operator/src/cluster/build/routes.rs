@@ -2,6 +2,10 @@
 //!
 //! A broker advertises its host name once a Gateway has accepted the route. It keeps doing so whatever the
 //! route's status becomes, because a Gateway goes on forwarding while its controller is down.
+//!
+//! The route `NAME` always follows the spec. After a change of `hosts` or `parentRefs`, `NAME.previous` keeps
+//! what clients still use. One route cannot do both: a Gateway accepts it if it serves any of its names, and
+//! the API server rejects some combinations of parents.
 
 use super::{kept, names};
 use crate::cluster::{
@@ -9,7 +13,7 @@ use crate::cluster::{
     spec::{Node, ValidatedCluster},
 };
 use ottla_api::{
-    cluster::{Listener, ListenerType},
+    cluster::{Listener, ListenerType, ParentRef},
     ids::NodeId,
     tls_route::{RouteProblem, TlsRoute, TlsRouteSpec},
 };
@@ -17,6 +21,13 @@ use ottla_client::admin::Address;
 use ottla_quorum::MetadataImage;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+
+/// The suffix of a route that keeps previous host names or parents.
+pub const PREVIOUS: &str = ".previous";
+/// The Gateway API's limit for one route.
+const MAX_PARENTS: usize = 32;
+/// The most routes that one message names.
+const MAX_NAMED: usize = 5;
 
 /// The routes that do not work yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,6 +38,8 @@ pub struct RouteStates {
     pub unadvertised: BTreeMap<String, Option<Address>>,
     /// The bootstrap host names that stay in effect, by listener.
     pub previous_bootstrap: BTreeMap<String, String>,
+    /// The listeners whose routes stay attached to their previous parents.
+    moving: BTreeSet<String>,
     /// New brokers that do not start yet, each with the cause. A running broker would get the replicas of new
     /// topics at once.
     pub held: BTreeMap<NodeId, RouteProblem>,
@@ -35,9 +48,12 @@ pub struct RouteStates {
 /// One route: its listener, and its broker unless it is for bootstrapping.
 type Target<'a> = (&'a Listener, Option<&'a Node>);
 
-fn targets(cluster: &ValidatedCluster) -> impl Iterator<Item = Target<'_>> {
-    let listeners = cluster.listeners.iter().filter(|it| it.type_ == ListenerType::Gateway);
-    listeners.flat_map(|it| [None].into_iter().chain(cluster.brokers().map(Some)).map(move |node| (it, node)))
+fn gateway_listeners(cluster: &ValidatedCluster) -> impl Iterator<Item = &Listener> {
+    cluster.listeners.iter().filter(|it| it.type_ == ListenerType::Gateway)
+}
+
+fn targets<'a>(cluster: &'a ValidatedCluster, listener: &'a Listener) -> impl Iterator<Item = Target<'a>> {
+    [None].into_iter().chain(cluster.brokers().map(Some)).map(move |node| (listener, node))
 }
 
 fn name(cluster: &ValidatedCluster, (listener, node): Target<'_>) -> String {
@@ -48,7 +64,7 @@ fn name(cluster: &ValidatedCluster, (listener, node): Target<'_>) -> String {
 }
 
 fn previous_name(route: &str) -> String {
-    format!("{route}.previous")
+    format!("{route}{PREVIOUS}")
 }
 
 /// The bootstrap name that stays in effect until the Gateway accepts the listener's new one.
@@ -60,8 +76,59 @@ fn previous_bootstrap_host(listener: &Listener, name: &str, routes: &[TlsRoute])
     route.spec.hostnames.first().filter(|it| *it != wanted).cloned()
 }
 
-/// All routes. A previous host name keeps a route of its own for as long as it is advertised, because a
-/// Gateway accepts a route if it serves any of its names.
+/// The parents of all routes of one listener, with their defaults.
+struct ListenerParents {
+    wanted: Vec<ParentRef>,
+    /// Those of the previous routes, then those that the other routes are about to lose.
+    previous: Vec<ParentRef>,
+    /// A parent was removed from the spec, and the wanted ones have not accepted every route yet. Clients
+    /// need all routes on one Gateway, so the routes move together.
+    is_moving: bool,
+}
+
+impl ListenerParents {
+    fn of(cluster: &ValidatedCluster, listener: &Listener, present: &[TlsRoute]) -> Self {
+        let wanted: Vec<_> =
+            listener.parent_refs.iter().map(|it| it.with_defaults(&cluster.namespace)).collect();
+        let names: Vec<_> = targets(cluster, listener).map(|it| name(cluster, it)).collect();
+        let current: Vec<_> = names.iter().filter_map(|it| last_served::named(present, it)).collect();
+
+        let kept = names.iter().filter_map(|it| last_served::named(present, &previous_name(it)));
+        let removed = current.iter().flat_map(|it| it.parents()).filter(|it| !wanted.contains(it));
+        let previous = for_one_route(kept.flat_map(TlsRoute::parents).chain(removed));
+
+        let is_accepted = !current.is_empty()
+            && current.iter().all(|route| wanted.iter().all(|it| route.is_accepted_by(it)));
+        let is_moving = !is_accepted && previous.iter().any(|it| !wanted.contains(it));
+        Self { wanted, previous, is_moving }
+    }
+
+    /// The parents for a previous host name, which clients may resolve to any of the Gateways.
+    fn all(&self) -> Vec<ParentRef> {
+        for_one_route(self.previous.iter().chain(&self.wanted).cloned())
+    }
+
+    /// The previous parents, except those that `current` stays attached to.
+    fn not_covered_by(&self, current: Option<&TlsRoute>) -> Vec<ParentRef> {
+        let is_covered = |parent: &ParentRef| {
+            self.wanted.contains(parent) && current.is_some_and(|it| it.is_accepted_by(parent))
+        };
+        self.previous.iter().filter(|it| !is_covered(it)).cloned().collect()
+    }
+}
+
+/// As many of the parents as one route may have. Earlier ones win.
+fn for_one_route(parents: impl Iterator<Item = ParentRef>) -> Vec<ParentRef> {
+    let mut chosen: Vec<ParentRef> = Vec::new();
+    for parent in parents {
+        if chosen.len() < MAX_PARENTS && chosen.iter().all(|it| it.can_share_route_with(&parent)) {
+            chosen.push(parent);
+        }
+    }
+    chosen
+}
+
+/// All routes, including the previous ones that are still needed.
 pub fn build(
     cluster: &ValidatedCluster,
     observed: &Observed,
@@ -69,35 +136,65 @@ pub fn build(
     image: Option<&MetadataImage>,
 ) -> Vec<TlsRoute> {
     let mut routes = Vec::new();
-    for target @ (listener, node) in targets(cluster) {
-        let name = name(cluster, target);
-        let Some(node) = node else {
-            let previous = previous_bootstrap_host(listener, &name, present);
-            routes.extend(previous.map(|it| route(cluster, target, previous_name(&name), vec![it])));
-            let hosts = listener.hosts.iter().map(|it| it.bootstrap.clone());
-            routes.push(route(cluster, target, name, hosts.collect()));
-            continue;
-        };
-        let (host, previous_name) = (listener.host_of(node.id), previous_name(&name));
-        let registered =
-            image.and_then(|it| it.broker(node.id.0)?.endpoint(&names::kafka_listener(&listener.name)));
-        let is_advertised = |old: &&String| {
-            image.is_none()
-                || registered.is_some_and(|it| *it.host == ***old)
-                || start_address(node, listener, observed).is_some_and(|it| it.host == **old)
-        };
-        let routed = [&name, &previous_name].into_iter().filter_map(|it| last_served::named(present, it));
-        let others = routed.flat_map(|it| &it.spec.hostnames).filter(|it| Some(*it) != host.as_ref());
-        let previous: BTreeSet<_> = others.filter(is_advertised).cloned().collect();
-        if !previous.is_empty() {
-            routes.push(route(cluster, target, previous_name, Vec::from_iter(previous)));
+    for listener in gateway_listeners(cluster) {
+        let parents = ListenerParents::of(cluster, listener, present);
+        for target in targets(cluster, listener) {
+            let name = name(cluster, target);
+            let hosts = Vec::from_iter(wanted_host(target));
+
+            let mut in_use = hosts_in_use(target, &name, observed, present, image);
+            if in_use.iter().any(|it| !hosts.contains(it)) {
+                in_use.retain(|it| parents.is_moving || !hosts.contains(it));
+                routes.push(route(cluster, target, previous_name(&name), in_use, parents.all()));
+            } else if parents.is_moving {
+                let kept = parents.not_covered_by(last_served::named(present, &name));
+                routes.push(route(cluster, target, previous_name(&name), hosts.clone(), kept));
+            }
+
+            routes.push(route(cluster, target, name, hosts, listener.parent_refs.clone()));
         }
-        routes.push(route(cluster, target, name, Vec::from_iter(host)));
     }
     routes
 }
 
-fn route(cluster: &ValidatedCluster, target: Target<'_>, name: String, hostnames: Vec<String>) -> TlsRoute {
+fn wanted_host((listener, node): Target<'_>) -> Option<String> {
+    match node {
+        Some(node) => listener.host_of(node.id),
+        None => listener.hosts.as_ref().map(|it| it.bootstrap.clone()),
+    }
+}
+
+/// The routed names that a broker may still advertise, or the previous bootstrap name.
+fn hosts_in_use(
+    (listener, node): Target<'_>,
+    name: &str,
+    observed: &Observed,
+    present: &[TlsRoute],
+    image: Option<&MetadataImage>,
+) -> Vec<String> {
+    let Some(node) = node else { return Vec::from_iter(previous_bootstrap_host(listener, name, present)) };
+
+    let registered =
+        image.and_then(|it| it.broker(node.id.0)?.endpoint(&names::kafka_listener(&listener.name)));
+    let is_advertised = |host: &&String| {
+        image.is_none()
+            || registered.is_some_and(|it| *it.host == ***host)
+            || start_address(node, listener, observed).is_some_and(|it| it.host == **host)
+    };
+
+    let routes = [last_served::named(present, name), last_served::named(present, &previous_name(name))];
+    let routed = routes.into_iter().flatten().flat_map(|it| &it.spec.hostnames);
+    let hosts: BTreeSet<_> = routed.filter(is_advertised).cloned().collect();
+    Vec::from_iter(hosts)
+}
+
+fn route(
+    cluster: &ValidatedCluster,
+    target: Target<'_>,
+    name: String,
+    hostnames: Vec<String>,
+    parent_refs: Vec<ParentRef>,
+) -> TlsRoute {
     let (listener, node) = target;
     let of_node = |node: &Node| names::node_labels(&cluster.name, &node.pool, node.id);
     let mut labels = node.map_or_else(|| names::labels(&cluster.name), of_node);
@@ -105,7 +202,7 @@ fn route(cluster: &ValidatedCluster, target: Target<'_>, name: String, hostnames
     let rules = vec![json!({"backendRefs": [{"name": self::name(cluster, target), "port": listener.port}]})];
     let mut metadata = super::metadata(cluster, name, labels);
     metadata.annotations = Some(listener.metadata.annotations.clone()).filter(|it| !it.is_empty());
-    let spec = TlsRouteSpec { parent_refs: listener.parent_refs.clone(), hostnames, rules };
+    let spec = TlsRouteSpec { parent_refs, hostnames, rules };
     TlsRoute { metadata, spec, status: None }
 }
 
@@ -116,8 +213,13 @@ impl RouteStates {
         observed: &Observed,
         applied: Result<&[TlsRoute], &RouteProblem>,
     ) -> Self {
-        let mut states = Self::default();
-        for (listener, node) in targets(cluster) {
+        let is_moving = |listener: &&Listener| {
+            applied.is_ok_and(|routes| ListenerParents::of(cluster, listener, routes).is_moving)
+        };
+        let moving = gateway_listeners(cluster).filter(is_moving).map(|it| it.name.clone()).collect();
+
+        let mut states = Self { moving, ..Self::default() };
+        for (listener, node) in gateway_listeners(cluster).flat_map(|it| targets(cluster, it)) {
             let name = name(cluster, (listener, node));
             let problem = match applied {
                 Ok(routes) => last_served::named(routes, &name).and_then(TlsRoute::problem),
@@ -144,18 +246,33 @@ impl RouteStates {
         states
     }
 
-    /// The distinct problems of a listener's routes.
+    /// The problems of a listener's routes, with one message for each cause.
     pub fn of_listener(&self, cluster: &ValidatedCluster, listener: &Listener) -> Vec<String> {
-        let own = targets(cluster).filter(|(it, _)| it.name == listener.name);
-        let mut all: Vec<_> =
-            own.filter_map(|it| Some(self.problems.get(&name(cluster, it))?.message.clone())).collect();
-        all.dedup();
-        all
+        let mut by_cause = BTreeMap::<&str, Vec<&str>>::new();
+        for problem in targets(cluster, listener).filter_map(|it| self.problems.get(&name(cluster, it))) {
+            by_cause.entry(&problem.cause).or_default().extend(problem.route.as_deref());
+        }
+
+        let mut messages: Vec<_> = by_cause.iter().map(|(cause, routes)| describe(cause, routes)).collect();
+        if self.moving.contains(&listener.name) {
+            messages.push("the previous parentRefs stay in effect".to_owned());
+        }
+        messages
     }
 
     /// The reason for `ListenersReady`. One that needs attention comes first.
     pub fn reason(&self) -> Option<&'static str> {
         self.problems.values().map(|it| it.reason).min_by_key(|it| *it == "RoutePending")
+    }
+}
+
+fn describe(cause: &str, routes: &[&str]) -> String {
+    let named = Vec::from_iter(routes.iter().copied().take(MAX_NAMED)).join(", ");
+    match routes.len() {
+        0 => cause.to_owned(),
+        1 => format!("TLSRoute {named}: {cause}"),
+        2..=MAX_NAMED => format!("TLSRoutes {named}: {cause}"),
+        count => format!("TLSRoutes {named} and {} more: {cause}", count - MAX_NAMED),
     }
 }
 

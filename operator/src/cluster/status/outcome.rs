@@ -94,7 +94,7 @@ fn quorum_lost(found: &Findings<'_>) -> Option<Outcome> {
 
 fn route_pending(found: &Findings<'_>) -> Option<Outcome> {
     let (id, problem) = found.done.addresses.routes.held.iter().next()?;
-    let message = format!("broker {id} starts once its route is accepted: {}", problem.message);
+    let message = format!("broker {id} starts once its route is accepted: {}", problem.message());
     Some(match problem.reason {
         "RoutePending" => progressing(problem.reason, message),
         reason => Outcome::degraded(reason, message, true),

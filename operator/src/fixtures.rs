@@ -10,7 +10,7 @@ use crate::{
         spec::{Invalid, ValidatedCluster, validate},
     },
     context::{
-        Backoff, Context, FullVolumes, PodIds, Readings, RequestedReplication, Rolls, Troubles,
+        Backoff, Context, FullVolumes, Outages, PodIds, Readings, RequestedReplication, Rolls, Troubles,
         report::Events,
     },
     kafka::Pool,
@@ -149,6 +149,7 @@ pub fn context(client: Client) -> Context {
         requested_replication: RequestedReplication::default(),
         full_volumes: FullVolumes::default(),
         troubles: Troubles::default(),
+        outages: Outages::default(),
         readings: Readings::default(),
         rolls: Rolls::default(),
         secret_versions: crate::context::SecretVersions::default(),

@@ -4,8 +4,8 @@ use crate::{
     broker_stats,
     cluster::{controller, status::unwatched, volumes},
     context::{
-        Backoff, Context, FullVolumes, PodIds, Readings, RequestedReplication, Rolls, SecretVersions,
-        Substitutes, TenantState, Troubles, report::Events,
+        Backoff, Context, FullVolumes, Outages, PodIds, Readings, RequestedReplication, Rolls,
+        SecretVersions, Substitutes, TenantState, Troubles, report::Events,
     },
     kafka::Pool,
     kube_nodes,
@@ -141,6 +141,7 @@ where
         requested_replication: RequestedReplication::default(),
         full_volumes: FullVolumes::default(),
         troubles: Troubles::default(),
+        outages: Outages::default(),
         readings: Readings::default(),
         rolls: Rolls::default(),
         secret_versions: SecretVersions::default(),

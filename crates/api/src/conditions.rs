@@ -182,6 +182,25 @@ pub fn keep(conditions: &mut Vec<Condition>, previous: &[Condition]) {
     conditions.extend(kept);
 }
 
+/// Precedes each further `Reason: message` in the message of `Degraded`.
+pub const ALSO: &str = "; also ";
+
+/// Each reason that the condition reports, with its part of the message.
+pub fn problems(condition: &Condition) -> Vec<(&str, &str)> {
+    let mut problems = Vec::new();
+    let mut rest = condition.message.as_str();
+    while let Some((before, last)) = rest.rsplit_once(ALSO)
+        && let Some(problem) = last.split_once(": ").filter(|(reason, _)| !reason.contains(' '))
+    {
+        problems.push(problem);
+        rest = before;
+    }
+
+    problems.push((condition.reason.as_str(), rest));
+    problems.reverse();
+    problems
+}
+
 /// The condition of this type.
 pub fn of(type_: ConditionType, conditions: &[Condition]) -> Option<&Condition> {
     conditions.iter().find(|c| c.type_ == type_.as_str())

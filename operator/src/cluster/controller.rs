@@ -118,6 +118,7 @@ fn forget_gone<R, Q>(error: &controller::Error<R, Q>, context: &Context) {
         context.requested_replication.forget(&key);
         context.full_volumes.forget(&key);
         context.troubles.forget(&key);
+        context.outages.forget(&key);
         context.readings.retain(|other| *other != key);
         context.rolls.forget(&key);
         context.substitutes.forget(&key);

@@ -2,6 +2,7 @@
 
 mod full_volumes;
 pub mod load;
+mod outages;
 pub mod readings;
 mod replication;
 pub mod report;
@@ -12,6 +13,7 @@ pub mod tenants;
 mod troubles;
 
 pub use full_volumes::FullVolumes;
+pub use outages::{OutageKey, Outages};
 pub use readings::Readings;
 pub use replication::{ReplicationFactors, RequestedReplication};
 pub use rolls::Rolls;
@@ -79,6 +81,8 @@ pub struct Context {
     pub full_volumes: FullVolumes,
     /// What is wrong with clusters whose pods are ready.
     pub troubles: Troubles,
+    /// The grace periods of offline partitions and unreachable listeners.
+    pub outages: Outages,
     /// What brokers have reported about their clients and disks.
     pub readings: Readings,
     /// The last restarts.

@@ -44,9 +44,10 @@ const REASONS: [&str; 3] = ["ControllersUnreachable", "BrokerFenced", "Partition
 
 /// The trouble that these conditions tell of.
 fn told(conditions: &[Condition]) -> Option<Outcome> {
-    let degraded = conditions::of(ConditionType::Degraded, conditions).filter(|it| it.status == "True")?;
-    let reason = REASONS.into_iter().find(|reason| *reason == degraded.reason)?;
-    Some(Outcome::degraded(reason, degraded.message.clone(), true))
+    // `Degraded` may list other outages too.
+    let ready = conditions::of(ConditionType::Ready, conditions)?;
+    let reason = REASONS.into_iter().find(|reason| *reason == ready.reason)?;
+    Some(Outcome::degraded(reason, ready.message.clone(), true))
 }
 
 /// The worst that there is; `image` is the cluster's metadata, where it is known.

@@ -7,6 +7,7 @@ mod ephemeral;
 mod findings;
 mod health;
 mod nodes;
+mod outage;
 mod outcome;
 mod replication;
 pub mod reporting;
@@ -63,7 +64,7 @@ pub async fn tell(
     let finalizes = raise_features(&found, &mut status, is_settled, context).await;
     let (unreachable, lacks) = (unreachable(&status, &found), found.done.not_in_effect());
     let mut about = vec![
-        reporting::about(found.resource, ConditionType::ListenersReady, unreachable, context).await,
+        reporting::about(found.resource, ConditionType::ListenersReady, unreachable.clone(), context).await,
         reporting::about(found.resource, ConditionType::ConfigurationApplied, lacks, context).await,
     ];
     if let Some(rejection) = &found.rejection {
@@ -78,6 +79,9 @@ pub async fn tell(
     status.warnings.extend(replication::min_isr_warning(&found, image.as_deref()));
     status.warnings.extend(tiering::missing_store_warning(&found, image.as_deref()));
     status.warnings.extend(tiering::broker_warning(&found, context));
+    let outages = outage::find(&found, image.as_deref(), unreachable);
+    let (degraded, grace_left) = outage::report(&found, &outages, &reported, context).await;
+    about.extend(degraded);
     about.extend(image.and_then(|image| replication::condition(&found, &image)));
     reporting::write(found.resource, status, &reported, about, context).await?;
     if outcome.state != State::Progressing {
@@ -88,7 +92,7 @@ pub async fn tell(
         _ => None,
     };
     let due = volumes.again.into_iter().chain(opens).chain(finalizes).chain(found.done.secured.again);
-    Ok(due.fold(again(&found, &outcome, resync(context)), Duration::min))
+    Ok(due.chain(grace_left).fold(again(&found, &outcome, resync(context)), Duration::min))
 }
 
 /// Events about what has been done.

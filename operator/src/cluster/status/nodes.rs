@@ -84,6 +84,12 @@ fn claim_problem(
     })
 }
 
+/// Whether the node's pod is down for another reason than a normal stop or start.
+pub fn is_stuck(node: &Node, observed: &Observed) -> bool {
+    pod_problem(node, observed)
+        .is_some_and(|it| !matches!(it.reason, "PodMissing" | "PodTerminating" | "PodStarting"))
+}
+
 fn pod_problem(node: &Node, observed: &Observed) -> Option<Outcome> {
     let name = names::pod(&node.name);
     let Some(pod) = observed.pods.iter().find(|p| p.name_any() == name) else {

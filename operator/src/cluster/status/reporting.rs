@@ -302,8 +302,8 @@ fn passing(type_: ConditionType, message: String) -> Option<(&'static str, Strin
     (type_ == ConditionType::ConfigurationApplied).then_some((dynamic_config::PENDING, message))
 }
 
-/// Writes the status where it differs. Of conditions that are not among those `about` one thing, the last
-/// word stays.
+/// Writes the status where it differs. The conditions in `about` override those of `outcome`, and all others
+/// keep their last value.
 pub async fn write(
     cluster: &KafkaCluster,
     mut status: KafkaClusterStatus,
@@ -318,7 +318,12 @@ pub async fn write(
     status.applied_store.clone_from(&previous.applied_store);
     status.applied_backup.clone_from(&previous.applied_backup);
     status.conditions = outcome.conditions(&previous.conditions, cluster.metadata.generation, clock::now());
-    status.conditions.extend(about);
+    for condition in about {
+        match status.conditions.iter_mut().find(|it| it.type_ == condition.type_) {
+            Some(of_outcome) => *of_outcome = condition,
+            None => status.conditions.push(condition),
+        }
+    }
     conditions::keep(&mut status.conditions, &failing_backup(cluster, &previous.conditions, context));
     conditions::keep(&mut status.conditions, &previous.conditions);
     drop_unused_conditions(&mut status);

@@ -1,0 +1,116 @@
+use super::{super::tests, *};
+use crate::{
+    cluster::{act::Done, observe::Observed, spec::ValidatedCluster},
+    fixtures::{cluster, validated},
+};
+use ottla_api::{KafkaCluster, ids::NodeId};
+use ottla_wire::{
+    Uuid,
+    records::metadata::{PartitionRecord, TopicRecord},
+};
+use serde_json::{Value, json};
+
+/// A cluster of one node.
+struct Situation {
+    resource: KafkaCluster,
+    cluster: ValidatedCluster,
+    observed: Observed,
+    done: Done,
+}
+
+impl Situation {
+    fn with_pod(status: Value) -> Self {
+        let resource = cluster(|_| {});
+        let cluster = validated(&resource, &Observed::default()).unwrap();
+        let observed = tests::observed(&cluster, "Bound", Some(status), true);
+        let done = tests::done(&cluster, &observed);
+        Self { resource, cluster, observed, done }
+    }
+
+    /// The grace period of each outage, in seconds.
+    fn graces(&self, image: Option<&MetadataImage>, listeners: Option<&'static str>) -> Vec<u64> {
+        let found = Findings::new(&self.resource, &self.cluster, &self.observed, &self.done);
+        let outages = find(&found, image, listeners.map(|it| (it, String::new())));
+        outages.keys().map(|it| it.grace.as_secs()).collect()
+    }
+}
+
+fn image(leader: i32) -> MetadataImage {
+    let topic_id = Uuid::from_bytes([1; 16]);
+    let topic = TopicRecord { name: "orders".into(), topic_id, ..Default::default() };
+    let partition = PartitionRecord {
+        partition_id: 0,
+        topic_id,
+        leader,
+        replicas: vec![0],
+        isr: vec![0],
+        ..Default::default()
+    };
+
+    let mut image = MetadataImage::empty("cluster".into());
+    image.apply(&topic.into()).unwrap();
+    image.apply(&partition.into()).unwrap();
+    image
+}
+
+fn unschedulable() -> Value {
+    json!({"conditions": [{"type": "PodScheduled", "status": "False"}]})
+}
+
+#[test]
+fn the_grace_period_of_an_offline_partition_depends_on_its_brokers_pod() {
+    for (pod, seconds) in [(tests::ready(), 30), (unschedulable(), 60), (json!({}), 300)] {
+        let situation = Situation::with_pod(pod);
+        assert_eq!(situation.graces(Some(&image(-1)), None), [seconds]);
+        assert!(situation.graces(Some(&image(0)), None).is_empty());
+    }
+}
+
+#[test]
+fn a_rolling_restart_is_no_outage_unless_its_pod_is_stuck() {
+    for (pod, outages) in [(json!({}), 0), (unschedulable(), 1)] {
+        let mut situation = Situation::with_pod(pod);
+        situation.done.restart.away.insert(NodeId(0));
+        assert_eq!(situation.graces(Some(&image(-1)), None).len(), outages);
+    }
+}
+
+#[test]
+fn a_cluster_without_a_ready_broker_is_offline_unless_it_is_new_or_hibernated() {
+    let mut situation = Situation::with_pod(unschedulable());
+    assert!(situation.graces(None, None).is_empty());
+
+    situation.observed.stateful_sets[0].annotations_mut().insert(names::SERVED.to_owned(), "a".to_owned());
+    assert_eq!(situation.graces(None, None), [60]);
+
+    situation.cluster.mode = Mode::Paused;
+    assert!(situation.graces(None, Some("AddressPending")).is_empty());
+}
+
+#[test]
+fn only_listener_problems_that_affect_clients_are_outages() {
+    let ready = Situation::with_pod(tests::ready());
+    assert_eq!(ready.graces(None, Some("AddressPending")), [300]);
+    assert_eq!(ready.graces(None, Some("RouteRejected")), [30]);
+    assert!(ready.graces(None, Some("CertificateEnding")).is_empty());
+}
+
+#[test]
+fn another_problem_keeps_its_reason_and_does_not_hide_an_outage() {
+    let lasting = BTreeMap::from([(OFFLINE, "no leader"), ("RouteRejected", "no match")]);
+    for (outcome, expected) in [
+        (Outcome::ready("fine"), OFFLINE),
+        (Outcome::degraded(OFFLINE, "no leader", true), OFFLINE),
+        (Outcome::degraded("InvalidSpec", "a typo", true), "InvalidSpec"),
+    ] {
+        let why = combine(&outcome, lasting.clone());
+        let written =
+            [conditions::about(ConditionType::Degraded, true, why, &[], None, jiff::Timestamp::UNIX_EPOCH)];
+
+        assert_eq!(written[0].reason, expected);
+        assert_eq!(written[0].message.matches("no leader").count(), 1);
+        assert_eq!(reported(&written, OFFLINE), Some("no leader"));
+        assert_eq!(reported(&written, "RouteRejected"), Some("no match"));
+        assert_eq!(reported(&written, "AddressPending"), None);
+    }
+}

@@ -21,6 +21,7 @@ mod invariants;
 mod kafka;
 mod kubelet;
 mod manifests;
+mod outages;
 mod play;
 mod routes;
 mod tenants;

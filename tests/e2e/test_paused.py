@@ -34,6 +34,8 @@ def test_a_paused_cluster_comes_back_with_all_its_data(shape, report):
     _, down = kube.until("paused", lambda: kube.condition(kube.get("kafkacluster", name)).get("reason") == "Paused", 120)
     assert not kube.items("pods", f"ottla.dev/cluster={name}")
     why_names(name, "Paused", "spec.mode")
+    shown = ottla(name, "status")
+    assert "is hibernated" in shown and "Failed" not in shown, shown
     found = kube.get("kafkacluster", name)
     told = {kind: kube.condition(found, kind)["status"] for kind in ("Progressing", "Degraded", "ListenersReady")}
     assert told == {"Progressing": "False", "Degraded": "False", "ListenersReady": "True"}

@@ -1,5 +1,7 @@
 //! Reads a KafkaCluster and its pods, topics and users, also those of an older or newer operator.
 
+pub mod members;
+
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, bail, ensure};
@@ -8,7 +10,9 @@ use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use ottla_api::cluster::{AdoptedNode, AdoptionPhase, Stage};
 use ottla_api::conditions::{self, ConditionType};
 use ottla_api::rollout::{PlanStatus, RolloutState, RolloutStatus};
-use ottla_api::{KafkaCluster, KafkaClusterSpec, KafkaClusterStatus, KafkaTopic, KafkaUser, names};
+use ottla_api::{
+    KafkaCluster, KafkaClusterSpec, KafkaClusterStatus, KafkaTenant, KafkaTopic, KafkaUser, names,
+};
 use serde::Deserialize;
 use serde::de::Error as _;
 use serde_json::{Value, json};
@@ -44,7 +48,7 @@ pub struct Cluster {
     pub is_in_other_namespace: bool,
 }
 
-/// What a KafkaTopic and a KafkaUser have in common.
+/// What a KafkaTopic, a KafkaUser and a KafkaTenant have in common.
 #[derive(Debug, Deserialize)]
 #[serde(try_from = "Value")]
 pub struct Member {
@@ -113,11 +117,27 @@ impl TryFrom<Value> for Member {
                     conditions: status.unwrap_or_default().conditions,
                 })
             }
+            kind @ "KafkaTenant" => {
+                let KafkaTenant { spec, status, .. } = read_tenant(&object)?;
+                Ok(Self {
+                    kind: kind.to_owned(),
+                    metadata,
+                    cluster: spec.cluster,
+                    cluster_namespace: None,
+                    conditions: status.unwrap_or_default().conditions,
+                })
+            }
             kind => {
                 Err(serde_json::Error::custom(format!("{} has the unexpected kind {kind}", metadata.name)))
             }
         }
     }
+}
+
+/// The parts of a KafkaTenant that this release can read.
+pub fn read_tenant(object: &Value) -> serde_json::Result<KafkaTenant> {
+    let base = json!({"metadata": {}, "spec": {"cluster": "", "namespaces": [], "prefix": ""}});
+    Ok(lenient::read(object, base)?.value)
 }
 
 impl Pod {
@@ -131,8 +151,13 @@ impl Pod {
 }
 
 impl Member {
+    pub fn refers_to(&self, cluster: &Cluster) -> bool {
+        let namespace = self.cluster_namespace.as_ref().unwrap_or(&self.metadata.namespace);
+        self.cluster == cluster.metadata.name && *namespace == cluster.metadata.namespace
+    }
+
     /// One that serves as it did before may be `Ready`, and still not be as its spec says.
-    fn waits(&self) -> bool {
+    pub fn waits(&self) -> bool {
         let is_abnormal =
             |type_| conditions::of(type_, &self.conditions).is_some_and(conditions::is_abnormal);
         !conditions::is_ready(&self.conditions)
@@ -188,17 +213,6 @@ impl Cluster {
 
     pub fn pods(&self, kubectl: &Kubectl) -> anyhow::Result<Vec<Pod>> {
         kubectl.list(&["pods", &self.selector()])
-    }
-
-    /// Its topics and users that are not as their specs say, and those of the namespace that have no cluster.
-    pub fn waiting_members(&self, kubectl: &Kubectl) -> anyhow::Result<(Vec<Member>, Vec<Member>)> {
-        let waiting = kubectl.list::<Member>(&[MEMBERS])?.into_iter().filter(Member::waits);
-        let (own, mut others): (Vec<_>, Vec<_>) = waiting.partition(|it| {
-            it.cluster == self.metadata.name
-                && it.cluster_namespace.as_ref().is_none_or(|name| *name == self.metadata.namespace)
-        });
-        others.retain(|it| it.conditions.iter().any(|it| it.reason == "ClusterNotFound"));
-        Ok((own, others))
     }
 
     /// Whether the status speaks of the spec as it is now.

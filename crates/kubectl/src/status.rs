@@ -1,9 +1,11 @@
 //! `kubectl ottla status`.
 
+use ottla_api::KafkaTenant;
 use ottla_api::cluster::RestoreStatus;
+use ottla_api::conditions::{self, ConditionType};
 use ottla_api::rollout::PlanStatus;
 
-use super::cluster::Cluster;
+use super::cluster::{Cluster, members::ClusterMembers};
 use super::kubectl::Kubectl;
 use super::screen::{say, table};
 use super::topics::Topic;
@@ -12,16 +14,24 @@ use super::why;
 
 /// The most lines of one kind. All has to fit a screen.
 const MOST: usize = 5;
+const MOST_TENANTS: usize = 10;
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-    let mut findings = why::findings(cluster, &cluster.waiting_members(kubectl)?.0);
-    findings.extend(why::held_deletion(kubectl, cluster));
-    let state = if findings.is_empty() { "matches its spec" } else { "has pending changes or problems" };
+    let members = ClusterMembers::read(kubectl, cluster)?;
+    let findings = why::all_findings(kubectl, cluster, &members);
+    let hibernation = hibernation(cluster);
+
+    let state = hibernation.unwrap_or(if findings.is_empty() {
+        "matches its spec"
+    } else {
+        "has pending changes or problems"
+    });
     say(format!(
         "KafkaCluster {} in namespace {} {state}.",
         cluster.metadata.name, cluster.metadata.namespace
     ));
     say_some(findings.iter().map(why::Finding::headline).collect(), "why");
+
     if cluster.is_migrating() {
         let rows = cluster
             .adoption_nodes()
@@ -32,25 +42,97 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
         say(format!("\n{}\n\n{}\n", nodes(cluster), listeners(cluster)));
     }
     cluster.status.plan.iter().for_each(|it| say(format!("{}\n", plan(it))));
-    match Tunnel::open(kubectl, cluster).and_then(|tunnel| Topic::all(&tunnel)) {
-        Ok(topics) => partitions(&topics),
-        Err(error) => say(format!("Failed to describe the partitions: {error:#}")),
+    if !members.tenants.is_empty() {
+        say(format!("{}\n", tenants(&members.tenants)));
     }
-    if let Some(store) = &cluster.status.tiered_storage {
-        say(format!("Tiered storage: {}", store.location));
-        if let Some(it) = &store.usage {
-            say(format!("  {} MiB uploaded, {} MiB waiting", it.remote_bytes >> 20, it.copy_lag_bytes >> 20));
+
+    if hibernation.is_none() {
+        match Tunnel::open(kubectl, cluster).and_then(|tunnel| Topic::all(&tunnel)) {
+            Ok(topics) => partitions(&topics),
+            Err(error) => say(format!("Failed to describe the partitions: {error:#}")),
         }
     }
-    if let Some(it) = &cluster.status.backup {
-        let [oldest, newest, drill] =
-            [&it.oldest_point, &it.newest_point, &it.last_drill].map(|it| it.as_deref().unwrap_or("none"));
-        say(format!("Backup: {}\n  Oldest point: {oldest}, newest: {newest}", it.location));
-        say(format!("  Last drill: {drill}, Secrets: {}", it.secrets));
-    }
+
+    tiered_storage(cluster);
+    backup(cluster);
     cluster.status.restore.iter().for_each(restore);
-    cluster.status.warnings.iter().for_each(|warning| say(format!("Warning: {warning}")));
+    why::warnings(cluster, &members).iter().for_each(|warning| say(format!("Warning: {warning}")));
     Ok(())
+}
+
+/// Goes by the status, because the mode of a rejected spec is not in effect.
+fn hibernation(cluster: &Cluster) -> Option<&'static str> {
+    match conditions::of(ConditionType::Ready, &cluster.status.conditions)?.reason.as_str() {
+        "Paused" => Some("is hibernated"),
+        "Pausing" => Some("is hibernating"),
+        _ => None,
+    }
+}
+
+/// The tenants with problems come first.
+fn tenants(tenants: &[KafkaTenant]) -> String {
+    let mut rows: Vec<_> = tenants.iter().map(tenant_row).collect();
+    rows.sort_by_key(|[.., state]| state == "Ready");
+    rows.truncate(MOST_TENANTS);
+
+    let shown = table(["TENANT", "PREFIX", "TOPICS", "PARTITIONS", "USERS", "STATE"], rows);
+    match tenants.len().saturating_sub(MOST_TENANTS) {
+        0 => shown,
+        more => format!("{shown}\nand {more} more: kubectl get kafkatenants.ottla.dev"),
+    }
+}
+
+fn tenant_row(tenant: &KafkaTenant) -> [String; 6] {
+    let status = tenant.status.as_ref();
+    let usage = status.and_then(|it| it.usage);
+    let ready = status.and_then(|it| conditions::of(ConditionType::Ready, &it.conditions));
+    let of_limit = |used: Option<i64>, limit: Option<i64>| match (used, limit) {
+        (Some(used), Some(limit)) => format!("{used}/{limit}"),
+        (Some(used), None) => used.to_string(),
+        (None, _) => "-".to_owned(),
+    };
+
+    [
+        tenant.metadata.name.clone().unwrap_or_default(),
+        tenant.spec.prefix.clone(),
+        of_limit(usage.map(|it| it.topics), tenant.limits().topics),
+        of_limit(usage.map(|it| it.partitions), tenant.limits().partitions),
+        of_limit(usage.map(|it| it.users), tenant.limits().users),
+        ready.map_or("NotSeen", |it| it.reason.as_str()).to_owned(),
+    ]
+}
+
+fn tiered_storage(cluster: &Cluster) {
+    let Some(store) = &cluster.status.tiered_storage else { return };
+
+    say(format!("Tiered storage: {}", store.location));
+    say_problems(cluster, &[ConditionType::StoreReachable, ConditionType::StoreFenced]);
+    if let Some(it) = &store.usage {
+        say(format!("  {} MiB uploaded, {} MiB waiting", it.remote_bytes >> 20, it.copy_lag_bytes >> 20));
+    }
+}
+
+fn backup(cluster: &Cluster) {
+    let Some(backup) = &cluster.status.backup else { return };
+    let [oldest, newest, drill] = [&backup.oldest_point, &backup.newest_point, &backup.last_drill]
+        .map(|it| it.as_deref().unwrap_or("none"));
+
+    say(format!("Backup: {}\n  Oldest point: {oldest}, newest: {newest}", backup.location));
+    say(format!("  Last drill: {drill}, Secrets: {}", backup.secrets));
+    say_problems(
+        cluster,
+        &[ConditionType::BackupCurrent, ConditionType::BackupHealthy, ConditionType::DrillSucceeded],
+    );
+}
+
+/// The findings at the top are abridged, so each section names its own.
+fn say_problems(cluster: &Cluster, types: &[ConditionType]) {
+    let present = types.iter().filter_map(|it| conditions::of(*it, &cluster.status.conditions));
+    let reasons: Vec<_> =
+        present.filter(|it| conditions::is_abnormal(it)).map(|it| it.reason.as_str()).collect();
+    if !reasons.is_empty() {
+        say(format!("  Problems: {}", reasons.join(", ")));
+    }
 }
 
 fn restore(status: &RestoreStatus) {
@@ -126,4 +208,43 @@ fn partitions(topics: &[Topic]) {
     let state = if lines.is_empty() { "all are fully replicated." } else { "these topics have problems:" };
     say(format!("Topics: {}, partitions: {count}; {state}", topics.len()));
     say_some(lines, "topics");
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+    use crate::cluster::read_tenant;
+
+    fn ready(reason: &str) -> Value {
+        json!([{"type": "Ready", "status": "False", "reason": reason, "message": "",
+            "lastTransitionTime": "2026-01-01T00:00:00Z"}])
+    }
+
+    #[test]
+    fn a_cluster_is_hibernated_only_if_its_status_says_so() {
+        for (reason, expected) in [("Paused", Some("is hibernated")), ("InvalidSpec", None)] {
+            let cluster = json!({"metadata": {}, "spec": {"mode": "hibernated"},
+                "status": {"conditions": ready(reason)}});
+            assert_eq!(hibernation(&Cluster::try_from(cluster).unwrap()), expected);
+        }
+    }
+
+    #[test]
+    fn a_tenant_with_a_problem_is_shown_among_hundreds() {
+        let tenant = |reason: &str| {
+            let spec = json!({"prefix": "shop.", "limits": {"topics": 2}});
+            let usage = json!({"topics": 3, "partitions": 6, "users": 1});
+            let status = json!({"conditions": ready(reason), "usage": usage});
+            read_tenant(&json!({"metadata": {"name": "shop"}, "spec": spec, "status": status})).unwrap()
+        };
+        let mut all = vec![tenant("Ready"); 199];
+        all.push(tenant("LimitExceeded"));
+
+        let shown = tenants(&all);
+        let first = Vec::from_iter(shown.lines().nth(1).unwrap().split_whitespace());
+        assert_eq!(first, ["shop", "shop.", "3/2", "6", "1", "LimitExceeded"]);
+        assert!(shown.ends_with("and 190 more: kubectl get kafkatenants.ottla.dev"));
+    }
 }

@@ -1,11 +1,10 @@
 //! `kubectl ottla why`. The operator reports each problem, and [`ottla_api::reasons`] has its fix.
 
-use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use ottla_api::conditions::{self, ConditionType};
 use ottla_api::reasons::{NextStep, Reason};
 use regex::Regex;
 
-use super::cluster::{Cluster, Member};
+use super::cluster::{Cluster, Member, Metadata, members::ClusterMembers};
 use super::held_topics;
 use super::kubectl::Kubectl;
 use super::screen::say;
@@ -22,6 +21,8 @@ pub struct Finding {
     advice: Option<String>,
     /// Arguments of a kubectl command that fixes the problem or shows details.
     command: Option<String>,
+    /// The namespace for that command. Default: the cluster's.
+    namespace: Option<String>,
 }
 
 impl Finding {
@@ -30,34 +31,72 @@ impl Finding {
     }
 
     fn new(kind: &str, reason: &str, message: &str, command: Option<String>) -> Self {
-        Self { reason: reason.to_owned(), message: message.to_owned(), advice: advice(kind, reason), command }
+        Self {
+            reason: reason.to_owned(),
+            message: message.to_owned(),
+            advice: advice(kind, reason),
+            command,
+            namespace: None,
+        }
     }
-}
-
-pub fn held_deletion(kubectl: &Kubectl, cluster: &Cluster) -> Option<Finding> {
-    held_topics::message(kubectl, cluster)
-        .map(|message| Finding::new(CLUSTER, held_topics::REASON, &message, None))
 }
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-    let (waiting, strays) = cluster.waiting_members(kubectl)?;
-    let mut found = findings(cluster, &waiting);
-    found.extend(held_deletion(kubectl, cluster));
+    let members = ClusterMembers::read(kubectl, cluster)?;
+    let mut found = all_findings(kubectl, cluster, &members);
+    let warnings = warnings(cluster, &members);
     if found.is_empty() {
-        say(format!("No problems found in KafkaCluster {}.", cluster.metadata.name));
+        let caveat = if warnings.is_empty() { "" } else { ", apart from the warnings below" };
+        say(format!("No problems found in KafkaCluster {}{caveat}.", cluster.metadata.name));
     }
+
     // A topic with a misspelled `spec.cluster` would otherwise be reported for no cluster.
-    found.extend(of_members(&strays));
-    let options = Vec::from_iter(kubectl.options()).join(" ");
+    found.extend(of_members(cluster, &members.strays));
     for finding in found {
+        let kubectl = kubectl.within(finding.namespace.as_ref().unwrap_or(&cluster.metadata.namespace));
+        let options = Vec::from_iter(kubectl.options()).join(" ");
         say(finding.headline());
         finding.advice.iter().for_each(|advice| say(format!("  what to do: {advice}")));
         finding.command.iter().for_each(|command| say(format!("  kubectl {command} {options}")));
     }
+
+    warnings.iter().for_each(|warning| say(format!("Warning: {warning}")));
     Ok(())
 }
 
-/// The causes, the cluster's before those of its topics and users.
+/// [`findings`], followed by the tasks that wait for the cluster's owner.
+pub fn all_findings(kubectl: &Kubectl, cluster: &Cluster, members: &ClusterMembers) -> Vec<Finding> {
+    let held = held_topics::message(kubectl, cluster);
+
+    let mut found = findings(cluster, &members.waiting);
+    found.extend(held.map(|message| Finding::new(CLUSTER, held_topics::REASON, &message, None)));
+    found.extend(of_export(cluster));
+    found
+}
+
+/// Facts that need attention, although every resource may match its spec.
+pub fn warnings(cluster: &Cluster, members: &ClusterMembers) -> Vec<String> {
+    let mut warnings = cluster.status.warnings.clone();
+    if let Some(restore) = cluster.status.restore.as_ref().filter(|it| !it.revoked.is_empty()) {
+        warnings
+            .push(format!("status.restore.revoked: the restore brought back {}", abridged(&restore.revoked)));
+    }
+
+    for tenant in &members.tenants {
+        if let Some(status) = tenant.status.as_ref().filter(|it| !it.unmanaged_users.is_empty()) {
+            warnings.push(format!(
+                "KafkaTenant {}: status.unmanagedUsers lists users that have access but no KafkaUser: {}",
+                tenant.metadata.name.as_deref().unwrap_or_default(),
+                abridged(&status.unmanaged_users)
+            ));
+        }
+    }
+
+    warnings.extend_from_slice(&members.unchecked);
+    warnings
+}
+
+/// The causes, the cluster's before those of its tenants, topics and users.
 pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
     let mut found = Vec::new();
     if !cluster.is_observed() {
@@ -75,20 +114,22 @@ pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
         .iter()
         .filter(|it| conditions::is_abnormal(it) && it.reason != "RolloutHeld")
     {
-        let finding = of_condition(cluster, condition);
-        if !found.contains(&finding) {
-            found.push(finding);
+        for (reason, message) in conditions::problems(condition) {
+            let finding = of_problem(cluster, reason, message);
+            if !found.contains(&finding) {
+                found.push(finding);
+            }
         }
     }
     found.extend(of_plan(cluster));
     found.extend(of_nodes(cluster, &found));
     let closing = cluster.status.security.as_ref().map(|it| it.waiting.join("; ")).unwrap_or_default();
     found.extend((!closing.is_empty()).then(|| Finding::new(CLUSTER, "Closing", &closing, None)));
-    found.extend(of_members(waiting));
+    found.extend(of_members(cluster, waiting));
     found
 }
 
-fn of_condition(cluster: &Cluster, Condition { reason, message, .. }: &Condition) -> Finding {
+fn of_problem(cluster: &Cluster, reason: &str, message: &str) -> Finding {
     let pod = cluster.status.nodes.iter().map(|node| node.pod()).find(|pod| message.contains(pod));
     let pods = pod.unwrap_or_else(|| cluster.selector());
 
@@ -128,23 +169,48 @@ fn of_nodes(cluster: &Cluster, said: &[Finding]) -> Vec<Finding> {
     news.map(|wait| Finding::new(CLUSTER, "NodeWaits", &wait, None)).collect()
 }
 
+/// The backup alone cannot restore the CAs and the Secrets.
+fn of_export(cluster: &Cluster) -> Option<Finding> {
+    let reason = cluster.status.backup.as_ref()?.secrets.as_str();
+    let message = match reason {
+        "NotExported" => "the Secrets and resources that a restore needs have not been exported",
+        "ExportOutdated" => "Secrets or resources that a restore needs have changed since the last export",
+        _ => return None,
+    };
+
+    let command = format!("ottla backup export FILE --kafka={}", cluster.metadata.name);
+    Some(Finding::new(CLUSTER, reason, message, Some(command)))
+}
+
 /// One finding for all that wait for the same thing.
-fn of_members(members: &[Member]) -> Vec<Finding> {
-    let mut alike = std::collections::BTreeMap::<_, Vec<&str>>::new();
+fn of_members(cluster: &Cluster, members: &[Member]) -> Vec<Finding> {
+    let mut alike = std::collections::BTreeMap::<_, Vec<&Metadata>>::new();
     for Member { kind, metadata, conditions, .. } in members {
         let ready = conditions::of(ConditionType::Ready, conditions);
         let (reason, message) =
             ready.map_or(("NotSeen", "not reconciled by the operator yet"), |it| (&it.reason, &it.message));
-        alike.entry((kind.as_str(), reason, message)).or_default().push(&metadata.name);
+        alike.entry((kind.as_str(), reason, message)).or_default().push(metadata);
     }
-    let finding = |((kind, reason, message), mut names): ((&str, &str, &str), Vec<&str>)| {
-        let command = names.first().map(|name| format!("describe {}.ottla.dev/{name}", kind.to_lowercase()));
-        let more = names.len().saturating_sub(NAMED);
-        let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        names.truncate(NAMED);
-        Finding::new(kind, reason, &format!("{kind} {}{more}: {message}", names.join(", ")), command)
+
+    let qualified = |it: &&Metadata| match it.namespace == cluster.metadata.namespace {
+        true => it.name.clone(),
+        false => format!("{}/{}", it.namespace, it.name),
+    };
+    let finding = |((kind, reason, message), group): ((&str, &str, &str), Vec<&Metadata>)| {
+        let names = abridged(&Vec::from_iter(group.iter().map(qualified)));
+        let command =
+            group.first().map(|it| format!("describe {}.ottla.dev/{}", kind.to_lowercase(), it.name));
+        let namespace = group.first().map(|it| it.namespace.clone());
+        Finding { namespace, ..Finding::new(kind, reason, &format!("{kind} {names}: {message}"), command) }
     };
     alike.into_iter().map(finding).collect()
+}
+
+fn abridged(names: &[String]) -> String {
+    match names.split_at_checked(NAMED) {
+        Some((named, rest)) if !rest.is_empty() => format!("{} and {} more", named.join(", "), rest.len()),
+        _ => names.join(", "),
+    }
 }
 
 /// The reason's advice, with links as paths.

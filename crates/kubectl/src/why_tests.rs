@@ -75,20 +75,67 @@ fn topics_that_wait_for_the_same_are_one_finding() {
         json!({"kind": "KafkaTopic", "metadata": {"name": format!("t{number}")}, "status": {"conditions": [ready]}})
     };
     let topics: Vec<Member> = serde_json::from_value((0..7).map(topic).collect()).unwrap();
-    let said = Vec::from_iter(of_members(&topics).iter().map(Finding::headline));
+    let demo = cluster(&json!({}), &json!({}));
+    let said = Vec::from_iter(of_members(&demo, &topics).iter().map(Finding::headline));
     assert_eq!(said, ["ClusterNotReady: KafkaTopic t0, t1, t2, t3, t4 and 2 more: it starts"]);
 }
 
 #[test]
 fn advice_is_that_for_the_kind() {
-    assert_eq!(advice("KafkaUser", "Conflict").unwrap(), "Delete one of the two `KafkaUser`s.");
-    assert_eq!(
-        advice("KafkaTopic", "Conflict").unwrap(),
-        "Delete one of the two `KafkaTopic`s. The topic is kept."
-    );
+    let rest =
+        "or designate the owner. See Resolve a conflict (docs/operations/topics.md#resolve-a-conflict).";
+    for kind in ["KafkaUser", "KafkaTopic"] {
+        assert_eq!(advice(kind, "Conflict").unwrap(), format!("Delete the wrong `{kind}`, {rest}"));
+    }
     assert_eq!(
         advice(CLUSTER, "VolumeLost").unwrap(),
         "Restore the volume, or rebuild the node from the other replicas. See Volumes (docs/operations/volumes.md)."
     );
     assert_eq!(advice(CLUSTER, "TopicDeleted"), None);
+}
+
+#[test]
+fn an_outage_behind_another_reason_is_a_finding_of_its_own() {
+    let conditions = [
+        condition("Ready", "False", "PodFailing", "it exits"),
+        condition("Degraded", "True", "PodFailing", "it exits; also PartitionsOffline: orders-0"),
+    ];
+    let all = found(&json!({"observedGeneration": 2, "conditions": conditions}));
+
+    assert_eq!(
+        Vec::from_iter(all.iter().map(Finding::headline)),
+        ["PodFailing: it exits", "PartitionsOffline: orders-0"]
+    );
+}
+
+#[test]
+fn a_resource_of_a_tenant_is_named_and_described_in_its_namespace() {
+    let user = json!({"kind": "KafkaUser", "metadata": {"name": "app", "namespace": "red"}});
+    let all = of_members(&cluster(&json!({}), &json!({})), &[Member::try_from(user).unwrap()]);
+
+    assert!(all[0].headline().starts_with("NotSeen: KafkaUser red/app: "));
+    assert_eq!(all[0].namespace.as_deref(), Some("red"));
+}
+
+#[test]
+fn a_backup_needs_a_current_export() {
+    let finding = |state: &str| {
+        of_export(&cluster(&json!({}), &json!({"backup": {"location": "a", "secrets": state}})))
+    };
+
+    assert_eq!(finding("Exported"), None);
+    for state in ["NotExported", "ExportOutdated"] {
+        assert!(finding(state).unwrap().advice.unwrap().contains("backup export"));
+    }
+}
+
+#[test]
+fn warnings_cover_tiering_restored_access_and_unmanaged_users() {
+    let restore = json!({"downloadingTopics": 0, "remainingBytes": 0, "revoked": ["ada"]});
+    let demo = cluster(&json!({}), &json!({"warnings": ["spec.tieredStorage: full"], "restore": restore}));
+    let tenant = crate::cluster::read_tenant(&json!({"status": {"unmanagedUsers": ["shop.old"]}})).unwrap();
+
+    let all = warnings(&demo, &ClusterMembers { tenants: vec![tenant], ..ClusterMembers::default() });
+    let last_words = Vec::from_iter(all.iter().filter_map(|it| it.rsplit(' ').next()));
+    assert_eq!(last_words, ["full", "ada", "shop.old"]);
 }

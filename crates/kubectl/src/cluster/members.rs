@@ -1,0 +1,183 @@
+//! Finds a cluster's tenants, and the resources with problems in its own and its tenants' namespaces.
+
+use std::collections::BTreeSet;
+
+use ottla_api::KafkaTenant;
+use serde_json::Value;
+
+use super::{Cluster, MEMBERS, Member, read_tenant};
+use crate::kubectl::Kubectl;
+
+const TENANTS: &str = "kafkatenants.ottla.dev";
+
+/// Lists resources of the given kinds in one namespace, or in all.
+type List<'a> = &'a dyn Fn(&str, Option<&str>) -> anyhow::Result<Vec<Value>>;
+
+#[derive(Debug, Default)]
+pub struct ClusterMembers {
+    pub tenants: Vec<KafkaTenant>,
+    /// Tenants, topics and users that do not match their specs.
+    pub waiting: Vec<Member>,
+    /// Resources that may be meant for this cluster: theirs does not exist, or their namespace has no grant.
+    pub strays: Vec<Member>,
+    /// A warning for each kind of resource that could not be listed.
+    pub unchecked: Vec<String>,
+}
+
+impl ClusterMembers {
+    pub fn read(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<Self> {
+        Self::read_with(cluster, &|kinds, namespace| match namespace {
+            Some(namespace) => kubectl.within(namespace).list(&[kinds]),
+            None => kubectl.list(&[kinds, "--all-namespaces"]),
+        })
+    }
+
+    fn read_with(cluster: &Cluster, list: List<'_>) -> anyhow::Result<Self> {
+        let own = cluster.metadata.namespace.as_str();
+        let mut members = Self::default();
+
+        let mut objects = members.list_tenants(own, list);
+        members.tenants = objects.iter().map(read_tenant).collect::<Result<_, _>>()?;
+        members.tenants.retain(|it| it.spec.cluster == cluster.metadata.name);
+
+        let granted = members.tenants.iter().flat_map(|it| &it.spec.namespaces);
+        let teams: BTreeSet<String> = granted.filter(|it| *it != own).cloned().collect();
+        objects.extend(members.list_topics_and_users(own, &teams, list)?);
+
+        for object in objects {
+            members.add(Member::try_from(object)?, cluster, &teams);
+        }
+        Ok(members)
+    }
+
+    fn list_tenants(&mut self, namespace: &str, list: List<'_>) -> Vec<Value> {
+        list(TENANTS, Some(namespace)).unwrap_or_else(|error| {
+            // An older operator has no such CRD.
+            if !error.to_string().contains("doesn't have a resource type") {
+                self.unchecked.push(format!("the tenants were not checked: {error:#}"));
+            }
+            Vec::new()
+        })
+    }
+
+    fn list_topics_and_users(
+        &mut self,
+        own: &str,
+        teams: &BTreeSet<String>,
+        list: List<'_>,
+    ) -> anyhow::Result<Vec<Value>> {
+        // One request serves hundreds of tenants, but needs a cluster-wide permission.
+        if !teams.is_empty()
+            && let Ok(all) = list(MEMBERS, None)
+        {
+            return Ok(all);
+        }
+
+        let mut all = list(MEMBERS, Some(own))?;
+        let mut errors = Vec::new();
+        for team in teams {
+            match list(MEMBERS, Some(team.as_str())) {
+                Ok(objects) => all.extend(objects),
+                Err(error) => errors.push(format!("{team}: {error:#}")),
+            }
+        }
+
+        if let Some(first) = errors.first() {
+            let count = errors.len();
+            self.unchecked.push(format!("{count} namespace(s) of tenants were not checked, such as {first}"));
+        }
+        Ok(all)
+    }
+
+    fn add(&mut self, member: Member, cluster: &Cluster, teams: &BTreeSet<String>) {
+        if !member.waits() {
+            return;
+        }
+
+        let namespace = &member.metadata.namespace;
+        let is_granted = *namespace == cluster.metadata.namespace || teams.contains(namespace);
+        let has_no_cluster = member.conditions.iter().any(|it| it.reason == "ClusterNotFound");
+        if is_granted && member.refers_to(cluster) {
+            self.waiting.push(member);
+        } else if member.refers_to(cluster) || (is_granted && has_no_cluster) {
+            self.strays.push(member);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn unready(kind: &str, namespace: &str, name: &str, spec: &Value, reason: &str) -> Value {
+        let ready = json!({"type": "Ready", "status": "False", "reason": reason, "message": "",
+            "lastTransitionTime": "2026-01-01T00:00:00Z"});
+        json!({"kind": kind, "metadata": {"namespace": namespace, "name": name}, "spec": spec,
+            "status": {"conditions": [ready]}})
+    }
+
+    /// `fails` returns kubectl's error for a request.
+    fn read(fails: fn(&str, Option<&str>) -> Option<&'static str>) -> ClusterMembers {
+        let local = json!({"cluster": "demo"});
+        let remote = json!({"cluster": "demo", "clusterNamespace": "kafka"});
+        let grant = json!({"cluster": "demo", "prefix": "shop.", "namespaces": ["red", "blue"]});
+        let objects = [
+            unready("KafkaTenant", "kafka", "shop", &grant, "LimitExceeded"),
+            unready("KafkaTopic", "kafka", "own", &local, "InvalidConfig"),
+            unready("KafkaTopic", "red", "orders", &remote, "NotPermitted"),
+            unready("KafkaUser", "blue", "app", &remote, "NotPermitted"),
+            unready("KafkaUser", "red", "lost", &local, "ClusterNotFound"),
+            unready("KafkaUser", "other", "ungranted", &remote, "NotPermitted"),
+            unready("KafkaUser", "other", "unrelated", &local, "ClusterNotFound"),
+        ];
+
+        let cluster = Cluster::try_from(json!({"metadata": {"name": "demo", "namespace": "kafka"}})).unwrap();
+        let members = ClusterMembers::read_with(&cluster, &|kinds, namespace| {
+            if let Some(error) = fails(kinds, namespace) {
+                anyhow::bail!("{error}");
+            }
+            let of_kind = objects.iter().filter(|it| (it["kind"] == "KafkaTenant") == (kinds == TENANTS));
+            Ok(of_kind
+                .filter(|it| namespace.is_none_or(|name| it["metadata"]["namespace"] == name))
+                .cloned()
+                .collect())
+        });
+        members.unwrap()
+    }
+
+    fn names(members: &[Member]) -> Vec<&str> {
+        members.iter().map(|it| it.metadata.name.as_str()).collect()
+    }
+
+    #[test]
+    fn tenants_and_their_resources_are_found_in_all_namespaces() {
+        let members = read(|_, _| None);
+
+        assert_eq!(names(&members.waiting), ["shop", "own", "orders", "app"]);
+        assert_eq!(names(&members.strays), ["lost", "ungranted"]);
+        assert!(members.unchecked.is_empty());
+    }
+
+    #[test]
+    fn a_forbidden_namespace_is_reported_and_hides_no_other() {
+        let members = read(|_, namespace| matches!(namespace, None | Some("blue")).then_some("forbidden"));
+
+        assert_eq!(names(&members.waiting), ["shop", "own", "orders"]);
+        assert_eq!(
+            members.unchecked,
+            ["1 namespace(s) of tenants were not checked, such as blue: forbidden"]
+        );
+    }
+
+    #[test]
+    fn unreadable_tenants_are_reported_unless_their_crd_is_missing() {
+        let forbidden = read(|kinds, _| (kinds == TENANTS).then_some("forbidden"));
+        assert_eq!(forbidden.unchecked, ["the tenants were not checked: forbidden"]);
+
+        let old = read(|kinds, _| (kinds == TENANTS).then_some("the server doesn't have a resource type"));
+        assert_eq!(names(&old.waiting), ["own"]);
+        assert!(old.unchecked.is_empty());
+    }
+}

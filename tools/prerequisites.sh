@@ -76,7 +76,6 @@ for_test() {
   for_lint
   for_kind
   need "kcat" kcat has kcat
-  need "HAProxy" haproxy has haproxy
   need "curl" curl has curl
   need "openssl" openssl has openssl
   need "Docker Compose" docker-compose has_compose

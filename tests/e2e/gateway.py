@@ -1,93 +1,101 @@
-"""A small Gateway API implementation for tests: the real TLSRoute CRD, and HAProxy as the data plane."""
+"""The Gateway API's CRDs, and Traefik as its controller and data plane, in the network of kind's control plane."""
 
 import contextlib
-import datetime
+import functools
 import json
+import os
 import subprocess
-import threading
+import sys
 from pathlib import Path
 
 import kube
+from stores import installed
 
 MODULE = "sigs.k8s.io/gateway-api@v1.5.1"
-ROUTES = "tlsroutes.gateway.networking.k8s.io"
+TRAEFIK = "traefik=3.7.1"
+API = "gateway.networking.k8s.io/v1"
 ADDRESS, PORT = "127.0.0.1", 8443
-FRONTEND = f"""
-defaults
-  mode tcp
-  timeout connect 5s
-  timeout client 10m
-  timeout server 10m
-frontend kafka
-  bind {ADDRESS}:{PORT}
-  tcp-request inspect-delay 5s
-  tcp-request content accept if {{ req.ssl_hello_type 1 }}
+PARENT = {"name": "edge", "namespace": "default"}
+PRINT_CERTIFICATE = f"""
+import socket, ssl, sys
+context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+connection = socket.create_connection(("{ADDRESS}", {PORT}), timeout=20)
+print(context.wrap_socket(connection, server_hostname=sys.argv[1]).getpeercert(binary_form=True))
 """
 
 
-def install_crd() -> None:
+@functools.cache
+def crd_options() -> list[str]:
+    """Traefik watches every kind of the standard channel, and serves nothing while one is missing."""
     module = json.loads(kube.run("go", "mod", "download", "-C", "/", "-json", MODULE, seconds=300))
-    kube.kubectl("apply", "--server-side", "-f", f"{module['Dir']}/config/crd/standard/gateway.networking.k8s.io_tlsroutes.yaml")
-    kube.kubectl("wait", f"crd/{ROUTES}", "--for=condition=Established")
+    files = sorted(Path(module["Dir"], "config/crd/standard").glob("*.yaml"))
+    return [f"--filename={it}" for it in files if "kind: CustomResourceDefinition" in it.read_text().splitlines()]
+
+
+def install_crds() -> None:
+    kube.kubectl("apply", "--server-side", *crd_options())
+    kube.kubectl("wait", "--for=condition=Established", "--timeout=90s", *crd_options())
+
+
+def remove_crds() -> None:
+    kube.kubectl("delete", "--ignore-not-found", *crd_options())
 
 
 def routes() -> list[dict]:
-    return kube.api().read(f"/apis/gateway.networking.k8s.io/v1/namespaces/{kube.NAMESPACE}/tlsroutes")["items"]
+    return kube.api().read(f"/apis/{API}/namespaces/{kube.NAMESPACE}/tlsroutes")["items"]
 
 
-class Gateway(contextlib.ExitStack):
-    """Forwards and accepts all routes, except those in `delayed` and `rejected`. `as_pod` is from `java.inside`."""
+def serve(hosts: set[str]) -> None:
+    """Applies the Gateway with one listener for each host name, so that it rejects the routes of all others."""
+    passthrough = {
+        "port": PORT,
+        "protocol": "TLS",
+        "tls": {"mode": "Passthrough"},
+        "allowedRoutes": {"namespaces": {"from": "All"}},
+    }
+    listeners = [passthrough | {"name": host, "hostname": host} for host in sorted(hosts)]
 
-    def __init__(self, home: Path, as_pod):
-        super().__init__()
-        self.file, self.as_pod = home / "haproxy.cfg", as_pod
-        self.delayed: set[str] = set()
-        self.rejected: set[str] = set()  # names of routes or hosts
-        self.proxies: list[subprocess.Popen] = []
-        self.stop = threading.Event()
-        thread = threading.Thread(target=self.control)
-        thread.start()
-        self.callback(lambda: [it.kill() for it in self.proxies])
-        self.callback(thread.join)
-        self.callback(self.stop.set)
+    for kind, name, spec in [
+        ("GatewayClass", "traefik", {"controllerName": "traefik.io/gateway-controller"}),
+        ("Gateway", PARENT["name"], {"gatewayClassName": "traefik", "listeners": listeners}),
+    ]:
+        manifest = {"apiVersion": API, "kind": kind, "metadata": {"name": name}, "spec": spec}
+        kube.run(*kube.command("apply", "-f", "-", namespace=PARENT["namespace"]), stdin=json.dumps(manifest))
 
-    def control(self) -> None:
-        while not self.stop.wait(1):
-            # Like any controller, it tries again if an object has changed or is gone.
-            with contextlib.suppress(kube.Refused):
-                seen = [it for it in routes() if it["metadata"]["name"] not in self.delayed]
-                self.forward([it for it in seen if not self.rejects(it)])
-                for route in seen:
-                    self.report(route)
 
-    def rejects(self, route: dict) -> bool:
-        return not self.rejected.isdisjoint([route["metadata"]["name"], *route["spec"]["hostnames"]])
+def forwards(host: str, as_pod) -> bool:
+    """Whether a new connection reaches a broker. Without a route, Traefik presents its own certificate."""
+    return "TRAEFIK DEFAULT CERT" not in kube.run(*as_pod([sys.executable, "-c", PRINT_CERTIFICATE, host]))
 
-    def forward(self, accepted: list[dict]) -> None:
-        addresses = {it["metadata"]["name"]: it["spec"]["clusterIP"] for it in kube.items("services")}
-        rules, backends = [], {}  # a previous host name has a route of its own to the same backend
-        for route in accepted:
-            (backend,) = route["spec"]["rules"][0]["backendRefs"]
-            if name := backend["name"] in addresses and backend["name"]:
-                rules.append(f"  use_backend {name} if {{ req.ssl_sni -i {' '.join(route['spec']['hostnames'])} }}\n")
-                backends[name] = f"backend {name}\n  server service {addresses[name]}:{backend['port']}\n"
-        config = "".join([FRONTEND, *rules, *backends.values()])
-        if not self.file.exists() or self.file.read_text() != config:
-            self.file.write_text(config)
-            # The previous process keeps its connections.
-            takeover = ["-sf", str(self.proxies[-1].pid)] if self.proxies else []
-            self.proxies.append(
-                subprocess.Popen(self.as_pod(["haproxy", "-q", "-db", "-n", "500", "-f", str(self.file), *takeover]))
-            )
 
-    def report(self, route: dict) -> None:
-        name, generation = route["metadata"]["name"], route["metadata"]["generation"]
-        status, reason = ("False", "NoMatchingListenerHostname") if self.rejects(route) else ("True", "Accepted")
-        accepted = {"type": "Accepted", "status": status, "reason": reason, "observedGeneration": generation}
-        if any(accepted.items() <= it["conditions"][0].items() for it in route.get("status", {}).get("parents", [])):
-            return
-        resolved = {"type": "ResolvedRefs", "status": "True", "reason": "ResolvedRefs", "observedGeneration": generation}
-        common = {"message": "", "lastTransitionTime": datetime.datetime.now(datetime.UTC).strftime("%FT%TZ")}
-        parent = {"controllerName": "example.org/haproxy", "conditions": [accepted | common, resolved | common]}
-        patch = {"status": {"parents": [parent | {"parentRef": it} for it in route["spec"]["parentRefs"]]}}
-        kube.kubectl("patch", ROUTES, name, "--subresource=status", "--type=merge", "-p", json.dumps(patch))
+def write_kubeconfig(file: Path) -> None:
+    settings = json.loads(kube.kubectl("config", "view", "--raw", "--minify", "--flatten", "-o", "json"))
+    settings["clusters"][0]["cluster"]["server"] = "https://127.0.0.1:6443"  # as the control plane sees it
+    file.touch(mode=0o600)
+    file.write_text(json.dumps(settings))
+
+
+@contextlib.contextmanager
+def traefik(home: Path, as_pod):
+    """Runs Traefik, which logs to the test's output. `as_pod` is from `java.inside`."""
+    create = ["micromamba", "create", "-qy", "--override-channels", "-c", "conda-forge", TRAEFIK]
+    program = installed("traefik", TRAEFIK, lambda target: [*create, "-p", str(target)]) / "bin/traefik"
+
+    # A file, because Traefik ignores its flags if it finds one in a default location.
+    config = {
+        "global": {"checkNewVersion": False, "sendAnonymousUsage": False},
+        "entryPoints": {"kafka": {"address": f"{ADDRESS}:{PORT}"}},
+        "providers": {"kubernetesGateway": {"namespaces": [PARENT["namespace"], kube.NAMESPACE]}},
+        "log": {"level": "WARN", "noColor": True},
+    }
+    (home / "traefik.yaml").write_text(json.dumps(config))
+    write_kubeconfig(home / "kubeconfig")
+
+    # With an inherited KUBERNETES_SERVICE_HOST, it would connect to the cluster that runs the tests.
+    environment = {"PATH": os.environ["PATH"], "KUBECONFIG": str(home / "kubeconfig")}
+    with subprocess.Popen(as_pod([str(program), f"--configfile={home}/traefik.yaml"]), env=environment) as process:
+        try:
+            yield
+        finally:
+            process.kill()

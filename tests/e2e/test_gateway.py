@@ -1,4 +1,4 @@
-"""Clients use one address, behind a proxy that routes by SNI, while the cluster grows, restarts and changes its host names."""
+"""Clients use one address, behind Traefik, while the cluster grows, restarts and changes its host names and parents."""
 
 import re
 
@@ -21,12 +21,12 @@ EDGE = {
     "tls": True,
     "authentication": {"type": "scram-sha-512"},
     "hosts": {"bootstrap": BOOTSTRAP, "broker": f"b{{id}}.{BOOTSTRAP}", "port": gateway.PORT},
-    "parentRefs": [{"name": "edge", "namespace": "infra", "sectionName": "kafka"}],
+    "parentRefs": [gateway.PARENT],
 }
 
 
-def host_names(bootstrap: str) -> set[str]:
-    return {bootstrap, *(f"b{id}.{bootstrap}" for id in range(4))}
+def host_names(bootstrap: str, brokers: int = 4) -> set[str]:
+    return {bootstrap, *(f"b{id}.{bootstrap}" for id in range(brokers))}
 
 
 class RoutedApplications(Applications):
@@ -58,7 +58,7 @@ def allow_routes(is_allowed: str) -> None:
 def without_gateway_api():
     yield
     kube.clear(*kube.KEPT)
-    kube.kubectl("delete", "crd", gateway.ROUTES, "--ignore-not-found")
+    gateway.remove_crds()
     allow_routes("false")
 
 
@@ -74,21 +74,36 @@ def scale(replicas: int) -> None:
     kube.patch(NAME, nodePools=[kube.pool("main", ["broker", "controller"], 3), kube.pool("more", ["broker"], replicas)])
 
 
-def rename_hosts(proxy: gateway.Gateway) -> None:
+def degraded() -> str | None:
+    return kube.condition(kube.get("kafkacluster", NAME), "Degraded").get("reason")
+
+
+def mistype_parent(as_pod, reason: str, **typo: str) -> None:
+    """The cluster becomes Degraded, and new connections keep reaching the first three brokers meanwhile."""
+
+    def is_degraded() -> bool:
+        assert not (lost := [it for it in host_names(BOOTSTRAP, 3) if not gateway.forwards(it, as_pod)]), lost
+        return degraded() == reason
+
+    kube.patch(NAME, listeners=[INTERNAL, EDGE | {"parentRefs": [gateway.PARENT | typo]}])
+    until_listeners(reason, "the previous parentRefs stay in effect")
+    kube.until(f"Degraded has the reason {reason}", is_degraded, 240)
+
+
+def rename_hosts() -> None:
     """The Gateway rejects the new names at first, and the old ones stay in use meanwhile."""
 
     def routed() -> set[str]:
         return {host for it in gateway.routes() for host in it["spec"]["hostnames"]}
 
     pods = kube.uids(NAME)
-    proxy.rejected |= host_names(RENAMED)
     hosts = EDGE["hosts"] | {"bootstrap": RENAMED, "broker": f"b{{id}}.{RENAMED}"}
     kube.patch(NAME, listeners=[INTERNAL, EDGE | {"hosts": hosts}])
     until_listeners("RouteRejected", "NoMatchingListenerHostname")
     kube.until("both sets of names have routes", lambda: routed() == host_names(BOOTSTRAP) | host_names(RENAMED))
     assert kube.bootstrap(NAME, "edge") == f"{BOOTSTRAP}:{gateway.PORT}"
 
-    proxy.rejected.clear()
+    gateway.serve(host_names(BOOTSTRAP) | host_names(RENAMED))
     kube.until("only the new names have routes", lambda: routed() == host_names(RENAMED), 300)
     kube.until_settled(NAME, 120)
     assert kube.bootstrap(NAME, "edge") == f"{RENAMED}:{gateway.PORT}"
@@ -103,34 +118,39 @@ def test_clients_use_one_address_through_a_late_route_and_a_rolling_restart(with
     until_listeners("RouteForbidden", "gatewayRoutes")
     allow_routes("true")
     until_listeners("GatewayApiMissing")
-    gateway.install_crd()
+    gateway.install_crds()
     until_listeners("RoutePending")
 
-    with java.inside(tmp_path) as as_pod, gateway.Gateway(tmp_path, as_pod) as proxy:
+    gateway.serve(host_names(BOOTSTRAP, 3))
+    with java.inside(tmp_path) as as_pod, gateway.traefik(tmp_path, as_pod):
         until_listeners("AsExpected")
+        kube.until("Traefik has loaded the routes", lambda: all(gateway.forwards(it, as_pod) for it in host_names(BOOTSTRAP, 3)))
+        assert not gateway.forwards(RENAMED, as_pod)
         assert kube.bootstrap(NAME, "edge") == f"{BOOTSTRAP}:{gateway.PORT}"
         kube.until_ready("kafkauser", "outside")
         with RoutedApplications(NAME, "outside", tmp_path / "clients", report) as clients:
             assert clients.settings["bootstrap.servers"] == kube.bootstrap(NAME, "edge")
             clients.start()
+            mistype_parent(as_pod, "RouteRejected", sectionName="missing")
+            mistype_parent(as_pod, "RoutePending", name="egde")
+
             new = f"{NAME}-more-3"
-            proxy.delayed.add(f"{new}-edge")
             scale(1)
             until_listeners("RoutePending", f"{new}-edge")
-            proxy.rejected.add(f"{new}-edge")
-            proxy.delayed.clear()
+            kube.patch(NAME, listeners=[INTERNAL, EDGE])
             until_listeners("RouteRejected", "NoMatchingListenerHostname")
             plugin.why_names(NAME, "RouteRejected")
             assert not kube.get("statefulset", new), "a broker that clients cannot reach must not start"
 
-            proxy.rejected.clear()
+            gateway.serve(host_names(BOOTSTRAP))
             kube.until("broker 3 has replicas", lambda: any("3" in it[2] for it in described(NAME, clients.topic)), 300)
             kube.until_settled(NAME, 300)
+            kube.until("the previous routes are deleted", lambda: len(gateway.routes()) == 5 and degraded() == "AsExpected")
             before = kube.uids(NAME)
             plugin.ottla(NAME, "restart", seconds=600)
             kube.until_restarted(NAME, before, 60)
             kube.until_settled(NAME, 120)
-            rename_hosts(proxy)
+            rename_hosts()
             clients.judge()
 
         scale(0)

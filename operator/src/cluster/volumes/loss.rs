@@ -221,7 +221,8 @@ fn note(volume: &Lost, blocker: &RebuildBlocker) -> Note {
                 .to_owned(),
         ),
         RebuildBlocker::Alone(why) => {
-            let command = format!("kubectl annotate pvc {claim} {}={}", names::REBUILD, volume.directory);
+            let command =
+                format!("kubectl annotate pvc {claim} {}={} --overwrite", names::REBUILD, volume.directory);
             let cost = "rebuilds the node, and permanently loses the records that only this node had";
             (why, format!("Restore the volume. Only if that is impossible: {command} {cost}"))
         }

@@ -21,6 +21,12 @@ pub(crate) enum Bug {
     ReadyWithoutBrokers,
     /// A node restarts without regard to the other nodes, and without a permit.
     UncheckedRestart,
+    /// The oldest resource owns a topic or a prefix, whatever owner is recorded.
+    OwnerChosenByAge,
+    /// After a restore, only the exported record decides which users of a tenant are revoked.
+    RestoredUserForgotten,
+    /// A `KafkaTopic` lifts the hold on its topic's deletion, even if it never takes effect.
+    AnyClaimLiftsHold,
 }
 
 #[cfg(test)]

@@ -14,6 +14,8 @@ use ottla_api::names;
 
 /// How long convergence may take, in seconds.
 const CONVERGENCE_TIMEOUT: u64 = 900;
+/// With a backup, the status gets the newest point every five minutes. This is less than half of that.
+const BACKUP_SILENCE_SECONDS: u64 = 130;
 
 impl Player {
     pub fn converge(&mut self) -> Verdict {
@@ -60,15 +62,16 @@ impl Player {
 
     /// Waits for a whole resync period without a write.
     pub fn await_silence(&mut self) -> Verdict {
+        let seconds = if self.wanted.spec.has_backup { BACKUP_SILENCE_SECONDS } else { RESYNC_SECONDS };
         self.harness.run_until(CONVERGENCE_TIMEOUT + RESYNC_SECONDS, |world| {
             let (at, what) = &world.last_write;
-            ensure(world.now > at + RESYNC_SECONDS * 1000, format!("the operator still writes: {what}"))
+            ensure(world.now > at + seconds * 1000, format!("the operator still writes: {what}"))
         })?;
         self.converge()
     }
 }
 
-fn check_ready(world: &World, kind: &str, name: &str) -> Verdict {
+pub fn check_ready(world: &World, kind: &str, name: &str) -> Verdict {
     let object = world
         .store
         .get(&key(kind, name))

@@ -2,6 +2,7 @@
 
 use super::{
     api::{Actor, CLAIMS, CLUSTERS, Change, Object, PODS, SECRETS, SETS, USERS, items, text},
+    combined::Intent,
     kafka::Kafka,
     kubelet::Volume,
     manifests::{CLUSTER, NAMESPACE, key},
@@ -33,6 +34,10 @@ pub struct Ledger {
     pub has_rotated_ca: bool,
     pub has_hibernated: bool,
     pub has_disabled_tiering: bool,
+    /// The namespace was lost with its volumes, so clusters with new IDs may start.
+    pub has_lost_namespace: bool,
+    /// The bounds of invariants 8 to 10, in a history that has them.
+    pub intent: Option<Intent>,
     /// Directory IDs of the first voters that were formatted.
     pub formatted: BTreeSet<Uuid>,
     /// CA keys and passwords, by Secret.
@@ -50,14 +55,14 @@ pub struct Ledger {
 }
 
 impl World {
-    /// The Kafka cluster of the history. Only with ephemeral storage can it have predecessors.
+    /// The Kafka cluster of the history. It has predecessors if all volumes were lost.
     pub fn kafka(&self) -> Option<&Kafka> {
         self.ledger.restarted_as.as_ref().map_or(self.clusters.values().next(), |id| self.clusters.get(id))
     }
 
     /// The first volume is being formatted with this cluster ID.
     pub fn check_new_cluster(&mut self, id: &str) {
-        if self.store.all().any(|it| it.key.kind == CLAIMS) {
+        if !self.ledger.has_lost_namespace && self.store.all().any(|it| it.key.kind == CLAIMS) {
             return;
         }
         if self.pods_with_data() > 0 {
@@ -173,6 +178,11 @@ impl World {
 
     /// The operator has sent a request that changes the metadata.
     pub fn check_kafka_change(&mut self, cluster: &str, before: &MetadataImage, are_new_voters: bool) {
+        if self.is_empty_successor(cluster) {
+            return;
+        }
+        self.check_intent(cluster);
+
         let tiered = |image: &MetadataImage| metadata::tiered_topics(image).count();
         if tiered(&self.clusters[cluster].image) < tiered(before) && !self.ledger.has_disabled_tiering {
             self.violate("1: the remote records of a topic are deleted".to_owned());
@@ -197,6 +207,20 @@ impl World {
         let quorum = has_no_majority.then(|| "2: the new voters have no majority".to_owned());
         if let Some(message) = topics.chain(users).chain(quorum).collect::<Vec<_>>().pop() {
             self.violate(message);
+        }
+    }
+
+    /// Whether a cluster has replaced a lost one without a restore, and so has nothing to protect.
+    fn is_empty_successor(&self, cluster: &str) -> bool {
+        self.ledger.has_lost_namespace
+            && self.ledger.restarted_as.as_deref() == Some(cluster)
+            && !self.clusters[cluster].image.configs.is_restored()
+    }
+
+    pub fn check_intent(&mut self, cluster: &str) {
+        let verdict = self.ledger.intent.as_ref().map(|it| it.check(&self.clusters[cluster]));
+        if let Some(Err(violation)) = verdict {
+            self.violate(violation);
         }
     }
 

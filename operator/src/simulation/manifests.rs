@@ -5,6 +5,8 @@ use serde_json::{Value, json};
 
 pub const NAMESPACE: &str = "shop";
 pub const CLUSTER: &str = "demo";
+/// The name of the backup's `KafkaObjectStore` and of its Secret.
+pub const BACKUP_STORE: &str = "main";
 /// A broker property that needs a restart, and one that does not.
 pub const STATIC: &str = "log.retention.hours";
 pub const DYNAMIC: &str = "message.max.bytes";
@@ -34,6 +36,11 @@ pub struct Spec {
     pub controllers: usize,
     /// The domain of a `gateway` listener's host names.
     pub gateway_domain: Option<&'static str>,
+    /// The Gateways in that listener's `parentRefs`. Empty means `edge`.
+    pub gateway_parents: Vec<&'static str>,
+    pub has_backup: bool,
+    /// `spec.restore`.
+    pub restore: Option<Value>,
 }
 
 impl Spec {
@@ -64,11 +71,13 @@ impl Spec {
             spec["authorization"] = json!({"type": "simple"});
         }
         if let Some(domain) = self.gateway_domain {
-            let hosts =
-                json!({"bootstrap": format!("kafka.{domain}"), "broker": format!("b{{id}}.{domain}")});
-            let edge = json!({"name": "edge", "port": 9094, "type": "gateway", "tls": true, "hosts": hosts,
-                "authentication": {"type": "scram-sha-512"}, "parentRefs": [{"name": "edge"}]});
-            spec["listeners"].as_array_mut().unwrap().push(edge);
+            spec["listeners"].as_array_mut().unwrap().push(gateway_listener(domain, &self.gateway_parents));
+        }
+        if self.has_backup {
+            spec["backup"] = json!({"store": BACKUP_STORE});
+        }
+        if let Some(restore) = &self.restore {
+            spec["restore"] = restore.clone();
         }
         if self.ca_generation > 0 {
             spec["security"] = json!({"clusterCa": {"generation": self.ca_generation}});
@@ -92,6 +101,15 @@ impl Spec {
     pub fn dynamic_setting(&self) -> String {
         (1_000_000 + self.dynamic_value).to_string()
     }
+}
+
+/// Without `parents`, the listener uses the Gateway `edge`.
+pub fn gateway_listener(domain: &str, parents: &[&str]) -> Value {
+    let parents: &[&str] = if parents.is_empty() { &["edge"] } else { parents };
+    let parents: Vec<_> = parents.iter().map(|name| json!({"name": name})).collect();
+    let hosts = json!({"bootstrap": format!("kafka.{domain}"), "broker": format!("b{{id}}.{domain}")});
+    json!({"name": "edge", "port": 9094, "type": "gateway", "tls": true, "hosts": hosts,
+        "authentication": {"type": "scram-sha-512"}, "parentRefs": parents})
 }
 
 /// A topic with the cluster's default replication factor.

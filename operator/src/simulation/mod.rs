@@ -2,12 +2,14 @@
 //!
 //! A [`history`] lists edits and faults, [`play`] carries them out, and the [`harness`] advances the operator
 //! and the [`world`] in turn. [`invariants`] and [`convergence`] judge the result.
+//! The histories of [`combined`] mix tenants, restores and the other features.
 //!
 //! A seed replays exactly, apart from key material. For that, the operator uses only biased `select!`s, takes
 //! its random numbers from [`crate::ids`], and never acts in the order of a hash map.
 
 mod adoption;
 mod api;
+mod combined;
 mod comparison;
 mod connections;
 mod controllers;
@@ -23,6 +25,7 @@ mod kubelet;
 mod manifests;
 mod outages;
 mod play;
+mod recovery;
 mod routes;
 mod tenants;
 mod tiering;
@@ -64,15 +67,18 @@ fn play(seed: u64, history: &History, bug: Option<Bug>) -> (Verdict, Vec<String>
     on_large_stack(|| {
         fault_injection::inject(bug);
         let _told = seeds::Told("OTTLA_OPERATOR_SEED", seed);
-        let _logs = seeds::asked("OTTLA_OPERATOR_SEED").map(|_| {
-            let logs = tracing_subscriber::fmt().without_time().with_ansi(false).with_test_writer();
-            let logs = logs.with_env_filter(EnvFilter::new("ottla_operator=info"));
-            tracing::subscriber::set_default(logs.finish())
-        });
+        let _logs = seeds::asked("OTTLA_OPERATOR_SEED").map(|_| print_log());
         let mut player = Player::new(seed, history);
         let verdict = player.play(&history.steps);
         (verdict, std::mem::take(&mut player.harness.world.lock().trace))
     })
+}
+
+/// Prints the operator's log and the trace of this thread, until the guard is dropped.
+fn print_log() -> tracing::subscriber::DefaultGuard {
+    let logs = tracing_subscriber::fmt().without_time().with_ansi(false).with_test_writer();
+    let logs = logs.with_env_filter(EnvFilter::new("ottla_operator=info"));
+    tracing::subscriber::set_default(logs.finish())
 }
 
 /// Runs a script on a new cluster. A failure prints the end of the trace.

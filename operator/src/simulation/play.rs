@@ -80,6 +80,9 @@ impl Player {
         let users = self.wanted.users.iter().map(|name| (key(USERS, name), manifests::user(name)));
         let spec = self.wanted.rejected.as_ref().unwrap_or(&self.wanted.spec);
         self.wanted.store.iter().for_each(|it| it.apply(&mut world));
+        if spec.has_backup {
+            world.create_backup_store();
+        }
         for (key, mut manifest) in
             [(key(CLUSTERS, CLUSTER), spec.manifest())].into_iter().chain(topics).chain(users)
         {
@@ -108,7 +111,7 @@ impl Player {
         Ok(())
     }
 
-    fn end_faults(&mut self) -> Verdict {
+    pub fn end_faults(&mut self) -> Verdict {
         self.harness.world.lock().faults.crash_after_writes = None;
         self.harness.run_until(120, |world| {
             ensure(world.now > world.faults.hindered_until && !world.faults.is_operator_down, "a fault lasts")

@@ -15,13 +15,13 @@ use ottla_testkit::{Rng, seeds};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
-const TEAMS: [&str; 2] = ["red", "blue"];
+pub const TEAMS: [&str; 2] = ["red", "blue"];
 /// Each team's users. The second authenticates with a certificate.
-const APPS: [&str; 2] = ["app", "job"];
-const TEAM_TOPICS: [&str; 3] = ["a", "b", "c"];
+pub const APPS: [&str; 2] = ["app", "job"];
+pub const TEAM_TOPICS: [&str; 3] = ["a", "b", "c"];
 
 /// Runs a script once both teams have their topics and users.
-fn simulate(seed: u64, run: impl FnOnce(&mut Player) -> Verdict + Send) {
+pub fn simulate(seed: u64, run: impl FnOnce(&mut Player) -> Verdict + Send) {
     script(seed, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |player| {
         player.converge()?;
         for team in TEAMS {
@@ -33,28 +33,28 @@ fn simulate(seed: u64, run: impl FnOnce(&mut Player) -> Verdict + Send) {
     });
 }
 
-fn of_team(kind: &str, team: &str, name: &str) -> Key {
+pub fn of_team(kind: &str, team: &str, name: &str) -> Key {
     Key::new(kind, team, &format!("{team}.{name}"))
 }
 
-fn user(type_: &str, acls: &Value) -> Value {
+pub fn user(type_: &str, acls: &Value) -> Value {
     json!({"authentication": {"type": type_}, "authorization": {"type": "simple", "acls": acls}})
 }
 
-fn acl(pattern: &str, topic: &str, operation: &str) -> Value {
+pub fn acl(pattern: &str, topic: &str, operation: &str) -> Value {
     json!({"resource": {"type": "topic", "patternType": pattern, "name": topic}, "operations": [operation]})
 }
 
-fn team_topics(world: &World, team: &str) -> usize {
+pub fn team_topics(world: &World, team: &str) -> usize {
     world.kafka().unwrap().image.topics.with_prefix(&format!("{team}.")).count()
 }
 
-fn acls_on(world: &World, name: &str) -> usize {
+pub fn acls_on(world: &World, name: &str) -> usize {
     world.kafka().unwrap().image.security.acls.values().filter(|it| *it.resource_name == *name).count()
 }
 
 impl Player {
-    fn put(&self, key: &Key, kind: &str, mut spec: Value) {
+    pub fn put(&self, key: &Key, kind: &str, mut spec: Value) {
         spec["cluster"] = json!(CLUSTER);
         if key.namespace != NAMESPACE {
             spec["clusterNamespace"] = json!(NAMESPACE);
@@ -65,16 +65,16 @@ impl Player {
         }
     }
 
-    fn remove(&self, key: &Key) {
+    pub fn remove(&self, key: &Key) {
         drop(self.harness.world.lock().store.delete(key, Actor::User));
     }
 
-    fn grant(&self, team: &str, limits: &Value) {
+    pub fn grant(&self, team: &str, limits: &Value) {
         let spec = json!({"namespaces": [team], "prefix": format!("{team}."), "limits": limits});
         self.put(&key(TENANTS, team), "KafkaTenant", spec);
     }
 
-    fn apply_team(&self, team: &str) {
+    pub fn apply_team(&self, team: &str) {
         if self.harness.world.lock().store.get(&Key::new(NAMESPACES, "", team)).is_none() {
             self.harness.create_namespace(team);
         }
@@ -87,7 +87,7 @@ impl Player {
         }
     }
 
-    fn await_reason_of(&mut self, key: &Key, reason: &str) -> Verdict {
+    pub fn await_reason_of(&mut self, key: &Key, reason: &str) -> Verdict {
         self.harness.run_until(200, |world| {
             let object = world.store.get(key).ok_or(format!("{key} is missing"))?;
             let is_current = object["status"]["observedGeneration"] == object["metadata"]["generation"];
@@ -96,7 +96,7 @@ impl Player {
         })
     }
 
-    fn await_ready(&mut self, team: &str) -> Verdict {
+    pub fn await_ready(&mut self, team: &str) -> Verdict {
         let topics = TEAM_TOPICS.map(|name| of_team(TOPICS, team, name));
         let users = APPS.map(|name| of_team(USERS, team, name));
         let tenant = key(TENANTS, team);
@@ -115,13 +115,13 @@ impl Player {
     }
 
     /// Lets the invariants accept that the team's passwords go, and returns its certificate.
-    fn expect_revocation(&self, team: &str) -> Option<String> {
+    pub fn expect_revocation(&self, team: &str) -> Option<String> {
         let mut world = self.harness.world.lock();
         world.ledger.revoked_tenant_users.extend(APPS.map(|it| format!("{team}.{it}")));
         secret_text(&world, &of_team(SECRETS, team, APPS[1]), "user.crt")
     }
 
-    fn await_revoked(&mut self, team: &str, certificate: Option<&str>) -> Verdict {
+    pub fn await_revoked(&mut self, team: &str, certificate: Option<&str>) -> Verdict {
         self.harness.run_until(300, |world| {
             let kafka = world.kafka().unwrap();
             ensure(!APPS.iter().any(|it| has_access(kafka, &format!("{team}.{it}"))), "a user keeps access")?;
@@ -130,21 +130,21 @@ impl Player {
         })
     }
 
-    fn delete_namespace(&mut self, team: &str) -> Verdict {
+    pub fn delete_namespace(&mut self, team: &str) -> Verdict {
         let namespace = Key::new(NAMESPACES, "", team);
         self.remove(&namespace);
         self.harness
             .run_until(200, |world| ensure(world.store.get(&namespace).is_none(), "it is terminating"))
     }
 
-    fn await_topics(&mut self, team: &str, count: usize) -> Verdict {
+    pub fn await_topics(&mut self, team: &str, count: usize) -> Verdict {
         self.harness.run_for(20)?;
         self.harness
             .run_until(60, |world| ensure(team_topics(world, team) == count, "wrong number of topics"))
     }
 }
 
-fn secret_text(world: &World, key: &Key, entry: &str) -> Option<String> {
+pub fn secret_text(world: &World, key: &Key, entry: &str) -> Option<String> {
     certificates::text(&world.store.get(key)?.secret(), entry).map(str::to_owned)
 }
 

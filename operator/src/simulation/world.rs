@@ -91,6 +91,7 @@ impl World {
         self.run_gateway();
         self.run_kubelets();
         self.clusters.values_mut().for_each(|kafka| kafka.tick(self.now, &mut self.rng));
+        self.run_restore();
         self.check_changes();
         self.check_state();
         self.cache.send_events(&self.store, self.now);

@@ -53,7 +53,7 @@ impl Kafka {
             ("GET", admin::STATE) => json!(self.state(id)),
             _ if !node.config.roles.broker => return (404, Value::Null),
             ("GET", admin::ACTIVITY) => json!(Activity::default()),
-            ("GET", admin::LOAD) => json!(admin::LoadReport::default()),
+            ("GET", admin::LOAD) => json!(self.load(id)),
             ("GET", admin::TIERING) => json!(self.store_report(node)),
             ("GET", admin::ADDRESSES) => json!(node.addresses),
             ("PUT", admin::ADDRESSES) => {
@@ -84,6 +84,18 @@ impl Kafka {
             lagging_count: lagging.len(),
             lagging,
         }
+    }
+
+    /// A replica has 1 to 512 MiB, depending on its topic's name. There is no traffic.
+    fn load(&self, id: i32) -> admin::LoadReport {
+        let space = admin::FileSystemSpace { total: 5 << 30, usable: 4 << 30 };
+        let mut report = admin::LoadReport { file_systems: vec![space], ..Default::default() };
+        for (topic, index, _) in self.partitions().filter(|(_, _, it)| it.replicas.contains(&id)) {
+            let name = topic.name.to_string();
+            let size = 1_u64 << (20 + name.bytes().map(u32::from).sum::<u32>() % 10);
+            report.replicas.entry(name).or_default().insert(index, admin::ReplicaLoad(size, 0, 0));
+        }
+        report
     }
 
     fn state(&self, id: i32) -> NodeState {

@@ -3,8 +3,11 @@
 //!
 //! [`node`] is one process, [`partitions`] maintains ISRs and leaders, and [`permits`] answers whether a node
 //! may stop. [`network`] routes the operator's connections to [`requests`], [`users`] and [`admin_port`].
+//! [`backup`] takes and restores points, and [`authorizer`] evaluates the ACLs.
 
 mod admin_port;
+mod authorizer;
+mod backup;
 pub mod network;
 mod node;
 mod object_store;
@@ -13,6 +16,7 @@ mod permits;
 mod requests;
 mod users;
 
+pub use authorizer::Operation;
 pub use node::Node;
 
 use super::world::Ms;
@@ -52,6 +56,7 @@ pub struct Kafka {
     pub lost_epochs: Vec<i64>,
     permits: permits::Permits,
     pub object_store: object_store::ObjectStore,
+    backup: backup::Backup,
     /// Requests that arrived without TLS, including rejected ones.
     pub plaintext_requests: usize,
     /// Overrides the ID in DescribeCluster responses, as if a Service selected another cluster's brokers.
@@ -70,6 +75,7 @@ impl Kafka {
             lost_epochs: Vec::new(),
             permits: permits::Permits::default(),
             object_store: object_store::ObjectStore::default(),
+            backup: backup::Backup::default(),
             plaintext_requests: 0,
             described_id: None,
         };
@@ -111,10 +117,13 @@ impl Kafka {
                 brokers.filter(|it| !it.fenced && self.broker(it.id).is_none()).map(|it| it.id).collect();
             // The session times out after a few seconds.
             silent.into_iter().filter(|_| rng.one_in(4)).for_each(|id| self.change_broker(id, 1, 0));
-            self.create_internal_topics(rng);
+            if !self.awaits_restore() {
+                self.create_internal_topics(rng);
+            }
             self.run_tiering(rng);
             self.maintain_partitions(now, rng);
             self.observe_permits(now);
+            self.run_backup();
         }
         self.nodes.retain(|_, node| node.stopping_since.is_none_or(|since| now < since + 1500));
     }
@@ -179,7 +188,7 @@ impl Kafka {
             Some((false, true)) => self.change_broker(id, 1, 0),
             Some((true, false)) if now >= node.recovered_at => {
                 self.change_broker(id, -1, 0);
-                self.nodes.get_mut(&id).unwrap().is_ready = true;
+                self.nodes.get_mut(&id).unwrap().is_ready = !self.awaits_restore();
             }
             _ => {}
         }
@@ -228,7 +237,7 @@ impl Kafka {
         i64::try_from(self.log.len()).unwrap()
     }
 
-    fn append(&mut self, record: impl Into<MetadataRecord>) {
+    pub fn append(&mut self, record: impl Into<MetadataRecord>) {
         let record: MetadataRecord = record.into();
         self.image.apply(&record).unwrap();
         let mut batch = BatchBuilder::new(self.end()).leader_epoch(EPOCH);

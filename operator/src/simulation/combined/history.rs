@@ -1,0 +1,288 @@
+//! Generates and shortens combined histories. An action that is impossible at its time does nothing, so any
+//! part of a history is a history too.
+
+use super::resource::{
+    Resource::{self, *},
+    TOPIC_OWNERS,
+};
+use crate::simulation::history::pick;
+use ottla_testkit::Rng;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// Starts with a settled cluster that has a backup and two teams, and ends once it has settled again.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CombinedHistory {
+    /// Decides the timing of the models.
+    pub seed: u64,
+    pub origin: Origin,
+    pub has_gateway: bool,
+    pub actions: Vec<Action>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Origin {
+    OneNode,
+    ThreeNodes,
+    /// From Strimzi. With `withdraws`, a user and an ACL are removed there before the adoption is committed.
+    Adopted {
+        withdraws: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Action {
+    Commit(Edit),
+    /// The GitOps tool applies and prunes. `order` seeds the order, and `pause` is the seconds per object.
+    Apply {
+        order: u64,
+        pause: u64,
+    },
+    /// In seconds.
+    Wait(u64),
+    /// The faults stop, and the last commit must take effect, unless the cluster is lost or hibernated.
+    Settle,
+    Inject(Fault),
+    /// Adds a copy beside its original, and waits until it is rejected.
+    Paste(Resource),
+    /// A wrong commit prunes all `KafkaTopic`s in the namespace of this one.
+    PruneTopics(Resource),
+    /// Creates a `KafkaTopic` with `spec.restore` by hand. If that fails, the GitOps tool prunes it later.
+    Undelete(Resource),
+    /// Names a Gateway that does not exist, until the cluster next settles.
+    MistypeParent,
+    LoseTeamNamespace(Resource),
+    Export,
+    /// Exports first if there is no export. The GitOps tool then leaves the cluster's namespace alone.
+    LoseNamespace,
+    /// The GitOps tool resumes before the restore, so it will start an empty cluster.
+    ResumeGitOps,
+    /// `kubectl ottla restore cluster`.
+    Restore,
+    /// `kubectl create` of the export, unless an empty cluster has been in the namespace.
+    RestoreByCreate,
+}
+
+/// A change in Git.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Edit {
+    Add(Resource),
+    Remove(Resource),
+    ToggleWrite(Resource),
+    ToggleSharing,
+    ChangeRetention(Resource),
+    ToggleReplicasTypo,
+    ToggleExtraBroker,
+    ToggleBalancing,
+    ToggleHibernation,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Fault {
+    Crash { after_writes: usize, seconds: u64 },
+    StaleCache { kind_of: Resource, seconds: u64 },
+    RejectWrites { seconds: u64 },
+    Partition { seconds: u64 },
+    DropWatches,
+    KillBroker,
+}
+
+impl CombinedHistory {
+    pub fn generate(seed: u64) -> Self {
+        let mut rng = Rng::new(seed);
+        // Most of the CPU time goes into starting nodes, which ownership and access hardly depend on.
+        let origin = match rng.below(40) {
+            0 => Origin::Adopted { withdraws: rng.one_in(2) },
+            1 | 2 => Origin::ThreeNodes,
+            _ => Origin::OneNode,
+        };
+        let has_gateway = rng.one_in(5);
+        let disasters = pick(&mut rng, &[0, 1, 1, 1, 1, 1, 1, 2]);
+
+        let mut generator = Generator { rng, has_gateway, absent: [RedNew].into(), actions: Vec::new() };
+        generator.episode();
+        generator.up_to(3, Generator::episode);
+        for _ in 0..disasters {
+            generator.disaster();
+        }
+        Self { seed, origin, has_gateway, actions: generator.actions }
+    }
+
+    /// Leaves out whatever the history still `fails` without.
+    pub fn shortened(mut self, fails: impl Fn(&Self) -> bool) -> Self {
+        let simplify = |history: &mut Self, change: &dyn Fn(&mut Self)| {
+            let mut simpler = history.clone();
+            change(&mut simpler);
+            if simpler != *history && fails(&simpler) {
+                *history = simpler;
+            }
+        };
+        simplify(&mut self, &|it: &mut Self| it.origin = Origin::OneNode);
+        simplify(&mut self, &|it: &mut Self| it.has_gateway = false);
+
+        loop {
+            let length = self.actions.len();
+            for index in (0..length).rev() {
+                simplify(&mut self, &|it: &mut Self| _ = it.actions.remove(index));
+            }
+            if self.actions.len() == length {
+                return self;
+            }
+        }
+    }
+}
+
+struct Generator {
+    rng: Rng,
+    has_gateway: bool,
+    /// The resources that are probably not in Git.
+    absent: BTreeSet<Resource>,
+    actions: Vec<Action>,
+}
+
+impl Generator {
+    fn up_to(&mut self, count: usize, draw: fn(&mut Self)) {
+        for _ in 0..self.rng.below(count + 1) {
+            draw(self);
+        }
+    }
+
+    fn one_of(&mut self, actions: &[Action]) {
+        self.actions.push(pick(&mut self.rng, actions));
+    }
+
+    fn episode(&mut self) {
+        match self.rng.below(24) {
+            0..=4 => self.one_of(&[Ads, LedgerCopy, RedACopy, AdaCopy].map(Action::Paste)),
+            5 | 6 => self.wrong_prune(),
+            7 => self.undelete(),
+            8 => self.hibernation(),
+            9 | 10 => self.scaling(),
+            11..=13 if self.has_gateway => self.actions.push(Action::MistypeParent),
+            _ => self.change(),
+        }
+    }
+
+    fn disaster(&mut self) {
+        self.actions.push(Action::Export);
+        self.up_to(2, Self::episode);
+        self.one_of(&[Action::Settle, Action::Settle, Action::Wait(1)]);
+        self.maybe_fault();
+        self.actions.push(Action::LoseNamespace);
+        self.up_to(2, Self::change);
+
+        if self.rng.one_in(4) {
+            self.actions.push(Action::ResumeGitOps);
+            self.apply();
+            self.one_of(&[2, 30].map(Action::Wait));
+            self.up_to(1, Self::change);
+        }
+
+        self.maybe_fault();
+        self.one_of(&[Action::Restore, Action::Restore, Action::RestoreByCreate]);
+        self.one_of(&[0, 5, 30].map(Action::Wait));
+        self.apply();
+        self.up_to(2, Self::episode);
+    }
+
+    /// A change to tenants, topics or users, which is also possible while the cluster is down.
+    fn change(&mut self) {
+        self.maybe_fault();
+        if self.rng.one_in(10) {
+            self.one_of(&[Red, Red, Blue].map(Action::LoseTeamNamespace));
+        }
+
+        for _ in 0..=self.rng.below(2) {
+            let edit = self.edit();
+            self.actions.push(Action::Commit(edit));
+        }
+        self.apply();
+        self.one_of(&[Action::Wait(0), Action::Wait(1), Action::Wait(10), Action::Settle]);
+    }
+
+    /// The originals of copied topics and users are never removed one by one: a copy may take a free name.
+    fn edit(&mut self) -> Edit {
+        let rng = &mut self.rng;
+        match rng.below(16) {
+            0 | 1 => Edit::ToggleWrite(pick(rng, &[Ada, Bob, RedApp, RedNew])),
+            2 | 3 => Edit::ChangeRetention(pick(rng, &TOPIC_OWNERS)),
+            4 => Edit::ToggleSharing,
+            5 => Edit::Remove(pick(rng, &[Ads, LedgerCopy, RedACopy, AdaCopy])),
+            6 => Edit::Add(pick(rng, &[Ledger, RedA])),
+            7 | 8 => self.add_or_remove(&[Red, Red, Blue]),
+            9 => self.add_or_remove(&[Orders, RedB]),
+            _ => self.add_or_remove(&[Bob, RedApp, RedJob, RedNew, RedNew, BlueReader]),
+        }
+    }
+
+    fn add_or_remove(&mut self, resources: &[Resource]) -> Edit {
+        let resource = pick(&mut self.rng, resources);
+        if self.absent.remove(&resource) {
+            return Edit::Add(resource);
+        }
+        self.absent.insert(resource);
+        Edit::Remove(resource)
+    }
+
+    fn wrong_prune(&mut self) {
+        let topics = pick(&mut self.rng, &[[Ledger, Orders], [RedA, RedB]]);
+        self.actions.push(Action::PruneTopics(topics[0]));
+        self.absent.extend(topics);
+
+        if self.rng.one_in(2) {
+            self.one_of(&topics.map(Action::Undelete));
+        }
+    }
+
+    fn undelete(&mut self) {
+        let topic = pick(&mut self.rng, &[Orders, RedB]);
+        self.actions.extend([Action::Commit(Edit::Remove(topic)), Action::Undelete(topic)]);
+    }
+
+    fn hibernation(&mut self) {
+        self.actions.push(Action::Commit(Edit::ToggleHibernation));
+        self.apply();
+        self.one_of(&[2, 20].map(Action::Wait));
+        self.up_to(1, Self::change);
+
+        if self.rng.one_in(2) {
+            self.actions.push(Action::Commit(Edit::ToggleHibernation));
+            self.apply();
+        }
+    }
+
+    fn scaling(&mut self) {
+        for edit in [Edit::ToggleReplicasTypo, Edit::ToggleBalancing] {
+            if self.rng.one_in(2) {
+                self.actions.push(Action::Commit(edit));
+            }
+        }
+
+        self.actions.push(Action::Commit(Edit::ToggleExtraBroker));
+        if self.rng.one_in(2) {
+            self.actions.extend([Action::Settle, Action::Commit(Edit::ToggleExtraBroker)]);
+        }
+        self.apply();
+    }
+
+    fn apply(&mut self) {
+        let order = self.rng.next_u64() % 100;
+        self.one_of(&[0, 0, 1, 4].map(|pause| Action::Apply { order, pause }));
+    }
+
+    fn maybe_fault(&mut self) {
+        let rng = &mut self.rng;
+        let seconds = pick(rng, &[2, 10, 30]);
+        let fault = match rng.below(40) {
+            0 => Fault::Crash { after_writes: 0, seconds },
+            1..=3 => Fault::Crash { after_writes: 1 + rng.below(12), seconds },
+            4 | 5 => Fault::StaleCache { kind_of: pick(rng, &[Red, Ledger, Ada]), seconds },
+            6 => Fault::RejectWrites { seconds },
+            7 => Fault::Partition { seconds },
+            8 => Fault::DropWatches,
+            9 => Fault::KillBroker,
+            _ => return,
+        };
+        self.actions.push(Action::Inject(fault));
+    }
+}

@@ -1,0 +1,245 @@
+//! Invariants 8 to 10: who can read and write what, who owns each topic, and its retention.
+//!
+//! They compare Kafka's metadata with what people have committed, and read no status or record of the
+//! operator. A commit takes effect after any delay, so there are two bounds: the facts of any commit since
+//! the cluster last settled, and the facts of all these commits.
+
+use super::{
+    repository::{Fact, Facts, RETENTION, Repository, SIGNATURE, is_effective, signature},
+    resource::{
+        PRINCIPALS,
+        Resource::{self, *},
+        TOPIC_OWNERS,
+    },
+};
+use crate::simulation::{
+    api::TENANTS,
+    harness::Verdict,
+    kafka::{Kafka, Operation},
+    play::ensure,
+};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Permission {
+    Password { user: Resource },
+    Topic { user: Resource, operation: Operation, topic: Resource },
+}
+
+#[derive(Clone, Default)]
+pub struct Intent {
+    upper: Facts,
+    lower: Facts,
+    /// The values that each topic's owner has asked for.
+    retentions: BTreeMap<Resource, BTreeSet<String>>,
+    /// Users and tenants whose withdrawal may be in neither the backup nor a surviving resource.
+    unrecorded: BTreeSet<Resource>,
+    /// Access that has stayed for that reason.
+    leftovers: BTreeSet<Permission>,
+    /// The cluster's namespace was lost since the cluster last settled.
+    is_recovering: bool,
+}
+
+impl Intent {
+    /// Widens the bounds for a commit.
+    pub fn commit(&mut self, repository: &Repository) {
+        self.upper.extend(&repository.facts);
+        self.lower.retain(|it| repository.facts.contains(it));
+        for topic in TOPIC_OWNERS {
+            self.retentions.entry(topic).or_default().insert(repository.retention(topic));
+        }
+    }
+
+    /// Narrows the bounds to the last commit, once that is in effect and backed up.
+    pub fn settle(&mut self, repository: &Repository, kafka: &Kafka) {
+        self.upper.clone_from(&repository.facts);
+        self.lower.clone_from(&repository.facts);
+        self.is_recovering = false;
+
+        self.leftovers = Permission::unwanted(&repository.facts, kafka).collect();
+        let users = self.leftovers.iter().map(|it| it.user());
+        let tenants = users.clone().filter_map(Resource::tenant).filter(|it| !repository.has(*it));
+        self.unrecorded = users.chain(tenants).collect();
+
+        // A deleted topic keeps its values, because it can be restored.
+        for topic in TOPIC_OWNERS {
+            if let Some(value) = topic_config(kafka, topic, RETENTION) {
+                self.retentions.insert(topic, [value, repository.retention(topic)].into());
+            }
+        }
+    }
+
+    pub fn lose_team_namespace(&mut self, tenant: Resource) {
+        self.lower.retain(|it| it.resource().tenant() != Some(tenant));
+        if self.is_recovering {
+            self.unrecorded.extend(PRINCIPALS.into_iter().filter(|it| it.tenant() == Some(tenant)));
+        }
+    }
+
+    /// `exported` is the intent at the time of the export that will be restored.
+    pub fn lose_cluster_namespace(&mut self, exported: &Self) {
+        self.is_recovering = true;
+
+        // The export replaces the resources of this namespace, and it caught some changes half done.
+        let half_done = &exported.upper - &exported.lower;
+        self.lower.retain(|it| it.resource().tenant().is_some() || exported.lower.contains(it));
+        self.lower.retain(|it| !half_done.contains(it));
+        self.upper.extend(half_done.iter().filter(|it| it.resource().kind() == TENANTS));
+        for topic in [Ledger, Orders] {
+            self.retentions.entry(topic).or_default().extend(exported.retentions[&topic].iter().cloned());
+        }
+
+        // The newest point may lack recent changes. What the owner's users were given is in their status.
+        self.unrecorded.extend(self.upper.difference(&self.lower).map(|it| it.resource()));
+        self.unrecorded.extend([Ada, Bob]);
+
+        // A reader's ACL depends on two tenants, which go and return one at a time.
+        self.lower.remove(&Fact::Shared);
+    }
+
+    /// Withdrawals from these resources now reach an empty cluster, and are discarded with it.
+    pub fn start_empty_cluster(&mut self, resources: impl Iterator<Item = Resource>) {
+        self.unrecorded.extend(resources);
+    }
+
+    /// Holds after every change to Kafka.
+    pub fn check(&self, kafka: &Kafka) -> Verdict {
+        self.check_access(kafka)?;
+        for topic in TOPIC_OWNERS.into_iter().filter(|it| kafka.image.topics.by_name(it.name()).is_some()) {
+            check_owner(kafka, topic)?;
+            self.check_retention(kafka, topic)?;
+        }
+        Ok(())
+    }
+
+    /// Holds once the last commit is in effect.
+    pub fn check_settled(&self, repository: &Repository, kafka: &Kafka) -> Verdict {
+        let facts = &repository.facts;
+        if let Some(kept) =
+            Permission::unwanted(facts, kafka).find(|it| !self.may_stay(it.user(), repository))
+        {
+            return Err(format!("8: withdrawn access stays: {kept}"));
+        }
+        if let Some(missing) = Permission::first_missing(facts, kafka) {
+            return Err(format!("8: access is not granted: {missing}"));
+        }
+
+        TOPIC_OWNERS.into_iter().filter(|it| is_effective(*it, facts)).try_for_each(|topic| {
+            let found = topic_config(kafka, topic, RETENTION);
+            let problem = format!("10: topic {} still has the retention {found:?}", topic.name());
+            ensure(found == Some(repository.retention(topic)), problem)
+        })
+    }
+
+    fn check_access(&self, kafka: &Kafka) -> Verdict {
+        if let Some(gained) = Permission::unwanted(&self.upper, kafka).find(|it| !self.leftovers.contains(it))
+        {
+            return Err(format!("8: access widens: {gained}"));
+        }
+        Permission::first_missing(&self.lower, kafka)
+            .map_or(Ok(()), |it| Err(format!("8: access is lost: {it}")))
+    }
+
+    fn check_retention(&self, kafka: &Kafka, topic: Resource) -> Verdict {
+        let found = topic_config(kafka, topic, RETENTION);
+        ensure(
+            found.as_ref().is_some_and(|it| self.retentions[&topic].contains(it)),
+            format!(
+                "10: topic {} has the retention {found:?}, which its owner did not ask for",
+                topic.name()
+            ),
+        )
+    }
+
+    /// Even access whose withdrawal is unrecorded ends with its tenant's grant.
+    fn may_stay(&self, user: Resource, repository: &Repository) -> bool {
+        match user.tenant() {
+            Some(tenant) if self.unrecorded.contains(&tenant) => true,
+            Some(tenant) if !repository.has(tenant) => false,
+            _ => self.unrecorded.contains(&user),
+        }
+    }
+}
+
+fn check_owner(kafka: &Kafka, owner: Resource) -> Verdict {
+    let found = topic_config(kafka, owner, SIGNATURE);
+    let signer = Resource::all().find(|it| Some(signature(*it)) == found);
+    ensure(signer == Some(owner), format!("9: topic {} is configured by {signer:?}", owner.name()))
+}
+
+fn topic_config(kafka: &Kafka, topic: Resource, key: &str) -> Option<String> {
+    kafka.image.configs.topic(topic.name()).get(key).map(ToString::to_string)
+}
+
+impl Permission {
+    fn all() -> Vec<Self> {
+        let mut all = Vec::new();
+        for user in PRINCIPALS {
+            for operation in [Operation::Read, Operation::Write] {
+                all.extend(TOPIC_OWNERS.map(|topic| Self::Topic { user, operation, topic }));
+            }
+            all.push(Self::Password { user });
+        }
+        all
+    }
+
+    fn unwanted(facts: &Facts, kafka: &Kafka) -> impl Iterator<Item = Self> {
+        Self::all().into_iter().filter(move |it| !it.follows_from(facts) && it.is_held(kafka))
+    }
+
+    fn first_missing(facts: &Facts, kafka: &Kafka) -> Option<Self> {
+        // A user with a forbidden ACL keeps its password, but a new one gets none.
+        let is_due = |it: &Self| it.follows_from(facts) && (it.user() != BlueReader || is_shared(facts));
+        Self::all().into_iter().find(|it| is_due(it) && !it.is_held(kafka))
+    }
+
+    fn user(self) -> Resource {
+        match self {
+            Self::Password { user } | Self::Topic { user, .. } => user,
+        }
+    }
+
+    fn follows_from(self, facts: &Facts) -> bool {
+        let user = self.user();
+        if !is_effective(user, facts) {
+            return false;
+        }
+        let Self::Topic { operation, topic, .. } = self else { return user != RedJob };
+
+        let reads = operation == Operation::Read;
+        let writes = !reads && facts.contains(&Fact::Writes(user));
+        match user {
+            Ada | Bob => (reads && topic == Ledger) || (writes && topic == Orders),
+            BlueReader => reads && topic == RedA && is_shared(facts),
+            _ => (reads || writes) && topic.tenant() == user.tenant(),
+        }
+    }
+
+    fn is_held(self, kafka: &Kafka) -> bool {
+        match self {
+            Self::Password { user } => kafka.image.security.scram.keys().any(|(_, it)| **it == *user.name()),
+            Self::Topic { user, operation, topic } => {
+                kafka.allows(&user.principal(), operation, topic.name())
+            }
+        }
+    }
+}
+
+/// Whether team `blue` may read [`RedA`].
+pub fn is_shared(facts: &Facts) -> bool {
+    facts.contains(&Fact::Shared) && is_effective(RedA, facts)
+}
+
+impl fmt::Display for Permission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Password { user } => write!(f, "the password of {}", user.name()),
+            Self::Topic { user, operation, topic } => {
+                write!(f, "{operation:?} on {} for {}", topic.name(), user.name())
+            }
+        }
+    }
+}

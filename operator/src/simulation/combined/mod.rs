@@ -1,0 +1,63 @@
+//! Random histories that combine tenants, exports, lost namespaces, restores, undeletes, adoption, routes,
+//! balancing, hibernation and rejected resources.
+//!
+//! People commit [`resource`]s to a [`repository`], which [`gitops`] applies. [`play`] carries out a
+//! [`history`], [`intent`] judges every change to Kafka, and [`settle`] judges the result.
+
+mod gitops;
+mod history;
+mod intent;
+mod play;
+mod repository;
+mod resource;
+mod scripts;
+mod search;
+mod settle;
+
+pub use intent::Intent;
+
+use super::{TAIL, on_large_stack, print_log};
+use crate::fault_injection::{self, Bug};
+use history::CombinedHistory;
+use play::CombinedRun;
+
+/// The environment variable with a history to replay, as JSON.
+const REPLAY: &str = "OTTLA_COMBINED_HISTORY";
+
+struct HistoryFailure {
+    violation: String,
+    trace: Vec<String>,
+}
+
+impl HistoryFailure {
+    /// The number of the violated invariant.
+    fn invariant(&self) -> &str {
+        self.violation.split(':').next().unwrap_or_default()
+    }
+
+    fn report(&self, history: &CombinedHistory) -> String {
+        let tail = self.trace[self.trace.len().saturating_sub(TAIL)..].join("\n");
+        let json = serde_json::to_string(history).unwrap();
+        format!("{tail}\nviolates invariant {}\nreplay: {REPLAY}='{json}'", self.violation)
+    }
+}
+
+/// Plays a history, and returns its trace.
+fn run(history: &CombinedHistory, bug: Option<Bug>) -> Result<Vec<String>, HistoryFailure> {
+    let play = || {
+        fault_injection::inject(bug);
+        let _log = std::env::var_os(REPLAY).map(|_| print_log());
+        let mut run = CombinedRun::new(history);
+        let verdict = run.play(&history.actions);
+
+        let trace = std::mem::take(&mut run.world.lock().trace);
+        match verdict {
+            Ok(()) => Ok(trace),
+            Err(violation) => Err(HistoryFailure { violation, trace }),
+        }
+    };
+
+    // A panic must not end a long search.
+    std::panic::catch_unwind(|| on_large_stack(play))
+        .unwrap_or_else(|_| Err(HistoryFailure { violation: "0: it panics".to_owned(), trace: Vec::new() }))
+}

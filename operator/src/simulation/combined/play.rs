@@ -1,0 +1,321 @@
+//! Carries out the actions of a combined history.
+
+use super::{
+    history::{Action, CombinedHistory, Edit, Fault, Origin},
+    intent::Intent,
+    repository::{Fact, GATEWAY_DOMAIN, Repository, is_effective},
+    resource::{
+        PRINCIPALS,
+        Resource::{self, *},
+        TOPIC_OWNERS,
+    },
+};
+use crate::simulation::{
+    adoption::adopted_from_strimzi,
+    api::{Actor, CLUSTERS, SECRETS, TOPICS, text},
+    harness::{Harness, Verdict},
+    history::Step,
+    manifests::{CLUSTER, NAMESPACE, Spec, key},
+    play::{Player, Wanted, ensure},
+    recovery::Exported,
+    world::{Shared, World},
+};
+use ottla_kubectl::restore::{RestoreOptions, SecretPolicy};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+/// The state of the cluster's namespace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Phase {
+    Running,
+    Lost,
+    /// It was lost, and the GitOps tool applies its manifests again.
+    Recreated,
+    Restoring,
+}
+
+struct SavedExport {
+    file: Exported,
+    intent: Intent,
+}
+
+pub struct CombinedRun {
+    pub player: Player,
+    pub world: Shared,
+    pub repository: Repository,
+    pub intent: Intent,
+    pub phase: Phase,
+    /// The CA keys at the start.
+    pub ca_keys: BTreeMap<String, String>,
+    /// An adopted cluster has no listener for certificates.
+    has_mutual_tls: bool,
+    export: Option<SavedExport>,
+}
+
+impl CombinedRun {
+    pub fn new(history: &CombinedHistory) -> Self {
+        let harness = start_harness(history);
+        let world = harness.world.clone();
+        for team in [Red, Blue, Ads] {
+            harness.create_namespace(team.name());
+        }
+        // Invariant 8 judges these passwords, in place of invariant 1.
+        world.lock().ledger.revoked_tenant_users.extend(PRINCIPALS.map(|it| it.name().to_owned()));
+
+        let mut repository = Repository::new(base_spec(history.origin, &world.lock()), history.has_gateway);
+        if let Origin::Adopted { withdraws } = history.origin {
+            repository.toggle(Fact::Has(RedJob));
+            if withdraws {
+                repository.toggle(Fact::Has(Bob));
+                repository.toggle(Fact::Writes(Ada));
+            }
+        }
+
+        Self {
+            player: Player { harness, wanted: Wanted::default() },
+            world,
+            has_mutual_tls: repository.has(RedJob),
+            repository,
+            intent: Intent::default(),
+            phase: Phase::Running,
+            ca_keys: BTreeMap::new(),
+            export: None,
+        }
+    }
+
+    pub fn play(&mut self, actions: &[Action]) -> Verdict {
+        self.settle()?;
+        self.ca_keys = self.world.lock().ca_keys();
+
+        for action in actions {
+            self.world.lock().log(format!("STEP {action:?}"));
+            self.take(*action)?;
+        }
+
+        self.world.lock().log("STEP the faults stop, and the cluster is restored and resumed".to_owned());
+        self.take(Action::Restore)?;
+        self.repository.is_hibernated = false;
+        self.settle()
+    }
+
+    /// Hands the current bounds to the world, which checks them after each change to Kafka.
+    pub fn publish_intent(&mut self) {
+        self.intent.commit(&self.repository);
+        self.world.lock().ledger.intent = Some(self.intent.clone());
+    }
+
+    fn take(&mut self, action: Action) -> Verdict {
+        let is_lost = matches!(self.phase, Phase::Lost | Phase::Recreated);
+        let can_settle = !is_lost && !self.repository.is_hibernated;
+        match action {
+            Action::Commit(edit) => self.commit(edit),
+            Action::Apply { order, pause } => self.sync(order, pause)?,
+            Action::Wait(seconds) => self.player.harness.run_for(seconds)?,
+            Action::Inject(fault) => self.player.take(fault_step(fault))?,
+            Action::LoseTeamNamespace(tenant) => self.lose_team_namespace(tenant)?,
+            Action::Settle if can_settle => self.settle()?,
+            Action::Paste(copy) if can_settle => self.paste(copy)?,
+            Action::PruneTopics(topic) if can_settle => self.prune_topics(topic.tenant())?,
+            Action::Undelete(topic) if can_settle => self.undelete(topic)?,
+            Action::MistypeParent if can_settle && self.repository.has_gateway => self.mistype_parent()?,
+            // The plugin rightly refuses while the spec is not in effect.
+            Action::Export if !is_lost => self.save_export().unwrap_or_else(|it| self.world.lock().log(it)),
+            Action::LoseNamespace if can_settle || (!is_lost && self.export.is_some()) => {
+                self.lose_namespace()?
+            }
+            Action::ResumeGitOps if self.phase == Phase::Lost => self.resume_gitops(),
+            Action::Restore | Action::RestoreByCreate if is_lost => self.restore(action)?,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    fn commit(&mut self, edit: Edit) {
+        let repository = &mut self.repository;
+        match edit {
+            Edit::Add(RedJob) if !self.has_mutual_tls => {}
+            Edit::Add(resource) => _ = repository.facts.insert(Fact::Has(resource)),
+            Edit::Remove(resource) => _ = repository.facts.remove(&Fact::Has(resource)),
+            Edit::ToggleWrite(user) => repository.toggle(Fact::Writes(user)),
+            Edit::ToggleSharing => repository.toggle(Fact::Shared),
+            Edit::ChangeRetention(topic) => *repository.retention_edits.entry(topic).or_default() += 1,
+            Edit::ToggleReplicasTypo => repository.has_replicas_typo ^= true,
+            Edit::ToggleExtraBroker => repository.has_extra_broker ^= true,
+            Edit::ToggleBalancing => repository.is_balancing ^= true,
+            Edit::ToggleHibernation => repository.is_hibernated ^= true,
+        }
+        self.publish_intent();
+    }
+
+    fn paste(&mut self, copy: Resource) -> Verdict {
+        if !copy.original().is_some_and(|it| is_effective(it, &self.repository.facts)) {
+            return Ok(());
+        }
+        self.settle()?;
+
+        for resource in Resource::all().filter(|it| *it == copy || it.tenant() == Some(copy)) {
+            self.commit(Edit::Add(resource));
+        }
+        self.settle()
+    }
+
+    /// No topic may be deleted, so this does not go through [`Self::sync`].
+    fn prune_topics(&mut self, tenant: Option<Resource>) -> Verdict {
+        let owners = TOPIC_OWNERS.into_iter().filter(|it| it.tenant() == tenant);
+        if owners.filter(|it| is_effective(*it, &self.repository.facts)).count() < 2 {
+            return Ok(());
+        }
+        self.settle()?;
+
+        for topic in Resource::all().filter(|it| it.kind() == TOPICS && it.tenant() == tenant) {
+            self.commit(Edit::Remove(topic));
+            self.player.remove(&topic.key());
+        }
+        self.settle()
+    }
+
+    fn undelete(&mut self, topic: Resource) -> Verdict {
+        if self.repository.has(topic) || topic.tenant().is_some_and(|it| !self.repository.has(it)) {
+            return Ok(());
+        }
+        self.settle()?;
+
+        let mut manifest = self.repository.manifest(topic);
+        manifest["spec"]["restore"] = json!({});
+        manifest["spec"].as_object_mut().unwrap().remove("readers");
+        self.world.lock().store.create(&topic.key(), manifest, Actor::User).unwrap();
+        self.player.harness.run_until(200, |world| {
+            let object = world.store.get(&topic.key()).unwrap();
+            let reason = text(&object.condition("Ready")["reason"]);
+            let has_ended = ["Ready", "TopicExists", "RestoreFailed"].contains(&reason);
+            ensure(has_ended, format!("the undelete of {} is {reason:?}", topic.name()))
+        })?;
+
+        let is_restored = self.world.lock().store.get(&topic.key()).unwrap().is_ready();
+        if is_restored {
+            self.commit(Edit::Add(topic));
+            self.sync(0, 0)?;
+        }
+        self.player.harness.run_for(2)
+    }
+
+    fn mistype_parent(&mut self) -> Verdict {
+        self.settle()?;
+        self.repository.has_parent_typo = true;
+        self.sync(0, 0)?;
+
+        for _ in 0..15 {
+            self.player.harness.run_for(1)?;
+            let world = self.world.lock();
+            for host in ["kafka", "b0"].map(|it| format!("{it}.{GATEWAY_DOMAIN}")) {
+                ensure(world.gateway.forwarded.contains(&host), format!("7: {host} loses its route"))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn lose_team_namespace(&mut self, tenant: Resource) -> Verdict {
+        self.intent.lose_team_namespace(tenant);
+        self.publish_intent();
+
+        self.player.delete_namespace(tenant.name())?;
+        self.player.harness.create_namespace(tenant.name());
+        Ok(())
+    }
+
+    fn save_export(&mut self) -> Verdict {
+        let file = self.player.export().map_err(|it| format!("5: the export is refused: {it}"))?;
+        self.export = Some(SavedExport { file, intent: self.intent.clone() });
+        Ok(())
+    }
+
+    fn lose_namespace(&mut self) -> Verdict {
+        if self.export.is_none() {
+            self.settle()?;
+            self.save_export()?;
+        }
+
+        // Neither an adoption nor an earlier restore belongs in the manifest of the next cluster.
+        let export = self.export.as_ref().unwrap();
+        self.repository.base_spec = cluster_spec(&export.file);
+        self.repository.base_spec.as_object_mut().unwrap().remove("restore");
+        self.repository.is_hibernated = false;
+
+        self.intent.lose_cluster_namespace(&export.intent);
+        self.publish_intent();
+        self.phase = Phase::Lost;
+        self.player.lose_namespace_now()
+    }
+
+    fn resume_gitops(&mut self) {
+        self.intent.start_empty_cluster(Resource::all());
+        self.phase = Phase::Recreated;
+    }
+
+    fn restore(&mut self, method: Action) -> Verdict {
+        let file = self.export.take().unwrap().file;
+        let refused = |refusal: String| format!("5: the restore is refused: {refusal}");
+        if self.phase == Phase::Recreated {
+            self.player.discard_cluster()?;
+            let options = RestoreOptions { secrets: SecretPolicy::Replace, ..RestoreOptions::default() };
+            self.player.restore_with(&file, &options).map_err(refused)?;
+        } else if method == Action::RestoreByCreate {
+            self.player.create_all(&file.items);
+        } else {
+            self.player.restore(&file).map_err(refused)?;
+        }
+
+        self.repository.base_spec = cluster_spec(&file);
+        self.phase = Phase::Restoring;
+        Ok(())
+    }
+}
+
+fn start_harness(history: &CombinedHistory) -> Harness {
+    let Origin::Adopted { withdraws } = history.origin else {
+        let harness = Harness::new(history.seed);
+        harness.create_namespace(NAMESPACE);
+        return harness;
+    };
+
+    adopted_from_strimzi(history.seed, |world| {
+        if withdraws {
+            let no_acls = json!({"spec": {"authorization": {"acls": []}}});
+            world.store.patch(&key("strimzi-kafkausers", Ada.name()), Actor::User, &no_acls).unwrap();
+            for kind in ["strimzi-kafkausers", SECRETS] {
+                world.store.delete(&key(kind, Bob.name()), Actor::User).unwrap();
+            }
+        }
+    })
+}
+
+fn base_spec(origin: Origin, world: &World) -> Value {
+    let secured = |replicas| Spec { replicas, is_secured: true, ..Spec::default() }.manifest()["spec"].take();
+    match origin {
+        Origin::Adopted { .. } => world.store.get(&key(CLUSTERS, CLUSTER)).unwrap()["spec"].clone(),
+        Origin::ThreeNodes => secured(3),
+        Origin::OneNode => {
+            // A topic with two replicas would rightly keep the extra broker from leaving.
+            let mut spec = secured(1);
+            for topics in ["default", "offsets.topic", "transaction.state.log"] {
+                spec["config"][format!("{topics}.replication.factor")] = json!("1");
+            }
+            spec
+        }
+    }
+}
+
+fn cluster_spec(file: &Exported) -> Value {
+    file.items.iter().find(|it| it["kind"] == "KafkaCluster").unwrap()["spec"].clone()
+}
+
+fn fault_step(fault: Fault) -> Step {
+    match fault {
+        Fault::Crash { after_writes, seconds } => Step::Crash { after_writes, down_seconds: seconds },
+        Fault::StaleCache { kind_of, seconds } => Step::StaleCache { kind: kind_of.kind(), seconds },
+        Fault::RejectWrites { seconds } => Step::RejectWrites { seconds },
+        Fault::Partition { seconds } => Step::Partition { seconds },
+        Fault::DropWatches => Step::DropWatches,
+        Fault::KillBroker => Step::KillProcess(0),
+    }
+}

@@ -1,0 +1,85 @@
+//! Scripted combined histories. The invariants judge them like the random ones.
+
+use super::{
+    history::{
+        Action::{self, *},
+        CombinedHistory,
+        Edit::*,
+        Origin,
+    },
+    resource::Resource::*,
+    run,
+};
+
+/// Gives all new objects the same creation time.
+const APPLY: Action = Apply { order: 0, pause: 0 };
+
+fn on_one_node(actions: &[Action]) -> CombinedHistory {
+    CombinedHistory { seed: 0, origin: Origin::OneNode, has_gateway: false, actions: actions.to_vec() }
+}
+
+/// Returns the trace.
+fn assert_passes(history: &CombinedHistory) -> String {
+    run(history, None).unwrap_or_else(|failure| panic!("{}", failure.report(history))).join("\n")
+}
+
+#[test]
+fn rejected_copies_have_no_effect_after_a_restore() {
+    let copies = [Ads, LedgerCopy, RedACopy, AdaCopy].map(Paste);
+    let from_export = [LoseNamespace, RestoreByCreate, APPLY];
+    let from_git = [LoseNamespace, LoseTeamNamespace(Red), ResumeGitOps, APPLY, Wait(30), Restore];
+
+    for recovery in [&from_export[..], &from_git[..]] {
+        assert_passes(&on_one_node(&[&copies[..], recovery].concat()));
+    }
+}
+
+#[test]
+fn users_that_a_team_deletes_during_the_outage_are_revoked_after_the_restore() {
+    let before = [Export, Commit(Add(RedNew)), Settle, LoseNamespace];
+    let outage = [Commit(Remove(RedApp)), Commit(Remove(RedNew)), APPLY, Wait(5)];
+    assert_passes(&on_one_node(&[&before[..], &outage, &[RestoreByCreate]].concat()));
+}
+
+#[test]
+fn a_user_that_is_newer_than_the_export_and_has_no_resource_is_listed_and_ends_with_the_grant() {
+    let before = [Export, Commit(Add(RedNew)), Settle, LoseNamespace];
+    let outage = [LoseTeamNamespace(Red), Commit(Remove(RedNew))];
+    assert_passes(&on_one_node(&[&before[..], &outage, &[Restore, Settle, Commit(Remove(Red))]].concat()));
+}
+
+#[test]
+fn an_old_export_brings_back_no_withdrawn_access() {
+    let withdrawals = [Remove(Red), Remove(Bob), ToggleWrite(Ada)].map(Commit);
+    let recovery = [Settle, LoseNamespace, Restore, Wait(90)];
+    assert_passes(&on_one_node(&[&[Export][..], &withdrawals, &recovery].concat()));
+}
+
+#[test]
+fn access_that_is_withdrawn_during_an_adoption_stays_so_after_a_restore() {
+    let origin = Origin::Adopted { withdraws: true };
+    assert_passes(&CombinedHistory { origin, ..on_one_node(&[LoseNamespace, Restore]) });
+}
+
+#[test]
+fn a_tenants_mistyped_replicas_block_neither_balancing_nor_a_scale_down() {
+    let edits = [ToggleReplicasTypo, ToggleExtraBroker, ToggleBalancing].map(Commit);
+    assert_passes(&on_one_node(&[&edits[..], &[Settle, Commit(ToggleExtraBroker)]].concat()));
+}
+
+#[test]
+fn mistyped_parent_refs_detach_no_route() {
+    assert_passes(&CombinedHistory { has_gateway: true, ..on_one_node(&[MistypeParent]) });
+}
+
+#[test]
+fn deleting_a_failed_undelete_keeps_the_held_topic() {
+    let trace = assert_passes(&on_one_node(&[PruneTopics(RedA), Undelete(RedA), APPLY, Wait(70)]));
+    assert!(trace.contains("TopicDeletionHeld") && trace.contains("TopicExists"));
+}
+
+#[test]
+fn a_team_undeletes_its_topic() {
+    let trace = assert_passes(&on_one_node(&[Commit(Remove(RedB)), Undelete(RedB)]));
+    assert!(trace.contains("TopicDeleted") && trace.contains("TopicRestored"));
+}

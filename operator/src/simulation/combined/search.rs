@@ -1,0 +1,116 @@
+//! The random search, and proof that it finds injected bugs.
+
+use super::{
+    HistoryFailure, REPLAY,
+    history::{Action, CombinedHistory, Edit, Origin},
+    resource::Resource,
+    run,
+};
+use crate::fault_injection::Bug;
+use ottla_testkit::seeds;
+
+/// Random histories per run.
+const HISTORIES: u64 = 30;
+/// Shortening plays a history dozens of times, so later failures print only their seed.
+const SHORTENED_FAILURES: usize = 3;
+/// The seeds among which an injected bug must be found, and how many of them may be played.
+const BUG_SEEDS: u64 = 5000;
+const BUG_ATTEMPTS: usize = 40;
+
+fn requested_histories() -> Vec<CombinedHistory> {
+    let first = seeds::asked("OTTLA_COMBINED_FIRST_SEED").unwrap_or(0);
+    let seeds = seeds::from_environment("OTTLA_COMBINED", first, HISTORIES);
+    seeds.into_iter().map(CombinedHistory::generate).collect()
+}
+
+fn short_report(history: &CombinedHistory, failure: &HistoryFailure) -> String {
+    let short = history
+        .clone()
+        .shortened(|it| run(it, None).is_err_and(|other| other.invariant() == failure.invariant()));
+    run(&short, None).err().map_or_else(|| failure.report(history), |it| it.report(&short))
+}
+
+#[test]
+fn random_histories_keep_the_invariants() {
+    if let Ok(json) = std::env::var(REPLAY) {
+        let history: CombinedHistory = serde_json::from_str(&json).unwrap();
+        run(&history, None).unwrap_or_else(|failure| panic!("violates invariant {}", failure.violation));
+        return;
+    }
+
+    let mut failed = Vec::new();
+    for history in requested_histories() {
+        let Err(failure) = run(&history, None) else {
+            println!("seed {} passes", history.seed);
+            continue;
+        };
+
+        println!("OTTLA_COMBINED_SEED={} violates invariant {}", history.seed, failure.violation);
+        if failed.len() < SHORTENED_FAILURES {
+            println!("{}", short_report(&history, &failure));
+        }
+        failed.push(history.seed);
+    }
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+}
+
+/// Plays random histories until one has the `expected` violation, and has none without the bug. To save time,
+/// it skips the large clusters and the histories that lack the `needed` actions in this order.
+fn assert_found(bug: Bug, expected: &str, needed: &[Action]) {
+    let can_trigger = |history: &CombinedHistory| {
+        let mut actions = history.actions.iter();
+        history.origin == Origin::OneNode && needed.iter().all(|needed| actions.any(|it| it == needed))
+    };
+
+    for history in (0..BUG_SEEDS).map(CombinedHistory::generate).filter(can_trigger).take(BUG_ATTEMPTS) {
+        let violation = run(&history, Some(bug)).err().map(|it| it.violation).unwrap_or_default();
+        println!("{bug:?}, seed {}: {violation}", history.seed);
+        if violation.starts_with(expected) && run(&history, None).is_ok() {
+            return;
+        }
+    }
+    panic!("no history finds {bug:?}");
+}
+
+#[test]
+fn the_search_finds_a_copy_that_takes_a_topic_after_a_restore() {
+    let needed = [Action::Paste(Resource::LedgerCopy), Action::ResumeGitOps];
+    assert_found(Bug::OwnerChosenByAge, "9: topic ledger", &needed);
+}
+
+#[test]
+fn the_search_finds_a_copy_that_takes_a_prefix_after_a_restore() {
+    assert_found(Bug::OwnerChosenByAge, "8: access", &[Action::Paste(Resource::Ads), Action::ResumeGitOps]);
+}
+
+#[test]
+fn the_search_finds_a_deleted_user_that_a_restore_brings_back() {
+    let needed = [Action::LoseNamespace, Action::Commit(Edit::Remove(Resource::RedApp)), Action::Restore];
+    assert_found(Bug::RestoredUserForgotten, "8: withdrawn access stays", &needed);
+}
+
+#[test]
+fn the_search_finds_a_held_topic_that_goes_with_a_failed_undelete() {
+    assert_found(Bug::AnyClaimLiftsHold, "1: topic red.a is deleted", &[Action::Undelete(Resource::RedA)]);
+}
+
+#[test]
+fn a_printed_history_replays_exactly() {
+    let history = CombinedHistory::generate(0);
+    let printed = serde_json::from_str(&serde_json::to_string(&history).unwrap()).unwrap();
+    let [first, second] = [history, printed].map(|it| run(&it, None).unwrap_or_else(|it| it.trace));
+
+    assert_eq!(first.iter().zip(&second).find(|(first, second)| first != second), None);
+    assert!(!first.is_empty() && first.len() == second.len());
+}
+
+#[test]
+fn a_shortened_history_has_only_what_its_failure_needs() {
+    let needed = [Action::Export, Action::ResumeGitOps];
+    let fails = |history: &CombinedHistory| needed.iter().all(|it| history.actions.contains(it));
+    let mut histories = (0..BUG_SEEDS).map(CombinedHistory::generate);
+    let short = histories.find(|it| it.has_gateway && fails(it)).unwrap().shortened(fails);
+
+    assert_eq!(short.actions, needed);
+    assert!(!short.has_gateway);
+}

@@ -1,0 +1,167 @@
+//! Waits until the last commit is in effect, each status shows that, and the backup has the result.
+
+use super::{
+    intent::is_shared,
+    play::{CombinedRun, Phase},
+    repository::is_effective,
+    resource::{PRINCIPALS, Resource, TOPIC_OWNERS},
+};
+use crate::{
+    simulation::{
+        api::{Actor, CLUSTERS, SECRETS, USERS, items, text},
+        convergence::check_ready,
+        harness::Verdict,
+        invariants::has_access,
+        kafka::Kafka,
+        manifests::{CLUSTER, key},
+        play::ensure,
+        tenants::secret_text,
+        world::World,
+    },
+    user::scram::Mechanism,
+};
+use serde_json::json;
+
+const TIMEOUT_SECONDS: u64 = 900;
+const ROUND_SECONDS: u64 = 3;
+/// Together they last longer than the operator waits before it deletes a topic.
+const SETTLED_ROUNDS: usize = 2;
+
+impl CombinedRun {
+    pub fn settle(&mut self) -> Verdict {
+        self.player.end_faults()?;
+        self.repository.has_parent_typo = false;
+        self.await_settled()?;
+
+        let mut world = self.world.lock();
+        self.intent.settle(&self.repository, world.kafka().unwrap());
+        for topic in TOPIC_OWNERS.into_iter().filter(|it| is_effective(*it, &self.repository.facts)) {
+            world.ledger.deleted_topics.remove(topic.name());
+        }
+        drop(world);
+
+        self.publish_intent();
+        Ok(())
+    }
+
+    fn await_settled(&mut self) -> Verdict {
+        let mut problem = String::new();
+        let mut settled_rounds = 0;
+        for round in 0..TIMEOUT_SECONDS / ROUND_SECONDS {
+            self.sync(round, 0)?;
+            self.confirm_withheld_access();
+            self.player.harness.run_for(ROUND_SECONDS)?;
+
+            settled_rounds += 1;
+            if let Err(found) = self.check_settled(&self.world.lock()) {
+                problem = found;
+                settled_rounds = 0;
+            }
+            if settled_rounds == SETTLED_ROUNDS {
+                return Ok(());
+            }
+        }
+        Err(format!("{problem} (after {TIMEOUT_SECONDS} s)"))
+    }
+
+    /// The owner follows the advice of `AccessWithdrawn`, for resources that are as Git has them.
+    fn confirm_withheld_access(&self) {
+        let mut world = self.world.lock();
+        for resource in Resource::all().filter(|it| self.repository.has(*it)) {
+            let Some(object) = world.store.get(&resource.key()) else { continue };
+            if object.condition("Degraded")["reason"] == "AccessWithdrawn" {
+                let patch = json!({"metadata": {"annotations": {"ottla.dev/exported-at": null}}});
+                world.store.patch(&object.key, Actor::User, &patch).unwrap();
+            }
+        }
+    }
+
+    fn check_settled(&self, world: &World) -> Verdict {
+        let unsettled = |problem: String| format!("5: {problem}");
+        let kafka = world.kafka().ok_or("5: no node has started")?;
+        self.check_cluster(world, kafka).map_err(unsettled)?;
+        self.intent.check_settled(&self.repository, kafka)?;
+        self.check_resources(world, kafka).map_err(unsettled)?;
+
+        let found = world.ca_keys();
+        let is_same = self.ca_keys.iter().all(|(secret, key)| found.get(secret) == Some(key));
+        ensure(is_same, "1: the key of a CA is replaced")?;
+        ensure(kafka.is_backed_up(), format!("5: Kafka's metadata still changes: {}", world.last_write.1))
+    }
+
+    fn check_cluster(&self, world: &World, kafka: &Kafka) -> Verdict {
+        check_ready(world, CLUSTERS, CLUSTER)?;
+        ensure(self.phase == Phase::Running, "the restore has not ended")?;
+        world.check_condition("BackupCurrent")?;
+        if self.repository.has_gateway {
+            world.check_condition("ListenersReady")?;
+        }
+
+        let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+        for condition in ["Progressing", "Degraded"].map(|it| cluster.condition(it)) {
+            ensure(condition["status"] != "True", format!("the cluster has {condition}"))?;
+        }
+
+        let balance = &cluster["status"]["balance"];
+        let is_balanced = ["Balanced", "Limited"].contains(&text(&balance["state"]));
+        ensure(is_balanced || !self.repository.is_balancing, format!("the balance is {balance}"))?;
+
+        let counts = [kafka.serving().count(), kafka.image.cluster.brokers.len()];
+        ensure(
+            counts == [self.repository.brokers(); 2],
+            format!("serving and registered brokers are {counts:?}"),
+        )
+    }
+
+    fn check_resources(&self, world: &World, kafka: &Kafka) -> Verdict {
+        if let Some(target) = self.out_of_sync(world).first() {
+            return Err(format!("{} is out of sync", target.key));
+        }
+
+        for resource in Resource::all().filter(|it| self.repository.has(*it)) {
+            self.check_status(world, resource)?;
+            if resource.kind() == USERS && self.expected_reasons(resource) == ["Ready"] {
+                check_password(world, kafka, resource)?;
+            }
+        }
+
+        let unmanaged = |user: &Resource| !self.repository.has(*user) && has_access(kafka, user.name());
+        PRINCIPALS.into_iter().filter(unmanaged).try_for_each(|user| check_listed(world, user))
+    }
+
+    fn check_status(&self, world: &World, resource: Resource) -> Verdict {
+        let object = world.store.get(&resource.key()).unwrap();
+        let ready = object.condition("Ready");
+        let is_current = object["status"]["observedGeneration"] == object["metadata"]["generation"];
+        let is_expected = self.expected_reasons(resource).iter().any(|it| ready["reason"] == *it);
+        ensure(is_current && is_expected, format!("{resource:?} has {ready}"))
+    }
+
+    fn expected_reasons(&self, resource: Resource) -> &'static [&'static str] {
+        let facts = &self.repository.facts;
+        match resource {
+            _ if !is_effective(resource, facts) => &["Conflict", "PrefixOverlaps", "NotPermitted"],
+            Resource::BlueReader if !is_shared(facts) => &["NotPermitted"],
+            Resource::BlueA if self.repository.has_replicas_typo => &["InvalidReplicationFactor"],
+            Resource::RedA if is_shared(facts) && !self.repository.has(Resource::Blue) => &["UnknownReader"],
+            _ => &["Ready"],
+        }
+    }
+}
+
+fn check_password(world: &World, kafka: &Kafka, user: Resource) -> Verdict {
+    let Some(stored) = kafka.image.security.scram.get(&(Mechanism::Sha512.code(), user.name().into())) else {
+        return Ok(());
+    };
+    let password = secret_text(world, &user.key().sibling(SECRETS, user.name()), "password");
+    let can_log_in = password.is_some_and(|it| Mechanism::Sha512.is_of(stored, &it));
+    ensure(can_log_in, format!("{} cannot log in with its Secret", user.name()))
+}
+
+/// A tenant lists the principals under its prefix that have no resource.
+fn check_listed(world: &World, user: Resource) -> Verdict {
+    let Some(tenant) = user.tenant().and_then(|it| world.store.get(&it.key())) else { return Ok(()) };
+    let is_listed =
+        items(&tenant["status"]["unmanagedUsers"]).iter().any(|it| text(it).ends_with(user.name()));
+    ensure(is_listed, format!("{} does not list {}", tenant.key, user.name()))
+}

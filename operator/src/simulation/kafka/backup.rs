@@ -1,0 +1,237 @@
+//! Backup and restore. A point is a copy of the metadata, and only the newest one can be restored.
+//! A backup stays with its [`Kafka`], which the world keeps after all of its nodes are gone.
+
+use super::{Kafka, Node, network::Peer};
+use crate::{clock, ids, simulation::world::World};
+use ottla_backup::{
+    BackupError,
+    protocol::{
+        BackupCall as _, BackupRequest, BackupStatus, EarlierBackup, NameRequest, PointRequest,
+        RestoreDetails, StatusDetails, StatusRequest, TopicRestore, TopicRestored,
+    },
+    restore::decode_record,
+    state::{self, CLUSTER, PlanId, StateEntry},
+};
+use ottla_log::TimestampMs;
+use ottla_quorum::{
+    MetadataImage,
+    image::{ConfigResource, TopicImage},
+};
+use ottla_testkit::Rng;
+use ottla_wire::{
+    Uuid,
+    messages::{DescribeClusterRequest, DescribeClusterResponse},
+    records::metadata::TopicRecord,
+};
+use std::sync::Arc;
+
+const RETENTION_HOLD_MS: i64 = 86_400_000;
+
+#[derive(Default)]
+pub struct Backup {
+    /// Oldest first. Of the points with the same metadata, only the last is kept.
+    points: Vec<RestorePoint>,
+    name: Option<String>,
+}
+
+#[derive(Clone)]
+struct RestorePoint {
+    time: TimestampMs,
+    /// The end of the metadata log.
+    offset: i64,
+    image: Arc<MetadataImage>,
+}
+
+impl World {
+    /// Takes the next step of a cluster's restore. As with real brokers, the topics appear before the users.
+    pub fn run_restore(&mut self) {
+        let Some((id, point)) = self.due_restore() else { return };
+        let kafka = self.clusters.get_mut(&id).unwrap();
+        if !kafka.image.configs.is_restored() {
+            kafka.begin_restore(&point, &mut self.rng);
+        } else if self.rng.one_in(4) {
+            kafka.end_restore(&point);
+            self.log("the brokers have restored the backup".to_owned());
+            self.check_intent(&id);
+        }
+    }
+
+    /// The ID of a cluster that has all the brokers for its restore, and the point to restore.
+    fn due_restore(&self) -> Option<(String, RestorePoint)> {
+        let kafka = self.kafka().filter(|it| it.leader.is_some() && it.awaits_restore())?;
+        let config = &kafka.nodes[&kafka.serving().next()?].config.restore;
+        assert!(config.time.is_none(), "a restore to an earlier point is not modeled");
+
+        let source = self.clusters.get(config.cluster_id.as_ref()?)?;
+        let point = source.backup.points.last().filter(|_| kafka.serving().count() >= config.brokers)?;
+        Some((kafka.image.cluster_id.to_string(), point.clone()))
+    }
+
+    pub(super) fn answer_backup(
+        &mut self,
+        peer: &Peer,
+        request: &DescribeClusterRequest,
+    ) -> DescribeClusterResponse {
+        let kafka = self.clusters.get_mut(&peer.cluster).unwrap();
+        match BackupRequest::carried_by(request).unwrap() {
+            BackupRequest::Status(_) => StatusRequest::respond(&Ok(kafka.backup_status(peer.id))),
+            BackupRequest::Name(NameRequest(name)) => {
+                kafka.backup.name = Some(name);
+                NameRequest::respond(&Ok(self.earlier_backups(&peer.cluster)))
+            }
+            BackupRequest::TakePoint(_) => {
+                let result = kafka.take_point(peer.id);
+                self.operator_wrote("TakePoint".to_owned());
+                PointRequest::respond(&result)
+            }
+            BackupRequest::RestoreTopic(restore) => {
+                let result = kafka.restore_topic(&restore, &mut self.rng);
+                self.operator_wrote(format!("RestoreTopic {}", restore.new_name));
+                TopicRestore::respond(&result)
+            }
+            other => panic!("{other:?} is not modeled"),
+        }
+    }
+
+    /// The other backups that have the name of this cluster's backup, or none.
+    fn earlier_backups(&self, cluster: &str) -> Vec<EarlierBackup> {
+        let own = &self.clusters[cluster];
+        if own.image.configs.is_restored() {
+            return Vec::new();
+        }
+
+        self.clusters
+            .iter()
+            .filter(|(id, it)| id.as_str() != cluster && !it.backup.points.is_empty())
+            .filter(|(_, it)| it.backup.name.is_none() || it.backup.name == own.backup.name)
+            .map(|(id, it)| EarlierBackup { cluster_id: id.clone(), is_named: it.backup.name.is_some() })
+            .collect()
+    }
+}
+
+impl Kafka {
+    /// Whether the newest point has the current metadata.
+    pub fn is_backed_up(&self) -> bool {
+        self.backup.points.last().is_some_and(|it| it.offset == self.end())
+    }
+
+    /// Whether the brokers serve no client yet, because they have a backup to restore.
+    pub(super) fn awaits_restore(&self) -> bool {
+        self.nodes.values().any(|it| it.config.restore.brokers > 0)
+            && state::restored_point(&self.image).is_none()
+    }
+
+    pub(super) fn run_backup(&mut self) {
+        let Some(coordinator) = self.backup_coordinator() else { return };
+        let id = coordinator.id;
+        let interval = coordinator.config.backup.interval_ms;
+        if self.backup.points.last().is_none_or(|it| now().0 >= it.time.0 + interval) {
+            drop(self.take_point(id));
+        }
+    }
+
+    fn backup_coordinator(&self) -> Option<&Node> {
+        self.nodes.get(&self.serving().next()?).filter(|it| it.is_ready && it.config.backup.is_enabled)
+    }
+
+    fn take_point(&mut self, broker: i32) -> Result<TimestampMs, BackupError> {
+        if self.object_store.is_down {
+            return Err(BackupError::unavailable("the store does not respond"));
+        }
+        if self.leader.is_none() || self.backup_coordinator().is_none_or(|it| it.id != broker) {
+            return Err(BackupError::unavailable("this broker does not coordinate the backup"));
+        }
+
+        let time = now();
+        let offset = self.end();
+        match self.backup.points.last_mut().filter(|it| it.offset == offset) {
+            Some(point) => point.time = time,
+            None => {
+                self.backup.points.push(RestorePoint { time, offset, image: Arc::new(self.image.clone()) })
+            }
+        }
+        Ok(time)
+    }
+
+    fn backup_status(&self, broker: i32) -> BackupStatus {
+        let is_coordinator = self.backup_coordinator().is_some_and(|it| it.id == broker);
+        let is_enabled = self.nodes.get(&broker).is_some_and(|it| it.config.backup.is_enabled);
+        BackupStatus {
+            is_coordinator,
+            newest_point: self.backup.points.last().filter(|_| is_coordinator).map(|it| it.time),
+            restored_point: state::restored_point(&self.image),
+            details: StatusDetails { is_enabled, holds: state::holds(&self.image), ..Default::default() },
+            ..Default::default()
+        }
+    }
+
+    fn begin_restore(&mut self, point: &RestorePoint, rng: &mut Rng) {
+        let plan = PlanId { source: point.image.cluster_id.to_string(), nonce: 0 };
+        self.append(StateEntry::set(CLUSTER, state::PLAN, &plan).record());
+        self.append(StateEntry::set(CLUSTER, state::FIRST_PRODUCER_ID, &1).record());
+
+        // The model has no records, so the internal topics can be new.
+        for topic in point.image.topics.iter().filter(|it| !it.name.starts_with("__")) {
+            self.copy_topic(point, topic, &topic.name, topic.id, rng);
+        }
+    }
+
+    fn end_restore(&mut self, point: &RestorePoint) {
+        // The shipped decoder accepts only the kinds of records that are backed up.
+        for record in point.image.to_records() {
+            if let Ok(record) = decode_record(&record.encode().unwrap()) {
+                self.append(record);
+            }
+        }
+        self.append(StateEntry::set(CLUSTER, state::POINT, &point.time).record());
+
+        for node in self.nodes.values_mut() {
+            node.is_ready |= node.epoch.is_some() && self.image.active_broker(node.id).is_some();
+        }
+    }
+
+    fn restore_topic(&mut self, request: &TopicRestore, rng: &mut Rng) -> Result<TopicRestored, BackupError> {
+        if self.leader.is_none() || self.serving().next().is_none() {
+            return Err(BackupError::unavailable("the cluster is not available"));
+        }
+        if self.image.topics.by_name(&request.new_name).is_some() {
+            return Err(BackupError::Refused(format!("topic {} exists", request.new_name)));
+        }
+
+        let has_topic = |point: &&RestorePoint| point.image.topics.by_name(&request.topic).is_some();
+        let Some(point) = self.backup.points.iter().rfind(has_topic).cloned() else {
+            return Err(BackupError::Refused(format!("the backup has no topic {}", request.topic)));
+        };
+        let topic = point.image.topics.by_name(&request.topic).unwrap();
+        self.copy_topic(&point, topic, &request.new_name, ids::random(), rng);
+
+        Ok(TopicRestored {
+            point: point.time,
+            bytes: 0,
+            hold_until: hold_end(),
+            groups: Vec::new(),
+            details: RestoreDetails::default(),
+        })
+    }
+
+    fn copy_topic(&mut self, point: &RestorePoint, topic: &TopicImage, name: &str, id: Uuid, rng: &mut Rng) {
+        self.append(TopicRecord { name: name.into(), topic_id: id, ..Default::default() });
+        for (index, partition) in &topic.partitions {
+            self.place(id, *index, partition.replicas.len() - partition.removing_replicas.len(), rng);
+        }
+
+        let configs = point.image.configs.topic(&topic.name);
+        for (key, value) in configs.iter().filter(|(key, _)| !key.ends_with(".throttled.replicas")) {
+            self.configure(&ConfigResource::topic(name.into()), key, Some(value.clone()));
+        }
+        self.append(StateEntry::set(name, state::HOLD_UNTIL, &hold_end()).record());
+    }
+}
+
+fn now() -> TimestampMs {
+    TimestampMs(clock::now().as_millisecond())
+}
+
+fn hold_end() -> TimestampMs {
+    TimestampMs(now().0 + RETENTION_HOLD_MS)
+}

@@ -1,0 +1,194 @@
+//! The steps of a disaster recovery. The export and the restore are those of the kubectl plugin.
+
+use super::{
+    api::{Actor, CLAIMS, CLUSTERS, CONFIG_MAPS, Key, PODS, SECRETS, STORES, TENANTS, TOPICS, USERS, text},
+    harness::Verdict,
+    invariants::is_available,
+    manifests::{self, BACKUP_STORE, CLUSTER, NAMESPACE, key},
+    play::{Player, ensure},
+    world::World,
+};
+use crate::certificates::{self, CertificateAuthority};
+use ottla_api::names;
+use ottla_kubectl::{
+    export,
+    restore::{self, RestoreOptions, RestoreStep},
+};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+const EXPORTED_KINDS: [&str; 6] = [TOPICS, USERS, TENANTS, STORES, SECRETS, CONFIG_MAPS];
+
+/// The output of `kubectl ottla backup export`.
+#[derive(Clone)]
+pub struct Exported {
+    pub items: Vec<Value>,
+    pub warnings: Vec<String>,
+}
+
+impl Player {
+    pub fn enable_backup(&mut self) -> Verdict {
+        self.wanted.spec.has_backup = true;
+        self.converge()?;
+        self.harness.run_until(600, |world| world.check_condition("BackupCurrent"))?;
+        self.converge()
+    }
+
+    /// Runs `kubectl ottla backup export`.
+    pub fn export(&self) -> Result<Exported, String> {
+        let mut world = self.harness.world.lock();
+        let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
+        let plan = export::plan(&cluster, &world.objects_of(&EXPORTED_KINDS)).map_err(|it| it.to_string())?;
+
+        let patch = json!({"metadata": {"annotations": {names::SECRETS_EXPORTED: plan.digest}}});
+        world.store.patch(&cluster.key, Actor::User, &patch).unwrap();
+        Ok(Exported { items: plan.items, warnings: plan.warnings })
+    }
+
+    /// Like [`Self::lose_namespace_now`], once a running cluster has backed up its latest change.
+    pub fn lose_namespace(&mut self) -> Verdict {
+        self.harness.run_until(120, |world| {
+            let is_behind = world.kafka().is_some_and(|it| is_available(it) && !it.is_backed_up());
+            ensure(!is_behind, "the backup is behind")
+        })?;
+        self.lose_namespace_now()
+    }
+
+    /// Deletes the cluster's namespace with its volumes, and creates an empty one.
+    pub fn lose_namespace_now(&mut self) -> Verdict {
+        self.delete_namespace(NAMESPACE)?;
+        self.end_faults()?;
+        self.harness.run_for(2)?;
+        self.harness.create_namespace(NAMESPACE);
+
+        self.wanted.spec.restore = None;
+        let mut world = self.harness.world.lock();
+        world.ledger.has_lost_namespace = true;
+        world.ledger.secrets.clear();
+        Ok(())
+    }
+
+    /// Deletes the `KafkaCluster` and its PVCs, to make room for a restore.
+    pub fn discard_cluster(&mut self) -> Verdict {
+        self.end_faults()?;
+        self.remove(&key(CLUSTERS, CLUSTER));
+        self.harness.run_for(10)?;
+
+        let mut world = self.harness.world.lock();
+        world.ledger.has_lost_namespace = true;
+        for claim in world.store.list(CLAIMS, NAMESPACE) {
+            world.ledger.lost_volumes.insert(text(&claim["spec"]["volumeName"]).to_owned());
+            world.store.delete(&claim.key, Actor::User).unwrap();
+        }
+        drop(world);
+
+        self.harness.run_until(200, |world| {
+            let mut objects = world.store.all().filter(|it| it.key.namespace == NAMESPACE);
+            let left = objects.find(|it| it.is_terminating() || it.key.kind == PODS);
+            left.map_or(Ok(()), |it| Err(format!("{} is still there", it.key)))
+        })
+    }
+
+    /// Runs `kubectl ottla restore cluster` without flags.
+    pub fn restore(&mut self, exported: &Exported) -> Verdict {
+        self.restore_with(exported, &RestoreOptions::default())
+    }
+
+    /// Runs `kubectl ottla restore cluster`. The error is its refusal.
+    pub fn restore_with(&mut self, exported: &Exported, options: &RestoreOptions) -> Verdict {
+        let mut world = self.harness.world.lock();
+        let present = [world.objects_of(&EXPORTED_KINDS), world.objects_of(&[CLUSTERS, CLAIMS])].concat();
+        let plan = restore::plan(&exported.items, &present, options).map_err(|it| it.to_string())?;
+
+        for step in plan.steps {
+            let written = match step {
+                RestoreStep::Create(object) => world.store.create(&key_of(&object), object, Actor::User),
+                RestoreStep::Replace(object) => {
+                    let key = key_of(&object);
+                    world.ledger.secrets.remove(&key.name);
+                    world.store.update(&key, Actor::User, |it| *it = object)
+                }
+            };
+            written.unwrap();
+        }
+        drop(world);
+
+        self.want_restored_spec();
+        Ok(())
+    }
+
+    /// Runs `kubectl create`, which skips the objects that exist.
+    pub fn create_all(&mut self, items: &[Value]) {
+        for item in items {
+            drop(self.harness.world.lock().store.create(&key_of(item), item.clone(), Actor::User));
+        }
+        self.want_restored_spec();
+    }
+
+    pub fn await_restored(&mut self) -> Verdict {
+        self.harness.run_until(400, |world| {
+            world.check_condition("Restored")?;
+            world.check_condition("Ready")
+        })
+    }
+
+    fn want_restored_spec(&mut self) {
+        let cluster = self.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER));
+        self.wanted.spec.restore = cluster.and_then(|it| it["spec"].get("restore").cloned());
+        self.wanted.spec.is_hibernated = false;
+    }
+}
+
+impl World {
+    /// Creates the backup's `KafkaObjectStore` and its Secret, unless they exist.
+    pub fn create_backup_store(&mut self) {
+        let secret = json!({"apiVersion": "v1", "kind": "Secret", "data": {
+            "access-key-id": certificates::bytes("id"), "secret-access-key": certificates::bytes("key")}});
+        drop(self.store.create(&key(SECRETS, BACKUP_STORE), secret, Actor::User));
+
+        let spec = json!({"s3": {"bucket": "backups", "endpoint": "http://store"},
+            "credentials": {"secret": BACKUP_STORE}});
+        let store = manifests::resource("KafkaObjectStore", &spec);
+        drop(self.store.create(&key(STORES, BACKUP_STORE), store, Actor::User));
+    }
+
+    /// Fails unless this condition of the `KafkaCluster` is true.
+    pub fn check_condition(&self, type_: &str) -> Verdict {
+        let cluster = self.store.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
+        let condition = cluster.condition(type_);
+        ensure(condition["status"] == "True", format!("{type_} is {condition}"))
+    }
+
+    /// The private keys of the cluster's CAs, by Secret.
+    pub fn ca_keys(&self) -> BTreeMap<String, String> {
+        let read = |name: String| {
+            let ca = CertificateAuthority::read(&self.store.get(&key(SECRETS, &name))?.secret())?;
+            Some((name, ca.current.key))
+        };
+        let secrets = [names::authority_secret(CLUSTER), names::clients_authority_secret(CLUSTER)];
+        secrets.into_iter().filter_map(read).collect()
+    }
+
+    /// The objects in the cluster's namespace, as `kubectl get` prints them.
+    fn objects_of(&self, kinds: &[&str]) -> Vec<Value> {
+        let mut objects = Vec::new();
+        for stored in kinds.iter().flat_map(|kind| self.store.list(kind, NAMESPACE)) {
+            let mut object = Value::clone(&stored);
+            // The modeled API server also accepts objects without their type.
+            let core = [(SECRETS, "Secret"), (CONFIG_MAPS, "ConfigMap"), (CLAIMS, "PersistentVolumeClaim")];
+            if let Some((_, kind)) = core.iter().find(|(plural, _)| stored.key.kind == *plural) {
+                object["apiVersion"] = json!("v1");
+                object["kind"] = json!(kind);
+            }
+            objects.push(object);
+        }
+        objects
+    }
+}
+
+fn key_of(object: &Value) -> Key {
+    key(&format!("{}s", text(&object["kind"]).to_lowercase()), text(&object["metadata"]["name"]))
+}
+
+#[path = "recovery_tests.rs"]
+mod tests;

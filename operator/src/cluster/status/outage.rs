@@ -32,7 +32,7 @@ const LONG_GRACE: Duration = Duration::from_secs(300);
 /// The current outages, each with its message.
 type CurrentOutages = BTreeMap<OutageKey, String>;
 
-/// The outages at this moment. `listeners` has the reason and the message of `ListenersReady`, if it is false.
+/// The outages at this moment. `listeners` has the reason and message of a false `ListenersReady`.
 pub fn find(
     found: &Findings<'_>,
     image: Option<&MetadataImage>,

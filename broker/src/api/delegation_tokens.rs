@@ -138,10 +138,11 @@ async fn end_after(
     period_ms: i64,
 ) -> Result<i64, ErrorCode> {
     let (tokens, secret) = (Arc::clone(tokens(node, context)?), secret.to_vec());
-    let (client, now) = (Str::from(context.principal.to_string()), clock::now().0);
+    let client = context.principal.clone();
+    let now = clock::now().0;
     let decide = move |image: &MetadataImage| {
         let token = tokens.find(&image.security, &secret).ok_or(ErrorCode::DelegationTokenNotFound)?;
-        if token.owner != client && !token.renewers.contains(&client) {
+        if !may_change(token, &client, period_ms) {
             return Err(ErrorCode::DelegationTokenOwnerMismatch);
         }
         if period_ms < 0 {
@@ -153,6 +154,12 @@ async fn end_after(
         Ok(Decision { records: vec![changed.into()], response: end })
     };
     write(node, decide).await
+}
+
+/// Besides the owner and the renewers, the operator may remove a token, which it does for a revoked user.
+fn may_change(token: &DelegationTokenRecord, client: &Principal, period_ms: i64) -> bool {
+    let name = Str::from(client.to_string());
+    token.owner == name || token.renewers.contains(&name) || (client.is_node() && period_ms < 0)
 }
 
 /// Removes the tokens that have ended, whenever this node is the active controller. Runs until it is dropped.
@@ -248,5 +255,20 @@ pub(crate) fn not_expired(
         error_code: error.code.code(),
         expiry_timestamp_ms: time_of(error),
         ..Default::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_operator_may_remove_any_token_but_extend_none() {
+        let token = DelegationTokenRecord { owner: "User:ada".into(), ..Default::default() };
+        let operator = Principal::node("operator".into());
+        assert!(may_change(&token, &operator, -1));
+        assert!(!may_change(&token, &operator, 1_000));
+        assert!(!may_change(&token, &Principal::user("operator".into()), -1));
+        assert!(may_change(&token, &Principal::user("ada".into()), 1_000));
     }
 }

@@ -7,6 +7,10 @@ use kube::{CustomResource, KubeSchema, ResourceExt};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+/// Annotation of an exported `KafkaUser` or `KafkaTenant`: the time of the export. Such a resource does not
+/// bring back access that was withdrawn before the restored point.
+pub const EXPORTED_AT: &str = "ottla.dev/exported-at";
+
 /// Kafka's one name of the resource type `cluster`.
 const CLUSTER: &str = "kafka-cluster";
 
@@ -353,6 +357,11 @@ pub struct KafkaUserStatus {
     /// Expiry time of the user's certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub certificate_not_after: Option<String>,
+
+    /// For a tenant's user: certificates with its name that start before this time are revoked, and stay
+    /// revoked after a restore.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub certificates_revoked_before: Option<String>,
 
     /// ACLs, passwords and quotas that the operator has created for this resource. It deletes them when they
     /// are removed from the spec.

@@ -63,6 +63,7 @@ fn kubectl(words: &[String]) -> Kubectl {
         namespace: value(&["-n", "--namespace"]),
         context: value(&["--context"]),
         kubeconfig: value(&["--kubeconfig"]),
+        ..Kubectl::default()
     }
 }
 

@@ -35,7 +35,8 @@ pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<String
     if !cluster.has_inter_broker_tls() {
         return Ok(String::new());
     }
-    let Credentials { key, certificate, ca } = obtain(&|it| kubectl.run(it), cluster, RESPONSE_TIMEOUT)?;
+    let Credentials { key, certificate, ca } =
+        obtain(&|it| kubectl.run(it), cluster, kubectl.use_operator_key, RESPONSE_TIMEOUT)?;
     // No certificate is for 127.0.0.1. The cluster CA still has to have signed the brokers' certificates.
     let header = "security.protocol=SSL\nssl.endpoint.identification.algorithm=\n".to_owned();
     let values =
@@ -44,16 +45,23 @@ pub fn properties(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<String
     Ok(header + &lines.concat())
 }
 
-/// The operator's own certificate is the fallback, because the plugin is needed most when the operator is
-/// down.
-fn obtain(run: Run<'_>, cluster: &Cluster, timeout: Duration) -> anyhow::Result<Credentials> {
-    request(run, cluster, timeout).or_else(|error| {
-        let secret = format!("secret/{}", names::operator_secret(&cluster.metadata.name));
-        eprintln!(
-            "warning: no short-lived certificate was issued for this command: {error:#}. Using the \
-             long-lived key in {secret} instead"
-        );
-        read_secret(run, &secret)
+/// The operator's key is valid for months and cannot be revoked, so it is read only on request.
+fn obtain(
+    run: Run<'_>,
+    cluster: &Cluster,
+    use_operator_key: bool,
+    timeout: Duration,
+) -> anyhow::Result<Credentials> {
+    let secret = format!("secret/{}", names::operator_secret(&cluster.metadata.name));
+    if use_operator_key {
+        return read_secret(run, &secret);
+    }
+
+    request(run, cluster, timeout).map_err(|error| {
+        anyhow!(
+            "no short-lived certificate was issued for this command: {error:#}. To use the long-lived key in \
+             {secret} instead, add --use-operator-key"
+        )
     })
 }
 
@@ -125,7 +133,10 @@ mod tests {
     use super::*;
 
     /// Returns the credentials and kubectl's last arguments. This operator's certificate is the request.
-    fn obtained(operator_responds: bool) -> (Credentials, Vec<String>) {
+    fn obtained(
+        operator_responds: bool,
+        use_operator_key: bool,
+    ) -> (anyhow::Result<Credentials>, Vec<String>) {
         let (commands, response) = (RefCell::new(Vec::new()), RefCell::new(String::new()));
         let run = |arguments: &[&str]| {
             commands.borrow_mut().push(arguments[1..].join(" "));
@@ -143,12 +154,13 @@ mod tests {
             })
         };
         let cluster = serde_json::from_value(json!({"metadata": {"name": "demo"}})).unwrap();
-        (obtain(&run, &cluster, Duration::ZERO).unwrap(), commands.take())
+        (obtain(&run, &cluster, use_operator_key, Duration::ZERO), commands.take())
     }
 
     #[test]
     fn only_the_public_key_leaves_this_machine_and_no_secret_is_read() {
-        let (credentials, commands) = obtained(true);
+        let (credentials, commands) = obtained(true, false);
+        let credentials = credentials.unwrap();
         assert!(commands.iter().all(|it| !it.contains("secret/") && !it.contains("PRIVATE")), "{commands:?}");
         assert!(commands.last().unwrap().ends_with('-'), "the annotation is removed: {commands:?}");
 
@@ -162,9 +174,14 @@ mod tests {
     }
 
     #[test]
-    fn without_a_response_the_stored_certificate_is_used() {
-        let (credentials, commands) = obtained(false);
-        assert_eq!(credentials.key, "stored");
+    fn the_operators_key_is_read_only_on_request() {
+        let (credentials, commands) = obtained(false, true);
+        assert_eq!(credentials.unwrap().key, "stored");
+        assert_eq!(commands.len(), 1, "the operator is not asked: {commands:?}");
+
+        let (credentials, commands) = obtained(false, false);
+        assert!(credentials.is_err_and(|it| it.to_string().contains("--use-operator-key")));
+        assert!(commands.iter().all(|it| !it.contains("secret/")), "{commands:?}");
         assert!(commands.iter().any(|it| it.ends_with('-')), "the annotation is removed: {commands:?}");
     }
 }

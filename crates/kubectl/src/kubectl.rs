@@ -7,7 +7,7 @@ use anyhow::{Context as _, ensure};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
-/// Where kubectl is to look.
+/// Where kubectl is to look, and how the plugin authenticates to brokers.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct Kubectl {
     /// Namespace of the KafkaCluster
@@ -19,6 +19,9 @@ pub struct Kubectl {
     /// Path of the kubeconfig file
     #[arg(long, global = true, value_name = "FILE")]
     pub kubeconfig: Option<String>,
+    /// Connect to brokers with the operator's long-lived key, for when the operator is down
+    #[arg(long, global = true)]
+    pub use_operator_key: bool,
 }
 
 impl Kubectl {

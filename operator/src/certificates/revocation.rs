@@ -25,9 +25,14 @@ pub fn read(secret: Option<&Secret>) -> RevocationList {
     RevocationList::parse(secret.and_then(|it| text(it, REVOCATION_FILE)).unwrap_or_default()).0
 }
 
+/// The size of a subject's entry, in bytes.
+pub fn entry_size(subject: &str) -> usize {
+    subject.len() + ENTRY_BYTES
+}
+
 /// The size of the entries, in bytes.
 pub fn size(list: &RevocationList) -> usize {
-    list.subjects.keys().map(|subject| subject.len() + ENTRY_BYTES).sum()
+    list.subjects.keys().map(|subject| entry_size(subject)).sum()
 }
 
 /// Adds entries, or widens those of the same subject. Returns the subjects for which there is no room.
@@ -39,8 +44,8 @@ pub fn extend(
     for (subject, new) in entries {
         if let Some(entry) = list.subjects.get_mut(&subject) {
             *entry = entry.union(new);
-        } else if size + subject.len() + ENTRY_BYTES <= MAX_BYTES {
-            size += subject.len() + ENTRY_BYTES;
+        } else if size + entry_size(&subject) <= MAX_BYTES {
+            size += entry_size(&subject);
             list.subjects.insert(subject, new);
         } else {
             rejected.insert(subject);
@@ -57,7 +62,7 @@ pub fn prune(list: &mut RevocationList, authority: Option<&CertificateAuthority>
     list.subjects.retain(|_, it| now.as_second() <= it.expires.saturating_add(DAY));
     let is_alone =
         |it: &&CertificateAuthority| !it.is_user_provided() && it.next.is_none() && it.old.is_empty();
-    if let Some(authority) = authority.filter(is_alone).filter(|_| size(list) > MAX_BYTES / 2) {
+    if let Some(authority) = authority.filter(is_alone).filter(|_| size(list) > MAX_BYTES / 4) {
         let since = authority.current.facts.not_before.as_second();
         list.subjects.retain(|_, it| it.issued_before == 0 || it.issued_before > since);
     }

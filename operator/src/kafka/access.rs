@@ -1,5 +1,5 @@
-//! Users, many in one request: access control entries, passwords and quotas (KIP-140, KIP-546, KIP-554). The
-//! cluster judges each change alone.
+//! Users, many in one request: access control entries, passwords, quotas and delegation tokens (KIP-140,
+//! KIP-546, KIP-554, KIP-48). The cluster judges each change alone.
 
 use super::{admin::Admin, error::KafkaError};
 use bytes::Bytes;
@@ -8,17 +8,19 @@ use ottla_wire::{
     ErrorCode, Str,
     messages::{
         AlterClientQuotasRequest, AlterUserScramCredentialsRequest, CreateAclsRequest, DeleteAclsRequest,
-        DescribeAclsRequest, DescribeUserScramCredentialsRequest,
+        DescribeAclsRequest, DescribeDelegationTokenRequest, DescribeUserScramCredentialsRequest,
+        ExpireDelegationTokenRequest,
         alter_client_quotas_request::{EntityData, EntryData, OpData},
         alter_user_scram_credentials_request::{ScramCredentialDeletion, ScramCredentialUpsertion},
         alter_user_scram_credentials_response::AlterUserScramCredentialsResult,
         create_acls_request::AclCreation,
         delete_acls_request::DeleteAclsFilter,
+        describe_delegation_token_request::DescribeDelegationTokenOwner,
         describe_user_scram_credentials_request::UserName,
     },
     records::metadata::AccessControlEntryRecord,
 };
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// What an access control entry says, but for whose it is. Numbers are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -49,6 +51,13 @@ pub struct Salted {
     pub iterations: i32,
     /// What came of it. As good as the password itself.
     pub password: Vec<u8>,
+}
+
+/// A delegation token. It cannot be printed, because it has the token's secret.
+pub struct DelegationToken {
+    /// The user that it stands for.
+    pub owner: String,
+    hmac: Bytes,
 }
 
 /// `ScramMechanism` of a user.
@@ -193,6 +202,47 @@ impl Admin {
         let response = self.change(&request).await?;
         let results = response.entries.iter();
         all(changes.len(), results.map(|it| KafkaError::check(it.error_code, it.error_message.as_ref())))
+    }
+
+    /// The delegation tokens that these users own.
+    ///
+    /// # Errors
+    /// The broker does not respond, or has no delegation tokens enabled.
+    pub async fn delegation_tokens(
+        &self,
+        users: &BTreeSet<String>,
+    ) -> Result<Vec<DelegationToken>, KafkaError> {
+        let owner = |user: &String| DescribeDelegationTokenOwner {
+            principal_type: Str::from_static("User"),
+            principal_name: user.as_str().into(),
+            ..DescribeDelegationTokenOwner::default()
+        };
+        let request = DescribeDelegationTokenRequest {
+            owners: Some(users.iter().map(owner).collect()),
+            ..DescribeDelegationTokenRequest::default()
+        };
+        let response = self.send(&request).await?;
+        KafkaError::check(response.error_code, None)?;
+
+        // The response also has the tokens that these users have requested or may renew.
+        let owned = response.tokens.into_iter().filter(|it| users.contains(&*it.principal_name));
+        Ok(owned.map(|it| DelegationToken { owner: it.principal_name.to_string(), hmac: it.hmac }).collect())
+    }
+
+    /// Removes a delegation token. One that is gone already is no error.
+    ///
+    /// # Errors
+    /// The broker does not respond, or its release lets only the owner and the renewers do this.
+    pub async fn expire_token(&self, token: &DelegationToken) -> Result<(), KafkaError> {
+        let request = ExpireDelegationTokenRequest {
+            hmac: token.hmac.clone(),
+            expiry_time_period_ms: -1,
+            ..ExpireDelegationTokenRequest::default()
+        };
+        match KafkaError::check(self.change(&request).await?.error_code, None) {
+            Err(error) if error.code() == Some(ErrorCode::DelegationTokenNotFound) => Ok(()),
+            result => result,
+        }
     }
 
     /// Whether the broker that answers lets these users in already.

@@ -29,6 +29,7 @@ mod recovery;
 mod routes;
 mod tenants;
 mod tiering;
+mod withdrawn_access;
 mod world;
 
 use crate::fault_injection::{self, Bug};

@@ -4,18 +4,22 @@
 //! then breaks another rule keeps the permitted part of that access, and its changes are not applied.
 
 use super::{
-    acl,
+    acl, owners,
     plan::{self, Present, Wanted},
+    revocation,
+    revocation_budget::RevocationBudget,
     tenant_record::TenantUserRecord,
     work::Restriction,
 };
 use crate::{
     context::tenants::{Readers, UserCounts},
     kafka::AclEntry,
+    ownership::{NoOwner, OwnerRecords},
     tenant::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
 };
 use kube::ResourceExt;
 use ottla_api::{KafkaTenant, KafkaUser, conditions::Outcome};
+use ottla_client::admin::RevocationList;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The decision about one resource.
@@ -29,6 +33,8 @@ pub enum UserVerdict {
     Rejected(Outcome),
     /// The readers of topics are not known yet, so nothing changes.
     Pending,
+    /// Several tenants claim its prefix and none is known to own it, so nothing changes.
+    Undecided(Outcome),
 }
 
 /// The input of the decisions about one cluster's users.
@@ -45,6 +51,8 @@ pub struct UserAdmission<'a> {
     pub present: &'a Present<'a>,
     /// `spec.readers` of the cluster's topics.
     pub readers: Option<&'a Readers>,
+    /// The revocation list. It is current if a user is waiting for its first certificate.
+    pub revoked: &'a RevocationList,
 }
 
 /// What the users of one tenant have been given.
@@ -60,30 +68,45 @@ type Problem = (&'static str, String);
 impl UserAdmission<'_> {
     /// The verdicts by qualified name, and the number of users of each tenant. Users that have access come
     /// first, and then the oldest.
-    pub fn judge(&self, users: &[&KafkaUser]) -> (BTreeMap<String, UserVerdict>, UserCounts) {
-        let (mut verdicts, mut granted) = (BTreeMap::new(), Vec::new());
+    pub fn judge(
+        &self,
+        users: &[&KafkaUser],
+        records: &mut OwnerRecords,
+    ) -> (BTreeMap<String, UserVerdict>, UserCounts) {
+        let mut verdicts = BTreeMap::new();
+        let mut granted = Vec::new();
         for user in users {
             match self.tenant_of(user) {
                 Ok(tenant) => granted.push((*user, tenant)),
+                Err(outcome) if self.grants.is_undecided(&user.common_name()) => {
+                    verdicts.insert(user.qualified_name(), UserVerdict::Undecided(outcome));
+                }
                 Err(outcome) => drop(verdicts.insert(user.qualified_name(), UserVerdict::Rejected(outcome))),
             }
         }
+
+        verdicts.extend(self.conflicts(&granted, records));
+        granted.retain(|(user, _)| !verdicts.contains_key(&user.qualified_name()));
         granted.sort_by_cached_key(|(it, _)| {
             (!self.has_access(it), it.creation_timestamp(), it.qualified_name())
         });
+
         let mut allocations = BTreeMap::<_, Allocation>::new();
         for (user, tenant) in granted.iter().filter(|(user, _)| self.has_access(user)) {
             let allocation = allocations.entry(tenant.name_any()).or_default();
             allocation.add(1, &self.present.held(&user.username()).quotas, &BTreeMap::new());
         }
-        let mut owners = BTreeMap::<_, &KafkaUser>::new();
+
+        let mut budget = RevocationBudget::new(self.revoked, self.record);
         for (user, tenant) in granted {
-            let verdict = match owners.get(&user.username()) {
-                Some(owner) => UserVerdict::Rejected(plan::conflict(owner)),
-                None => self.verdict(user, tenant, allocations.entry(tenant.name_any()).or_default()),
+            let needs_entry = revocation::is_tls(user);
+            let verdict = if needs_entry && !budget.has_room(&user.username(), &tenant.spec.prefix) {
+                UserVerdict::Rejected(no_room_to_revoke(tenant))
+            } else {
+                self.verdict(user, tenant, allocations.entry(tenant.name_any()).or_default())
             };
-            if !matches!(verdict, UserVerdict::Rejected(_)) {
-                owners.insert(user.username(), user);
+            if needs_entry && !matches!(verdict, UserVerdict::Rejected(_)) {
+                budget.reserve(user.username());
             }
             verdicts.insert(user.qualified_name(), verdict);
         }
@@ -102,13 +125,50 @@ impl UserAdmission<'_> {
         held.filter(|it| it.permission != acl::DENY && self.forbidden(it, tenant).is_some()).collect()
     }
 
+    /// The verdicts about the resources that do not own their user.
+    fn conflicts(
+        &self,
+        granted: &[(&KafkaUser, &KafkaTenant)],
+        records: &mut OwnerRecords,
+    ) -> Vec<(String, UserVerdict)> {
+        let mut by_name = BTreeMap::<_, Vec<&KafkaUser>>::new();
+        for &(user, _) in granted {
+            by_name.entry(user.username()).or_default().push(user);
+        }
+
+        let mut rejected = Vec::new();
+        for (name, resources) in by_name {
+            let owner = self.owner(&name, &resources, records);
+            if let Ok(owner) = &owner {
+                records.confirm(&name, owner, resources.len() > 1);
+            }
+            for user in resources {
+                let conflict = owners::conflict(user, &owner);
+                rejected.extend(conflict.map(|it| (user.qualified_name(), UserVerdict::Rejected(it))));
+            }
+        }
+        rejected
+    }
+
+    fn owner(&self, name: &str, resources: &[&KafkaUser], records: &OwnerRecords) -> Result<String, NoOwner> {
+        // A namespace that has lost its grant reserves no names.
+        let recorded = records.owner(name).filter(|owner| {
+            let namespace = owner.split_once('/').map(|(namespace, _)| namespace);
+            namespace.is_none_or(|it| self.grants.find(it, plan::plain_name(name)).is_some())
+        });
+        let chosen = owners::choose(name, resources, recorded, |it| self.has_access(it), self.present);
+
+        // Rejecting the resource that has access would revoke the user.
+        let current = resources.iter().find(|it| self.has_access(it));
+        chosen.or_else(|no_owner| current.map(|it| it.qualified_name()).ok_or(no_owner))
+    }
+
     fn tenant_of(&self, user: &KafkaUser) -> Result<&KafkaTenant, Outcome> {
         let (namespace, name) = (user.namespace().unwrap_or_default(), user.common_name());
         let tenant = self.grants.find(&namespace, &name);
         let tenant = tenant.ok_or_else(|| self.grants.rejection(&namespace, &name, "spec.userName"))?;
         // Both forms count, because a listener may map a certificate's subject to the plain name.
-        let owner = if self.grants.super_users.iter().any(|it| *it.strip_prefix("CN=").unwrap_or(it) == name)
-        {
+        let owner = if self.grants.super_users.iter().any(|it| plan::plain_name(it) == name) {
             "a super user of the cluster"
         } else if self.reserved.contains(&name) {
             "a KafkaUser in the cluster's namespace"
@@ -167,6 +227,15 @@ impl UserAdmission<'_> {
         };
         Some(format!("spec.authorization.acls: \"{}\" is not permitted: {problem}", acl::text(entry)))
     }
+}
+
+fn no_room_to_revoke(tenant: &KafkaTenant) -> Outcome {
+    let message = format!(
+        "spec.authentication: KafkaTenant {} has used its share of the certificate revocation list; reuse \
+         the name of a deleted user, use a password, or ask the cluster's owner to rotate the clients CA",
+        tenant.name_any()
+    );
+    Outcome::degraded(LIMIT_EXCEEDED, message, false)
 }
 
 /// Whether `spec.readers` can permit this ACL.

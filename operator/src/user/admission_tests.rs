@@ -1,7 +1,11 @@
 //! What the users of a tenant may have.
 
 use super::{super::tenant_record::RecordedUser, *};
-use crate::fixtures::{Dice, secured_cluster, tenant, tenant_resource};
+use crate::{
+    fixtures::{Dice, secured_cluster, tenant, tenant_resource},
+    ownership::OwnedKind,
+};
+use ottla_client::admin::Revocation;
 use ottla_quorum::MetadataImage;
 use ottla_wire::{
     Uuid,
@@ -28,6 +32,7 @@ struct Scene {
     readers: Option<Readers>,
     record: TenantUserRecord,
     image: MetadataImage,
+    revoked: RevocationList,
 }
 
 impl Scene {
@@ -38,14 +43,16 @@ impl Scene {
 
     fn apply(&mut self, users: &[KafkaUser]) -> Vec<UserVerdict> {
         let admission = UserAdmission {
-            grants: &Grants::new(&secured_cluster(), self.tenants.clone()),
+            grants: &Grants::new(&secured_cluster(), self.tenants.clone(), &MetadataImage::default()),
             reserved: ["red.monitor".to_owned()].into(),
             record: &self.record,
             cluster_uid: "restored",
             present: &Present::new(&self.image),
             readers: self.readers.as_ref(),
+            revoked: &self.revoked,
         };
-        let mut verdicts = admission.judge(&Vec::from_iter(users)).0;
+        let mut owners = OwnerRecords::read(OwnedKind::User, &self.image);
+        let mut verdicts = admission.judge(&Vec::from_iter(users), &mut owners).0;
         let verdicts: Vec<_> =
             users.iter().map(|it| verdicts.remove(&it.qualified_name()).unwrap()).collect();
         (self.record, self.image) = Default::default();
@@ -58,7 +65,7 @@ impl Scene {
                         Wanted { acls: acls.clone(), quotas: quotas.clone(), ..Wanted::default() },
                     );
                 }
-                UserVerdict::Rejected(_) | UserVerdict::Pending => {}
+                UserVerdict::Rejected(_) | UserVerdict::Undecided(_) | UserVerdict::Pending => {}
             }
         }
         verdicts
@@ -99,7 +106,7 @@ impl Scene {
         let reason = |verdict| match verdict {
             UserVerdict::Admitted => "+".to_owned(),
             UserVerdict::Restricted(it) => format!("+{}", it.outcome.reason),
-            UserVerdict::Rejected(it) => it.reason.to_owned(),
+            UserVerdict::Rejected(it) | UserVerdict::Undecided(it) => it.reason.to_owned(),
             UserVerdict::Pending => "pending".to_owned(),
         };
         self.apply(users).into_iter().map(reason).collect()
@@ -173,6 +180,25 @@ fn a_user_name_stays_with_the_resource_that_has_it() {
     let named = |name, age| user("red", name, age, &json!({"userName": "red.app"}));
     assert_eq!(scene.reasons(&[named("young", 0)]), ["+"]);
     assert_eq!(scene.reasons(&[named("old", 9), named("young", 0)]), ["Conflict", "+"]);
+}
+
+#[test]
+fn a_tenant_that_keeps_replacing_its_certificate_users_cannot_fill_the_revocation_list() {
+    let mut scene = Scene::new(&json!({}));
+    let certified = |team: &str, index: usize| {
+        user(team, &format!("{team}.{index:056}"), 0, &json!({"authentication": {"type": "tls"}}))
+    };
+    for round in 0..6 {
+        let users: Vec<_> = (0..1_000).map(|index| certified("red", round * 1_000 + index)).collect();
+        scene.apply(&users);
+        let deleted = std::mem::take(&mut scene.record.0).into_keys();
+        scene.revoked.subjects.extend(deleted.map(|it| (it, Revocation::default())));
+    }
+    assert!((2_000..2_200).contains(&scene.revoked.subjects.len()));
+
+    let with_password = user("red", "red.app", 0, &json!({"authentication": {"type": "scram-sha-512"}}));
+    let users = [certified("red", 9_999), certified("red", 0), with_password, certified("blue", 0)];
+    assert_eq!(scene.reasons(&users), [LIMIT_EXCEEDED, "+", "+", "+"]);
 }
 
 const PREFIXES: [&str; 6] = ["a.", "a_", "a.b.", "a-", "b.", "kafka-"];

@@ -3,6 +3,7 @@
 
 use super::{
     certificate::{self, Certified},
+    outdated,
     password::{self, Secrets},
     reconcile::Pass,
     revocation,
@@ -139,6 +140,7 @@ async fn compare(
                 let salted = news(mechanism, work.stored.get(credential).cloned(), password.clone()).await;
                 work.passwords.extend(salted.map(|salted| (mechanism, salted)));
             }
+            outdated::withhold_password(work, type_);
             secret::data(&work.username, &Proof::Password(type_, &password), &pass.client_listeners)
         }
         None => {

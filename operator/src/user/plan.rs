@@ -9,18 +9,13 @@ use super::{
     scram::Mechanism,
 };
 use crate::kafka::QuotaChange;
-use kube::ResourceExt;
 use ottla_api::{
     KafkaUser,
-    conditions::Outcome,
     user::{AuthenticationType, Made, Quotas},
 };
 use ottla_quorum::{MetadataImage, image::QuotaEntity};
 use ottla_wire::{Str, records::metadata::UserScramCredentialRecord};
-use std::{
-    collections::{BTreeMap, BTreeSet, btree_map::Entry},
-    sync::Arc,
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Kafka's name of the quota.
 pub const PRODUCER_BYTE_RATE: &str = "producer_byte_rate";
@@ -90,6 +85,11 @@ pub fn principal(username: &str) -> String {
     format!("User:{username}")
 }
 
+/// A user name without the `CN=` of a certificate's subject.
+pub fn plain_name(username: &str) -> &str {
+    username.strip_prefix("CN=").unwrap_or(username)
+}
+
 impl<'a> Present<'a> {
     /// What `image` has.
     pub fn new(image: &'a MetadataImage) -> Self {
@@ -112,10 +112,34 @@ impl<'a> Present<'a> {
         }
     }
 
+    /// Whether a user has a password or an allow ACL.
+    pub fn has_access(&self, username: &str) -> bool {
+        let held = self.held(username);
+        !held.passwords.is_empty() || allows_any(&held.acls)
+    }
+
+    /// All users that have a password, an allow ACL or a delegation token.
+    pub fn usernames(&self) -> BTreeSet<&str> {
+        let security = &self.image.security;
+        let allowed = self.acls.iter().filter(|(_, acls)| allows_any(acls)).map(|(principal, _)| *principal);
+        let principals = allowed.chain(security.tokens.values().map(|it| &*it.owner));
+        let with_password = security.scram.values().map(|it| &*it.name);
+        principals.filter_map(|it| it.strip_prefix("User:")).chain(with_password).collect()
+    }
+
+    /// The time that the cluster was restored to, in Unix milliseconds.
+    pub fn restored_point_ms(&self) -> Option<i64> {
+        ottla_backup::state::restored_point(self.image).map(|it| it.0)
+    }
+
     fn quota(&self, username: &str, key: &str) -> Option<f64> {
         let entity: QuotaEntity = vec![(Str::from_static("user"), Some(username.into()))];
         self.image.security.quotas.get(&entity)?.get(key).copied()
     }
+}
+
+fn allows_any(acls: &Entries) -> bool {
+    acls.iter().any(|it| it.permission != acl::DENY)
 }
 
 impl Wanted {
@@ -198,43 +222,6 @@ pub fn either(before: &Made, after: &Made) -> Made {
         passwords: union(&before.passwords, &after.passwords),
         quotas: union(&before.quotas, &after.quotas),
     }
-}
-
-/// The resources about one user: one owns it, the others are in conflict.
-#[derive(Clone, Debug)]
-pub struct Claimants<'a> {
-    /// The oldest.
-    pub owner: &'a Arc<KafkaUser>,
-    /// The others.
-    pub others: Vec<&'a Arc<KafkaUser>>,
-}
-
-/// Groups resources by user. The oldest owns it; of the same age, the first by name.
-pub fn claimants<'a>(users: impl Iterator<Item = &'a Arc<KafkaUser>>) -> BTreeMap<String, Claimants<'a>> {
-    let age = |user: &KafkaUser| (user.creation_timestamp(), user.name_any());
-    let mut claims = BTreeMap::<_, Claimants<'a>>::new();
-    for user in users {
-        match claims.entry(user.username()) {
-            Entry::Vacant(free) => drop(free.insert(Claimants { owner: user, others: Vec::new() })),
-            Entry::Occupied(taken) => {
-                let claim = taken.into_mut();
-                let is_older = age(user) < age(claim.owner);
-                let later = if is_older { std::mem::replace(&mut claim.owner, user) } else { user };
-                claim.others.push(later);
-            }
-        }
-    }
-    claims
-}
-
-/// The condition of a resource whose user is another's.
-pub fn conflict(owner: &KafkaUser) -> Outcome {
-    let message = format!(
-        "spec.userName: user {} is already managed by the older KafkaUser {}, so this one has no effect",
-        owner.username(),
-        owner.qualified_name()
-    );
-    Outcome::degraded("Conflict", message, false)
 }
 
 #[cfg(test)]

@@ -137,18 +137,3 @@ fn a_password_goes_when_another_mechanism_is_asked_for() {
     assert_eq!(world.plan("ada", &reader(), &made).changes.remove_passwords, [ScramSha256]);
     assert_eq!(world.plan("ada", &Wanted::default(), &made).changes.remove_passwords, [ScramSha256]);
 }
-
-#[test]
-fn the_oldest_resource_about_a_user_owns_it() {
-    let all = [
-        user("younger", 1, &json!({"userName": "ada"})),
-        user("ada", 9, &json!({})),
-        user("certified", 99, &json!({"userName": "ada", "authentication": {"type": "tls"}})),
-    ]
-    .map(Arc::new);
-    let claims = claimants(all.iter());
-    let names: Vec<_> =
-        claims.iter().map(|(name, it)| (&**name, it.owner.name_any(), it.others.len())).collect();
-    assert_eq!(names, [("CN=ada", "certified".to_owned(), 0), ("ada", "ada".to_owned(), 1)]);
-    assert!(conflict(&all[1]).message.contains("older KafkaUser ada"));
-}

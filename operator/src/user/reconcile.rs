@@ -6,8 +6,9 @@ use super::{
     changes,
     client_listeners::{self, ClientListeners},
     confirm::confirm,
-    finalizer, look,
-    plan::{self, Claimants, Present},
+    finalizer, look, outdated,
+    owners::{self, UserClaims},
+    plan::Present,
     removed::Removed,
     revocation,
     status::{self, tell_all},
@@ -19,6 +20,7 @@ use crate::{
     certificates::{self, CertificateAuthority},
     context::Context,
     kafka::{Admin, KafkaError},
+    ownership::{self, OwnedKind, OwnerRecords},
     telemetry::Expiries,
     triggers::ClusterKey,
     write::{TOLD_AFTER, WriteError},
@@ -34,7 +36,7 @@ use ottla_api::{
 use ottla_client::admin::RevocationList;
 use ottla_quorum::MetadataImage;
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap},
     sync::Arc,
     time::Duration,
 };
@@ -206,7 +208,8 @@ pub async fn pass(
     let users = input.users.iter().filter(|it| !memory.removed.contains(&it.qualified_name()));
     let input = &input.with_users(users.cloned().collect());
     memory.users.keep_only(&input.users);
-    let (users, admitted) = memory.tenants.admit(input, memory.users.of(&input.users), context).await;
+    let known = memory.users.of(&input.users);
+    let (users, admitted) = memory.tenants.admit(input, known, &mut memory.clients_ca, context).await;
     let input = &input.with_users(users);
     let restored = finalizer::restore_finalizers(&input.users, memory.users.of(&input.users), context).await;
     let revoked = memory.revoke(input, context).await;
@@ -225,20 +228,24 @@ async fn reconcile_users(
         memory.tombstones = None;
         let mut known = memory.users.of(&input.users);
         finalizer::without_cluster(input, &mut known, context).await?;
-        return tell_all(input, &input.key.not_found(), |_| true, known, context).await.map(|()| None);
+        return tell_all(input, &input.key.not_found_for_member(), |_| true, known, context)
+            .await
+            .map(|()| None);
     };
     // A restore brings tombstones back, and no pass may have seen the cluster absent.
     if std::mem::replace(&mut memory.cluster_uid, cluster.uid()) != cluster.uid() {
         memory.tombstones = None;
     }
-    let has_no_users = input.users.is_empty() && memory.tenants.stale.is_empty();
+    let image = context.metadata.image(&input.key);
+    let has_owners = image.as_ref().is_some_and(|it| !OwnerRecords::read(OwnedKind::User, it).is_empty());
+    let has_no_users = input.users.is_empty() && !memory.tenants.has_work() && !has_owners;
     if has_no_users && memory.tombstones(&input.key, context).await?.is_empty() {
         return Ok(None);
     }
-    let image = context.metadata.image(&input.key);
     let is_in_use = image.as_ref().is_some_and(|image| !image.topics.is_empty());
     let is_paused = cluster.is_hibernated();
-    if is_paused || !(is_ready(cluster) || is_in_use) {
+    let is_restoring = image.as_ref().is_some_and(|image| ownership::is_restoring(cluster, image));
+    if is_paused || is_restoring || !(is_ready(cluster) || is_in_use) {
         let what = if is_paused { "is hibernated" } else { "is not ready yet" };
         let outcome = input.key.not_ready(what);
         status::tell_deleted(input, &outcome, memory.users.of(&input.users), context).await?;
@@ -316,7 +323,7 @@ impl Pass<'_> {
         if matches!(revoked, Ok(true)) {
             return Ok(Some(Duration::ZERO));
         }
-        unrevoked.extend(memory.tenants.stale.iter().cloned());
+        unrevoked.extend(memory.tenants.unrevoked().cloned());
         let mut known = memory.users.of(&self.input.users);
         let is_leaving = |it: &&Arc<KafkaUser>| it.metadata.deletion_timestamp.is_some();
         let (leaving, staying): (Vec<_>, Vec<_>) = self.input.users.iter().partition(is_leaving);
@@ -324,8 +331,8 @@ impl Pass<'_> {
             finalizer::let_go(&self.input.users, &mut known, self.context).await?;
             return Ok(None);
         }
-        let claims = plan::claimants(staying.into_iter());
-        let (mut works, has_more) = self.works(&leaving, &claims, &mut known, &present);
+        let claims = self.record_owners(staying, &mut memory.tenants, &present).await?;
+        let (mut works, has_more) = self.works(&leaving, &claims.owners, &mut known, &present);
         let waits = |it: &Work<'_>| unrevoked.contains(&it.username) || revocation::is_due(it.user, it.known);
         works.retain(|it| it.action != UserAction::Settle || !waits(it));
 
@@ -337,23 +344,46 @@ impl Pass<'_> {
         confirm(self, &works).await;
         look::hand_out(self, &mut works).await;
         finalizer::finish(self, &mut works).await;
+        outdated::finish(self, &mut works).await;
         status::tell(self, &mut works).await;
-        status::tell_conflicts(self, &claims, known).await?;
+        status::tell_conflicts(self, &claims.rejected, known).await?;
 
         let again = again(&works, has_more, self.input.now);
         works.into_iter().find_map(|it| it.failure).or(revoked.err()).map_or(Ok(again), Err)
+    }
+
+    /// Decides which resource owns each user, and records contested names before anything is changed.
+    async fn record_owners<'a>(
+        &self,
+        users: Vec<&'a Arc<KafkaUser>>,
+        tenants: &mut TenantUsers,
+        present: &Present<'_>,
+    ) -> Result<UserClaims<'a>, KafkaError> {
+        if let Some(prefixes) = tenants.prefix_owners.take() {
+            prefixes.save(&self.admin).await?;
+        }
+
+        let mut records =
+            tenants.user_owners.take().unwrap_or_else(|| OwnerRecords::read(OwnedKind::User, &self.image));
+        let claims = owners::claims(users, &mut records, present);
+        let mut claimed = std::mem::take(&mut tenants.claimed);
+        claimed.extend(claims.rejected.iter().map(|(user, _)| user.username()));
+        records.forget_unused(|name| claimed.contains(name) || owners::exists(name, present));
+
+        records.save(&self.admin).await?;
+        Ok(claims)
     }
 
     /// All users, but of those with something to do no more than one pass takes, and whether there are more.
     fn works<'a>(
         &self,
         leaving: &[&'a Arc<KafkaUser>],
-        claims: &BTreeMap<String, Claimants<'a>>,
+        owners: &[&'a Arc<KafkaUser>],
         known: &mut HashMap<String, &'a mut Known>,
         present: &Present<'_>,
     ) -> (Vec<Work<'a>>, bool) {
         let now = self.input.now;
-        let all = leaving.iter().copied().chain(claims.values().map(|it| it.owner));
+        let all = leaving.iter().chain(owners).copied();
         let mut works: Vec<_> = all
             .filter_map(|user| {
                 Some(Work::new(

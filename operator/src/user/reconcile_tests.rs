@@ -41,9 +41,12 @@ use ottla_wire::{
 };
 use rcgen::KeyPair;
 use serde_json::{Value, json};
-use std::sync::{
-    Mutex, MutexGuard,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, MutexGuard,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 #[path = "tombstone_tests.rs"]

@@ -52,7 +52,8 @@ fn version(user: &KafkaUser) -> (Option<i64>, bool) {
     (user.metadata.generation, user.metadata.deletion_timestamp.is_some())
 }
 
-fn is_tls(user: &KafkaUser) -> bool {
+/// Whether the operator issues the user's certificates.
+pub fn is_tls(user: &KafkaUser) -> bool {
     user.spec.authentication.as_ref().is_some_and(|it| it.type_ == AuthenticationType::Tls)
 }
 
@@ -64,6 +65,11 @@ pub fn subject(user: &KafkaUser) -> String {
 /// Whether the user may have certificates that are yet to be revoked.
 pub fn is_due(user: &KafkaUser, known: &Known) -> bool {
     let status = &known.status;
+    // A team can put any certificate into its Secret, and that must not take up room in the list.
+    if user.is_of_tenant() && !known.has_recorded_certificate {
+        return false;
+    }
+
     // The status is written after the Secret, and a restore can lose it.
     let is_current =
         status.observed_generation == user.metadata.generation && conditions::is_ready(&status.conditions);
@@ -184,10 +190,43 @@ pub async fn revoke_subjects(pass: &Pass<'_>, subjects: Vec<(String, i64)>) -> R
         let entry = |(subject, expires): (String, i64)| {
             // A certificate that was issued after an earlier revocation starts at that one's time.
             let newest = clock::now().as_second().max(list.valid_from(&subject).unwrap_or(0));
-            (subject, Revocation { issued_before: newest + 1, expires })
+            (subject, Revocation { issued_before: newest + 1, expires: expires.min(newest + LIFE) })
         };
         subjects.into_iter().map(entry).collect()
     };
+    store_or_report(pass, entries).await
+}
+
+/// The value of `status.certificatesRevokedBefore`. A tenant's resource can outlive the revocation list.
+pub fn time_for_status(pass: &Pass<'_>, work: &Work<'_>) -> Option<String> {
+    let seconds = pass.revoked.valid_from(&work.username)?;
+    let time = Timestamp::from_second(seconds).ok()?;
+    (work.user.is_of_tenant() && lost_entry(pass, work).is_none()).then(|| time.to_string())
+}
+
+/// The entry that a user's status has, and that a restored list lacks.
+pub fn lost_entry(pass: &Pass<'_>, work: &Work<'_>) -> Option<(String, Revocation)> {
+    let time: Timestamp = work.known.status.certificates_revoked_before.as_ref()?.parse().ok()?;
+    let entry = Revocation { issued_before: time.as_second(), expires: time.as_second() + LIFE };
+    let is_lost = is_tls(work.user) && pass.revoked.valid_from(&work.username) < Some(entry.issued_before);
+    is_lost.then(|| (work.username.clone(), entry))
+}
+
+/// Puts the results of [`lost_entry`] back into the list.
+///
+/// # Errors
+/// The API server does not respond or rejects the list, or the cluster lacks its clients CA.
+pub async fn restore_entries(pass: &Pass<'_>, entries: Vec<(String, Revocation)>) -> Result<(), PassError> {
+    if entries.is_empty() {
+        return Ok(());
+    }
+    store_or_report(pass, |_| entries).await
+}
+
+async fn store_or_report(
+    pass: &Pass<'_>,
+    entries: impl FnOnce(&RevocationList) -> Vec<(String, Revocation)>,
+) -> Result<(), PassError> {
     for subject in store(&pass.input.key, entries, pass.context).await? {
         let Some(cluster) = &pass.input.cluster else { continue };
         report_full(&subject, &cluster.object_ref(&()), &pass.input.key.name, pass.context).await;

@@ -2,9 +2,9 @@
 //! afterward.
 
 use super::{
-    finalizer,
-    plan::{self, Claimants},
+    finalizer, outdated,
     reconcile::{Input, Pass, PassError},
+    revocation,
     work::{Known, UserAction, Work},
 };
 use crate::{
@@ -20,7 +20,7 @@ use ottla_api::{
     user::AuthenticationType,
 };
 use std::{
-    collections::{BTreeMap, HashMap},
+    collections::HashMap,
     sync::{
         Arc,
         atomic::{AtomicUsize, Ordering},
@@ -81,7 +81,10 @@ pub async fn tell(pass: &Pass<'_>, works: &mut [Work<'_>]) {
             let user = work.user.object_ref(&());
             report::event(pass.context, &user, EventType::Warning, "CertificateShortened", note).await;
         }
-        let status = work.status(&outcome, secret, clock::now());
+        let mut status = work.status(&outcome, secret, clock::now());
+        if let Some(time) = revocation::time_for_status(pass, work) {
+            status.certificates_revoked_before = Some(time);
+        }
         if let Err(error) = say(pass.context, work.user, work.known, status, &outcome, &events).await {
             work.failed(error);
         }
@@ -135,7 +138,7 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
         }
         Outcome::ready(message)
     };
-    wrong.cloned().or_else(without_door).unwrap_or_else(ready)
+    wrong.cloned().or_else(|| outdated::outcome(work)).or_else(without_door).unwrap_or_else(ready)
 }
 
 /// Explains a certificate that expires with the clients CA, and so earlier than its spec asks.
@@ -211,9 +214,15 @@ pub async fn reject(
     context: &Context,
 ) -> Result<(), PassError> {
     (known.look, known.revocation_checked) = (None, None);
-    let KafkaUserStatus { observed_generation, conditions, secret, .. } =
+    let KafkaUserStatus { observed_generation, conditions, secret, certificates_revoked_before, .. } =
         about_the_rest(user, known, outcome);
-    let status = KafkaUserStatus { observed_generation, conditions, secret, ..KafkaUserStatus::default() };
+    let status = KafkaUserStatus {
+        observed_generation,
+        conditions,
+        secret,
+        certificates_revoked_before,
+        ..KafkaUserStatus::default()
+    };
     Ok(say(context, user, known, status, outcome, events).await?)
 }
 
@@ -288,17 +297,14 @@ async fn write(
 /// The API server does not take it.
 pub async fn tell_conflicts(
     pass: &Pass<'_>,
-    claims: &BTreeMap<String, Claimants<'_>>,
+    rejected: &[(&KafkaUser, Outcome)],
     mut known: HashMap<String, &mut Known>,
 ) -> Result<(), PassError> {
     let events = AtomicUsize::new(0);
-    for claim in claims.values() {
-        for user in &claim.others {
-            let Some(known) = known.remove(&user.qualified_name()) else { continue };
-            let outcome = plan::conflict(claim.owner);
-            let status = about_the_rest(user, known, &outcome);
-            say(pass.context, user, known, status, &outcome, &events).await?;
-        }
+    for (user, outcome) in rejected {
+        let Some(known) = known.remove(&user.qualified_name()) else { continue };
+        let status = about_the_rest(user, known, outcome);
+        say(pass.context, user, known, status, outcome, &events).await?;
     }
     Ok(())
 }

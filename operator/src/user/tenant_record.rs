@@ -1,9 +1,10 @@
 //! The record of the tenants' users that have access: a ConfigMap in the cluster's namespace.
 //!
 //! A user is recorded before it gets anything, and removed after its access is revoked. Tenants can remove
-//! finalizers and edit Secrets, so revocation relies on this record alone. It has no owner, because the users
-//! outlive a `KafkaCluster` whose PVCs are retained.
+//! finalizers and edit Secrets, so a recorded user's revocation needs nothing else. The record has no owner,
+//! because the users outlive a `KafkaCluster` whose PVCs are retained.
 
+use super::grant_record::GrantRecord;
 use crate::{
     context::Context,
     triggers::ClusterKey,
@@ -16,6 +17,23 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 const USERS: &str = "users";
+const GRANTS: &str = "grants";
+
+/// The contents of the ConfigMap.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct TenantRecord {
+    /// The users that have access.
+    pub users: TenantUserRecord,
+    /// Empty in a record of release c7c59da.
+    pub grants: GrantRecord,
+}
+
+/// Where a record is stored.
+pub struct RecordLocation {
+    cluster: String,
+    namespace: String,
+    name: String,
+}
 
 /// The users, by their name in Kafka.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -51,46 +69,80 @@ impl TenantUserRecord {
         })
     }
 
-    /// Reads a cluster's record. A damaged one is rebuilt from the resources.
+    /// Whether a certificate was issued for this subject.
+    pub fn has_certificate(&self, subject: &str) -> bool {
+        self.0.get(subject).is_some_and(|it| it.expires.is_some())
+    }
+}
+
+impl RecordLocation {
+    /// The cluster's record.
+    pub fn of_cluster(cluster: &ClusterKey) -> Self {
+        let name = names::tenant_user_record(&cluster.name);
+        Self { cluster: cluster.name.clone(), namespace: cluster.namespace.clone(), name }
+    }
+
+    /// The note of deleted users in a team's namespace, which has the same format.
+    pub fn of_team(cluster: &ClusterKey, namespace: &str) -> Self {
+        let name = format!("{}.{}.deleted-users", cluster.name, cluster.namespace);
+        Self { cluster: cluster.name.clone(), namespace: namespace.to_owned(), name }
+    }
+}
+
+impl TenantRecord {
+    /// Whether there is nothing to store.
+    pub fn is_empty(&self) -> bool {
+        self.users.0.is_empty() && self.grants.is_empty()
+    }
+
+    /// Reads a record. A damaged one is rebuilt from the resources.
     ///
     /// # Errors
     /// The API server does not respond.
-    pub async fn read(cluster: &ClusterKey, context: &Context) -> Result<Self, kube::Error> {
-        let map = api(cluster, context).get_opt(&names::tenant_user_record(&cluster.name)).await?;
-        let text = map.as_ref().and_then(|it| it.data.as_ref()?.get(USERS));
-        Ok(text.and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default())
+    pub async fn read(location: &RecordLocation, context: &Context) -> Result<Self, kube::Error> {
+        let map = api(&location.namespace, context).get_opt(&location.name).await?;
+        let data = map.and_then(|it| it.data).unwrap_or_default();
+        Ok(Self {
+            users: data.get(USERS).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default(),
+            grants: data.get(GRANTS).and_then(|it| serde_json::from_str(it).ok()).unwrap_or_default(),
+        })
     }
 
     /// Writes it, or deletes the ConfigMap if it is empty.
     ///
     /// # Errors
     /// The API server rejects the write.
-    pub async fn save(&self, cluster: &ClusterKey, context: &Context) -> Result<(), WriteError> {
-        let (namespace, name) = (&cluster.namespace, names::tenant_user_record(&cluster.name));
-        if self.0.is_empty() {
-            let found = api(cluster, context).get_metadata_opt(&name).await;
-            return match found.map_err(|it| write::failed::<ConfigMap>(&name, it))?.and_then(|it| it.uid()) {
-                Some(uid) => context.writer.delete::<ConfigMap>(namespace, &name, uid).await,
+    pub async fn save(&self, location: &RecordLocation, context: &Context) -> Result<(), WriteError> {
+        let RecordLocation { cluster, namespace, name } = location;
+        if self.is_empty() {
+            let found = api(namespace, context).get_metadata_opt(name).await;
+            return match found.map_err(|it| write::failed::<ConfigMap>(name, it))?.and_then(|it| it.uid()) {
+                Some(uid) => context.writer.delete::<ConfigMap>(namespace, name, uid).await,
                 None => Ok(()),
             };
         }
-        let mut labels = names::labels(&cluster.name);
+
+        let mut labels = names::labels(cluster);
         // The cluster's reconciliation reads all objects with this label.
         labels.remove(names::CLUSTER);
         // Argo CD can take an object with this label and no owner for its own, and prune it.
         labels.remove(names::INSTANCE);
         let metadata = ObjectMeta {
-            name: Some(name),
+            name: Some(name.clone()),
             namespace: Some(namespace.clone()),
             labels: Some(labels),
             ..ObjectMeta::default()
         };
-        let data = [(USERS.to_owned(), serde_json::json!(self).to_string())].into();
+
+        let mut data = BTreeMap::from([(USERS.to_owned(), serde_json::json!(self.users).to_string())]);
+        if !self.grants.is_empty() {
+            data.insert(GRANTS.to_owned(), serde_json::json!(self.grants).to_string());
+        }
         let map = ConfigMap { metadata, data: Some(data), ..ConfigMap::default() };
         context.writer.apply(namespace, &[map], &[]).await.map(drop)
     }
 }
 
-fn api(cluster: &ClusterKey, context: &Context) -> Api<ConfigMap> {
-    Api::namespaced(context.writer.client().clone(), &cluster.namespace)
+fn api(namespace: &str, context: &Context) -> Api<ConfigMap> {
+    Api::namespaced(context.writer.client().clone(), namespace)
 }

@@ -3,6 +3,7 @@
 use super::{
     acl::{self, Entries},
     client_listeners::ClientListeners,
+    outdated,
     plan::{Changes, Plan, Present, Wanted, add_credentials, either, plan},
     reconcile::PassError,
     scram::Mechanism,
@@ -57,6 +58,10 @@ pub struct Known {
     pub revocation_checked: Option<(Option<i64>, bool)>,
     /// Set while its tenant does not allow its spec.
     pub restriction: Option<Restriction>,
+    /// The record of tenants' users shows that it was issued a certificate.
+    pub has_recorded_certificate: bool,
+    /// The last check found a password from an export that the restored backup does not have.
+    pub is_password_withheld: bool,
 }
 
 /// What a tenant's user keeps while its spec is not allowed.
@@ -120,6 +125,8 @@ pub struct Work<'a> {
     pub known: &'a mut Known,
     /// What is to be changed in Kafka.
     pub plan: Plan,
+    /// Set if the resource is older than the restored backup: its allow ACLs that the backup lacks.
+    pub withheld_acls: Option<Entries>,
     /// What the cluster has of its password.
     pub stored: BTreeMap<AuthenticationType, UserScramCredentialRecord>,
     /// All else that the contents of its Secret depend on.
@@ -230,6 +237,10 @@ impl<'a> Work<'a> {
         if action == UserAction::Settle && user.is_of_tenant() {
             known.apply_tenancy(&mut wanted, present.held(&username));
         }
+        let withheld_acls = match action {
+            UserAction::Settle => outdated::withhold_acls(user, &mut wanted, present),
+            UserAction::Rename | UserAction::Forget => None,
+        };
         let flaw = known.restriction.as_ref().map(|it| it.outcome.clone());
         let plan = plan(&username, &wanted, &known.status.made, present);
         let stored = wanted
@@ -238,13 +249,14 @@ impl<'a> Work<'a> {
             .filter_map(|it| Some((*it, present.password(&username, *it)?.clone())))
             .collect();
         let mut digest = DefaultHasher::new();
-        (user.metadata.generation, client_listeners).hash(&mut digest);
+        (user.metadata.generation, client_listeners, withheld_acls.is_some()).hash(&mut digest);
         let mut work = Self {
             user,
             username,
             action,
             known,
             plan,
+            withheld_acls,
             stored,
             compared_with: digest.finish(),
             looked: None,
@@ -361,6 +373,7 @@ impl<'a> Work<'a> {
             username: Some(self.username.clone()),
             secret,
             certificate_not_after: not_after.filter(|_| self.proof() == Some(AuthenticationType::Tls)),
+            certificates_revoked_before: previous.certificates_revoked_before.clone(),
             made: if is_done { self.plan.made.clone() } else { previous.made.clone() },
             other_acls: self.plan.others.iter().map(acl::text).collect(),
         }

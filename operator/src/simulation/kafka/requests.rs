@@ -3,6 +3,7 @@
 use super::{EPOCH, Kafka, network::Peer};
 use crate::simulation::world::World;
 use bytes::Bytes;
+use ottla_backup::protocol::BackupRequest;
 use ottla_client::{environment::Stream, testing::framed};
 use ottla_config::{BrokerScope, keys, validate_broker_config, validate_topic_config};
 use ottla_quorum::{
@@ -88,6 +89,10 @@ async fn await_records(peer: &Peer, request: &FetchRequest) {
 
 impl World {
     fn handle(&mut self, peer: &Peer, key: ApiKey, frame: &Frame) -> Option<Bytes> {
+        if key == ApiKey::DescribeCluster && BackupRequest::is_in(&frame.decode()) {
+            return Some(frame.answer(|it: DescribeClusterRequest| self.answer_backup(peer, &it)));
+        }
+
         let (kafka, rng) = (self.clusters.get_mut(&peer.cluster).unwrap(), &mut self.rng);
         // The next tick notices that the leader has exited.
         let is_led = kafka.leader.is_some_and(|id| kafka.nodes.contains_key(&id));
@@ -105,6 +110,7 @@ impl World {
             ApiKey::DescribeLogDirs => frame.answer(log_directories),
             ApiKey::DescribeAcls => frame.answer(|it| kafka.describe_acls(&it)),
             ApiKey::DescribeUserScramCredentials => frame.answer(|it| kafka.describe_credentials(it)),
+            ApiKey::DescribeDelegationToken => frame.answer(|it| kafka.describe_tokens(&it)),
             _ if !is_led => return None,
             ApiKey::DescribeQuorum => frame.answer(|_: DescribeQuorumRequest| kafka.describe_quorum()),
             _ => {
@@ -175,6 +181,7 @@ impl Kafka {
             ApiKey::CreateAcls => frame.answer(|it| self.create_acls(it)),
             ApiKey::DeleteAcls => frame.answer(|it| self.delete_acls(&it)),
             ApiKey::AlterUserScramCredentials => frame.answer(|it| self.alter_credentials(it)),
+            ApiKey::ExpireDelegationToken => frame.answer(|it| self.expire_token(&it)),
             _ => panic!("{key:?} is not modeled"),
         }
     }
@@ -389,13 +396,10 @@ impl Kafka {
             let resource = ConfigResource { resource_type: asked.resource_type, name: asked.resource_name };
             let is_topic = resource.resource_type == resource_type::TOPIC;
             let scope = if resource.name.is_empty() { BrokerScope::Cluster } else { BrokerScope::PerBroker };
-            let is_invalid = |key: &str, value: &str| {
-                if is_topic {
-                    validate_topic_config(key, value)
-                } else {
-                    validate_broker_config(key, value, scope)
-                }
-                .is_err()
+            let is_invalid = |key: &str, value: &str| match resource.resource_type {
+                resource_type::TOPIC => validate_topic_config(key, value).is_err(),
+                resource_type::GROUP => false,
+                _ => validate_broker_config(key, value, scope).is_err(),
             };
             let result = if is_topic && self.image.topics.by_name(&resource.name).is_none() {
                 Err(ErrorCode::UnknownTopicOrPartition)

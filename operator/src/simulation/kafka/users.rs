@@ -1,4 +1,5 @@
-//! The Kafka requests about ACLs and SCRAM credentials. ACL filters match exactly, as the operator's do.
+//! The Kafka requests about ACLs, SCRAM credentials and delegation tokens.
+//! ACL filters match exactly, as the operator's do.
 
 use super::{
     Kafka,
@@ -11,8 +12,8 @@ use ottla_wire::{
     ErrorCode, Uuid,
     messages::*,
     records::metadata::{
-        AccessControlEntryRecord, RemoveAccessControlEntryRecord, RemoveUserScramCredentialRecord,
-        UserScramCredentialRecord,
+        AccessControlEntryRecord, RemoveAccessControlEntryRecord, RemoveDelegationTokenRecord,
+        RemoveUserScramCredentialRecord, UserScramCredentialRecord,
     },
 };
 
@@ -110,6 +111,38 @@ impl Kafka {
             done(it.name, Ok(()));
         }
         message!(AlterUserScramCredentialsResponse { results })
+    }
+
+    /// A token's secret is its ID. As in Kafka, the filter also matches renewers.
+    pub(super) fn describe_tokens(
+        &self,
+        request: &DescribeDelegationTokenRequest,
+    ) -> DescribeDelegationTokenResponse {
+        let asked: Vec<_> =
+            request.owners.iter().flatten().map(|it| format!("User:{}", it.principal_name)).collect();
+        let found = self.image.security.tokens.values().filter(|token| {
+            token.renewers.iter().chain([&token.owner]).any(|it| asked.contains(&it.to_string()))
+        });
+        let tokens = found.map(|it| {
+            message!(describe_delegation_token_response::DescribedDelegationToken {
+                principal_name: it.owner.trim_start_matches("User:").into(),
+                hmac: Bytes::from(it.token_id.to_string())
+            })
+        });
+        message!(DescribeDelegationTokenResponse { tokens: tokens.collect() })
+    }
+
+    pub(super) fn expire_token(
+        &mut self,
+        request: &ExpireDelegationTokenRequest,
+    ) -> ExpireDelegationTokenResponse {
+        assert!(request.expiry_time_period_ms < 0);
+        let id = std::str::from_utf8(&request.hmac).unwrap();
+        let found = self.image.security.tokens.get(id).map(drop).ok_or(ErrorCode::DelegationTokenNotFound);
+        if found.is_ok() {
+            self.append(message!(RemoveDelegationTokenRecord { token_id: id.into() }));
+        }
+        message!(ExpireDelegationTokenResponse { error_code: code(found) })
     }
 
     pub(super) fn describe_credentials(

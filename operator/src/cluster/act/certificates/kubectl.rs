@@ -31,7 +31,7 @@ struct Request<'a> {
     key: SubjectPublicKeyInfo,
 }
 
-/// Signs the pending requests. A failure is only logged, because the plugin has a fallback.
+/// Signs the pending requests. A failure is only logged, because the cluster does not depend on it.
 pub async fn respond(cluster: &KafkaCluster, context: &Context) {
     let requests = requests(cluster, clock::now());
     if !requests.is_empty()
@@ -39,8 +39,8 @@ pub async fn respond(cluster: &KafkaCluster, context: &Context) {
     {
         tracing::warn!(
             cluster = cluster.name_any(), %error,
-            "failed to issue a short-lived certificate for kubectl ottla; the plugin falls back to the \
-             long-lived key in the cluster's Secret"
+            "failed to issue a short-lived certificate for kubectl ottla; if this persists, run the \
+             plugin with --use-operator-key"
         );
     }
 }

@@ -1,0 +1,274 @@
+//! Histories in which access that has ended must not come back.
+
+use super::{
+    api::{Actor, Key, SECRETS, TENANTS, USERS},
+    harness::Verdict,
+    invariants::has_access,
+    kafka::Operation,
+    manifests::key,
+    play::{Player, ensure},
+    tenants::{acl, acls_on, of_team, secret_text, simulate, user},
+};
+use crate::ids;
+use ottla_api::user::EXPORTED_AT;
+use ottla_quorum::MetadataRecord;
+use ottla_wire::records::metadata::{AccessControlEntryRecord, DelegationTokenRecord};
+use serde_json::{Value, json};
+
+const SCRAM: &str = "scram-sha-512";
+const DENY: i8 = 2;
+const ALLOW: i8 = 3;
+
+fn put_writer(player: &mut Player, resource: &Key, type_: &str, topics: &[&str]) -> Verdict {
+    let acls: Vec<_> = topics.iter().map(|it| acl("literal", it, "Write")).collect();
+    player.put(resource, "KafkaUser", user(type_, &json!(acls)));
+    player.await_reason_of(resource, "Ready")
+}
+
+fn delete(player: &mut Player, resource: &Key) -> Verdict {
+    player.harness.world.lock().ledger.revoked_tenant_users.insert(resource.name.clone());
+    player.remove(resource);
+    player.harness.run_until(200, |world| ensure(world.store.get(resource).is_none(), "it is terminating"))
+}
+
+fn export(player: &mut Player) -> Result<Vec<Value>, String> {
+    player.enable_backup()?;
+    Ok(player.export()?.items)
+}
+
+fn restore(player: &mut Player, items: &[Value]) -> Verdict {
+    player.create_all(items);
+    player.await_restored()?;
+    player.await_ready("blue")
+}
+
+fn confirm(player: &Player, resource: &Key) {
+    let patch = json!({"metadata": {"annotations": {EXPORTED_AT: null}}});
+    player.harness.world.lock().store.patch(resource, Actor::User, &patch).unwrap();
+}
+
+fn certificate(player: &Player, name: &str) -> String {
+    secret_text(&player.harness.world.lock(), &of_team(SECRETS, "red", name), "user.crt").unwrap()
+}
+
+fn await_rejected(player: &mut Player, certificate: &str) -> Verdict {
+    player.harness.run_until(300, |world| {
+        ensure(!world.kafka().unwrap().nodes.values().any(|it| it.accepts(certificate)), "it is accepted")
+    })
+}
+
+fn await_access(player: &mut Player, name: &str, expected: bool) -> Verdict {
+    player.harness.run_until(200, |world| {
+        ensure(has_access(world.kafka().unwrap(), name) == expected, format!("wrong access of {name}"))
+    })
+}
+
+fn await_unmanaged(player: &mut Player, expected: &Value) -> Verdict {
+    player.harness.run_until(200, |world| {
+        let listed = world.store.get(&key(TENANTS, "red")).unwrap()["status"]["unmanagedUsers"].clone();
+        ensure(listed == *expected, format!("the unmanaged users are {listed}"))
+    })
+}
+
+fn may_write(player: &Player, name: &str, topic: &str) -> bool {
+    player.harness.world.lock().kafka().unwrap().allows(&format!("User:{name}"), Operation::Write, topic)
+}
+
+fn by_hand(player: &Player, record: impl Into<MetadataRecord>) {
+    player.harness.world.lock().clusters.values_mut().next().unwrap().append(record);
+}
+
+fn write_acl(name: &str, permission_type: i8, topic: &str) -> AccessControlEntryRecord {
+    AccessControlEntryRecord {
+        id: ids::random(),
+        resource_type: 2,
+        resource_name: topic.into(),
+        pattern_type: 3,
+        principal: format!("User:{name}").into(),
+        host: "*".into(),
+        operation: 4,
+        permission_type,
+        ..Default::default()
+    }
+}
+
+#[test]
+fn users_that_are_deleted_during_an_outage_lose_their_passwords_and_certificates() {
+    simulate(0, |player| {
+        let items = export(player)?;
+        put_writer(player, &of_team(USERS, "red", "new-app"), SCRAM, &["red.a"])?;
+        put_writer(player, &of_team(USERS, "red", "new-job"), "tls", &["red.a"])?;
+        let certificates = ["job", "new-job"].map(|name| certificate(player, name));
+
+        player.lose_namespace()?;
+        let names = ["app", "job", "new-app", "new-job"];
+        names.iter().try_for_each(|name| delete(player, &of_team(USERS, "red", name)))?;
+        restore(player, &items)?;
+
+        names.iter().try_for_each(|name| await_access(player, &format!("red.{name}"), false))?;
+        certificates.iter().try_for_each(|it| await_rejected(player, it))
+    });
+}
+
+#[test]
+fn the_users_of_a_lost_team_namespace_are_listed_and_end_with_the_grant() {
+    simulate(0, |player| {
+        let items = export(player)?;
+        put_writer(player, &of_team(USERS, "red", "new"), "tls", &["red.a"])?;
+        let newer = certificate(player, "new");
+
+        player.lose_namespace()?;
+        player.delete_namespace("red")?;
+        restore(player, &items)?;
+        await_unmanaged(player, &json!(["CN=red.job", "CN=red.new", "red.app"]))?;
+
+        player.expect_revocation("red");
+        player.remove(&key(TENANTS, "red"));
+        player.await_revoked("red", Some(&newer))?;
+        await_access(player, "red.new", false)
+    });
+}
+
+#[test]
+fn a_certificate_that_was_revoked_after_the_export_stays_revoked() {
+    for is_replaced in [false, true] {
+        simulate(0, |player| {
+            let items = export(player)?;
+            let leaked = certificate(player, "job");
+            delete(player, &of_team(USERS, "red", "job"))?;
+            if is_replaced {
+                player.apply_team("red");
+                player.await_ready("red")?;
+            }
+
+            player.lose_namespace()?;
+            restore(player, &items)?;
+            await_rejected(player, &leaked)?;
+            await_access(player, "red.job", is_replaced)
+        });
+    }
+}
+
+#[test]
+fn an_old_export_restores_a_removed_tenant_only_when_the_owner_confirms() {
+    simulate(0, |player| {
+        let items = export(player)?;
+        let certificate = player.expect_revocation("red");
+        player.remove(&key(TENANTS, "red"));
+        player.await_revoked("red", certificate.as_deref())?;
+
+        player.lose_namespace()?;
+        restore(player, &items)?;
+        player.await_reason_of(&key(TENANTS, "red"), "AccessWithdrawn")?;
+        player.await_reason_of(&of_team(USERS, "red", "app"), "NotPermitted")?;
+        player.await_revoked("red", certificate.as_deref())?;
+
+        confirm(player, &key(TENANTS, "red"));
+        player.await_ready("red")
+    });
+}
+
+#[test]
+fn an_old_export_restores_neither_a_deleted_user_nor_a_removed_acl() {
+    simulate(0, |player| {
+        let [deleted, narrowed] = ["deleted", "narrowed"].map(|name| key(USERS, name));
+        put_writer(player, &deleted, SCRAM, &["a"])?;
+        put_writer(player, &narrowed, "tls", &["a", "b"])?;
+        let items = export(player)?;
+        player.harness.run_for(2)?;
+        delete(player, &deleted)?;
+        put_writer(player, &narrowed, "tls", &["a"])?;
+
+        player.lose_namespace()?;
+        restore(player, &items)?;
+        player.await_reason_of(&deleted, "AccessWithdrawn")?;
+        player.await_reason_of(&narrowed, "AccessWithdrawn")?;
+        await_access(player, "deleted", false)?;
+        ensure(
+            may_write(player, "CN=narrowed", "a") && !may_write(player, "CN=narrowed", "b"),
+            "wrong ACLs",
+        )?;
+
+        confirm(player, &deleted);
+        await_access(player, "deleted", true)?;
+        // Once a resource has agreed with the backup, its changes apply again.
+        put_writer(player, &narrowed, "tls", &["a"])?;
+        put_writer(player, &narrowed, "tls", &["a", "c"])?;
+        ensure(may_write(player, "CN=narrowed", "c"), "the new ACL is missing")
+    });
+}
+
+#[test]
+fn a_duplicate_user_takes_over_neither_in_a_restore_nor_from_a_deleted_owner() {
+    simulate(0, |player| {
+        let [owner, copy] = ["owner", "a-copy"].map(|name| key(USERS, name));
+        let mut spec = user(SCRAM, &json!([acl("literal", "b", "Write")]));
+        spec["userName"] = json!("owner");
+        put_writer(player, &owner, SCRAM, &["a"])?;
+        player.put(&copy, "KafkaUser", spec.clone());
+        player.await_reason_of(&copy, "Conflict")?;
+        let items = export(player)?;
+
+        player.lose_namespace()?;
+        player.put(&copy, "KafkaUser", spec);
+        restore(player, &items)?;
+        player.await_reason_of(&owner, "Ready")?;
+        ensure(!may_write(player, "owner", "b"), "the duplicate is in effect")?;
+
+        delete(player, &owner)?;
+        player.harness.run_for(90)?;
+        player.await_reason_of(&copy, "Conflict")?;
+        await_access(player, "owner", false)
+    });
+}
+
+#[test]
+fn a_grant_ends_with_its_manual_users_but_not_with_those_of_the_clusters_owner() {
+    simulate(0, |player| {
+        put_writer(player, &key(USERS, "red.monitor"), SCRAM, &["a"])?;
+        by_hand(player, write_acl("red.manual", ALLOW, "a"));
+        by_hand(player, write_acl("red.manual", DENY, "denied"));
+        await_unmanaged(player, &json!(["red.manual"]))?;
+
+        player.expect_revocation("red");
+        player.remove(&key(TENANTS, "red"));
+        await_access(player, "red.manual", false)?;
+        ensure(acls_on(&player.harness.world.lock(), "denied") == 1, "the deny ACL is gone")?;
+        ensure(may_write(player, "red.monitor", "a"), "the owner's user was revoked")
+    });
+}
+
+#[test]
+fn delegation_tokens_end_with_the_grant() {
+    simulate(0, |player| {
+        let owners = std::iter::repeat_n("red.app", 150).chain(["CN=red.job", "red.former", "blue.app"]);
+        for (index, owner) in owners.enumerate() {
+            let token = DelegationTokenRecord {
+                token_id: index.to_string().into(),
+                owner: format!("User:{owner}").into(),
+                renewers: vec!["User:red.app".into()],
+                ..Default::default()
+            };
+            by_hand(player, token);
+        }
+        await_unmanaged(player, &json!(["red.former"]))?;
+
+        player.expect_revocation("red");
+        player.remove(&key(TENANTS, "red"));
+        player.harness.run_until(300, |world| {
+            let tokens = &world.kafka().unwrap().image.security.tokens;
+            ensure(tokens.values().map(|it| &*it.owner).eq(["User:blue.app"]), "wrong tokens")
+        })
+    });
+}
+
+#[test]
+fn deleting_an_acl_outside_the_prefix_is_reported() {
+    simulate(0, |player| {
+        by_hand(player, write_acl("red.app", ALLOW, "outside"));
+        player.harness.run_until(200, |world| {
+            ensure(acls_on(world, "outside") == 0, "the ACL stays")?;
+            ensure(world.trace.iter().any(|it| it.contains("AclRemoved")), "there is no event")
+        })
+    });
+}

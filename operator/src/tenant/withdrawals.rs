@@ -1,0 +1,166 @@
+//! Grants that the cluster's owner has removed.
+//!
+//! Each is noted in Kafka, so that a backup has it and an older export cannot bring the grant back. A note is
+//! the default value of a group property on an unused group ID, which has no effect on any broker.
+
+use crate::kafka::{Admin, KafkaError};
+use kube::ResourceExt;
+use ottla_api::{KafkaTenant, conditions::Outcome, user::EXPORTED_AT};
+use ottla_quorum::{
+    MetadataImage,
+    image::{ConfigResource, resource_type},
+};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Condition reason of an exported resource whose access was withdrawn after the export.
+pub const ACCESS_WITHDRAWN: &str = "AccessWithdrawn";
+
+/// Followed by `CLUSTER_ID:NAMESPACE:PREFIX`.
+const GROUP_PREFIX: &str = "__ottla_withdrawn:";
+const PROPERTY: &str = "share.auto.offset.reset";
+const VALUE: &str = "latest";
+/// Notes in one request.
+const BATCH: usize = 250;
+
+/// One namespace's permission to use one prefix.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct NamespaceGrant {
+    /// The tenant's `spec.prefix`.
+    pub prefix: String,
+    /// One of its `spec.namespaces`.
+    pub namespace: String,
+}
+
+struct Note<'a> {
+    group: &'a ConfigResource,
+    /// The cluster on which the grant was removed.
+    cluster_id: &'a str,
+    grant: NamespaceGrant,
+}
+
+/// Removes from exported tenants the namespaces that had lost their grant when the backup was taken.
+pub fn withhold(tenants: &mut [KafkaTenant], image: &MetadataImage) {
+    for tenant in tenants {
+        let withheld = withheld_namespaces(tenant, image);
+        tenant.spec.namespaces.retain(|it| !withheld.contains(it));
+    }
+}
+
+/// The condition of a tenant from which [`withhold`] would remove a namespace.
+pub fn outcome(tenant: &KafkaTenant, image: &MetadataImage) -> Option<Outcome> {
+    let withheld = Vec::from_iter(withheld_namespaces(tenant, image));
+    if withheld.is_empty() {
+        return None;
+    }
+
+    let message = format!(
+        "spec.namespaces: the restored backup shows that the grant for {} was removed, so this exported \
+         KafkaTenant does not restore it. Remove the namespace or delete the tenant, or remove the \
+         annotation {EXPORTED_AT} to grant access again",
+        withheld.join(", ")
+    );
+    Some(Outcome::degraded(ACCESS_WITHDRAWN, message, withheld.len() < tenant.spec.namespaces.len()))
+}
+
+/// Notes that grants were removed.
+///
+/// # Errors
+/// Kafka does not respond.
+pub async fn note(
+    withdrawn: &BTreeSet<NamespaceGrant>,
+    image: &MetadataImage,
+    admin: &Admin,
+) -> Result<(), KafkaError> {
+    let mut groups: Vec<_> = withdrawn.iter().map(|it| group(&image.cluster_id, it)).collect();
+    groups.retain(|it| image.configs.get(it).is_none());
+    write(&groups, Some(VALUE), admin).await
+}
+
+/// The notes about grants that are in effect again.
+pub fn obsolete_notes(granted: &BTreeSet<NamespaceGrant>, image: &MetadataImage) -> Vec<ConfigResource> {
+    notes(image).filter(|it| granted.contains(&it.grant)).map(|it| it.group.clone()).collect()
+}
+
+/// Deletes the result of [`obsolete_notes`].
+///
+/// # Errors
+/// Kafka does not respond.
+pub async fn delete_notes(groups: &[ConfigResource], admin: &Admin) -> Result<(), KafkaError> {
+    write(groups, None, admin).await
+}
+
+async fn write(groups: &[ConfigResource], value: Option<&str>, admin: &Admin) -> Result<(), KafkaError> {
+    let change = vec![(PROPERTY.to_owned(), value.map(str::to_owned))];
+    for batch in groups.chunks(BATCH) {
+        let changes: BTreeMap<_, _> = batch.iter().map(|it| (it.clone(), change.clone())).collect();
+        for (group, result) in admin.alter_all(&changes).await? {
+            match result {
+                // Brokers without group configs have no backups either.
+                Err(error) if error.is_final() => {
+                    tracing::info!(%group, %error, "the brokers rejected the note of a removed grant");
+                }
+                result => result?,
+            }
+        }
+    }
+    Ok(())
+}
+
+fn withheld_namespaces(tenant: &KafkaTenant, image: &MetadataImage) -> BTreeSet<String> {
+    if !tenant.annotations().contains_key(EXPORTED_AT) {
+        return BTreeSet::new();
+    }
+
+    // After a removal on this very cluster, a grant is the owner's newer decision.
+    let restored = notes(image).filter(|it| it.cluster_id != &*image.cluster_id).map(|it| it.grant);
+    let own = restored.filter(|it| it.prefix == tenant.spec.prefix && tenant.includes(&it.namespace));
+    own.map(|it| it.namespace).collect()
+}
+
+fn group(cluster_id: &str, grant: &NamespaceGrant) -> ConfigResource {
+    let name = format!("{GROUP_PREFIX}{cluster_id}:{}:{}", grant.namespace, grant.prefix);
+    ConfigResource { resource_type: resource_type::GROUP, name: name.into() }
+}
+
+fn notes(image: &MetadataImage) -> impl Iterator<Item = Note<'_>> {
+    image.configs.of_type(resource_type::GROUP).filter_map(|(group, _)| {
+        let (rest, prefix) = group.name.strip_prefix(GROUP_PREFIX)?.rsplit_once(':')?;
+        let (cluster_id, namespace) = rest.rsplit_once(':')?;
+        let grant = NamespaceGrant { prefix: prefix.to_owned(), namespace: namespace.to_owned() };
+        Some(Note { group, cluster_id, grant })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::tenant;
+    use ottla_wire::records::metadata::ConfigRecord;
+    use serde_json::json;
+
+    #[test]
+    fn only_an_exported_tenant_on_another_cluster_loses_a_withdrawn_namespace() {
+        let grant = NamespaceGrant { prefix: "red.".to_owned(), namespace: "jobs".to_owned() };
+        let record = ConfigRecord {
+            resource_type: resource_type::GROUP,
+            resource_name: group("old", &grant).name,
+            name: PROPERTY.into(),
+            value: Some(VALUE.into()),
+            ..Default::default()
+        };
+        let mut image = MetadataImage::default();
+        image.apply(&record.into()).unwrap();
+
+        for (cluster_id, is_exported, kept) in [("new", true, 1), ("new", false, 2), ("old", true, 2)] {
+            image.cluster_id = cluster_id.into();
+            let mut red = tenant("red", 0, &json!({"namespaces": ["red", "jobs"]}));
+            red.annotations_mut().extend(is_exported.then(|| (EXPORTED_AT.to_owned(), String::new())));
+            assert_eq!(outcome(&red, &image).is_some(), kept == 1);
+
+            withhold(std::slice::from_mut(&mut red), &image);
+            assert_eq!(red.spec.namespaces, ["red", "jobs"][..kept]);
+        }
+        assert_eq!(obsolete_notes(&[grant].into(), &image).len(), 1);
+    }
+}

@@ -1,0 +1,149 @@
+//! Which `KafkaUser` owns a user in Kafka, by the rules of [`crate::ownership`]. Pure.
+
+use super::{
+    plan::{Present, Wanted},
+    work::has_credentials,
+};
+use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords};
+use kube::ResourceExt;
+use ottla_api::{
+    KafkaUser,
+    conditions::{self, ConditionType, Outcome},
+};
+use std::{collections::BTreeMap, sync::Arc};
+
+const CONFLICT: &str = "Conflict";
+
+/// Resources, split by whether they own their user.
+#[derive(Default)]
+pub struct UserClaims<'a> {
+    /// At most one for each user.
+    pub owners: Vec<&'a Arc<KafkaUser>>,
+    /// The others, each with its condition.
+    pub rejected: Vec<(&'a KafkaUser, Outcome)>,
+}
+
+/// Decides among the resources of the cluster's namespace. The admission has decided among those of tenants.
+pub fn claims<'a>(
+    users: Vec<&'a Arc<KafkaUser>>,
+    records: &mut OwnerRecords,
+    present: &Present<'_>,
+) -> UserClaims<'a> {
+    let (admitted, own): (Vec<_>, Vec<_>) = users.into_iter().partition(|it| it.is_of_tenant());
+    let mut by_name = BTreeMap::<_, Vec<&'a Arc<KafkaUser>>>::new();
+    for user in own {
+        by_name.entry(user.username()).or_default().push(user);
+    }
+
+    let mut claims = UserClaims::default();
+    for (name, group) in by_name {
+        let resources: Vec<&KafkaUser> = group.iter().copied().map(Arc::as_ref).collect();
+        // The cluster's namespace takes precedence over a tenant's resource.
+        let recorded = records.owner(&name).filter(|it| !it.contains('/'));
+        let owner = choose(&name, &resources, recorded, shows_ownership, present);
+        for user in group {
+            match conflict(user, &owner) {
+                Some(outcome) => claims.rejected.push((Arc::as_ref(user), outcome)),
+                None => claims.owners.push(user),
+            }
+        }
+        if let Ok(owner) = &owner {
+            records.confirm(&name, owner, resources.len() > 1);
+        }
+    }
+    claims.owners.extend(admitted);
+    claims
+}
+
+/// The qualified name of the resource that owns the user `name`.
+///
+/// # Errors
+/// None of `resources` does.
+pub fn choose(
+    name: &str,
+    resources: &[&KafkaUser],
+    recorded: Option<&str>,
+    is_in_effect: impl Fn(&KafkaUser) -> bool,
+    present: &Present<'_>,
+) -> Result<String, NoOwner> {
+    let names: Vec<_> = resources.iter().map(|it| it.qualified_name()).collect();
+    let claimants = resources.iter().copied().zip(&names).map(|(user, resource)| Claimant {
+        resource,
+        created: user.creation_timestamp().map_or(0, |it| it.0.as_second()),
+        is_in_effect: is_in_effect(user),
+        is_designated: ownership::is_designated(user.annotations(), resource),
+    });
+    let claimants: Vec<_> = claimants.collect();
+
+    // A rejected duplicate must not create the user again after its owner was deleted.
+    let index = ownership::choose(&claimants, recorded, recorded.is_some() || exists(name, present))?;
+    Ok(names.get(index).cloned().unwrap_or_default())
+}
+
+/// Whether the user has a password, an ACL or a quota.
+pub fn exists(name: &str, present: &Present<'_>) -> bool {
+    present.held(name) != Wanted::default()
+}
+
+/// The condition of a resource, unless it is the `owner`.
+pub fn conflict(user: &KafkaUser, owner: &Result<String, NoOwner>) -> Option<Outcome> {
+    let resource = user.qualified_name();
+    let message = match owner {
+        Ok(owner) if *owner == resource => return None,
+        Ok(owner) => format!(
+            "spec.userName: user {} is already managed by KafkaUser {owner}, so this one has no effect",
+            user.username()
+        ),
+        Err(no_owner) => no_owner.message(OwnedKind::User, &user.username(), &resource),
+    };
+    Some(Outcome::degraded(CONFLICT, message, false))
+}
+
+fn shows_ownership(user: &KafkaUser) -> bool {
+    user.status.as_ref().is_some_and(|status| {
+        let ready = conditions::of(ConditionType::Ready, &status.conditions);
+        has_credentials(status)
+            && status.username == Some(user.username())
+            && ready.is_none_or(|it| it.reason != CONFLICT)
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::user;
+    use ottla_quorum::MetadataImage;
+    use ottla_wire::records::metadata::UserScramCredentialRecord;
+    use serde_json::json;
+
+    fn owners(users: &[KafkaUser], image: &MetadataImage) -> Vec<String> {
+        let users: Vec<_> = users.iter().cloned().map(Arc::new).collect();
+        let mut records = OwnerRecords::read(OwnedKind::User, image);
+        let claims = claims(users.iter().collect(), &mut records, &Present::new(image));
+        assert_eq!(claims.owners.len() + claims.rejected.len(), users.len());
+        claims.owners.iter().map(|it| it.name_any()).collect()
+    }
+
+    #[test]
+    fn the_oldest_resource_owns_a_new_user() {
+        let users = [
+            user("younger", 1, &json!({"userName": "ada"})),
+            user("ada", 9, &json!({})),
+            user("certified", 99, &json!({"userName": "ada", "authentication": {"type": "tls"}})),
+        ];
+        assert_eq!(owners(&users, &MetadataImage::default()), ["certified", "ada"]);
+        assert!(conflict(&users[0], &Ok("ada".to_owned())).unwrap().message.contains("KafkaUser ada"));
+    }
+
+    #[test]
+    fn age_does_not_decide_who_owns_an_existing_user() {
+        let mut image = MetadataImage::default();
+        let password = UserScramCredentialRecord { name: "ada".into(), mechanism: 2, ..Default::default() };
+        image.apply(&password.into()).unwrap();
+        let mut users = [user("a-copy", 9, &json!({"userName": "ada"})), user("ada", 1, &json!({}))];
+        assert!(owners(&users, &image).is_empty());
+
+        users[1].status = serde_json::from_value(json!({"username": "ada", "secret": "ada"})).unwrap();
+        assert_eq!(owners(&users, &image), ["ada"]);
+    }
+}

@@ -6,7 +6,7 @@ use std::time::Duration;
 use ottla_backup::BackupError;
 use ottla_backup::protocol::{
     AbortTransactionsRequest, BackupCall as _, BackupRequest, CommitOffsetsRequest, DamagedTopicRestore,
-    DownloadedRequest, EpochsRequest, HoldRequest, MetadataChange, PointRequest, ProbeRequest,
+    DownloadedRequest, EpochsRequest, HoldRequest, MetadataChange, NameRequest, PointRequest, ProbeRequest,
     ReleaseRequest, RetentionHoldChange, SampleScope, ShareOffsetsRequest, StatusRequest, TopicRestore,
     failure,
 };
@@ -93,6 +93,7 @@ async fn route(
             wait_for_metadata(broker, metadata_offset).await?;
             AbortTransactionsRequest::respond(&abort_writers(broker, &topic).await)
         }
+        BackupRequest::Name(NameRequest(name)) => NameRequest::respond(&backup.record_name(&name).await),
     })
 }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use ottla_backup::protocol::{BackupStatus, BrokerProbe};
+use ottla_backup::protocol::{BackupStatus, BrokerProbe, EarlierBackup};
 use ottla_backup::state::{self, CLUSTER, PlanId};
 use ottla_backup::upload::{TaskOutcome, UploadRequest, upload};
 use ottla_backup::{BackupError, BackupLocation, Repository};
@@ -101,6 +101,16 @@ impl BackupService {
     pub async fn upload(&self, request: UploadRequest) -> Result<Vec<TaskOutcome>, BackupError> {
         let (repository, logs) = (self.repository(&self.image().cluster_id)?, self.logs());
         self.run_blocking(async move { upload(&repository, &logs, request).await }.boxed()).await?
+    }
+
+    /// Handles `BackupRequest::Name`.
+    ///
+    /// # Errors
+    /// The name is invalid, the store failed, or this broker has none.
+    pub async fn record_name(&self, name: &str) -> Result<Vec<EarlierBackup>, BackupError> {
+        let repository = self.repository(&self.image().cluster_id)?;
+        let name = name.to_owned();
+        self.run_blocking(async move { repository.record_name(&name).await }.boxed()).await?
     }
 
     /// Handles `BackupRequest::Probe`.

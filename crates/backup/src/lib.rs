@@ -18,6 +18,7 @@ pub mod garbage;
 mod history;
 mod listing;
 mod metadata;
+mod naming;
 pub mod protocol;
 mod repository;
 pub mod restore;

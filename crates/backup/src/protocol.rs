@@ -117,6 +117,8 @@ requests! {
     ResetShareOffsets(ShareOffsetsRequest) -> Vec<String>;
     /// Returns the aborted transactional IDs for each partition of `__transaction_state` that has responded.
     AbortTransactions(AbortTransactionsRequest) -> BTreeMap<i32, Vec<String>>;
+    /// From the operator. Returns the backups that this cluster may have been meant to restore.
+    Name(NameRequest) -> Vec<EarlierBackup>;
 }
 
 /// Holds the broker's transaction coordinators.
@@ -193,6 +195,19 @@ pub struct AbortTransactionsRequest {
     pub metadata_offset: i64,
     /// The topic's name.
     pub topic: String,
+}
+
+/// Records the name of the cluster beside its backup.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub struct NameRequest(pub String);
+
+/// Another cluster's backup in the same location.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct EarlierBackup {
+    /// The cluster that wrote it.
+    pub cluster_id: String,
+    /// Whether it has the requested name. Otherwise it has none, like the backups of earlier releases.
+    pub is_named: bool,
 }
 
 /// A broker's clock and memory.

@@ -110,7 +110,7 @@ impl BackupLocation {
         format!("{}backups/clusters/{cluster_id}", self.prefix)
     }
 
-    async fn names(&self, directory: &str) -> Result<Vec<String>, BackupError> {
+    pub(crate) async fn names(&self, directory: &str) -> Result<Vec<String>, BackupError> {
         let keys = self.store.list(directory).await?;
         Ok(keys.iter().filter_map(|key| key.strip_prefix(directory)).map(str::to_owned).collect())
     }

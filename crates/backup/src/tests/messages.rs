@@ -243,3 +243,10 @@ fn the_requests_around_a_restored_topic_keep_their_bytes() {
     assert_request(AbortTransactionsRequest { metadata_offset: 3, topic: "t".into() }, "0f 06 01 74");
     assert_response::<AbortTransactionsRequest>(Ok([(1, vec!["a".to_owned()])].into()), "00 01 02 01 01 61");
 }
+
+#[test]
+fn the_naming_of_a_backup_keeps_its_bytes() {
+    assert_request(NameRequest("a".to_owned()), "10 01 61");
+    let earlier = EarlierBackup { cluster_id: "b".to_owned(), is_named: true };
+    assert_response::<NameRequest>(Ok(vec![earlier]), "00 01 01 62 01");
+}

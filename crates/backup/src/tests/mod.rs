@@ -11,6 +11,7 @@ mod gaps;
 mod generated;
 mod losses;
 mod messages;
+mod naming;
 mod objects;
 mod scale;
 mod store;

@@ -1,0 +1,52 @@
+//! The names of backups. They tell a cluster that was re-created empty that its predecessor has a backup.
+
+use std::collections::BTreeSet;
+
+use crate::codec::encode;
+use crate::error::BackupError;
+use crate::protocol::EarlierBackup;
+use crate::repository::Repository;
+
+/// A key's last part must fit into a file name.
+const MAX_NAME_BYTES: usize = 160;
+
+impl Repository {
+    /// Names this backup, and returns the others in its location that have the same name or none.
+    /// A restored cluster gets an empty list.
+    ///
+    /// # Errors
+    /// The name is invalid, this backup has no point yet, or the store failed.
+    pub async fn record_name(&self, name: &str) -> Result<Vec<EarlierBackup>, BackupError> {
+        check_name(name)?;
+        let is_restored = self.parent().await?.is_some();
+
+        // The names are part of the keys, so that many clusters need no more than a listing.
+        let directory = format!("{}backups/names/", self.location.prefix);
+        let entries = BTreeSet::from_iter(self.location.names(&directory).await?);
+        let own = format!("{}.{name}", self.cluster_id);
+        if !entries.contains(&own) {
+            self.write(&format!("{directory}{own}"), encode(&())).await?;
+        }
+        if is_restored {
+            return Ok(Vec::new());
+        }
+
+        let clusters = self.location.clusters().await?;
+        let named: BTreeSet<&str> = entries.iter().filter_map(|it| Some(it.split_once('.')?.0)).collect();
+        let others = clusters.into_iter().filter(|id| *id != self.cluster_id);
+        Ok(others
+            .map(|id| EarlierBackup { is_named: entries.contains(&format!("{id}.{name}")), cluster_id: id })
+            .filter(|it| it.is_named || !named.contains(it.cluster_id.as_str()))
+            .collect())
+    }
+}
+
+fn check_name(name: &str) -> Result<(), BackupError> {
+    let is_plain = name.bytes().all(|it| it.is_ascii_alphanumeric() || b"-.".contains(&it));
+    if is_plain && (1..=MAX_NAME_BYTES).contains(&name.len()) {
+        return Ok(());
+    }
+    Err(BackupError::Refused(format!(
+        "a backup's name must have 1 to {MAX_NAME_BYTES} letters, digits, dashes and dots"
+    )))
+}

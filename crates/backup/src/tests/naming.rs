@@ -1,0 +1,29 @@
+//! Clusters that share a location find the backups of their own name.
+
+use super::*;
+
+#[test]
+fn an_empty_cluster_finds_the_backups_with_its_name_or_without_one() {
+    let mut unnamed = Backup::new(1, settings());
+    unnamed.point();
+    let start = |id: &str, name: &str, parent: Option<&str>| {
+        let repository = unnamed.repository.location.repository(id);
+        block_on(repository.register(parent.map(str::to_owned))).unwrap();
+        let found = block_on(repository.record_name(name)).unwrap();
+        Vec::from_iter(found.iter().map(|it| format!("{} {}", it.cluster_id, it.is_named)))
+    };
+
+    assert_eq!(start("first", "shop.demo", None), ["source false"]);
+    assert!(start("source", "shop.demo-2", None).is_empty());
+    assert!(start("first", "shop.demo", None).is_empty());
+    assert_eq!(start("empty", "shop.demo", None), ["first true"]);
+    assert!(start("restored", "shop.demo", Some("first")).is_empty());
+}
+
+#[test]
+fn a_name_must_be_part_of_a_file_name() {
+    let backup = Backup::new(1, settings());
+    for name in ["", "shop/demo", "a".repeat(161).as_str()] {
+        assert_fails(block_on(backup.repository.record_name(name)), &["name must have"]);
+    }
+}

@@ -6,6 +6,7 @@
 pub mod balance;
 pub mod cluster;
 pub mod conditions;
+pub mod export;
 pub mod ids;
 pub mod names;
 pub mod network;

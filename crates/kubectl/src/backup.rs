@@ -9,8 +9,9 @@ use ottla_api::conditions::{self, ConditionType};
 use serde_json::{Value, json};
 
 use super::cluster::Cluster;
-use super::export::Export;
+use super::export::command::Export;
 use super::kubectl::Kubectl;
+use super::restore::command::RestoreCluster;
 use super::tunnel::Tunnel;
 
 const START_TIMEOUT: Duration = Duration::from_secs(300);
@@ -57,46 +58,43 @@ pub struct HoldOptions {
 
 #[derive(Debug, clap::Subcommand)]
 pub enum RestoreCommand {
+    /// Re-create a cluster from its export, after checking the objects that are already in the namespace
+    Cluster(RestoreCluster),
     /// Restore one topic, also a deleted one
-    Topic {
-        /// The topic's name in the backup
-        topic: String,
-        /// Create the topic under this name instead
-        #[arg(long, value_name = "TOPIC")]
-        new_name: Option<String>,
-        /// Use the last restore point up to this time, such as 2026-12-01T09:30:00Z
-        #[arg(long)]
-        time: Option<String>,
-        /// Use the backup of another cluster, such as the one that this cluster was restored from
-        #[arg(long, value_name = "ID", allow_hyphen_values = true)]
-        cluster_id: Option<String>,
-        /// Also restore the committed offsets of consumer groups and share groups that have no members now
-        #[arg(long)]
-        group_offsets: bool,
-        /// Also use a point in which partitions are behind. Its transactions can be incomplete
-        #[arg(long)]
-        allow_partial: bool,
-        /// Leave out the records of missing or corrupt packs, and list their offsets
-        #[arg(long)]
-        allow_damaged: bool,
-        /// Wait until all replicas have downloaded the topic
-        #[arg(long)]
-        wait: bool,
-    },
+    Topic(RestoreTopic),
 }
 
-impl RestoreCommand {
+#[derive(Debug, clap::Args)]
+pub struct RestoreTopic {
+    /// The topic's name in the backup
+    topic: String,
+    /// Create the topic under this name instead
+    #[arg(long, value_name = "TOPIC")]
+    new_name: Option<String>,
+    /// Use the last restore point up to this time, such as 2026-12-01T09:30:00Z
+    #[arg(long)]
+    time: Option<String>,
+    /// Use the backup of another cluster, such as the one that this cluster was restored from
+    #[arg(long, value_name = "ID", allow_hyphen_values = true)]
+    cluster_id: Option<String>,
+    /// Also restore the committed offsets of consumer groups and share groups that have no members now
+    #[arg(long)]
+    group_offsets: bool,
+    /// Also use a point in which partitions are behind. Its transactions can be incomplete
+    #[arg(long)]
+    allow_partial: bool,
+    /// Leave out the records of missing or corrupt packs, and list their offsets
+    #[arg(long)]
+    allow_damaged: bool,
+    /// Wait until all replicas have downloaded the topic
+    #[arg(long)]
+    wait: bool,
+}
+
+impl RestoreTopic {
     pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
-        let Self::Topic {
-            topic,
-            new_name,
-            time,
-            cluster_id,
-            group_offsets,
-            allow_partial,
-            allow_damaged,
-            wait,
-        } = self;
+        let Self { topic, new_name, time, cluster_id, group_offsets, allow_partial, allow_damaged, wait } =
+            self;
         let values =
             [("topic", Some(topic)), ("new-name", new_name), ("time", time), ("cluster-id", cluster_id)];
         let flags = [

@@ -13,7 +13,9 @@ mod groups;
 mod held_topics;
 mod kubectl;
 mod lenient;
+mod object;
 mod records;
+pub mod restore;
 mod rollout;
 mod screen;
 mod status;
@@ -26,6 +28,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+use backup::RestoreCommand;
 use cluster::Cluster;
 pub use completion::complete;
 use kubectl::Kubectl;
@@ -72,9 +75,9 @@ enum Command {
     /// Check backups, take restore points, change retention holds, and export what a restore needs
     #[command(subcommand)]
     Backup(backup::BackupCommand),
-    /// Restore from the backup into the running cluster
+    /// Restore a cluster or a topic from the backup
     #[command(subcommand)]
-    Restore(backup::RestoreCommand),
+    Restore(RestoreCommand),
     /// Take over a running Strimzi or Bitnami cluster, or give it back
     Adopt(adopt::Adopt),
     /// Convert Strimzi resources or Bitnami chart values to Ottla resources, offline
@@ -98,6 +101,7 @@ fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
     match command {
         Command::Adopt(it) => return it.run(&kubectl, kafka.as_deref()),
         Command::Convert(it) => return it.run(kafka, kubectl.namespace),
+        Command::Restore(RestoreCommand::Cluster(it)) => return it.run(&kubectl, kafka.as_deref()),
         _ => {}
     }
     let cluster = Cluster::find(&mut kubectl, kafka.as_deref())?;
@@ -118,7 +122,7 @@ fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
 
     match command {
         Command::Status => status::show(&kubectl, &cluster),
-        Command::Manifests => export::print_manifests(&kubectl, &cluster),
+        Command::Manifests => export::command::print_manifests(&kubectl, &cluster),
         Command::Why => why::show(&kubectl, &cluster),
         Command::Topics => topics::list(&kubectl, &cluster),
         Command::Groups => groups::list(&kubectl, &cluster),
@@ -134,7 +138,9 @@ fn carry_out(Cli { mut kubectl, kafka, command }: Cli) -> anyhow::Result<()> {
         Command::Approve(it) => it.run(&kubectl, &cluster),
         Command::Bundle(it) => it.run(&kubectl, &cluster),
         Command::Backup(it) => it.run(&kubectl, &cluster),
-        Command::Restore(it) => it.run(&kubectl, &cluster),
-        Command::Adopt(_) | Command::Convert(_) => unreachable!("they need no KafkaCluster"),
+        Command::Restore(RestoreCommand::Topic(it)) => it.run(&kubectl, &cluster),
+        Command::Adopt(_) | Command::Convert(_) | Command::Restore(RestoreCommand::Cluster(_)) => {
+            unreachable!("they need no KafkaCluster")
+        }
     }
 }

@@ -1,0 +1,50 @@
+//! What `kubectl ottla` and the operator must agree on about an export.
+
+use crate::names;
+use std::collections::BTreeSet;
+
+/// Annotation of an exported `KafkaCluster`: `SECRET=FINGERPRINT` for each CA, joined by commas.
+pub const RESTORE_CAS: &str = "ottla.dev/restore-cas";
+/// Label of the copy of a Secret that a restore has replaced: the name of the cluster.
+pub const REPLACED_FOR: &str = "ottla.dev/replaced-for";
+/// The start of the entry in `status.warnings` about earlier backups of a new cluster's name.
+pub const STARTED_EMPTY: &str = "this cluster started empty";
+/// A CA Secret continues an exported CA if one of these keys has it: it is the same, or was rotated since.
+pub const CA_LINEAGE_KEYS: [&str; 2] = [names::AUTHORITIES_FILE, "old.crt"];
+
+/// The Secrets with a cluster's two CAs.
+pub fn ca_secrets(cluster: &str) -> [String; 2] {
+    [names::authority_secret(cluster), names::clients_authority_secret(cluster)]
+}
+
+/// Whether this Secret has one of the cluster's CAs, or its truststore.
+pub fn is_ca_or_truststore(cluster: &str, secret: &str) -> bool {
+    secret == names::trust_secret(cluster) || ca_secrets(cluster).iter().any(|it| it == secret)
+}
+
+/// The base64 text of each certificate, without white space. Its SHA-256 is the fingerprint.
+pub fn certificate_bodies(pem: &str) -> impl Iterator<Item = String> {
+    let blocks = pem.split("-----BEGIN CERTIFICATE-----").skip(1);
+    blocks.filter_map(|block| Some(block.split_once("-----END")?.0.split_whitespace().collect::<String>()))
+}
+
+/// The versions of the objects whose change outdates an export.
+#[derive(Debug, Default)]
+pub struct ExportedVersions(BTreeSet<String>);
+
+impl ExportedVersions {
+    /// Adds a Secret, or the record of the tenants' users.
+    pub fn add(&mut self, name: &str, resource_version: &str) {
+        self.0.insert(format!("{name} {resource_version}\n"));
+    }
+
+    /// Adds a `KafkaTenant`, whose resource version would change with its status.
+    pub fn add_tenant(&mut self, uid: &str, generation: i64) {
+        self.0.insert(format!("tenant/{uid} {generation}\n"));
+    }
+
+    /// The text whose SHA-256 is in [`names::SECRETS_EXPORTED`], so its format must not change.
+    pub fn into_text(self, backup_location: &str) -> String {
+        String::from_iter(self.0) + backup_location
+    }
+}

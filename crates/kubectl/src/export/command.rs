@@ -1,0 +1,105 @@
+//! `kubectl ottla backup export` and `kubectl ottla manifests`.
+
+use std::fs::OpenOptions;
+use std::io::{self, Write as _};
+use std::os::unix::fs::OpenOptionsExt as _;
+use std::path::PathBuf;
+
+use anyhow::{Context as _, ensure};
+use jiff::Timestamp;
+use ottla_api::export::RESTORE_CAS;
+use ottla_api::names::{self, OWNER, SECRETS_EXPORTED};
+use ottla_api::user::EXPORTED_AT;
+use serde_json::{Value, json};
+
+use super::{members, plan, portable};
+use crate::cluster::{Cluster, MEMBERS};
+use crate::kubectl::Kubectl;
+use crate::object::remove;
+
+#[derive(Debug, clap::Args)]
+pub struct Export {
+    /// The file to create, or - for standard output. It has private keys and passwords
+    file: PathBuf,
+}
+
+impl Export {
+    pub fn run(self, kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+        ensure!(
+            !self.file.exists(),
+            "{} exists and may hold the only copy of older keys; choose a new name",
+            self.file.display()
+        );
+
+        // The objects must be at least as new as the time that they are marked with.
+        let now = Timestamp::now();
+        let reference = cluster.reference();
+        let resource = kubectl.get(&reference)?.context("the cluster has been deleted")?;
+        let export = plan(&resource, &read_objects(kubectl, &cluster.metadata.name)?, now)?;
+        export.warnings.iter().for_each(|it| eprintln!("WARN {it}"));
+
+        let content = format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": export.items}));
+        self.write(content.as_bytes())
+            .with_context(|| format!("failed to create {}", self.file.display()))?;
+        eprintln!(
+            "Exported {} objects. They include private keys, so encrypt the file and keep it outside of Kubernetes.",
+            export.items.len()
+        );
+
+        let annotation = format!("{SECRETS_EXPORTED}={}", export.digest);
+        kubectl
+            .run(&["annotate", "--overwrite", &reference, &annotation])
+            .context("the file is complete, but the status cannot show that")?;
+        Ok(())
+    }
+
+    /// Never replaces a file, which could have the only copy of an earlier cluster's keys.
+    fn write(&self, content: &[u8]) -> io::Result<()> {
+        if self.file.as_os_str() == "-" {
+            return io::stdout().write_all(content).and_then(|()| io::stdout().flush());
+        }
+        let mut file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&self.file)?;
+        file.write_all(content).and_then(|()| file.sync_all())
+    }
+}
+
+/// Prints the cluster, its topics, users and tenants, for version control.
+pub fn print_manifests(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
+    let resource = kubectl.get(&cluster.reference())?.context("the cluster has been deleted")?;
+    let mut objects: Vec<Value> = kubectl.list(&[MEMBERS])?;
+    objects.extend(tenants(kubectl)?);
+
+    let mut warnings = Vec::new();
+    let members = members::select(&resource, &objects, &mut warnings);
+    warnings.iter().for_each(|it| eprintln!("WARN {it}"));
+
+    let resources = [&resource].into_iter().chain(members).map(manifest).collect();
+    let yaml = ottla_convert::Conversion { resources, findings: Vec::new() }.yaml();
+    Ok(io::stdout().write_all(yaml.as_bytes())?)
+}
+
+/// The objects of the namespace that an export can have, apart from the cluster.
+pub fn read_objects(kubectl: &Kubectl, cluster: &str) -> anyhow::Result<Vec<Value>> {
+    // Users come before Secrets, so that no exported user lacks its Secret.
+    let mut objects: Vec<Value> =
+        kubectl.list(&[&format!("{MEMBERS},kafkaobjectstores.ottla.dev,secrets")])?;
+    objects.extend(tenants(kubectl)?);
+    objects.extend(kubectl.get(&format!("configmap/{}", names::tenant_user_record(cluster)))?);
+    Ok(objects)
+}
+
+fn manifest(object: &Value) -> Value {
+    let mut manifest = portable(object);
+    for key in [OWNER, EXPORTED_AT, RESTORE_CAS] {
+        remove(&mut manifest, "/metadata/annotations", key);
+    }
+    manifest
+}
+
+/// The namespace's tenants. An earlier release has no such CRD.
+fn tenants(kubectl: &Kubectl) -> anyhow::Result<Vec<Value>> {
+    match kubectl.list(&["kafkatenants.ottla.dev"]) {
+        Err(error) if format!("{error:#}").contains("doesn't have a resource type") => Ok(Vec::new()),
+        tenants => tenants,
+    }
+}

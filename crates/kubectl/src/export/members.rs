@@ -1,0 +1,80 @@
+//! Decides which topics, users and tenants are exported, and marks those that own their names.
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use ottla_api::names::OWNER;
+use ottla_api::user::EXPORTED_AT;
+use serde_json::Value;
+
+use crate::object::{
+    TENANT, TOPIC, USER, annotate, has, has_reason, is_terminating, kind, list, name, text, title,
+};
+
+/// A resource with one of these reasons has no effect now, but could get one in a new cluster.
+const REJECTIONS: [&str; 3] = ["Conflict", "PrefixOverlaps", "TopicExists"];
+
+pub fn is_member(object: &Value, cluster: &Value) -> bool {
+    text(object, "/spec/cluster") == name(cluster)
+        && ["", text(cluster, "/metadata/namespace")].contains(&text(object, "/spec/clusterNamespace"))
+}
+
+/// The cluster's members, with a warning for each one that is left out.
+pub fn select<'a>(cluster: &Value, objects: &'a [Value], warnings: &mut Vec<String>) -> Vec<&'a Value> {
+    let mut members: Vec<_> = objects.iter().filter(|it| is_member(it, cluster)).collect();
+    let owned_topics: BTreeSet<&str> =
+        members.iter().copied().filter(|it| kind(it) == TOPIC && is_in_effect(it)).map(topic_name).collect();
+
+    members.retain(|member| {
+        let Some(cause) = objection(member, &owned_topics) else { return true };
+        warnings.push(format!("{} is left out, because {cause}", title(member)));
+        false
+    });
+    members
+}
+
+/// Moves what the restored operator needs to know from the status into annotations.
+pub fn marked(member: &Value, now: Timestamp) -> Value {
+    let mut marked = member.clone();
+    if is_in_effect(member) {
+        annotate(&mut marked, OWNER, name(member));
+    }
+
+    // A newer time would grant the access that is being withheld.
+    if kind(member) != TOPIC && !has_reason(member, "AccessWithdrawn") {
+        annotate(&mut marked, EXPORTED_AT, &format!("{now:.3}"));
+    }
+    marked
+}
+
+fn objection(member: &Value, owned_topics: &BTreeSet<&str>) -> Option<String> {
+    if is_terminating(member) {
+        let access = if kind(member) == USER { ". Its access may still be in the backup" } else { "" };
+        return Some(format!("it is being deleted{access}"));
+    }
+    if let Some(reason) = REJECTIONS.iter().find(|it| has_reason(member, it)) {
+        return Some(format!("it is rejected with {reason}. Correct or delete it"));
+    }
+    if kind(member) != TOPIC || is_in_effect(member) {
+        return None;
+    }
+
+    // The reason is missing while a topic is new or its cluster is hibernated.
+    if owned_topics.contains(topic_name(member)) {
+        return Some("another KafkaTopic owns its topic. Correct or delete it".to_owned());
+    }
+    has(member, "/spec/restore").then(|| "its spec.restore has not succeeded".to_owned())
+}
+
+fn is_in_effect(member: &Value) -> bool {
+    let has_made = |what: &str| !list(member, &format!("/status/made/{what}")).is_empty();
+    match kind(member) {
+        TOPIC => has(member, "/status/topicId"),
+        TENANT => has(member, "/status/usage"),
+        _ => has(member, "/status/secret") || ["acls", "passwords", "quotas"].into_iter().any(has_made),
+    }
+}
+
+fn topic_name(topic: &Value) -> &str {
+    topic.pointer("/spec/topicName").and_then(Value::as_str).unwrap_or_else(|| name(topic))
+}

@@ -1,0 +1,214 @@
+//! Selects the objects that re-create a cluster. Only `command` does I/O.
+
+pub(crate) mod command;
+mod members;
+
+use std::collections::BTreeSet;
+
+use jiff::Timestamp;
+use ottla_api::export::{
+    ExportedVersions, RESTORE_CAS, STARTED_EMPTY, ca_secrets, certificate_bodies, is_ca_or_truststore,
+};
+use ottla_api::names::{self, SECRETS_EXPORTED, STORE_CHANGE, STORE_TAKEOVER};
+use ottla_client::admin::fingerprint;
+use serde_json::{Value, json};
+
+use crate::object::{
+    CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, annotate, has, has_reason, kind, label, list, name, remove,
+    secret_text, set, text,
+};
+
+/// These describe the old objects, or confirm something for the old cluster alone.
+const DROPPED_ANNOTATIONS: [&str; 4] =
+    [SECRETS_EXPORTED, STORE_TAKEOVER, STORE_CHANGE, "kubectl.kubernetes.io/last-applied-configuration"];
+/// With these reasons, the brokers may write to another store than the spec names.
+const SPEC_REJECTIONS: [&str; 5] =
+    ["InvalidSpec", "StoreChangeRefused", "StoreUnusable", "ReferenceNotFound", "RestoreRefused"];
+
+/// The content of an export file.
+pub struct ClusterExport {
+    /// In the order for `kubectl create`. Secrets come first, or the operator would generate new ones.
+    pub items: Vec<Value>,
+    /// What the file lacks.
+    pub warnings: Vec<String>,
+    /// For the cluster's annotation, by which the operator reports whether the export is outdated.
+    pub digest: String,
+}
+
+/// Why a cluster cannot be exported.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ExportError {
+    /// The cluster with this name has no `spec.backup`.
+    #[error("KafkaCluster {0} has no backup; set spec.backup")]
+    NoBackup(String),
+    /// Its backup is still empty.
+    #[error("KafkaCluster {0} has no restore point; set spec.backup, and wait for BackupCurrent")]
+    NoPoint(String),
+    /// The spec may name another store than the brokers write to.
+    #[error("the spec is not in effect, so the file might restore nothing; run `kubectl ottla status`")]
+    SpecNotInEffect,
+}
+
+/// Exports `cluster`. `objects` are those of its namespace, read after `now`.
+///
+/// # Errors
+/// The file would restore nothing.
+pub fn plan(cluster: &Value, objects: &[Value], now: Timestamp) -> Result<ClusterExport, ExportError> {
+    check_restorable(cluster)?;
+
+    let started_empty = status_warnings(cluster).filter(|it| it.starts_with(STARTED_EMPTY));
+    let mut warnings: Vec<String> = started_empty.map(str::to_owned).collect();
+    let resources = resources(cluster, objects, now, &mut warnings);
+    let secrets = secrets(name(cluster), &resources, objects, &mut warnings);
+
+    let items = secrets.into_iter().chain(&resources).map(portable).collect();
+    Ok(ClusterExport { items, warnings, digest: versions_digest(cluster, objects) })
+}
+
+fn check_restorable(cluster: &Value) -> Result<(), ExportError> {
+    if !has(cluster, "/status/backup/newestPoint") || !has(cluster, "/status/clusterId") {
+        return Err(ExportError::NoPoint(name(cluster).to_owned()));
+    }
+    if !has(cluster, "/spec/backup/store") {
+        return Err(ExportError::NoBackup(name(cluster).to_owned()));
+    }
+
+    let is_observed =
+        cluster.pointer("/status/observedGeneration") == cluster.pointer("/metadata/generation");
+    let is_rejected = SPEC_REJECTIONS.iter().any(|it| has_reason(cluster, it));
+    let is_waiting = status_warnings(cluster).any(|it| it.starts_with("spec.backup"));
+    if !is_observed || is_rejected || is_waiting {
+        return Err(ExportError::SpecNotInEffect);
+    }
+    Ok(())
+}
+
+fn status_warnings(cluster: &Value) -> impl Iterator<Item = &str> {
+    list(cluster, "/status/warnings").iter().filter_map(Value::as_str)
+}
+
+fn resources(cluster: &Value, objects: &[Value], now: Timestamp, warnings: &mut Vec<String>) -> Vec<Value> {
+    let used = ["/spec/backup/store", "/spec/tieredStorage/store"].map(|it| text(cluster, it));
+    let stores = objects.iter().filter(|it| kind(it) == STORE && used.contains(&name(it))).cloned();
+    let record = tenant_user_record(cluster, objects).cloned();
+
+    // The operator revokes the recorded users of a tenant that is missing when the cluster starts.
+    let members = members::select(cluster, objects, warnings).into_iter().map(|it| members::marked(it, now));
+    let (tenants, members): (Vec<Value>, Vec<Value>) = members.partition(|it| kind(it) == TENANT);
+
+    stores.chain(tenants).chain(record).chain([restoring(cluster, objects)]).chain(members).collect()
+}
+
+fn tenant_user_record<'a>(cluster: &Value, objects: &'a [Value]) -> Option<&'a Value> {
+    let record = names::tenant_user_record(name(cluster));
+    objects.iter().find(|it| kind(it) == CONFIG_MAP && name(it) == record)
+}
+
+/// The cluster that restores the backup of `old`.
+fn restoring(old: &Value, objects: &[Value]) -> Value {
+    let mut cluster = old.clone();
+    let restore =
+        json!({"store": text(old, "/spec/backup/store"), "clusterId": text(old, "/status/clusterId")});
+    set(&mut cluster, &["spec", "restore"], restore);
+    annotate(&mut cluster, RESTORE_CAS, &ca_fingerprints(name(old), objects));
+
+    // A hibernated cluster would never restore.
+    remove(&mut cluster, "/spec", "mode");
+    // The restored cluster uploads its own remote segments.
+    remove(&mut cluster, "/spec/tieredStorage", "keyPrefix");
+    // It has neither the PVCs nor the Services that an adopted cluster has inherited.
+    if remove(&mut cluster, "/spec", "adoption").is_some() {
+        let listeners = cluster.pointer_mut("/spec/listeners").and_then(Value::as_array_mut);
+        for listener in listeners.into_iter().flatten() {
+            remove(listener, "", "advertised");
+        }
+    }
+    cluster
+}
+
+/// The value of [`RESTORE_CAS`] for the CA Secrets among `objects`.
+pub(crate) fn ca_fingerprints(cluster: &str, objects: &[Value]) -> String {
+    let entry = |secret: String| {
+        let found = objects.iter().find(|it| kind(it) == SECRET && name(it) == secret)?;
+        Some(format!("{secret}={}", fingerprint(signing_ca(found)?.as_bytes())))
+    };
+    Vec::from_iter(ca_secrets(cluster).into_iter().filter_map(entry)).join(",")
+}
+
+/// The body of the current certificate in a CA Secret.
+pub(crate) fn signing_ca(secret: &Value) -> Option<String> {
+    let pem = secret_text(secret, names::AUTHORITIES_FILE)?;
+    certificate_bodies(&pem).next()
+}
+
+fn secrets<'a>(
+    cluster: &str,
+    resources: &[Value],
+    objects: &'a [Value],
+    warnings: &mut Vec<String>,
+) -> Vec<&'a Value> {
+    let referenced: BTreeSet<&str> =
+        resources.iter().filter_map(|it| it.get("spec")).flat_map(|it| secret_names(it, false)).collect();
+    let all = objects.iter().filter(|it| kind(it) == SECRET);
+    let secrets: Vec<_> =
+        all.filter(|it| is_generated(cluster, it) || referenced.contains(name(it))).collect();
+
+    let found: BTreeSet<&str> = secrets.iter().copied().map(name).collect();
+    for missing in referenced.difference(&found) {
+        warnings.push(format!("Secret {missing} does not exist, so the file lacks it"));
+    }
+    secrets
+}
+
+/// Every field that refers to a Secret has that word in its name, and is a name or has one.
+fn secret_names(value: &Value, is_reference: bool) -> Vec<&str> {
+    let refers = |key: &str| key.to_lowercase().contains("secret") || (is_reference && key == "name");
+    match value {
+        Value::String(name) if is_reference => vec![name],
+        Value::Array(items) => items.iter().flat_map(|it| secret_names(it, is_reference)).collect(),
+        Value::Object(fields) => fields.iter().flat_map(|(key, it)| secret_names(it, refers(key))).collect(),
+        _ => Vec::new(),
+    }
+}
+
+/// Whether this is a Secret of the operator that clients depend on.
+pub(crate) fn is_generated(cluster: &str, object: &Value) -> bool {
+    kind(object) == SECRET
+        && (is_ca_or_truststore(cluster, name(object)) || label(object, "ottla.dev/user-of") == Some(cluster))
+}
+
+/// Without the namespace, and without what refers to the old objects.
+pub(crate) fn portable(object: &Value) -> Value {
+    let mut object = object.clone();
+    remove(&mut object, "", "status");
+    if let Some(Value::Object(metadata)) = object.get_mut("metadata") {
+        metadata.retain(|key, _| ["name", "labels", "annotations"].contains(&key.as_str()));
+    }
+    for key in DROPPED_ANNOTATIONS {
+        remove(&mut object, "/metadata/annotations", key);
+    }
+    remove(&mut object, "/spec", "clusterNamespace");
+    if kind(&object) == TOPIC {
+        remove(&mut object, "/spec", "restore");
+    }
+    object
+}
+
+fn versions_digest(cluster: &Value, objects: &[Value]) -> String {
+    let tenants =
+        Vec::from_iter(objects.iter().filter(|it| kind(it) == TENANT && members::is_member(it, cluster)));
+    let record = tenant_user_record(cluster, objects).filter(|_| !tenants.is_empty());
+
+    let mut versions = ExportedVersions::default();
+    for object in objects.iter().filter(|it| is_generated(name(cluster), it)).chain(record) {
+        versions.add(name(object), text(object, "/metadata/resourceVersion"));
+    }
+    for tenant in tenants {
+        let generation = tenant.pointer("/metadata/generation").and_then(Value::as_i64);
+        versions.add_tenant(text(tenant, "/metadata/uid"), generation.unwrap_or_default());
+    }
+    fingerprint(versions.into_text(text(cluster, "/status/backup/location")).as_bytes())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,139 @@
+use ottla_api::user::EXPORTED_AT;
+
+use super::*;
+use crate::object::{USER, annotation};
+
+fn object(kind: &str, name: &str, spec: &Value) -> Value {
+    let metadata = json!({"name": name, "namespace": "shop", "uid": "u", "ownerReferences": []});
+    json!({"kind": kind, "metadata": metadata, "spec": spec, "status": {"clusterId": "new"}})
+}
+
+fn exported(mut cluster: Value, objects: &[Value]) -> Result<ClusterExport, ExportError> {
+    cluster["status"]["backup"] = json!({"newestPoint": "noon", "location": "s3://kafka"});
+    plan(&cluster, objects, Timestamp::UNIX_EPOCH)
+}
+
+fn select(cluster: Value, objects: &[Value]) -> Option<Vec<Value>> {
+    exported(cluster, objects).ok().map(|it| it.items)
+}
+
+fn hibernated() -> Value {
+    object("KafkaCluster", "demo", &json!({"backup": {"store": "main"}, "mode": "hibernated"}))
+}
+
+fn member(kind: &str, name: &str, mut spec: Value, status: Value) -> Value {
+    spec["cluster"] = json!("demo");
+    let mut member = object(kind, name, &spec);
+    member["status"] = status;
+    member
+}
+
+fn reason(reason: &str) -> Value {
+    json!({"conditions": [{"type": "Ready", "reason": reason}]})
+}
+
+#[test]
+fn an_adopted_cluster_is_restored_without_its_old_addresses() {
+    let listener = json!({"name": "tls", "advertised": [{"node": 0, "host": "old"}]});
+    let spec = json!({"backup": {"store": "main"}, "adoption": {}, "listeners": [listener]});
+    let spec = &select(object("KafkaCluster", "demo", &spec), &[]).unwrap()[0]["spec"];
+    assert_eq!((spec.get("adoption"), &spec["listeners"]), (None, &json!([{"name": "tls"}])));
+}
+
+#[test]
+fn tenants_are_restored_before_their_cluster_and_members_of_other_clusters_are_left_out() {
+    let others = [
+        object("KafkaTopic", "own", &json!({"cluster": "demo", "clusterNamespace": "shop"})),
+        object("KafkaTopic", "remote", &json!({"cluster": "demo", "clusterNamespace": "kafka"})),
+        object("KafkaTenant", "red", &json!({"cluster": "demo"})),
+        object("ConfigMap", "demo.tenant-users", &Value::Null),
+    ];
+    let items =
+        select(object("KafkaCluster", "demo", &json!({"backup": {"store": "main"}})), &others).unwrap();
+    assert_eq!(Vec::from_iter(items.iter().map(name)), ["red", "demo.tenant-users", "demo", "own"]);
+}
+
+#[test]
+fn an_export_has_this_clusters_objects_and_restores_its_own_backup() {
+    let spec =
+        json!({"backup": {"store": "main"}, "restore": {"store": "old", "clusterId": "old", "time": "noon"}});
+    let password = json!({"valueFrom": {"secretKeyRef": {"name": "given", "key": "password"}}});
+    let mut others = vec![
+        object("KafkaUser", "app", &json!({"cluster": "demo", "authentication": {"password": password}})),
+        member(TOPIC, "orders", json!({"restore": {}}), json!({"topicId": "id"})),
+        object("KafkaTopic", "foreign", &json!({"cluster": "demo-2"})),
+        object("KafkaObjectStore", "main", &json!({"credentials": {"secret": "keys"}})),
+        object("KafkaObjectStore", "old", &json!({"credentials": {"secret": "old-keys"}})),
+        json!({"kind": "Secret", "metadata": {"name": "app", "labels": {"ottla.dev/user-of": "demo"}}}),
+    ];
+    let secrets =
+        ["demo-admin-ca", "demo-2-admin-ca", "demo-main-0-admin", "given", "password", "keys", "old-keys"];
+    others.extend(secrets.map(|it| object("Secret", it, &Value::Null)));
+    let items = select(object("KafkaCluster", "demo", &spec), &others).unwrap();
+    assert_eq!(
+        Vec::from_iter(items.iter().map(name)),
+        ["app", "demo-admin-ca", "given", "keys", "main", "demo", "app", "orders"]
+    );
+    assert_eq!(items[5]["spec"]["restore"], json!({"store": "main", "clusterId": "new"}));
+    let metadata = json!({"name": "orders", "annotations": {"ottla.dev/owner": "orders"}});
+    assert_eq!(items[7], json!({"kind": "KafkaTopic", "metadata": metadata, "spec": {"cluster": "demo"}}));
+    assert_eq!(select(object("KafkaCluster", "demo", &json!({})), &others), None);
+}
+
+#[test]
+fn owners_are_marked_and_rejected_resources_are_left_out_with_a_warning() {
+    let objects = [
+        member(TENANT, "ads", json!({}), reason("PrefixOverlaps")),
+        member(TENANT, "shop", json!({}), json!({"usage": {}})),
+        member(TOPIC, "clicks", json!({"topicName": "ledger"}), reason("Conflict")),
+        member(TOPIC, "asleep", json!({"topicName": "ledger"}), reason("ClusterNotReady")),
+        member(TOPIC, "undelete", json!({"restore": {}}), reason("RestoreFailed")),
+        member(TOPIC, "ledger", json!({}), json!({"topicId": "id"})),
+        member(TOPIC, "new", json!({}), Value::Null),
+        member(USER, "copy", json!({}), reason("Conflict")),
+        member(USER, "app", json!({}), json!({"made": {"acls": ["read"]}})),
+    ];
+    let export = exported(hibernated(), &objects).unwrap();
+
+    assert_eq!(Vec::from_iter(export.items.iter().map(name)), ["shop", "demo", "ledger", "new", "app"]);
+    let owners = export.items.iter().filter_map(|it| annotation(it, names::OWNER));
+    assert_eq!(Vec::from_iter(owners), ["shop", "ledger", "app"]);
+    let warned = export.warnings.iter().filter_map(|it| it.split(' ').nth(1));
+    assert_eq!(Vec::from_iter(warned), ["ads", "clicks", "asleep", "undelete", "copy"]);
+}
+
+#[test]
+fn a_hibernated_cluster_is_restored_running() {
+    assert!(!has(&select(hibernated(), &[]).unwrap()[0], "/spec/mode"));
+}
+
+#[test]
+fn another_export_does_not_grant_withheld_access() {
+    let mut withheld = member(USER, "old", json!({}), reason("AccessWithdrawn"));
+    annotate(&mut withheld, EXPORTED_AT, "earlier");
+    let items = select(hibernated(), &[withheld, member(USER, "app", json!({}), Value::Null)]).unwrap();
+
+    let times = items.iter().filter_map(|it| annotation(it, EXPORTED_AT));
+    assert_eq!(Vec::from_iter(times), ["earlier", "1970-01-01T00:00:00.000Z"]);
+}
+
+#[test]
+fn the_digest_covers_tenants_and_their_users_and_is_as_before_without_them() {
+    let digest = |objects: &[Value]| exported(hibernated(), objects).unwrap().digest;
+    let objects = [
+        json!({"kind": SECRET, "metadata": {"name": "demo-admin-ca", "resourceVersion": "7"}}),
+        object(CONFIG_MAP, "demo.tenant-users", &Value::Null),
+        member(TENANT, "shop", json!({}), Value::Null),
+    ];
+    let is_outdated_by = |index: usize, field: &str, value: Value| {
+        let mut changed = objects.clone();
+        changed[index]["metadata"][field] = value;
+        digest(&changed) != digest(&objects)
+    };
+
+    assert_eq!(digest(&objects[..1]), fingerprint(b"demo-admin-ca 7\ns3://kafka"));
+    assert_ne!(digest(&objects[..2]), digest(&objects));
+    assert!(is_outdated_by(1, "resourceVersion", json!("8")));
+    assert!(is_outdated_by(2, "generation", json!(2)));
+    assert!(!is_outdated_by(2, "resourceVersion", json!("8")), "only its status has changed");
+}

@@ -1,0 +1,98 @@
+//! Reads an export, also one that was edited, converted to YAML, or saved on Windows.
+
+use std::collections::BTreeSet;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use ottla_convert::Input;
+use serde_json::Value;
+
+use super::RestoreError;
+use crate::export::portable;
+use crate::object::{
+    CLUSTER, CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, USER, has, kind, name, remove, set_secret_text, title,
+};
+
+const KINDS: [&str; 7] = [CLUSTER, CONFIG_MAP, SECRET, STORE, TENANT, TOPIC, USER];
+const DECRYPT: &str = "If the file is encrypted or compressed, decrypt or unpack it first";
+
+/// The checked objects of an export, without server-side fields.
+pub struct ExportFile {
+    pub cluster: Value,
+    pub secrets: Vec<Value>,
+    pub resources: Vec<Value>,
+}
+
+/// The objects in a file.
+pub fn decode(file_name: &str, bytes: Vec<u8>) -> Result<Vec<Value>, RestoreError> {
+    // The general decoder has a size limit, which an export with thousands of users exceeds.
+    if let Ok(mut list) = serde_json::from_slice::<Value>(&bytes)
+        && let Some(Value::Array(items)) = remove(&mut list, "", "items")
+    {
+        return Ok(items);
+    }
+
+    let input = Input { name: file_name.to_owned(), bytes, from_directory: false };
+    ottla_convert::read_objects(&input)
+        .map_err(|error| RestoreError::InvalidFile(format!("{error}. {DECRYPT}")))
+}
+
+impl ExportFile {
+    pub fn new(items: &[Value]) -> Result<Self, RestoreError> {
+        check_names(items).map_err(RestoreError::InvalidFile)?;
+        let cluster = only_cluster(items).map_err(RestoreError::InvalidFile)?;
+
+        let others = items.iter().filter(|it| kind(it) != CLUSTER).map(portable);
+        let (mut secrets, resources): (Vec<Value>, Vec<Value>) = others.partition(|it| kind(it) == SECRET);
+        secrets.iter_mut().try_for_each(normalize_data).map_err(RestoreError::InvalidFile)?;
+
+        Ok(Self { cluster: portable(cluster), secrets, resources })
+    }
+}
+
+fn check_names(items: &[Value]) -> Result<(), String> {
+    let mut seen = BTreeSet::new();
+    for (index, item) in items.iter().enumerate() {
+        if !KINDS.contains(&kind(item)) || name(item).is_empty() {
+            return Err(format!(
+                "object {} needs a name and one of the kinds {}. Create other objects with kubectl. {DECRYPT}",
+                index + 1,
+                KINDS.join(", ")
+            ));
+        }
+        if !seen.insert(title(item)) {
+            return Err(format!("it has {} twice; pass a single export", title(item)));
+        }
+    }
+    Ok(())
+}
+
+fn only_cluster(items: &[Value]) -> Result<&Value, String> {
+    let clusters: Vec<&Value> = items.iter().filter(|it| kind(it) == CLUSTER).collect();
+    let problem = match clusters[..] {
+        [only] if has(only, "/spec/restore/store") => return Ok(only),
+        [only] => format!("{} has no spec.restore.store, so it would start empty", title(only)),
+        _ => format!("it has {} KafkaClusters instead of one", clusters.len()),
+    };
+    Err(format!("{problem}; pass a file from `kubectl ottla backup export`"))
+}
+
+/// Gives the data the form in which the API server returns it, so that it can be compared.
+fn normalize_data(secret: &mut Value) -> Result<(), String> {
+    let title = title(secret);
+    if let Some(Value::Object(plain)) = remove(secret, "", "stringData") {
+        for (key, value) in plain {
+            let text = value.as_str().ok_or_else(|| format!("{title}: put stringData.{key} in quotes"))?;
+            set_secret_text(secret, &key, text);
+        }
+    }
+
+    for (key, value) in secret.get_mut("data").and_then(Value::as_object_mut).into_iter().flatten() {
+        let unwrapped = value.as_str().map(|it| it.split_whitespace().collect::<String>());
+        let Some(encoded) = unwrapped.filter(|it| STANDARD.decode(it).is_ok()) else {
+            return Err(format!("{title}: data.{key} is not base64. {DECRYPT}"));
+        };
+        *value = Value::String(encoded);
+    }
+    Ok(())
+}

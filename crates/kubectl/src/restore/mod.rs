@@ -1,0 +1,295 @@
+//! Plans `kubectl ottla restore cluster`. Only `command` does I/O.
+//!
+//! All checks come before the first step, and no step deletes anything. The `KafkaCluster` comes last, so an
+//! interrupted restore can be run again, and the operator never sees a part of the export.
+
+pub(crate) mod command;
+mod file;
+mod secrets;
+
+use std::collections::BTreeMap;
+
+use ottla_api::export::{RESTORE_CAS, ca_secrets};
+use ottla_api::names::{self, OWNER};
+use ottla_api::user::EXPORTED_AT;
+use serde_json::Value;
+
+use self::file::ExportFile;
+use self::secrets::SecretComparison;
+use crate::export::{ca_fingerprints, portable};
+use crate::object::{
+    TENANT, USER, annotate, annotation, has, is_terminating, kind, label, name, remove, set, text, title,
+};
+
+/// Of the Secrets in a refusal.
+const MAX_LISTED: usize = 20;
+/// An export of an earlier release has no time, so it counts as older than the backup.
+const UNKNOWN_EXPORT_TIME: &str = "1970-01-01T00:00:00Z";
+
+/// The user's choices.
+#[derive(Debug, Clone, Default)]
+pub struct RestoreOptions {
+    /// For Secrets with other CAs or credentials than the export.
+    pub secrets: SecretPolicy,
+    /// Overrides `spec.restore.time`.
+    pub time: Option<String>,
+}
+
+/// What to do about an existing Secret with another CA or credential than the export.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum SecretPolicy {
+    /// Refuse the restore.
+    #[default]
+    Refuse,
+    /// Save a copy, and write the exported data.
+    Replace,
+    /// Restore with the existing data.
+    Keep,
+}
+
+/// The writes that restore a cluster.
+#[derive(Debug)]
+pub struct RestorePlan {
+    /// The name of the `KafkaCluster`.
+    pub cluster: String,
+    /// In order. None may run after one has failed.
+    pub steps: Vec<RestoreStep>,
+    /// What is replaced, and where the result differs from the export.
+    pub warnings: Vec<String>,
+}
+
+/// One write.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum RestoreStep {
+    /// Creates this object.
+    Create(Value),
+    /// Updates labels, annotations and data. The object has the resource version that was checked.
+    Replace(Value),
+}
+
+/// Why nothing is restored.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum RestoreError {
+    /// The file is damaged, or is no export.
+    #[error("the export is not usable: {0}")]
+    InvalidFile(String),
+    /// The requested time cannot be parsed.
+    #[error("invalid restore time: {0}")]
+    InvalidTime(String),
+    /// Objects in the namespace are in the way. Each line has a problem or a fix.
+    #[error("the restore is refused, and nothing was changed:\n  {}", .0.join("\n  "))]
+    Refused(Vec<String>),
+}
+
+/// The objects of the namespace, by kind and name.
+struct PresentObjects<'a>(BTreeMap<String, &'a Value>);
+
+impl<'a> PresentObjects<'a> {
+    fn like(&self, object: &Value) -> Option<&'a Value> {
+        self.0.get(&title(object)).copied()
+    }
+
+    fn has_pvcs(&self, cluster: &str) -> bool {
+        self.0
+            .values()
+            .any(|it| kind(it) == "PersistentVolumeClaim" && label(it, names::CLUSTER) == Some(cluster))
+    }
+}
+
+impl RestorePlan {
+    fn update(&mut self, present: &Value, wanted: Value) {
+        if wanted != *present {
+            self.steps.push(RestoreStep::Replace(wanted));
+        }
+    }
+}
+
+/// What the namespace has under the cluster's name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum TargetState {
+    /// Nothing, or a `KafkaCluster` that waits to start this restore.
+    Free,
+    /// This restore has started.
+    Restoring,
+    /// Another cluster, or its PVCs.
+    Occupied,
+}
+
+/// Plans the restore of the exported `items` into a namespace that has the objects `present`.
+///
+/// # Errors
+/// The export is invalid, or the restore would meet other data or other CAs.
+pub fn plan(
+    items: &[Value],
+    present: &[Value],
+    options: &RestoreOptions,
+) -> Result<RestorePlan, RestoreError> {
+    let file = prepare(items, options)?;
+    let present = PresentObjects(present.iter().map(|it| (title(it), it)).collect());
+    let secrets = SecretComparison::new(&file, &present);
+    let state = target_state(&file.cluster, &present);
+
+    let obstacles = obstacles(&file, &present, state, options.secrets);
+    if !obstacles.is_empty() {
+        return Err(RestoreError::Refused(obstacles));
+    }
+
+    let mut plan = RestorePlan {
+        cluster: name(&file.cluster).to_owned(),
+        steps: Vec::new(),
+        warnings: missing_cas(&file),
+    };
+    if state == TargetState::Restoring {
+        // It may have been deleted on purpose since.
+        let missing = file.resources.iter().filter(|it| present.like(it).is_none());
+        plan.warnings.extend(missing.map(|it| format!("{} does not exist, and is not created", title(it))));
+        return Ok(plan);
+    }
+
+    let (cas, others): (Vec<&Value>, Vec<&Value>) = file.secrets.iter().partition(|it| secrets.is_ca(it));
+    for secret in others {
+        secrets.restore(secret, options.secrets, &mut plan);
+    }
+    for resource in &file.resources {
+        restore_resource(resource, &present, &mut plan);
+    }
+
+    // A cluster that already waits for its CAs starts as soon as it has them.
+    let cas = Vec::from_iter(cas.into_iter().map(|it| secrets.restore(it, options.secrets, &mut plan)));
+    let mut cluster = file.cluster.clone();
+    annotate(&mut cluster, RESTORE_CAS, &ca_fingerprints(&plan.cluster, &cas));
+    restore_resource(&cluster, &present, &mut plan);
+    Ok(plan)
+}
+
+/// Applies the options, and adds what an export of an earlier release lacks.
+fn prepare(items: &[Value], options: &RestoreOptions) -> Result<ExportFile, RestoreError> {
+    let mut file = ExportFile::new(items)?;
+    remove(&mut file.cluster, "/spec", "mode");
+
+    if let Some(time) = &options.time {
+        set(&mut file.cluster, &["spec", "restore", "time"], time.trim().into());
+    }
+    let has_time = has(&file.cluster, "/spec/restore/time");
+    if has_time && let Err(error) = ottla_backup::time::parse(text(&file.cluster, "/spec/restore/time")) {
+        return Err(RestoreError::InvalidTime(error.to_string()));
+    }
+
+    for resource in &mut file.resources {
+        // A user can be newer than a point in the past, which then rightly lacks its access.
+        let needs_time = kind(resource) == TENANT || (kind(resource) == USER && !has_time);
+        if needs_time && annotation(resource, EXPORTED_AT).is_none() {
+            annotate(resource, EXPORTED_AT, UNKNOWN_EXPORT_TIME);
+        }
+    }
+    Ok(file)
+}
+
+fn target_state(cluster: &Value, present: &PresentObjects<'_>) -> TargetState {
+    let has_pvcs = present.has_pvcs(name(cluster));
+    let Some(existing) = present.like(cluster) else {
+        return if has_pvcs { TargetState::Occupied } else { TargetState::Free };
+    };
+
+    let fields = ["/spec/restore/store", "/spec/restore/clusterId", "/spec/restore/time"];
+    if fields.iter().any(|it| text(existing, it) != text(cluster, it)) {
+        TargetState::Occupied
+    } else if has_pvcs || has(existing, "/status/appliedBackup") {
+        TargetState::Restoring
+    } else {
+        TargetState::Free
+    }
+}
+
+/// All at once, so that the user needs only one more attempt.
+fn obstacles(
+    file: &ExportFile,
+    present: &PresentObjects<'_>,
+    state: TargetState,
+    policy: SecretPolicy,
+) -> Vec<String> {
+    let secrets = SecretComparison::new(file, present);
+    let conflicts = Vec::from_iter(file.secrets.iter().filter_map(|it| secrets.conflict(it)));
+    let needs_other_secrets = !conflicts.is_empty() && policy != SecretPolicy::Keep;
+
+    let mut obstacles = Vec::new();
+    if state == TargetState::Occupied || (state == TargetState::Restoring && needs_other_secrets) {
+        let cluster = name(&file.cluster);
+        obstacles.push(format!(
+            "KafkaCluster {cluster} or its PVCs already exist. To keep their records, restore into another \
+             namespace. To discard them, suspend your GitOps tool, and delete the KafkaCluster and the PVCs \
+             with the label {}={cluster}",
+            names::CLUSTER
+        ));
+    }
+
+    let objects = file.secrets.iter().chain(&file.resources).chain([&file.cluster]);
+    if let Some(object) = objects.filter_map(|it| present.like(it)).find(|it| is_terminating(it)) {
+        obstacles.push(format!("{} is being deleted. Wait until it is gone", title(object)));
+    }
+
+    if !conflicts.is_empty() && policy == SecretPolicy::Refuse {
+        obstacles.extend(describe_conflicts(conflicts));
+    }
+    obstacles
+}
+
+fn describe_conflicts(mut lines: Vec<String>) -> Vec<String> {
+    let count = lines.len();
+    if count > MAX_LISTED {
+        lines.truncate(MAX_LISTED);
+        lines.push(format!("{} more Secrets differ", count - MAX_LISTED));
+    }
+
+    lines.push(
+        "If an empty cluster has generated these Secrets, pass --replace-secrets, which keeps a copy of \
+         each. If your clients already use them, pass --keep-secrets"
+            .to_owned(),
+    );
+    lines
+}
+
+fn missing_cas(file: &ExportFile) -> Vec<String> {
+    ca_secrets(name(&file.cluster))
+        .into_iter()
+        .filter(|ca| file.secrets.iter().all(|it| name(it) != ca.as_str()))
+        .map(|ca| format!("the export lacks Secret {ca}, so clients may need new certificates"))
+        .collect()
+}
+
+/// An existing resource keeps its spec, which may be newer than the export.
+fn restore_resource(exported: &Value, present: &PresentObjects<'_>, plan: &mut RestorePlan) {
+    let Some(existing) = present.like(exported) else {
+        plan.steps.push(RestoreStep::Create(exported.clone()));
+        return;
+    };
+
+    if comparable_spec(existing) != comparable_spec(exported) {
+        plan.warnings.push(format!("{} differs from the export, and keeps its spec", title(existing)));
+    }
+
+    // The export does not make it the owner of another name.
+    let claims = ["/spec/cluster", "/spec/topicName", "/spec/prefix", "/spec/userName"];
+    if claims.iter().any(|it| text(existing, it) != text(exported, it)) {
+        return;
+    }
+
+    let mut wanted = existing.clone();
+    for key in [OWNER, RESTORE_CAS] {
+        if let Some(value) = annotation(exported, key) {
+            annotate(&mut wanted, key, value);
+        }
+    }
+    plan.update(existing, wanted);
+}
+
+fn comparable_spec(resource: &Value) -> Option<Value> {
+    let mut spec = remove(&mut portable(resource), "", "spec")?;
+    // The API server adds defaults to these.
+    remove(&mut spec, "", "restore");
+    remove(&mut spec, "", "mode");
+    Some(spec)
+}
+
+#[cfg(test)]
+mod tests;

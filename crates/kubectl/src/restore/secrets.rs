@@ -1,0 +1,133 @@
+//! Compares the exported Secrets with those that are already in the namespace.
+//!
+//! A Secret that differs may be newer than the export, or come from an empty cluster of the same name. Only
+//! the user knows which, so a difference that matters to clients needs a [`SecretPolicy`].
+
+use ottla_api::export::{CA_LINEAGE_KEYS, REPLACED_FOR, ca_secrets, certificate_bodies};
+use ottla_api::names;
+use ottla_client::admin::{REVOCATION_FILE, RevocationList, fingerprint};
+use serde_json::{Value, json};
+
+use super::file::ExportFile;
+use super::{PresentObjects, RestorePlan, RestoreStep, SecretPolicy};
+use crate::export::{is_generated, signing_ca};
+use crate::object::{name, secret_text, set, set_secret_text, text, title};
+
+const PROVIDED_CAS: [&str; 2] =
+    ["/spec/security/clusterCa/secretName", "/spec/security/clientsCa/secretName"];
+
+pub(super) struct SecretComparison<'a> {
+    cluster: &'a Value,
+    present: &'a PresentObjects<'a>,
+    /// If so, the exported certificates of users stay valid beside renewed ones.
+    has_same_clients_ca: bool,
+}
+
+impl<'a> SecretComparison<'a> {
+    pub(super) fn new(file: &'a ExportFile, present: &'a PresentObjects<'a>) -> Self {
+        let clients_ca = names::clients_authority_secret(name(&file.cluster));
+        let exported = file.secrets.iter().find(|it| name(it) == clients_ca);
+        let has_same_clients_ca = exported
+            .is_some_and(|exported| present.like(exported).is_some_and(|it| continues_ca(it, exported)));
+        Self { cluster: &file.cluster, present, has_same_clients_ca }
+    }
+
+    pub(super) fn is_ca(&self, secret: &Value) -> bool {
+        ca_secrets(name(self.cluster)).iter().any(|it| it == name(secret))
+    }
+
+    /// Describes the difference that would lock out the clients of the exported cluster.
+    pub(super) fn conflict(&self, exported: &Value) -> Option<String> {
+        let present = self.present.like(exported)?;
+        let differs = |key: &str| secret_text(exported, key) != secret_text(present, key);
+
+        let what = if self.is_ca(exported) {
+            (!continues_ca(present, exported)).then_some("CA")
+        } else if PROVIDED_CAS.iter().any(|it| text(self.cluster, it) == name(exported)) {
+            (differs(names::CERTIFICATE_FILE) || differs(names::AUTHORITIES_FILE)).then_some("CA")
+        } else if !is_generated(name(self.cluster), exported) {
+            None
+        } else if differs("password") || differs("ca.password") {
+            Some("password")
+        } else {
+            (differs("user.crt") && !self.has_same_clients_ca).then_some("certificate")
+        };
+        what.map(|what| format!("{} has another {what} than the export", title(exported)))
+    }
+
+    /// Adds the steps for one Secret, and returns it as it is after them.
+    pub(super) fn restore(&self, exported: &Value, policy: SecretPolicy, plan: &mut RestorePlan) -> Value {
+        let Some(present) = self.present.like(exported) else {
+            plan.steps.push(RestoreStep::Create(exported.clone()));
+            return exported.clone();
+        };
+
+        let mut wanted = present.clone();
+        match self.conflict(exported) {
+            Some(_) if policy == SecretPolicy::Replace => {
+                self.save_copy(present, plan);
+                overwrite(&mut wanted, exported);
+            }
+            Some(conflict) => plan.warnings.push(format!("{conflict}, and is kept. Clients need its values")),
+            None if !is_generated(&plan.cluster, exported) && present.get("data") != exported.get("data") => {
+                plan.warnings.push(format!("{} differs from the export, and is kept", title(exported)));
+            }
+            None => {}
+        }
+
+        add_revocations(&mut wanted, present);
+        add_revocations(&mut wanted, exported);
+        plan.update(present, wanted.clone());
+        wanted
+    }
+
+    /// The copy has no owner and none of the cluster's labels, so nothing uses or deletes it.
+    fn save_copy(&self, secret: &Value, plan: &mut RestorePlan) {
+        let version = ["/metadata/uid", "/metadata/resourceVersion"].map(|it| text(secret, it)).join(" ");
+        let stem = format!("{:.230}", name(secret));
+        let copy_name =
+            format!("{}.replaced-{:.8}", stem.trim_end_matches(['.', '-']), fingerprint(version.as_bytes()));
+        plan.warnings.push(format!("{} is replaced, and its old data is kept in {copy_name}", title(secret)));
+
+        let copy = json!({
+            "apiVersion": "v1",
+            "kind": "Secret",
+            "metadata": {"name": copy_name, "labels": {REPLACED_FOR: plan.cluster}},
+            "data": secret.get("data"),
+        });
+        if self.present.like(&copy).is_none() {
+            plan.steps.push(RestoreStep::Create(copy));
+        }
+    }
+}
+
+fn continues_ca(present: &Value, exported: &Value) -> bool {
+    let lineage: String = CA_LINEAGE_KEYS.into_iter().filter_map(|key| secret_text(present, key)).collect();
+    signing_ca(exported).is_some_and(|ca| certificate_bodies(&lineage).any(|it| it == ca))
+}
+
+fn overwrite(secret: &mut Value, exported: &Value) {
+    set(secret, &["data"], exported.get("data").cloned().unwrap_or_default());
+
+    // The operator uses only Secrets with its labels.
+    for (key, value) in exported.pointer("/metadata/labels").and_then(Value::as_object).into_iter().flatten()
+    {
+        set(secret, &["metadata", "labels", key.as_str()], value.clone());
+    }
+}
+
+/// A certificate that either version of the clients CA has revoked stays revoked.
+fn add_revocations(secret: &mut Value, other: &Value) {
+    let read = |it: &Value| RevocationList::parse(&secret_text(it, REVOCATION_FILE).unwrap_or_default()).0;
+    let before = read(secret);
+
+    let mut merged = before.clone();
+    for (subject, revocation) in read(other).subjects {
+        let entry = merged.subjects.entry(subject).or_default();
+        *entry = entry.union(revocation);
+    }
+
+    if merged != before {
+        set_secret_text(secret, REVOCATION_FILE, &merged.to_string());
+    }
+}

@@ -46,6 +46,7 @@ def test_a_deleted_topic_and_a_deleted_namespace_are_restored(minio, tmp_path, r
         until_backed_up()
         delete_namespace()
         create_namespace()
+        start_and_delete_an_empty_cluster(export, old_id)
         create_with_a_wrong_time(export)
         patch("kafkacluster", NAME, restore={"time": None})
         _, seconds = kube.until("the restore", lambda: condition("Restored").get("status") == "True", 300)
@@ -62,9 +63,7 @@ def test_a_deleted_topic_and_a_deleted_namespace_are_restored(minio, tmp_path, r
 def deploy():
     """Returns the settings of the user `app`, which are never read again."""
     create_namespace()
-    store, keys, *_ = yaml.safe_load_all((kube.ROOT / "kind/minio.yaml").read_text())
-    store["spec"]["s3"]["endpoint"] = f"http://minio.{kube.NAMESPACE}:9000"
-    apply(store, keys)
+    apply(*minio_store())
     kubectl("apply", "-f", str(kube.ROOT / "examples"))
     until_all_ready()
     patch("kafkacluster", NAME, backup={"store": "minio", "retention": "7d", "interval": "2s"})
@@ -75,6 +74,12 @@ def deploy():
     keys = {"bootstrap.servers": "bootstrap.servers", "ssl.ca.pem": "cluster-ca.crt", "sasl.password": "password"}
     settings = {setting: base64.b64decode(data[key]).decode() for setting, key in keys.items()}
     return settings | {"security.protocol": "SASL_SSL", "sasl.mechanism": "SCRAM-SHA-512", "sasl.username": "app"}
+
+
+def minio_store():
+    store, keys, *_ = yaml.safe_load_all((kube.ROOT / "kind/minio.yaml").read_text())
+    store["spec"]["s3"]["endpoint"] = f"http://minio.{kube.NAMESPACE}:9000"
+    return store, keys
 
 
 def undelete_topic(app, stored):
@@ -126,11 +131,36 @@ def export_secrets(home):
     return home / "second.json"
 
 
+def start_and_delete_an_empty_cluster(export, old_id):
+    """As a GitOps tool does. The CAs of a cluster with retained PVCs stay behind."""
+    objects = json.loads(export.read_text())["items"]
+    (cluster,) = [it for it in objects if it["kind"] == "KafkaCluster"]
+    del cluster["spec"]["restore"], cluster["metadata"]["annotations"]
+    for pool in cluster["spec"]["nodePools"]:
+        pool["storage"]["deletionPolicy"] = "Retain"
+    apply(*minio_store(), cluster)
+    until_reason("BackupCurrent", "AsExpected")
+    kube.until("the warning", lambda: any(old_id in it for it in status().get("warnings", [])), 120)
+
+    with pytest.raises(kube.Refused, match="already exist"):
+        plugin("restore", "cluster", str(export), "--replace-secrets")
+    kubectl("delete", "kafkacluster", NAME)
+    kubectl("delete", "pvc", "-l", f"ottla.dev/cluster={NAME}")
+    with pytest.raises(kube.Refused, match="another CA"):
+        plugin("restore", "cluster", str(export))
+
+
 def create_with_a_wrong_time(export):
     objects = json.loads(export.read_text())
     (cluster,) = [it for it in objects["items"] if it["kind"] == "KafkaCluster"]
     cluster["spec"]["restore"]["time"] = "2001-01-01T00:00:00Z"
-    kubectl("create", "-f", "-", stdin=json.dumps(objects))
+    with pytest.raises(kube.Refused, match="AlreadyExists"):
+        kubectl("create", "-f", "-", stdin=json.dumps(objects))
+    assert "another CA" in until_reason("Degraded", "RestoreRefused")
+
+    replaced = get("secret", f"{NAME}-admin-ca")["data"]
+    plugin("restore", "cluster", str(export), "--replace-secrets", "--time=2001-01-01T00:00:00Z")
+    assert replaced in [it["data"] for it in get("secret", f"--selector=ottla.dev/replaced-for={NAME}")["items"]]
     kube.until("the refusal", lambda: "2001-01-01" in condition("Ready").get("message", ""), 240)
     assert cluster["spec"]["restore"]["clusterId"] in plugin("backup", "list")
 

@@ -1,9 +1,10 @@
 //! Polls brokers for traffic, consumer lag, late transactions and the state of their stores, and keeps the
-//! results in [`Context::readings`]. It changes nothing in the cluster.
+//! results in [`Context::readings`]. Its only change is to name each backup.
 //!
 //! A broker of an earlier release lacks these endpoints, and is treated as having nothing to report.
 
 mod backup;
+mod backup_name;
 mod hanging;
 mod lag;
 mod load;
@@ -45,6 +46,8 @@ struct PolledCluster {
     is_tiered: bool,
     /// The time between restore points; `None` without a store for backups.
     backup_interval: Option<Duration>,
+    /// `None` until the backup has a restore point.
+    backup_location: Option<String>,
     restore: RestoreStatus,
     /// The time over which the load is averaged; `None` if balancing is off.
     load_window: Option<Duration>,
@@ -59,6 +62,7 @@ struct Memory {
     store_reported: Option<Instant>,
     store_rechecked: Option<Instant>,
     backup_reported: Option<Instant>,
+    backup_naming: backup_name::BackupNaming,
     load: load::LoadMeter,
 }
 
@@ -76,6 +80,11 @@ async fn follow_activity(context: &Context) {
                 round(&cluster, &mut memory, context).await;
                 poll_store(&cluster, &mut memory, context).await;
                 poll_backup(&cluster, &mut memory, context).await;
+                if let Some(location) = &cluster.backup_location
+                    && !cluster.brokers.is_empty()
+                {
+                    memory.backup_naming.poll(&cluster.key, location, context).await;
+                }
                 poll_load(&cluster, &mut memory.load, context).await;
                 (cluster.key, memory)
             }
@@ -113,6 +122,7 @@ fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
         cluster.spec.node_pools.iter().all(|it| it.name != pool || it.roles.contains(&Role::Broker))
     };
     let nodes = cluster.status.iter().flat_map(|it| &it.nodes).filter(|it| it.ready && is_broker(&it.pool));
+    let backup = cluster.status.as_ref().and_then(|it| it.backup.as_ref());
     PolledCluster {
         key: ClusterKey::of(cluster),
         is_tiered: cluster.status.as_ref().is_some_and(|it| it.tiered_storage.is_some()),
@@ -121,6 +131,7 @@ fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
             .as_ref()
             .and_then(|it| it.applied_backup.as_ref())
             .map(|_| cluster.spec.backup.as_ref().and_then(BackupSpec::interval).unwrap_or_default()),
+        backup_location: backup.filter(|it| it.newest_point.is_some()).map(|it| it.location.clone()),
         restore: cluster.status.as_ref().and_then(|it| it.restore.clone()).unwrap_or_default(),
         load_window: cluster
             .spec

@@ -4,13 +4,14 @@ use super::load::ClusterLoad;
 use crate::triggers::ClusterKey;
 use jiff::Timestamp;
 use ottla_api::cluster::{ClusterBackupStatus, RestoreStatus, Role, StoreUsage};
+use ottla_backup::protocol::EarlierBackup;
 use ottla_client::admin::LateTransaction;
 use serde::Serialize;
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::Instant;
 
 /// By cluster.
@@ -40,8 +41,32 @@ pub struct Reading {
     pub store_usage: Option<StoreUsage>,
     /// The state of backup and restore at the last poll.
     pub backup: Option<BackupHealth>,
+    /// `None` until a broker has listed them.
+    pub earlier_backups: Option<EarlierBackups>,
+    /// `None` unless this operator has begun to hibernate the cluster.
+    pub last_point: Option<watch::Receiver<LastPoint>>,
     /// `None` unless balancing is on and a whole window has been measured.
     pub load: Option<Arc<ClusterLoad>>,
+}
+
+/// The backups that a cluster may have been meant to restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct EarlierBackups {
+    /// The location of the cluster's own backup at the time.
+    pub location: String,
+    /// Empty for a restored cluster.
+    pub backups: Vec<EarlierBackup>,
+}
+
+/// The restore point before a hibernation.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LastPoint {
+    /// The brokers are taking it.
+    Pending,
+    /// Its time.
+    Taken(String),
+    /// Why the last attempt failed.
+    Failed(String),
 }
 
 /// The brokers' combined reports on backup and restore.

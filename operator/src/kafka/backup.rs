@@ -1,12 +1,18 @@
 //! Ottla's own requests for backup and restore.
 
 use super::admin::Admin;
-use ottla_backup::protocol::{
-    BackupCall as _, BackupStatus, DamagedTopicRestore, StatusRequest, TopicRestore, TopicRestored,
+use ottla_backup::{
+    BackupError,
+    protocol::{
+        BackupCall as _, BackupStatus, DamagedTopicRestore, EarlierBackup, NameRequest, PointRequest,
+        StatusRequest, TopicRestore, TopicRestored,
+    },
 };
 use std::time::Duration;
 
 const RESTORE_DEADLINE: Duration = Duration::from_mins(10);
+const POINT_DEADLINE: Duration = Duration::from_mins(10);
+const NAME_DEADLINE: Duration = Duration::from_mins(2);
 
 impl Admin {
     /// The status of the broker that answers. That of an earlier release is empty.
@@ -14,6 +20,24 @@ impl Admin {
         Some(
             StatusRequest::result_of(&self.send(&StatusRequest.into_kafka()).await.ok()?).unwrap_or_default(),
         )
+    }
+
+    /// Takes a restore point with everything that is committed now, and returns its time.
+    ///
+    /// # Errors
+    /// This broker is not the backup's coordinator, or the point is not complete.
+    pub async fn take_point(&self) -> Result<String, BackupError> {
+        let response = self.0.change_slowly(&PointRequest.into_kafka(), POINT_DEADLINE).await;
+        PointRequest::result_of(&response.map_err(BackupError::unavailable)?).map(ottla_backup::time::format)
+    }
+
+    /// Names the backup, and returns those that the cluster may have been meant to restore.
+    ///
+    /// # Errors
+    /// The store failed, or the broker is of an earlier release.
+    pub async fn name_backup(&self, name: String) -> Result<Vec<EarlierBackup>, BackupError> {
+        let response = self.0.change_slowly(&NameRequest(name).into_kafka(), NAME_DEADLINE).await;
+        NameRequest::result_of(&response.map_err(BackupError::unavailable)?)
     }
 
     /// Starts or continues the restore of a topic, and returns why the last attempt failed. The request may

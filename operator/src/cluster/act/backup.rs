@@ -5,7 +5,7 @@ use super::object_store;
 use crate::{
     cluster::{
         build::drill,
-        observe::{Observed, resource},
+        observe::{Observed, backup::mismatched_ca, resource},
         spec::{
             Invalid, ValidatedCluster,
             backup::{self, AppliedBackup, BackupChoice, Requested, WithStore},
@@ -43,6 +43,12 @@ pub async fn resolve(
     if let Err(invalid) = backup::check(resource, &applied, observed) {
         return Ok(Err(invalid));
     }
+
+    let starts_restore = spec.restore.is_some() && applied.restore.is_none() && observed.claims.is_empty();
+    if starts_restore && let Some(secret) = mismatched_ca(resource, client).await? {
+        return Ok(Err(Invalid::RestoreCaMismatch(secret)));
+    }
+
     let (image, reported) = (context.metadata.image(&key), status.restore.unwrap_or_default());
     let (own_id, plans) = (cluster.cluster_id.to_string(), image.as_deref().map(unfinished_plans));
     let reads = |is_own| {

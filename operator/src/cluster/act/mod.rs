@@ -11,6 +11,7 @@ pub mod endpoints;
 mod ephemeral;
 pub mod finalization;
 mod inherited;
+pub mod last_point;
 mod lost_partitions;
 pub mod node_ids;
 pub mod object_store;
@@ -138,8 +139,10 @@ pub async fn carry_out(
     }
     apply::nodes(cluster, observed, &workload, &restart, context).await?;
     apply::budgets(cluster, observed, &restart.evictable, context).await?;
-    for it in plan::pause::plan(cluster, observed, &restart.write) {
-        context.writer.scale(&cluster.namespace, &it.name, &it.uid, it.replicas).await?;
+    if !last_point::delays_hibernation(cluster, observed, resource, context).await {
+        for it in plan::pause::plan(cluster, observed, &restart.write) {
+            context.writer.scale(&cluster.namespace, &it.name, &it.uid, it.replicas).await?;
+        }
     }
     // Who is to stop is asked for nothing more.
     let answers = if cluster.mode == Mode::Running { answers } else { KafkaState::default() };

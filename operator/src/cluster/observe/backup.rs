@@ -1,38 +1,152 @@
-//! Reads whether the export of the Secrets is current.
+//! Compares a cluster's Secrets and tenants with its export.
 
-use crate::triggers::ClusterKey;
-use k8s_openapi::api::core::v1::Secret;
-use kube::{Api, Client, ResourceExt, api::ListParams};
-use ottla_api::{KafkaCluster, names};
+use crate::{certificates, context::Context, triggers::ClusterKey};
+use k8s_openapi::api::core::v1::{ConfigMap, Secret};
+use kube::{Api, Client, ResourceExt, api::ListParams, core::DeserializeGuard};
+use ottla_api::{
+    KafkaCluster, KafkaTenant,
+    export::{self, CA_LINEAGE_KEYS, ExportedVersions, RESTORE_CAS},
+    names,
+};
 use ottla_client::admin::fingerprint;
-use std::collections::BTreeSet;
 
-/// The value of `status.backup.secrets`. The kubectl plugin computes the same digest.
+/// The value of `status.backup.secrets`.
 ///
 /// # Errors
 /// The first request that fails.
 pub async fn export_state(
     cluster: &KafkaCluster,
     location: &str,
-    client: &Client,
+    context: &Context,
 ) -> Result<&'static str, kube::Error> {
     let Some(exported) = cluster.annotations().get(names::SECRETS_EXPORTED) else { return Ok("NotExported") };
-    let ClusterKey { namespace, name } = ClusterKey::of(cluster);
-    let api = Api::<Secret>::namespaced(client.clone(), &namespace);
-    let mut secrets =
-        api.list_metadata(&ListParams::default().labels(&format!("ottla.dev/user-of={name}"))).await?.items;
-    for secret in
-        [names::authority_secret(&name), names::clients_authority_secret(&name), names::trust_secret(&name)]
-    {
-        secrets.extend(api.get_metadata_opt(&secret).await?);
+
+    let key = ClusterKey::of(cluster);
+    let mut versions = secret_versions(&key, context.writer.client()).await?;
+    add_tenants(&mut versions, &key, context).await?;
+
+    let is_current = fingerprint(versions.into_text(location).as_bytes()) == *exported;
+    Ok(if is_current { "Exported" } else { "ExportOutdated" })
+}
+
+/// The name of a CA Secret that is missing, or has another CA than the export that `cluster` comes from.
+///
+/// # Errors
+/// The first request that fails.
+pub async fn mismatched_ca(cluster: &KafkaCluster, client: &Client) -> Result<Option<String>, kube::Error> {
+    let Some(exported) = cluster.annotations().get(RESTORE_CAS) else { return Ok(None) };
+
+    let key = ClusterKey::of(cluster);
+    let api = Api::<Secret>::namespaced(client.clone(), &key.namespace);
+    for name in export::ca_secrets(&key.name) {
+        let expected = exported.split(',').find_map(|it| it.strip_prefix(name.as_str())?.strip_prefix('='));
+        // A cluster that is restored under another name gets CAs of its own.
+        let Some(expected) = expected else { continue };
+        if !api.get_opt(&name).await?.is_some_and(|secret| has_ca(&secret, expected)) {
+            return Ok(Some(name));
+        }
     }
-    let versions: BTreeSet<_> = secrets
-        .iter()
-        .map(|it| format!("{} {}\n", it.name_any(), it.resource_version().unwrap_or_default()))
-        .collect();
-    Ok(if fingerprint((String::from_iter(versions) + location).as_bytes()) == *exported {
-        "Exported"
-    } else {
-        "ExportOutdated"
-    })
+    Ok(None)
+}
+
+fn has_ca(secret: &Secret, expected: &str) -> bool {
+    let bundles = CA_LINEAGE_KEYS.into_iter().filter_map(|key| certificates::text(secret, key));
+    bundles.flat_map(export::certificate_bodies).any(|it| fingerprint(it.as_bytes()) == expected)
+}
+
+async fn secret_versions(key: &ClusterKey, client: &Client) -> Result<ExportedVersions, kube::Error> {
+    let api = Api::<Secret>::namespaced(client.clone(), &key.namespace);
+    let of_cluster = ListParams::default().labels(&names::cluster_selector(&key.name));
+    let of_users = ListParams::default().labels(&format!("ottla.dev/user-of={}", key.name));
+
+    let mut secrets = api.list_metadata(&of_cluster).await?.items;
+    secrets.retain(|it| export::is_ca_or_truststore(&key.name, &it.name_any()));
+    secrets.extend(api.list_metadata(&of_users).await?.items);
+
+    let mut versions = ExportedVersions::default();
+    for secret in secrets {
+        versions.add(&secret.name_any(), &secret.resource_version().unwrap_or_default());
+    }
+    Ok(versions)
+}
+
+async fn add_tenants(
+    versions: &mut ExportedVersions,
+    key: &ClusterKey,
+    context: &Context,
+) -> Result<(), kube::Error> {
+    let client = context.writer.client();
+    let tenants = match context.tenants.of(key) {
+        Some(watched) => watched,
+        None => list_tenants(key, client).await?,
+    };
+    if tenants.is_empty() {
+        return Ok(());
+    }
+
+    for tenant in tenants {
+        versions
+            .add_tenant(&tenant.uid().unwrap_or_default(), tenant.metadata.generation.unwrap_or_default());
+    }
+
+    let maps = Api::<ConfigMap>::namespaced(client.clone(), &key.namespace);
+    if let Some(record) = maps.get_metadata_opt(&names::tenant_user_record(&key.name)).await? {
+        versions.add(&record.name_any(), &record.resource_version().unwrap_or_default());
+    }
+    Ok(())
+}
+
+/// For the time until the watch has listed them, which it never does without the CRD or the permission.
+async fn list_tenants(key: &ClusterKey, client: &Client) -> Result<Vec<KafkaTenant>, kube::Error> {
+    let api = Api::<DeserializeGuard<KafkaTenant>>::namespaced(client.clone(), &key.namespace);
+    let all = match api.list(&ListParams::default()).await {
+        Err(kube::Error::Api(status)) if matches!(status.code, 403 | 404) => Vec::new(),
+        listed => listed?.items,
+    };
+    Ok(all.into_iter().filter_map(|it| it.0.ok()).filter(|it| it.spec.cluster == key.name).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::{self, SecretStore};
+    use serde_json::{Value, json};
+
+    const CA: &str = "demo-admin-ca";
+
+    fn ca_secret(key: &str, body: &str) -> Value {
+        let pem = format!("-----BEGIN CERTIFICATE-----\n{body}\n-----END CERTIFICATE-----\n");
+        let data = json!({key: certificates::bytes(&pem)});
+        json!({"apiVersion": "v1", "kind": "Secret", "metadata": {"name": CA}, "data": data})
+    }
+
+    fn exported_cluster() -> KafkaCluster {
+        let mut old = fixtures::cluster_json(|spec| spec["backup"] = json!({"store": "main"}));
+        let generation = old["metadata"]["generation"].clone();
+        old["status"] =
+            json!({"observedGeneration": generation, "clusterId": "id", "backup": {"newestPoint": "noon"}});
+
+        let export =
+            ottla_kubectl::export::plan(&old, &[ca_secret("ca.crt", "old")], jiff::Timestamp::UNIX_EPOCH);
+        let mut cluster = export.unwrap().items.pop().unwrap();
+        cluster["metadata"]["namespace"] = json!("shop");
+        serde_json::from_value(cluster).unwrap()
+    }
+
+    #[tokio::test]
+    async fn an_exported_cluster_accepts_only_its_own_ca_or_a_successor() {
+        let store = SecretStore::default();
+        let context = store.context(Vec::new());
+        let client = context.writer.client();
+        let cluster = exported_cluster();
+        assert_eq!(mismatched_ca(&fixtures::cluster(|_| {}), client).await.unwrap(), None);
+        assert_eq!(mismatched_ca(&cluster, client).await.unwrap().as_deref(), Some(CA));
+
+        for (key, body, expected) in
+            [("ca.crt", "old", None), ("ca.crt", "new", Some(CA)), ("old.crt", "old", None)]
+        {
+            store.patch(CA, &ca_secret(key, body));
+            assert_eq!(mismatched_ca(&cluster, client).await.unwrap().as_deref(), expected);
+        }
+    }
 }

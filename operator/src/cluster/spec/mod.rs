@@ -190,6 +190,13 @@ pub enum Invalid {
          into a KafkaCluster with another name"
     )]
     RestoreOverData(String),
+    /// This Secret lacks the CA of the export that the cluster comes from.
+    #[error(
+        "spec.restore: Secret {0} is missing or has another CA than the export, so existing clients could \
+         not connect. Run kubectl ottla restore cluster FILE --replace-secrets. To restore with other CAs, \
+         remove the annotation ottla.dev/restore-cas"
+    )]
+    RestoreCaMismatch(String),
     /// The claims.
     #[error(transparent)]
     Identity(#[from] IdentityError),
@@ -215,7 +222,7 @@ impl Invalid {
         match self {
             Self::Spec { .. } | Self::Unparsed(_) => "InvalidSpec",
             Self::Store(problem) => problem.reason(),
-            Self::RestoreOverData(_) => "RestoreRefused",
+            Self::RestoreOverData(_) | Self::RestoreCaMismatch(_) => "RestoreRefused",
             Self::Identity(_) => "ClaimConflict",
             Self::ClaimTerminating(_) => "ClaimTerminating",
             Self::Missing { .. } => "ReferenceNotFound",

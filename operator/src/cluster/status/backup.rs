@@ -1,5 +1,7 @@
 //! `status.backup` and `status.restore`, with their conditions and events.
 
+mod earlier_backups;
+
 use super::{Findings, drill, reporting};
 use crate::{
     cluster::{
@@ -11,13 +13,17 @@ use crate::{
             object_store::{AppliedStore, StorePurpose},
         },
     },
-    context::{Context, readings::BackupHealth, report::event},
+    context::{
+        Context,
+        readings::{BackupHealth, LastPoint},
+        report::event,
+    },
 };
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{Resource, ResourceExt, runtime::events::EventType};
 use ottla_api::{
     KafkaClusterStatus,
-    cluster::{ClusterBackupStatus, RestoreStatus},
+    cluster::{ClusterBackupStatus, Mode, RestoreStatus},
     conditions::{self, ConditionType},
     names,
 };
@@ -50,7 +56,13 @@ pub async fn report(
         let location = applied.store.backup_location(cluster.cluster_id);
         let known = previous.and_then(|it| it.backup.clone()).filter(|it| it.location == location);
         let backup = status.backup.insert(ClusterBackupStatus { location, ..known.unwrap_or_default() });
-        if backup.newest_point.is_none() && !is_rolled_out(found, &applied.store) {
+        status.warnings.extend(earlier_backups::warning(found, &backup.location, context).await);
+        if cluster.mode == Mode::Paused {
+            // The reports of stopping brokers must not replace the result of the last point.
+            let progress = context.readings.read(&cluster.key(), |it| it.last_point.clone()).flatten();
+            let point = progress.map(|it| it.borrow().clone());
+            verdicts.extend(point.and_then(|it| report_last_point(it, backup, &mut status.warnings)));
+        } else if backup.newest_point.is_none() && !is_rolled_out(found, &applied.store) {
             // The brokers' reports may be about the previous store.
             let pending = Some(("BackupPending", "not all brokers run with this store yet".to_owned()));
             context.readings.note(&cluster.key(), |it| {
@@ -66,9 +78,7 @@ pub async fn report(
                 verdicts.push((type_, health.maintenance_problem));
             }
         }
-        if let Ok(state) =
-            observe::backup::export_state(found.resource, &backup.location, context.writer.client()).await
-        {
+        if let Ok(state) = observe::backup::export_state(found.resource, &backup.location, context).await {
             state.clone_into(&mut backup.secrets);
         }
         let drilled = match scheduled {
@@ -82,6 +92,31 @@ pub async fn report(
         all.push(reporting::about(found.resource, type_, problem, context).await);
     }
     all
+}
+
+fn report_last_point(
+    point: LastPoint,
+    backup: &mut ClusterBackupStatus,
+    warnings: &mut Vec<String>,
+) -> Option<Verdict> {
+    match point {
+        LastPoint::Pending => {
+            warnings.push("spec.mode: the brokers stop once they have taken a last restore point".to_owned());
+            None
+        }
+        LastPoint::Taken(time) => {
+            backup.oldest_point.get_or_insert_with(|| time.clone());
+            backup.newest_point = Some(time);
+            Some((ConditionType::BackupCurrent, None))
+        }
+        LastPoint::Failed(cause) => {
+            let message = format!(
+                "failed to take a last restore point before hibernation: {cause:.700}. The newest records \
+                 may be only on the volumes. Before you delete those, resume the cluster and hibernate again"
+            );
+            Some((ConditionType::BackupCurrent, Some((act::last_point::FAILED, message))))
+        }
+    }
 }
 
 fn is_rolled_out(found: &Findings<'_>, store: &AppliedStore) -> bool {

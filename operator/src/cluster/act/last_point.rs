@@ -1,0 +1,152 @@
+//! Takes a restore point before a cluster hibernates.
+//!
+//! A stopping broker asks for one too, but waits only seconds, while the other leaders leave. An upload can
+//! outlast a reconciliation, so it runs as a task.
+
+use crate::{
+    cluster::{
+        observe::{Observed, pod},
+        plan::pause,
+        spec::ValidatedCluster,
+    },
+    context::{Context, readings::LastPoint},
+    kafka::Admin,
+};
+use futures::future::join_all;
+use k8s_openapi::api::core::v1::Pod;
+use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster,
+    cluster::Mode,
+    conditions::{self, ConditionType},
+    names,
+};
+use ottla_backup::{BackupError, time};
+use std::time::Duration;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+
+/// The reason of `BackupCurrent` after a hibernation without a last point.
+pub const FAILED: &str = "LastPointFailed";
+/// No attempt starts after this time, so that a broken store does not prevent hibernation.
+const RETRY_FOR: Duration = Duration::from_secs(150);
+const RETRY_AFTER: Duration = Duration::from_secs(2);
+/// How long one reconciliation waits for the task.
+const WAIT: Duration = Duration::from_secs(5);
+
+/// Starts the last point if it is due. Returns whether the brokers must keep running for it.
+pub async fn delays_hibernation(
+    cluster: &ValidatedCluster,
+    observed: &Observed,
+    resource: &KafkaCluster,
+    context: &Context,
+) -> bool {
+    let key = cluster.key();
+    if cluster.mode == Mode::Running || cluster.backup.backup.is_none() {
+        context.readings.note(&key, |it| it.last_point = None);
+        return false;
+    }
+    if observed.stateful_sets.is_empty() || pause::has_begun(observed) {
+        return false;
+    }
+
+    let running = context.readings.read(&key, |it| it.last_point.clone()).flatten();
+    let mut progress = running.unwrap_or_else(|| start(ready_brokers(cluster, observed, context)));
+    context.readings.note(&key, |it| it.last_point = Some(progress.clone()));
+    // This returns at once if the task has ended.
+    let _ = timeout(WAIT, progress.changed()).await;
+
+    let reported = resource.status.as_ref().map(|it| it.conditions.as_slice()).unwrap_or_default();
+    match &*progress.borrow() {
+        LastPoint::Pending => true,
+        LastPoint::Taken(_) => false,
+        // The status comes first, because a restarted operator would not know of the failure.
+        LastPoint::Failed(_) => !conditions::lacks(ConditionType::BackupCurrent, FAILED, reported),
+    }
+}
+
+fn ready_brokers(cluster: &ValidatedCluster, observed: &Observed, context: &Context) -> Vec<Admin> {
+    let connect = |pod: &Pod| {
+        let node = pod.metadata.name.as_deref()?.strip_suffix("-0")?;
+        Some(context.kafka.admin(&cluster.key(), &names::replication_address(node, &cluster.namespace)))
+    };
+    let brokers = observed.pods.iter().filter(|it| it.labels().contains_key(names::BROKER));
+    brokers.filter(|it| pod::is_ready(it)).filter_map(connect).collect()
+}
+
+/// The task ends early if all receivers are dropped.
+fn start(brokers: Vec<Admin>) -> watch::Receiver<LastPoint> {
+    let (sender, receiver) = watch::channel(LastPoint::Pending);
+    tokio::spawn(async move {
+        tokio::select! {
+            biased;
+            () = sender.closed() => {}
+            outcome = take(&brokers) => drop(sender.send(outcome)),
+        }
+    });
+    receiver
+}
+
+async fn take(brokers: &[Admin]) -> LastPoint {
+    if brokers.is_empty() {
+        return LastPoint::Failed("no broker was ready".to_owned());
+    }
+
+    let began = Instant::now();
+    let mut regular = RegularPoints::default();
+    loop {
+        match attempt(brokers, &mut regular).await {
+            Ok(point) => return LastPoint::Taken(point),
+            Err(error) if began.elapsed() >= RETRY_FOR => return LastPoint::Failed(error.to_string()),
+            Err(_) => sleep(RETRY_AFTER).await,
+        }
+    }
+}
+
+async fn attempt(brokers: &[Admin], regular: &mut RegularPoints) -> Result<String, BackupError> {
+    let requests: Vec<_> = brokers.iter().map(Admin::backup_status).collect();
+    let reports = join_all(requests).await;
+    let (coordinator, report) = brokers
+        .iter()
+        .zip(reports)
+        .find_map(|(broker, report)| Some((broker, report.filter(|it| it.is_coordinator)?)))
+        .ok_or_else(|| BackupError::unavailable("no broker coordinates the backup"))?;
+    if report.details.is_enabled {
+        return coordinator.take_point().await;
+    }
+
+    regular.observe(report.newest_point.map(time::format)).ok_or_else(|| {
+        report.problem.unwrap_or_else(|| {
+            BackupError::unavailable("the brokers' release takes no point on request: upgrade them")
+        })
+    })
+}
+
+/// The points seen so far of a coordinator whose release takes none on request.
+#[derive(Default)]
+struct RegularPoints(Vec<String>);
+
+impl RegularPoints {
+    /// Returns the second new point. The first one may have begun before the wait did.
+    fn observe(&mut self, newest: Option<String>) -> Option<String> {
+        self.0.extend(newest);
+        self.0.dedup();
+        self.0.get(2).cloned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn brokers_of_an_earlier_release_need_two_regular_points() {
+        let mut regular = RegularPoints::default();
+        for point in [None, Some("1"), Some("1"), None, Some("1"), Some("2"), Some("2")] {
+            assert_eq!(regular.observe(point.map(str::to_owned)), None);
+        }
+        assert_eq!(regular.observe(Some("3".to_owned())).as_deref(), Some("3"));
+    }
+}

@@ -1,0 +1,69 @@
+//! Warns of a cluster that started empty beside a backup of its name, as when GitOps outruns a restore.
+
+use super::Findings;
+use crate::context::{Context, report::event};
+use kube::{Resource, runtime::events::EventType};
+use ottla_api::export::STARTED_EMPTY;
+use ottla_backup::protocol::EarlierBackup;
+
+/// An older cluster is taken to be intended.
+const WARNING_DAYS: i64 = 7;
+const MAX_LISTED: usize = 5;
+
+/// The entry for `status.warnings`. `location` is that of the cluster's own backup.
+pub async fn warning(found: &Findings<'_>, location: &str, context: &Context) -> Option<String> {
+    if !is_new(found) {
+        return None;
+    }
+
+    let previous = found.resource.status.as_ref()?.warnings.iter().find(|it| it.starts_with(STARTED_EMPTY));
+    let reading = context.readings.read(&found.cluster.key(), |it| it.earlier_backups.clone()).flatten();
+    let Some(reading) = reading.filter(|it| it.location == location) else { return previous.cloned() };
+
+    let warning = message(&reading.backups)?;
+    let is_certain = reading.backups.iter().any(|it| it.is_named);
+    if is_certain && previous != Some(&warning) {
+        let object = found.resource.object_ref(&());
+        event(context, &object, EventType::Warning, "EarlierBackupFound", warning.clone()).await;
+    }
+    Some(warning)
+}
+
+/// A `KafkaCluster` on retained or adopted PVCs is as old as they are.
+fn is_new(found: &Findings<'_>) -> bool {
+    let objects = found.observed.claims.iter().map(|it| &it.metadata).chain([&found.resource.metadata]);
+    let created = objects.filter_map(|it| Some(it.creation_timestamp.as_ref()?.0)).min();
+    found.resource.spec.adoption.is_none()
+        && created.is_some_and(|at| found.observed.at.duration_since(at).as_hours() < 24 * WARNING_DAYS)
+}
+
+fn message(backups: &[EarlierBackup]) -> Option<String> {
+    let is_named = backups.iter().map(|it| it.is_named).max()?;
+    let relevant = backups.iter().filter(|it| it.is_named == is_named);
+    let ids: Vec<_> = relevant.take(MAX_LISTED).map(|it| it.cluster_id.as_str()).collect();
+    let owner =
+        if is_named { "an earlier cluster with the same name" } else { "a cluster whose name is unknown" };
+
+    Some(format!(
+        "{STARTED_EMPTY}, but its store has the backup of {owner} (cluster ID {}). If you meant to restore \
+         it, suspend your GitOps tool, and run kubectl ottla restore cluster with its export. This warning \
+         ends when this cluster is {WARNING_DAYS} days old",
+        ids.join(", ")
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn backups_without_a_name_are_listed_only_if_none_has_this_name() {
+        let backup = |id: &str, is_named| EarlierBackup { cluster_id: id.to_owned(), is_named };
+
+        assert_eq!(message(&[]), None);
+        assert!(message(&[backup("a", false)]).unwrap().contains("unknown (cluster ID a)"));
+        assert!(
+            message(&[backup("a", false), backup("b", true)]).unwrap().contains("same name (cluster ID b)")
+        );
+    }
+}

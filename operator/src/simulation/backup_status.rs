@@ -1,0 +1,78 @@
+//! Whether the status tells the truth about the last point of a hibernation, and about the export.
+
+use super::{
+    api::{CLUSTERS, TENANTS, USERS, text},
+    harness::Verdict,
+    history::History,
+    manifests::{CLUSTER, key},
+    play::{Player, ensure},
+    script,
+    tenants::{TEAMS, of_team, simulate, user},
+};
+use serde_json::json;
+
+fn backup_status(player: &Player, field: &str) -> String {
+    let cluster = player.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+    text(&cluster["status"]["backup"][field]).to_owned()
+}
+
+/// Hibernates the cluster, and checks the reason that `BackupCurrent` keeps.
+fn hibernate(player: &mut Player, expected: &str) -> Verdict {
+    player.wanted.spec.is_hibernated = true;
+    player.apply();
+    player.harness.run_for(400)?;
+
+    let cluster = player.harness.world.lock().store.get(&key(CLUSTERS, CLUSTER)).unwrap();
+    let ready = cluster.condition("Ready");
+    ensure(ready["reason"] == "Paused", format!("Ready is {ready}"))?;
+    let current = cluster.condition("BackupCurrent");
+    ensure(current["reason"] == expected, format!("BackupCurrent is {current}"))
+}
+
+fn set_store_down(player: &Player, is_down: bool) {
+    for kafka in player.harness.world.lock().clusters.values_mut() {
+        kafka.object_store.is_down = is_down;
+    }
+}
+
+fn await_export_state(player: &mut Player, expected: &str) -> Verdict {
+    player.harness.run_for(330)?;
+    let state = backup_status(player, "secrets");
+    ensure(state == expected, format!("the state is {state}, not {expected}"))
+}
+
+#[test]
+fn hibernation_takes_a_last_point_or_reports_that_it_could_not() {
+    script(0, &History { replicas: 3, is_secured: false, steps: Vec::new() }, |player| {
+        player.enable_backup()?;
+        set_store_down(player, true);
+        hibernate(player, "LastPointFailed")?;
+
+        set_store_down(player, false);
+        player.wanted.spec.is_hibernated = false;
+        player.converge()?;
+        player.harness.run_until(120, |world| world.check_condition("BackupCurrent"))?;
+
+        let before = backup_status(player, "newestPoint");
+        hibernate(player, "AsExpected")?;
+        ensure(backup_status(player, "newestPoint") > before, "the status has no last point")
+    });
+}
+
+#[test]
+fn a_new_user_of_a_tenant_or_a_deleted_tenant_outdates_the_export() {
+    simulate(0, |player| {
+        player.enable_backup()?;
+        player.export()?;
+        await_export_state(player, "Exported")?;
+
+        player.put(&of_team(USERS, TEAMS[0], "new"), "KafkaUser", user("scram-sha-512", &json!([])));
+        await_export_state(player, "ExportOutdated")?;
+        player.export()?;
+        await_export_state(player, "Exported")?;
+
+        player.expect_revocation(TEAMS[1]);
+        player.remove(&key(TENANTS, TEAMS[1]));
+        await_export_state(player, "ExportOutdated")
+    });
+}

@@ -9,6 +9,7 @@
 
 mod adoption;
 mod api;
+mod backup_status;
 mod combined;
 mod comparison;
 mod connections;

@@ -110,7 +110,7 @@ fn patch_all(kubectl: &Kubectl, objects: &[&Value], dry_run: &str) -> anyhow::Re
     })
 }
 
-/// `kubectl replace` would also rewrite the last applied configuration, which breaks the next `kubectl apply`.
+/// `kubectl replace` would rewrite the last applied configuration, which breaks the next `kubectl apply`.
 fn patch(kubectl: &Kubectl, object: &Value, dry_run: &str) -> anyhow::Result<()> {
     let operations: Value =
         ["/metadata/resourceVersion", "/metadata/labels", "/metadata/annotations", "/data"]

@@ -55,7 +55,7 @@ fn check_names(items: &[Value]) -> Result<(), String> {
     for (index, item) in items.iter().enumerate() {
         if !KINDS.contains(&kind(item)) || name(item).is_empty() {
             return Err(format!(
-                "object {} needs a name and one of the kinds {}. Create other objects with kubectl. {DECRYPT}",
+                "object {} needs a name and one of the kinds {}. Create others with kubectl. {DECRYPT}",
                 index + 1,
                 KINDS.join(", ")
             ));

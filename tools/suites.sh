@@ -54,6 +54,7 @@ rust_tests() { # PACKAGES: a pattern
     local -x OTTLA_FRESH_SEED=$((16#${commit::12})) PROPTEST_RNG_SEED=$((16#${commit::12}))
   [ "$tier" = fast ] || local -x OTTLA_SIMULATION_SEEDS=${OTTLA_SIMULATION_SEEDS:-1000} OTTLA_REPLICATION_SEEDS=${OTTLA_REPLICATION_SEEDS:-500}
   [ "$tier" = fast ] || local -x OTTLA_OPERATOR_SEEDS=${OTTLA_OPERATOR_SEEDS:-500} OTTLA_TIERING_SEEDS=${OTTLA_TIERING_SEEDS:-2000}
+  [ "$tier" = fast ] || local -x OTTLA_COMBINED_SEEDS=${OTTLA_COMBINED_SEEDS:-500}
 
   PACKAGES=$1 cargo_test --tests --config 'target."cfg(all())".runner = "tools/rust-test-runner.sh"' >"$RESULTS/$shard.json"
 }

@@ -210,11 +210,11 @@ impl World {
         }
     }
 
-    /// Whether a cluster has replaced a lost one without a restore, and so has nothing to protect.
+    /// Whether a cluster has replaced a lost one and is not restored, so that it has nothing to protect.
     fn is_empty_successor(&self, cluster: &str) -> bool {
         self.ledger.has_lost_namespace
             && self.ledger.restarted_as.as_deref() == Some(cluster)
-            && !self.clusters[cluster].image.configs.is_restored()
+            && ottla_backup::state::restored_point(&self.clusters[cluster].image).is_none()
     }
 
     pub fn check_intent(&mut self, cluster: &str) {

@@ -39,6 +39,7 @@ pub struct Spec {
     /// The Gateways in that listener's `parentRefs`. Empty means `edge`.
     pub gateway_parents: Vec<&'static str>,
     pub has_backup: bool,
+    pub backup_interval: Option<&'static str>,
     /// `spec.restore`.
     pub restore: Option<Value>,
 }
@@ -75,6 +76,9 @@ impl Spec {
         }
         if self.has_backup {
             spec["backup"] = json!({"store": BACKUP_STORE});
+        }
+        if let Some(interval) = self.backup_interval {
+            spec["backup"]["interval"] = json!(interval);
         }
         if let Some(restore) = &self.restore {
             spec["restore"] = restore.clone();

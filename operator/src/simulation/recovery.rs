@@ -8,7 +8,10 @@ use super::{
     play::{Player, ensure},
     world::World,
 };
-use crate::certificates::{self, CertificateAuthority};
+use crate::{
+    certificates::{self, CertificateAuthority},
+    clock,
+};
 use ottla_api::names;
 use ottla_kubectl::{
     export,
@@ -38,7 +41,8 @@ impl Player {
     pub fn export(&self) -> Result<Exported, String> {
         let mut world = self.harness.world.lock();
         let cluster = world.store.get(&key(CLUSTERS, CLUSTER)).ok_or("the cluster is missing")?;
-        let plan = export::plan(&cluster, &world.objects_of(&EXPORTED_KINDS)).map_err(|it| it.to_string())?;
+        let objects = world.objects_of(&EXPORTED_KINDS);
+        let plan = export::plan(&cluster, &objects, clock::now()).map_err(|it| it.to_string())?;
 
         let patch = json!({"metadata": {"annotations": {names::SECRETS_EXPORTED: plan.digest}}});
         world.store.patch(&cluster.key, Actor::User, &patch).unwrap();
@@ -104,12 +108,10 @@ impl Player {
             let written = match step {
                 RestoreStep::Create(object) => world.store.create(&key_of(&object), object, Actor::User),
                 RestoreStep::Replace(object) => {
-                    let key = key_of(&object);
-                    world.ledger.secrets.remove(&key.name);
-                    world.store.update(&key, Actor::User, |it| *it = object)
+                    world.store.update(&key_of(&object), Actor::User, |it| *it = object)
                 }
             };
-            written.unwrap();
+            world.accept_restored(&written.unwrap().key);
         }
         drop(world);
 
@@ -120,7 +122,10 @@ impl Player {
     /// Runs `kubectl create`, which skips the objects that exist.
     pub fn create_all(&mut self, items: &[Value]) {
         for item in items {
-            drop(self.harness.world.lock().store.create(&key_of(item), item.clone(), Actor::User));
+            let mut world = self.harness.world.lock();
+            if let Ok(created) = world.store.create(&key_of(item), item.clone(), Actor::User) {
+                world.accept_restored(&created.key);
+            }
         }
         self.want_restored_spec();
     }
@@ -167,6 +172,13 @@ impl World {
         };
         let secrets = [names::authority_secret(CLUSTER), names::clients_authority_secret(CLUSTER)];
         secrets.into_iter().filter_map(read).collect()
+    }
+
+    /// Lets invariant 1 accept that a restored Secret differs from that of an empty cluster.
+    fn accept_restored(&mut self, key: &Key) {
+        if key.kind == SECRETS {
+            self.ledger.secrets.remove(&key.name);
+        }
     }
 
     /// The objects in the cluster's namespace, as `kubectl get` prints them.

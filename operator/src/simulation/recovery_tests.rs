@@ -1,7 +1,11 @@
-//! Restores into a namespace in which a GitOps tool has already started an empty cluster.
+//! Restores after a hibernation, and after a GitOps tool has started an empty cluster.
 
 use super::*;
-use crate::simulation::{history::History, script, tenants::secret_text};
+use crate::simulation::{
+    history::{History, Step},
+    script,
+    tenants::secret_text,
+};
 use ottla_kubectl::restore::SecretPolicy;
 
 /// The CA keys and a password, on which clients depend.
@@ -65,5 +69,26 @@ fn an_export_that_is_created_over_other_cas_starts_no_node() {
         let degraded = cluster.condition("Degraded");
         ensure(degraded["reason"] == "RestoreRefused", format!("Degraded is {degraded}"))?;
         ensure(world.store.list(PODS, NAMESPACE).is_empty(), "a node starts with the wrong CAs")
+    });
+}
+
+#[test]
+fn hibernation_takes_a_last_point() {
+    script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |player| {
+        player.wanted.spec.backup_interval = Some("30m");
+        player.enable_backup()?;
+        let exported = player.export()?;
+        player.take(Step::ApplyTopic(0))?;
+        player.converge()?;
+
+        player.take(Step::ToggleHibernation)?;
+        player.apply();
+        player.harness.run_until(200, |world| ensure(world.sandboxes.is_empty(), "a pod still runs"))?;
+
+        player.lose_namespace_now()?;
+        player.restore(&exported)?;
+        player.await_restored()?;
+        let world = player.harness.world.lock();
+        ensure(world.kafka().unwrap().image.partition("orders", 1).is_some(), "the new partition is lost")
     });
 }

@@ -60,7 +60,10 @@ impl Intent {
         self.is_recovering = false;
 
         self.leftovers = Permission::unwanted(&repository.facts, kafka).collect();
-        let users = self.leftovers.iter().map(|it| it.user());
+        // A rejected reader has not taken over the password that the backup has for it.
+        let is_reader_unmanaged = !is_shared(&repository.facts) && self.may_stay(BlueReader, repository);
+        let users =
+            self.leftovers.iter().map(|it| it.user()).chain(is_reader_unmanaged.then_some(BlueReader));
         let tenants = users.clone().filter_map(Resource::tenant).filter(|it| !repository.has(*it));
         self.unrecorded = users.chain(tenants).collect();
 
@@ -100,9 +103,9 @@ impl Intent {
         self.lower.remove(&Fact::Shared);
     }
 
-    /// Withdrawals from these resources now reach an empty cluster, and are discarded with it.
-    pub fn start_empty_cluster(&mut self, resources: impl Iterator<Item = Resource>) {
-        self.unrecorded.extend(resources);
+    /// Withdrawals can now reach an empty cluster, and are discarded with it.
+    pub fn start_empty_cluster(&mut self) {
+        self.unrecorded.extend(Resource::all());
     }
 
     /// Holds after every change to Kafka.
@@ -157,6 +160,8 @@ impl Intent {
     /// Even access whose withdrawal is unrecorded ends with its tenant's grant.
     fn may_stay(&self, user: Resource, repository: &Repository) -> bool {
         match user.tenant() {
+            // A team's resource decides all ACLs of its user.
+            Some(_) if user != BlueReader && is_effective(user, &repository.facts) => false,
             Some(tenant) if self.unrecorded.contains(&tenant) => true,
             Some(tenant) if !repository.has(tenant) => false,
             _ => self.unrecorded.contains(&user),

@@ -248,7 +248,7 @@ impl CombinedRun {
     }
 
     fn resume_gitops(&mut self) {
-        self.intent.start_empty_cluster(Resource::all());
+        self.intent.start_empty_cluster();
         self.phase = Phase::Recreated;
     }
 

@@ -81,5 +81,5 @@ fn deleting_a_failed_undelete_keeps_the_held_topic() {
 #[test]
 fn a_team_undeletes_its_topic() {
     let trace = assert_passes(&on_one_node(&[Commit(Remove(RedB)), Undelete(RedB)]));
-    assert!(trace.contains("TopicDeleted") && trace.contains("TopicRestored"));
+    assert!(trace.contains("TopicDeleted") && trace.contains("RestoreTopic red.b"));
 }

@@ -1,4 +1,4 @@
-//! Reads Kubernetes objects as JSON, and builds merge patches (RFC 7386).
+//! Reads the objects of Kubernetes, Strimzi and Helm as JSON, and builds merge patches (RFC 7386).
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
@@ -98,9 +98,28 @@ pub(crate) fn inverse(original: &Value, patch: &Value) -> Value {
         .collect()
 }
 
+/// The merge patch from `before` to `after`. It does not name the fields that are the same.
+pub(crate) fn difference(before: &Value, after: &Value) -> Value {
+    let (Value::Object(old), Value::Object(new)) = (before, after) else { return after.clone() };
+    let removed = old.keys().filter(|key| !new.contains_key(*key)).map(|key| (key, Value::Null));
+    let changed = new.iter().filter(|(key, value)| old.get(*key) != Some(*value));
+    changed
+        .map(|(key, value)| (key, difference(old.get(key).unwrap_or(&Value::Null), value)))
+        .chain(removed)
+        .collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_difference_names_only_what_has_changed() {
+        let before = json!({"same": 1, "removed": 2, "nested": {"same": [3], "list": [4]}});
+        let after = json!({"same": 1, "added": {"n": 2}, "nested": {"same": [3], "list": [5]}});
+        let patch = json!({"removed": null, "added": {"n": 2}, "nested": {"list": [5]}});
+        assert_eq!(difference(&before, &after), patch);
+    }
 
     #[test]
     fn the_inverse_restores_changed_added_and_removed_fields_and_keeps_later_ones() {

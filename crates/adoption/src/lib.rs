@@ -8,10 +8,13 @@ mod error;
 mod health;
 mod json;
 pub mod kinds;
+mod members;
 mod plan;
 pub mod platform;
 pub mod preflight;
 mod procedure;
+mod resources;
+mod withdrawal;
 
 pub use error::AdoptionError;
 pub use plan::{AdoptionPlan, SourceCluster, SourceKind};

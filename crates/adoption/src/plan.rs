@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use ottla_api::KafkaCluster;
+use ottla_api::names;
+pub(crate) use ottla_api::names::{ADOPTED_BY, CLUSTER as CLUSTER_LABEL};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
@@ -12,15 +15,20 @@ use crate::error::{AdoptionError, Result, refuse};
 use crate::json::{self, Fields};
 use crate::kinds::SECRETS;
 use crate::platform::{NodeCredentials, Platform};
+use crate::withdrawal::StrimziUsers;
 
-/// Label of the plan's Secret, and annotation of old objects that the operator may use: the KafkaCluster.
-pub(crate) const ADOPTED_BY: &str = "ottla.dev/adopted-by";
-pub(crate) const CLUSTER_LABEL: &str = "ottla.dev/cluster";
+/// Helm takes over an existing object only if these annotations name its release.
+pub(crate) const HELM_RELEASE: &str = "meta.helm.sh/release-name";
+pub(crate) const HELM_NAMESPACE: &str = "meta.helm.sh/release-namespace";
+pub(crate) const SUPER_USERS: &str = "super.users";
+pub(crate) const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 pub(crate) const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
 pub(crate) const PAUSE: &str = "strimzi.io/pause-reconciliation";
 pub(crate) const CONTROLLER_PORT: u16 = 9090;
 pub(crate) const REPLICATION_PORT: u16 = 9091;
-/// A plan with other fields needs another key.
+const _: () = assert!(CONTROLLER_PORT as i32 == names::CONTROLLER_PORT);
+const _: () = assert!(REPLICATION_PORT as i32 == names::REPLICATION_PORT);
+/// A new field needs a default, because an adoption can outlast an upgrade.
 const PLAN_KEY: &str = "plan-v1.json";
 
 /// What manages the cluster today.
@@ -94,7 +102,7 @@ pub struct AdoptionPlan {
     /// The old cluster.
     pub source: SourceCluster,
     /// The KafkaCluster to create.
-    pub cluster: Value,
+    pub cluster: KafkaCluster,
     /// In the order of their adoption. A rollback uses the reverse order.
     pub(crate) nodes: Vec<PlannedNode>,
     pub(crate) controller: InterNodeListener,
@@ -114,6 +122,12 @@ pub struct AdoptionPlan {
     pub(crate) guarded: Vec<(String, String)>,
     /// Kinds and names of the objects that the commit deletes, in order.
     pub(crate) retired: Vec<(String, String)>,
+    /// Namespaces and names of Helm's Secrets in other namespaces. The commit deletes them too.
+    #[serde(default)]
+    pub(crate) remote_helm_records: Vec<(String, String)>,
+    /// At preflight.
+    #[serde(default)]
+    pub(crate) strimzi_users: StrimziUsers,
 }
 
 #[derive(Clone, Serialize, Deserialize)]
@@ -137,7 +151,7 @@ pub(crate) struct PlannedNode {
 
 impl PlannedNode {
     pub(crate) fn new_pod(&self) -> String {
-        format!("{}-0", self.name)
+        names::pod(&self.name)
     }
 }
 
@@ -187,7 +201,7 @@ impl AdoptionPlan {
 
     /// The name of the KafkaCluster.
     pub fn name(&self) -> &str {
-        self.cluster.name()
+        self.cluster.metadata.name.as_deref().unwrap_or_default()
     }
 
     /// For each node in order: its ID, old pod, new pod and PVCs.
@@ -196,7 +210,7 @@ impl AdoptionPlan {
     }
 
     pub(crate) fn namespace(&self) -> &str {
-        self.cluster.text("/metadata/namespace")
+        self.cluster.metadata.namespace.as_deref().unwrap_or_default()
     }
 
     pub(crate) fn secret_name(&self) -> String {
@@ -214,12 +228,11 @@ impl AdoptionPlan {
 
 /// The labels by which Services select Ottla's brokers, or one node.
 pub(crate) fn pod_selector(cluster: &str, node: Option<i32>) -> Value {
-    let (key, value) =
-        node.map_or(("ottla.dev/broker", "true".to_owned()), |id| ("ottla.dev/node-id", id.to_string()));
-    json!({CLUSTER_LABEL: cluster, "ottla.dev/reached": "true", key: value})
+    let (key, value) = node.map_or((names::BROKER, "true".to_owned()), |id| (names::NODE, id.to_string()));
+    json!({CLUSTER_LABEL: cluster, (names::REACHED): "true", key: value})
 }
 
-/// The patch that keeps Argo CD, Flux and Helm from deleting an object with the old manifests.
+/// The patch that keeps Argo CD, Flux and `helm upgrade` from pruning an object. It stops no uninstall.
 pub(crate) fn never_prune() -> Value {
     json!({"metadata": {"annotations": {
         "argocd.argoproj.io/compare-options": "IgnoreExtraneous",
@@ -231,5 +244,5 @@ pub(crate) fn never_prune() -> Value {
 
 /// The labels that make an object the operator's.
 pub(crate) fn operator_labels(cluster: &str) -> Value {
-    json!({CLUSTER_LABEL: cluster, MANAGED_BY: "ottla-operator", "app.kubernetes.io/name": "ottla"})
+    json!({CLUSTER_LABEL: cluster, MANAGED_BY: names::FIELD_MANAGER, "app.kubernetes.io/name": "ottla"})
 }

@@ -20,7 +20,7 @@ pub trait Platform {
     fn list_everywhere(&self, kind: &str, selector: &str) -> Result<Vec<Value>>;
     /// Creates an object, and fails if it exists.
     fn create(&self, kind: &str, object: &Value) -> Result<()>;
-    /// Sends an object through validation and admission without storing it.
+    /// Sends an object, or a `List` of them, through validation and admission without storing it.
     fn dry_run(&self, object: &Value) -> Result<()>;
     /// Applies a merge patch.
     fn patch(&self, kind: &str, name: &str, patch: &Value) -> Result<()>;
@@ -28,6 +28,10 @@ pub trait Platform {
     fn delete(&self, kind: &str, name: &str, dependents: Dependents) -> Result<()>;
     /// Whether the user has a permission.
     fn is_allowed(&self, verb: &str, kind: &str) -> Result<bool>;
+    /// The same in another namespace.
+    fn is_allowed_in(&self, namespace: &str, verb: &str, kind: &str) -> Result<bool>;
+    /// Starts to delete an object in another namespace, if it exists.
+    fn delete_in(&self, namespace: &str, kind: &str, name: &str) -> Result<()>;
     /// Runs a command in a pod's `kafka` container, and returns its output.
     fn exec(&self, pod: &str, command: &[&str]) -> Result<String>;
 
@@ -37,6 +41,8 @@ pub trait Platform {
     fn metadata(&self, broker: &NodeEndpoint) -> Result<ClusterMetadata>;
     /// A broker's configuration, without passwords.
     fn broker_config(&self, broker: &NodeEndpoint, id: i32) -> Result<EffectiveConfig>;
+    /// Deletes a dynamic setting of one broker, if it has it.
+    fn delete_broker_config(&self, broker: &NodeEndpoint, id: i32, key: &str) -> Result<()>;
     /// The configuration of topics.
     fn topic_configs(
         &self,
@@ -45,10 +51,18 @@ pub trait Platform {
     ) -> Result<BTreeMap<String, EffectiveConfig>>;
     /// The user and the mechanism of each SCRAM credential.
     fn scram_credentials(&self, broker: &NodeEndpoint) -> Result<Vec<(String, String)>>;
+    /// Deletes a user's SCRAM-SHA-512 credential, if it has one.
+    fn delete_scram_sha_512(&self, broker: &NodeEndpoint, user: &str) -> Result<()>;
+    /// All ACLs.
+    fn acls(&self, broker: &NodeEndpoint) -> Result<Vec<AclBinding>>;
+    /// Deletes exactly this ACL, if it exists.
+    fn delete_acl(&self, broker: &NodeEndpoint, acl: &AclBinding) -> Result<()>;
     /// Whether a new connection with these credentials is authenticated.
     fn accepts_login(&self, broker: &NodeEndpoint) -> Result<bool>;
     /// The finalized feature levels.
     fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>>;
+    /// Whether these credentials are authorized to raise feature levels. It changes nothing.
+    fn may_upgrade_features(&self, controller: &NodeEndpoint) -> Result<bool>;
     /// Raises a feature level.
     fn upgrade_feature(&self, controller: &NodeEndpoint, feature: &str, level: i16) -> Result<()>;
 
@@ -90,6 +104,19 @@ pub enum NodeCredentials {
     Sasl { mechanism: String, username: String, password: String },
     /// `SSL`, with PEM stores.
     Tls { keystore: String, truststore: String },
+}
+
+/// An ACL, with the codes of Kafka's protocol.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(missing_docs, reason = "the fields are named as in Kafka")]
+pub struct AclBinding {
+    pub principal: String,
+    pub host: String,
+    pub resource_type: i8,
+    pub resource_name: String,
+    pub pattern_type: i8,
+    pub operation: i8,
+    pub permission_type: i8,
 }
 
 /// A Metadata response.

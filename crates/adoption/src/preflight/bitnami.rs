@@ -1,24 +1,41 @@
 //! What is specific to a release of the Bitnami chart.
 
 use std::collections::BTreeSet;
-use std::io::Read as _;
 
-use base64::Engine as _;
-use base64::prelude::BASE64_STANDARD;
 use serde_json::{Value, json};
 
-use super::node::{SourceNode, USE_MIRRORMAKER};
-use super::sasl;
+use super::node::SourceNode;
 use super::survey::{Findings, Survey};
+use super::{helm, sasl};
 use crate::error::{Result, refuse};
-use crate::json::{self, Fields, merged};
+use crate::json::{self, Fields};
 use crate::kinds::{PDBS, SECRETS, STATEFUL_SETS};
 use crate::plan::{AdoptionPlan, ReversibleChange, SourceCluster, SourceKind, never_prune, operator_labels};
 use crate::platform::Platform;
 
 const CONFIG_FILE: &str = "/opt/bitnami/kafka/config/server.properties";
 const KAFKA_SETS: &str = "app.kubernetes.io/part-of=kafka";
-const MAX_RELEASE_BYTES: u64 = 64 << 20;
+/// The fields of a pod that the chart's values can set and a node pool does not get.
+const DROPPED_POD_FIELDS: [&str; 8] = [
+    "dnsConfig",
+    "hostAliases",
+    "hostIPC",
+    "hostNetwork",
+    "runtimeClassName",
+    "schedulerName",
+    "serviceAccountName",
+    "terminationGracePeriodSeconds",
+];
+const DROPPED_CONTAINER_FIELDS: [&str; 8] = [
+    "args",
+    "command",
+    "envFrom",
+    "lifecycle",
+    "livenessProbe",
+    "readinessProbe",
+    "securityContext",
+    "startupProbe",
+];
 
 pub(super) fn sources(platform: &dyn Platform) -> Result<Vec<SourceCluster>> {
     let sets = platform.list(STATEFUL_SETS, KAFKA_SETS)?;
@@ -61,15 +78,9 @@ pub(super) fn complete(
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
-    // Helm's records go first: `helm uninstall` would delete the Services that clients use.
-    let mut records = platform.list(SECRETS, &format!("owner=helm,name={}", plan.source.name))?;
-    records.sort_by_key(|it| it.label("version").and_then(|it| it.parse::<u64>().ok()));
-    if records.last().is_some_and(|it| chart_name(it).as_deref() != Some("kafka")) {
-        findings
-            .refusals
-            .insert(format!("Kafka is only a part of Helm release {}: {USE_MIRRORMAKER}", plan.source.name));
-    }
-    plan.retired.extend(records.iter().map(|it| (SECRETS.to_owned(), it.name().to_owned())));
+    helm::retire_records(platform, survey, plan, findings)?;
+    findings.notes.extend(survey.nodes.iter().flat_map(dropped_settings));
+
     for set in &survey.workloads {
         let retain = json!({"whenDeleted": "Retain", "whenScaled": "Retain"});
         let patch = json!({"spec": {"persistentVolumeClaimRetentionPolicy": retain}});
@@ -96,16 +107,22 @@ fn import_logins(
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
-    let (name, properties) =
-        (format!("{}.adoption-sasl", survey.name), sasl::security_properties(survey, findings));
+    let name = sasl_secret(&survey.name);
+    let properties = sasl::security_properties(survey, findings);
     plan.secrets.push(json::secret(
         &name,
         &operator_labels(&survey.name),
         &[("security.properties", &properties)],
     ));
-    plan.cluster = merged(&plan.cluster, &json!({"spec": {"adoption": {"saslSecret": name}}}));
+
     plan.plain_users = sasl::plain_users(survey, findings);
     sasl::check_scram_passwords(platform, survey, &plan.plain_users, findings)?;
+    if !plan.plain_users.is_empty() {
+        findings.notes.insert(
+            "after the commit, a PLAIN user can also log in with SCRAM, and a SCRAM user with PLAIN"
+                .to_owned(),
+        );
+    }
     findings.notes.insert(format!(
         "listener {} moves to port 9091 and admits only nodes: applications must not use it",
         survey.replication.name
@@ -113,10 +130,30 @@ fn import_logins(
     Ok(())
 }
 
-/// Helm stores a release as JSON, compressed and in Base64.
-fn chart_name(record: &Value) -> Option<String> {
-    let compressed = BASE64_STANDARD.decode(record.decoded("release")?).ok()?;
-    let reader = flate2::read::GzDecoder::new(&*compressed).take(MAX_RELEASE_BYTES);
-    let release: Value = serde_json::from_reader(std::io::BufReader::new(reader)).ok()?;
-    Some(release.text("/chart/metadata/name").to_owned())
+pub(super) fn sasl_secret(cluster: &str) -> String {
+    format!("{cluster}.adoption-sasl")
+}
+
+/// It lists only names, because a variable can hold a password.
+fn dropped_settings(node: &SourceNode) -> Vec<String> {
+    let pod = node.pod.at("/spec");
+    let of_pod = DROPPED_POD_FIELDS.into_iter().filter(|it| pod.get(it).is_some());
+    let of_container = DROPPED_CONTAINER_FIELDS.into_iter().filter(|it| node.container().get(it).is_some());
+    let has_logs = |volume: &Value| {
+        node.volumes.iter().any(|it| volume.at("/persistentVolumeClaim/claimName") == it.claim.name())
+    };
+
+    let lists: [(&str, Vec<&str>); 4] = [
+        ("fields", of_pod.chain(of_container).collect()),
+        ("init containers", pod.items("/initContainers").iter().map(|it| it.text("/name")).collect()),
+        ("variables", node.container().items("/env").iter().map(|it| it.text("/name")).collect()),
+        (
+            "volumes",
+            pod.items("/volumes").iter().filter(|it| !has_logs(it)).map(|it| it.text("/name")).collect(),
+        ),
+    ];
+    let lists = lists.into_iter().filter(|(_, names)| !names.is_empty());
+    lists
+        .map(|(what, names)| format!("these {what} of the old pods are dropped: {}", names.join(", ")))
+        .collect()
 }

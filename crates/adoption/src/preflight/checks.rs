@@ -1,7 +1,8 @@
 //! The checks that apply to every source.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_convert::property::{PREALLOCATION, preallocates};
 use ottla_quorum::MetadataVersion;
 use serde_json::{Value, json};
 
@@ -11,10 +12,12 @@ use crate::error::{Result, refuse};
 use crate::health;
 use crate::json::Fields;
 use crate::kinds::{
-    ADMISSION_BINDINGS, ADMISSION_POLICIES, CLUSTERS, HPAS, NETWORK_POLICIES, PODS, PVCS, SECRETS, VPAS,
+    ADMISSION_BINDINGS, ADMISSION_POLICIES, CLUSTERS, HPAS, NETWORK_POLICIES, PODS, PVCS, SECRETS,
+    STRIMZI_TOPICS, STRIMZI_USERS, VPAS,
 };
-use crate::plan::{AdoptionPlan, CLUSTER_LABEL};
-use crate::platform::Platform;
+use crate::members::Members;
+use crate::plan::{AdoptionPlan, CLUSTER_LABEL, SourceKind};
+use crate::platform::{EffectiveConfig, Platform};
 
 /// 3.9-IV0: the oldest that is tested in a mixed cluster, and the first that allows a dynamic quorum.
 const OLDEST_METADATA_VERSION: i16 = 21;
@@ -28,12 +31,20 @@ const GITOPS_MARKS: [&str; 4] = [
 ];
 
 pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Findings) -> Result<()> {
-    let mut controllers = survey.nodes.iter().filter(|it| it.is_controller());
+    let controllers = survey.nodes.iter().filter(|it| it.is_controller());
     let expected: BTreeSet<_> = controllers.clone().map(|it| it.id).collect();
-    let Some(voters) = controllers.find_map(|it| platform.voters(&it.endpoint(&survey.controller)).ok())
-    else {
+    let mut endpoints = controllers.map(|it| it.endpoint(&survey.controller));
+    let Some((voters, active)) = endpoints.find_map(|it| Some((platform.voters(&it).ok()?, it))) else {
         return refuse("no active controller responds: adopt the cluster when it is healthy");
     };
+    if !platform.may_upgrade_features(&active)? {
+        findings.refusals.insert(format!(
+            "the nodes' user on listener {} may not raise feature levels, which the commit does: give it \
+             the ACL Alter on the cluster",
+            survey.controller.name
+        ));
+    }
+
     let broker = survey.broker.endpoint(&survey.replication);
     let (metadata, brokers) = (platform.metadata(&broker)?, Vec::from_iter(survey.brokers().map(|it| it.id)));
     let problem = health::problem(&voters, &metadata, &brokers, None);
@@ -60,7 +71,18 @@ pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
         ));
     }
     findings.refusals.extend(version_problem(survey));
+    check_preallocation(&configs, findings);
     Ok(())
+}
+
+fn check_preallocation(topics: &BTreeMap<String, EffectiveConfig>, findings: &mut Findings) {
+    for (topic, config) in topics {
+        if config.own.iter().any(|(key, value)| preallocates(key, value)) {
+            findings
+                .refusals
+                .insert(format!("topic {topic} sets preallocate, but {PREALLOCATION}: remove it first"));
+        }
+    }
 }
 
 fn version_problem(survey: &Survey) -> Option<String> {
@@ -120,13 +142,21 @@ fn gitops_problem(object: &Value) -> Option<String> {
     })
 }
 
-/// Checks that the user may carry out the plan, and that the API server accepts the KafkaCluster.
-pub(super) fn admission(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut Findings) -> Result<()> {
+/// Checks that the user may carry out the plan, and that the API server accepts the new resources.
+pub(super) fn admission(
+    platform: &dyn Platform,
+    plan: &AdoptionPlan,
+    members: &Members,
+    findings: &mut Findings,
+) -> Result<()> {
     let own = [ADMISSION_POLICIES, ADMISSION_BINDINGS, CLUSTERS, NETWORK_POLICIES, SECRETS];
     let mut needed = BTreeSet::from([("create", PODS), ("patch", PODS)]);
     needed.extend(own.into_iter().flat_map(|kind| ["create", "patch", "delete"].map(|verb| (verb, kind))));
     needed.extend(plan.guarded.iter().map(|(kind, _)| ("patch", kind.as_str())));
     needed.extend(plan.retired.iter().map(|(kind, _)| ("delete", kind.as_str())));
+    if plan.source.kind == SourceKind::Strimzi {
+        needed.extend([("patch", STRIMZI_TOPICS), ("delete", STRIMZI_TOPICS), ("delete", STRIMZI_USERS)]);
+    }
     if !platform.is_allowed("*", "*")? {
         for (verb, kind) in needed {
             if !platform.is_allowed(verb, kind)? {
@@ -141,12 +171,17 @@ pub(super) fn admission(platform: &dyn Platform, plan: &AdoptionPlan, findings: 
                 .insert(format!("Secret {} exists: choose another name with --kafka", secret.name()));
         }
     }
-    if findings.refusals.is_empty()
-        && let Err(error) = platform.dry_run(&plan.cluster)
-    {
-        findings.refusals.insert(format!(
-            "the KafkaCluster is rejected; check that the operator of this version is installed: {error}"
-        ));
+    if !findings.refusals.is_empty() {
+        return Ok(());
+    }
+
+    match platform.dry_run(&json!(plan.cluster)) {
+        Ok(()) => members.dry_run(platform, findings),
+        Err(error) => {
+            findings.refusals.insert(format!(
+                "the KafkaCluster is rejected; check that the operator of this version is installed: {error}"
+            ));
+        }
     }
     Ok(())
 }

@@ -1,17 +1,15 @@
 //! Translates the nodes' effective properties into `spec.config`, `spec.nodeConfig` and `spec.authorization`.
 
-use std::collections::BTreeSet;
-
-use ottla_api::properties::is_operator_owned;
-use ottla_config::keys::{self, Status, UpdateMode};
-use serde_json::{Value, json};
+use ottla_api::ConfigMapping;
+use ottla_api::cluster::{Authorization, AuthorizationType, NodeConfig};
+use ottla_config::keys::{self, UpdateMode};
+use ottla_convert::property::{PREALLOCATION, PropertyClass, classify, normalized};
+use ottla_convert::super_users;
 
 use super::node::SourceNode;
-use super::survey::{Findings, Survey};
-use crate::json::merged;
+use super::survey::Findings;
+use crate::plan::{ALLOW_EVERYONE, SUPER_USERS};
 use crate::platform::KafkaProperties;
-
-const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 /// Their defaults differ between Kafka versions, or the operator derives them from the cluster's size.
 const ALWAYS_PINNED: [&str; 6] = [
@@ -23,178 +21,134 @@ const ALWAYS_PINNED: [&str; 6] = [
     "transaction.state.log.replication.factor",
 ];
 
-/// Other fields of the KafkaCluster express these, and those of [`is_operator_owned`].
-/// A final dot makes a prefix.
-const STRUCTURAL: [&str; 11] = [
-    "broker.rack",
-    "config.providers.",
-    "sasl.enabled.mechanisms",
-    "sasl.jaas.config",
-    "sasl.mechanism.",
-    "ssl.client.auth",
-    "ssl.endpoint.identification.algorithm",
-    "ssl.key.password",
-    "ssl.keystore.",
-    "ssl.truststore.",
-    "super.users",
-];
-
-#[derive(Debug, PartialEq, Eq)]
-enum Treatment {
-    Keep,
-    Omit,
-    Drop,
-    Refuse(&'static str),
+/// The fields of the spec with these names.
+pub(super) struct ClusterConfig {
+    pub config: ConfigMapping,
+    pub node_config: Vec<NodeConfig>,
+    pub authorization: Option<Authorization>,
 }
 
-fn treatment(key: &str, value: &str) -> Treatment {
-    const PLUGIN: Treatment = Treatment::Refuse("Ottla cannot load Java plugins");
-    let known = keys::broker(key).or_else(|| keys::of_listener_override(key));
-    let name = known.map_or(key, |it| it.name);
-    let is_structural = |it: &&str| name == *it || (it.ends_with('.') && name.starts_with(it));
-    let is_default = value.is_empty() || known.is_some_and(|it| it.default_text() == Some(value));
-    let is_class = name.ends_with(".class") || name.ends_with(".class.name");
-    match name {
-        _ if STRUCTURAL.iter().any(is_structural) || (is_class && is_default) => Treatment::Omit,
-        "authorizer.class.name" if value == STANDARD_AUTHORIZER => Treatment::Omit,
-        _ if is_operator_owned(name) && !is_class => Treatment::Omit,
-        "replica.selector.class" if value.ends_with(".RackAwareReplicaSelector") => Treatment::Keep,
-        "remote.log.storage.system.enable" if value.eq_ignore_ascii_case("true") => {
-            Treatment::Refuse("a cluster with tiered storage cannot be adopted")
-        }
-        "cordoned.log.dirs" if !is_default => Treatment::Refuse("the paths of log directories change"),
-        // Throttles stay in the metadata, and cannot be set in a file.
-        _ if name.ends_with(".throttled.rate") || name.starts_with("replica.alter.log.dirs.io.") => {
-            Treatment::Omit
-        }
-        "allow.everyone.if.no.acl.found" => Treatment::Keep,
-        "controller.quorum.auto.join.enable" => Treatment::Drop,
-        _ if is_class && known.is_some() => PLUGIN,
-        _ if known.is_none_or(|it| it.status == Status::NoEffect) => Treatment::Drop,
-        _ if value.contains("${") || known.is_some_and(keys::Key::is_sensitive) => {
-            Treatment::Refuse("its value is secret, and cannot be copied into a KafkaCluster")
-        }
-        _ => Treatment::Keep,
-    }
+/// Whether the operator sets a property in the metadata. All others are in the nodes' files.
+pub(crate) fn is_cluster_wide(key: &str) -> bool {
+    keys::broker(key).is_some_and(|it| ottla_config::is_dynamic(it) && it.mode == UpdateMode::ClusterWide)
 }
 
-pub(crate) fn belongs_in_spec(key: &str, value: &str) -> bool {
-    treatment(key, value) == Treatment::Keep
-}
-
-/// A key that any broker sets is read from all of them. Strimzi applies changes dynamically, so only the pods
-/// that have restarted since have them in their files.
-fn kept(node: &SourceNode, nodes: &[SourceNode], findings: &mut Findings) -> KafkaProperties {
-    let of_brokers =
-        nodes.iter().filter(|it| it.is_broker()).flat_map(|it| it.file.keys().chain(it.effective.own.keys()));
-    let pinned = ALWAYS_PINNED
-        .into_iter()
-        .chain(of_brokers.map(String::as_str))
-        .filter(|key| !node.get(key).is_empty());
-    let set = node.file.keys().chain(node.effective.own.keys()).map(String::as_str);
-    let mut kept = KafkaProperties::new();
-    for key in set.chain(pinned) {
-        match treatment(key, node.get(key)) {
-            Treatment::Keep => drop(kept.insert(key.to_owned(), node.get(key).to_owned())),
-            Treatment::Omit => {}
-            Treatment::Drop => {
-                findings.notes.insert(format!("{key} is dropped: it has no effect in Ottla"));
-            }
-            Treatment::Refuse(why) => {
-                findings.refusals.insert(format!("{key} is set, but {why}: remove it first"));
-            }
-        }
-    }
-    kept
-}
-
-pub(super) fn spec(survey: &Survey, findings: &mut Findings) -> Value {
-    merged(&properties(&survey.nodes, findings), &json!({"authorization": authorization(survey, findings)}))
-}
-
-fn properties(nodes: &[SourceNode], findings: &mut Findings) -> Value {
+pub(super) fn translate(nodes: &[SourceNode], findings: &mut Findings) -> ClusterConfig {
+    let authorization = authorization(nodes, findings);
     let all: Vec<_> = nodes.iter().map(|node| (node, kept(node, nodes, findings))).collect();
+
     let mut common = all.iter().find(|it| it.0.is_broker()).map(|it| it.1.clone()).unwrap_or_default();
     common.retain(|key, value| {
         let is_shared = all.iter().all(|(node, own)| !node.is_broker() || own.get(key) == Some(value));
         // A dedicated controller has no client listeners.
         is_shared && (!key.starts_with("listener.name.") || nodes.iter().all(SourceNode::is_broker))
     });
-    let mut overrides = Vec::new();
+
+    let mut node_config = Vec::new();
     for (node, mut own) in all {
         own.retain(|key, value| common.get(key) != Some(value));
-        let is_for_brokers = |key: &str| {
-            keys::broker(key)
-                .is_some_and(|it| ottla_config::is_dynamic(it) && it.mode == UpdateMode::ClusterWide)
-        };
-        own.retain(|key, _| {
-            let is_replaced = !node.is_broker() && is_for_brokers(key);
-            findings.notes.extend(is_replaced.then(|| format!("controllers get the brokers' {key}")));
-            !is_replaced
-        });
-        overrides.extend((!own.is_empty()).then(|| json!({"node": node.id, "config": own})));
+        if !node.is_broker() {
+            let replaced = own.keys().filter(|key| is_cluster_wide(key));
+            findings.notes.extend(replaced.map(|key| format!("controllers get the brokers' {key}")));
+            own.retain(|key, _| !is_cluster_wide(key));
+            own.extend(authorization.iter().flat_map(|it| controller_access(node, it, &common)));
+        }
+        if !own.is_empty() {
+            node_config.push(NodeConfig { node: node.id, config: mapping(own) });
+        }
     }
-    json!({
-        "config": common,
-        "nodeConfig": (!overrides.is_empty()).then_some(overrides),
-    })
+    ClusterConfig { config: mapping(common), node_config, authorization }
 }
 
-fn authorization(survey: &Survey, findings: &mut Findings) -> Option<Value> {
+fn mapping(properties: KafkaProperties) -> ConfigMapping {
+    ConfigMapping(properties.into_iter().map(|(key, value)| (key, value.into())).collect())
+}
+
+/// A key that any broker sets is read from all of them. Strimzi applies changes dynamically, so only the pods
+/// that have restarted since have them in their files.
+fn kept(node: &SourceNode, nodes: &[SourceNode], findings: &mut Findings) -> KafkaProperties {
+    let of_brokers = nodes.iter().filter(|it| it.is_broker()).flat_map(SourceNode::keys);
+    let pinned = ALWAYS_PINNED.into_iter().chain(of_brokers).filter(|key| !node.get(key).is_empty());
+
+    let keys = node.keys().chain(pinned).filter(|key| is_kept(node, key, findings));
+    keys.map(|key| (key.to_owned(), normalized(key, node.get(key)))).collect()
+}
+
+/// Reports a property that is neither kept nor expressed by another field.
+fn is_kept(node: &SourceNode, key: &str, findings: &mut Findings) -> bool {
+    let mut note = |why: &str| {
+        findings.notes.insert(format!("{key} is dropped: {why}"));
+        false
+    };
+    let obstacle = match classify(key, node.get(key)) {
+        PropertyClass::Portable => return true,
+        PropertyClass::Managed | PropertyClass::Security | PropertyClass::Default => return false,
+        PropertyClass::NoEffect | PropertyClass::Unknown => return note("it has no effect in Ottla"),
+        // A dynamic value is in the metadata, and applies whatever the spec says.
+        PropertyClass::Preallocation if node.effective.dynamic.contains_key(key) => PREALLOCATION,
+        PropertyClass::Preallocation => return note(PREALLOCATION),
+        PropertyClass::Plugin => "Ottla cannot load Java plugins",
+        PropertyClass::TieredStorage => "a cluster with tiered storage cannot be adopted",
+        PropertyClass::Cordoned => "the paths of log directories change",
+        PropertyClass::Secret => "its value is secret, and cannot be copied into a KafkaCluster",
+    };
+    findings.refusals.insert(format!("{key} is set, but {obstacle}: remove it first"));
+    false
+}
+
+fn authorization(nodes: &[SourceNode], findings: &mut Findings) -> Option<Authorization> {
     let is_enabled = |node: &SourceNode| !node.get("authorizer.class.name").is_empty();
-    if survey.nodes.iter().any(|node| is_enabled(node) != is_enabled(&survey.broker)) {
+    if !nodes.iter().any(is_enabled) {
+        return None;
+    }
+    if !nodes.iter().all(is_enabled) {
         findings.refusals.insert("only some nodes have an authorizer: set it on all of them".to_owned());
     }
-    let principals = survey.nodes.iter().flat_map(|node| node.get("super.users").split(';'));
-    let users: BTreeSet<_> = principals.filter_map(|it| it.trim().strip_prefix("User:")).collect();
-    is_enabled(&survey.broker).then(|| json!({"type": "simple", "superUsers": users}))
+
+    let lists = |of_brokers: bool| -> Vec<&str> {
+        nodes.iter().filter(|it| it.is_broker() == of_brokers).map(|it| it.get(SUPER_USERS)).collect()
+    };
+    let users = super_users::by_role(&lists(true), &lists(false));
+    for name in &users.on_some_brokers {
+        findings.refusals.insert(format!(
+            "User:{name} is a super user only on some brokers: give all of them the same {SUPER_USERS}"
+        ));
+    }
+    for name in &users.only_on_controllers {
+        findings.notes.insert(format!(
+            "User:{name} is a super user only on dedicated controllers, and the commit ends that"
+        ));
+    }
+    for name in &users.new_on_controllers {
+        findings.notes.insert(format!(
+            "User:{name} is a super user on the brokers, and the commit makes it one on the controllers too"
+        ));
+    }
+    for entry in &users.malformed {
+        findings.notes.insert(format!("{entry} is dropped from {SUPER_USERS}: it is not User:NAME"));
+    }
+    Some(Authorization { type_: AuthorizationType::Simple, super_users: users.names })
+}
+
+/// The overrides with which a dedicated controller authorizes as before. The old nodes and this plugin need
+/// its super users until the commit, which removes that override.
+fn controller_access(
+    node: &SourceNode,
+    brokers: &Authorization,
+    common: &KafkaProperties,
+) -> KafkaProperties {
+    let mut overrides = KafkaProperties::new();
+    let own = super_users::by_role(&[node.get(SUPER_USERS)], &[]).names;
+    if own != brokers.super_users {
+        let principals: Vec<_> = own.iter().map(|name| format!("User:{name}")).collect();
+        overrides.insert(SUPER_USERS.to_owned(), principals.join(";"));
+    }
+    if common.contains_key(ALLOW_EVERYONE) && node.get(ALLOW_EVERYONE).is_empty() {
+        overrides.insert(ALLOW_EVERYONE.to_owned(), "false".to_owned());
+    }
+    overrides
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn retention_and_security_settings_are_kept_or_refused() {
-        for key in [
-            "log.retention.ms",
-            "log.retention.hours",
-            "log.cleanup.policy",
-            "allow.everyone.if.no.acl.found",
-            "ssl.enabled.protocols",
-            "ssl.principal.mapping.rules",
-            "listener.name.plain-9092.max.connections",
-        ] {
-            assert_eq!(treatment(key, "1"), Treatment::Keep, "{key}");
-        }
-        for key in [
-            "authorizer.class.name",
-            "principal.builder.class",
-            "client.quota.callback.class",
-            "create.topic.policy.class.name",
-            "listener.name.tls-9093.oauthbearer.sasl.server.callback.handler.class",
-            "delegation.token.secret.key",
-        ] {
-            assert!(matches!(treatment(key, "org.example.Custom"), Treatment::Refuse(_)), "{key}");
-        }
-        assert_eq!(treatment("config.providers.strimzienv.class", "org.example.Env"), Treatment::Omit);
-        assert_eq!(treatment("listener.name.tls-9093.ssl.keystore.key", "${a:b}"), Treatment::Omit);
-        assert_eq!(treatment("inter.broker.protocol.version", "3.9"), Treatment::Drop);
-    }
-
-    #[test]
-    fn a_dynamic_change_is_kept_for_all_nodes_whatever_their_files_say() {
-        const KEY: &str = "log.retention.ms";
-        let node = |role: &str, in_file: Option<&str>| {
-            let mut node = SourceNode::default();
-            node.file.insert("process.roles".to_owned(), role.to_owned());
-            node.file.extend(in_file.map(|it| (KEY.to_owned(), it.to_owned())));
-            node.effective.all.extend(node.is_broker().then(|| (KEY.to_owned(), "-1".to_owned())));
-            node
-        };
-        let nodes = [node("broker", None), node("broker", Some("-1")), node("controller", Some("1000"))];
-        let mut findings = Findings::default();
-        assert_eq!(properties(&nodes, &mut findings), json!({"config": {KEY: "-1"}, "nodeConfig": null}));
-        assert!(findings.refusals.is_empty());
-    }
-}
+#[path = "config_tests.rs"]
+mod tests;

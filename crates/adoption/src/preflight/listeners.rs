@@ -1,70 +1,138 @@
 //! Translates the client listeners, with the addresses that each broker advertises today.
 
-use serde_json::{Value, json};
+use std::collections::BTreeMap;
 
-use super::node::SourceNode;
+use ottla_api::cluster::{
+    AddressType, Advertised, Authentication, AuthenticationType, ExternalTrafficPolicy, Listener,
+    ListenerType, SaslMechanism,
+};
+use ottla_api::names::{self, MAX_LISTENER_NAME, RESERVED_LISTENERS};
+use ottla_api::network::{Peer, Selector};
+use serde::Deserialize as _;
+use serde_json::Value;
+
+use super::node::{SourceNode, USE_MIRRORMAKER};
 use super::services;
 use super::survey::{Findings, Survey};
-use crate::json::{Fields, merged, without_nulls};
+use crate::json::Fields;
 
-pub(super) fn all(survey: &Survey, findings: &mut Findings) -> Vec<Value> {
+const RESERVED_PORTS: [i32; 4] =
+    [names::CONTROLLER_PORT, names::REPLICATION_PORT, names::HTTP_PORT, names::ADMIN_PORT];
+
+pub(super) fn all(survey: &Survey, findings: &mut Findings) -> Vec<Listener> {
     let listeners = survey.client_listeners(&survey.broker);
     for node in survey.brokers() {
-        let is_alike = |name: &str| security(node, name) == security(&survey.broker, name);
+        let is_alike = |name: &str| {
+            node.protocol(name) == survey.broker.protocol(name)
+                && authentication(node, name) == authentication(&survey.broker, name)
+        };
         if survey.client_listeners(node) != listeners || !listeners.iter().all(|it| is_alike(&it.0)) {
             findings
                 .refusals
                 .insert("the brokers have different listeners: give all of them the same".to_owned());
         }
     }
-    let listener = |(name, port): &(String, u16)| {
-        let own =
-            json!({"name": name.to_lowercase(), "port": port, "allowFrom": allowed_peers(survey, *port)});
-        let parts =
-            [security(&survey.broker, name), certificate(survey, *port), exposure(survey, name, *port)];
-        let mut listener = without_nulls(&own);
-        for part in parts {
-            match part {
-                Ok(part) => listener = merged(&listener, &part),
-                Err(why) => drop(findings.refusals.insert(format!("listener {name} {why}"))),
-            }
-        }
-        if listener.at("/type") == "nodeport" {
-            findings.notes.insert(format!(
-                "listener {name} keeps its node ports, and the operator opens its own in addition"
-            ));
-        }
-        if listener.at("/type") == "cluster-ip" {
-            findings.notes.insert(format!(
-                "listener {name}: a broker that you add later needs its own route, and an entry in `advertised`"
-            ));
-        }
-        listener
-    };
-    listeners.iter().map(listener).collect()
+    listeners.iter().map(|(name, port)| listener(survey, name, *port, findings)).collect()
 }
 
-fn security(node: &SourceNode, name: &str) -> Result<Value, String> {
+fn listener(survey: &Survey, name: &str, port: u16, findings: &mut Findings) -> Listener {
+    let mut listener = internal(name, port);
+    listener.tls = survey.broker.protocol(name).ends_with("SSL");
+    let results = [
+        check_name_and_port(&listener),
+        authentication(&survey.broker, name).map(|it| listener.authentication = it),
+        certificate(survey, port).map(|it| listener.certificate_secret = it),
+        allowed_peers(survey, port).map(|it| listener.allow_from = it),
+        expose(&mut listener, survey, name, port),
+    ];
+    let problems = results.into_iter().filter_map(Result::err);
+    findings.refusals.extend(problems.map(|why| format!("listener {name} {why}")));
+
+    findings.notes.extend(match listener.type_ {
+        ListenerType::Nodeport => {
+            Some(format!("listener {name} keeps its node ports, and the operator opens its own in addition"))
+        }
+        ListenerType::ClusterIp => Some(format!(
+            "listener {name}: a broker that you add later needs its own route, and an entry in `advertised`"
+        )),
+        _ => None,
+    });
+    listener
+}
+
+fn internal(name: &str, port: u16) -> Listener {
+    Listener {
+        name: name.to_lowercase(),
+        port: port.into(),
+        type_: ListenerType::Internal,
+        protocol: Default::default(),
+        tls: false,
+        certificate_secret: None,
+        authentication: None,
+        alternative_names: Vec::new(),
+        hosts: None,
+        parent_refs: Vec::new(),
+        node_port: None,
+        preferred_address_types: Vec::new(),
+        advertised: Vec::new(),
+        allow_from: Vec::new(),
+        external_traffic_policy: None,
+        metadata: Default::default(),
+    }
+}
+
+/// Neither can change, because old and new brokers must agree on them.
+fn check_name_and_port(listener: &Listener) -> Result<(), String> {
+    let name = listener.name.as_str();
+    let is_port = |text: &str| (4..=5).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_digit());
+    let stem = name.rsplit_once('-').filter(|(_, suffix)| is_port(suffix)).map_or(name, |(stem, _)| stem);
+    let is_valid = stem.len() <= MAX_LISTENER_NAME
+        && stem.starts_with(|it: char| it.is_ascii_lowercase())
+        && stem.bytes().all(|it| it.is_ascii_alphanumeric());
+
+    let problem = if !is_valid {
+        format!("needs a name of at most {MAX_LISTENER_NAME} letters and digits that starts with a letter")
+    } else if RESERVED_LISTENERS.contains(&name) {
+        "has a name that the operator reserves".to_owned()
+    } else if listener.port < 1024 || RESERVED_PORTS.contains(&listener.port) {
+        format!("uses the reserved port {}", listener.port)
+    } else {
+        return Ok(());
+    };
+    Err(format!("{problem}: change that first, or {USE_MIRRORMAKER}"))
+}
+
+fn mechanism(name: &str) -> Result<SaslMechanism, String> {
+    let known = [SaslMechanism::Plain, SaslMechanism::ScramSha256, SaslMechanism::ScramSha512];
+    let found = known.into_iter().find(|it| it.as_str().eq_ignore_ascii_case(name));
+    found
+        .ok_or_else(|| format!("uses SASL/{}, which cannot be adopted: remove it first", name.to_uppercase()))
+}
+
+fn authentication(node: &SourceNode, name: &str) -> Result<Option<Authentication>, String> {
     let protocol = node.protocol(name);
     let (has_tls, has_sasl) = (protocol.ends_with("SSL"), protocol.starts_with("SASL"));
     let key = node.listener_key(name, "sasl.enabled.mechanisms");
-    let mechanisms: Vec<_> = node.list(&key).map(str::to_lowercase).filter(|_| has_sasl).collect();
-    if let Some(other) = mechanisms.iter().find(|it| *it != "plain" && !it.starts_with("scram-sha-")) {
-        return Err(format!("uses SASL/{}, which cannot be adopted: remove it first", other.to_uppercase()));
-    }
+    let mut mechanisms =
+        node.list(&key).filter(|_| has_sasl).map(mechanism).collect::<Result<Vec<_>, _>>()?;
     let client_auth = if has_tls { node.get(&node.listener_key(name, "ssl.client.auth")) } else { "" };
-    let authentication = match (&mechanisms[..], client_auth) {
-        ([], "" | "none") if !has_sasl => Value::Null,
-        ([], "required") if !has_sasl => json!({"type": "tls"}),
-        ([only], "" | "none") if only != "plain" => json!({"type": only}),
-        ([_, ..], "" | "none") => json!({"type": "sasl", "mechanisms": mechanisms}),
+
+    let type_ = match (&mechanisms[..], client_auth) {
+        ([], "" | "none") if !has_sasl => return Ok(None),
+        ([], "required") if !has_sasl => AuthenticationType::Tls,
+        ([SaslMechanism::ScramSha256], "" | "none") => AuthenticationType::ScramSha256,
+        ([SaslMechanism::ScramSha512], "" | "none") => AuthenticationType::ScramSha512,
+        ([_, ..], "" | "none") => AuthenticationType::Sasl,
         _ => return Err("must use either SASL or required client certificates: change it first".to_owned()),
     };
-    Ok(json!({"tls": has_tls.then_some(true), "authentication": authentication}))
+    if type_ != AuthenticationType::Sasl {
+        mechanisms.clear();
+    }
+    Ok(Some(Authentication { type_, mechanisms, trust_secret: None, oauth: None }))
 }
 
 /// The user's own server certificate on a Strimzi listener.
-fn certificate(survey: &Survey, port: u16) -> Result<Value, String> {
+fn certificate(survey: &Survey, port: u16) -> Result<Option<String>, String> {
     let listener = survey.kafka.items("/spec/kafka/listeners").iter().find(|it| it.at("/port") == port);
     let listener = listener.unwrap_or(&Value::Null);
     if listener.at("/authentication/type") == "custom" {
@@ -74,48 +142,58 @@ fn certificate(survey: &Survey, port: u16) -> Result<Value, String> {
     if !own.is_null() && (own.at("/certificate") != "tls.crt" || own.at("/key") != "tls.key") {
         return Err("needs its certificate under the keys tls.crt and tls.key: rename them first".to_owned());
     }
-    Ok(json!({"certificateSecret": own.at("/secretName")}))
+    Ok(own.at("/secretName").as_str().map(str::to_owned))
 }
 
-fn exposure(survey: &Survey, name: &str, port: u16) -> Result<Value, String> {
+fn expose(listener: &mut Listener, survey: &Survey, name: &str, port: u16) -> Result<(), String> {
     let service_of =
         |node| services::of_node(survey, node).find(|it| services::port_to(it, node, port).is_some());
     let own_services: Vec<_> = survey.brokers().filter_map(service_of).collect();
     let service = own_services.first().copied().unwrap_or(&Value::Null);
     let type_ = match service.text("/spec/type") {
-        "NodePort" => "nodeport",
+        "NodePort" => ListenerType::Nodeport,
         // The operator sets no class, and the default load balancer may be a public one.
-        "LoadBalancer" if service.at("/spec/loadBalancerClass").is_null() => "loadbalancer",
-        "" => "internal",
-        _ => "cluster-ip",
+        "LoadBalancer" if service.at("/spec/loadBalancerClass").is_null() => ListenerType::Loadbalancer,
+        "" => ListenerType::Internal,
+        _ => ListenerType::ClusterIp,
     };
-    let (mut advertised, mut address_types) = (Vec::new(), Vec::new());
+    listener.type_ = type_;
+    if type_ != ListenerType::ClusterIp {
+        listener.external_traffic_policy =
+            ExternalTrafficPolicy::deserialize(service.at("/spec/externalTrafficPolicy")).ok();
+    }
+    if type_ == ListenerType::Loadbalancer {
+        listener.metadata.annotations = load_balancer_annotations(service, &own_services);
+    }
+
     for node in survey.brokers() {
         let found = node.addresses("advertised.listeners").find(|it| it.0 == name);
         let (_, host, port) = found.ok_or("is not advertised by every broker: advertise it first")?;
         let of_machine = node.machine.items("/status/addresses").iter().find(|it| it.at("/address") == host);
-        if node.pod.at("/status/podIP") == host || (of_machine.is_some() && type_ == "internal") {
+        if node.pod.at("/status/podIP") == host || (of_machine.is_some() && type_ == ListenerType::Internal) {
             return Err("advertises pod or host ports, which cannot be kept: use a Service first".to_owned());
         }
         // An address of the Kubernetes node follows the pod.
-        let of_machine = of_machine.filter(|_| type_ == "nodeport").map(|it| it.at("/type"));
-        address_types.extend(of_machine.filter(|it| !address_types.contains(it)));
-        advertised.push(without_nulls(
-            &json!({"node": node.id, "host": of_machine.is_none().then_some(host), "port": port}),
-        ));
+        let of_machine = of_machine.filter(|_| type_ == ListenerType::Nodeport).map(|it| it.at("/type"));
+        if let Some(address_type) = of_machine.and_then(|it| AddressType::deserialize(it).ok())
+            && !listener.preferred_address_types.contains(&address_type)
+        {
+            listener.preferred_address_types.push(address_type);
+        }
+        listener.advertised.push(Advertised {
+            node: node.id,
+            host: of_machine.is_none().then(|| host.to_owned()),
+            port: Some(port.into()),
+            node_port: None,
+            annotations: BTreeMap::new(),
+        });
     }
-    advertised.sort_by_key(|it| it.at("/node").as_i64());
-    Ok(json!({
-        "type": type_,
-        "advertised": advertised,
-        "preferredAddressTypes": (!address_types.is_empty()).then_some(address_types),
-        "externalTrafficPolicy": (type_ != "cluster-ip").then(|| service.at("/spec/externalTrafficPolicy")),
-        "metadata": (type_ == "loadbalancer").then(|| load_balancer_metadata(service, &own_services)),
-    }))
+    listener.advertised.sort_by_key(|it| it.node);
+    Ok(())
 }
 
 /// The load balancer of a new broker must be as private as the others.
-fn load_balancer_metadata(service: &Value, all: &[&Value]) -> Value {
+fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String, String> {
     let mut annotations = service.entries("/metadata/annotations");
     annotations.retain(|key, value| {
         let is_specific =
@@ -130,24 +208,49 @@ fn load_balancer_metadata(service: &Value, all: &[&Value]) -> Value {
             ranges.join(",").into(),
         );
     }
-    json!({"annotations": annotations})
+    annotations.into_iter().map(|(key, value)| (key, value.text("").to_owned())).collect()
 }
 
-/// The sources that today's NetworkPolicies admit to a port. `None` stands for all.
-fn allowed_peers(survey: &Survey, port: u16) -> Option<Vec<Value>> {
+/// The sources that today's NetworkPolicies admit to a port. An empty list stands for all.
+fn allowed_peers(survey: &Survey, port: u16) -> Result<Vec<Peer>, String> {
     let node = &survey.broker;
     let covers = |it: &Value| {
         let (first, last) = (node.port_number(it.at("/port")), node.port_number(it.at("/endPort")));
         it.at("/port").is_null() || first.is_some_and(|first| (first..=last.unwrap_or(first)).contains(&port))
     };
-    survey.policies_of(node, "Ingress").next()?;
-    // Kafka's own pods, because an empty list would admit all sources.
-    let mut peers = vec![json!({"podSelector": {"matchLabels": {crate::plan::CLUSTER_LABEL: survey.name}}})];
-    for rule in survey.policies_of(node, "Ingress").flat_map(|it| it.items("/spec/ingress")) {
-        if rule.items("/ports").is_empty() || rule.items("/ports").iter().any(covers) {
-            rule.items("/from").first()?;
-            peers.extend_from_slice(rule.items("/from"));
-        }
+    let rules = survey.policies_of(node, "Ingress").flat_map(|it| it.items("/spec/ingress"));
+    let rules: Vec<_> =
+        rules.filter(|it| it.items("/ports").is_empty() || it.items("/ports").iter().any(covers)).collect();
+    if survey.policies_of(node, "Ingress").next().is_none()
+        || rules.iter().any(|it| it.items("/from").is_empty())
+    {
+        return Ok(Vec::new());
     }
-    Some(peers)
+
+    // Kafka's own pods, so that the list is never empty.
+    let match_labels = [(names::CLUSTER.to_owned(), survey.name.clone())].into();
+    let own = Selector { match_labels, ..Selector::default() };
+    let mut peers = vec![Peer { pod_selector: Some(own), ..Peer::default() }];
+    for peer in rules.iter().flat_map(|it| it.items("/from")) {
+        let unreadable = |error| format!("has an unsupported peer in a NetworkPolicy; remove it: {error}");
+        peers.push(Peer::deserialize(peer).map_err(unreadable)?);
+    }
+    Ok(peers)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_or_port_that_the_crd_rejects_is_explained() {
+        let check = |name: &str, port| check_name_and_port(&internal(name, port));
+        assert_eq!(check("CLIENT", 9092), Ok(()));
+        assert_eq!(check("EXTERNALTLS1-9094", 9094), Ok(()));
+        for name in ["SASL_CLIENT", "EXTERNALCLIENT", "MY-APPS", "1ST"] {
+            assert!(check(name, 9092).unwrap_err().contains("at most 12 letters and digits"), "{name}");
+        }
+        assert!(check("ADMIN", 9092).unwrap_err().contains("reserves"));
+        assert!(check("CLIENT", 9091).unwrap_err().contains("reserved port 9091"));
+    }
 }

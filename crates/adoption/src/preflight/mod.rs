@@ -1,11 +1,13 @@
 //! Reads the live objects and the running cluster, and makes a plan. It changes nothing.
 //!
 //! The KafkaCluster follows from each node's effective configuration, not from the user's manifests, so
-//! Strimzi and Bitnami share most of the translation.
+//! Strimzi and Bitnami share most of the translation. `ottla_convert` decides what becomes of each property,
+//! user and topic.
 
 mod bitnami;
 mod checks;
 mod config;
+mod helm;
 mod listeners;
 mod network;
 mod node;
@@ -15,14 +17,20 @@ mod services;
 mod strimzi;
 mod survey;
 
-use serde_json::{Value, json};
+use ottla_api::cluster::{Adoption, AdoptionPhase};
+use ottla_api::reassignment::{Reassignment, Rebalance};
+use ottla_api::rollout::Rollout;
+use ottla_api::{KafkaCluster, KafkaClusterSpec};
+use serde_json::Value;
 
 use crate::error::{Result, refuse};
-use crate::json::{Fields, merged, without_nulls};
+use crate::json::Fields;
 use crate::kinds::{CLUSTERS, CONFIG_MAPS, NETWORK_POLICIES, PDBS, PVCS, SERVICES};
+use crate::members::Members;
 use crate::plan::{AdoptionPlan, PlannedNode, SourceCluster, SourceKind};
 use crate::platform::Platform;
-pub(crate) use config::belongs_in_spec;
+pub(crate) use config::is_cluster_wide;
+pub(crate) use strimzi::cipher_problem;
 pub use survey::Findings;
 use survey::Survey;
 
@@ -63,7 +71,10 @@ pub fn run(platform: &dyn Platform, source: &SourceCluster, name: &str) -> Resul
             list.push((kind.to_owned(), object.name().to_owned()));
         }
     }
-    checks::admission(platform, &plan, &mut findings)?;
+
+    let members =
+        Members::read(platform, &plan, &survey.broker.endpoint(&survey.replication), &mut findings)?;
+    checks::admission(platform, &plan, &members, &mut findings)?;
     Ok((plan, findings))
 }
 
@@ -99,29 +110,50 @@ fn common_plan(source: &SourceCluster, survey: &Survey, findings: &mut Findings)
         plain_users: Default::default(),
         guarded: claims.chain(all_services).collect(),
         retired: Vec::new(),
+        remote_helm_records: Vec::new(),
+        strimzi_users: Default::default(),
         nodes,
     }
 }
 
-fn cluster(survey: &Survey, findings: &mut Findings) -> Value {
-    let spec = json!({
-        "nodePools": pools::node_pools(survey, findings),
-        "listeners": listeners::all(survey, findings),
+fn cluster(survey: &Survey, findings: &mut Findings) -> KafkaCluster {
+    let config::ClusterConfig { config, node_config, authorization } =
+        config::translate(&survey.nodes, findings);
+    let adoption = Adoption {
+        phase: AdoptionPhase::Migrating,
+        controller_listener: survey.controller.name.clone(),
+        replication_listener: survey.replication.name.clone(),
+        static_quorum: survey.has_static_quorum(),
+        strimzi_cluster: (!survey.kafka.is_null()).then(|| survey.kafka.name().to_owned()),
+        sasl_secret: survey.kafka.is_null().then(|| bitnami::sasl_secret(&survey.name)),
+        nodes: pools::adopted_nodes(survey, findings),
+    };
+    let spec = KafkaClusterSpec {
+        node_pools: pools::node_pools(survey, findings),
+        listeners: listeners::all(survey, findings),
+        authorization,
+        config,
+        node_config,
         // Either would prevent a rollback, or move data during the adoption. The commit removes them.
-        "rollout": {"finalizeAfter": "never"},
-        "reassignment": {"rebalance": "never"},
-        "adoption": {
-            "phase": "migrating",
-            "controllerListener": survey.controller.name,
-            "replicationListener": survey.replication.name,
-            "staticQuorum": survey.has_static_quorum(),
-            "nodes": pools::adopted_nodes(survey, findings),
-        },
-    });
-    without_nulls(&json!({
-        "apiVersion": "ottla.dev/v1alpha1",
-        "kind": "KafkaCluster",
-        "metadata": {"name": survey.name, "namespace": survey.broker.pod.at("/metadata/namespace")},
-        "spec": merged(&spec, &config::spec(survey, findings)),
-    }))
+        rollout: Rollout { finalize_after: Some("never".to_owned()), ..Rollout::default() },
+        reassignment: Reassignment { rebalance: Rebalance::Never, ..Reassignment::default() },
+        adoption: Some(adoption),
+        mode: Default::default(),
+        security: None,
+        loggers: Default::default(),
+        rack: None,
+        version: None,
+        image: None,
+        network_policies: Default::default(),
+        resources: None,
+        pods: Default::default(),
+        tiered_storage: None,
+        backup: None,
+        restore: None,
+        topic_deletion: None,
+    };
+
+    let mut cluster = KafkaCluster::new(&survey.name, spec);
+    cluster.metadata.namespace = Some(survey.broker.pod.text("/metadata/namespace").to_owned());
+    cluster
 }

@@ -1,5 +1,7 @@
 //! One node of the old cluster: its pod, its configuration file and its volumes.
 
+use ottla_api::ids::NodeId;
+use ottla_api::names;
 use serde_json::Value;
 
 use crate::error::{AdoptionError, Result, refuse};
@@ -31,7 +33,7 @@ pub(super) struct SourceNode {
 
 #[derive(Clone)]
 pub(super) struct SourceVolume {
-    pub id: usize,
+    pub id: i32,
     pub claim: Value,
     /// The log directory, relative to the volume's root.
     pub path: String,
@@ -54,7 +56,7 @@ impl SourceNode {
         let id = |flag| number(name, "user ID", &platform.exec(name, &["id", flag])?);
         let machine = platform.get(NODES, pod.text("/spec/nodeName"))?.unwrap_or_default();
         let mut node = Self { pod, file, user: (id("-u")?, id("-g")?), machine, ..Self::default() };
-        let directories = node.log_directories()?.into_iter().enumerate();
+        let directories = (0..).zip(node.log_directories()?);
         node.volumes = directories.map(|(id, it)| node.volume(platform, id, it)).collect::<Result<_>>()?;
         let stored = node.volumes.first().and_then(|it| it.meta.get("node.id"));
         node.id = number(name, "node.id", stored.map_or("", String::as_str))?;
@@ -64,6 +66,11 @@ impl SourceNode {
     /// A value in effect, or "". Kafka has resolved the placeholders of config providers in it.
     pub fn get(&self, key: &str) -> &str {
         self.effective.all.get(key).or(self.file.get(key)).map_or("", |it| it.trim())
+    }
+
+    /// The properties that are set, in the file or dynamically.
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
+        self.file.keys().chain(self.effective.own.keys()).map(String::as_str)
     }
 
     pub fn list(&self, key: &str) -> impl Iterator<Item = &str> + use<'_> {
@@ -109,7 +116,7 @@ impl SourceNode {
     }
 
     pub fn new_name(&self, cluster: &str) -> String {
-        format!("{cluster}-{}-{}", self.pool, self.id)
+        names::node(cluster, &self.pool, NodeId(self.id))
     }
 
     pub fn container(&self) -> &Value {
@@ -143,7 +150,7 @@ impl SourceNode {
         Ok(all)
     }
 
-    fn volume(&self, platform: &dyn Platform, id: usize, directory: &str) -> Result<SourceVolume> {
+    fn volume(&self, platform: &dyn Platform, id: i32, directory: &str) -> Result<SourceVolume> {
         let pod = self.pod.name();
         let Some((claim, path)) = self.location(directory) else {
             return refuse(format!("pod {pod}: {directory} is not a directory on a PVC: {USE_MIRRORMAKER}"));

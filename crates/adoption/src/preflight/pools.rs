@@ -2,6 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_api::cluster::{AdoptedNode, AdoptedNodeState, AdoptedVolume, NodePool, Role, Storage, Volume};
+use ottla_api::pods::Resources;
+use ottla_api::{DeletionPolicy, names};
+use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::node::{SourceNode, SourceVolume};
@@ -19,7 +23,7 @@ const SCHEDULING: [&str; 6] = [
     "topologySpreadConstraints",
 ];
 
-pub(super) fn node_pools(survey: &Survey, findings: &mut Findings) -> Vec<Value> {
+pub(super) fn node_pools(survey: &Survey, findings: &mut Findings) -> Vec<NodePool> {
     let mut pools = BTreeMap::new();
     for node in &survey.nodes {
         let (first, replicas) = pools.entry(&node.pool).or_insert((node, 0));
@@ -36,23 +40,37 @@ pub(super) fn node_pools(survey: &Survey, findings: &mut Findings) -> Vec<Value>
             findings.notes.insert(format!("the sidecar {} is dropped", sidecar.text("/name")));
         }
     }
-    let volume = |it: &SourceVolume| {
-        let class = Some(it.claim.text("/spec/storageClassName")).filter(|it| !it.is_empty());
-        without_nulls(
-            &json!({"id": it.id, "size": it.claim.at("/spec/resources/requests/storage"), "class": class}),
-        )
+    pools.into_values().map(|(node, replicas)| node_pool(survey, node, replicas)).collect()
+}
+
+fn node_pool(survey: &Survey, node: &SourceNode, replicas: i32) -> NodePool {
+    let volume = |it: &SourceVolume| Volume {
+        id: it.id,
+        size: it.claim.text("/spec/resources/requests/storage").to_owned(),
+        class: Some(it.claim.text("/spec/storageClassName").to_owned()).filter(|it| !it.is_empty()),
+        auto_grow: None,
     };
-    let pool = |(node, replicas): (&SourceNode, i32)| {
-        without_nulls(&json!({
-            "name": node.pool,
-            "roles": Vec::from_iter(node.list("process.roles")),
-            "replicas": replicas,
-            "storage": {"deletionPolicy": "Retain", "volumes": Vec::from_iter(node.volumes.iter().map(volume))},
-            "resources": Some(node.container().entries("/resources")).filter(|it| !it.is_empty()),
-            "podOverrides": {"spec": pod_spec(survey, node)},
-        }))
+    let storage = Storage {
+        volumes: node.volumes.iter().map(volume).collect(),
+        deletion_policy: DeletionPolicy::Retain,
+        type_: None,
+        size: None,
+        metadata: Default::default(),
     };
-    pools.into_values().map(pool).collect()
+
+    let roles = [node.is_broker().then_some(Role::Broker), node.is_controller().then_some(Role::Controller)];
+    let resources = Resources::deserialize(node.container().at("/resources")).ok();
+    NodePool {
+        name: node.pool.clone(),
+        roles: roles.into_iter().flatten().collect(),
+        replicas,
+        storage,
+        resources: resources.filter(|it| !it.requests.is_empty() || !it.limits.is_empty()),
+        pod_overrides: Some(without_nulls(&json!({"spec": pod_spec(survey, node)}))),
+        leaving: Vec::new(),
+        config: Default::default(),
+        pods: Default::default(),
+    }
 }
 
 /// The old scheduling rules, and the IDs that own the files.
@@ -90,7 +108,7 @@ fn retarget(value: &mut Value, cluster: &str, nodes: &[SourceNode]) {
                 if pools.is_empty() {
                     retarget(field, cluster, nodes);
                 } else {
-                    let term = json!({"key": "ottla.dev/pool", "operator": "In", "values": pools});
+                    let term = json!({"key": names::POOL, "operator": "In", "values": pools});
                     *field = json!({"matchLabels": {CLUSTER_LABEL: cluster}, "matchExpressions": [term]});
                 }
             }
@@ -100,7 +118,7 @@ fn retarget(value: &mut Value, cluster: &str, nodes: &[SourceNode]) {
 }
 
 /// `spec.adoption.nodes`.
-pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<Value> {
+pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<AdoptedNode> {
     let adopted = |node: &SourceNode| {
         let controller = node.is_controller().then(|| controller_host(survey, node));
         if let Some(host) = controller.as_ref().filter(|it| !it.starts_with(&format!("{}.", node.pod.name())))
@@ -114,18 +132,22 @@ pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<Val
             rack.map(|_| "brokers keep their racks: set spec.rack before you add brokers".to_owned()),
         );
         let names: BTreeSet<_> = node.certificate_names.iter().chain(&controller).cloned().collect();
-        let volume = |it: &SourceVolume| json!({"id": it.id, "claim": it.claim.name(), "path": it.path});
-        without_nulls(&json!({
-            "id": node.id,
-            "pool": node.pool,
-            "state": "source",
-            "hostname": node.pod.name(),
-            "subdomain": node.pod.at("/spec/subdomain"),
-            "controllerAddress": controller.map(|host| format!("{host}:{}", survey.controller.port)),
-            "rack": rack,
-            "certificateNames": names,
-            "volumes": Vec::from_iter(node.volumes.iter().map(volume)),
-        }))
+        let volume = |it: &SourceVolume| AdoptedVolume {
+            id: it.id,
+            claim: it.claim.name().to_owned(),
+            path: it.path.clone(),
+        };
+        AdoptedNode {
+            id: node.id,
+            pool: node.pool.clone(),
+            state: AdoptedNodeState::Source,
+            hostname: node.pod.name().to_owned(),
+            subdomain: node.pod.text("/spec/subdomain").to_owned(),
+            controller_address: controller.map(|host| format!("{host}:{}", survey.controller.port)),
+            rack: rack.map(str::to_owned),
+            certificate_names: names.into_iter().collect(),
+            volumes: node.volumes.iter().map(volume).collect(),
+        }
     };
     survey.nodes.iter().map(adopted).collect()
 }
@@ -144,17 +166,17 @@ fn controller_host(survey: &Survey, node: &SourceNode) -> String {
 /// marks.
 pub(super) fn claim_handovers(survey: &Survey) -> Vec<ReversibleChange> {
     let handover = |node: &SourceNode, volume: &SourceVolume| {
-        let labels = json!({"ottla.dev/pool": node.pool, "ottla.dev/node-id": node.id.to_string()});
+        let labels = json!({(names::POOL): node.pool, (names::NODE): node.id.to_string()});
         let metadata = json!({
             "ownerReferences": null,
             "labels": merged(&operator_labels(&survey.name), &labels),
             "annotations": {
-                "ottla.dev/adopted-as": format!("data-{}-{}", volume.id, node.new_name(&survey.name)),
-                "ottla.dev/cluster-id": volume.meta.get("cluster.id"),
-                "ottla.dev/directory-id": volume.meta.get("directory.id"),
-                "ottla.dev/first-voter": "false",
-                "ottla.dev/formatted": "true",
-                "ottla.dev/volume-id": volume.id.to_string(),
+                (names::ADOPTED_AS): names::claim(&node.new_name(&survey.name), volume.id),
+                (names::CLUSTER_ID): volume.meta.get("cluster.id"),
+                (names::DIRECTORY_ID): volume.meta.get("directory.id"),
+                (names::FIRST_VOTER): "false",
+                (names::FORMATTED): "true",
+                (names::VOLUME): volume.id.to_string(),
             },
         });
         ReversibleChange::new(PVCS, &volume.claim, merged(&json!({"metadata": metadata}), &never_prune()))

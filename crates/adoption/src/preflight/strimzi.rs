@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use ottla_api::names;
+use ottla_convert::{live, tls};
 use serde_json::{Value, json};
 use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
@@ -9,7 +11,7 @@ use x509_parser::pem::parse_x509_pem;
 use super::node::{SourceNode, USE_MIRRORMAKER};
 use super::survey::{Findings, Survey};
 use crate::error::{Result, refuse};
-use crate::json::{self, Fields, merged};
+use crate::json::{self, Fields};
 use crate::kinds::{
     DEPLOYMENTS, SECRETS, STRIMZI_KAFKAS, STRIMZI_POD_SETS, STRIMZI_POOLS, STRIMZI_TOPICS, STRIMZI_USERS,
 };
@@ -83,17 +85,6 @@ fn read_node(platform: &dyn Platform, cluster: &str, manifest: &Value) -> Result
     if node.pod.annotation(revision) != manifest.annotation(revision) {
         return refuse(format!("pod {pod} has an outdated template: wait for Strimzi's rolling restart"));
     }
-    let lacks =
-        |key, wanted| node.list(key).next().is_some() && !node.list(key).any(|it| it.starts_with(wanted));
-    if lacks("ssl.enabled.protocols", "TLSv1.3")
-        || lacks("ssl.cipher.suites", "TLS_AES_")
-        || node.get("ssl.protocol") == "TLSv1.2"
-    {
-        return refuse(format!(
-            "pod {pod} does not allow TLS 1.3, which Ottla uses between nodes: allow it in ssl.protocol, \
-             ssl.enabled.protocols and ssl.cipher.suites"
-        ));
-    }
     // Before Strimzi 0.46, all nodes shared one Secret.
     let key = format!("{pod}.crt");
     let pem =
@@ -108,7 +99,8 @@ pub(super) fn complete(
     findings: &mut Findings,
 ) -> Result<()> {
     let (cluster, kafka) = (plan.source.name.clone(), &survey.kafka);
-    plan.cluster = merged(&plan.cluster, &json!({"spec": {"adoption": {"strimziCluster": cluster}}}));
+    check_tls(survey, findings);
+
     let manifests: Vec<_> = survey.workloads.iter().flat_map(|it| it.items("/spec/pods")).collect();
     for node in &mut plan.nodes {
         node.manifest = json!(manifests.iter().find(|it| it.name() == node.old_pod));
@@ -119,6 +111,12 @@ pub(super) fn complete(
         json!({"metadata": {"annotations": {PAUSE: "true"}}}),
     ));
     let members = format!("strimzi.io/cluster={cluster}");
+    plan.strimzi_users.add(&platform.list(STRIMZI_USERS, &members)?);
+    let pools = platform.list(STRIMZI_POOLS, &members)?;
+    findings
+        .notes
+        .extend(live::dropped_settings(kafka, &pools).iter().map(|it| format!("dropped from {it}")));
+
     let deployments = platform.list(DEPLOYMENTS, &plan.source.selector())?;
     for deployment in &deployments {
         plan.handovers.push(ReversibleChange::new(DEPLOYMENTS, deployment, json!({"spec": {"replicas": 0}})));
@@ -129,7 +127,7 @@ pub(super) fn complete(
     for (kind, objects) in [
         (DEPLOYMENTS, deployments),
         (STRIMZI_KAFKAS, vec![kafka.clone()]),
-        (STRIMZI_POOLS, platform.list(STRIMZI_POOLS, &members)?),
+        (STRIMZI_POOLS, pools),
         (STRIMZI_POD_SETS, survey.workloads.clone()),
     ] {
         plan.retired.extend(objects.iter().map(|it| (kind.to_owned(), it.name().to_owned())));
@@ -148,6 +146,38 @@ pub(super) fn complete(
     import_authorities(platform, kafka, plan, findings)
 }
 
+/// Strimzi also sets these properties dynamically, which overrides the spec. They must change in the source.
+fn check_tls(survey: &Survey, findings: &mut Findings) {
+    for node in &survey.nodes {
+        for key in node.keys() {
+            if tls::excludes_tls13(key, node.get(key)) {
+                findings.refusals.insert(format!(
+                    "pod {} does not allow TLS 1.3, which Ottla uses between nodes: allow it in ssl.protocol, \
+                     ssl.enabled.protocols and ssl.cipher.suites",
+                    node.pod.name()
+                ));
+            }
+            let problem = cipher_problem(key, node.get(key)).filter(|_| node.is_broker());
+            findings.refusals.extend(problem.map(|it| format!("in spec.kafka.config, {it}")));
+        }
+    }
+    findings.notes.insert(
+        "the nodes' RSA keys become ECDSA keys: TLS 1.2 clients must offer an ECDHE_ECDSA cipher suite with \
+         GCM or ChaCha20"
+            .to_owned(),
+    );
+}
+
+/// Why a property would lock out the TLS 1.2 clients that it admits under Strimzi, whose nodes have RSA keys.
+pub(crate) fn cipher_problem(key: &str, value: &str) -> Option<String> {
+    let fix = match tls::with_ecdsa_suites(key, value) {
+        Some(suites) => format!("set it to {suites}"),
+        None if tls::loses_tls12(key, value) => "add TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384".to_owned(),
+        None => return None,
+    };
+    Some(format!("{key} lacks the suites that TLS 1.2 clients need for Ottla's ECDSA keys: {fix}"))
+}
+
 /// Copies both CAs into the Secrets in which the operator keeps its own.
 fn import_authorities(
     platform: &dyn Platform,
@@ -156,9 +186,10 @@ fn import_authorities(
     findings: &mut Findings,
 ) -> Result<()> {
     let (name, labels) = (plan.name().to_owned(), operator_labels(plan.name()));
-    for (field, old, new) in
-        [("clusterCa", "cluster-ca", "admin-ca"), ("clientsCa", "clients-ca", "clients-ca")]
-    {
+    for (field, old, new) in [
+        ("clusterCa", "cluster-ca", names::authority_secret(&name)),
+        ("clientsCa", "clients-ca", names::clients_authority_secret(&name)),
+    ] {
         if kafka.at(&format!("/spec/{field}/generateCertificateAuthority")) == false {
             findings
                 .refusals
@@ -174,7 +205,7 @@ fn import_authorities(
         let previous: String = previous.filter_map(|it| secret.decoded(it)).collect();
         let mut data = vec![("ca.crt", &*certificate), ("ca.key", &key), ("origin", "adopted")];
         data.extend((!previous.is_empty()).then_some(("old.crt", &*previous)));
-        plan.secrets.push(json::secret(&format!("{name}-{new}"), &labels, &data));
+        plan.secrets.push(json::secret(&new, &labels, &data));
         if field == "clusterCa" {
             plan.handovers.push(ReversibleChange::new(
                 SECRETS,

@@ -1,13 +1,17 @@
 //! The irreversible step: hands topics, users and configuration to the operator, and deletes old resources.
 
+use ottla_api::KafkaClusterSpec;
+use ottla_api::cluster::{AdoptedNodeState, AdoptionPhase};
+use ottla_api::conditions::ConditionType;
+use ottla_api::reassignment::Rebalance;
 use serde_json::json;
 
-use super::state::{NodeState, Progress};
+use super::state::Progress;
 use super::{Obstacle, Procedure, Timing};
 use crate::error::{Result, refuse};
 use crate::json::Fields;
-use crate::kinds::{DEPLOYMENTS, PODS, SECRETS, USERS};
-use crate::plan::SourceKind;
+use crate::kinds::{DEPLOYMENTS, PODS, SECRETS, SERVICES};
+use crate::plan::{ADOPTED_BY, HELM_NAMESPACE, HELM_RELEASE, SUPER_USERS, SourceKind};
 use crate::platform::Dependents;
 
 /// The lowest levels with which the operator can scale: a dynamic quorum, and 4.3-IV0, which can cordon a
@@ -20,28 +24,35 @@ impl Procedure<'_> {
     /// # Errors
     /// A step failed, or a node is not adopted.
     pub fn commit(&self) -> Result<()> {
-        if self.progress()?.phase() == "migrating" {
+        if self.progress()?.is_in(AdoptionPhase::Migrating) {
             self.begin_commit()?;
         }
-        if self.progress()?.phase() == "committing" {
+        if self.progress()?.is_in(AdoptionPhase::Committing) {
             for (feature, level) in REQUIRED_FEATURES {
                 self.until(&format!("{feature} is raised"), || self.raise_feature(feature, level))?;
             }
             // From here on the properties are in the metadata, so they can leave the nodes' files.
             self.until("the operator has applied the configuration", || self.unsettled())?;
             self.until("topics and users are created", || self.create_members().map(|()| None))?;
+            self.remove_dynamic_overrides()?;
             self.retire_source()?;
-            let defaults = json!({"adoption": {"phase": "committed"}, "rollout": {"finalizeAfter": null}, "reassignment": {"rebalance": null}});
-            self.update(|_| Ok(defaults.clone()))?;
+            self.update(|progress| {
+                progress.set_phase(AdoptionPhase::Committed);
+                remove_temporary_settings(progress.spec_mut(), &self.plan.cluster.spec);
+                Ok(())
+            })?;
         }
+
         self.platform.say("restarting the nodes with their final configuration");
         let timeout =
             self.timing.timeout.saturating_mul(self.plan.nodes.len().try_into().unwrap_or(u32::MAX));
         Procedure { timing: Timing { timeout, ..self.timing }, ..*self }
             .until("the rolling restart is done", || self.unsettled())?;
-        if let Some(secret) = self.plan.cluster.at("/spec/adoption/saslSecret").as_str() {
+        if let Some(secret) = self.plan.cluster.spec.adoption.as_ref().and_then(|it| it.sasl_secret.as_ref())
+        {
             self.platform.delete(SECRETS, secret, Dependents::Delete)?;
         }
+        self.warn_of_cipher_suites()?;
         self.clean_up()
     }
 
@@ -51,7 +62,7 @@ impl Procedure<'_> {
             .plan
             .nodes
             .iter()
-            .find(|it| progress.state(it) != NodeState::Adopted)
+            .find(|it| progress.state(it) != AdoptedNodeState::Adopted)
         {
             Some(node) => {
                 refuse(format!("node {} is not adopted yet: run the command without --commit", node.id))
@@ -71,16 +82,10 @@ impl Procedure<'_> {
                 Ok(running.map(|it| format!("pod {} still exists", it.name())))
             })?;
         }
-        for (kind, resource) in self.missing_members()? {
-            if let Err(error) = self.platform.dry_run(&resource) {
-                return refuse(format!(
-                    "{kind}/{} would be rejected; correct the old resource, or create this one yourself: {error}",
-                    resource.name()
-                ));
-            }
-        }
+
+        self.check_members()?;
         self.require_no_drift()?;
-        self.update(|it| require_adopted(it).map(|()| json!({"adoption": {"phase": "committing"}})))
+        self.update(|it| require_adopted(it).map(|()| it.set_phase(AdoptionPhase::Committing)))
     }
 
     fn raise_feature(&self, feature: &str, level: i16) -> Obstacle {
@@ -94,34 +99,41 @@ impl Procedure<'_> {
 
     fn unsettled(&self) -> Obstacle {
         let progress = self.progress()?;
-        let wanted = [("Ready", true), ("Progressing", false), ("ConfigurationApplied", true)];
-        let unmet = wanted.into_iter().find(|(type_, status)| progress.0.is(type_) != *status);
-        Ok(progress
-            .operator_obstacle()
-            .or(unmet.map(|(it, _)| progress.0.condition(it).text("/message").to_owned())))
+        let wanted = [
+            (ConditionType::Ready, true),
+            (ConditionType::Progressing, false),
+            (ConditionType::ConfigurationApplied, true),
+        ];
+        let unmet = wanted.into_iter().find_map(|(type_, status)| progress.unmet(type_, status));
+        Ok(progress.operator_obstacle().or(unmet))
     }
 
-    fn create_members(&self) -> Result<()> {
-        for (kind, resource) in self.missing_members()? {
-            self.platform.say(&format!("creating {kind}/{}", resource.name()));
-            if kind == USERS {
-                self.hand_over_secret(&resource)?;
+    /// A new `helm install` then fails before it changes anything. Otherwise it would take these objects
+    /// over, and its uninstall would delete them.
+    fn disown_from_helm(&self) -> Result<()> {
+        let annotations = json!({HELM_RELEASE: null, HELM_NAMESPACE: null, ADOPTED_BY: self.plan.name()});
+        let patch = json!({"metadata": {"annotations": annotations}});
+        for (kind, name) in self.plan.guarded.iter().filter(|(kind, _)| kind == SERVICES || kind == SECRETS) {
+            let object = self.platform.get(kind, name)?.unwrap_or_default();
+            if object.annotation(HELM_RELEASE) == Some(self.plan.source.name.as_str()) {
+                self.amend(kind, name, &patch)?;
             }
-            self.platform.create(kind, &resource)?;
         }
-        self.until("all KafkaUsers are Ready", || {
-            let users = self.platform.list(USERS, "")?;
-            let waiting =
-                users.iter().find(|it| it.at("/spec/cluster") == self.plan.name() && !it.is("Ready"));
-            Ok(waiting.map(|it| format!("{USERS}/{}: {}", it.name(), it.condition("Ready").text("/message"))))
-        })
+        Ok(())
     }
 
     /// Services, routes and Secrets are orphaned, because applications still use them.
     fn retire_source(&self) -> Result<()> {
         self.platform.say(&format!("deleting the resources of {}", self.plan.source));
-        self.delete_strimzi_members()?;
+        match self.plan.source.kind {
+            SourceKind::Strimzi => self.delete_strimzi_members()?,
+            SourceKind::Bitnami => self.disown_from_helm()?,
+        }
         self.release_old_objects()?;
+
+        for (namespace, name) in &self.plan.remote_helm_records {
+            self.platform.delete_in(namespace, SECRETS, name)?;
+        }
         self.plan.retired.iter().try_for_each(|(kind, name)| {
             self.delete_released(
                 kind,
@@ -129,5 +141,42 @@ impl Procedure<'_> {
                 if kind == DEPLOYMENTS { Dependents::Delete } else { Dependents::Orphan },
             )
         })
+    }
+}
+
+/// Removes what preflight has put into the `planned` spec only for the time until the commit.
+fn remove_temporary_settings(spec: &mut KafkaClusterSpec, planned: &KafkaClusterSpec) {
+    spec.rollout.finalize_after = None;
+    spec.reassignment.rebalance = Rebalance::default();
+
+    for entry in &mut spec.node_config {
+        if planned.node_config.iter().any(|it| it.node == entry.node && it.config.0.contains_key(SUPER_USERS))
+        {
+            entry.config.0.remove(SUPER_USERS);
+        }
+    }
+    spec.node_config.retain(|it| !it.config.is_empty());
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn the_commit_ends_the_super_users_of_dedicated_controllers() {
+        let spec = |overrides: Value| -> KafkaClusterSpec {
+            serde_json::from_value(json!({"nodePools": [], "listeners": [], "nodeConfig": overrides}))
+                .unwrap()
+        };
+        let planned = spec(json!([
+            {"node": 0, "config": {SUPER_USERS: "User:ANONYMOUS"}},
+            {"node": 1, "config": {SUPER_USERS: "User:ANONYMOUS", "queued.max.requests": 9}},
+        ]));
+
+        let mut committed = planned.clone();
+        remove_temporary_settings(&mut committed, &planned);
+        assert_eq!(committed, spec(json!([{"node": 1, "config": {"queued.max.requests": 9}}])));
     }
 }

@@ -1,20 +1,21 @@
-//! Finds dynamic broker configuration that the commit would overwrite, such as a retention that was raised
-//! after preflight.
+//! Compares the brokers' dynamic configuration with the spec, which alone decides after the commit.
 
-use serde_json::Value;
+use ottla_api::KafkaClusterSpec;
+use ottla_convert::property::{PropertyClass, classify, normalized};
 
 use super::Procedure;
-use crate::error::{Result, refuse};
-use crate::json::Fields;
+use crate::error::{AdoptionError, Result, refuse};
+use crate::plan::{PlannedNode, SourceKind};
 use crate::platform::KafkaProperties;
-use crate::preflight::belongs_in_spec;
+use crate::preflight::{cipher_problem, is_cluster_wide};
 
 impl Procedure<'_> {
+    /// Finds what the commit would overwrite, such as a retention that was raised after preflight.
     pub(super) fn require_no_drift(&self) -> Result<()> {
         let progress = self.progress()?;
         for node in self.plan.nodes.iter().filter(|it| it.is_broker) {
             let live = self.platform.broker_config(&self.broker_endpoint(&progress, node), node.id)?;
-            if let Some((key, value)) = drift(progress.0.at("/spec"), node.id, &live.dynamic) {
+            if let Some((key, value)) = drift(progress.spec(), node.id, &live.dynamic) {
                 return refuse(format!(
                     "broker {} has the dynamic setting {key}={value}, which the commit could overwrite: set \
                      the same in spec.config or spec.nodeConfig of KafkaCluster {}",
@@ -25,24 +26,93 @@ impl Procedure<'_> {
         }
         Ok(())
     }
+
+    /// Strimzi sets properties dynamically that the operator keeps in the nodes' files. Those values would
+    /// override every later edit of the spec.
+    pub(super) fn remove_dynamic_overrides(&self) -> Result<()> {
+        let mut brokers = self.plan.nodes.iter().filter(|it| it.is_broker);
+        let result = brokers.try_for_each(|node| {
+            let goal = format!("the dynamic settings of broker {} are deleted", node.id);
+            self.until(&goal, || self.remove_overrides_of(node).map(|()| None))
+        });
+        match result {
+            // There is no rollback any more, and the values equal the spec's.
+            Err(error @ AdoptionError::Timeout { .. }) => self.platform.say(&format!(
+                "warning: {error}. Per-broker settings override the spec: delete them with kafka-configs.sh"
+            )),
+            result => result?,
+        }
+        Ok(())
+    }
+
+    fn remove_overrides_of(&self, node: &PlannedNode) -> Result<()> {
+        let progress = self.progress()?;
+        let broker = self.broker_endpoint(&progress, node);
+        let wanted = properties(progress.spec(), node.id);
+        for key in self.platform.broker_config(&broker, node.id)?.dynamic.keys() {
+            if wanted.contains_key(key) && !is_cluster_wide(key) {
+                self.platform.delete_broker_config(&broker, node.id, key)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The spec may have been edited since preflight, or come from a release without this check.
+    pub(super) fn warn_of_cipher_suites(&self) -> Result<()> {
+        if self.plan.source.kind == SourceKind::Strimzi {
+            for (key, value) in self.progress()?.spec().config.rendered().unwrap_or_default() {
+                if let Some(problem) = cipher_problem(&key, &value) {
+                    self.platform.say(&format!("warning: in spec.config, {problem}"));
+                }
+            }
+        }
+        Ok(())
+    }
 }
 
-fn drift<'a>(spec: &Value, node: i32, dynamic: &'a KafkaProperties) -> Option<(&'a String, &'a String)> {
-    let own = spec.items("/nodeConfig").iter().find(|it| it.at("/node") == node);
-    let wanted = |key: &str| {
-        let value = own.into_iter().chain([spec]).find_map(|it| it.at("/config").get(key))?;
-        Some(value.as_str().map_or_else(|| value.to_string(), str::to_owned))
-    };
-    dynamic
-        .iter()
-        .find(|(key, value)| belongs_in_spec(key, value) && wanted(key).as_deref() != Some(value.trim()))
+/// What the spec sets for a node. The operator has accepted it, so its values can be rendered.
+fn properties(spec: &KafkaClusterSpec, node: i32) -> KafkaProperties {
+    let adopted = spec.adoption.iter().flat_map(|it| &it.nodes).find(|it| it.id == node);
+    let pool = spec.node_pools.iter().filter(|pool| adopted.is_some_and(|it| it.pool == pool.name));
+    let own = spec.node_config.iter().filter(|it| it.node == node);
+
+    let mut all = spec.config.rendered().unwrap_or_default();
+    for overrides in pool.map(|it| &it.config).chain(own.map(|it| &it.config)) {
+        all.extend(overrides.rendered().unwrap_or_default());
+    }
+    all
+}
+
+fn drift<'a>(
+    spec: &KafkaClusterSpec,
+    node: i32,
+    dynamic: &'a KafkaProperties,
+) -> Option<(&'a String, &'a String)> {
+    let wanted = properties(spec, node);
+    dynamic.iter().find(|(key, value)| {
+        classify(key, value) == PropertyClass::Portable
+            && wanted.get(*key).is_none_or(|it| normalized(key, it) != normalized(key, value))
+    })
 }
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
+    use crate::json::merged;
+
+    fn typed(spec: &Value) -> KafkaClusterSpec {
+        serde_json::from_value(merged(spec, &json!({"nodePools": [], "listeners": []}))).unwrap()
+    }
+
+    #[test]
+    fn spaces_in_a_list_are_no_drift() {
+        const KEY: &str = "ssl.enabled.protocols";
+        let dynamic = KafkaProperties::from([(KEY.to_owned(), "TLSv1.3, TLSv1.2".to_owned())]);
+        assert!(drift(&typed(&json!({"config": {KEY: "TLSv1.3,TLSv1.2"}})), 0, &dynamic).is_none());
+        assert!(drift(&typed(&json!({"config": {KEY: "TLSv1.3"}})), 0, &dynamic).is_some());
+    }
 
     #[test]
     fn only_a_dynamic_value_that_the_spec_lacks_is_drift() {
@@ -57,7 +127,7 @@ mod tests {
             (json!({"config": {KEY: "1000"}, "nodeConfig": [{"node": 0, "config": {KEY: "-1"}}]}), false),
             (json!({"nodeConfig": [{"node": 1, "config": {KEY: "-1"}}]}), true),
         ] {
-            assert_eq!(drift(&spec, 0, &dynamic).is_some(), expected, "{spec}");
+            assert_eq!(drift(&typed(&spec), 0, &dynamic).is_some(), expected, "{spec}");
         }
     }
 }

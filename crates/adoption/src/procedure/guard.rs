@@ -2,7 +2,8 @@
 //!
 //! It fences each PVC against the pods of the other side, because `ReadWriteOnce` still allows two pods on
 //! one Kubernetes node. Until the commit it also rejects changes to the old objects, such as an unpause or a
-//! `helm upgrade`. Afterwards it keeps the old manifests from taking back the PVCs and Services.
+//! `helm upgrade`. Afterwards it keeps the old manifests from taking back the PVCs and Services, and
+//! from deleting the Services and Secrets that clients use.
 
 use std::collections::BTreeSet;
 
@@ -14,12 +15,12 @@ use crate::json::Fields;
 use crate::kinds::{
     ADMISSION_BINDINGS, ADMISSION_POLICIES, CLUSTERS, NAMESPACES, PVCS, SECRETS, SERVICES, STATEFUL_SETS,
 };
-use crate::plan::{AdoptionPlan, CLUSTER_LABEL, PAUSE, PlannedNode};
+use crate::plan::{ADOPTED_BY, AdoptionPlan, CLUSTER_LABEL, PAUSE, PlannedNode};
 use crate::platform::Dependents;
 
 /// An update that gives this annotation a new value passes. It prevents accidents, and is no access control.
 pub(super) const WRITE_MARK: &str = "ottla.dev/adoption-write";
-const KEEPS_SELECTOR: &str = "request.kind.kind == 'Pod' || \
+const KEEPS_SELECTOR: &str = "request.kind.kind == 'Pod' || request.operation == 'DELETE' || \
     (request.operation == 'UPDATE' && dyn(object).spec.?selector == dyn(oldObject).spec.?selector)";
 const API_VERSION: &str = "admissionregistration.k8s.io/v1";
 
@@ -88,7 +89,8 @@ fn operations(kind: &str, is_migrating: bool) -> &'static [&'static str] {
     match kind {
         CLUSTERS | PVCS if is_migrating => &["DELETE"],
         _ if is_migrating => &["UPDATE", "DELETE"],
-        SERVICES => &["UPDATE"],
+        SERVICES => &["UPDATE", "DELETE"],
+        SECRETS => &["DELETE"],
         _ if kind == STATEFUL_SETS || kind.ends_with(".strimzi.io") => &["CREATE"],
         _ => &[],
     }
@@ -153,6 +155,10 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
             format!("KafkaCluster {cluster} has replaced {source}. Remove its old manifests"),
         ),
     };
+    let is_not_in_use = format!(
+        "request.operation != 'DELETE' || namespaceObject.status.phase == 'Terminating' || {} == ''",
+        annotation("oldObject", ADOPTED_BY)
+    );
     json!([
         {
             "expression": excludes(source.pod_label(), "adopted"),
@@ -163,6 +169,10 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
             "message": format!("this PVC still belongs to {source}"),
         },
         {"expression": unchanged, "message": message},
+        {
+            "expression": is_not_in_use,
+            "message": format!("clients of KafkaCluster {cluster} may use this. To delete it, first remove its annotation {ADOPTED_BY}"),
+        },
     ])
 }
 

@@ -10,6 +10,7 @@ mod prepare;
 mod probe;
 mod state;
 
+use ottla_api::cluster::AdoptedNodeState;
 use serde_json::{Value, json};
 
 use crate::error::{AdoptionError, Result, refuse};
@@ -17,7 +18,6 @@ use crate::json::{Fields, merged};
 use crate::kinds::PODS;
 use crate::plan::{AdoptionPlan, ReversibleChange};
 use crate::platform::Platform;
-use state::NodeState;
 
 const POLL_SECONDS: u32 = 2;
 /// A long wait reports its obstacle this often.
@@ -54,9 +54,9 @@ impl Procedure<'_> {
         self.prepare()?;
         let progress = self.progress()?;
         let left: Vec<_> =
-            self.plan.nodes.iter().filter(|it| progress.state(it) != NodeState::Adopted).collect();
+            self.plan.nodes.iter().filter(|it| progress.state(it) != AdoptedNodeState::Adopted).collect();
         for node in left.iter().take(limit) {
-            if progress.state(node) == NodeState::Returning {
+            if progress.state(node) == AdoptedNodeState::Returning {
                 self.give_back(node)?;
             }
             self.take(node)?;
@@ -71,7 +71,8 @@ impl Procedure<'_> {
     pub fn roll_back(&self) -> Result<()> {
         if let Some(progress) = self.progress_if_created()? {
             progress.require_migrating()?;
-            let taken = self.plan.nodes.iter().rev().filter(|it| progress.state(it) != NodeState::Source);
+            let taken =
+                self.plan.nodes.iter().rev().filter(|it| progress.state(it) != AdoptedNodeState::Source);
             taken.into_iter().try_for_each(|node| self.give_back(node))?;
         }
         self.restore()

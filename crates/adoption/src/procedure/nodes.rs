@@ -1,9 +1,9 @@
 //! Moves one node to Ottla, or back. Its volumes are never mounted by two pods, and no other node is down.
 
+use ottla_api::cluster::AdoptedNodeState::{Adopted, Adopting, Preparing, Returning, Source};
 use serde_json::{Value, json};
 
 use super::guard::WRITE_MARK;
-use super::state::NodeState::{Adopted, Adopting, Preparing, Returning, Source};
 use super::{Obstacle, Procedure};
 use crate::error::{AdoptionError, Result, refuse};
 use crate::json::{Fields, inverse, merged};
@@ -77,7 +77,7 @@ impl Procedure<'_> {
         })?;
         self.advance(node, state, Returning)?;
         self.until("the operator has stopped the node", || {
-            Ok((!self.progress()?.0.is_observed()).then(|| "check that the operator runs".to_owned()))
+            Ok((!self.progress()?.is_observed()).then(|| "check that the operator runs".to_owned()))
         })?;
         self.until_gone(STATEFUL_SETS, &node.name)?;
         self.until_gone(PODS, &node.new_pod())?;

@@ -39,7 +39,7 @@ impl Procedure<'_> {
         self.apply(&plan.handovers)?;
         plan.secrets.iter().try_for_each(|it| self.create_if_missing(SECRETS, it))?;
         self.bridge_policies().iter().try_for_each(|it| self.create_if_missing(NETWORK_POLICIES, it))?;
-        self.platform.create(CLUSTERS, &plan.cluster)
+        self.platform.create(CLUSTERS, &json!(plan.cluster))
     }
 
     /// The old cluster may have changed between preflight and the pause.

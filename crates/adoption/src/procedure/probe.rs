@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use serde_json::{Value, json};
+use ottla_api::cluster::AdoptedNodeState;
+use serde_json::Value;
 
-use super::state::{CONCURRENT_RUN, NodeState, Progress};
+use super::state::{CONCURRENT_RUN, Progress};
 use super::{Obstacle, Procedure};
 use crate::error::{AdoptionError, Result, refuse};
 use crate::health;
-use crate::json::{Fields, merged};
+use crate::json::Fields;
 use crate::kinds::PODS;
 use crate::plan::{CONTROLLER_PORT, InterNodeListener, PlannedNode, REPLICATION_PORT};
 use crate::platform::NodeEndpoint;
@@ -64,12 +65,12 @@ impl Procedure<'_> {
 
     /// For a node that is being adopted, but whose old pod may still be the active controller.
     pub(super) fn health_problem_with_old_pod(&self, node: &PlannedNode) -> Obstacle {
-        let progress = self.progress()?;
-        if progress.state(node) != NodeState::Adopting {
+        let mut progress = self.progress()?;
+        if progress.state(node) != AdoptedNodeState::Adopting {
             return refuse(CONCURRENT_RUN);
         }
-        let before = merged(&progress.0, &json!({"spec": progress.with_state(node, NodeState::Preparing)}));
-        self.problem_of(Progress(before), Some(node.id))
+        progress.set_state(node, AdoptedNodeState::Preparing);
+        self.problem_of(progress, Some(node.id))
     }
 
     /// Every broker is asked, because one that is cut off from the others reports stale metadata.
@@ -92,6 +93,15 @@ impl Procedure<'_> {
 
     pub(super) fn broker_endpoint(&self, progress: &Progress, node: &PlannedNode) -> NodeEndpoint {
         endpoint(progress, node, &self.plan.replication, REPLICATION_PORT)
+    }
+
+    pub(super) fn any_broker(&self) -> Result<NodeEndpoint> {
+        match self.plan.nodes.iter().find(|it| it.is_broker) {
+            Some(node) => Ok(self.broker_endpoint(&self.progress()?, node)),
+            None => {
+                refuse(format!("the plan in Secret {} has no broker: restore it", self.plan.secret_name()))
+            }
+        }
     }
 
     pub(super) fn active_controller(

@@ -1,81 +1,98 @@
 //! The progress of an adoption, as `spec.adoption` records it.
 
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use ottla_api::cluster::{AdoptedNodeState, AdoptionPhase};
+use ottla_api::conditions::{self, ConditionType};
+use ottla_api::{KafkaCluster, KafkaClusterSpec};
+use serde_json::json;
 
 use super::{Obstacle, Procedure};
 use crate::error::{AdoptionError, Result, refuse};
-use crate::json::{Fields, merged};
+use crate::json::difference;
 use crate::kinds::CLUSTERS;
 use crate::plan::PlannedNode;
+use crate::resources;
 
 pub(super) const CONCURRENT_RUN: &str = "another run of this command has changed the cluster: let it finish";
 
-/// The operator's `AdoptedNodeState` documents the values.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum NodeState {
-    Source,
-    Preparing,
-    Adopting,
-    Adopted,
-    Returning,
-}
-
-/// The KafkaCluster.
-pub(super) struct Progress(pub Value);
+/// A KafkaCluster whose `spec.adoption` has every node of the plan.
+pub(super) struct Progress(KafkaCluster);
 
 impl Progress {
-    pub fn phase(&self) -> &str {
-        self.0.text("/spec/adoption/phase")
+    pub fn spec(&self) -> &KafkaClusterSpec {
+        &self.0.spec
     }
 
-    pub fn state(&self, node: &PlannedNode) -> NodeState {
-        let entry = self.0.items("/spec/adoption/nodes").iter().find(|it| it.at("/id") == node.id);
-        entry.and_then(|it| NodeState::deserialize(it.at("/state")).ok()).unwrap_or(NodeState::Source)
+    pub fn spec_mut(&mut self) -> &mut KafkaClusterSpec {
+        &mut self.0.spec
     }
 
-    /// The patch of the spec that gives a node another state.
-    pub fn with_state(&self, node: &PlannedNode, state: NodeState) -> Value {
-        let entry = |it: &Value| {
-            if it.at("/id") == node.id { merged(it, &json!({"state": state})) } else { it.clone() }
-        };
-        json!({"adoption": {"nodes": Vec::from_iter(self.0.items("/spec/adoption/nodes").iter().map(entry))}})
+    pub fn is_in(&self, phase: AdoptionPhase) -> bool {
+        self.0.spec.adoption.as_ref().is_some_and(|it| it.phase == phase)
+    }
+
+    pub fn set_phase(&mut self, phase: AdoptionPhase) {
+        if let Some(adoption) = &mut self.0.spec.adoption {
+            adoption.phase = phase;
+        }
+    }
+
+    pub fn state(&self, node: &PlannedNode) -> AdoptedNodeState {
+        self.recorded_state(node).unwrap_or(AdoptedNodeState::Source)
+    }
+
+    fn recorded_state(&self, node: &PlannedNode) -> Option<AdoptedNodeState> {
+        Some(self.0.spec.adoption.as_ref()?.nodes.iter().find(|it| it.id == node.id)?.state)
+    }
+
+    pub fn set_state(&mut self, node: &PlannedNode, state: AdoptedNodeState) {
+        let entries = self.0.spec.adoption.iter_mut().flat_map(|it| &mut it.nodes);
+        entries.filter(|it| it.id == node.id).for_each(|it| it.state = state);
     }
 
     pub fn is_on_ottla(&self, node: &PlannedNode) -> bool {
-        matches!(self.state(node), NodeState::Adopting | NodeState::Adopted)
+        matches!(self.state(node), AdoptedNodeState::Adopting | AdoptedNodeState::Adopted)
     }
 
     pub fn require_migrating(&self) -> Result<()> {
-        match self.phase() {
-            "migrating" => Ok(()),
-            _ => refuse("the commit has begun, so it cannot be rolled back: finish it with --commit"),
+        if self.is_in(AdoptionPhase::Migrating) {
+            return Ok(());
         }
+        refuse("the commit has begun, so it cannot be rolled back: finish it with --commit")
+    }
+
+    pub fn is_observed(&self) -> bool {
+        self.0.status.as_ref().is_some_and(|it| it.observed_generation == self.0.metadata.generation)
+    }
+
+    /// The message of a condition, unless it has the `wanted` status.
+    pub fn unmet(&self, type_: ConditionType, wanted: bool) -> Option<String> {
+        let all = self.0.status.as_ref().map(|it| it.conditions.as_slice()).unwrap_or_default();
+        let message = conditions::of(type_, all).map_or("", |it| it.message.as_str());
+        (conditions::holds(type_, all) != wanted).then(|| message.to_owned())
     }
 
     /// Whether the operator has yet to accept the current spec.
     pub fn operator_obstacle(&self) -> Option<String> {
-        if !self.0.is_observed() {
+        if !self.is_observed() {
             return Some(
                 "the operator has not reconciled it; check that it runs and watches this namespace"
                     .to_owned(),
             );
         }
-        self.0.is("Degraded").then(|| self.0.condition("Degraded").text("/message").to_owned())
+        self.unmet(ConditionType::Degraded, false)
     }
 }
 
 impl Procedure<'_> {
     pub(super) fn progress_if_created(&self) -> Result<Option<Progress>> {
-        let cluster = self.platform.get(CLUSTERS, self.plan.name())?;
-        if cluster.as_ref().is_some_and(|it| it.at("/spec/adoption").is_null()) {
-            return refuse(format!(
-                "KafkaCluster {} is not part of this adoption: rename it",
-                self.plan.name()
-            ));
+        let name = self.plan.name();
+        let Some(cluster) = resources::get(self.platform, CLUSTERS, name)? else { return Ok(None) };
+
+        let progress = Progress(cluster);
+        if self.plan.nodes.iter().any(|it| progress.recorded_state(it).is_none()) {
+            return refuse(format!("KafkaCluster {name} is not part of this adoption: rename it"));
         }
-        Ok(cluster.map(Progress))
+        Ok(Some(progress))
     }
 
     pub(super) fn progress(&self) -> Result<Progress> {
@@ -84,29 +101,39 @@ impl Procedure<'_> {
     }
 
     /// Changes the spec by compare-and-swap, so that two runs cannot both stop a node.
-    pub(super) fn update(&self, change: impl Fn(&Progress) -> Result<Value>) -> Result<()> {
+    pub(super) fn update(&self, change: impl Fn(&mut Progress) -> Result<()>) -> Result<()> {
         self.until("the KafkaCluster is updated", || -> Obstacle {
-            let progress = self.progress()?;
-            let version = progress.0.at("/metadata/resourceVersion");
-            let patch = json!({"metadata": {"resourceVersion": version}, "spec": change(&progress)?});
+            let mut progress = self.progress()?;
+            let before = json!(progress.spec());
+            change(&mut progress)?;
+
+            let version = &progress.0.metadata.resource_version;
+            let spec = difference(&before, &json!(progress.spec()));
+            let patch = json!({"metadata": {"resourceVersion": version}, "spec": spec});
             self.platform.patch(CLUSTERS, self.plan.name(), &patch).map(|()| None)
         })
     }
 
     /// Moves a node to its next state. All nodes before it are adopted, and none after it is.
-    pub(super) fn advance(&self, node: &PlannedNode, from: NodeState, to: NodeState) -> Result<()> {
+    pub(super) fn advance(
+        &self,
+        node: &PlannedNode,
+        from: AdoptedNodeState,
+        to: AdoptedNodeState,
+    ) -> Result<()> {
         self.update(|progress| {
             progress.require_migrating()?;
             let mut nodes = self.plan.nodes.iter();
             let is_next = nodes
                 .by_ref()
                 .take_while(|it| it.id != node.id)
-                .all(|it| progress.state(it) == NodeState::Adopted)
-                && nodes.all(|it| progress.state(it) == NodeState::Source);
+                .all(|it| progress.state(it) == AdoptedNodeState::Adopted)
+                && nodes.all(|it| progress.state(it) == AdoptedNodeState::Source);
             if !is_next || ![from, to].contains(&progress.state(node)) {
                 return refuse(CONCURRENT_RUN);
             }
-            Ok(progress.with_state(node, to))
+            progress.set_state(node, to);
+            Ok(())
         })
     }
 }

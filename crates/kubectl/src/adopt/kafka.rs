@@ -8,18 +8,22 @@ use std::time::Duration;
 
 use anyhow::{Context as _, Result, bail};
 use ottla_adoption::platform::{
-    ClusterMetadata, EffectiveConfig, NodeCredentials, NodeEndpoint, PartitionReplicas,
+    AclBinding, ClusterMetadata, EffectiveConfig, NodeCredentials, NodeEndpoint, PartitionReplicas,
 };
 use ottla_client::pkix::{OwnKeys, PeerRole, ServerVerifier};
 use ottla_client::{
     CallError, ClientConfig, Connection, Encryption, Login, Mechanism, Options, Security, stores,
 };
+use ottla_wire::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
+use ottla_wire::messages::delete_acls_request::DeleteAclsFilter;
 use ottla_wire::messages::describe_configs_request::DescribeConfigsResource;
 use ottla_wire::messages::describe_quorum_request::{PartitionData, TopicData};
+use ottla_wire::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use ottla_wire::messages::update_features_request::FeatureUpdateKey;
 use ottla_wire::messages::{
-    ApiVersionsRequest, DescribeConfigsRequest, DescribeQuorumRequest, DescribeUserScramCredentialsRequest,
-    MetadataRequest, UpdateFeaturesRequest,
+    AlterUserScramCredentialsRequest, ApiVersionsRequest, DeleteAclsRequest, DescribeAclsRequest,
+    DescribeConfigsRequest, DescribeQuorumRequest, DescribeUserScramCredentialsRequest,
+    IncrementalAlterConfigsRequest, MetadataRequest, UpdateFeaturesRequest,
 };
 use ottla_wire::{ErrorCode, Request, Str};
 use rustls::pki_types::UnixTime;
@@ -36,6 +40,7 @@ const DYNAMIC: &[i8] = &[2, 3];
 /// A voter that had the whole log this recently has caught up.
 const CAUGHT_UP_MS: i64 = 5000;
 const CLIENT_ID: &str = "kubectl-ottla";
+const NO_RESULT: &str = "the broker's response has no result";
 
 pub struct ForwardedNodes {
     kubectl: Kubectl,
@@ -135,6 +140,84 @@ impl ForwardedNodes {
         Ok(found)
     }
 
+    pub fn delete_broker_config(&self, node: &NodeEndpoint, id: i32, key: &str) -> Result<()> {
+        const DELETE: i8 = 1;
+        let config =
+            AlterableConfig { name: key.into(), config_operation: DELETE, value: None, ..Default::default() };
+        let resource = AlterConfigsResource {
+            resource_type: BROKER.0,
+            resource_name: id.to_string().as_str().into(),
+            configs: vec![config],
+            ..Default::default()
+        };
+
+        let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
+        let result = self.send(node, &request)?.responses.pop().context(NO_RESULT)?;
+        check(node, result.error_code, result.error_message.as_ref())
+    }
+
+    pub fn acls(&self, node: &NodeEndpoint) -> Result<Vec<AclBinding>> {
+        const ANY: i8 = 1;
+        let request = DescribeAclsRequest {
+            resource_type_filter: ANY,
+            resource_name_filter: None,
+            pattern_type_filter: ANY,
+            principal_filter: None,
+            host_filter: None,
+            operation: ANY,
+            permission_type: ANY,
+            ..Default::default()
+        };
+        let response = self.send(node, &request)?;
+        if response.error_code != ErrorCode::SecurityDisabled.code() {
+            check(node, response.error_code, response.error_message.as_ref())?;
+        }
+
+        let all = response.resources.iter().flat_map(|resource| {
+            resource.acls.iter().map(move |it| AclBinding {
+                principal: it.principal.to_string(),
+                host: it.host.to_string(),
+                resource_type: resource.resource_type,
+                resource_name: resource.resource_name.to_string(),
+                pattern_type: resource.pattern_type,
+                operation: it.operation,
+                permission_type: it.permission_type,
+            })
+        });
+        Ok(all.collect())
+    }
+
+    pub fn delete_acl(&self, node: &NodeEndpoint, acl: &AclBinding) -> Result<()> {
+        let filter = DeleteAclsFilter {
+            resource_type_filter: acl.resource_type,
+            resource_name_filter: Some(acl.resource_name.as_str().into()),
+            pattern_type_filter: acl.pattern_type,
+            principal_filter: Some(acl.principal.as_str().into()),
+            host_filter: Some(acl.host.as_str().into()),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+            ..Default::default()
+        };
+
+        let request = DeleteAclsRequest { filters: vec![filter], ..Default::default() };
+        let result = self.send(node, &request)?.filter_results.pop().context(NO_RESULT)?;
+        check(node, result.error_code, result.error_message.as_ref())?;
+        result.matching_acls.iter().try_for_each(|it| check(node, it.error_code, it.error_message.as_ref()))
+    }
+
+    pub fn delete_scram_sha_512(&self, node: &NodeEndpoint, user: &str) -> Result<()> {
+        const SHA_512: i8 = 2;
+        let deletion =
+            ScramCredentialDeletion { name: user.into(), mechanism: SHA_512, ..Default::default() };
+        let request = AlterUserScramCredentialsRequest { deletions: vec![deletion], ..Default::default() };
+
+        let result = self.send(node, &request)?.results.pop().context(NO_RESULT)?;
+        if result.error_code == ErrorCode::ResourceNotFound.code() {
+            return Ok(());
+        }
+        check(node, result.error_code, result.error_message.as_ref())
+    }
+
     pub fn scram_credentials(&self, node: &NodeEndpoint) -> Result<Vec<(String, String)>> {
         let response = self.send(node, &DescribeUserScramCredentialsRequest::default())?;
         check(node, response.error_code, response.error_message.as_ref())?;
@@ -164,6 +247,12 @@ impl ForwardedNodes {
         let response = self.send(node, &request)?;
         check(node, response.error_code, None)?;
         Ok(response.finalized_features.iter().map(|it| (it.name.to_string(), it.max_version_level)).collect())
+    }
+
+    pub fn may_upgrade_features(&self, node: &NodeEndpoint) -> Result<bool> {
+        let response =
+            self.send(node, &UpdateFeaturesRequest { validate_only: true, ..Default::default() })?;
+        Ok(response.error_code != ErrorCode::ClusterAuthorizationFailed.code())
     }
 
     pub fn upgrade_feature(&self, node: &NodeEndpoint, feature: &str, level: i16) -> Result<()> {

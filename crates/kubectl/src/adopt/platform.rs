@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ottla_adoption::platform::{ClusterMetadata, Dependents, EffectiveConfig, NodeEndpoint};
+use ottla_adoption::platform::{AclBinding, ClusterMetadata, Dependents, EffectiveConfig, NodeEndpoint};
 use ottla_adoption::{AdoptionError, Platform};
 use serde_json::Value;
 
@@ -40,6 +40,13 @@ fn empty_without_crd<T: Default>(result: anyhow::Result<T>) -> Result<T> {
     }
 }
 
+fn is_allowed(kubectl: &Kubectl, verb: &str, kind: &str) -> Result<bool> {
+    let is_cluster_wide = kind == "*" || kind.ends_with(".admissionregistration.k8s.io");
+    let scope = format!("--all-namespaces={is_cluster_wide}");
+    let answer = kubectl.command(&["auth", "can-i", verb, kind, &scope]).output();
+    Ok(answer.map_err(|error| failed(error.into()))?.status.success())
+}
+
 impl Platform for KubectlPlatform {
     fn get(&self, kind: &str, name: &str) -> Result<Option<Value>> {
         empty_without_crd(self.kubectl.get(&format!("{kind}/{name}")))
@@ -73,10 +80,16 @@ impl Platform for KubectlPlatform {
     }
 
     fn is_allowed(&self, verb: &str, kind: &str) -> Result<bool> {
-        let is_cluster_wide = kind == "*" || kind.ends_with(".admissionregistration.k8s.io");
-        let scope = format!("--all-namespaces={is_cluster_wide}");
-        let answer = self.kubectl.command(&["auth", "can-i", verb, kind, &scope]).output();
-        Ok(answer.map_err(|error| failed(error.into()))?.status.success())
+        is_allowed(&self.kubectl, verb, kind)
+    }
+
+    fn is_allowed_in(&self, namespace: &str, verb: &str, kind: &str) -> Result<bool> {
+        is_allowed(&self.kubectl.within(namespace), verb, kind)
+    }
+
+    fn delete_in(&self, namespace: &str, kind: &str, name: &str) -> Result<()> {
+        let arguments = ["delete", &format!("{kind}/{name}"), "--ignore-not-found", "--wait=false"];
+        self.kubectl.within(namespace).run(&arguments).map(drop).map_err(failed)
     }
 
     fn exec(&self, pod: &str, command: &[&str]) -> Result<String> {
@@ -99,6 +112,10 @@ impl Platform for KubectlPlatform {
             .ok_or_else(|| AdoptionError::Request(format!("broker {id} did not describe its configuration")))
     }
 
+    fn delete_broker_config(&self, broker: &NodeEndpoint, id: i32, key: &str) -> Result<()> {
+        self.nodes.delete_broker_config(broker, id, key).map_err(failed)
+    }
+
     fn topic_configs(
         &self,
         broker: &NodeEndpoint,
@@ -111,12 +128,28 @@ impl Platform for KubectlPlatform {
         self.nodes.scram_credentials(broker).map_err(failed)
     }
 
+    fn delete_scram_sha_512(&self, broker: &NodeEndpoint, user: &str) -> Result<()> {
+        self.nodes.delete_scram_sha_512(broker, user).map_err(failed)
+    }
+
+    fn acls(&self, broker: &NodeEndpoint) -> Result<Vec<AclBinding>> {
+        self.nodes.acls(broker).map_err(failed)
+    }
+
+    fn delete_acl(&self, broker: &NodeEndpoint, acl: &AclBinding) -> Result<()> {
+        self.nodes.delete_acl(broker, acl).map_err(failed)
+    }
+
     fn accepts_login(&self, broker: &NodeEndpoint) -> Result<bool> {
         self.nodes.accepts_login(broker).map_err(failed)
     }
 
     fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>> {
         self.nodes.features(node).map_err(failed)
+    }
+
+    fn may_upgrade_features(&self, controller: &NodeEndpoint) -> Result<bool> {
+        self.nodes.may_upgrade_features(controller).map_err(failed)
     }
 
     fn upgrade_feature(&self, controller: &NodeEndpoint, feature: &str, level: i16) -> Result<()> {

@@ -1,0 +1,135 @@
+//! Turns Strimzi's topics into KafkaTopics with their live settings.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kube::ResourceExt as _;
+use ottla_api::{DeletionPolicy, KafkaTopic};
+use serde_json::{Value, json};
+
+use super::{name_taken, of_strimzi, report};
+use crate::error::Result;
+use crate::json::{Fields, merged};
+use crate::kinds::{STRIMZI_TOPICS, TOPICS};
+use crate::plan::AdoptionPlan;
+use crate::platform::{KafkaProperties, NodeEndpoint, Platform};
+use crate::preflight::Findings;
+use crate::resources;
+
+pub(crate) const MANAGED: &str = "strimzi.io/managed";
+
+/// The KafkaTopics that do not exist yet.
+pub(super) fn read(
+    platform: &dyn Platform,
+    plan: &AdoptionPlan,
+    broker: &NodeEndpoint,
+    findings: &mut Findings,
+) -> Result<Vec<KafkaTopic>> {
+    let mut old = of_strimzi(platform, plan, STRIMZI_TOPICS)?;
+    old.retain(|it| !it.is_terminating() && it.annotation(MANAGED) != Some("false"));
+    let old =
+        without_successor(old, &resources::list::<KafkaTopic>(platform, TOPICS)?, plan.name(), findings);
+    if old.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let live = platform.metadata(broker)?.topics;
+    let configs = platform.topic_configs(broker, &Vec::from_iter(live.keys().cloned()))?;
+    let translate = |old: &Value| {
+        let name = topic_name(old);
+        let spec = match live.get(name).zip(configs.get(name)) {
+            Some((partitions, config)) => live_spec(old, partitions.len() as u64, &config.own),
+            None => old.at("/spec").clone(),
+        };
+        let mut current = old.entries("");
+        current.insert("spec".to_owned(), merged(&spec, &json!({"topicName": name})));
+
+        let mut spec = report(ottla_convert::live::topic(&Value::from(current), plan.name()), findings)?;
+        spec.topic_name = Some(name.to_owned());
+        spec.deletion_policy = DeletionPolicy::Retain;
+        Some(KafkaTopic::new(old.name(), spec))
+    };
+    Ok(old.iter().filter_map(translate).collect())
+}
+
+fn topic_name(old: &Value) -> &str {
+    old.at("/spec/topicName").as_str().unwrap_or(old.name())
+}
+
+/// One resource for each topic that has no KafkaTopic. A duplicate that Strimzi rejects must not take effect.
+fn without_successor(
+    mut old: Vec<Value>,
+    present: &[KafkaTopic],
+    cluster: &str,
+    findings: &mut Findings,
+) -> Vec<Value> {
+    let is_ours = |it: &KafkaTopic| {
+        let namespace = &it.spec.cluster_namespace;
+        it.spec.cluster == cluster && (namespace.is_none() || *namespace == it.metadata.namespace)
+    };
+    let by_name: BTreeMap<_, _> = present.iter().map(|it| (it.name_any(), is_ours(it))).collect();
+    let mut covered: BTreeSet<_> =
+        present.iter().filter(|it| is_ours(it)).map(KafkaTopic::topic_name).collect();
+
+    old.sort_by_cached_key(|it| (!it.is("Ready"), it.text("/metadata/creationTimestamp").to_owned()));
+    old.retain(|it| {
+        let topic = topic_name(it);
+        match by_name.get(it.name()) {
+            None if covered.insert(topic.to_owned()) => return true,
+            None => {
+                let name = it.name();
+                findings.notes.insert(format!("KafkaTopic/{name} is dropped: another one manages {topic}"));
+            }
+            Some(false) => {
+                findings.refusals.insert(name_taken(TOPICS, it.name()));
+            }
+            Some(true) => {}
+        }
+        false
+    });
+    old
+}
+
+/// Strimzi's spec of the live settings, with any edit that has waited because the topic operator is stopped.
+fn live_spec(old: &Value, partitions: u64, config: &KafkaProperties) -> Value {
+    let live = json!({"partitions": partitions, "config": config});
+    if old.is_observed() || !old.is("Ready") {
+        return live;
+    }
+    let partitions = old.at("/spec/partitions").as_u64().max(Some(partitions));
+    merged(&live, &json!({"partitions": partitions, "config": old.entries("/spec/config")}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_topic_keeps_its_live_settings_apart_from_a_waiting_edit() {
+        let config = [("retention.ms".to_owned(), "-1".to_owned())].into();
+        let spec = |status: Value| {
+            let edit = json!({"partitions": 4, "config": {"segment.ms": 5}});
+            live_spec(&json!({"metadata": {"generation": 2}, "spec": edit, "status": status}), 3, &config)
+        };
+        let ready =
+            |at| json!({"observedGeneration": at, "conditions": [{"type": "Ready", "status": "True"}]});
+        let live = json!({"partitions": 3, "config": {"retention.ms": "-1"}});
+        assert_eq!(spec(ready(2)), live);
+        assert_eq!(spec(Value::Null), live, "no topic operator has ever applied it");
+        assert_eq!(
+            spec(ready(1)),
+            json!({"partitions": 4, "config": {"retention.ms": "-1", "segment.ms": 5}})
+        );
+    }
+
+    #[test]
+    fn a_duplicate_that_strimzi_rejects_is_dropped() {
+        let topic = |name: &str, ready: &str| {
+            let status = json!({"conditions": [{"type": "Ready", "status": ready}]});
+            json!({"metadata": {"name": name}, "spec": {"topicName": "ledger"}, "status": status})
+        };
+        let old = vec![topic("clicks", "False"), topic("ledger", "True")];
+        let mut findings = Findings::default();
+        assert_eq!(without_successor(old, &[], "demo", &mut findings), [topic("ledger", "True")]);
+        assert!(findings.notes.first().unwrap().starts_with("KafkaTopic/clicks is dropped"));
+    }
+}

@@ -1,0 +1,204 @@
+//! Turns Strimzi's users and the chart's PLAIN users into KafkaUsers with the same credentials.
+
+use std::collections::BTreeMap;
+
+use kube::ResourceExt as _;
+use ottla_api::user::{Authentication, AuthenticationType};
+use ottla_api::{KafkaUser, KafkaUserSpec};
+use serde_json::Value;
+
+use super::{Members, name_taken, of_strimzi, report};
+use crate::error::Result;
+use crate::json::Fields;
+use crate::kinds::{SECRETS, STRIMZI_USERS, USERS};
+use crate::plan::AdoptionPlan;
+use crate::platform::Platform;
+use crate::preflight::Findings;
+use crate::resources;
+
+/// Label of a user's Secret: the KafkaCluster.
+pub(crate) const USER_OF: &str = "ottla.dev/user-of";
+
+type SecretsByName = BTreeMap<String, Value>;
+
+pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut Findings) -> Result<Members> {
+    let cluster = plan.name();
+    let is_ours = |it: &KafkaUser| it.spec.cluster == cluster && !it.is_of_tenant();
+    let present: Vec<KafkaUser> = resources::list(platform, USERS)?;
+    let by_name: BTreeMap<_, _> = present.iter().map(|it| (it.name_any(), is_ours(it))).collect();
+
+    let mut members = Members::default();
+    for (index, name) in plan.plain_users.keys().enumerate() {
+        let user = of_chart(cluster, index, name);
+        members.adopted_users.insert(user.name_any());
+        if !by_name.contains_key(&user.name_any()) {
+            members.new_users.push(user);
+        }
+    }
+    for old in of_strimzi(platform, plan, STRIMZI_USERS)?.iter().filter(|it| !it.is_terminating()) {
+        members.adopted_users.insert(resource_name(old).to_owned());
+        if !by_name.contains_key(resource_name(old)) {
+            members.new_users.extend(translate(cluster, old, findings));
+        }
+    }
+
+    let taken = members.adopted_users.iter().filter(|it| by_name.get(*it) == Some(&false));
+    findings.refusals.extend(taken.map(|it| name_taken(USERS, it)));
+    members.existing_users = present.into_iter().filter(is_ours).collect();
+
+    if !members.new_users.is_empty() {
+        let secrets = platform.list(SECRETS, "")?.into_iter().map(|it| (it.name().to_owned(), it));
+        check_credentials(&mut members, plan, &secrets.collect(), findings);
+    }
+    Ok(members)
+}
+
+pub(crate) fn is_user_secret_of_strimzi(secret: &Value) -> bool {
+    secret.label("strimzi.io/kind") == Some("KafkaUser") && secret.label(USER_OF).is_none()
+}
+
+fn of_chart(cluster: &str, index: usize, user: &str) -> KafkaUser {
+    let is_plain_name =
+        user.len() <= 30 && user.bytes().all(|it| it.is_ascii_lowercase() || it.is_ascii_digit());
+    let name =
+        if is_plain_name { format!("{cluster}-user-{user}") } else { format!("{cluster}-user-no-{index}") };
+
+    let authentication = Authentication {
+        type_: AuthenticationType::ScramSha512,
+        password: None,
+        validity_days: None,
+        renewal_days: None,
+    };
+    let spec = KafkaUserSpec {
+        cluster: cluster.to_owned(),
+        user_name: Some(user.to_owned()),
+        authentication: Some(authentication),
+        ..KafkaUserSpec::default()
+    };
+    KafkaUser::new(&name, spec)
+}
+
+/// A KafkaUser is named after the old Secret, which can have a prefix.
+fn resource_name(old: &Value) -> &str {
+    old.at("/status/secret").as_str().unwrap_or(old.name())
+}
+
+fn translate(cluster: &str, old: &Value, findings: &mut Findings) -> Option<KafkaUser> {
+    let mut spec = report(ottla_convert::live::user(old, cluster), findings)?;
+    spec.user_name = (resource_name(old) != old.name()).then(|| old.name().to_owned());
+
+    if !old.is("Ready") || !old.is_observed() {
+        findings.notes.insert(format!(
+            "KafkaUser/{}: Strimzi has not applied its spec, and the commit grants the access in it",
+            old.name()
+        ));
+    }
+    Some(KafkaUser::new(resource_name(old), spec))
+}
+
+fn check_credentials(
+    members: &mut Members,
+    plan: &AdoptionPlan,
+    secrets: &SecretsByName,
+    findings: &mut Findings,
+) {
+    for user in &members.new_users {
+        let name = user.name_any();
+        findings.refusals.extend(secret_problem(user, secrets).map(|it| format!("KafkaUser/{name}: {it}")));
+
+        if let Some(password) = plan.plain_users.get(&user.username()) {
+            if !is_usable(password) {
+                let user = user.username();
+                findings
+                    .refusals
+                    .insert(format!("the password of {user} is not one line of text: change it"));
+            }
+        } else if lacks_password(user, secrets) {
+            findings
+                .notes
+                .insert(format!("KafkaUser/{name} has no password in a Secret, and gets a new one"));
+            members.lacking_password.insert(user.username());
+        }
+    }
+}
+
+/// Why the operator could not give the user its credentials.
+fn secret_problem(user: &KafkaUser, secrets: &SecretsByName) -> Option<String> {
+    let authentication =
+        user.spec.authentication.as_ref().filter(|it| it.type_ != AuthenticationType::TlsExternal)?;
+    if let Some(secret) = secrets.get(&user.name_any())
+        && !is_user_secret_of_strimzi(secret)
+        && secret.label(USER_OF) != Some(user.spec.cluster.as_str())
+    {
+        return Some(format!("Secret {} exists and does not belong to this user: rename it", secret.name()));
+    }
+
+    let source = &authentication.password.as_ref()?.value_from.secret_key_ref;
+    let problem = match secrets.get(&source.name).and_then(|it| it.decoded(&source.key)) {
+        Some(password) if is_usable(&password) => return None,
+        Some(_) => "is not one line of text: check for a trailing newline",
+        None => "does not exist: create it, or delete the user",
+    };
+    Some(format!("its password, the key {} of Secret {}, {problem}", source.key, source.name))
+}
+
+fn lacks_password(user: &KafkaUser, secrets: &SecretsByName) -> bool {
+    let is_generated =
+        |it: &Authentication| it.type_ == AuthenticationType::ScramSha512 && it.password.is_none();
+    user.spec.authentication.as_ref().is_some_and(is_generated)
+        && secrets.get(&user.name_any()).and_then(|it| it.decoded("password")).is_none()
+}
+
+fn is_usable(password: &str) -> bool {
+    !password.is_empty() && !password.contains(char::is_control)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_api::user::Operation;
+    use serde_json::json;
+
+    use super::*;
+    use crate::json::secret;
+
+    fn ada(spec: &Value) -> KafkaUser {
+        let old = json!({"kind": "KafkaUser", "metadata": {"name": "ada"}, "spec": spec, "status": {"secret": "kafka-ada"}});
+        translate("demo", &old, &mut Findings::default()).unwrap()
+    }
+
+    #[test]
+    fn a_user_keeps_its_principal_its_secret_and_acls_in_the_older_form() {
+        let acl = json!({"resource": {"type": "topic", "name": "t"}, "operation": "Read"});
+        let user = ada(&json!({"authorization": {"type": "simple", "acls": [acl]}}));
+        assert_eq!(user.name_any(), "kafka-ada");
+        assert_eq!(user.username(), "ada");
+        assert_eq!(user.spec.cluster, "demo");
+
+        let acls = user.spec.authorization.unwrap().acls;
+        assert_eq!(acls[0].resource.name(), "t");
+        assert_eq!(acls[0].operations, [Operation::Read]);
+    }
+
+    #[test]
+    fn a_name_on_the_cluster_resource_is_ignored_as_in_strimzi() {
+        let acl = json!({"resource": {"type": "cluster", "name": "my-cluster"}, "operations": ["Describe"]});
+        let user = ada(&json!({"authorization": {"type": "simple", "acls": [acl]}}));
+        assert_eq!(user.spec.authorization.unwrap().acls[0].resource.name, None);
+    }
+
+    #[test]
+    fn secrets_that_the_operator_could_not_use_are_found() {
+        let password = json!({"valueFrom": {"secretKeyRef": {"name": "vault", "key": "ada"}}});
+        let user = ada(&json!({"authentication": {"type": "scram-sha-512", "password": password}}));
+        let problem = |name: &str, key: &str, value: &str| {
+            let secrets = SecretsByName::from([(name.to_owned(), secret(name, &json!({}), &[(key, value)]))]);
+            secret_problem(&user, &secrets)
+        };
+
+        assert_eq!(problem("vault", "ada", "secret"), None);
+        assert!(problem("other", "ada", "secret").unwrap().contains("does not exist"));
+        assert!(problem("vault", "bob", "secret").unwrap().contains("does not exist"));
+        assert!(problem("vault", "ada", "secret\n").unwrap().contains("trailing newline"));
+        assert!(problem("kafka-ada", "ada", "secret").unwrap().contains("does not belong"));
+    }
+}

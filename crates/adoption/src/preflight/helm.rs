@@ -1,0 +1,92 @@
+//! Helm's release records. The commit deletes them, because `helm uninstall` would delete the Services that
+//! clients use.
+
+use std::io::Read as _;
+
+use base64::Engine as _;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::Value;
+
+use super::node::USE_MIRRORMAKER;
+use super::survey::{Findings, Survey};
+use crate::error::Result;
+use crate::json::Fields;
+use crate::kinds::SECRETS;
+use crate::plan::{AdoptionPlan, HELM_NAMESPACE};
+use crate::platform::Platform;
+
+const MAX_RELEASE_BYTES: u64 = 64 << 20;
+
+pub(super) fn retire_records(
+    platform: &dyn Platform,
+    survey: &Survey,
+    plan: &mut AdoptionPlan,
+    findings: &mut Findings,
+) -> Result<()> {
+    let records = records(platform, survey, plan, findings)?;
+    let is_kafka =
+        |record: &Value| release(record).is_some_and(|it| it.at("/chart/metadata/name") == "kafka");
+    if records.last().is_some_and(|it| !is_kafka(it)) {
+        let name = &plan.source.name;
+        findings.refusals.insert(format!("Kafka is only a part of Helm release {name}: {USE_MIRRORMAKER}"));
+    }
+
+    for record in &records {
+        let namespace = record.text("/metadata/namespace");
+        if namespace == plan.namespace() {
+            plan.retired.push((SECRETS.to_owned(), record.name().to_owned()));
+        } else if platform.is_allowed_in(namespace, "delete", SECRETS)? {
+            findings.notes.insert(format!("the commit deletes Helm's records in namespace {namespace}"));
+            plan.remote_helm_records.push((namespace.to_owned(), record.name().to_owned()));
+        } else {
+            findings.refusals.insert(format!(
+                "you may not delete Helm's records in namespace {namespace}: ask a cluster administrator"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Oldest first. With `namespaceOverride` or Flux's `targetNamespace`, they are not in the pods' namespace.
+fn records(
+    platform: &dyn Platform,
+    survey: &Survey,
+    plan: &AdoptionPlan,
+    findings: &mut Findings,
+) -> Result<Vec<Value>> {
+    let name = &plan.source.name;
+    let selector = format!("owner=helm,name={name}");
+    let annotated = survey.workloads.iter().find_map(|it| it.annotation(HELM_NAMESPACE));
+    let target = annotated.unwrap_or(plan.namespace());
+
+    let mut records = of_release(platform.list(SECRETS, &selector)?, target);
+    if records.is_empty() && annotated.is_some() {
+        match platform.list_everywhere(SECRETS, &selector) {
+            Ok(all) => records = of_release(all, target),
+            Err(error) => {
+                findings.refusals.insert(format!(
+                    "the records of Helm release {name} are not in this namespace, and the others cannot \
+                     be searched; ask a cluster administrator: {error}"
+                ));
+            }
+        }
+    }
+    records.sort_by_key(|it| it.label("version").and_then(|it| it.parse::<u64>().ok()));
+    Ok(records)
+}
+
+/// Other teams can have a release of the same name.
+fn of_release(mut records: Vec<Value>, target: &str) -> Vec<Value> {
+    records.retain(|record| match release(record) {
+        Some(release) => release.at("/namespace") == target,
+        None => record.at("/metadata/namespace") == target,
+    });
+    records
+}
+
+/// Helm stores a release as JSON, compressed and in Base64.
+fn release(record: &Value) -> Option<Value> {
+    let compressed = BASE64_STANDARD.decode(record.decoded("release")?).ok()?;
+    let reader = flate2::read::GzDecoder::new(&*compressed).take(MAX_RELEASE_BYTES);
+    serde_json::from_reader(std::io::BufReader::new(reader)).ok()
+}

@@ -1,0 +1,205 @@
+//! Decides which access was withdrawn while Strimzi's user operator was stopped. Nothing else would remove
+//! it: Strimzi's KafkaUsers have no finalizer, and Ottla's remove only what they have created.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+use ottla_api::KafkaUser;
+use ottla_api::user::{AclRule, AuthenticationType, Operation, PatternType, Permission, ResourceType};
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::json::Fields;
+use crate::members::Members;
+use crate::platform::AclBinding;
+
+/// Kafka's codes.
+const ALLOW: i8 = 3;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
+
+/// The names of the KafkaUsers that Strimzi has reconciled. The plan's Secret has no room for their ACLs.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct StrimziUsers {
+    with_acls: BTreeSet<String>,
+    /// Their ACLs may be managed by other means.
+    without_acls: BTreeSet<String>,
+}
+
+impl StrimziUsers {
+    pub fn add(&mut self, resources: &[Value]) {
+        for user in resources.iter().filter(|it| !it.items("/status/conditions").is_empty()) {
+            let has_acls = user.at("/spec/authorization").is_object();
+            let names = if has_acls { &mut self.with_acls } else { &mut self.without_acls };
+            names.insert(user.name().to_owned());
+        }
+    }
+}
+
+/// The access in Kafka that no KafkaUser declares.
+#[derive(Debug, Default, PartialEq)]
+pub(crate) struct Withdrawal {
+    /// To delete.
+    pub acls: Vec<AclBinding>,
+    /// The users whose SCRAM-SHA-512 credential is to be deleted.
+    pub passwords: Vec<String>,
+    /// The principals that keep some, because it is a deny ACL or is not known to be Strimzi's.
+    pub kept: BTreeSet<String>,
+}
+
+impl Withdrawal {
+    /// `acls` and `passwords` are all that Kafka has.
+    pub fn new(old: &StrimziUsers, members: &Members, acls: Vec<AclBinding>, passwords: Vec<String>) -> Self {
+        let mut users = BTreeMap::<String, Vec<&KafkaUser>>::new();
+        for user in members.users() {
+            users.entry(user.username()).or_default().push(user);
+        }
+
+        let mut withdrawal = Self::default();
+        for acl in acls {
+            let name = acl.principal.strip_prefix("User:").unwrap_or_default();
+            let declared = users.get(name).into_iter().flatten().flat_map(|it| &it.spec.authorization);
+            if declared.flat_map(|it| &it.acls).any(|rule| declares(rule, &acl)) {
+                continue;
+            }
+            if acl.permission_type == ALLOW
+                && old.with_acls.contains(name.strip_prefix("CN=").unwrap_or(name))
+            {
+                withdrawal.acls.push(acl);
+            } else {
+                withdrawal.kept.insert(acl.principal);
+            }
+        }
+
+        for name in passwords {
+            // Deleting a user's Secret is how a password is rotated in Strimzi.
+            let is_declared = users.get(&name).into_iter().flatten().any(|it| has_password(it));
+            if is_declared && !members.lacking_password.contains(&name) {
+                continue;
+            }
+            if old.with_acls.contains(&name) || old.without_acls.contains(&name) {
+                withdrawal.passwords.push(name);
+            } else {
+                withdrawal.kept.insert(format!("User:{name}"));
+            }
+        }
+        withdrawal
+    }
+}
+
+fn has_password(user: &KafkaUser) -> bool {
+    let type_ = user.spec.authentication.as_ref().map(|it| it.type_);
+    matches!(type_, Some(AuthenticationType::ScramSha512 | AuthenticationType::ScramSha256))
+}
+
+fn declares(rule: &AclRule, acl: &AclBinding) -> bool {
+    let pattern = if rule.resource.pattern_type == PatternType::Prefix { PREFIXED } else { LITERAL };
+    // An IPv6 address has several spellings.
+    let is_same_address = rule.host.parse::<IpAddr>().is_ok_and(|it| acl.host.parse::<IpAddr>() == Ok(it));
+
+    (rule.type_ == Permission::Allow) == (acl.permission_type == ALLOW)
+        && resource_code(rule.resource.type_) == acl.resource_type
+        && rule.resource.name() == acl.resource_name
+        && pattern == acl.pattern_type
+        && (rule.host == acl.host || is_same_address)
+        && rule.operations.iter().any(|it| operation_code(*it) == acl.operation)
+}
+
+fn resource_code(resource: ResourceType) -> i8 {
+    match resource {
+        ResourceType::Topic => 2,
+        ResourceType::Group => 3,
+        ResourceType::Cluster => 4,
+        ResourceType::TransactionalId => 5,
+    }
+}
+
+fn operation_code(operation: Operation) -> i8 {
+    match operation {
+        Operation::All => 2,
+        Operation::Read => 3,
+        Operation::Write => 4,
+        Operation::Create => 5,
+        Operation::Delete => 6,
+        Operation::Alter => 7,
+        Operation::Describe => 8,
+        Operation::ClusterAction => 9,
+        Operation::DescribeConfigs => 10,
+        Operation::AlterConfigs => 11,
+        Operation::IdempotentWrite => 12,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn write(user: &str, topic: &str) -> AclBinding {
+        AclBinding {
+            principal: format!("User:{user}"),
+            host: "*".to_owned(),
+            resource_type: 2,
+            resource_name: topic.to_owned(),
+            pattern_type: LITERAL,
+            operation: 4,
+            permission_type: ALLOW,
+        }
+    }
+
+    fn reconciled(name: &str, spec: &Value) -> Value {
+        json!({"metadata": {"name": name}, "spec": spec, "status": {"conditions": [{"type": "Ready"}]}})
+    }
+
+    /// Only `ada` is left, with a password and the right to write to `orders`.
+    fn members() -> Members {
+        let acl = json!({"resource": {"type": "topic", "name": "orders"}, "operations": ["Write"]});
+        let spec = json!({
+            "cluster": "demo",
+            "authentication": {"type": "scram-sha-512"},
+            "authorization": {"type": "simple", "acls": [acl]},
+        });
+        let ada = KafkaUser::new("ada", serde_json::from_value(spec).unwrap());
+        Members { new_users: vec![ada], ..Members::default() }
+    }
+
+    #[test]
+    fn deleted_users_removed_acls_and_a_former_principal_are_withdrawn() {
+        let mut old = StrimziUsers::default();
+        old.add(&["ada", "bob"].map(|it| reconciled(it, &json!({"authorization": {}}))));
+        let removed = vec![write("ada", "ledger"), write("CN=ada", "orders"), write("bob", "orders")];
+        let acls = [vec![write("ada", "orders")], removed.clone()].concat();
+
+        assert_eq!(
+            Withdrawal::new(&old, &members(), acls, vec!["ada".to_owned(), "bob".to_owned()]),
+            Withdrawal { acls: removed, passwords: vec!["bob".to_owned()], kept: BTreeSet::new() }
+        );
+    }
+
+    #[test]
+    fn deny_acls_and_access_that_strimzi_did_not_manage_are_kept_and_listed() {
+        let mut old = StrimziUsers::default();
+        old.add(&[
+            reconciled("ada", &json!({"authorization": {}})),
+            reconciled("bob", &json!({})),
+            json!({"metadata": {"name": "eve"}, "spec": {"authorization": {}}}),
+        ]);
+        let deny = AclBinding { permission_type: 2, ..write("ada", "orders") };
+        let acls = vec![deny, write("bob", "orders"), write("eve", "orders")];
+
+        let kept = ["ada", "bob", "eve", "max"].map(|it| format!("User:{it}")).into();
+        assert_eq!(
+            Withdrawal::new(&old, &members(), acls, vec!["max".to_owned()]),
+            Withdrawal { kept, ..Withdrawal::default() }
+        );
+    }
+
+    #[test]
+    fn a_password_whose_secret_was_deleted_is_withdrawn() {
+        let mut old = StrimziUsers::default();
+        old.add(&[reconciled("ada", &json!({}))]);
+        let members = Members { lacking_password: ["ada".to_owned()].into(), ..members() };
+        assert_eq!(Withdrawal::new(&old, &members, Vec::new(), vec!["ada".to_owned()]).passwords, ["ada"]);
+    }
+}

@@ -64,7 +64,7 @@ pub async fn foundation(
     let mut addresses = Addresses::of(&services, observed.kube_nodes.clone());
     addresses.routes = Box::pin(super::routes::carry_out(cluster, observed, status, context)).await?;
     let mut certificates = certificates::carry_out(cluster, observed, &addresses, security, context).await?;
-    certificates.warnings.extend(super::inherited::carry_out(cluster, &addresses, context).await?);
+    certificates.warnings.extend(super::inherited::carry_out(cluster, observed, &addresses, context).await?);
     Ok(Foundation { services, policies, addresses, certificates })
 }
 

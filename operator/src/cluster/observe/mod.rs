@@ -3,6 +3,7 @@
 pub mod backup;
 pub mod deployed;
 pub mod drill;
+mod inherited;
 pub mod kafka_state;
 pub mod last_served;
 pub mod pod;
@@ -14,6 +15,7 @@ use crate::{
     context::{Context, PodIds},
     kube_nodes::KubeNodes,
 };
+pub use inherited::InheritedServices;
 use jiff::Timestamp;
 use k8s_openapi::api::{
     apps::v1::StatefulSet,
@@ -41,8 +43,10 @@ pub struct Observed {
     pub claims: Vec<PersistentVolumeClaim>,
     /// Names of claims that have the cluster's label and are not named after a node of it.
     pub foreign_claims: Vec<String>,
-    /// Services.
+    /// The Services that the operator has rendered.
     pub services: Vec<Service>,
+    /// The Services from before an adoption.
+    pub inherited: InheritedServices,
     /// Configuration of nodes; the record of topics is not among them.
     pub config_maps: Vec<ConfigMap>,
     /// The ConfigMap with the last spec that passed all checks.
@@ -97,7 +101,8 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
         list(client, namespace, name),
     );
     // Of several that fail it is always the same one that is told of.
-    let (claims, services, config_maps) = (claims?, services?, config_maps?);
+    let (claims, mut services, mut config_maps) = (claims?, services?, config_maps?);
+    let inherited = InheritedServices::extract(name, &mut services, &mut config_maps);
     let (stateful_sets, budgets, policies, pods) = (stateful_sets?, budgets?, policies?, pods?);
     let is_own = |claim: &PersistentVolumeClaim| is_claim_of(cluster, claim);
     let (claims, foreign): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_own);
@@ -122,6 +127,7 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
         claims,
         foreign_claims,
         services,
+        inherited,
         config_maps,
         last_valid_spec,
         stateful_sets,

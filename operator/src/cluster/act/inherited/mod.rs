@@ -1,11 +1,13 @@
-//! Maintains what the clients of an adopted cluster still use: the old DNS names and the old CA Secret.
+//! Maintains what the clients of an adopted cluster still use: the old Services, DNS names and CA Secret.
 //! It touches only objects that carry the cluster's name in [`names::ADOPTED_BY`].
+
+mod services;
 
 use crate::{
     certificates::{bytes, text, trust_store},
     cluster::{
         build::{address::Addresses, adoption::dns_alias},
-        observe,
+        observe::{self, Observed},
         spec::{Node, ValidatedCluster},
     },
     context::Context,
@@ -18,7 +20,7 @@ use k8s_openapi::{
         discovery::v1::EndpointSlice,
     },
 };
-use kube::{Api, ResourceExt};
+use kube::{Api, ResourceExt, api::ObjectMeta};
 use ottla_api::{
     cluster::{AdoptedNodeState, Adoption},
     names,
@@ -29,13 +31,29 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Returns warnings for the status. Makes no request for a cluster that was not adopted.
 pub(super) async fn carry_out(
     cluster: &ValidatedCluster,
+    observed: &Observed,
     addresses: &Addresses,
     context: &Context,
 ) -> Result<Vec<String>, WriteError> {
     let Some(adoption) = &cluster.adoption else { return Ok(Vec::new()) };
-    let warnings = Box::pin(apply_aliases(cluster, addresses, context)).await?;
-    Box::pin(update_trust(cluster, adoption, context)).await?;
+    let mut warnings = Vec::new();
+    if !adoption.is_pending() {
+        warnings.extend(
+            Box::pin(services::maintain(cluster, adoption, &observed.inherited, &context.writer)).await?,
+        );
+        warnings.extend(warn_if_refused(Box::pin(update_trust(cluster, adoption, context)).await)?);
+    }
+    warnings.extend(Box::pin(apply_aliases(cluster, observed, addresses, context)).await?);
     Ok(warnings)
+}
+
+/// A quota or a node port in use must not stop the rest of the reconciliation.
+fn warn_if_refused(result: Result<(), WriteError>) -> Result<Option<String>, WriteError> {
+    let Err(error) = result else { return Ok(None) };
+    match error.refusal() {
+        Some(why) => Ok(Some(format!("spec.adoption: cannot maintain what the old clients use: {why}"))),
+        None => Err(error),
+    }
 }
 
 fn is_handed_over(object: &impl ResourceExt, cluster: &ValidatedCluster) -> bool {
@@ -44,6 +62,7 @@ fn is_handed_over(object: &impl ResourceExt, cluster: &ValidatedCluster) -> bool
 
 async fn apply_aliases(
     cluster: &ValidatedCluster,
+    observed: &Observed,
     addresses: &Addresses,
     context: &Context,
 ) -> Result<Vec<String>, WriteError> {
@@ -52,6 +71,10 @@ async fn apply_aliases(
     for name in
         BTreeSet::from_iter(cluster.nodes.iter().filter_map(|it| Some(&cluster.adopted(it)?.subdomain)))
     {
+        if observed.inherited.services.iter().any(|it| it.name_any() == *name && is_handed_over(it, cluster))
+        {
+            continue;
+        }
         let service = Api::<Service>::namespaced(client.clone(), namespace).get_metadata_opt(name).await;
         if !service
             .map_err(|error| failed::<Service>(name, error))?
@@ -103,18 +126,30 @@ async fn apply_aliases(
 }
 
 /// Copies the cluster CA's certificates into Strimzi's Secret, under its old truststore password.
+/// Creates the Secret again if it was deleted.
 async fn update_trust(
     cluster: &ValidatedCluster,
     adoption: &Adoption,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let Some(strimzi) = adoption.strimzi_cluster.as_ref().filter(|_| !adoption.is_pending()) else {
+    let Some(strimzi) = &adoption.strimzi_cluster else {
         return Ok(());
     };
     let api = Api::<Secret>::namespaced(context.writer.client().clone(), &cluster.namespace);
     let read = async |name: String| api.get_opt(&name).await.map_err(|error| failed::<Secret>(&name, error));
-    let old = read(names::trust_secret(strimzi)).await?.filter(|it| is_handed_over(it, cluster));
-    let Some((old, own)) = old.zip(read(names::trust_secret(&cluster.name)).await?) else { return Ok(()) };
+    let Some(own) = read(names::trust_secret(&cluster.name)).await? else { return Ok(()) };
+    let Some(old) = read(names::trust_secret(strimzi)).await? else {
+        let metadata = ObjectMeta {
+            name: Some(names::trust_secret(strimzi)),
+            annotations: Some([(names::ADOPTED_BY.to_owned(), cluster.name.clone())].into()),
+            ..ObjectMeta::default()
+        };
+        return context.writer.apply_new(&cluster.namespace, &Secret { metadata, ..own }).await;
+    };
+    if !is_handed_over(&old, cluster) {
+        return Ok(());
+    }
+
     let trusted = text(&own, names::AUTHORITIES_FILE);
     let Some(trusted) = trusted.filter(|_| trusted != text(&old, names::AUTHORITIES_FILE)) else {
         return Ok(());

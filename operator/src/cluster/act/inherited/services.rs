@@ -1,0 +1,198 @@
+//! Owns the old Services after the commit, and repairs them from a copy in a ConfigMap.
+//!
+//! They get the cluster's labels, so the operator watches them and Helm no longer takes them for its own.
+//! They get no owner reference: like the PVCs, they must outlast a KafkaCluster that is created again.
+
+use super::{is_handed_over, warn_if_refused};
+use crate::{
+    cluster::{build, observe::InheritedServices, spec::ValidatedCluster},
+    write::{WriteError, Writer, failed},
+};
+use k8s_openapi::api::core::v1::{ConfigMap, Service};
+use kube::{
+    Api, ResourceExt,
+    api::{ListParams, ObjectMeta},
+};
+use ottla_api::{cluster::Adoption, names};
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+
+const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+/// Prefixes of the annotations that do not belong on a new object.
+const NOT_COPIED: [&str; 3] = ["kubectl.kubernetes.io/", "meta.helm.sh/", "ottla.dev/adoption-write"];
+
+type ServicesByName = BTreeMap<String, Service>;
+
+/// Returns warnings. Makes no request while all Services are intact.
+pub(super) async fn maintain(
+    cluster: &ValidatedCluster,
+    adoption: &Adoption,
+    observed: &InheritedServices,
+    writer: &Writer,
+) -> Result<Vec<String>, WriteError> {
+    let mut copies = read_record(observed);
+    let live = read_live(cluster, adoption, observed, &copies, writer).await?;
+
+    let mut warnings = Vec::new();
+    let mut patches = Vec::new();
+    for (name, service) in &live {
+        if is_handed_over(service, cluster) {
+            let copy = updated_copy(&cluster.name, service, copies.get(name));
+            patches.extend(repair(service, &copy).map(|it| (name, it)));
+            copies.insert(name.clone(), copy);
+        } else if service.labels().get(names::CLUSTER) == Some(&cluster.name)
+            && service.owner_references().is_empty()
+        {
+            // The user has released it by removing the annotation.
+            patches.push((name, json!({"metadata": {"labels": {(names::CLUSTER): null, MANAGED_BY: null}}})));
+            copies.remove(name);
+        } else {
+            warnings.push(format!(
+                "spec.adoption: Service {name} was replaced, and may not lead to the brokers; delete it, and \
+                 the operator restores the old one"
+            ));
+        }
+    }
+
+    // First, because a Service is no longer recognized by its old labels once it is patched.
+    warnings.extend(warn_if_refused(write_record(cluster, observed, &copies, writer).await)?);
+    for (name, patch) in patches {
+        let result = writer.amend_if_there::<Service>(&cluster.namespace, name, &patch).await;
+        warnings.extend(warn_if_refused(result)?);
+    }
+    for (name, copy) in &copies {
+        if !live.contains_key(name) {
+            tracing::warn!(cluster = cluster.name, service = name, "re-creating a deleted inherited Service");
+            let service = updated_copy(&cluster.name, copy, None);
+            warnings.extend(warn_if_refused(writer.apply_new(&cluster.namespace, &service).await)?);
+        }
+    }
+    Ok(warnings)
+}
+
+/// An unreadable copy is made again from its Service.
+fn read_record(observed: &InheritedServices) -> ServicesByName {
+    let texts = observed.record.iter().flat_map(|it| &it.data).flat_map(BTreeMap::values);
+    by_name(texts.filter_map(|it| serde_json::from_str(it).ok()))
+}
+
+fn by_name(services: impl IntoIterator<Item = Service>) -> ServicesByName {
+    services.into_iter().map(|it| (it.name_any(), it)).collect()
+}
+
+async fn write_record(
+    cluster: &ValidatedCluster,
+    observed: &InheritedServices,
+    copies: &ServicesByName,
+    writer: &Writer,
+) -> Result<(), WriteError> {
+    if read_record(observed) == *copies {
+        return Ok(());
+    }
+
+    let name = InheritedServices::record_name(&cluster.name);
+    let record = ConfigMap {
+        metadata: build::metadata(cluster, name, names::labels(&cluster.name)),
+        data: Some(copies.iter().map(|(name, it)| (name.clone(), json!(it).to_string())).collect()),
+        ..ConfigMap::default()
+    };
+    writer.apply(&cluster.namespace, &[record], observed.record.as_slice()).await.map(drop)
+}
+
+/// The Services that are inherited or have the name of a copy.
+async fn read_live(
+    cluster: &ValidatedCluster,
+    adoption: &Adoption,
+    observed: &InheritedServices,
+    copies: &ServicesByName,
+    writer: &Writer,
+) -> Result<ServicesByName, WriteError> {
+    let mut live = by_name(observed.services.clone());
+    if !copies.is_empty() && copies.keys().all(|it| live.contains_key(it)) {
+        return Ok(live);
+    }
+
+    let api = Api::<Service>::namespaced(writer.client().clone(), &cluster.namespace);
+    let all =
+        api.list(&ListParams::default()).await.map_err(|error| failed::<Service>(&cluster.name, error))?;
+    let mut all = by_name(all.items);
+
+    // The adoption also marks the user's own Services. Their manifests still manage those.
+    let origin = |it: &Service| [names::INSTANCE, MANAGED_BY].map(|key| it.labels().get(key).cloned());
+    let of_source: Vec<_> =
+        adoption.nodes.iter().filter_map(|it| all.get(&it.subdomain)).map(origin).collect();
+    all.retain(|name, it| {
+        copies.contains_key(name) || (is_handed_over(&*it, cluster) && of_source.contains(&origin(it)))
+    });
+    live.extend(all);
+    Ok(live)
+}
+
+fn selector(service: &Service) -> Option<&BTreeMap<String, String>> {
+    service.spec.as_ref()?.selector.as_ref()
+}
+
+/// A manifest of `live`. It follows the user's edits, unless they change which pods it selects.
+fn updated_copy(cluster: &str, live: &Service, previous: Option<&Service>) -> Service {
+    let mut spec = live.spec.clone().unwrap_or_default();
+    if let Some(previous) = previous.and_then(|it| it.spec.as_ref())
+        && previous.selector != spec.selector
+        && previous.selector.as_ref().is_some_and(|it| it.contains_key(names::CLUSTER))
+    {
+        // The old manifests also name the old pods' ports.
+        spec.selector.clone_from(&previous.selector);
+        spec.ports.clone_from(&previous.ports);
+    }
+    // Kubernetes may have assigned these again. Node ports stay, because brokers advertise them.
+    spec.cluster_ip = spec.cluster_ip.filter(|it| it == "None");
+    spec.cluster_ips = None;
+    spec.health_check_node_port = None;
+
+    let mut labels = live.labels().clone();
+    labels.insert(names::CLUSTER.to_owned(), cluster.to_owned());
+    labels.insert(MANAGED_BY.to_owned(), names::FIELD_MANAGER.to_owned());
+    let mut annotations = live.annotations().clone();
+    annotations.retain(|key, _| !NOT_COPIED.iter().any(|it| key.starts_with(it)));
+
+    let metadata = ObjectMeta {
+        name: live.metadata.name.clone(),
+        labels: Some(labels),
+        annotations: Some(annotations),
+        ..ObjectMeta::default()
+    };
+    Service { metadata, spec: Some(spec), status: None }
+}
+
+/// The merge patch that gives `live` the labels and the selector of its copy.
+fn repair(live: &Service, copy: &Service) -> Option<Value> {
+    let metadata = json!({"resourceVersion": live.resource_version(), "labels": copy.labels()});
+    if selector(live) == selector(copy) {
+        return (live.labels() != copy.labels()).then(|| json!({"metadata": metadata}));
+    }
+
+    let wanted = selector(copy)?;
+    let keys = selector(live).into_iter().flat_map(BTreeMap::keys).chain(wanted.keys());
+    let changes: BTreeMap<_, _> = keys.map(|key| (key, wanted.get(key))).collect();
+    let ports = &copy.spec.as_ref()?.ports;
+    Some(json!({"metadata": metadata, "spec": {"selector": changes, "ports": ports}}))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_keeps_node_ports_and_source_ranges_and_stays_headless() {
+        let copy = |spec: Value| {
+            let service: Service = serde_json::from_value(json!({"metadata": {}, "spec": spec})).unwrap();
+            json!(updated_copy("demo", &service, None).spec)
+        };
+        let kept = json!({"ports": [{"port": 9094, "nodePort": 30001}], "loadBalancerSourceRanges": ["192.0.2.0/24"]});
+        let mut live = kept.clone();
+        live["clusterIP"] = json!("10.96.0.7");
+        live["clusterIPs"] = json!(["10.96.0.7"]);
+
+        assert_eq!(copy(live), kept);
+        assert_eq!(copy(json!({"clusterIP": "None"})), json!({"clusterIP": "None"}));
+    }
+}

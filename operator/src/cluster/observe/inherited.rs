@@ -1,0 +1,33 @@
+//! The Services that an adopted cluster has inherited. They have the cluster's labels, but the spec does not
+//! render them.
+
+use k8s_openapi::api::core::v1::{ConfigMap, Service};
+use kube::ResourceExt;
+use ottla_api::names;
+
+/// Empty until an adoption is committed.
+#[derive(Clone, Debug, Default)]
+pub struct InheritedServices {
+    /// Those that exist and have the cluster's labels.
+    pub services: Vec<Service>,
+    /// A copy of each as JSON, by name.
+    pub record: Option<ConfigMap>,
+}
+
+impl InheritedServices {
+    /// The name of the ConfigMap.
+    pub fn record_name(cluster: &str) -> String {
+        format!("{cluster}.inherited-services")
+    }
+
+    /// Takes them out of the cluster's objects.
+    pub(super) fn extract(cluster: &str, services: &mut Vec<Service>, maps: &mut Vec<ConfigMap>) -> Self {
+        let name = Self::record_name(cluster);
+        let record = maps.iter().position(|it| it.name_any() == name).map(|index| maps.remove(index));
+
+        let is_inherited = |it: &Service| it.annotations().contains_key(names::ADOPTED_BY);
+        let (inherited, own) = std::mem::take(services).into_iter().partition(is_inherited);
+        *services = own;
+        Self { services: inherited, record }
+    }
+}

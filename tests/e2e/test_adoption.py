@@ -27,6 +27,7 @@ THERE_AND_BACK = [
     Adoption.adopt,
     Adoption.refuse_to_commit_drift,
     Adoption.commit,
+    Adoption.run_old_pipeline,
     Adoption.delete_old_resources,
 ]
 

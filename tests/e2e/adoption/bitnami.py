@@ -6,6 +6,7 @@ from pathlib import Path
 import kafka_images
 import kube
 import older_apache
+import pytest
 
 from .namespace import IN_PODS, Namespace
 from .source import Source, broker_config
@@ -16,6 +17,7 @@ CHART = str(Path(__file__).parent / "chart")
 
 class Bitnami(Source):
     argument, pod_selector = f"bitnami/{RELEASE}", f"app.kubernetes.io/instance={RELEASE},app.kubernetes.io/name=kafka"
+    dropped = ("prepare-config", "serviceAccountName")
 
     def __init__(self, namespace: Namespace, replicas: int):
         self.namespace, self.node_count, self.broker_count = namespace, replicas, replicas
@@ -36,8 +38,12 @@ class Bitnami(Source):
         files = {"/opt/bitnami/start.sh": IN_PODS / "start-bitnami.sh"}
         image = kafka_images.apache("bitnami", "1001", older_apache.jars("4.0.2"), files, "/opt/bitnami/kafka")
         config = {key: str(value) for key, value in broker_config(self.node_count).items()}
-        values = {"image": image, "controller": {"replicaCount": self.node_count}, "overrideConfiguration": config}
-        self.helm("install", RELEASE, CHART, "--values=-", stdin=json.dumps(values))
+        self.values = {"image": image, "controller": {"replicaCount": self.node_count}, "overrideConfiguration": config}
+        self.helm("install", RELEASE, CHART, "--values=-", stdin=json.dumps(self.values))
+
+    def reinstall(self) -> None:
+        with pytest.raises(kube.Refused, match="invalid ownership metadata"):
+            self.helm("upgrade", "--install", RELEASE, CHART, "--atomic", "--values=-", stdin=json.dumps(self.values))
 
     def reconcile(self) -> None:
         self.helm("upgrade", RELEASE, CHART, "--reuse-values")

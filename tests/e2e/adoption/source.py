@@ -37,6 +37,7 @@ class Source(ABC):
     clients: list[dict[str, str]]
     ca_secret: str | None = None  # the truststore of TLS clients
     has_acls = False
+    dropped: tuple[str, ...]  # settings that preflight must report
 
     @abstractmethod
     def install(self) -> None:
@@ -53,6 +54,14 @@ class Source(ABC):
     def entities(self) -> list[tuple[str, str]]:
         """Returns the kind and name of each topic and user resource that a commit must replace."""
         return []
+
+    def withdraw_access(self) -> list[str]:
+        """Removes users and ACLs from the old resources. Returns the user and topic names that must then leave Kafka."""
+        return []
+
+    @abstractmethod
+    def reinstall(self) -> None:
+        """Runs the old deployment pipeline after the commit, and asserts that it is rejected."""
 
     @abstractmethod
     def reconcile(self) -> None:

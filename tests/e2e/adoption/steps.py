@@ -49,6 +49,8 @@ class Adoption:
         assert self.addresses.items() <= addresses.items(), f"advertised {addresses}, expected {self.addresses}"
         assert identity == self.identity, f"found {identity}, expected {self.identity}"
         assert self.credentials() == self.first_credentials, "a client's Secret has changed"
+        if self.source.ca_secret:
+            assert set(self.load.run("tls12")) == {"TLSv1.2"}
         for kind, kept in self.kept.items():
             missing = kept.items() - uids([it for it in self.namespace.items(kind) if not is_deleted(it)]).items()
             assert not missing, f"deleted or replaced {kind}: {missing}"
@@ -65,7 +67,7 @@ class Adoption:
 
     def dry_run(self) -> None:
         plan = self.command("--dry-run")
-        assert all(it in plan for it in self.kept["pvc"]), plan
+        assert all(it in plan for it in (*self.kept["pvc"], *self.source.dropped)), plan
         self.assert_untouched()
 
     def refuse_downtime(self) -> None:
@@ -103,19 +105,19 @@ class Adoption:
         """A dynamic setting that is newer than preflight must reach the spec first."""
         key, value = "log.retention.bytes", "99000000000"
         assert "orders" in plugin.ottla(CLUSTER, "topics", namespace=self.namespace.name)
-        self.namespace.kubectl(
-            *("exec", self.new_pods()[0]["metadata"]["name"], "--", "kafka-configs.sh", "--bootstrap-server=localhost:9091"),
-            "--command-config=/etc/ottla-admin/client.properties",
-            *("--alter", "--entity-type=brokers", "--entity-default", f"--add-config={key}={value}"),
-        )
+        self.tool("kafka-configs.sh", "--alter", "--entity-type=brokers", "--entity-default", f"--add-config={key}={value}")
         with pytest.raises(kube.Refused, match=f"{key}={value}"):
             self.command("--commit")
         self.namespace.patch("kafkacluster", CLUSTER, {"spec": {"config": {key: value}}})
 
     def commit(self) -> None:
         entities = self.source.entities()
+        withdrawn = self.source.withdraw_access()
+        assert all(it in self.access() for it in withdrawn)
         self.command("--commit")
         self.until_settled(self.source.node_count)
+        assert not [it for it in withdrawn if it in self.access()]
+        assert "ssl." not in self.tool("kafka-configs.sh", "--describe", "--entity-type=brokers", "--entity-name=0")
         for kind, name in entities:
             ready = lambda: kube.condition(self.namespace.get(f"{kind}.ottla.dev", name)).get("status") == "True"  # noqa: E731
             kube.until(f"{kind} {name} is ready", ready, 180)
@@ -125,6 +127,13 @@ class Adoption:
         assert self.cluster()["spec"] == spec
         with pytest.raises(kube.Refused, match="adoption"):
             self.command("--rollback")
+
+    def run_old_pipeline(self) -> None:
+        self.source.reinstall()
+        assert self.kept["services"].items() <= uids(self.namespace.items("services", OURS)).items()
+        for name in self.kept["services"]:
+            with pytest.raises(kube.Refused, match="first remove its annotation"):
+                self.namespace.delete("service", name)
 
     def delete_old_resources(self) -> None:
         self.source.uninstall()
@@ -165,6 +174,13 @@ class Adoption:
         output = plugin.ottla(CLUSTER, *arguments, namespace=self.namespace.name, seconds=1800)
         print(output)
         return output
+
+    def tool(self, name: str, *arguments: str) -> str:
+        connection = ("--bootstrap-server=localhost:9091", "--command-config=/etc/ottla-admin/client.properties")
+        return self.namespace.kubectl("exec", self.new_pods()[0]["metadata"]["name"], "--", name, *connection, *arguments)
+
+    def access(self) -> str:
+        return self.tool("kafka-acls.sh", "--list") + self.tool("kafka-configs.sh", "--describe", "--entity-type=users")
 
     def cluster(self) -> dict | None:
         return self.namespace.get("kafkacluster", CLUSTER)

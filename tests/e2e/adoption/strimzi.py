@@ -5,21 +5,37 @@ import secrets
 
 import kafka_images
 import kube
+import pytest
 
 from . import strimzi_crds
 from .namespace import IN_PODS, Namespace, manifest, repeating
 from .source import TOPICS, Source, broker_config
 from .strimzi_certificates import CertificateAuthority
-from .strimzi_layout import CLIENT_LISTENERS, KAFKA_VERSION, METADATA_VERSION, MTLS, NAME, SCRAM, SCRAM_MODULE, Node, Pool
+from .strimzi_layout import (
+    CLIENT_LISTENERS,
+    KAFKA_VERSION,
+    METADATA_VERSION,
+    MTLS,
+    NAME,
+    SCRAM,
+    SCRAM_MODULE,
+    TLS_CONFIG,
+    Node,
+    Pool,
+)
 from .strimzi_objects import Renderer, app_labels, owned_by, prefixed, secret, selector
 from .strimzi_operator import KAFKAS, PAUSE, POOLS, ClusterOperator, as_text
 
-ENTITIES = ("kafkatopics.kafka.strimzi.io", "kafkausers.kafka.strimzi.io")
+USERS = "kafkausers.kafka.strimzi.io"
+ENTITIES = ("kafkatopics.kafka.strimzi.io", USERS)
 ACLS = [
     *({"resource": {"type": "topic", "name": it}, "operations": ["Read", "Write", "Describe"]} for it in TOPICS),
     {"resource": {"type": "group", "name": "shop-", "patternType": "prefix"}, "operations": ["Read"]},
     {"resource": {"type": "transactionalId", "name": "payments"}, "operations": ["Write"]},
+    {"resource": {"type": "cluster", "name": NAME}, "operations": ["Describe"]},  # Strimzi ignores this name
 ]
+WITHDRAWN_ACL = {"resource": {"type": "topic", "name": "salaries"}, "operations": ["Write"]}
+DROPPED = {"maintenanceTimeWindows": ["* * 0-1 ? * SUN *"], "clientsCa": {"validityDays": 365, "renewalDays": 20}}
 
 
 def resource(kind: str, name: str, **spec) -> dict:
@@ -33,8 +49,8 @@ def kafka(config: dict) -> dict:
         for it in CLIENT_LISTENERS
     ]
     spec = {"version": KAFKA_VERSION, "metadataVersion": METADATA_VERSION, "listeners": listeners}
-    spec |= {"authorization": {"type": "simple"}, "config": config}
-    return resource("Kafka", NAME, kafka=spec, entityOperator={"topicOperator": {}, "userOperator": {}})
+    spec |= {"authorization": {"type": "simple"}, "config": config | TLS_CONFIG}
+    return resource("Kafka", NAME, kafka=spec, entityOperator={"topicOperator": {}, "userOperator": {}}, **DROPPED)
 
 
 def node_pool(pool: Pool) -> dict:
@@ -46,6 +62,7 @@ def node_pool(pool: Pool) -> dict:
 class Strimzi(Source):
     argument, pod_selector = f"strimzi/{NAME}", as_text(selector())
     ca_secret, has_acls = f"{NAME}-cluster-ca-cert", True
+    dropped = tuple(DROPPED)
 
     def __init__(self, namespace: Namespace, *pools: Pool):
         self.namespace, self.pools = namespace, pools
@@ -74,6 +91,8 @@ class Strimzi(Source):
         jaas = f'{SCRAM_MODULE} username="checkout" password="{password}";'
         self.create_user("checkout", "scram-sha-512", {"password": password.encode(), "sasl.jaas.config": jaas.encode()})
         self.create_user("billing", "tls", clients_ca.issue("user", "CN=billing") | {"ca.crt": clients_ca.pem})
+        self.create_user("contractor", "scram-sha-512", {"password": secrets.token_hex(16).encode()})
+        self.namespace.patch(USERS, "billing", {"spec": {"authorization": {"acls": [*ACLS, WITHDRAWN_ACL]}}})
 
     def create_user(self, name: str, authentication: str, credentials: dict[str, bytes]) -> None:
         spec = {"authentication": {"type": authentication}, "authorization": {"type": "simple", "acls": ACLS}}
@@ -96,6 +115,15 @@ class Strimzi(Source):
 
     def entities(self) -> list[tuple[str, str]]:
         return [*(("kafkatopic", it) for it in TOPICS), ("kafkauser", "checkout"), ("kafkauser", "billing")]
+
+    def withdraw_access(self) -> list[str]:
+        self.namespace.delete(USERS, "contractor")
+        self.namespace.patch(USERS, "billing", {"spec": {"authorization": {"acls": ACLS}}})
+        return ["contractor", WITHDRAWN_ACL["resource"]["name"]]
+
+    def reinstall(self) -> None:
+        with pytest.raises(kube.Refused, match="Remove its old manifests"):
+            self.namespace.apply(kafka({}))
 
     def reconcile(self) -> None:
         self.namespace.patch(KAFKAS, NAME, {"metadata": {"annotations": {PAUSE: None}}})

@@ -8,6 +8,11 @@ NAME = "shop"
 VERSION, KAFKA_VERSION, METADATA_VERSION = "1.2.0", "4.3.1", "4.3-IV0"
 SCRAM_MODULE = "org.apache.kafka.common.security.scram.ScramLoginModule required"
 COMPONENTS = ("kafka", "entity-topic-operator", "entity-user-operator", "kafka-exporter", "cruise-control")
+# The lists of Strimzi's manual, with the ECDSA suite that preflight asks for. The spaces reach Kafka's metadata.
+TLS_CONFIG = {
+    "ssl.cipher.suites": "TLS_AES_256_GCM_SHA384, TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384, TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384",
+    "ssl.enabled.protocols": "TLSv1.3, TLSv1.2",
+}
 
 
 @dataclass(frozen=True)
@@ -127,5 +132,5 @@ def server_config(node: Node, nodes: list[Node]) -> str:
         config["inter.broker.listener.name"] = REPLICATION.kafka_name
     for listener in protocols:
         config |= listener_config(node, listener)
-    config |= provider_config(node) | broker_config(sum(it.is_broker for it in nodes))
+    config |= provider_config(node) | broker_config(sum(it.is_broker for it in nodes)) | TLS_CONFIG
     return "# Rendered by the test fixture.\n\n" + "".join(f"{key}={value}\n" for key, value in config.items())

@@ -97,7 +97,7 @@ def service_account(kafka: dict, component: str, rules: list[dict]) -> Iterator[
 
 def entity_operator(kafka: dict, image: str) -> Iterator[dict]:
     component, name = "entity-operator", f"{NAME}-entity-operator"
-    resources = ["kafkatopics", "kafkatopics/status", "kafkausers", "kafkausers/status"]
+    resources = ["kafkas", "kafkatopics", "kafkatopics/status", "kafkausers", "kafkausers/status"]
     rules = [
         {"apiGroups": ["kafka.strimzi.io"], "resources": resources, "verbs": ["list", "patch"]},
         {"apiGroups": [""], "resources": ["secrets"], "verbs": ["get"]},

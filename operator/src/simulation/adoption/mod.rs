@@ -1,7 +1,8 @@
 //! The shipped procedure of `kubectl ottla adopt` and the shipped operator take over a modeled cluster.
 
+mod handover_tests;
 mod platform;
-mod source;
+pub(super) mod source;
 
 use super::{
     TAIL,
@@ -36,6 +37,8 @@ struct AdoptionRun {
     crashes_operator: Cell<bool>,
     is_installed: Cell<bool>,
     kraft_version: Cell<i16>,
+    /// The lines that the plugin has printed.
+    output: RefCell<BTreeSet<String>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,21 +48,29 @@ enum Command {
     Commit,
 }
 
+/// A committed adoption, from which a history can go on. Its users `ada` and `bob` may write to `orders`.
+pub(super) fn adopted_from_strimzi(seed: u64, before_commit: impl FnOnce(&mut World)) -> Harness {
+    let run = AdoptionRun::new(SourceKind::Strimzi, seed);
+    run.complete(Command::Adopt, usize::MAX);
+    before_commit(&mut run.world.lock());
+    run.complete(Command::Commit, usize::MAX);
+    run.harness.into_inner()
+}
+
 impl AdoptionRun {
     fn new(kind: SourceKind, seed: u64) -> Self {
         let harness = Harness::new(seed);
         harness.create_namespace(NAMESPACE);
-        let (world, (writes_left, crashes_operator, is_installed, kraft_version)) =
-            (harness.world.clone(), Default::default());
-        world.lock().install_source(kind);
+        harness.world.lock().install_source(kind);
         let run = Self {
             kind,
+            world: harness.world.clone(),
             harness: harness.into(),
-            world,
-            writes_left,
-            crashes_operator,
-            is_installed,
-            kraft_version,
+            writes_left: Cell::default(),
+            crashes_operator: Cell::default(),
+            is_installed: Cell::default(),
+            kraft_version: Cell::default(),
+            output: RefCell::default(),
         };
         run.sleep(40);
         run.world
@@ -69,6 +80,9 @@ impl AdoptionRun {
             .unwrap()
             .create_topic("orders", 3, None, &mut Rng::new(seed))
             .unwrap();
+        if kind == SourceKind::Strimzi {
+            source::apply_strimzi_resources(run.world.lock().clusters.get_mut(source::CLUSTER_ID).unwrap());
+        }
         run.is_installed.set(true);
         run
     }
@@ -122,6 +136,10 @@ impl AdoptionRun {
         require(serves, "the old bootstrap Service selects no ready pod")
     }
 
+    fn preflight(&self) -> Result<(AdoptionPlan, preflight::Findings), AdoptionError> {
+        preflight::run(self, &SourceCluster { kind: self.kind, name: "old".to_owned() }, CLUSTER)
+    }
+
     /// One run of the plugin, which crashes after `writes` writes.
     fn attempt(&self, command: Command, writes: usize) -> Result<(), AdoptionError> {
         self.writes_left.set(writes);
@@ -129,11 +147,7 @@ impl AdoptionRun {
             Some(plan) => plan,
             None if command != Command::Adopt => return Ok(()),
             None => {
-                let (plan, findings) = preflight::run(
-                    self,
-                    &SourceCluster { kind: self.kind, name: "old".to_owned() },
-                    CLUSTER,
-                )?;
+                let (plan, findings) = self.preflight()?;
                 assert!(findings.refusals.is_empty() && findings.downtime.is_empty(), "{findings:?}");
                 plan
             }

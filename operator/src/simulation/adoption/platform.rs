@@ -12,21 +12,47 @@ use crate::{
 };
 use ottla_adoption::{
     AdoptionError, Platform, kinds,
-    platform::{ClusterMetadata, Dependents, EffectiveConfig, NodeEndpoint, PartitionReplicas},
+    platform::{
+        AclBinding, ClusterMetadata, Dependents, EffectiveConfig, KafkaProperties, NodeEndpoint,
+        PartitionReplicas,
+    },
 };
 use ottla_api::names;
-use ottla_quorum::MetadataVersion;
+use ottla_quorum::{MetadataVersion, image::ConfigResource};
+use ottla_wire::{
+    Str,
+    records::metadata::{
+        AccessControlEntryRecord, RemoveAccessControlEntryRecord, RemoveUserScramCredentialRecord,
+    },
+};
 use serde_json::Value;
 use std::collections::BTreeMap;
 
 type Result<T> = std::result::Result<T, AdoptionError>;
 
 pub const CRASH: &str = "the plugin crashes";
+const SHA_512: i8 = 2;
 
 fn key(kind: &str, name: &str) -> Key {
     let (plural, group) = kind.split_once('.').unwrap_or((kind, ""));
     let prefix = if group == "kafka.strimzi.io" { "strimzi-" } else { "" };
     Key::new(&format!("{prefix}{plural}"), if kind == kinds::NODES { "" } else { NAMESPACE }, name)
+}
+
+fn properties(values: &BTreeMap<Str, Str>) -> KafkaProperties {
+    values.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
+}
+
+fn binding(record: &AccessControlEntryRecord) -> AclBinding {
+    AclBinding {
+        principal: record.principal.to_string(),
+        host: record.host.to_string(),
+        resource_type: record.resource_type,
+        resource_name: record.resource_name.to_string(),
+        pattern_type: record.pattern_type,
+        operation: record.operation,
+        permission_type: record.permission_type,
+    }
 }
 
 impl AdoptionRun {
@@ -38,8 +64,30 @@ impl AdoptionRun {
             return Ok(());
         }
         world.log(format!("plugin: writes {what}"));
+        self.count_write()
+    }
+
+    fn alter(&self, broker: &NodeEndpoint, change: impl FnOnce(&mut Kafka)) -> Result<()> {
+        self.ask(broker, |kafka, _| kafka.leader)?;
+        change(self.world.lock().clusters.get_mut(source::CLUSTER_ID).unwrap());
+        self.count_write()
+    }
+
+    fn count_write(&self) -> Result<()> {
         self.writes_left.set(self.writes_left.get().saturating_sub(1));
         if self.writes_left.get() == 0 { Err(AdoptionError::Refused(CRASH.to_owned())) } else { Ok(()) }
+    }
+
+    fn select(&self, kind: &str, namespace: &str, selector: &str) -> Vec<Value> {
+        let has = |object: &Value, term: &str| match term.split_once('=') {
+            Some((name, value)) => object["metadata"]["labels"][name] == value,
+            None => term.is_empty() || !object["metadata"]["labels"][term].is_null(),
+        };
+        let all = self.world.lock().store.list(&key(kind, "").kind, namespace);
+        all.iter()
+            .filter(|it| selector.split(',').all(|term| has(it, term)))
+            .map(|it| Value::clone(it))
+            .collect()
     }
 
     fn ask<T>(&self, target: &NodeEndpoint, answer: impl FnOnce(&Kafka, i32) -> Option<T>) -> Result<T> {
@@ -57,20 +105,11 @@ impl Platform for AdoptionRun {
     }
 
     fn list(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
-        let has = |object: &Value, term: &str| match term.split_once('=') {
-            Some((name, value)) => object["metadata"]["labels"][name] == value,
-            None => term.is_empty() || !object["metadata"]["labels"][term].is_null(),
-        };
-        let all = self.world.lock().store.list(&key(kind, "").kind, NAMESPACE);
-        Ok(all
-            .iter()
-            .filter(|it| selector.split(',').all(|term| has(it, term)))
-            .map(|it| Value::clone(it))
-            .collect())
+        Ok(self.select(kind, NAMESPACE, selector))
     }
 
     fn list_everywhere(&self, kind: &str, selector: &str) -> Result<Vec<Value>> {
-        self.list(kind, selector)
+        Ok(self.select(kind, "", selector))
     }
 
     fn create(&self, kind: &str, object: &Value) -> Result<()> {
@@ -106,6 +145,18 @@ impl Platform for AdoptionRun {
 
     fn is_allowed(&self, _: &str, _: &str) -> Result<bool> {
         Ok(true)
+    }
+
+    fn is_allowed_in(&self, _: &str, _: &str, _: &str) -> Result<bool> {
+        Ok(true)
+    }
+
+    fn delete_in(&self, namespace: &str, kind: &str, name: &str) -> Result<()> {
+        let key = Key::new(kind, namespace, name);
+        if self.world.lock().store.get(&key).is_none() {
+            return Ok(());
+        }
+        self.write(&key, |store| store.delete(&key, Actor::User))
     }
 
     fn exec(&self, pod: &str, command: &[&str]) -> Result<String> {
@@ -153,7 +204,19 @@ impl Platform for AdoptionRun {
     }
 
     fn broker_config(&self, broker: &NodeEndpoint, _: i32) -> Result<EffectiveConfig> {
-        self.ask(broker, |_, _| Some(EffectiveConfig::default()))
+        self.ask(broker, |kafka, id| {
+            let mut dynamic = properties(&kafka.image.configs.default_broker());
+            dynamic.extend(properties(&kafka.image.configs.broker(id)));
+            // Apache Kafka normalizes lists, and Ottla returns them as they are stored.
+            if broker.pod.starts_with("old-") {
+                dynamic.values_mut().for_each(|it| *it = it.replace(", ", ","));
+            }
+            Some(EffectiveConfig { all: dynamic.clone(), own: dynamic.clone(), dynamic })
+        })
+    }
+
+    fn delete_broker_config(&self, broker: &NodeEndpoint, id: i32, key: &str) -> Result<()> {
+        self.alter(broker, |kafka| kafka.configure(&ConfigResource::broker(id), key, None))
     }
 
     fn topic_configs(
@@ -161,17 +224,42 @@ impl Platform for AdoptionRun {
         broker: &NodeEndpoint,
         topics: &[String],
     ) -> Result<BTreeMap<String, EffectiveConfig>> {
-        self.ask(broker, |_, _| {
-            Some(topics.iter().map(|it| (it.clone(), EffectiveConfig::default())).collect())
+        self.ask(broker, |kafka, _| {
+            let config = |name: &str| EffectiveConfig {
+                own: properties(&kafka.image.configs.topic(name)),
+                ..EffectiveConfig::default()
+            };
+            Some(topics.iter().map(|it| (it.clone(), config(it))).collect())
         })
     }
 
     fn scram_credentials(&self, broker: &NodeEndpoint) -> Result<Vec<(String, String)>> {
-        self.ask(broker, |_, _| Some(Vec::new()))
+        self.ask(broker, |kafka, _| {
+            let name = |code: i8| if code == SHA_512 { "SCRAM-SHA-512" } else { "SCRAM-SHA-256" };
+            let credentials = kafka.image.security.scram.keys();
+            Some(credentials.map(|(code, user)| (user.to_string(), name(*code).to_owned())).collect())
+        })
+    }
+
+    fn delete_scram_sha_512(&self, broker: &NodeEndpoint, user: &str) -> Result<()> {
+        let record =
+            RemoveUserScramCredentialRecord { name: user.into(), mechanism: SHA_512, ..Default::default() };
+        self.alter(broker, |kafka| kafka.append(record))
+    }
+
+    fn acls(&self, broker: &NodeEndpoint) -> Result<Vec<AclBinding>> {
+        self.ask(broker, |kafka, _| Some(kafka.image.security.acls.values().map(binding).collect()))
+    }
+
+    fn delete_acl(&self, broker: &NodeEndpoint, acl: &AclBinding) -> Result<()> {
+        self.alter(broker, |kafka| {
+            let id = kafka.image.security.acls.values().find(|it| binding(it) == *acl).unwrap().id;
+            kafka.append(RemoveAccessControlEntryRecord { id, ..Default::default() });
+        })
     }
 
     fn accepts_login(&self, _: &NodeEndpoint) -> Result<bool> {
-        unreachable!("the modeled source has no SCRAM credentials")
+        unreachable!("the modeled chart has no SCRAM credentials")
     }
 
     fn features(&self, node: &NodeEndpoint) -> Result<BTreeMap<String, i16>> {
@@ -180,6 +268,10 @@ impl Platform for AdoptionRun {
             ("kraft.version", self.kraft_version.get()),
         ];
         self.ask(node, |_, _| Some(levels.map(|(name, level)| (name.to_owned(), level)).into()))
+    }
+
+    fn may_upgrade_features(&self, controller: &NodeEndpoint) -> Result<bool> {
+        self.ask(controller, |_, _| Some(true))
     }
 
     fn upgrade_feature(&self, controller: &NodeEndpoint, _: &str, level: i16) -> Result<()> {
@@ -195,6 +287,7 @@ impl Platform for AdoptionRun {
     }
 
     fn say(&self, line: &str) {
+        self.output.borrow_mut().insert(line.to_owned());
         self.world.lock().log(format!("plugin: {line}"));
     }
 }

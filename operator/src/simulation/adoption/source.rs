@@ -5,21 +5,30 @@ use crate::{
     certificates::{CertificateAuthority, DAY, Wanted, authority::Signer, bytes},
     clock, ids,
     simulation::{
-        api::{Actor, CLAIMS, CONFIG_MAPS, PODS, SECRETS, SERVICES, SETS, USERS, items, text},
+        api::{Actor, CLAIMS, CONFIG_MAPS, PODS, SECRETS, SERVICES, SETS, items, text},
         kafka::Kafka,
         kubelet::Volume,
         manifests::{NAMESPACE, key},
         world::World,
     },
+    user::scram::Mechanism,
 };
+use aws_lc_rs::{digest, hmac};
 use ottla_adoption::SourceKind;
 use ottla_client::admin::Purpose;
+use ottla_quorum::image::ConfigResource;
+use ottla_wire::records::metadata::{AccessControlEntryRecord, UserScramCredentialRecord};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair};
 use serde_json::{Value, json};
 
 /// As the Bitnami chart generates it: not the canonical text of a UUID.
 pub const CLUSTER_ID: &str = "T0YYUCEvDJpzcZxfEQnZbl";
 pub const PASSWORD: &str = "her-old-password";
+pub const STRIMZI_USERS: &str = "strimzi-kafkausers";
+/// Strimzi sets it dynamically on each broker, with the spaces that the user has written.
+pub const CIPHER_SUITES: (&str, &str) =
+    ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384, TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384");
+const USER_NAMES: [&str; 2] = ["ada", "bob"];
 const POD_SETS: &str = "strimzipodsets";
 
 fn labels(kind: SourceKind) -> Value {
@@ -31,6 +40,17 @@ fn labels(kind: SourceKind) -> Value {
             json!({"app.kubernetes.io/instance": "old", "app.kubernetes.io/part-of": "kafka"})
         }
     }
+}
+
+/// With the marks by which Helm recognizes its objects.
+fn metadata(kind: SourceKind) -> Value {
+    let mut metadata = json!({"labels": labels(kind)});
+    if kind == SourceKind::Bitnami {
+        metadata["labels"]["app.kubernetes.io/managed-by"] = json!("Helm");
+        metadata["annotations"] =
+            json!({"meta.helm.sh/release-name": "old", "meta.helm.sh/release-namespace": NAMESPACE});
+    }
+    metadata
 }
 
 fn host(id: i32) -> String {
@@ -65,6 +85,10 @@ pub fn properties(kind: SourceKind, id: i32) -> String {
                 .map(|it| format!("sasl.{it}=PLAIN")),
         );
         lines.extend(["internal", "controller"].map(|it| format!("listener.name.{it}.{login}")));
+    } else {
+        lines
+            .push("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned());
+        lines.push("super.users=User:CN=old-kafka,O=io.strimzi".to_owned());
     }
     lines.join("\n")
 }
@@ -94,6 +118,42 @@ fn authority(name: &str) -> CertificateAuthority {
     )
 }
 
+/// What Strimzi's operators write to a running cluster.
+pub fn apply_strimzi_resources(kafka: &mut Kafka) {
+    for id in 0..3 {
+        kafka.configure(&ConfigResource::broker(id), CIPHER_SUITES.0, Some(CIPHER_SUITES.1.into()));
+    }
+    for name in USER_NAMES {
+        kafka.append(credential(name));
+        // Allows Write on the literal topic.
+        kafka.append(AccessControlEntryRecord {
+            id: ids::random(),
+            resource_type: 2,
+            resource_name: "orders".into(),
+            pattern_type: 3,
+            principal: format!("User:{name}").as_str().into(),
+            host: "*".into(),
+            operation: 4,
+            permission_type: 3,
+            ..Default::default()
+        });
+    }
+}
+
+fn credential(user: &str) -> UserScramCredentialRecord {
+    let salted = Mechanism::Sha512.salted(PASSWORD, |salt| salt.fill(7));
+    let sign = |text: &[u8]| hmac::sign(&hmac::Key::new(hmac::HMAC_SHA512, &salted.password), text);
+    UserScramCredentialRecord {
+        name: user.into(),
+        mechanism: Mechanism::Sha512.code(),
+        stored_key: digest::digest(&digest::SHA512, sign(b"Client Key").as_ref()).as_ref().to_vec().into(),
+        server_key: sign(b"Server Key").as_ref().to_vec().into(),
+        iterations: salted.iterations,
+        salt: salted.salt.into(),
+        ..Default::default()
+    }
+}
+
 impl World {
     fn add(&mut self, kind: &str, name: &str, object: Value) {
         self.store.create(&key(kind, name), object, Actor::User).unwrap();
@@ -108,12 +168,24 @@ impl World {
         );
     }
 
-    fn add_service(&mut self, name: &str, selector: &Value) {
+    /// As the real ones, it has no finalizer.
+    fn add_strimzi_user(&mut self, name: &str) {
+        let acl = json!({"resource": {"type": "topic", "name": "orders"}, "operations": ["Write"]});
+        let user = json!({
+            "metadata": metadata(SourceKind::Strimzi),
+            "spec": {"authentication": {"type": "scram-sha-512"}, "authorization": {"type": "simple", "acls": [acl]}},
+            "status": {"observedGeneration": 1, "conditions": [{"type": "Ready", "status": "True"}]},
+        });
+        self.add(STRIMZI_USERS, name, user);
+        self.add_secret(name, &[("password", PASSWORD)]);
+    }
+
+    fn add_service(&mut self, kind: SourceKind, name: &str, selector: &Value) {
         let ports = json!([{"port": 9092, "targetPort": "client"}]);
         self.add(
             SERVICES,
             name,
-            json!({"spec": {"type": "ClusterIP", "selector": selector, "ports": ports}}),
+            json!({"metadata": metadata(kind), "spec": {"type": "ClusterIP", "selector": selector, "ports": ports}}),
         );
     }
 
@@ -143,12 +215,15 @@ impl World {
             };
             let signed = wanted.issue(&ca, clock::now(), &KeyPair::generate().unwrap()).unwrap();
             self.add_secret(&name, &[(&format!("{name}.crt"), &signed.certificate)]);
-            self.add_service(&name, &pod(kind, id)["metadata"]["labels"]);
+            self.add_service(kind, &name, &pod(kind, id)["metadata"]["labels"]);
         }
         self.clusters.insert(CLUSTER_ID.to_owned(), kafka);
-        ["old-headless", "old-bootstrap"].into_iter().for_each(|it| self.add_service(it, &labels(kind)));
-        let metadata = json!({"labels": labels(kind)});
+        ["old-headless", "old-bootstrap"]
+            .into_iter()
+            .for_each(|it| self.add_service(kind, it, &labels(kind)));
+        let metadata = metadata(kind);
         if kind == SourceKind::Bitnami {
+            self.add(SECRETS, "old-passwords", json!({"metadata": metadata}));
             let spec =
                 json!({"replicas": 3, "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}});
             return self.add(SETS, "old-main", json!({"metadata": metadata, "spec": spec}));
@@ -161,18 +236,18 @@ impl World {
             "old-cluster-operator-certs",
             &[("cluster-operator.crt", ""), ("cluster-operator.key", "")],
         );
-        self.add_secret("ada", &[("password", PASSWORD)]);
-        self.add(
-            &format!("strimzi-{USERS}"),
-            "ada",
-            json!({"metadata": metadata, "spec": {"authentication": {"type": "scram-sha-512"}}}),
-        );
+        USER_NAMES.into_iter().for_each(|it| self.add_strimzi_user(it));
         self.add(
             "strimzi-kafkatopics",
             "orders",
             json!({"metadata": {"labels": labels(kind), "finalizers": ["strimzi.io/topic-operator"]}}),
         );
-        self.add("strimzi-kafkas", "old", json!({"spec": {}}));
+        let spec = json!({
+            "entityOperator": {"topicOperator": {}, "userOperator": {}},
+            "clientsCa": {"validityDays": 90, "renewalDays": 20},
+            "maintenanceTimeWindows": ["* * 0-1 ? * SUN *"],
+        });
+        self.add("strimzi-kafkas", "old", json!({"spec": spec}));
         self.add(
             POD_SETS,
             "old-main",

@@ -5,6 +5,7 @@
 
 import itertools
 import json
+import socket
 import ssl
 import sys
 import threading
@@ -184,6 +185,18 @@ def certificates(clients: list[dict]) -> list[str]:
     return [ssl.get_server_certificate((it.host, it.port), timeout=TIMEOUT) for it in brokers]
 
 
+def tls12(clients: list[dict]) -> list[str]:
+    """Returns the version that each broker negotiates with a client that has no TLS 1.3."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(cadata=clients[0]["ssl.ca.pem"])
+    context.maximum_version = ssl.TLSVersion.TLSv1_2
+    versions = []
+    for it in AdminClient(clients[0]).list_topics(timeout=TIMEOUT).brokers.values():
+        with context.wrap_socket(socket.create_connection((it.host, it.port), TIMEOUT), server_hostname=it.host) as connection:
+            versions.append(connection.version())
+    return versions
+
+
 def journal(_: list[dict]) -> dict[str, list]:
     events = {"acked": [], "consumed": [], "failed": [], "seconds": []}
     for event, value in map(json.loads, JOURNAL.read_text().split("\n")[:-1]):
@@ -196,5 +209,5 @@ if __name__ == "__main__":
     if command == "load":
         load(json.loads(*arguments))
     else:
-        commands = {it.__name__: it for it in (stored, expire, describe, partitions, certificates, journal)}
+        commands = {it.__name__: it for it in (stored, expire, describe, partitions, certificates, tls12, journal)}
         print(json.dumps(commands[command](json.loads(SETTINGS.read_text()), *arguments)))

@@ -1,6 +1,7 @@
 """entity_operator.py CLUSTER topic|user: a stand-in for Strimzi's topic or user operator. Both ignore a paused Kafka.
 
 Deleting a managed KafkaTopic deletes its topic. Users without a KafkaUser lose their passwords and ACLs.
+It also sets the dynamic TLS properties, because the cluster operator's stand-in has no Kafka client.
 """
 
 import base64
@@ -16,7 +17,8 @@ from confluent_kafka import KafkaException, TopicCollection, admin
 ACCOUNT = Path("/var/run/secrets/kubernetes.io/serviceaccount")
 FINALIZER = "strimzi.io/topic-operator"
 SHA_512 = admin.ScramMechanism.SCRAM_SHA_512
-RESOURCE_TYPES = {"topic": "TOPIC", "group": "GROUP", "transactionalId": "TRANSACTIONAL_ID"}
+RESOURCE_TYPES = {"topic": "TOPIC", "group": "GROUP", "cluster": "BROKER", "transactionalId": "TRANSACTIONAL_ID"}
+CONFIGURED_BROKERS: set[int] = set()
 
 
 def request(path: str, patch: dict | None = None, root: str = "apis/kafka.strimzi.io/v1") -> dict:
@@ -37,7 +39,20 @@ def report(found: dict, condition: str, **status) -> None:
         request(f"{found['kind'].lower()}s/{found['metadata']['name']}/status", {"status": status})
 
 
+def reconcile_brokers(client: admin.AdminClient) -> None:
+    (kafka,) = request("kafkas")["items"]
+    entries = [
+        admin.ConfigEntry(key, value, incremental_operation=admin.AlterConfigOpType.SET)
+        for key, value in kafka["spec"]["kafka"]["config"].items()
+        if key.startswith("ssl.")
+    ]
+    for broker in client.list_topics(timeout=30).brokers.keys() - CONFIGURED_BROKERS:
+        results(client.incremental_alter_configs([admin.ConfigResource("BROKER", str(broker), incremental_configs=entries)]))
+        CONFIGURED_BROKERS.add(broker)
+
+
 def reconcile_topics(client: admin.AdminClient) -> None:
+    reconcile_brokers(client)
     existing = client.list_topics(timeout=30).topics
     for topic in request("kafkatopics")["items"]:
         metadata, spec, name = topic["metadata"], topic["spec"], topic["metadata"]["name"]
@@ -67,7 +82,7 @@ def acls(user: dict):
         resource = rule["resource"]
         pattern = (
             RESOURCE_TYPES[resource["type"]],
-            resource["name"],
+            "kafka-cluster" if resource["type"] == "cluster" else resource["name"],
             "PREFIXED" if resource.get("patternType") == "prefix" else "LITERAL",
         )
         for operation in rule["operations"]:

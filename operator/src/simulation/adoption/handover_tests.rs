@@ -1,0 +1,251 @@
+//! What preflight reports, and what becomes of access, settings and addresses at the commit.
+
+use super::{AdoptionRun, Command, KINDS, adopted_from_strimzi, source};
+use crate::simulation::{
+    api::{Actor, CLUSTERS, Key, SECRETS, SERVICES, SETS, USERS},
+    manifests::{CLUSTER, NAMESPACE, key},
+    on_large_stack,
+    world::World,
+};
+use ottla_adoption::{AdoptionPlan, SourceKind, preflight::Findings};
+use ottla_api::names;
+use ottla_quorum::image::{ConfigResource, resource_type};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+const MANAGED_BY: &str = "app.kubernetes.io/managed-by";
+
+impl AdoptionRun {
+    fn findings(&self) -> Findings {
+        self.preflight().unwrap().1
+    }
+
+    fn object(&self, kind: &str, name: &str) -> Value {
+        self.world.lock().store.get(&key(kind, name)).map(|it| Value::clone(&it)).unwrap_or_default()
+    }
+
+    fn change(&self, kind: &str, name: &str, patch: &Value) {
+        self.world.lock().store.patch(&key(kind, name), Actor::User, patch).unwrap();
+    }
+
+    fn remove(&self, kind: &str, name: &str) {
+        self.world.lock().store.delete(&key(kind, name), Actor::User).unwrap();
+    }
+
+    fn adopt_and_commit(&self) {
+        self.complete(Command::Adopt, usize::MAX);
+        self.complete(Command::Commit, usize::MAX);
+    }
+}
+
+#[track_caller]
+fn assert_mentions(lines: &BTreeSet<String>, text: &str) {
+    assert!(lines.iter().any(|it| it.contains(text)), "{text} is not in {lines:#?}");
+}
+
+fn access(world: &World) -> Vec<String> {
+    let security = &world.kafka().unwrap().image.security;
+    let passwords = security.scram.keys().map(|(_, user)| format!("password of {user}"));
+    let acls = security.acls.values().map(|it| format!("ACL of {}", it.principal));
+    passwords.chain(acls).collect::<BTreeSet<_>>().into_iter().collect()
+}
+
+fn delete_bob_and_the_acls_of_ada(world: &mut World) {
+    let no_acls = json!({"spec": {"authorization": {"acls": []}}});
+    world.store.patch(&key(source::STRIMZI_USERS, "ada"), Actor::User, &no_acls).unwrap();
+    world.store.delete(&key(source::STRIMZI_USERS, "bob"), Actor::User).unwrap();
+}
+
+#[test]
+fn access_that_is_withdrawn_before_the_commit_ends_with_it() {
+    on_large_stack(|| {
+        let harness = adopted_from_strimzi(4, |world| {
+            assert_eq!(access(world).len(), 4);
+            delete_bob_and_the_acls_of_ada(world);
+        });
+
+        let world = harness.world.lock();
+        assert_eq!(access(&world), ["password of ada"]);
+        assert!(world.store.get(&key(USERS, "ada")).unwrap().is_ready());
+    });
+}
+
+#[test]
+fn a_commit_that_resumes_after_every_write_withdraws_nothing_else() {
+    on_large_stack(|| {
+        let run = AdoptionRun::new(SourceKind::Strimzi, 5);
+        run.complete(Command::Adopt, usize::MAX);
+        run.remove(source::STRIMZI_USERS, "bob");
+        run.complete(Command::Commit, 1);
+
+        assert_eq!(access(&run.world.lock()), ["ACL of User:ada", "password of ada"]);
+        assert!(!run.output.borrow().iter().any(|it| it.contains("User:ada")));
+    });
+}
+
+#[test]
+fn a_plan_without_a_list_of_users_is_committed_with_a_warning() {
+    on_large_stack(|| {
+        let run = AdoptionRun::new(SourceKind::Strimzi, 6);
+        run.complete(Command::Adopt, usize::MAX);
+        let mut plan = json!(AdoptionPlan::stored(&run).unwrap().pop());
+        for field in ["strimzi_users", "remote_helm_records"] {
+            plan.as_object_mut().unwrap().remove(field).unwrap();
+        }
+        let data = json!({"plan-v1.json": crate::certificates::bytes(&plan.to_string())});
+        run.change(SECRETS, &format!("{CLUSTER}.adoption"), &json!({"data": data}));
+
+        delete_bob_and_the_acls_of_ada(&mut run.world.lock());
+        run.complete(Command::Commit, usize::MAX);
+        assert_eq!(access(&run.world.lock()), ["ACL of User:bob", "password of ada", "password of bob"]);
+        assert_mentions(&run.output.borrow(), "warning: User:bob keeps");
+    });
+}
+
+#[test]
+fn preflight_reports_cipher_suites_preallocation_users_and_dropped_settings() {
+    on_large_stack(|| {
+        let run = AdoptionRun::new(SourceKind::Strimzi, 7);
+        {
+            let mut world = run.world.lock();
+            let kafka = world.clusters.get_mut(source::CLUSTER_ID).unwrap();
+            let suites = "TLS_AES_256_GCM_SHA384, TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384";
+            kafka.configure(&ConfigResource::broker(1), source::CIPHER_SUITES.0, Some(suites.into()));
+            let topic = ConfigResource { resource_type: resource_type::TOPIC, name: "orders".into() };
+            kafka.configure(&topic, "preallocate", Some("true".into()));
+        }
+        let nameless = json!({"resource": {"type": "topic"}, "operations": ["Read"]});
+        run.change(source::STRIMZI_USERS, "ada", &json!({"spec": {"authorization": {"acls": [nameless]}}}));
+        run.change(source::STRIMZI_USERS, "bob", &missing_password());
+
+        let findings = run.findings();
+        assert_mentions(&findings.refusals, "SHA384,TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384");
+        assert_mentions(&findings.refusals, "topic orders sets preallocate");
+        assert_mentions(&findings.refusals, "KafkaUser/ada: spec.authorization.acls[0].resource.name");
+        assert_mentions(&findings.refusals, "KafkaUser/bob: its password");
+        for dropped in ["maintenanceTimeWindows", "clientsCa.validityDays", "clientsCa.renewalDays"] {
+            assert_mentions(&findings.notes, dropped);
+        }
+    });
+}
+
+fn missing_password() -> Value {
+    let password = json!({"valueFrom": {"secretKeyRef": {"name": "missing", "key": "password"}}});
+    json!({"spec": {"authentication": {"password": password}}})
+}
+
+#[test]
+fn a_user_that_breaks_after_preflight_stops_the_commit_while_a_rollback_is_possible() {
+    on_large_stack(|| {
+        let run = AdoptionRun::new(SourceKind::Strimzi, 8);
+        run.complete(Command::Adopt, usize::MAX);
+        run.change(source::STRIMZI_USERS, "bob", &missing_password());
+
+        let error = run.attempt(Command::Commit, usize::MAX).unwrap_err().to_string();
+        assert!(error.contains("KafkaUser/bob: its password"), "{error}");
+        assert_eq!(run.object(CLUSTERS, CLUSTER)["spec"]["adoption"]["phase"], "migrating");
+    });
+}
+
+#[test]
+fn the_dynamic_settings_of_strimzi_are_no_drift_and_end_with_the_commit() {
+    on_large_stack(|| {
+        let run = AdoptionRun::new(SourceKind::Strimzi, 9);
+        run.adopt_and_commit();
+
+        let (name, value) = source::CIPHER_SUITES;
+        assert_eq!(run.object(CLUSTERS, CLUSTER)["spec"]["config"][name], value.replace(' ', ""));
+        let world = run.world.lock();
+        assert!((0..3).all(|id| !world.kafka().unwrap().image.configs.broker(id).contains_key(name)));
+    });
+}
+
+#[test]
+fn the_commit_takes_the_objects_from_helm_and_deletes_its_records_in_any_namespace() {
+    // Gzip and Base64 of `{"namespace": NAMESPACE, "chart": {"metadata": {"name": "kafka"}}}`, and the same
+    // for the namespace `other`.
+    const RELEASES: [(&str, &str); 2] = [
+        (
+            "flux-system",
+            "H4sIAAAAAAACA6tWykvMTS0uSExOVbJSKs7IL1DSUUrOSCwqUbKqVspNLUlM\
+             SSxJBLFB6oBKshPTshOVamtrASZkVUI6AAAA",
+        ),
+        (
+            "other",
+            "H4sIAAAAAAACA6tWykvMTS0uSExOVbJSyi/JSC1S0lFKzkgsKlGyqlbKTS1J\
+             TEksSQSxQQqBarIT07ITlWprawGadhxyOwAAAA==",
+        ),
+    ];
+    on_large_stack(|| {
+        let run = AdoptionRun::new(SourceKind::Bitnami, 10);
+        let records = RELEASES.map(|(namespace, release)| {
+            run.harness.borrow().create_namespace(namespace);
+            let record = json!({
+                "metadata": {"labels": {"owner": "helm", "name": "old", "version": "1"}},
+                "data": {"release": crate::certificates::bytes(release)},
+            });
+            let key = Key::new(SECRETS, namespace, "sh.helm.release.v1.old.v1");
+            run.world.lock().store.create(&key, record, Actor::User).unwrap();
+            key
+        });
+        let annotation = |kind: &str, name: &str| {
+            run.object(kind, name)["metadata"]["annotations"]["meta.helm.sh/release-namespace"].clone()
+        };
+        assert_eq!(annotation(SETS, "old-main"), NAMESPACE);
+        run.adopt_and_commit();
+
+        assert_eq!(records.map(|it| run.world.lock().store.get(&it).is_some()), [false, true]);
+        for (kind, name) in
+            [(SERVICES, "old-bootstrap"), (SERVICES, "old-headless"), (SECRETS, "old-passwords")]
+        {
+            assert!(annotation(kind, name).is_null(), "Helm could take over {kind}/{name}");
+        }
+    });
+}
+
+#[test]
+fn the_operator_repairs_what_clients_use_until_it_is_released() {
+    for kind in KINDS {
+        on_large_stack(|| {
+            let run = AdoptionRun::new(kind, 11);
+            let old_spec = run.object(SERVICES, "old-main-0")["spec"].clone();
+            run.change(SERVICES, "old-main-2", &json!({"metadata": {"labels": {MANAGED_BY: "team"}}}));
+            run.adopt_and_commit();
+            assert_eq!(run.object(SERVICES, "old-main-2")["metadata"]["labels"][MANAGED_BY], "team");
+
+            let routes = || {
+                ["old-bootstrap", "old-headless", "old-main-0"].map(|name| {
+                    let service = run.object(SERVICES, name);
+                    json!([
+                        service["spec"]["selector"],
+                        service["spec"]["ports"],
+                        service["metadata"]["labels"]
+                    ])
+                })
+            };
+            let trusted = || run.object(SECRETS, "old-cluster-ca-cert")["data"]["ca.crt"].clone();
+            let before = (routes(), trusted());
+
+            // The invariants of an adoption need the bootstrap Service at all times.
+            run.is_installed.set(false);
+            run.remove(SERVICES, "old-bootstrap");
+            run.remove(SERVICES, "old-headless");
+            run.change(SERVICES, "old-main-0", &json!({"spec": old_spec}));
+            run.change(
+                SERVICES,
+                "old-main-1",
+                &json!({"metadata": {"annotations": {(names::ADOPTED_BY): null}}}),
+            );
+            if kind == SourceKind::Strimzi {
+                run.remove(SECRETS, "old-cluster-ca-cert");
+            }
+            run.sleep(15);
+            assert_eq!((routes(), trusted()), before);
+
+            run.is_installed.set(true);
+            run.remove(SERVICES, "old-main-1");
+            run.sleep(330);
+            assert!(run.object(SERVICES, "old-main-1").is_null());
+        });
+    }
+}

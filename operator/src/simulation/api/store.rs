@@ -119,6 +119,8 @@ pub struct Store {
     pub changes: Vec<Change>,
     /// Status fields that the operator sets with merge patches. Applying a status does not remove them.
     pub patched_status_fields: BTreeSet<String>,
+    /// Whether new Services get an address. Only `cluster-ip` listeners and adopted nodes need one.
+    pub allocates_cluster_ips: bool,
     node_ports: u16,
 }
 
@@ -223,6 +225,10 @@ impl Store {
         }
         if key.kind == CLAIMS {
             value["metadata"]["finalizers"] = json!(["kubernetes.io/pvc-protection"]);
+        }
+        if self.allocates_cluster_ips && key.kind == SERVICES && value["spec"]["clusterIP"].is_null() {
+            let number = self.changes.len();
+            value["spec"]["clusterIP"] = json!(format!("10.96.{}.{}", number >> 8, number & 255));
         }
         self.allocate_node_ports(key, &mut value, &Value::Null);
         Ok(self.commit(key, value, owners, false, by))

@@ -18,6 +18,7 @@ use crate::simulation::{
     kafka::{Kafka, Operation},
     play::ensure,
 };
+use bytes::Bytes;
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
@@ -41,6 +42,8 @@ pub struct Intent {
     leftovers: BTreeSet<Permission>,
     /// The cluster's namespace was lost since the cluster last settled.
     is_recovering: bool,
+    /// The hash of [`Ada`]'s password. That user is never deleted, and every export has its Secret.
+    lasting_password: Option<Bytes>,
 }
 
 impl Intent {
@@ -58,6 +61,7 @@ impl Intent {
         self.upper.clone_from(&repository.facts);
         self.lower.clone_from(&repository.facts);
         self.is_recovering = false;
+        self.lasting_password = password_hash(kafka, Ada).cloned();
 
         self.leftovers = Permission::unwanted(&repository.facts, kafka).collect();
         // A rejected reader has not taken over the password that the backup has for it.
@@ -111,6 +115,11 @@ impl Intent {
     /// Holds after every change to Kafka.
     pub fn check(&self, kafka: &Kafka) -> Verdict {
         self.check_access(kafka)?;
+        ensure(
+            password_hash(kafka, Ada) == self.lasting_password.as_ref(),
+            "8: the password of ada changes",
+        )?;
+
         for topic in TOPIC_OWNERS.into_iter().filter(|it| kafka.image.topics.by_name(it.name()).is_some()) {
             check_owner(kafka, topic)?;
             self.check_retention(kafka, topic)?;
@@ -175,6 +184,10 @@ fn check_owner(kafka: &Kafka, owner: Resource) -> Verdict {
     ensure(signer == Some(owner), format!("9: topic {} is configured by {signer:?}", owner.name()))
 }
 
+fn password_hash(kafka: &Kafka, user: Resource) -> Option<&Bytes> {
+    kafka.image.security.scram.values().find(|it| *it.name == *user.name()).map(|it| &it.stored_key)
+}
+
 fn topic_config(kafka: &Kafka, topic: Resource, key: &str) -> Option<String> {
     kafka.image.configs.topic(topic.name()).get(key).map(ToString::to_string)
 }
@@ -225,7 +238,7 @@ impl Permission {
 
     fn is_held(self, kafka: &Kafka) -> bool {
         match self {
-            Self::Password { user } => kafka.image.security.scram.keys().any(|(_, it)| **it == *user.name()),
+            Self::Password { user } => password_hash(kafka, user).is_some(),
             Self::Topic { user, operation, topic } => {
                 kafka.allows(&user.principal(), operation, topic.name())
             }

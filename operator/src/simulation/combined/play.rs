@@ -59,6 +59,7 @@ impl CombinedRun {
         for team in [Red, Blue, Ads] {
             harness.create_namespace(team.name());
         }
+        world.lock().store.allocates_cluster_ips = true;
         // Invariant 8 judges these passwords, in place of invariant 1.
         world.lock().ledger.revoked_tenant_users.extend(PRINCIPALS.map(|it| it.name().to_owned()));
 

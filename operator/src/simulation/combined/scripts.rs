@@ -83,3 +83,9 @@ fn a_team_undeletes_its_topic() {
     let trace = assert_passes(&on_one_node(&[Commit(Remove(RedB)), Undelete(RedB)]));
     assert!(trace.contains("TopicDeleted") && trace.contains("RestoreTopic red.b"));
 }
+
+#[test]
+fn deleting_a_copy_that_was_in_effect_in_an_empty_cluster_leaves_the_owners_password() {
+    let empty_cluster = [Paste(AdaCopy), LoseNamespace, ResumeGitOps, APPLY, Wait(30)];
+    assert_passes(&on_one_node(&[&empty_cluster[..], &[Restore, Settle, Commit(Remove(AdaCopy))]].concat()));
+}

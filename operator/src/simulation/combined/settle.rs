@@ -20,6 +20,8 @@ use crate::{
     },
     user::scram::Mechanism,
 };
+use ottla_api::user::EXPORTED_AT;
+use ottla_wire::records::metadata::RemoveUserScramCredentialRecord;
 use serde_json::json;
 
 const TIMEOUT_SECONDS: u64 = 900;
@@ -49,7 +51,7 @@ impl CombinedRun {
         let mut settled_rounds = 0;
         for round in 0..TIMEOUT_SECONDS / ROUND_SECONDS {
             self.sync(round, 0)?;
-            self.confirm_withheld_access();
+            self.follow_advice();
             self.player.harness.run_for(ROUND_SECONDS)?;
 
             settled_rounds += 1;
@@ -64,14 +66,19 @@ impl CombinedRun {
         Err(format!("{problem} (after {TIMEOUT_SECONDS} s)"))
     }
 
-    /// The owner follows the advice of `AccessWithdrawn`, for resources that are as Git has them.
-    fn confirm_withheld_access(&self) {
+    /// The owner does what the status of a restored resource advises, once that is as Git has it.
+    fn follow_advice(&self) {
         let mut world = self.world.lock();
-        for resource in Resource::all().filter(|it| self.repository.has(*it)) {
+        for resource in Resource::all().filter(|it| it.tenant().is_none() && self.repository.has(*it)) {
             let Some(object) = world.store.get(&resource.key()) else { continue };
-            if object.condition("Degraded")["reason"] == "AccessWithdrawn" {
-                let patch = json!({"metadata": {"annotations": {"ottla.dev/exported-at": null}}});
-                world.store.patch(&object.key, Actor::User, &patch).unwrap();
+            match text(&object.condition("Degraded")["reason"]) {
+                "AccessWithdrawn" => {
+                    let patch = json!({"metadata": {"annotations": {EXPORTED_AT: null}}});
+                    world.store.patch(&object.key, Actor::User, &patch).unwrap();
+                }
+                // The user is newer than the export, so its Secret is lost.
+                "PasswordExists" => delete_password(&mut world, resource),
+                _ => {}
             }
         }
     }
@@ -146,6 +153,15 @@ impl CombinedRun {
             Resource::RedA if is_shared(facts) && !self.repository.has(Resource::Blue) => &["UnknownReader"],
             _ => &["Ready"],
         }
+    }
+}
+
+fn delete_password(world: &mut World, user: Resource) {
+    let id = world.kafka().unwrap().image.cluster_id.to_string();
+    let kafka = world.clusters.get_mut(&id).unwrap();
+    let all: Vec<_> = kafka.image.security.scram.keys().cloned().collect();
+    for (mechanism, name) in all.into_iter().filter(|(_, name)| **name == *user.name()) {
+        kafka.append(RemoveUserScramCredentialRecord { name, mechanism, ..Default::default() });
     }
 }
 

@@ -21,7 +21,7 @@ NOT_REASONS = set(
     Complete Exported ExportOutdated NotExported
     CrashLoopBackOff CreateContainerConfigError CreateContainerError ErrImageNeverPull ErrImagePull ImagePullBackOff
     InvalidImageName RunContainerError PersistentVolumeClaim SchedulingGated Service StatefulSet
-    KafkaCluster KafkaClusters KafkaTopic KafkaUser Signer
+    KafkaCluster KafkaClusters KafkaTopic KafkaUser Signer User
     Services Gateway Accepted ResolvedRefs Balanced Limited Measuring Moving Proposed Waiting
     """.split()
 )

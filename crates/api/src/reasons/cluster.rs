@@ -196,6 +196,11 @@ pub(super) const REASONS: &[Reason] = &[
     Reason::new("GatewayApiMissing", "Install the Gateway API 1.5 or later."),
     Reason::new("RouteForbidden", "Set the Helm value `gatewayRoutes: true`."),
     Reason::new(
+        "ServiceMissing",
+        "Delete the Service that replaced it, or fix the quota, policy or node port that `status.warnings` \
+         names.",
+    ),
+    Reason::new(
         "BrokerUnreached",
         "Allow traffic from the operator to the broker's ports 9091 and 9405. See [Network \
          policies](network.md).",

@@ -51,6 +51,7 @@ pub fn find(
     {
         outages.insert(OutageKey { reason, grace, broker: None }, message);
     }
+    outages.extend(missing_service(found));
     outages
 }
 
@@ -170,6 +171,16 @@ fn offline_key(brokers: &[i32], down: &BTreeMap<i32, Option<Duration>>) -> Optio
         key = key.max(OutageKey { reason: OFFLINE, grace: (*grace)?, broker: Some(*id) });
     }
     Some(key)
+}
+
+/// Clients of an adopted cluster use its inherited Services. The operator normally re-creates one at once.
+fn missing_service(found: &Findings<'_>) -> Option<(OutageKey, String)> {
+    let inherited = &found.observed.inherited;
+    let mut recorded = inherited.record.as_ref()?.data.as_ref()?.keys();
+    let name = recorded.find(|name| inherited.services.iter().all(|it| it.name_any() != **name))?;
+
+    let message = format!("the inherited Service {name} was deleted or replaced; see status.warnings");
+    Some((OutageKey { reason: "ServiceMissing", grace: SHORT_GRACE, broker: None }, message))
 }
 
 /// `None` if this reason of `ListenersReady` is no outage of a listener.

@@ -114,3 +114,15 @@ fn another_problem_keeps_its_reason_and_does_not_hide_an_outage() {
         assert_eq!(reported(&written, "AddressPending"), None);
     }
 }
+
+#[test]
+fn a_missing_inherited_service_is_an_outage() {
+    let mut situation = Situation::with_pod(tests::ready());
+    let record = json!({"metadata": {}, "data": {"old": "{}"}});
+    situation.observed.inherited.record = Some(serde_json::from_value(record).unwrap());
+    assert_eq!(situation.graces(None, None), [30]);
+
+    let service = json!({"metadata": {"name": "old"}});
+    situation.observed.inherited.services.push(serde_json::from_value(service).unwrap());
+    assert!(situation.graces(None, None).is_empty());
+}

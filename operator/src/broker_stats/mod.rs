@@ -113,7 +113,10 @@ fn clusters(context: &Context) -> Vec<PolledCluster> {
     if context.writer.is_leading().is_err() {
         return Vec::new();
     }
-    context.metrics.clusters.all().iter().filter_map(|it| it.0.as_ref().ok()).map(polled_cluster).collect()
+
+    // A cluster that is left out loses its readings, and with them the last point of a hibernation.
+    let all = context.metrics.clusters.all();
+    all.iter().filter_map(|it| context.substitutes.resolve(it)).map(|it| polled_cluster(&it)).collect()
 }
 
 fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {

@@ -60,6 +60,20 @@ fn hibernation_takes_a_last_point_or_reports_that_it_could_not() {
 }
 
 #[test]
+fn a_cluster_that_stops_parsing_still_hibernates_with_a_failing_store() {
+    script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |player| {
+        player.enable_backup()?;
+        set_store_down(player, true);
+        player.wanted.spec.is_hibernated = true;
+        player.await_condition("Ready", "Pausing", "")?;
+
+        player.wanted.spec.is_unparsable = true;
+        player.await_condition("BackupCurrent", "LastPointFailed", "")?;
+        player.harness.run_until(200, |world| ensure(world.sandboxes.is_empty(), "a pod still runs"))
+    });
+}
+
+#[test]
 fn a_new_user_of_a_tenant_or_a_deleted_tenant_outdates_the_export() {
     simulate(0, |player| {
         player.enable_backup()?;

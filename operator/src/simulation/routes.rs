@@ -28,6 +28,8 @@ pub struct Gateway {
     foreign_domain: Option<&'static str>,
     /// A second Gateway, which DNS points to as soon as it exists.
     successor: Option<&'static str>,
+    /// A Gateway that does not exist, but gets the report of another parent of the route, as in Traefik.
+    falsely_reported: Option<&'static str>,
     /// The host names that are forwarded by the Gateway that DNS points to.
     pub forwarded: BTreeSet<String>,
     /// Whether clients use the listener, so that every replica must be reachable.
@@ -49,7 +51,10 @@ impl Gateway {
         });
 
         let exists = |name: &str| name == GATEWAY || self.successor == Some(name);
-        let parents = items(&route["spec"]["parentRefs"]).iter().filter(|it| exists(text(&it["name"])));
+        let all = items(&route["spec"]["parentRefs"]);
+        let is_attached = all.iter().any(|it| exists(text(&it["name"])));
+        let is_reported = |name: &str| exists(name) || (is_attached && self.falsely_reported == Some(name));
+        let parents = all.iter().filter(|it| is_reported(text(&it["name"])));
         parents.map(|it| json!({"parentRef": it, "conditions": conditions})).collect()
     }
 }
@@ -357,6 +362,23 @@ fn a_gateway_is_detached_only_once_the_remaining_ones_have_accepted_every_route(
 
             player.harness.world.lock().gateway.delayed.clear();
             player.await_route_count(4)?;
+            player.expect_hosts(&HOSTS)
+        },
+    );
+}
+
+#[test]
+fn a_parent_that_is_accepted_only_beside_the_old_one_does_not_replace_it() {
+    simulate(
+        |gateway| gateway.falsely_reported = Some("nxet"),
+        |player| {
+            player.wanted.spec.gateway_parents = vec![GATEWAY, "nxet"];
+            player.apply();
+            player.connect_clients()?;
+            player.harness.run_for(30)?;
+
+            player.wanted.spec.gateway_parents = vec!["nxet"];
+            player.await_condition("ListenersReady", "RoutePending", "previous parentRefs")?;
             player.expect_hosts(&HOSTS)
         },
     );

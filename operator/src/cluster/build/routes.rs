@@ -97,8 +97,12 @@ impl ListenerParents {
         let removed = current.iter().flat_map(|it| it.parents()).filter(|it| !wanted.contains(it));
         let previous = for_one_route(kept.flat_map(TlsRoute::parents).chain(removed));
 
-        let is_accepted = !current.is_empty()
-            && current.iter().all(|route| wanted.iter().all(|it| route.is_accepted_by(it)));
+        // Traefik reports even a missing Gateway as accepting while the route also has a working one. So a
+        // report counts only after the removed parents have left the route.
+        let has_moved = |route: &TlsRoute| {
+            route.parents().all(|it| wanted.contains(&it)) && wanted.iter().all(|it| route.is_accepted_by(it))
+        };
+        let is_accepted = !current.is_empty() && current.iter().copied().all(has_moved);
         let is_moving = !is_accepted && previous.iter().any(|it| !wanted.contains(it));
         Self { wanted, previous, is_moving }
     }

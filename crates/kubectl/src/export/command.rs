@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use super::{members, plan, portable};
 use crate::cluster::{Cluster, MEMBERS};
 use crate::kubectl::Kubectl;
-use crate::object::remove;
+use crate::object::{TENANT, kind, remove};
 
 #[derive(Debug, clap::Args)]
 pub struct Export {
@@ -84,7 +84,15 @@ pub fn read_objects(kubectl: &Kubectl, cluster: &str) -> anyhow::Result<Vec<Valu
     let mut objects: Vec<Value> =
         kubectl.list(&[&format!("{MEMBERS},kafkaobjectstores.ottla.dev,secrets")])?;
     objects.extend(tenants(kubectl)?);
-    objects.extend(kubectl.get(&format!("configmap/{}", names::tenant_user_record(cluster)))?);
+
+    // Without tenants, an export must not need a permission on ConfigMaps.
+    let has_tenants = objects.iter().any(|it| kind(it) == TENANT);
+    match kubectl.get(&format!("configmap/{}", names::tenant_user_record(cluster))) {
+        Err(error) if !has_tenants && error.to_string().contains("(Forbidden)") => {
+            eprintln!("WARN failed to check for users of deleted tenants: {error}");
+        }
+        record => objects.extend(record?),
+    }
     Ok(objects)
 }
 

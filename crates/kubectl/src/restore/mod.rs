@@ -7,7 +7,7 @@ pub(crate) mod command;
 mod file;
 mod secrets;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_api::export::{RESTORE_CAS, ca_secrets};
 use ottla_api::names::{self, OWNER};
@@ -147,18 +147,25 @@ pub fn plan(
     }
 
     let (cas, others): (Vec<&Value>, Vec<&Value>) = file.secrets.iter().partition(|it| secrets.is_ca(it));
+    let restored_passwords: BTreeSet<&str> =
+        others.iter().copied().filter(|it| secrets.writes_password(it, options.secrets)).map(name).collect();
+    let (existing, missing): (Vec<&Value>, Vec<&Value>) =
+        file.resources.iter().partition(|it| present.like(it).is_some());
+
+    // Users are marked before their Secrets change. A second run could not tell that they have.
+    for resource in existing {
+        restore_resource(resource, &present, &restored_passwords, &mut plan);
+    }
     for secret in others {
         secrets.restore(secret, options.secrets, &mut plan);
     }
-    for resource in &file.resources {
-        restore_resource(resource, &present, &mut plan);
-    }
+    plan.steps.extend(missing.into_iter().cloned().map(RestoreStep::Create));
 
     // A cluster that already waits for its CAs starts as soon as it has them.
     let cas = Vec::from_iter(cas.into_iter().map(|it| secrets.restore(it, options.secrets, &mut plan)));
     let mut cluster = file.cluster.clone();
     annotate(&mut cluster, RESTORE_CAS, &ca_fingerprints(&plan.cluster, &cas));
-    restore_resource(&cluster, &present, &mut plan);
+    restore_resource(&cluster, &present, &restored_passwords, &mut plan);
     Ok(plan)
 }
 
@@ -257,8 +264,14 @@ fn missing_cas(file: &ExportFile) -> Vec<String> {
         .collect()
 }
 
-/// An existing resource keeps its spec, which may be newer than the export.
-fn restore_resource(exported: &Value, present: &PresentObjects<'_>, plan: &mut RestorePlan) {
+/// An existing resource keeps its spec, which may be newer than the export. `restored_passwords` names the
+/// Secrets that get their password from the export.
+fn restore_resource(
+    exported: &Value,
+    present: &PresentObjects<'_>,
+    restored_passwords: &BTreeSet<&str>,
+    plan: &mut RestorePlan,
+) {
     let Some(existing) = present.like(exported) else {
         plan.steps.push(RestoreStep::Create(exported.clone()));
         return;
@@ -266,6 +279,9 @@ fn restore_resource(exported: &Value, present: &PresentObjects<'_>, plan: &mut R
 
     if comparable_spec(existing) != comparable_spec(exported) {
         plan.warnings.push(format!("{} differs from the export, and keeps its spec", title(existing)));
+    }
+    if existing.get("data") != exported.get("data") {
+        plan.warnings.push(format!("{} differs from the export, and is kept", title(existing)));
     }
 
     // The export does not make it the owner of another name.
@@ -279,6 +295,13 @@ fn restore_resource(exported: &Value, present: &PresentObjects<'_>, plan: &mut R
         if let Some(value) = annotation(exported, key) {
             annotate(&mut wanted, key, value);
         }
+    }
+
+    // Unmarked, the user would set the exported password even if the backup has a newer one.
+    let gets_password = kind(exported) == USER && restored_passwords.contains(name(exported));
+    let earliest = [existing, exported].into_iter().filter_map(|it| annotation(it, EXPORTED_AT)).min();
+    if gets_password && let Some(time) = earliest {
+        annotate(&mut wanted, EXPORTED_AT, time);
     }
     plan.update(existing, wanted);
 }

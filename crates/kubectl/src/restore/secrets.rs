@@ -55,6 +55,12 @@ impl<'a> SecretComparison<'a> {
         what.map(|what| format!("{} has another {what} than the export", title(exported)))
     }
 
+    /// Whether the restore puts the exported password into a Secret that does not have it.
+    pub(super) fn writes_password(&self, exported: &Value, policy: SecretPolicy) -> bool {
+        let is_replaced = policy == SecretPolicy::Replace && self.conflict(exported).is_some();
+        secret_text(exported, "password").is_some() && (is_replaced || self.present.like(exported).is_none())
+    }
+
     /// Adds the steps for one Secret, and returns it as it is after them.
     pub(super) fn restore(&self, exported: &Value, policy: SecretPolicy, plan: &mut RestorePlan) -> Value {
         let Some(present) = self.present.like(exported) else {

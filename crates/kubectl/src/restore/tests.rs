@@ -185,6 +185,37 @@ fn an_existing_topic_keeps_its_spec_and_owns_only_its_exported_name() {
     }
 }
 
+#[test]
+fn an_existing_user_is_marked_before_it_gets_the_exported_password() {
+    let user = json!({"kind": USER, "metadata": {"name": "app"}, "spec": {"cluster": "demo"}});
+    let mut items = export();
+    items.push(user.clone());
+
+    for (mut present, policy, expected) in [
+        (secrets_of("empty"), Replace, Some(UNKNOWN_EXPORT_TIME)),
+        (Vec::new(), Refuse, Some(UNKNOWN_EXPORT_TIME)),
+        (secrets_of("empty"), Keep, None),
+        (secrets_of("old"), Replace, None),
+    ] {
+        present.insert(0, user.clone());
+        let steps = planned(&items, &present, policy).unwrap().steps;
+        for count in 0..=steps.len() {
+            let objects = restored(&items, after(&steps[..count], present.clone()), policy);
+            assert_eq!(annotation(&objects[0], EXPORTED_AT), expected);
+        }
+    }
+}
+
+#[test]
+fn a_config_map_with_other_data_is_kept_with_a_warning() {
+    let map = |value: &str| json!({"kind": "ConfigMap", "metadata": {"name": "map"}, "data": {"key": value}});
+    let mut items = export();
+    items.push(map("old"));
+
+    let warnings = planned(&items, &[map("new")], Refuse).unwrap().warnings;
+    assert_eq!(warnings, ["ConfigMap map differs from the export, and is kept"]);
+}
+
 fn saved(items: &[Value]) -> String {
     format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": items}))
 }

@@ -3,7 +3,7 @@
 use super::{
     api::{CLUSTERS, TENANTS, USERS, text},
     harness::Verdict,
-    history::History,
+    history::{History, Step},
     manifests::{CLUSTER, key},
     play::{Player, ensure},
     script,
@@ -18,7 +18,7 @@ fn backup_status(player: &Player, field: &str) -> String {
 
 /// Hibernates the cluster, and checks the reason that `BackupCurrent` keeps.
 fn hibernate(player: &mut Player, expected: &str) -> Verdict {
-    player.wanted.spec.is_hibernated = true;
+    player.take(Step::ToggleHibernation)?;
     player.apply();
     player.harness.run_for(400)?;
 
@@ -49,7 +49,7 @@ fn hibernation_takes_a_last_point_or_reports_that_it_could_not() {
         hibernate(player, "LastPointFailed")?;
 
         set_store_down(player, false);
-        player.wanted.spec.is_hibernated = false;
+        player.take(Step::ToggleHibernation)?;
         player.converge()?;
         player.harness.run_until(120, |world| world.check_condition("BackupCurrent"))?;
 
@@ -64,7 +64,7 @@ fn a_cluster_that_stops_parsing_still_hibernates_with_a_failing_store() {
     script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |player| {
         player.enable_backup()?;
         set_store_down(player, true);
-        player.wanted.spec.is_hibernated = true;
+        player.take(Step::ToggleHibernation)?;
         player.await_condition("Ready", "Pausing", "")?;
 
         player.wanted.spec.is_unparsable = true;

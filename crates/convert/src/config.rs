@@ -131,9 +131,12 @@ fn objection(name: &str, value: &str) -> Option<(Outcome, &'static str)> {
         PropertyClass::Plugin if name == "principal.builder.class" => {
             (Outcome::Unsupported, "Java plugins cannot run in Ottla: use ssl.principal.mapping.rules")
         }
-        PropertyClass::Plugin => (Outcome::Unsupported, "Java plugins cannot run in Ottla: remove it"),
+        PropertyClass::Plugin if is_sensitive(name) || name == "replica.selector.class" => {
+            (Outcome::Unsupported, "Java plugins cannot run in Ottla: remove it")
+        }
         PropertyClass::NoEffect if !is_sensitive(name) => (Outcome::Dropped, "has no effect in Ottla"),
         PropertyClass::Portable
+        | PropertyClass::Plugin
         | PropertyClass::NoEffect
         | PropertyClass::Unknown
         | PropertyClass::Preallocation

@@ -6,6 +6,8 @@ use crate::output::text_at;
 use crate::property::{ALLOW_EVERYONE, SUPER_USERS};
 use crate::{Input, input, pods};
 
+const TEMPLATE: &str = "contains a template: replace it with its result";
+
 /// A mapping, or text in the format of `server.properties`.
 pub fn text_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
     let Some(text) = field.value.as_str() else { return config::properties(field) };
@@ -28,16 +30,17 @@ pub fn text_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
 pub fn yaml_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
     let Some(text) = field.value.as_str() else { return config::properties(field) };
     field.consume();
-    if text.contains("{{") {
-        field.invalid("contains a template: replace it with its result");
-        return Vec::new();
-    }
 
-    let input = Input { name: String::new(), bytes: text.into(), from_directory: false };
+    let input =
+        Input { name: String::new(), bytes: mask_templates(text).into_bytes(), from_directory: false };
     let documents = input::parse(&input).unwrap_or_default();
     // The parser turns the items of a list into documents, but the chart rejects a list.
     let is_list = text.trim_start().starts_with('[') || text.lines().any(|it| it.starts_with("- "));
     let Some(entries) = documents.first().and_then(|it| it.value.as_object()).filter(|_| !is_list) else {
+        if text.contains("{{") {
+            field.invalid(TEMPLATE);
+            return Vec::new();
+        }
         for property in text_or_mapping(field) {
             property.lose::<()>(
                 "chart 32 ignores text that is not a YAML mapping. To apply it, use key: value lines",
@@ -56,10 +59,18 @@ pub fn yaml_or_mapping<'a>(field: &Field<'a>) -> Vec<Property<'a>> {
     properties
 }
 
+/// Replaces each template with one that is a valid YAML scalar, so that it affects only its own property.
+fn mask_templates(text: &str) -> String {
+    let mut parts = text.split("{{");
+    let first = parts.next();
+    let rest = parts.map(|it| it.split_once("}}").map_or(it, |(_, after)| after));
+    first.into_iter().chain(rest).collect::<Vec<_>>().join("${{}}")
+}
+
 /// A property in the text of `field`.
 fn embedded<'a>(field: &Field<'a>, key: &str, value: &str) -> Property<'a> {
     if key.contains("{{") {
-        field.invalid("contains a template: replace it with its result");
+        field.invalid(TEMPLATE);
     }
     let source = Field { path: format!("{}[{key}]", field.path), ..field.clone() };
     Property { key: key.to_owned(), value: value.to_owned(), source }

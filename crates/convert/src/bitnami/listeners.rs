@@ -13,6 +13,8 @@ use crate::{Outcome, pods};
 const MECHANISMS: [&str; 3] = ["plain", "scram-sha-256", "scram-sha-512"];
 const BETWEEN_NODES: &str =
     "the operator configures the connections between nodes, with mTLS if clients authenticate";
+/// The last major version with releases in which `tls` also required client certificates.
+const LAST_WITH_IMPLICIT_MTLS: u32 = 12;
 
 pub fn convert(chart: &Chart<'_>, cluster: &mut Cluster) {
     cluster.listeners.push(client(chart, cluster));
@@ -97,15 +99,19 @@ fn security(chart: &Chart<'_>, source: &Field<'_>) -> Value {
              authentication.trustSecret",
         );
         put(&mut spec, "authentication.type", "tls");
+    } else if protocol == "tls" && chart.version.is_none_or(|it| it <= LAST_WITH_IMPLICIT_MTLS) {
+        source.changed(
+            "clients need no certificate, although charts from before February 2021 required one. To \
+             require it, write mtls",
+        );
     }
     spec
 }
 
 /// Older charts set `ssl.client.auth` for the whole broker, so one `mtls` listener also secures a `tls` one.
+/// The external protocol counts even if external access is disabled.
 fn has_legacy_mtls(chart: &Chart<'_>) -> bool {
-    chart.at("auth.clientProtocol").value == "mtls"
-        || chart.at("auth.externalClientProtocol").value == "mtls"
-            && chart.at("externalAccess.enabled").is_true()
+    ["auth.clientProtocol", "auth.externalClientProtocol"].iter().any(|it| chart.at(it).value == "mtls")
 }
 
 /// As in Kafka, the chart-wide setting applies only to listeners without SASL.

@@ -51,3 +51,17 @@ fn an_empty_host_does_not_become_all_hosts() {
     let it = attempt(&[file(SECURED.replace("operation: Write", "operation: Write, host: ''"))]).unwrap();
     assert!(has(&it, Outcome::Invalid, "spec.authorization.acls[0].host"));
 }
+
+#[test]
+fn mtls_on_a_disabled_external_listener_still_covers_the_client_listener() {
+    let it = converted("auth: {clientProtocol: tls, externalClientProtocol: mtls}");
+    check(&it, "/0/spec/listeners/0/authentication", "{type: tls}");
+}
+
+#[test]
+fn tls_is_reported_where_it_required_client_certificates() {
+    for (version, expected) in [(11, true), (20, false)] {
+        let it = converted_with("auth: {clientProtocol: tls}", &chart(version));
+        assert_eq!(has(&it, Outcome::Changed, "auth.clientProtocol"), expected, "{version}");
+    }
+}

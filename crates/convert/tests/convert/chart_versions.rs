@@ -112,3 +112,15 @@ fn both_spellings_of_the_old_sasl_keys_are_read() {
     assert_eq!(converted_with(values, &chart(14)).resources.len(), 1);
     check(&converted_with(&values.replace("plaintext", "sasl"), &chart(14)), "/1/stringData", "{ada: first}");
 }
+
+#[test]
+fn a_template_in_yaml_text_affects_only_its_property() {
+    let values = |line: &str| format!("overrideConfiguration: |\n  log.retention.hours: 1\n  {line}\n");
+    check(&converted(&values(r#"advertised.listeners: "A://{{ include "a" . }}:1""#)), RETENTION, "1");
+    waived(&values("num.partitions: {{ .Values.a }}"), "overrideConfiguration[num.partitions]");
+
+    for line in ["{{- if .Values.a }}", "{{ .Values.a }}: 1"] {
+        let it = attempt(&[file(values(line))]).unwrap();
+        assert!(has(&it, Outcome::Invalid, "overrideConfiguration"), "{line}");
+    }
+}

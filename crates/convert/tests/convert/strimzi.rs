@@ -238,3 +238,12 @@ fn preallocation_is_not_carried_over() {
     assert!(has(&it, Outcome::Dropped, "spec.kafka.config[log.preallocate]"));
     assert!(has(&it, Outcome::Dropped, "spec.config.preallocate"));
 }
+
+#[test]
+fn a_plugin_needs_approval_only_if_it_protects_something() {
+    let with = |key: &str| SECURED.replace("log.retention.ms: -1", &format!("{key}: org.example.Custom"));
+    let it = converted(&with("group.share.persister.class.name"));
+    assert!(has(&it, Outcome::Dropped, "spec.kafka.config[group.share.persister.class.name]"));
+
+    waived(&with("create.topic.policy.class.name"), "spec.kafka.config[create.topic.policy.class.name]");
+}

@@ -28,6 +28,7 @@ THERE_AND_BACK = [
     Adoption.refuse_to_commit_drift,
     Adoption.commit,
     Adoption.run_old_pipeline,
+    Adoption.allow_garbage_collection,
     Adoption.delete_old_resources,
 ]
 

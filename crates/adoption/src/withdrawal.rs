@@ -28,7 +28,10 @@ pub(crate) struct StrimziUsers {
 
 impl StrimziUsers {
     pub fn add(&mut self, resources: &[Value]) {
-        for user in resources.iter().filter(|it| !it.items("/status/conditions").is_empty()) {
+        // The spec of a paused user says nothing about its access.
+        let is_reconciled =
+            |it: &&Value| !it.items("/status/conditions").is_empty() && !it.is("ReconciliationPaused");
+        for user in resources.iter().filter(is_reconciled) {
             let has_acls = user.at("/spec/authorization").is_object();
             let names = if has_acls { &mut self.with_acls } else { &mut self.without_acls };
             names.insert(user.name().to_owned());
@@ -192,6 +195,18 @@ mod tests {
         assert_eq!(
             Withdrawal::new(&old, &members(), acls, vec!["max".to_owned()]),
             Withdrawal { kept, ..Withdrawal::default() }
+        );
+    }
+
+    #[test]
+    fn a_paused_user_keeps_the_acls_that_its_spec_lacks() {
+        let status = json!({"conditions": [{"type": "ReconciliationPaused", "status": "True"}]});
+        let mut old = StrimziUsers::default();
+        old.add(&[json!({"metadata": {"name": "ada"}, "spec": {"authorization": {}}, "status": status})]);
+
+        assert_eq!(
+            Withdrawal::new(&old, &members(), vec![write("ada", "ledger")], Vec::new()),
+            Withdrawal { kept: ["User:ada".to_owned()].into(), ..Withdrawal::default() }
         );
     }
 

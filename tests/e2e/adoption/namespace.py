@@ -60,11 +60,7 @@ class Namespace:
         )
 
     def remove(self) -> None:
-        """Also removes the admission policies of an unfinished adoption, and finalizers whose controller is gone."""
-        for kind in ("validatingadmissionpolicybindings", "validatingadmissionpolicies"):
-            for it in kube.items(kind):
-                if f".{self.name}." in f".{it['metadata']['name']}.":
-                    kube.delete(kind, it["metadata"]["name"])
+        """Also removes finalizers whose controller is gone. An adoption's admission policy must not block the deletion."""
         kube.kubectl("delete", "namespace", self.name, "--wait=false")
         self.kubectl("delete", "pods", "--all", kube.AT_ONCE, "--wait=false")
 
@@ -75,6 +71,12 @@ class Namespace:
             return kube.get("namespace", self.name) is None
 
         kube.until(f"namespace {self.name} deleted", is_gone, 300)
+
+        def has_no_policy():
+            found = kube.items("validatingadmissionpolicybindings") + kube.items("validatingadmissionpolicies")
+            return not any(f".{self.name}." in it["metadata"]["name"] for it in found)
+
+        kube.until("the admission policy is garbage collected", has_no_policy, 120)
 
     def kubectl(self, *arguments: str, seconds: float = 180) -> str:
         return kube.run(*kube.command(*arguments, namespace=self.name), seconds=seconds)

@@ -135,6 +135,14 @@ class Adoption:
             with pytest.raises(kube.Refused, match="first remove its annotation"):
                 self.namespace.delete("service", name)
 
+    def allow_garbage_collection(self) -> None:
+        name = min(self.kept["services"])
+        uid = self.namespace.get("configmap", "programs")["metadata"]["uid"]
+        owner = {"apiVersion": "v1", "kind": "ConfigMap", "name": "programs", "uid": uid}
+        self.namespace.patch("service", name, {"metadata": {"ownerReferences": [owner]}})
+        self.namespace.kubectl("delete", "service", name, "--dry-run=server")
+        self.namespace.patch("service", name, {"metadata": {"ownerReferences": None}})
+
     def delete_old_resources(self) -> None:
         self.source.uninstall()
         time.sleep(10)  # to show that garbage collection deletes nothing

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use kube::ResourceExt as _;
 use ottla_api::user::{Authentication, AuthenticationType};
 use ottla_api::{KafkaUser, KafkaUserSpec};
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::{Members, name_taken, of_strimzi, report};
 use crate::error::Result;
-use crate::json::Fields;
-use crate::kinds::{SECRETS, STRIMZI_USERS, USERS};
+use crate::json::{Fields, merged};
+use crate::kinds::{SECRETS, STRIMZI_KAFKAS, STRIMZI_USERS, USERS};
 use crate::plan::AdoptionPlan;
 use crate::platform::Platform;
 use crate::preflight::Findings;
@@ -35,7 +35,7 @@ pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut 
             members.new_users.push(user);
         }
     }
-    for old in of_strimzi(platform, plan, STRIMZI_USERS)?.iter().filter(|it| !it.is_terminating()) {
+    for old in &strimzi_users(platform, plan)? {
         members.adopted_users.insert(resource_name(old).to_owned());
         if !by_name.contains_key(resource_name(old)) {
             members.new_users.extend(translate(cluster, old, findings));
@@ -51,6 +51,27 @@ pub(super) fn read(platform: &dyn Platform, plan: &AdoptionPlan, findings: &mut 
         check_credentials(&mut members, plan, &secrets.collect(), findings);
     }
     Ok(members)
+}
+
+fn strimzi_users(platform: &dyn Platform, plan: &AdoptionPlan) -> Result<Vec<Value>> {
+    let mut users = of_strimzi(platform, plan, STRIMZI_USERS)?;
+    users.retain(|it| !it.is_terminating());
+    if users.is_empty() {
+        return Ok(users);
+    }
+
+    let kafka = platform.get(STRIMZI_KAFKAS, &plan.source.name)?.unwrap_or_default();
+    let prefix = kafka.text("/spec/entityOperator/userOperator/secretPrefix");
+    Ok(users.into_iter().map(|it| with_secret_name(it, prefix)).collect())
+}
+
+/// The status of a new, paused or failed user does not name its Secret.
+fn with_secret_name(user: Value, prefix: &str) -> Value {
+    let has_secret = matches!(user.text("/spec/authentication/type"), "scram-sha-512" | "tls");
+    if !has_secret || user.at("/status/secret").is_string() {
+        return user;
+    }
+    merged(&user, &json!({"status": {"secret": format!("{prefix}{}", user.name())}}))
 }
 
 pub(crate) fn is_user_secret_of_strimzi(secret: &Value) -> bool {
@@ -156,7 +177,6 @@ fn is_usable(password: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use ottla_api::user::Operation;
-    use serde_json::json;
 
     use super::*;
     use crate::json::secret;
@@ -177,6 +197,16 @@ mod tests {
         let acls = user.spec.authorization.unwrap().acls;
         assert_eq!(acls[0].resource.name(), "t");
         assert_eq!(acls[0].operations, [Operation::Read]);
+    }
+
+    #[test]
+    fn a_user_without_a_status_keeps_its_prefixed_secret() {
+        for (type_, expected) in
+            [("scram-sha-512", "kafka-ada"), ("tls", "kafka-ada"), ("tls-external", "ada")]
+        {
+            let old = json!({"metadata": {"name": "ada"}, "spec": {"authentication": {"type": type_}}});
+            assert_eq!(resource_name(&with_secret_name(old, "kafka-")), expected);
+        }
     }
 
     #[test]

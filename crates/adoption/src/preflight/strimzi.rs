@@ -149,6 +149,8 @@ pub(super) fn complete(
 /// Strimzi also sets these properties dynamically, which overrides the spec. They must change in the source.
 fn check_tls(survey: &Survey, findings: &mut Findings) {
     for node in &survey.nodes {
+        let protocols = node.get("ssl.enabled.protocols");
+        let serves_tls12 = node.is_broker() && (protocols.is_empty() || protocols.contains("TLSv1.2"));
         for key in node.keys() {
             if tls::excludes_tls13(key, node.get(key)) {
                 findings.refusals.insert(format!(
@@ -157,7 +159,7 @@ fn check_tls(survey: &Survey, findings: &mut Findings) {
                     node.pod.name()
                 ));
             }
-            let problem = cipher_problem(key, node.get(key)).filter(|_| node.is_broker());
+            let problem = cipher_problem(key, node.get(key)).filter(|_| serves_tls12);
             findings.refusals.extend(problem.map(|it| format!("in spec.kafka.config, {it}")));
         }
     }

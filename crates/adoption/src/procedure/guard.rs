@@ -155,8 +155,10 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
             format!("KafkaCluster {cluster} has replaced {source}. Remove its old manifests"),
         ),
     };
+    // The commit orphans the source's objects. Any other owner could not be deleted without its dependents.
     let is_not_in_use = format!(
-        "request.operation != 'DELETE' || namespaceObject.status.phase == 'Terminating' || {} == ''",
+        "request.operation != 'DELETE' || namespaceObject.status.phase == 'Terminating' || \
+         has(oldObject.metadata.ownerReferences) || {} == ''",
         annotation("oldObject", ADOPTED_BY)
     );
     json!([

@@ -129,6 +129,22 @@ fn preflight_reports_cipher_suites_preallocation_users_and_dropped_settings() {
     });
 }
 
+#[test]
+fn rsa_suites_are_no_obstacle_where_tls_12_is_disabled() {
+    on_large_stack(|| {
+        let run = AdoptionRun::new(SourceKind::Strimzi, 7);
+        for (name, value) in [
+            ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384, TLS_ECDHE_RSA_WITH_AES_256_GCM_SHA384"),
+            ("ssl.enabled.protocols", "TLSv1.3"),
+        ] {
+            let mut world = run.world.lock();
+            let kafka = world.clusters.get_mut(source::CLUSTER_ID).unwrap();
+            kafka.configure(&ConfigResource::broker(1), name, Some(value.into()));
+        }
+        assert_eq!(run.findings().refusals, BTreeSet::new());
+    });
+}
+
 fn missing_password() -> Value {
     let password = json!({"valueFrom": {"secretKeyRef": {"name": "missing", "key": "password"}}});
     json!({"spec": {"authentication": {"password": password}}})

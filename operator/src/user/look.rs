@@ -3,7 +3,7 @@
 
 use super::{
     certificate::{self, Certified},
-    outdated,
+    finalizer, outdated,
     password::{self, Secrets},
     reconcile::Pass,
     revocation,
@@ -88,6 +88,17 @@ async fn look(pass: &Pass<'_>, work: &mut Work<'_>) {
         Ok(secrets) => secrets,
         Err(error) => return work.failed(error),
     };
+
+    // A Secret that goes with its namespace cannot be replaced, and the backup must keep its password.
+    if secrets.own.is_none() && !work.stored.is_empty() {
+        let namespace = work.user.namespace().unwrap_or_default();
+        match finalizer::go_with_others(&namespace, pass.context).await {
+            Ok(false) => {}
+            Ok(true) => return,
+            Err(error) => return work.failed(error),
+        }
+    }
+
     let now = clock::now();
     let look = SecretCheck {
         with: work.compared_with,

@@ -8,7 +8,7 @@ use super::{
     confirm::confirm,
     finalizer, look, outdated,
     owners::{self, UserClaims},
-    plan::Present,
+    plan::{Present, Wanted},
     removed::Removed,
     revocation,
     status::{self, tell_all},
@@ -332,6 +332,7 @@ impl Pass<'_> {
             return Ok(None);
         }
         let claims = self.record_owners(staying, &mut memory.tenants, &present).await?;
+        self.spare_owners(&leaving, &claims.owners, &mut known);
         let (mut works, has_more) = self.works(&leaving, &claims.owners, &mut known, &present);
         let waits = |it: &Work<'_>| unrevoked.contains(&it.username) || revocation::is_due(it.user, it.known);
         works.retain(|it| it.action != UserAction::Settle || !waits(it));
@@ -372,6 +373,30 @@ impl Pass<'_> {
 
         records.save(&self.admin).await?;
         Ok(claims)
+    }
+
+    /// A deleted duplicate removes nothing that the recorded owner needs. Its status can be from an empty
+    /// cluster that ran before a restore.
+    fn spare_owners(
+        &self,
+        leaving: &[&Arc<KafkaUser>],
+        owners: &[&Arc<KafkaUser>],
+        known: &mut HashMap<String, &mut Known>,
+    ) {
+        let records = OwnerRecords::read(OwnedKind::User, &self.image);
+        for user in leaving {
+            let Some(recorded) = records.owner(&user.username()) else { continue };
+            let Some(owner) = owners.iter().find(|it| it.qualified_name() == recorded) else { continue };
+            let Some(known) = known.get_mut(&user.qualified_name()) else { continue };
+
+            let needed = Wanted::of(owner).made();
+            let made = &mut known.status.made;
+            made.acls.retain(|it| !needed.acls.contains(it));
+            made.quotas.retain(|it| !needed.quotas.contains(it));
+            if !needed.passwords.is_empty() {
+                made.passwords.clear();
+            }
+        }
     }
 
     /// All users, but of those with something to do no more than one pass takes, and whether there are more.

@@ -7,6 +7,7 @@ use crate::simulation::{
     on_large_stack,
     world::World,
 };
+use ottla_adoption::Platform;
 use ottla_adoption::{AdoptionPlan, SourceKind, preflight::Findings};
 use ottla_api::names;
 use ottla_quorum::image::{ConfigResource, resource_type};

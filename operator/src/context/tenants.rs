@@ -11,12 +11,21 @@ use std::{
 
 /// A tenant as it was read: parsed, or why not.
 pub type GuardedTenant = DeserializeGuard<KafkaTenant>;
-/// The tenants that may read a topic of another owner, by topic.
-pub type Readers = BTreeMap<String, BTreeSet<String>>;
+/// The names of tenants, by topic.
+pub type TenantsByTopic = BTreeMap<String, BTreeSet<String>>;
 /// The number of users with access, by tenant.
 pub type UserCounts = BTreeMap<String, i64>;
 /// The users that have access but no `KafkaUser`, by tenant.
 pub type UnmanagedUsers = BTreeMap<String, BTreeSet<String>>;
+
+/// The tenants that may read topics of other owners.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Readers {
+    /// Listed by the resource that manages the topic.
+    pub granted: TenantsByTopic,
+    /// Listed for a topic that no resource manages. Their users keep their ACLs, and get no more.
+    pub frozen: TenantsByTopic,
+}
 
 /// The shared state. Whatever is missing here is unknown, which is not the same as empty.
 #[derive(Default)]

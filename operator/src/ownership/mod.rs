@@ -5,7 +5,7 @@
 
 mod records;
 
-pub use records::OwnerRecords;
+pub use records::{OwnerRecords, Successor};
 
 use crate::fault_injection::Bug;
 use ottla_api::{KafkaCluster, conditions, names::OWNER};
@@ -57,6 +57,8 @@ pub struct Claimant<'a> {
     pub is_in_effect: bool,
     /// See [`is_designated`].
     pub is_designated: bool,
+    /// Whether it is recorded as a [`Successor`].
+    pub is_successor: bool,
 }
 
 /// Why none of the claimants may act.
@@ -112,7 +114,8 @@ pub fn choose(claimants: &[Claimant<'_>], recorded: Option<&str>, exists: bool) 
 
     let designated = only(claimants, |it| it.is_designated);
     if let Some(owner) = recorded.filter(|_| exists) {
-        return designated.ok_or_else(|| NoOwner::Reserved(owner.to_owned()));
+        let next = designated.or_else(|| only(claimants, |it| it.is_successor));
+        return next.ok_or_else(|| NoOwner::Reserved(owner.to_owned()));
     }
 
     only(claimants, |it| it.is_in_effect)

@@ -11,11 +11,24 @@ use ottla_quorum::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-const GROUP_PREFIX: &str = "__ottla_owner:";
+const OWNER_PREFIX: &str = "__ottla_owner:";
+const SUCCESSOR_PREFIX: &str = "__ottla_successor:";
 /// A group property that no broker setting restricts, and its default.
 const PROPERTY: &str = "share.auto.offset.reset";
 const VALUE: &str = "latest";
 const RECORDS_PER_REQUEST: usize = 200;
+
+/// A resource that was seen beside the owner with the same spec, as in a rename. It takes over when the owner
+/// is deleted, unless it was edited or re-created since.
+#[derive(Clone, Debug)]
+pub struct Successor(String);
+
+impl Successor {
+    /// Identifies one generation of a resource.
+    pub fn new(resource: &str, uid: &str, generation: Option<i64>) -> Self {
+        Self(format!("{resource}@{uid}@{}", generation.unwrap_or_default()))
+    }
+}
 
 /// The records of one kind, and the changes that a reconciliation makes to them.
 #[derive(Clone, Debug)]
@@ -25,22 +38,21 @@ pub struct OwnerRecords {
     stored: BTreeMap<String, Vec<String>>,
     confirmed: BTreeMap<String, String>,
     forgotten: BTreeSet<String>,
+    stored_successors: BTreeMap<String, Vec<String>>,
+    confirmed_successors: BTreeMap<String, String>,
 }
 
 impl OwnerRecords {
     /// Reads the records from the metadata.
     pub fn read(kind: OwnedKind, image: &MetadataImage) -> Self {
-        let prefix = format!("{GROUP_PREFIX}{}:", kind.as_str());
-        let groups = image.configs.of_type(resource_type::GROUP).filter(|(_, it)| it.contains_key(PROPERTY));
-        // A user's name can contain a colon, but a resource's name cannot.
-        let records =
-            groups.filter_map(|(group, _)| group.name.strip_prefix(prefix.as_str())?.split_once(':'));
-
-        let mut stored = BTreeMap::<String, Vec<String>>::new();
-        for (owner, name) in records {
-            stored.entry(name.to_owned()).or_default().push(owner.to_owned());
+        Self {
+            kind,
+            stored: read_groups(OWNER_PREFIX, kind, image),
+            confirmed: BTreeMap::new(),
+            forgotten: BTreeSet::new(),
+            stored_successors: read_groups(SUCCESSOR_PREFIX, kind, image),
+            confirmed_successors: BTreeMap::new(),
         }
-        Self { kind, stored, confirmed: BTreeMap::new(), forgotten: BTreeSet::new() }
     }
 
     /// Whether there is no record, either in Kafka or to be saved.
@@ -58,9 +70,28 @@ impl OwnerRecords {
         self.stored.get(name)?.first().map(String::as_str)
     }
 
-    /// Notes the current owner of a name. A name that was never contested needs no record.
+    /// Whether Kafka has this successor for a name.
+    pub fn has_successor(&self, name: &str, successor: &Successor) -> bool {
+        self.stored_successors.get(name).is_some_and(|it| it.contains(&successor.0))
+    }
+
+    /// Notes the successor of a confirmed owner. With several candidates, there is none.
+    pub fn confirm_successor(&mut self, name: &str, candidates: &[Successor]) {
+        if let [successor] = candidates
+            && self.confirmed.contains_key(name)
+        {
+            self.confirmed_successors.insert(name.to_owned(), successor.0.clone());
+        }
+    }
+
+    /// Notes the current owner of a name. It needs no record if it was never contested, or only in a rename.
     pub fn confirm(&mut self, name: &str, owner: &str, is_contested: bool) {
-        if is_contested || self.stored.contains_key(name) {
+        let mut successors = self.stored_successors.get(name).into_iter().flatten();
+        let is_renamed = successors.any(|it| it.split('@').next() == Some(owner));
+
+        if is_renamed && !is_contested {
+            self.forgotten.insert(name.to_owned());
+        } else if is_contested || self.stored.contains_key(name) {
             self.confirmed.insert(name.to_owned(), owner.to_owned());
         }
     }
@@ -68,7 +99,7 @@ impl OwnerRecords {
     /// Drops the records of names that have no confirmed owner and do not exist.
     pub fn forget_unused(&mut self, exists: impl Fn(&str) -> bool) {
         let unused = self.stored.keys().filter(|it| !self.confirmed.contains_key(*it) && !exists(it));
-        self.forgotten = unused.cloned().collect();
+        self.forgotten.extend(unused.cloned());
     }
 
     /// Writes the changes, if there are any. A rejection is only logged, because the oldest supported brokers
@@ -93,30 +124,54 @@ impl OwnerRecords {
         Ok(())
     }
 
-    /// Additions come first, so that an interruption leaves no name without a record.
+    /// A name's additions come first, so that an interruption does not leave it without a record.
     pub(super) fn changes(&self) -> Vec<(ConfigResource, Vec<ConfigChange>)> {
-        let mut changes = Vec::new();
-        for (name, owner) in &self.confirmed {
-            if self.stored.get(name).is_none_or(|it| !it.contains(owner)) {
-                changes.push(self.change(name, owner, Some(VALUE)));
-            }
-        }
+        let tables = [
+            (OWNER_PREFIX, &self.stored, &self.confirmed),
+            (SUCCESSOR_PREFIX, &self.stored_successors, &self.confirmed_successors),
+        ];
 
-        for (name, owners) in &self.stored {
-            for owner in owners {
-                if self.forgotten.contains(name) || self.confirmed.get(name).is_some_and(|it| it != owner) {
-                    changes.push(self.change(name, owner, None));
-                }
+        let names: BTreeSet<_> = self.confirmed.keys().chain(&self.forgotten).collect();
+        let mut changes = Vec::new();
+        for name in names {
+            for (prefix, stored, confirmed) in tables {
+                let stored = stored.get(name).map(Vec::as_slice).unwrap_or_default();
+                let wanted = confirmed.get(name);
+
+                let added = wanted.filter(|it| !stored.contains(*it));
+                changes.extend(added.map(|it| self.change(prefix, name, it, Some(VALUE))));
+                let removed = stored.iter().filter(|it| Some(*it) != wanted);
+                changes.extend(removed.map(|it| self.change(prefix, name, it, None)));
             }
         }
         changes
     }
 
-    fn change(&self, name: &str, owner: &str, value: Option<&str>) -> (ConfigResource, Vec<ConfigChange>) {
-        let group = format!("{GROUP_PREFIX}{}:{owner}:{name}", self.kind.as_str());
+    fn change(
+        &self,
+        prefix: &str,
+        name: &str,
+        holder: &str,
+        value: Option<&str>,
+    ) -> (ConfigResource, Vec<ConfigChange>) {
+        let group = format!("{prefix}{}:{holder}:{name}", self.kind.as_str());
         let resource = ConfigResource { resource_type: resource_type::GROUP, name: group.into() };
         (resource, vec![(PROPERTY.to_owned(), value.map(str::to_owned))])
     }
+}
+
+/// The resources in the group IDs with this prefix, by the name that they claim.
+fn read_groups(prefix: &str, kind: OwnedKind, image: &MetadataImage) -> BTreeMap<String, Vec<String>> {
+    let prefix = format!("{prefix}{}:", kind.as_str());
+    let groups = image.configs.of_type(resource_type::GROUP).filter(|(_, it)| it.contains_key(PROPERTY));
+    // A user's name can contain a colon, but a resource's name cannot.
+    let records = groups.filter_map(|(group, _)| group.name.strip_prefix(prefix.as_str())?.split_once(':'));
+
+    let mut stored = BTreeMap::<String, Vec<String>>::new();
+    for (owner, name) in records {
+        stored.entry(name.to_owned()).or_default().push(owner.to_owned());
+    }
+    stored
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use ottla_backup::state::StateEntry;
 use serde_json::json;
 
 const OLD: Claimant<'static> =
-    Claimant { resource: "old", created: 1, is_in_effect: false, is_designated: false };
+    Claimant { resource: "old", created: 1, is_in_effect: false, is_designated: false, is_successor: false };
 const NEW: Claimant<'static> = Claimant { resource: "new", created: 2, ..OLD };
 
 #[test]

@@ -1,7 +1,7 @@
 //! Histories in which access that has ended must not come back.
 
 use super::{
-    api::{Actor, Key, SECRETS, TENANTS, USERS},
+    api::{Actor, Key, SECRETS, TENANTS, TOPICS, USERS},
     harness::Verdict,
     invariants::has_access,
     kafka::Operation,
@@ -11,6 +11,7 @@ use super::{
 };
 use crate::ids;
 use ottla_api::user::EXPORTED_AT;
+use ottla_kubectl::restore::{RestoreOptions, SecretPolicy};
 use ottla_quorum::MetadataRecord;
 use ottla_wire::records::metadata::{AccessControlEntryRecord, DelegationTokenRecord};
 use serde_json::{Value, json};
@@ -270,5 +271,59 @@ fn deleting_an_acl_outside_the_prefix_is_reported() {
             ensure(acls_on(world, "outside") == 0, "the ACL stays")?;
             ensure(world.trace.iter().any(|it| it.contains("AclRemoved")), "there is no event")
         })
+    });
+}
+
+#[test]
+fn a_restored_reader_that_the_record_lacks_loses_a_topic_that_is_no_longer_shared() {
+    simulate(0, |player| {
+        let items = export(player)?;
+        let topic = of_team(TOPICS, "blue", "a");
+        let reader = of_team(USERS, "red", "reader");
+        let spec = user(SCRAM, &json!([acl("literal", "blue.a", "Read")]));
+        player.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
+        player.put(&reader, "KafkaUser", spec.clone());
+        player.await_reason_of(&reader, "Ready")?;
+
+        player.lose_namespace()?;
+        player.delete_namespace("red")?;
+        player.put(&topic, "KafkaTopic", json!({"partitions": 1}));
+        restore(player, &items)?;
+        ensure(acls_on(&player.harness.world.lock(), "blue.a") == 1, "the backup lacks the ACL")?;
+
+        player.harness.create_namespace("red");
+        player.put(&reader, "KafkaUser", spec);
+        player.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 0, "the ACL stays"))
+    });
+}
+
+#[test]
+fn deleting_a_duplicate_from_an_empty_cluster_leaves_the_owners_certificate() {
+    simulate(0, |player| {
+        let [owner, copy] = ["owner", "a-copy"].map(|name| key(USERS, name));
+        let mut spec = user("tls", &json!([acl("literal", "b", "Write")]));
+        spec["userName"] = json!("owner");
+        put_writer(player, &owner, "tls", &["a"])?;
+        player.put(&copy, "KafkaUser", spec.clone());
+        player.await_reason_of(&copy, "Conflict")?;
+        player.enable_backup()?;
+        let exported = player.export()?;
+        let issued = secret_text(&player.harness.world.lock(), &key(SECRETS, "owner"), "user.crt").unwrap();
+
+        player.lose_namespace()?;
+        player.put(&copy, "KafkaUser", spec);
+        player.converge()?;
+        player.await_reason_of(&copy, "Ready")?;
+
+        player.discard_cluster()?;
+        let options = RestoreOptions { secrets: SecretPolicy::Replace, ..RestoreOptions::default() };
+        player.restore_with(&exported, &options)?;
+        player.await_reason_of(&owner, "Ready")?;
+        player.await_reason_of(&copy, "Conflict")?;
+
+        delete(player, &copy)?;
+        player.harness.run_for(150)?;
+        let world = player.harness.world.lock();
+        ensure(world.kafka().unwrap().nodes.values().all(|it| it.accepts(&issued)), "it is revoked")
     });
 }

@@ -91,14 +91,22 @@ impl Grants {
         self.undecided.iter().any(|it| name.starts_with(it)) && self.tenant_of_name(name).is_none()
     }
 
+    /// Whether the prefix of `name` is undecided, and one of its claimants would let `namespace` use it.
+    pub fn is_undecided_for(&self, namespace: &str, name: &str) -> bool {
+        self.is_undecided(name)
+            && self
+                .overlapping
+                .iter()
+                .any(|(it, _)| it.includes(namespace) && name.starts_with(&it.spec.prefix))
+    }
+
     /// The condition of a resource for which [`Self::find`] has no tenant. `field` sets its name in Kafka.
     pub fn rejection(&self, namespace: &str, name: &str, field: &str) -> Outcome {
         let granted = self.tenants().filter(|it| it.includes(namespace));
         let prefixes = Vec::from_iter(granted.map(|it| it.spec.prefix.as_str())).join(" or ");
         let ClusterKey { namespace: home, name: cluster } = &self.cluster;
-        let is_claimant = self.overlapping.iter().any(|(it, _)| it.includes(namespace));
         let message = match prefixes.is_empty() {
-            _ if is_claimant && self.is_undecided(name) => format!(
+            _ if self.is_undecided_for(namespace, name) => format!(
                 "{field}: several KafkaTenants in namespace {home} claim the prefix of {name}, so nothing \
                  under it is changed; ask the cluster's owner to resolve the conflict"
             ),

@@ -1,6 +1,7 @@
 //! Applies the rules of [`crate::ownership`] to the prefixes of tenants. Pure.
 
-use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords};
+use super::withdrawals;
+use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords, Successor};
 use kube::ResourceExt;
 use ottla_api::KafkaTenant;
 use ottla_quorum::MetadataImage;
@@ -23,7 +24,7 @@ pub fn assign(
 ) -> Vec<PrefixVerdict> {
     // Overlap is not transitive. The strongest claims come first, so that their losers contest no others.
     tenants.sort_by_cached_key(|tenant| {
-        let it = claimant(tenant);
+        let it = claimant(tenant, records);
         let is_recorded = records.owner(&tenant.spec.prefix) == Some(it.resource);
         (Reverse((is_recorded, it.is_in_effect, it.is_designated)), it.created, tenant.name_any())
     });
@@ -61,7 +62,7 @@ fn choose<'a>(
 
     let overlapping = tenants.iter().filter(|it| overlap(&it.spec.prefix, prefix));
     let mut rivals: Vec<_> = overlapping.filter(|it| owner_of(&it.spec.prefix, owners).is_none()).collect();
-    let claimants: Vec<_> = rivals.iter().copied().map(claimant).collect();
+    let claimants: Vec<_> = rivals.iter().copied().map(|it| claimant(it, records)).collect();
 
     // Removing a grant revokes its users, so a prefix stays reserved even if nothing is left under it.
     let recorded = recorded_owner(prefix, records);
@@ -80,8 +81,14 @@ fn update_records(
     let claims = |prefix: &str| tenants.iter().filter(|it| overlap(&it.spec.prefix, prefix)).count();
     for owner in owners {
         let prefix = owner.spec.prefix.as_str();
-        let is_contested = claims(prefix) > 1 || recorded_owner(prefix, records).is_some();
+        let is_contested =
+            claims(prefix) > 1 || records.names().any(|it| it != prefix && overlap(it, prefix));
         records.confirm(prefix, name(owner), is_contested);
+
+        // While a namespace is withheld, reconcilers see different specs and would undo each other's work.
+        let copies = tenants.iter().filter(|it| name(it) != name(owner) && it.spec == owner.spec);
+        let copies = copies.filter(|_| !withdrawals::may_withhold(prefix, image));
+        records.confirm_successor(prefix, &Vec::from_iter(copies.map(successor)));
     }
 
     records.forget_unused(|it| owner_of(it, owners).is_none() && (claims(it) > 0 || is_used(it, image)));
@@ -99,12 +106,18 @@ fn name(tenant: &KafkaTenant) -> &str {
     tenant.metadata.name.as_deref().unwrap_or_default()
 }
 
-fn claimant(tenant: &KafkaTenant) -> Claimant<'_> {
+fn successor(tenant: &KafkaTenant) -> Successor {
+    let uid = tenant.metadata.uid.as_deref().unwrap_or_default();
+    Successor::new(name(tenant), uid, tenant.metadata.generation)
+}
+
+fn claimant<'a>(tenant: &'a KafkaTenant, records: &OwnerRecords) -> Claimant<'a> {
     Claimant {
         resource: name(tenant),
         created: tenant.creation_timestamp().map_or(i64::MIN, |it| it.0.as_second()),
         is_in_effect: tenant.status.as_ref().is_some_and(|it| it.usage.is_some()),
         is_designated: ownership::is_designated(tenant.annotations(), name(tenant)),
+        is_successor: records.has_successor(&tenant.spec.prefix, &successor(tenant)),
     }
 }
 

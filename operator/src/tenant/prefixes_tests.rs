@@ -73,3 +73,25 @@ fn a_rejected_tenant_blocks_no_third_tenant() {
     let tenants = [&claiming("all", 3, "red."), &claiming("eu", 2, "red.eu."), &us];
     assert_eq!(reconcile(&tenants, &mut image()), ["eu", "us"]);
 }
+
+#[test]
+fn a_renamed_tenant_keeps_the_grant_and_leaves_no_record() {
+    let image = &mut image();
+    let old = in_effect(&claiming("red", 1, "red."));
+    let new = tenant("team-red", 0, &json!({"prefix": "red.", "namespaces": ["red"]}));
+    assert_eq!(reconcile(&[&old, &new], image), ["red"]);
+
+    assert_eq!(reconcile(&[&new], image), ["team-red"]);
+    assert!(image.configs.iter().all(|(it, _)| !it.name.starts_with("__ottla_")));
+}
+
+#[test]
+fn a_copy_does_not_undo_a_later_change_to_the_owner() {
+    let image = &mut image();
+    let spec = json!({"prefix": "red.", "namespaces": ["red", "jobs"]});
+    let copy = tenant("copy", 0, &spec);
+    reconcile(&[&in_effect(&tenant("red", 1, &spec)), &copy], image);
+    reconcile(&[&claiming("red", 1, "red."), &copy], image);
+
+    assert!(reconcile(&[&copy], image).is_empty());
+}

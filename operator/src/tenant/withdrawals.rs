@@ -47,6 +47,11 @@ pub fn withhold(tenants: &mut [KafkaTenant], image: &MetadataImage) {
     }
 }
 
+/// Whether [`withhold`] can remove a namespace from a tenant with this prefix.
+pub fn may_withhold(prefix: &str, image: &MetadataImage) -> bool {
+    notes(image).any(|it| it.grant.prefix == prefix && it.cluster_id != &*image.cluster_id)
+}
+
 /// The condition of a tenant from which [`withhold`] would remove a namespace.
 pub fn outcome(tenant: &KafkaTenant, image: &MetadataImage) -> Option<Outcome> {
     let withheld = Vec::from_iter(withheld_namespaces(tenant, image));

@@ -6,20 +6,19 @@ use super::{
     resource::Topic,
     restore,
 };
-use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords};
-use ottla_api::names::unqualify;
+use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords, Successor};
+use ottla_api::{DeletionPolicy, names::unqualify};
 use ottla_quorum::MetadataImage;
 
 /// Sets the owner of each topic, or refuses all of its resources.
 pub fn assign(claims: &mut Claims<'_>, image: &MetadataImage) {
     let records = OwnerRecords::read(OwnedKind::Topic, image);
     for (name, claim) in claims {
-        let recorded = records.owner(name);
-        if claim.others.is_empty() && recorded.is_none() {
+        if claim.others.is_empty() && records.owner(name).is_none() {
             continue;
         }
 
-        match choose(claim, recorded, Present::of(name, image).as_ref()) {
+        match choose(claim, &records, Present::of(name, image).as_ref()) {
             Ok(owner) => {
                 claim.others = claim.all().filter(|it| it.name != owner.name).collect();
                 claim.owner = owner;
@@ -37,18 +36,36 @@ pub fn records(claims: &Claims<'_>, image: &MetadataImage) -> OwnerRecords {
         // A tenant gets no records for topics beyond its limits.
         let is_contested = !claim.others.is_empty() && (claim.refusal.is_none() || exists(name));
         records.confirm(name, &claim.owner.name, is_contested);
+
+        let copies = claim.others.iter().copied().filter(|it| can_succeed(claim.owner, it));
+        records.confirm_successor(name, &Vec::from_iter(copies.map(successor)));
     }
 
     records.forget_unused(exists);
     records
 }
 
+/// Whether `other` would change nothing by taking over, and would not make a retained topic deletable.
+fn can_succeed(owner: &Topic, other: &Topic) -> bool {
+    other.partitions == owner.partitions
+        && other.replicas == owner.replicas
+        && other.config == owner.config
+        && other.readers == owner.readers
+        && other.restore.is_none()
+        && [owner.deletion_policy, DeletionPolicy::Retain].contains(&other.deletion_policy)
+}
+
+fn successor(topic: &Topic) -> Successor {
+    Successor::new(&topic.name, &topic.uid, topic.generation)
+}
+
 fn choose<'a>(
     claim: &Claimants<'a>,
-    mut recorded: Option<&str>,
+    records: &OwnerRecords,
     present: Option<&Present>,
 ) -> Result<&'a Topic, NoOwner> {
     let mut topics: Vec<_> = claim.all().collect();
+    let mut recorded = records.owner(claim.owner.topic_name());
 
     // The cluster's namespace comes before tenants, but a failed restore displaces nothing.
     let has_failed = |topic: &Topic| present.is_some_and(|it| restore::is_name_taken(topic, it));
@@ -57,18 +74,19 @@ fn choose<'a>(
         recorded = recorded.filter(|it| unqualify(it).0.is_none());
     }
 
-    let claimants: Vec<_> = topics.iter().map(|it| claimant(it, present)).collect();
+    let claimants: Vec<_> = topics.iter().map(|it| claimant(it, records, present)).collect();
     let index = ownership::choose(&claimants, recorded, present.is_some())?;
     Ok(topics.swap_remove(index))
 }
 
-fn claimant<'a>(topic: &'a Topic, present: Option<&Present>) -> Claimant<'a> {
+fn claimant<'a>(topic: &'a Topic, records: &OwnerRecords, present: Option<&Present>) -> Claimant<'a> {
     let is_creating = [CREATING, restore::RESTORING].iter().any(|it| topic.status_digest.has_reason(it));
     Claimant {
         resource: &topic.name,
         created: topic.created,
         is_in_effect: is_creating || present.is_some_and(|it| adoption::is_managed(topic, it.id)),
         is_designated: topic.is_designated,
+        is_successor: records.has_successor(topic.topic_name(), &successor(topic)),
     }
 }
 

@@ -141,3 +141,42 @@ async fn the_deletion_policy_of_a_duplicate_never_counts() {
     cluster.delete(&[retaining, duplicate()]).await;
     assert_eq!(cluster.retention(), "-1");
 }
+
+fn unlimited(name: &str, policy: &str) -> Value {
+    let mut object = claiming(name, -1);
+    object["spec"]["deletionPolicy"] = json!(policy);
+    object
+}
+
+#[tokio::test]
+async fn a_renamed_resource_takes_over_unless_it_makes_the_topic_deletable() {
+    for (old, new, reason) in
+        [("Retain", "Retain", "Ready"), ("Delete", "Delete", "Ready"), ("Retain", "Delete", "Conflict")]
+    {
+        let mut cluster = Contested::unmanaged().await;
+        cluster.apply(&[unlimited("old", old)]).await;
+        cluster.apply(&[unlimited("new", new)]).await;
+        assert_eq!(cluster.reason("new"), "Conflict");
+
+        cluster.memory = Memory::default();
+        cluster.delete(&[unlimited("old", old)]).await;
+        assert_eq!(cluster.reason("new"), reason);
+        assert_eq!(cluster.retention(), "-1");
+    }
+}
+
+#[tokio::test]
+async fn an_identical_copy_that_was_re_created_or_edited_does_not_take_over() {
+    for (field, value) in [("uid", json!("another")), ("generation", json!(2))] {
+        let mut cluster = Contested::unmanaged().await;
+        cluster.apply(&[owner()]).await;
+        cluster.apply(&[claiming("clicks", -1)]).await;
+        cluster.lose_namespace();
+
+        let mut changed = duplicate();
+        changed["metadata"][field] = value;
+        cluster.apply(&[changed]).await;
+        assert_eq!(cluster.reason("clicks"), "Conflict");
+        assert_eq!(cluster.retention(), "-1");
+    }
+}

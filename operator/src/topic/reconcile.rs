@@ -187,8 +187,8 @@ pub async fn pass(
 
 /// Passes the owners' `spec.readers` and `spec.replicas` on to the reconcilers that apply them.
 fn share_requests(input: &Input, claims: &Claims<'_>, image: &MetadataImage, context: &Context) {
-    if input.grants.is_some() {
-        context.tenants.set_readers(&input.key, tenancy::readers(claims, image));
+    if let Some(grants) = &input.grants {
+        context.tenants.set_readers(&input.key, tenancy::readers(&input.topics, claims, grants, image));
     }
 
     // Reassignments wait until the replication factors are known.

@@ -85,11 +85,27 @@ pub fn default_partitions(cluster: &KafkaCluster) -> i64 {
     config.get("num.partitions").and_then(|it| it.trim().parse().ok()).unwrap_or(1)
 }
 
-/// `spec.readers` of the resources that own a topic.
-pub fn readers(claims: &Claims<'_>, image: &MetadataImage) -> Readers {
-    let shared =
-        claims.iter().filter(|(_, claim)| !claim.owner.readers.is_empty() && claim.has_manager(image));
-    shared.map(|(name, claim)| ((*name).to_owned(), claim.owner.readers.iter().cloned().collect())).collect()
+/// Collects `spec.readers`. A conflict without an owner and a failed restore neither grant nor revoke access.
+pub fn readers(
+    topics: &[Arc<Topic>],
+    claims: &Claims<'_>,
+    grants: &Grants,
+    image: &MetadataImage,
+) -> Readers {
+    let mut readers = Readers::default();
+    for topic in topics.iter().filter(|it| !it.readers.is_empty()) {
+        let name = topic.topic_name();
+        let may_be_owner = is_granted(topic, Some(grants))
+            || topic.tenant_namespace().is_some_and(|it| grants.is_undecided_for(it, name));
+
+        let list = match claims.get(name).filter(|it| it.has_manager(image)) {
+            Some(claim) if claim.owner.name == topic.name => &mut readers.granted,
+            None if may_be_owner => &mut readers.frozen,
+            _ => continue,
+        };
+        list.entry(name.to_owned()).or_default().extend(topic.readers.iter().cloned());
+    }
+    readers
 }
 
 /// The condition of a topic with a reader that is not a tenant in effect.

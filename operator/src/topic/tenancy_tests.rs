@@ -82,7 +82,8 @@ fn the_clusters_own_namespace_wins_a_conflict_and_decides_on_readers() {
     let topics = [topic("red", "red.a", 9, &json!({"readers": ["green"]})), own];
     let grants = Grants::new(&secured_cluster(), vec![tenant("red", 0, &json!({}))], &image(&[]));
     let claims = claims(&topics, Some(&grants), Some(&image(&[])), 1);
-    assert_eq!(readers(&claims, &image(&[])), [("red.a".to_owned(), ["blue".to_owned()].into())].into());
+    let granted = [("red.a".to_owned(), ["blue".to_owned()].into())].into();
+    assert_eq!(readers(&topics, &claims, &grants, &image(&[])), Readers { granted, ..Readers::default() });
 }
 
 #[test]
@@ -138,10 +139,27 @@ fn a_failed_restore_and_an_unresolved_conflict_set_neither_replicas_nor_readers(
         Arc::new(fixtures::topic(name, 0, &spec))
     };
     let image = image(&[("a", 1)]);
+    let grants = Grants::new(&secured_cluster(), Vec::new(), &image);
 
     for topics in [vec![own("a", json!({}))], vec![own("a", Value::Null), own("b", Value::Null)]] {
         let claims = claims(&topics, None, Some(&image), 1);
-        assert!(readers(&claims, &image).is_empty());
+        let frozen = [("a".to_owned(), ["red".to_owned()].into())].into();
+        assert_eq!(readers(&topics, &claims, &grants, &image), Readers { frozen, ..Readers::default() });
         assert!(plan::replication_factors(&claims, &image).is_empty());
     }
+}
+
+#[test]
+fn an_undecided_prefix_freezes_the_readers_that_its_claimants_list() {
+    let image = image(&[("red.a", 1)]);
+    let tenants = ["red", "ads"].map(|it| tenant(it, 0, &json!({"prefix": "red."})));
+    let grants = Grants::new(&secured_cluster(), tenants.into(), &image);
+    let topics = [
+        topic("red", "red.a", 0, &json!({"readers": ["blue"]})),
+        topic("green", "red.a", 0, &json!({"readers": ["green"]})),
+    ];
+
+    let claims = claims(&topics, Some(&grants), Some(&image), 1);
+    let frozen = [("red.a".to_owned(), ["blue".to_owned()].into())].into();
+    assert_eq!(readers(&topics, &claims, &grants, &image), Readers { frozen, ..Readers::default() });
 }

@@ -12,7 +12,7 @@ use super::{
     work::Restriction,
 };
 use crate::{
-    context::tenants::{Readers, UserCounts},
+    context::tenants::{Readers, TenantsByTopic, UserCounts},
     kafka::AclEntry,
     ownership::{NoOwner, OwnerRecords},
     tenant::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
@@ -122,7 +122,7 @@ impl UserAdmission<'_> {
     pub fn forbidden_acls(&self, user: &KafkaUser) -> Vec<AclEntry> {
         let (Ok(tenant), Some(_)) = (self.tenant_of(user), self.readers) else { return Vec::new() };
         let held = self.present.held(&user.username()).acls.into_iter();
-        held.filter(|it| it.permission != acl::DENY && self.forbidden(it, tenant).is_some()).collect()
+        held.filter(|it| it.permission != acl::DENY && self.forbidden(it, user, tenant).is_some()).collect()
     }
 
     /// The verdicts about the resources that do not own their user.
@@ -186,7 +186,7 @@ impl UserAdmission<'_> {
         if self.readers.is_none() && acls.any(|it| is_read(it) && !it.name.starts_with(&tenant.spec.prefix)) {
             return UserVerdict::Pending;
         }
-        let forbidden = |entry: &AclEntry| Some((NOT_PERMITTED, self.forbidden(entry, tenant)?));
+        let forbidden = |entry: &AclEntry| Some((NOT_PERMITTED, self.forbidden(entry, user, tenant)?));
         let problem = (self.grants.suspension.clone().map(|why| (NOT_ENFORCED, why)))
             .or_else(|| wanted.acls.iter().find_map(forbidden))
             .or_else(|| allocation.excess(!has_access, &wanted, &held, tenant));
@@ -203,15 +203,20 @@ impl UserAdmission<'_> {
         UserVerdict::Restricted(Restriction { outcome, acls: held.acls, quotas: held.quotas })
     }
 
+    /// Whether `spec.readers` of the topic lets the user have this ACL for reading.
+    fn is_shared(&self, entry: &AclEntry, user: &KafkaUser, tenant: &str) -> bool {
+        let Some(readers) = self.readers else { return false };
+        let is_in = |list: &TenantsByTopic| list.get(&entry.name).is_some_and(|it| it.contains(tenant));
+        is_in(&readers.granted) || (is_in(&readers.frozen) && self.present.has_acl(&user.username(), entry))
+    }
+
     /// Why a user of this tenant may not have the ACL.
-    fn forbidden(&self, entry: &AclEntry, tenant: &KafkaTenant) -> Option<String> {
+    fn forbidden(&self, entry: &AclEntry, user: &KafkaUser, tenant: &KafkaTenant) -> Option<String> {
         let (prefix, name) = (&tenant.spec.prefix, tenant.name_any());
-        let is_shared =
-            || self.readers.and_then(|it| it.get(&entry.name)).is_some_and(|it| it.contains(&name));
         let problem = match entry.resource_type {
             acl::CLUSTER if entry.operation == acl::IDEMPOTENT_WRITE => return None,
             acl::CLUSTER => "a tenant may have only IdempotentWrite on the cluster".to_owned(),
-            _ if is_read(entry) && is_shared() => return None,
+            _ if is_read(entry) && self.is_shared(entry, user, &name) => return None,
             _ if is_read(entry) && entry.name != "*" && !entry.name.starts_with(prefix) => {
                 format!("the topic's owner must add {name} to spec.readers of its KafkaTopic")
             }
@@ -239,7 +244,7 @@ fn no_room_to_revoke(tenant: &KafkaTenant) -> Outcome {
 }
 
 /// Whether `spec.readers` can permit this ACL.
-fn is_read(entry: &AclEntry) -> bool {
+pub fn is_read(entry: &AclEntry) -> bool {
     (entry.resource_type, entry.pattern_type) == (acl::TOPIC, acl::LITERAL)
         && matches!(entry.operation, acl::READ | acl::DESCRIBE)
 }

@@ -25,6 +25,10 @@ fn with_acls(namespace: &str, name: &str, rules: &[Value]) -> KafkaUser {
     user(namespace, name, 0, &json!({"authorization": {"type": "simple", "acls": rules}}))
 }
 
+fn shared_with_red() -> TenantsByTopic {
+    [("blue.x".to_owned(), ["red".to_owned()].into())].into()
+}
+
 /// A cluster in which admitted and restricted users get what their verdicts say.
 #[derive(Default)]
 struct Scene {
@@ -38,7 +42,7 @@ struct Scene {
 impl Scene {
     fn new(spec: &Value) -> Self {
         let tenants = vec![tenant("red", 1, spec), tenant("blue", 0, &json!({}))];
-        Self { tenants, readers: Some(Readers::new()), ..Self::default() }
+        Self { tenants, readers: Some(Readers::default()), ..Self::default() }
     }
 
     fn apply(&mut self, users: &[KafkaUser]) -> Vec<UserVerdict> {
@@ -147,18 +151,30 @@ fn a_rejection_names_its_cause() {
 #[test]
 fn a_forbidden_edit_changes_nothing_and_a_withdrawn_reader_loses_only_that_acl() {
     let mut scene = Scene::new(&json!({}));
-    scene.readers = Some([("blue.x".to_owned(), ["red".to_owned()].into())].into());
+    scene.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
     let rules = [rule("topic", "prefix", "red.", "Write"), rule("topic", "literal", "blue.x", "Read")];
     assert_eq!(scene.reasons(&[with_acls("red", "red.app", &rules)]), ["+"]);
     let before = scene.acls("red.app");
     let wildcard = [with_acls("red", "red.app", &[rule("topic", "literal", "*", "All")])];
     assert_eq!(scene.reasons(&wildcard), ["+NotPermitted"]);
     assert_eq!(scene.acls("red.app"), before);
-    scene.readers = Some(Readers::new());
+    scene.readers = Some(Readers::default());
     assert_eq!(scene.reasons(&[with_acls("red", "red.app", &rules)]), ["+NotPermitted"]);
     assert_eq!(scene.acls("red.app"), ["allow Write topic prefix * red."]);
     scene.readers = None;
     assert_eq!(scene.reasons(&[with_acls("red", "red.app", &rules)]), ["pending"]);
+}
+
+#[test]
+fn a_frozen_reader_keeps_its_acls_and_gets_no_more() {
+    let users =
+        ["red.old", "red.new"].map(|it| with_acls("red", it, &[rule("topic", "literal", "blue.x", "Read")]));
+    let mut scene = Scene::new(&json!({}));
+    scene.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
+    assert_eq!(scene.reasons(&users[..1]), ["+"]);
+
+    scene.readers = Some(Readers { frozen: shared_with_red(), ..Readers::default() });
+    assert_eq!(scene.reasons(&users), ["+", NOT_PERMITTED]);
 }
 
 #[test]
@@ -253,8 +269,9 @@ fn no_history_of_edits_gives_a_user_access_outside_its_prefix_without_a_grant() 
         let mut scene = Scene { tenants: [("red", 1), ("blue", 0)].map(grant).into(), ..Scene::default() };
         for _ in 0..6 {
             let granted = NAMES[1..].iter().filter(|_| dice.one_in(2));
-            let readers: Readers = granted.map(|it| ((*it).to_owned(), ["red".to_owned()].into())).collect();
-            scene.readers = Some(readers.clone());
+            let readers: TenantsByTopic =
+                granted.map(|it| ((*it).to_owned(), ["red".to_owned()].into())).collect();
+            scene.readers = Some(Readers { granted: readers.clone(), ..Readers::default() });
             let users: Vec<_> = scene.tenants.iter().map(|it| random_user(dice, it)).collect();
             scene.apply(&users);
             for acl in scene.image.security.acls.values() {

@@ -14,6 +14,8 @@ pub struct GrantRecord {
     pub cluster: String,
     /// Its cluster ID in Kafka.
     pub cluster_id: String,
+    /// Whether the record has been through a restore, so that it may lack users.
+    pub is_restored: bool,
     /// The grants in effect.
     pub granted: BTreeSet<NamespaceGrant>,
     /// Removed grants that may not be noted in Kafka yet.
@@ -47,7 +49,14 @@ impl GrantRecord {
                 ended.remove(&grant.prefix);
             }
         }
-        Self { cluster: self.cluster.clone(), cluster_id: self.cluster_id.clone(), granted, withdrawn, ended }
+        Self {
+            cluster: self.cluster.clone(),
+            cluster_id: self.cluster_id.clone(),
+            is_restored: self.is_restored,
+            granted,
+            withdrawn,
+            ended,
+        }
     }
 
     /// Whether a name, without `CN=`, has a prefix that has ended.

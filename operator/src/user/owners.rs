@@ -12,7 +12,8 @@ use ottla_api::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-const CONFLICT: &str = "Conflict";
+/// Condition reason of a resource that does not own its user.
+pub const CONFLICT: &str = "Conflict";
 
 /// Resources, split by whether they own their user.
 #[derive(Default)]
@@ -72,6 +73,8 @@ pub fn choose(
         created: user.creation_timestamp().map_or(0, |it| it.0.as_second()),
         is_in_effect: is_in_effect(user),
         is_designated: ownership::is_designated(user.annotations(), resource),
+        // Deleting a user must revoke it, even beside an identical copy.
+        is_successor: false,
     });
     let claimants: Vec<_> = claimants.collect();
 

@@ -8,7 +8,7 @@ use super::{
     acl::{self, Entries},
     scram::Mechanism,
 };
-use crate::kafka::QuotaChange;
+use crate::kafka::{AclEntry, QuotaChange};
 use ottla_api::{
     KafkaUser,
     user::{AuthenticationType, Made, Quotas},
@@ -110,6 +110,11 @@ impl<'a> Present<'a> {
             passwords: passwords.into_iter().filter(|it| self.password(username, *it).is_some()).collect(),
             quotas: quotas.into_iter().filter_map(|key| Some((key, self.quota(username, key)?))).collect(),
         }
+    }
+
+    /// Whether a user has this very ACL.
+    pub fn has_acl(&self, username: &str, entry: &AclEntry) -> bool {
+        self.acls.get(principal(username).as_str()).is_some_and(|it| it.contains(entry))
     }
 
     /// Whether a user has a password or an allow ACL.

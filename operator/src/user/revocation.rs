@@ -5,13 +5,14 @@
 
 use super::{
     certificate, finalizer,
+    owners::CONFLICT,
     reconcile::{Input, Pass, PassError},
     secret::{is_ours, text},
     work::{Known, Work},
 };
 use crate::{
     certificates::{
-        BACKDATED, CertificateAuthority, Facts,
+        self, BACKDATED, CertificateAuthority, Facts,
         authority::LIFE,
         revocation::{self, HOW_TO_SHORTEN},
     },
@@ -23,7 +24,12 @@ use futures::{StreamExt, TryStreamExt, stream};
 use jiff::Timestamp;
 use k8s_openapi::api::core::v1::{ObjectReference, Secret};
 use kube::{Api, Resource, ResourceExt, runtime::events::EventType};
-use ottla_api::{KafkaUser, conditions, names, user::AuthenticationType};
+use ottla_api::{
+    KafkaUser,
+    conditions::{self, ConditionType},
+    names,
+    user::AuthenticationType,
+};
 use ottla_client::admin::{Revocation, RevocationList};
 use std::{
     collections::{BTreeSet, HashMap},
@@ -124,6 +130,13 @@ async fn check(user: &KafkaUser, known: &Known, context: &Context) -> Result<Fin
     let (client, namespace) = (context.writer.client(), user.namespace().unwrap_or_default());
     let secret = Api::<Secret>::namespaced(client.clone(), &namespace).get_opt(&user.name_any()).await?;
     let current = current_certificate(user, secret.as_ref());
+    if let Some(certificate) = &current
+        && conditions::lacks(ConditionType::Ready, CONFLICT, &known.status.conditions)
+        && is_from_discarded_ca(certificate, user, context).await?
+    {
+        return Ok(Finding::Nothing);
+    }
+
     let Some(expires) = last_expiry(current.as_ref(), known) else { return Ok(Finding::Nothing) };
     let latest = Api::<KafkaUser>::namespaced(client.clone(), &namespace).get_opt(&user.name_any()).await?;
     if !known.is_removed && latest.is_some_and(|it| it.uid() != user.uid() || version(&it) != version(user)) {
@@ -134,6 +147,24 @@ async fn check(user: &KafkaUser, known: &Known, context: &Context) -> Result<Fin
     let newest = current.unwrap_or(0).clamp(now - BACKDATED, now);
     let entry = Revocation { issued_before: newest + 1, expires: expires.as_second().min(now + LIFE) };
     Ok(Finding::Issued(entry, current))
+}
+
+/// A duplicate can have a certificate from an empty cluster that ran before a restore. No broker accepts it,
+/// so revoking its subject would hit only the owner.
+async fn is_from_discarded_ca(
+    certificate: &Facts,
+    user: &KafkaUser,
+    context: &Context,
+) -> Result<bool, kube::Error> {
+    let namespace = user.spec.cluster_namespace.clone().or_else(|| user.namespace()).unwrap_or_default();
+    let api = Api::<Secret>::namespaced(context.writer.client().clone(), &namespace);
+    let secret = api.get_opt(&names::clients_authority_secret(&user.spec.cluster)).await?;
+    let Some(authority) = certificates::of_clients(secret.as_ref(), &user.spec.cluster) else {
+        return Ok(false);
+    };
+
+    let trusted = authority.trusted();
+    Ok(certificates::each(&trusted).all(|(_, ca)| ca.subject != certificate.issuer))
 }
 
 /// The certificate in the user's own Secret.

@@ -1,9 +1,9 @@
 //! What the verdicts about tenants' resources mean for the users in Kafka. Pure.
 
 use super::{
-    admission::{UserAdmission, UserVerdict},
+    admission::{UserAdmission, UserVerdict, is_read},
     grant_record::GrantRecord,
-    plan::plain_name,
+    plan::{Wanted, plain_name},
     tenant_record::RecordedUser,
 };
 use crate::{fault_injection::Bug, kafka::AclEntry};
@@ -19,7 +19,7 @@ pub struct RevocationPlan {
     pub stale: BTreeSet<String>,
     /// Names under a prefix that has ended that have nothing but delegation tokens.
     pub token_owners: BTreeSet<String>,
-    /// The ACLs that admitted users are to lose.
+    /// The ACLs that users are to lose without being revoked.
     pub forbidden: Vec<ForbiddenAcls>,
     /// Terminating resources whose user has access and is not recorded, by qualified name.
     pub unrecorded: BTreeSet<String>,
@@ -52,7 +52,10 @@ impl TenantSurvey<'_> {
     pub fn plan(&self, grants: &GrantRecord, is_watched: impl Fn(&str) -> bool) -> RevocationPlan {
         let UserAdmission { record, present, .. } = self.admission;
         let backed: Vec<_> = self.accepted().filter(|it| self.admission.has_access(it)).collect();
-        let forbidden = backed.iter().filter_map(|it| self.forbidden(it)).collect();
+        let mut forbidden: Vec<_> = backed.iter().filter_map(|it| self.forbidden(it)).collect();
+        if grants.is_restored {
+            forbidden.extend(self.users.iter().filter_map(|it| self.unshared(it)));
+        }
 
         let mut ended = self.users_in_kafka();
         ended.retain(|name| grants.has_ended(plain_name(name)) && !record.0.contains_key(name));
@@ -114,6 +117,19 @@ impl TenantSurvey<'_> {
         let is_restored =
             user.cluster != *cluster_uid && (present.has_access(name) || present.has_access("*"));
         is_granted && (is_restored || !is_watched(namespace))
+    }
+
+    /// A restored user that the record lacks is never admitted while it asks for a topic that is no longer
+    /// shared. It loses those ACLs all the same.
+    fn unshared(&self, user: &KafkaUser) -> Option<ForbiddenAcls> {
+        if self.admission.record.0.contains_key(&user.username()) {
+            return None;
+        }
+
+        let mut forbidden = self.forbidden(user)?;
+        let wanted = Wanted::of(user).acls;
+        forbidden.entries.retain(|it| is_read(it) && wanted.contains(it));
+        (!forbidden.entries.is_empty()).then_some(forbidden)
     }
 
     fn forbidden(&self, user: &KafkaUser) -> Option<ForbiddenAcls> {

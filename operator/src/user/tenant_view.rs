@@ -81,7 +81,11 @@ impl<'a> TenantView<'a> {
             true => GrantRecord::default().follow(&self.grants),
             false => recorded.follow(&self.grants),
         };
-        GrantRecord { cluster: self.cluster_uid.clone(), cluster_id, ..next }
+
+        // A record without a cluster ID is being upgraded, which must revoke nothing.
+        let has_moved = !recorded.cluster_id.is_empty() && recorded.cluster_id != cluster_id;
+        let is_restored = self.present.restored_point_ms().is_some() && (has_moved || recorded.is_restored);
+        GrantRecord { cluster: self.cluster_uid.clone(), cluster_id, is_restored, ..next }
     }
 
     pub fn recovery(&self) -> UserRecovery<'_> {

@@ -70,7 +70,11 @@ impl TenantUsers {
     /// Whether [`Self::revoke`] has anything to do even if no user was admitted.
     pub fn has_work(&self) -> bool {
         let has_withdrawals = self.record.as_ref().is_some_and(|it| !it.grants.withdrawn.is_empty());
-        has_withdrawals || self.unrevoked().next().is_some() || !self.obsolete_notes.is_empty()
+        let has_forbidden = self.plan.as_ref().is_some_and(|it| !it.forbidden.is_empty());
+        has_withdrawals
+            || has_forbidden
+            || self.unrevoked().next().is_some()
+            || !self.obsolete_notes.is_empty()
     }
 
     /// The user names that no resource may use until they are revoked.

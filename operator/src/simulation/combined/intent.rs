@@ -130,9 +130,11 @@ impl Intent {
     /// Holds once the last commit is in effect.
     pub fn check_settled(&self, repository: &Repository, kafka: &Kafka) -> Verdict {
         let facts = &repository.facts;
-        if let Some(kept) =
-            Permission::unwanted(facts, kafka).find(|it| !self.may_stay(it.user(), repository))
-        {
+        let must_end = |it: &Permission| {
+            let is_unshared = it.user() == BlueReader && is_effective(BlueReader, facts);
+            is_unshared || !self.may_stay(it.user(), repository)
+        };
+        if let Some(kept) = Permission::unwanted(facts, kafka).find(must_end) {
             return Err(format!("8: withdrawn access stays: {kept}"));
         }
         if let Some(missing) = Permission::first_missing(facts, kafka) {

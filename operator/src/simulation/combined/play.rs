@@ -122,7 +122,7 @@ impl CombinedRun {
             // The plugin rightly refuses while the spec is not in effect.
             Action::Export if !is_lost => self.save_export().unwrap_or_else(|it| self.world.lock().log(it)),
             Action::LoseNamespace if can_settle || (!is_lost && self.export.is_some()) => {
-                self.lose_namespace()?
+                self.lose_namespace()?;
             }
             Action::ResumeGitOps if self.phase == Phase::Lost => self.resume_gitops(),
             Action::Restore | Action::RestoreByCreate if is_lost => self.restore(action)?,

@@ -147,7 +147,7 @@ impl Kafka {
         match self.backup.points.last_mut().filter(|it| it.offset == offset) {
             Some(point) => point.time = time,
             None => {
-                self.backup.points.push(RestorePoint { time, offset, image: Arc::new(self.image.clone()) })
+                self.backup.points.push(RestorePoint { time, offset, image: Arc::new(self.image.clone()) });
             }
         }
         Ok(time)

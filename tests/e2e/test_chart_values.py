@@ -90,7 +90,10 @@ def test_where_prometheus_looks_beside_its_monitors_alone_each_namespace_has_its
     def groups(rules):
         return {where: [group["name"] for group in spec["groups"]] for where, spec in rules.items()}
 
-    operator, nodes = ["ottla-operator"], ["ottla-nodes", "ottla-tiered-storage", "ottla-backup", "ottla-security", "ottla-groups"]
+    operator, nodes = (
+        ["ottla-operator"],
+        ["ottla-nodes", "ottla-tiered-storage", "ottla-backup", "ottla-security", "ottla-groups"],
+    )
     assert groups(found("PrometheusRule")) == {("default", "ottla"): operator + nodes}
     assert groups(found("PrometheusRule", apart)) == {
         ("default", "ottla"): operator,

@@ -327,3 +327,30 @@ fn deleting_a_duplicate_from_an_empty_cluster_leaves_the_owners_certificate() {
         ensure(world.kafka().unwrap().nodes.values().all(|it| it.accepts(&issued)), "it is revoked")
     });
 }
+
+#[test]
+fn a_certificate_that_only_the_export_records_is_revoked_after_an_empty_cluster() {
+    for is_waiting in [false, true] {
+        simulate(0, |player| {
+            player.enable_backup()?;
+            let exported = player.export()?;
+            let leaked = certificate(player, "job");
+            delete(player, &of_team(USERS, "red", "job"))?;
+
+            player.lose_namespace()?;
+            player.converge()?;
+            player.grant("red", &json!({}));
+            await_access(player, "red.app", true)?;
+            player.discard_cluster()?;
+            if is_waiting {
+                player.create_all(&exported.items);
+                player.harness.run_for(40)?;
+            }
+
+            let options = RestoreOptions { secrets: SecretPolicy::Replace, ..RestoreOptions::default() };
+            player.restore_with(&exported, &options)?;
+            player.await_restored()?;
+            await_rejected(player, &leaked)
+        });
+    }
+}

@@ -178,6 +178,9 @@ impl TenantUsers {
         view: &TenantView<'_>,
         context: &Context,
     ) -> Result<Option<Outcome>, PassError> {
+        // `restore cluster` can change the record while the KafkaCluster waits for its CAs.
+        self.record.take_if(|it| !it.is_empty() && it.grants.cluster != view.cluster_uid);
+
         let key = view.key;
         let record = self.record(key, context).await?;
         let grants = view.next_grants(&record.grants);

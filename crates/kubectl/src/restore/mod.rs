@@ -6,6 +6,7 @@
 pub(crate) mod command;
 mod file;
 mod secrets;
+mod tenant_record;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,7 +19,8 @@ use self::file::ExportFile;
 use self::secrets::SecretComparison;
 use crate::export::{ca_fingerprints, portable};
 use crate::object::{
-    TENANT, USER, annotate, annotation, has, is_terminating, kind, label, name, remove, set, text, title,
+    CONFIG_MAP, TENANT, USER, annotate, annotation, has, is_terminating, kind, label, name, remove, set,
+    text, title,
 };
 
 /// Of the Secrets in a refusal.
@@ -154,7 +156,14 @@ pub fn plan(
 
     // Users are marked before their Secrets change. A second run could not tell that they have.
     for resource in existing {
-        restore_resource(resource, &present, &restored_passwords, &mut plan);
+        if is_tenant_record(resource, &plan.cluster)
+            && let Some(record) = present.like(resource)
+        {
+            let source = text(&file.cluster, "/spec/restore/clusterId");
+            plan.update(record, tenant_record::merged(record, resource, source));
+        } else {
+            restore_resource(resource, &present, &restored_passwords, &mut plan);
+        }
     }
     for secret in others {
         secrets.restore(secret, options.secrets, &mut plan);
@@ -190,6 +199,10 @@ fn prepare(items: &[Value], options: &RestoreOptions) -> Result<ExportFile, Rest
         }
     }
     Ok(file)
+}
+
+fn is_tenant_record(object: &Value, cluster: &str) -> bool {
+    kind(object) == CONFIG_MAP && name(object) == names::tenant_user_record(cluster)
 }
 
 fn target_state(cluster: &Value, present: &PresentObjects<'_>) -> TargetState {

@@ -216,6 +216,26 @@ fn a_config_map_with_other_data_is_kept_with_a_warning() {
     assert_eq!(warnings, ["ConfigMap map differs from the export, and is kept"]);
 }
 
+#[test]
+fn only_another_clusters_record_of_tenant_users_is_merged() {
+    let record = |cluster_id: &str, users: &Value| {
+        let data =
+            json!({"users": users.to_string(), "grants": json!({"clusterId": cluster_id}).to_string()});
+        json!({"kind": CONFIG_MAP, "metadata": {"name": "demo.tenant-users"}, "data": data})
+    };
+    let mut items = export();
+    items.push(record("id", &json!({"both": {"expires": 9, "uid": "old"}, "old": {}})));
+    let users = json!({"both": {"expires": 5, "uid": "new"}, "new": {}});
+
+    let objects = restored(&items, vec![record("empty", &users)], Refuse);
+    let all = json!({"both": {"expires": 9, "uid": "new"}, "new": {}, "old": {}});
+    assert_eq!(objects[0], record("id", &all));
+    assert!(planned(&items, &objects, Refuse).unwrap().steps.is_empty());
+
+    let own = record("id", &users);
+    assert_eq!(restored(&items, vec![own.clone()], Refuse)[0], own);
+}
+
 fn saved(items: &[Value]) -> String {
     format!("{:#}\n", json!({"apiVersion": "v1", "kind": "List", "items": items}))
 }

@@ -3,6 +3,7 @@
 use super::{
     api::{Actor, Key, SECRETS, TENANTS, TOPICS, USERS},
     harness::Verdict,
+    history::Step,
     invariants::has_access,
     kafka::Operation,
     manifests::key,
@@ -41,6 +42,11 @@ fn restore(player: &mut Player, items: &[Value]) -> Verdict {
     player.create_all(items);
     player.await_restored()?;
     player.await_ready("blue")
+}
+
+fn stop_operator(player: &mut Player) -> Verdict {
+    player.take(Step::Crash { after_writes: 0, down_seconds: 10 })?;
+    player.harness.run_for(1)
 }
 
 fn confirm(player: &Player, resource: &Key) {
@@ -353,4 +359,23 @@ fn a_certificate_that_only_the_export_records_is_revoked_after_an_empty_cluster(
             await_rejected(player, &leaked)
         });
     }
+}
+
+#[test]
+fn a_tenant_that_is_created_again_keeps_its_manual_users_only_if_the_operator_is_stopped() {
+    simulate(0, |player| {
+        by_hand(player, write_acl("red.manual", ALLOW, "a"));
+        stop_operator(player)?;
+        player.remove(&key(TENANTS, "red"));
+        player.harness.run_for(5)?;
+        player.grant("red", &json!({}));
+        await_unmanaged(player, &json!(["red.manual"]))?;
+
+        let certificate = player.expect_revocation("red");
+        player.remove(&key(TENANTS, "red"));
+        player.await_revoked("red", certificate.as_deref())?;
+        player.grant("red", &json!({}));
+        player.await_ready("red")?;
+        await_access(player, "red.manual", false)
+    });
 }

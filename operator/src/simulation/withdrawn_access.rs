@@ -379,3 +379,32 @@ fn a_tenant_that_is_created_again_keeps_its_manual_users_only_if_the_operator_is
         await_access(player, "red.manual", false)
     });
 }
+
+#[test]
+fn a_noted_deletion_applies_to_each_restore_of_the_old_data_but_not_to_a_later_user() {
+    simulate(0, |player| {
+        let job = of_team(USERS, "red", "job");
+        let items = export(player)?;
+        player.lose_namespace()?;
+        delete(player, &job)?;
+        restore(player, &items)?;
+        await_access(player, "red.job", false)?;
+
+        player.lose_namespace()?;
+        restore(player, &items)?;
+        await_access(player, "red.job", false)?;
+        player.apply_team("red");
+        player.await_ready("red")?;
+        let issued = certificate(player, "job");
+        let items = export(player)?;
+
+        player.lose_namespace()?;
+        stop_operator(player)?;
+        player.harness.world.lock().store.patch(&job, Actor::User, &json!({"status": null})).unwrap();
+        restore(player, &items)?;
+        player.harness.run_for(150)?;
+
+        let world = player.harness.world.lock();
+        ensure(world.kafka().unwrap().nodes.values().all(|it| it.accepts(&issued)), "it is revoked")
+    });
+}

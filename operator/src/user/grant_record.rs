@@ -16,6 +16,8 @@ pub struct GrantRecord {
     pub cluster_id: String,
     /// Whether the record has been through a restore, so that it may lack users.
     pub is_restored: bool,
+    /// When this cluster first read the teams' notes of deleted users, in Unix seconds.
+    pub notes_read_at: i64,
     /// The grants in effect.
     pub granted: BTreeSet<NamespaceGrant>,
     /// Removed grants that may not be noted in Kafka yet.
@@ -53,6 +55,7 @@ impl GrantRecord {
             cluster: self.cluster.clone(),
             cluster_id: self.cluster_id.clone(),
             is_restored: self.is_restored,
+            notes_read_at: self.notes_read_at,
             granted,
             withdrawn,
             ended,

@@ -5,13 +5,15 @@
 //! users under the team's own prefix. It is never deleted, because a restore may be repeated.
 
 use super::{
+    grant_record::GrantRecord,
     plan::{Present, plain_name},
     reconcile::PassError,
     tenant_record::{RecordLocation, RecordedUser, TenantRecord, TenantUserRecord},
     work::has_credentials,
 };
 use crate::{
-    cluster::observe::permitted, context::Context, tenant::withdrawals::NamespaceGrant, triggers::ClusterKey,
+    clock, cluster::observe::permitted, context::Context, tenant::withdrawals::NamespaceGrant,
+    triggers::ClusterKey,
 };
 use futures::{StreamExt, stream};
 use jiff::Timestamp;
@@ -24,6 +26,8 @@ const AT_ONCE: usize = 8;
 
 /// The input of a recovery.
 pub struct UserRecovery<'a> {
+    /// The grants under which this data was last reconciled, if they are known.
+    pub predecessor: Option<&'a GrantRecord>,
     /// The UID of the `KafkaCluster`.
     pub cluster_uid: &'a str,
     /// The tenants' resources, including terminating ones.
@@ -56,6 +60,11 @@ impl UserRecovery<'_> {
     }
 
     fn recover(&self, record: &mut TenantUserRecord, grant: &NamespaceGrant, mut deleted: TenantUserRecord) {
+        // The predecessor has taken over the earlier deletions, and the names may be in use again.
+        if let Some(predecessor) = self.predecessor.filter(|it| it.granted.contains(grant)) {
+            deleted.0.retain(|_, user| user.deleted_at.is_none_or(|at| at >= predecessor.notes_read_at));
+        }
+
         for user in self.users.iter().filter(|it| it.metadata.namespace.as_ref() == Some(&grant.namespace)) {
             let Some(status) = user.status.as_ref().filter(|it| has_credentials(it)) else { continue };
             let Some(name) = &status.username else { continue };
@@ -105,7 +114,8 @@ pub async fn note_deleted(
     let mut note = TenantRecord::read(&location, context).await?;
 
     let name = status.username.clone().unwrap_or_else(|| user.username());
-    note.users.0.insert(name, RecordedUser { deleted: true, ..recorded(user, status) });
+    let deleted_at = Some(clock::now().as_second());
+    note.users.0.insert(name, RecordedUser { deleted: true, deleted_at, ..recorded(user, status) });
     Ok(note.save(&location, context).await?)
 }
 
@@ -154,6 +164,7 @@ mod tests {
         let successor: KafkaUser = serde_json::from_value(successor).unwrap();
 
         let recovery = UserRecovery {
+            predecessor: None,
             cluster_uid: "restored",
             users: &[&successor],
             protected: &["red.root".to_owned()].into(),

@@ -54,6 +54,9 @@ pub struct RecordedUser {
     /// Whether the resource was deleted while there was no cluster.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub deleted: bool,
+    /// When the deletion was noted, in Unix seconds. Only a team's note has it.
+    #[serde(default, rename = "deletedAt", skip_serializing_if = "Option::is_none")]
+    pub deleted_at: Option<i64>,
     /// When the last of its certificates expires, in Unix seconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expires: Option<i64>,

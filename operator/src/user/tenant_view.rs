@@ -9,7 +9,7 @@ use super::{
     tenant_record::TenantUserRecord,
 };
 use crate::{
-    certificates,
+    certificates, clock,
     context::Context,
     tenant::{grants::Grants, withdrawals},
     triggers::ClusterKey,
@@ -73,9 +73,8 @@ impl<'a> TenantView<'a> {
     pub fn next_grants(&self, recorded: &GrantRecord) -> GrantRecord {
         // An empty cluster that ran before the restore leaves grants that never applied to this data.
         let cluster_id = self.image.cluster_id.to_string();
-        let source = self.cluster.spec.restore.as_ref().and_then(|it| it.cluster_id.as_ref());
-        let is_foreign =
-            recorded.cluster_id != cluster_id && source.is_some_and(|it| *it != recorded.cluster_id);
+        let is_foreign = recorded.cluster_id != cluster_id
+            && self.source_id().is_some_and(|it| *it != recorded.cluster_id);
 
         let next = match is_foreign {
             true => GrantRecord::default().follow(&self.grants),
@@ -85,11 +84,24 @@ impl<'a> TenantView<'a> {
         // A record without a cluster ID is being upgraded, which must revoke nothing.
         let has_moved = !recorded.cluster_id.is_empty() && recorded.cluster_id != cluster_id;
         let is_restored = self.present.restored_point_ms().is_some() && (has_moved || recorded.is_restored);
-        GrantRecord { cluster: self.cluster_uid.clone(), cluster_id, is_restored, ..next }
+
+        let is_same_cluster = recorded.cluster == self.cluster_uid && recorded.cluster_id == cluster_id;
+        let notes_read_at = if is_same_cluster { recorded.notes_read_at } else { clock::now().as_second() };
+        GrantRecord { cluster: self.cluster_uid.clone(), cluster_id, is_restored, notes_read_at, ..next }
     }
 
-    pub fn recovery(&self) -> UserRecovery<'_> {
+    /// The ID of the cluster that this one is restored from.
+    fn source_id(&self) -> Option<&String> {
+        self.cluster.spec.restore.as_ref()?.cluster_id.as_ref()
+    }
+
+    pub fn recovery<'b>(&'b self, recorded: &'b GrantRecord) -> UserRecovery<'b> {
+        let has_same_data = recorded.cluster_id.as_str() == &*self.image.cluster_id;
+        let is_in_backup = self.source_id() == Some(&recorded.cluster_id)
+            && self.present.restored_point_ms().is_some_and(|it| it / 1000 > recorded.notes_read_at);
+
         UserRecovery {
+            predecessor: (has_same_data || is_in_backup).then_some(recorded),
             cluster_uid: &self.cluster_uid,
             users: &self.users,
             protected: &self.protected,

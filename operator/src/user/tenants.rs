@@ -206,7 +206,7 @@ impl TenantUsers {
         };
         let mut users = record.users.clone();
         if !Bug::RestoredUserForgotten.is_injected() {
-            view.recovery().run(&mut users, &unchecked, key, context).await?;
+            view.recovery(&record.grants).run(&mut users, &unchecked, key, context).await?;
         }
         self.update(key, |record| *record = TenantRecord { users, grants }, context).await?;
         Ok(None)
@@ -313,6 +313,7 @@ impl TenantUsers {
                 uid: work.user.uid().unwrap_or_default(),
                 cluster: cluster.clone(),
                 deleted: false,
+                deleted_at: None,
                 expires: old.and_then(|it| it.expires).max(work.not_after.map(|it| it.as_second())),
             };
             changed.extend((old != Some(&new)).then(|| (work.username.clone(), new)));

@@ -1,6 +1,6 @@
 //! Applies the rules of [`crate::ownership`] to the prefixes of tenants. Pure.
 
-use super::withdrawals;
+use super::withdrawals::RestoredWithdrawals;
 use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords, Successor};
 use kube::ResourceExt;
 use ottla_api::KafkaTenant;
@@ -79,6 +79,7 @@ fn update_records(
     image: &MetadataImage,
 ) {
     let claims = |prefix: &str| tenants.iter().filter(|it| overlap(&it.spec.prefix, prefix)).count();
+    let withdrawals = RestoredWithdrawals::read(image);
     for owner in owners {
         let prefix = owner.spec.prefix.as_str();
         let is_contested =
@@ -87,7 +88,7 @@ fn update_records(
 
         // While a namespace is withheld, reconcilers see different specs and would undo each other's work.
         let copies = tenants.iter().filter(|it| name(it) != name(owner) && it.spec == owner.spec);
-        let copies = copies.filter(|_| !withdrawals::may_withhold(prefix, image));
+        let copies = copies.filter(|_| !withdrawals.may_withhold(prefix));
         records.confirm_successor(prefix, &Vec::from_iter(copies.map(successor)));
     }
 

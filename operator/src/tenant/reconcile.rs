@@ -4,7 +4,7 @@
 use super::{
     grants::{self, Grants, PREFIX_OVERLAPS},
     status::{self, ClusterFacts},
-    withdrawals,
+    withdrawals::RestoredWithdrawals,
 };
 use crate::{clock, context::Context, kafka::KafkaError, ownership, triggers::ClusterKey, write::WriteError};
 use kube::{Resource, ResourceExt};
@@ -71,6 +71,7 @@ async fn report_owners(
 ) -> Result<(), TenantError> {
     let counts = context.tenants.user_counts(key);
     let unmanaged = context.tenants.unmanaged_users(key);
+    let withdrawals = RestoredWithdrawals::read(image);
     for tenant in facts.grants.tenants() {
         let mut observed = tenant.status.clone().unwrap_or_default();
         let users = match &counts {
@@ -84,8 +85,7 @@ async fn report_owners(
             status::set_unmanaged_users(&mut observed, unmanaged.get(&tenant.name_any()));
         }
 
-        let outcome =
-            withdrawals::outcome(tenant, image).unwrap_or_else(|| status::outcome(tenant, usage, facts));
+        let outcome = withdrawals.outcome(tenant).unwrap_or_else(|| status::outcome(tenant, usage, facts));
         write(tenant, &outcome, observed, context).await?;
     }
     Ok(())

@@ -39,33 +39,57 @@ struct Note<'a> {
     grant: NamespaceGrant,
 }
 
+/// The namespaces that had lost their grant when the backup was taken, by prefix.
+pub struct RestoredWithdrawals(BTreeMap<String, BTreeSet<String>>);
+
+impl RestoredWithdrawals {
+    /// Visits every group config, so call it once for all tenants.
+    pub fn read(image: &MetadataImage) -> Self {
+        let mut by_prefix = BTreeMap::<_, BTreeSet<_>>::new();
+        // After a removal on this very cluster, a grant is the owner's newer decision.
+        for note in notes(image).filter(|it| it.cluster_id != &*image.cluster_id) {
+            by_prefix.entry(note.grant.prefix).or_default().insert(note.grant.namespace);
+        }
+        Self(by_prefix)
+    }
+
+    /// Whether [`withhold`] can remove a namespace from a tenant with this prefix.
+    pub fn may_withhold(&self, prefix: &str) -> bool {
+        self.0.contains_key(prefix)
+    }
+
+    /// The condition of a tenant from which [`withhold`] would remove a namespace.
+    pub fn outcome(&self, tenant: &KafkaTenant) -> Option<Outcome> {
+        let withheld = Vec::from_iter(self.withheld_namespaces(tenant));
+        if withheld.is_empty() {
+            return None;
+        }
+
+        let message = format!(
+            "spec.namespaces: the restored backup shows that the grant for {} was removed, so this exported \
+             KafkaTenant does not restore it. Remove the namespace or delete the tenant, or remove the \
+             annotation {EXPORTED_AT} to grant access again",
+            withheld.join(", ")
+        );
+        Some(Outcome::degraded(ACCESS_WITHDRAWN, message, withheld.len() < tenant.spec.namespaces.len()))
+    }
+
+    fn withheld_namespaces(&self, tenant: &KafkaTenant) -> BTreeSet<String> {
+        let is_exported = tenant.annotations().contains_key(EXPORTED_AT);
+        let Some(withdrawn) = self.0.get(&tenant.spec.prefix).filter(|_| is_exported) else {
+            return BTreeSet::new();
+        };
+        withdrawn.iter().filter(|it| tenant.includes(it)).cloned().collect()
+    }
+}
+
 /// Removes from exported tenants the namespaces that had lost their grant when the backup was taken.
 pub fn withhold(tenants: &mut [KafkaTenant], image: &MetadataImage) {
+    let withdrawals = RestoredWithdrawals::read(image);
     for tenant in tenants {
-        let withheld = withheld_namespaces(tenant, image);
+        let withheld = withdrawals.withheld_namespaces(tenant);
         tenant.spec.namespaces.retain(|it| !withheld.contains(it));
     }
-}
-
-/// Whether [`withhold`] can remove a namespace from a tenant with this prefix.
-pub fn may_withhold(prefix: &str, image: &MetadataImage) -> bool {
-    notes(image).any(|it| it.grant.prefix == prefix && it.cluster_id != &*image.cluster_id)
-}
-
-/// The condition of a tenant from which [`withhold`] would remove a namespace.
-pub fn outcome(tenant: &KafkaTenant, image: &MetadataImage) -> Option<Outcome> {
-    let withheld = Vec::from_iter(withheld_namespaces(tenant, image));
-    if withheld.is_empty() {
-        return None;
-    }
-
-    let message = format!(
-        "spec.namespaces: the restored backup shows that the grant for {} was removed, so this exported \
-         KafkaTenant does not restore it. Remove the namespace or delete the tenant, or remove the \
-         annotation {EXPORTED_AT} to grant access again",
-        withheld.join(", ")
-    );
-    Some(Outcome::degraded(ACCESS_WITHDRAWN, message, withheld.len() < tenant.spec.namespaces.len()))
 }
 
 /// Notes that grants were removed.
@@ -112,17 +136,6 @@ async fn write(groups: &[ConfigResource], value: Option<&str>, admin: &Admin) ->
     Ok(())
 }
 
-fn withheld_namespaces(tenant: &KafkaTenant, image: &MetadataImage) -> BTreeSet<String> {
-    if !tenant.annotations().contains_key(EXPORTED_AT) {
-        return BTreeSet::new();
-    }
-
-    // After a removal on this very cluster, a grant is the owner's newer decision.
-    let restored = notes(image).filter(|it| it.cluster_id != &*image.cluster_id).map(|it| it.grant);
-    let own = restored.filter(|it| it.prefix == tenant.spec.prefix && tenant.includes(&it.namespace));
-    own.map(|it| it.namespace).collect()
-}
-
 fn group(cluster_id: &str, grant: &NamespaceGrant) -> ConfigResource {
     let name = format!("{GROUP_PREFIX}{cluster_id}:{}:{}", grant.namespace, grant.prefix);
     ConfigResource { resource_type: resource_type::GROUP, name: name.into() }
@@ -144,24 +157,45 @@ mod tests {
     use ottla_wire::records::metadata::ConfigRecord;
     use serde_json::json;
 
+    fn image_with_notes(grants: impl IntoIterator<Item = NamespaceGrant>) -> MetadataImage {
+        let mut image = MetadataImage::default();
+        for grant in grants {
+            let record = ConfigRecord {
+                resource_type: resource_type::GROUP,
+                resource_name: group("old", &grant).name,
+                name: PROPERTY.into(),
+                value: Some(VALUE.into()),
+                ..Default::default()
+            };
+            image.apply(&record.into()).unwrap();
+        }
+        image
+    }
+
+    #[test]
+    fn one_read_finds_each_tenants_own_notes() {
+        let grant =
+            |it: u32| NamespaceGrant { prefix: format!("t{}.", it % 200), namespace: format!("n{it}") };
+        let withdrawals = RestoredWithdrawals::read(&image_with_notes((0..2000).map(grant)));
+
+        for (prefix, expected) in [("t1.", "n1 n201"), ("t2.", "n2"), ("t200.", "")] {
+            let mut team = tenant("team", 0, &json!({"prefix": prefix, "namespaces": ["n1", "n2", "n201"]}));
+            team.annotations_mut().insert(EXPORTED_AT.to_owned(), String::new());
+            assert_eq!(Vec::from_iter(withdrawals.withheld_namespaces(&team)).join(" "), expected);
+            assert_eq!(withdrawals.may_withhold(prefix), !expected.is_empty());
+        }
+    }
+
     #[test]
     fn only_an_exported_tenant_on_another_cluster_loses_a_withdrawn_namespace() {
         let grant = NamespaceGrant { prefix: "red.".to_owned(), namespace: "jobs".to_owned() };
-        let record = ConfigRecord {
-            resource_type: resource_type::GROUP,
-            resource_name: group("old", &grant).name,
-            name: PROPERTY.into(),
-            value: Some(VALUE.into()),
-            ..Default::default()
-        };
-        let mut image = MetadataImage::default();
-        image.apply(&record.into()).unwrap();
+        let mut image = image_with_notes([grant.clone()]);
 
         for (cluster_id, is_exported, kept) in [("new", true, 1), ("new", false, 2), ("old", true, 2)] {
             image.cluster_id = cluster_id.into();
             let mut red = tenant("red", 0, &json!({"namespaces": ["red", "jobs"]}));
             red.annotations_mut().extend(is_exported.then(|| (EXPORTED_AT.to_owned(), String::new())));
-            assert_eq!(outcome(&red, &image).is_some(), kept == 1);
+            assert_eq!(RestoredWithdrawals::read(&image).outcome(&red).is_some(), kept == 1);
 
             withhold(std::slice::from_mut(&mut red), &image);
             assert_eq!(red.spec.namespaces, ["red", "jobs"][..kept]);

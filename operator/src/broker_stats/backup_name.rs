@@ -20,18 +20,21 @@ const RECHECK_AFTER: Duration = Duration::from_secs(300);
 #[derive(Default)]
 pub struct BackupNaming {
     location: String,
+    is_named: bool,
     running: Option<JoinHandle<Result<Vec<EarlierBackup>, BackupError>>>,
     /// `None` if no further request is needed.
     due: Option<Instant>,
 }
 
 impl BackupNaming {
-    /// `location` is that of a backup with a restore point.
-    pub async fn poll(&mut self, key: &ClusterKey, location: &str, context: &Context) {
+    /// `location` is that of a backup with a restore point. Once it is named, the request is repeated only
+    /// while the status has the warning about earlier backups.
+    pub async fn poll(&mut self, key: &ClusterKey, location: &str, has_warning: bool, context: &Context) {
         if self.location != location {
-            *self = Self { location: location.to_owned(), running: None, due: Some(Instant::now()) };
+            *self = Self { location: location.to_owned(), due: Some(Instant::now()), ..Self::default() };
         }
-        if self.due.take_if(|at| *at <= Instant::now()).is_some() {
+        let is_needed = !self.is_named || has_warning;
+        if is_needed && self.due.take_if(|at| *at <= Instant::now()).is_some() {
             let broker = context.kafka.any_broker(key);
             let name = format!("{}.{}", key.namespace, key.name);
             self.running = Some(tokio::spawn(async move { broker.name_backup(name).await }));
@@ -43,6 +46,7 @@ impl BackupNaming {
 
         let pause = match ended.unwrap_or_else(|error| Err(BackupError::unavailable(error))) {
             Ok(backups) => {
+                self.is_named = true;
                 let pause = (!backups.is_empty()).then_some(RECHECK_AFTER);
                 publish(EarlierBackups { location: location.to_owned(), backups }, key, context);
                 pause

@@ -17,6 +17,7 @@ use hanging::Suspects;
 use ottla_api::{
     KafkaCluster,
     cluster::{BackupSpec, RestoreStatus, Role},
+    export::STARTED_EMPTY,
     names,
 };
 use ottla_client::admin::{Activity, AdminClient, AdminError, LateTransaction, TieringReport};
@@ -48,6 +49,7 @@ struct PolledCluster {
     backup_interval: Option<Duration>,
     /// `None` until the backup has a restore point.
     backup_location: Option<String>,
+    warns_of_earlier_backup: bool,
     restore: RestoreStatus,
     /// The time over which the load is averaged; `None` if balancing is off.
     load_window: Option<Duration>,
@@ -83,7 +85,10 @@ async fn follow_activity(context: &Context) {
                 if let Some(location) = &cluster.backup_location
                     && !cluster.brokers.is_empty()
                 {
-                    memory.backup_naming.poll(&cluster.key, location, context).await;
+                    memory
+                        .backup_naming
+                        .poll(&cluster.key, location, cluster.warns_of_earlier_backup, context)
+                        .await;
                 }
                 poll_load(&cluster, &mut memory.load, context).await;
                 (cluster.key, memory)
@@ -126,6 +131,7 @@ fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
     };
     let nodes = cluster.status.iter().flat_map(|it| &it.nodes).filter(|it| it.ready && is_broker(&it.pool));
     let backup = cluster.status.as_ref().and_then(|it| it.backup.as_ref());
+    let mut warnings = cluster.status.iter().flat_map(|it| &it.warnings);
     PolledCluster {
         key: ClusterKey::of(cluster),
         is_tiered: cluster.status.as_ref().is_some_and(|it| it.tiered_storage.is_some()),
@@ -135,6 +141,7 @@ fn polled_cluster(cluster: &KafkaCluster) -> PolledCluster {
             .and_then(|it| it.applied_backup.as_ref())
             .map(|_| cluster.spec.backup.as_ref().and_then(BackupSpec::interval).unwrap_or_default()),
         backup_location: backup.filter(|it| it.newest_point.is_some()).map(|it| it.location.clone()),
+        warns_of_earlier_backup: warnings.any(|it| it.starts_with(STARTED_EMPTY)),
         restore: cluster.status.as_ref().and_then(|it| it.restore.clone()).unwrap_or_default(),
         load_window: cluster
             .spec

@@ -90,3 +90,21 @@ fn a_new_user_of_a_tenant_or_a_deleted_tenant_outdates_the_export() {
         await_export_state(player, "ExportOutdated")
     });
 }
+
+#[test]
+fn the_search_for_earlier_backups_ends_with_their_warning() {
+    script(0, &History { replicas: 1, is_secured: false, steps: Vec::new() }, |player| {
+        let requests = |player: &Player| player.harness.world.lock().kafka().unwrap().backup_name_requests();
+        player.enable_backup()?;
+        player.lose_namespace()?;
+        player.enable_backup()?;
+        player.harness.run_for(400)?;
+        ensure(requests(player) > 1, "the warning is not checked again")?;
+
+        player.harness.skip_days(8);
+        player.harness.run_for(400)?;
+        let before = requests(player);
+        player.harness.run_for(400)?;
+        ensure(requests(player) == before, "the requests go on")
+    });
+}

@@ -32,6 +32,7 @@ pub struct Backup {
     /// Oldest first. Of the points with the same metadata, only the last is kept.
     points: Vec<RestorePoint>,
     name: Option<String>,
+    name_requests: usize,
 }
 
 #[derive(Clone)]
@@ -77,6 +78,7 @@ impl World {
             BackupRequest::Status(_) => StatusRequest::respond(&Ok(kafka.backup_status(peer.id))),
             BackupRequest::Name(NameRequest(name)) => {
                 kafka.backup.name = Some(name);
+                kafka.backup.name_requests += 1;
                 NameRequest::respond(&Ok(self.earlier_backups(&peer.cluster)))
             }
             BackupRequest::TakePoint(_) => {
@@ -110,6 +112,10 @@ impl World {
 }
 
 impl Kafka {
+    pub fn backup_name_requests(&self) -> usize {
+        self.backup.name_requests
+    }
+
     /// Whether the newest point has the current metadata.
     pub fn is_backed_up(&self) -> bool {
         self.backup.points.last().is_some_and(|it| it.offset == self.end())

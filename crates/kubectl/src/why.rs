@@ -169,9 +169,9 @@ fn of_nodes(cluster: &Cluster, said: &[Finding]) -> Vec<Finding> {
     news.map(|wait| Finding::new(CLUSTER, "NodeWaits", &wait, None)).collect()
 }
 
-/// The backup alone cannot restore the CAs and the Secrets.
+/// The backup alone cannot restore the CAs and the Secrets. An export is refused before the first point.
 fn of_export(cluster: &Cluster) -> Option<Finding> {
-    let reason = cluster.status.backup.as_ref()?.secrets.as_str();
+    let reason = cluster.status.backup.as_ref().filter(|it| it.newest_point.is_some())?.secrets.as_str();
     let message = match reason {
         "NotExported" => "the Secrets and resources that a restore needs have not been exported",
         "ExportOutdated" => "Secrets or resources that a restore needs have changed since the last export",

@@ -120,13 +120,20 @@ fn a_resource_of_a_tenant_is_named_and_described_in_its_namespace() {
 #[test]
 fn a_backup_needs_a_current_export() {
     let finding = |state: &str| {
-        of_export(&cluster(&json!({}), &json!({"backup": {"location": "a", "secrets": state}})))
+        let backup = json!({"location": "a", "newestPoint": "2026-01-01T00:00:00Z", "secrets": state});
+        of_export(&cluster(&json!({}), &json!({"backup": backup})))
     };
 
     assert_eq!(finding("Exported"), None);
     for state in ["NotExported", "ExportOutdated"] {
         assert!(finding(state).unwrap().advice.unwrap().contains("backup export"));
     }
+}
+
+#[test]
+fn no_export_is_advised_before_the_first_point() {
+    let status = json!({"backup": {"location": "a", "secrets": "NotExported"}});
+    assert_eq!(of_export(&cluster(&json!({}), &status)), None);
 }
 
 #[test]

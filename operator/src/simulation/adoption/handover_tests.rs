@@ -266,3 +266,24 @@ fn the_operator_repairs_what_clients_use_until_it_is_released() {
         });
     }
 }
+
+#[test]
+fn a_super_user_of_the_controllers_reaches_no_broker_and_ends_with_the_commit() {
+    on_large_stack(|| {
+        let run = AdoptionRun::with_layout(SourceKind::Bitnami, source::NodeLayout::Dedicated, 12);
+        let super_users = |ids: [i32; 3]| {
+            let world = run.world.lock();
+            let nodes = &world.kafka().unwrap().nodes;
+            ids.map(|id| nodes[&id].config.authorizer.as_ref().unwrap().super_users.join(";"))
+        };
+        assert_mentions(&run.findings().notes, "User:quorum is a super user only on dedicated controllers");
+
+        run.complete(Command::Adopt, usize::MAX);
+        assert_eq!(super_users([0, 1, 2]), ["User:n;User:quorum"; 3]);
+        assert_eq!(super_users([3, 4, 5]), ["User:n"; 3]);
+
+        run.complete(Command::Commit, usize::MAX);
+        assert_eq!(super_users([0, 1, 2]), ["User:n"; 3]);
+        assert_eq!(super_users([3, 4, 5]), ["User:n"; 3]);
+    });
+}

@@ -20,6 +20,7 @@ use ottla_adoption::{
 };
 use ottla_testkit::Rng;
 use serde_json::{Value, json};
+use source::NodeLayout;
 use std::{
     cell::{Cell, RefCell},
     collections::BTreeSet,
@@ -29,6 +30,7 @@ const KINDS: [SourceKind; 2] = [SourceKind::Strimzi, SourceKind::Bitnami];
 
 struct AdoptionRun {
     kind: SourceKind,
+    layout: NodeLayout,
     harness: RefCell<Harness>,
     world: Shared,
     /// Until the plugin crashes.
@@ -59,11 +61,16 @@ pub(super) fn adopted_from_strimzi(seed: u64, before_commit: impl FnOnce(&mut Wo
 
 impl AdoptionRun {
     fn new(kind: SourceKind, seed: u64) -> Self {
+        Self::with_layout(kind, NodeLayout::Combined, seed)
+    }
+
+    fn with_layout(kind: SourceKind, layout: NodeLayout, seed: u64) -> Self {
         let harness = Harness::new(seed);
         harness.create_namespace(NAMESPACE);
-        harness.world.lock().install_source(kind);
+        harness.world.lock().install_source(kind, layout);
         let run = Self {
             kind,
+            layout,
             world: harness.world.clone(),
             harness: harness.into(),
             writes_left: Cell::default(),
@@ -121,7 +128,11 @@ impl AdoptionRun {
                 self.kraft_version.get() > 0 || config.quorum.voters.len() == 3,
                 "a node lacks the static voters",
             )?;
-            let has_sasl = config.sasl.listeners.contains_key(&config.inter_broker_listener_name);
+            let listener = match config.roles.broker {
+                true => &config.inter_broker_listener_name,
+                false => &config.controller_listener_names[0],
+            };
+            let has_sasl = config.sasl.listeners.contains_key(listener);
             let is_old = config.admin.listener.is_none();
             require(
                 is_old || has_sasl || !config.takes_plain_text_from_nodes,

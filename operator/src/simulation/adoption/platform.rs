@@ -160,16 +160,16 @@ impl Platform for AdoptionRun {
     }
 
     fn exec(&self, pod: &str, command: &[&str]) -> Result<String> {
-        let id = pod.rsplit('-').next().unwrap().parse().unwrap();
+        let id = || source::node_id(pod).unwrap();
         Ok(match command {
             ["id", _] => "1001\n".to_owned(),
             ["cat", path] if path.ends_with("/meta.properties") => {
                 let Volume::Formatted { cluster, directory } = self.world.lock().volumes[pod].clone() else {
                     panic!("{pod} is empty")
                 };
-                format!("node.id={id}\ncluster.id={cluster}\ndirectory.id={directory}\n")
+                format!("node.id={}\ncluster.id={cluster}\ndirectory.id={directory}\n", id())
             }
-            ["cat", _] => source::properties(self.kind, id),
+            ["cat", _] => source::properties(self.kind, self.layout, id()),
             _ => {
                 let slices = self.list("endpointslices", "kubernetes.io/service-name=old-headless")?;
                 let own =

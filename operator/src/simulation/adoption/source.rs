@@ -1,4 +1,4 @@
-//! A Strimzi or Bitnami cluster of three nodes: its objects, and the controller that runs its pods.
+//! A Strimzi or Bitnami cluster: its objects, and the controller that runs its pods.
 //! That controller ignores the admission policy, so the order of the steps alone must protect the volumes.
 
 use crate::{
@@ -30,6 +30,27 @@ pub const CIPHER_SUITES: (&str, &str) =
     ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384, TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384");
 const USER_NAMES: [&str; 2] = ["ada", "bob"];
 const POD_SETS: &str = "strimzipodsets";
+const MAX_NODES: i32 = 6;
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum NodeLayout {
+    /// Nodes 0 to 2 have both roles.
+    Combined,
+    /// Nodes 0 to 2 are controllers with an extra super user, and 3 to 5 are brokers. Only for Bitnami.
+    Dedicated,
+}
+
+fn workload(id: i32) -> &'static str {
+    if id < 3 { "old-main" } else { "old-broker" }
+}
+
+fn pod_name(id: i32) -> String {
+    format!("{}-{}", workload(id), id % 3)
+}
+
+pub fn node_id(pod: &str) -> Option<i32> {
+    (0..MAX_NODES).find(|id| pod_name(*id) == pod)
+}
 
 fn labels(kind: SourceKind) -> Value {
     match kind {
@@ -54,11 +75,11 @@ fn metadata(kind: SourceKind) -> Value {
 }
 
 fn host(id: i32) -> String {
-    format!("old-main-{id}.old-headless.{NAMESPACE}.svc")
+    format!("{}.old-headless.{NAMESPACE}.svc", pod_name(id))
 }
 
 /// The node's configuration file. Its retention is set nowhere else.
-pub fn properties(kind: SourceKind, id: i32) -> String {
+pub fn properties(kind: SourceKind, layout: NodeLayout, id: i32) -> String {
     let (client, replication, controller, port, protocol) = match kind {
         SourceKind::Strimzi => ("PLAIN-9092", "REPLICATION-9091", "CONTROLPLANE-9090", 9090, "SSL"),
         SourceKind::Bitnami => ("CLIENT", "INTERNAL", "CONTROLLER", 9093, "SASL_PLAINTEXT"),
@@ -90,11 +111,28 @@ pub fn properties(kind: SourceKind, id: i32) -> String {
             .push("authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned());
         lines.push("super.users=User:CN=old-kafka,O=io.strimzi".to_owned());
     }
+    if layout == NodeLayout::Dedicated { with_one_role(&lines.join("\n"), id) } else { lines.join("\n") }
+}
+
+/// Turns the chart's file for a combined node into that for a controller or a broker.
+fn with_one_role(combined: &str, id: i32) -> String {
+    let mut lines = vec!["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer"];
+    let mut dropped = vec!["process.roles", "listeners"];
+    if id < 3 {
+        lines.extend(["process.roles=controller", "listeners=CONTROLLER://:9093"]);
+        lines.push("super.users=User:n;User:quorum");
+        dropped.extend(["advertised.", "inter.broker.", "listener.name.client.", "listener.name.internal."]);
+    } else {
+        lines.extend(["process.roles=broker", "listeners=CLIENT://:9092,INTERNAL://:9094"]);
+        lines.push("super.users=User:n");
+    }
+
+    lines.extend(combined.lines().filter(|line| !dropped.iter().any(|it| line.starts_with(*it))));
     lines.join("\n")
 }
 
 fn pod(kind: SourceKind, id: i32) -> Value {
-    let (name, mut labels) = (format!("old-main-{id}"), labels(kind));
+    let (name, mut labels) = (pod_name(id), labels(kind));
     labels["statefulset.kubernetes.io/pod-name"] = json!(name);
     let container = json!({"name": "kafka", "env": [{"name": "OTTLA_CLUSTER_ID", "value": CLUSTER_ID}],
         "ports": [{"name": "client", "containerPort": 9092}],
@@ -189,11 +227,13 @@ impl World {
         );
     }
 
-    pub(super) fn install_source(&mut self, kind: SourceKind) {
+    pub(super) fn install_source(&mut self, kind: SourceKind, layout: NodeLayout) {
         let (mut kafka, ca) = (Kafka::new(CLUSTER_ID), authority("cluster-ca"));
         let voters = [0, 1, 2].map(|id| format!("{id}@{}:9090:{}", host(id), ids::random())).join(",");
-        for id in 0..3 {
-            let (name, directory) = (format!("old-main-{id}"), kafka.bootstrap(&voters, id));
+        let nodes = if layout == NodeLayout::Dedicated { MAX_NODES } else { 3 };
+        for id in 0..nodes {
+            let name = pod_name(id);
+            let directory = if id < 3 { kafka.bootstrap(&voters, id) } else { ids::random() };
             self.volumes
                 .insert(name.clone(), Volume::Formatted { cluster: CLUSTER_ID.to_owned(), directory });
             let spec = json!({"volumeName": name, "accessModes": ["ReadWriteOnce"], "resources": {"requests": {"storage": "5Gi"}}});
@@ -203,7 +243,7 @@ impl World {
                 json!({"metadata": {"labels": labels(kind)}, "spec": spec}),
             );
             // The model has no traffic between nodes, and so needs no keystores.
-            let file = properties(kind, id).replace(":SSL", ":PLAINTEXT");
+            let file = properties(kind, layout, id).replace(":SSL", ":PLAINTEXT");
             self.add(CONFIG_MAPS, &name, json!({"data": {"server.properties": file}}));
             let wanted = Wanted {
                 subject: name.clone(),
@@ -226,6 +266,11 @@ impl World {
             self.add(SECRETS, "old-passwords", json!({"metadata": metadata}));
             let spec =
                 json!({"replicas": 3, "persistentVolumeClaimRetentionPolicy": {"whenScaled": "Delete"}});
+            if layout == NodeLayout::Dedicated {
+                let mut brokers = json!({"metadata": metadata, "spec": spec});
+                brokers["metadata"]["labels"]["app.kubernetes.io/component"] = json!("broker");
+                self.add(SETS, "old-broker", brokers);
+            }
             return self.add(SETS, "old-main", json!({"metadata": metadata, "spec": spec}));
         }
         for (name, ca) in [("old-cluster-ca", ca), ("old-clients-ca", authority("clients-ca"))] {
@@ -268,13 +313,13 @@ impl World {
                 )
                 .unwrap();
         }
-        let workload = [SETS, POD_SETS].into_iter().find_map(|it| self.store.get(&key(it, "old-main")));
-        let spec = workload.map(|it| it["spec"].clone()).unwrap_or_default();
-        for id in 0..3 {
-            let name = format!("old-main-{id}");
+        for id in 0..MAX_NODES {
+            let set = [SETS, POD_SETS].into_iter().find_map(|it| self.store.get(&key(it, workload(id))));
+            let spec = set.map(|it| it["spec"].clone()).unwrap_or_default();
+            let name = pod_name(id);
             let is_listed = items(&spec["pods"]).iter().any(|it| it["metadata"]["name"] == name);
             match (
-                is_listed || spec["replicas"].as_i64() > Some(id.into()),
+                is_listed || spec["replicas"].as_i64() > Some(i64::from(id % 3)),
                 self.store.get(&key(PODS, &name)),
             ) {
                 (true, None) => self.add(PODS, &name, pod(kind, id)),

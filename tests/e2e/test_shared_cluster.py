@@ -75,9 +75,45 @@ def denied(client, *arguments: str, stdin: str = "") -> str:
     return kube.until(f"{arguments} is denied", error)[0]
 
 
+def tool(jaas_options: str, *command: str) -> str:
+    """Runs a tool in the broker's pod, with a SCRAM login. kcat cannot use delegation tokens."""
+    properties = [
+        "security.protocol=SASL_SSL",
+        "ssl.truststore.type=PEM",
+        "ssl.truststore.location=/etc/ottla-admin/ca.crt",
+        "ssl.endpoint.identification.algorithm=",
+        "sasl.mechanism=SCRAM-SHA-512",
+        f"sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required {jaas_options};",
+    ]
+    connection = ("--bootstrap-server=localhost:9092", "--command-config=/dev/stdin")
+    in_broker = ("exec", "-i", f"{NAME}-main-0-0", "-c", "broker", "--")
+    return kube.kubectl(*in_broker, *command, *connection, stdin="\n".join(properties))
+
+
+def create_token(team: Team, user: str) -> str:
+    """The JAAS options of a new delegation token."""
+    password = base64.b64decode(team.kubectl("get", "secret", user, "-o", "jsonpath={.data.password}")).decode()
+    owner = f'username="{team.name}.{user}" password="{password}"'
+    created = tool(owner, "kafka-delegation-tokens.sh", "--create", "--max-life-time-period", "-1")
+    token_id, hmac, *_ = created.splitlines()[-1].split()
+    return f'username="{token_id}" password="{hmac}" tokenauth=true'
+
+
+def authenticates(jaas_options: str) -> bool:
+    try:
+        tool(jaas_options, "kafka-topics.sh", "--list")
+    except kube.Refused as refused:
+        if "authentication failed" not in str(refused):
+            raise
+        return False
+    return True
+
+
 @pytest.fixture
 def cluster():
-    kube.apply(kube.cluster(NAME, listeners=LISTENERS, authorization={"type": "simple", "superUsers": ["red.root"]}))
+    authorization = {"type": "simple", "superUsers": ["red.root"]}
+    config = {"delegation.token.secret.key": "for-tests"}
+    kube.apply(kube.cluster(NAME, listeners=LISTENERS, authorization=authorization, config=config))
     kube.until_ready("kafkacluster", NAME, 240)
     yield
     names = [it["metadata"]["name"] for it in kube.items("namespaces")]
@@ -128,7 +164,10 @@ def test_two_teams_serve_themselves_and_cannot_reach_each_other(cluster):
 
     kube.kubectl("delete", "namespace", red.namespace)
     assert "authentication" in denied(of_red, "-L").lower()
+    token = create_token(blue, "reader")
+    kube.until("the token is accepted", lambda: authenticates(token))
     kube.delete("kafkatenant", "blue")
+    kube.until("the token has ended with the grant", lambda: not authenticates(token))
     denied(reader, "-L")
     denied(of_blue, "-L")
     kube.apply(

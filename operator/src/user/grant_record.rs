@@ -64,7 +64,15 @@ impl GrantRecord {
 
     /// Whether a name, without `CN=`, has a prefix that has ended.
     pub fn has_ended(&self, name: &str) -> bool {
-        self.ended.iter().any(|prefix| name.starts_with(prefix))
+        self.ended.iter().any(|prefix| name.starts_with(prefix) && !self.is_narrowed_to(prefix, name))
+    }
+
+    /// Whether a namespace that has lost `prefix` has a longer one that still covers `name`.
+    fn is_narrowed_to(&self, prefix: &str, name: &str) -> bool {
+        self.granted.iter().filter(|it| name.starts_with(&it.prefix)).any(|it| {
+            self.withdrawn
+                .contains(&NamespaceGrant { prefix: prefix.to_owned(), namespace: it.namespace.clone() })
+        })
     }
 }
 
@@ -96,5 +104,16 @@ mod tests {
             assert_eq!(next.follow(&changed), next);
             assert!(!next.follow(&first).has_ended("red.eu.app"), "the removal was undone in time");
         }
+    }
+
+    #[test]
+    fn a_narrower_prefix_ends_only_the_names_outside_it() {
+        let record = GrantRecord::default().follow(&grants("red.", &["a"]));
+
+        let narrowed = record.follow(&grants("red.eu.", &["a"]));
+        assert!(narrowed.has_ended("red.us.app"));
+        assert!(!narrowed.has_ended("red.eu.app"));
+
+        assert!(record.follow(&grants("red.eu.", &["b"])).has_ended("red.eu.app"));
     }
 }

@@ -107,6 +107,11 @@ spec:
                 x-kubernetes-list-map-keys: [type]
                 x-kubernetes-list-type: map
               observedGeneration: {description: "The `metadata.generation` that this status describes.", format: int64, nullable: true, type: integer}
+              unmanagedUserCount: {description: "Number of such users, including those that are not listed.", format: int64, nullable: true, type: integer}
+              unmanagedUsers:
+                description: Users with the prefix that have access but no KafkaUser, up to 100. They are revoked when the tenant is deleted.
+                items: {type: string}
+                type: array
               usage:
                 description: Current usage, to compare with `spec.limits`.
                 nullable: true

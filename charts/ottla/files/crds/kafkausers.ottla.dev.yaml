@@ -157,6 +157,7 @@ spec:
             nullable: true
             properties:
               certificateNotAfter: {description: "Expiry time of the user's certificate.", nullable: true, type: string}
+              certificatesRevokedBefore: {description: "For a tenant's user: certificates with its name that start before this time are revoked, and stay revoked after a restore.", nullable: true, type: string}
               conditions:
                 description: The conditions `Ready`, `Progressing` and `Degraded`.
                 items:

@@ -14,11 +14,13 @@ ON = "monitoring.podMonitors=true,monitoring.alerts=true,monitoring.dashboards=t
 
 @pytest.fixture
 def tiering():
-    """Only a broker with tiered storage has its metrics. This one uses broker properties, without a KafkaObjectStore."""
+    """Only a broker with tiered storage and a backup has their metrics. This one uses properties, not a KafkaObjectStore."""
     store = {"rsm.config.storage.backend.class": "directory", "rsm.config.storage.root": "/store"}
+    store |= {"ottla.backup.store.storage.backend.class": "directory", "ottla.backup.store.storage.root": "/store"}
+    features = {"remote.log.storage.system.enable": True, "ottla.backup.enable": True}
     topic = {f"rlmm.config.remote.log.metadata.topic.{it}": 1 for it in ("num.partitions", "replication.factor", "min.isr")}
     pods = {"volumes": [{"name": "store", "mountPath": "/store", "emptyDir": {}}]}
-    kube.apply(kube.cluster("tiering", config={"remote.log.storage.system.enable": True} | store | topic, pods=pods))
+    kube.apply(kube.cluster("tiering", config=features | store | topic, pods=pods))
     kube.until_ready("kafkacluster", "tiering", 240)
 
 
@@ -38,7 +40,7 @@ def test_alerts_and_dashboards_ask_for_metrics_that_there_are(demo, tiering):
     asked -= recorded | {"ottla_cluster"}  # the label
 
     def missing():
-        remote = {name for name in scraped(kube.NAMESPACE, "tiering-main-0-0:9404") if "remote" in name}
+        remote = {name for name in scraped(kube.NAMESPACE, "tiering-main-0-0:9404") if "remote" in name or "backup" in name}
         return asked - remote - scraped(kube.NAMESPACE, "demo-main-0-0:9404") - scraped("ottla-system", f"{kube.operator()}:8080")
 
     try:  # the operator follows a new cluster a moment later

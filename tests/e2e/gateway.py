@@ -17,11 +17,12 @@ API = "gateway.networking.k8s.io/v1"
 ADDRESS, PORT = "127.0.0.1", 8443
 PARENT = {"name": "edge", "namespace": "default"}
 PRINT_CERTIFICATE = f"""
-import socket, ssl, sys
+import contextlib, socket, ssl, sys
 context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
 context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
 connection = socket.create_connection(("{ADDRESS}", {PORT}), timeout=20)
-print(context.wrap_socket(connection, server_hostname=sys.argv[1]).getpeercert(binary_form=True))
+with contextlib.suppress(ssl.SSLEOFError, ConnectionResetError):
+    print(context.wrap_socket(connection, server_hostname=sys.argv[1]).getpeercert(binary_form=True))
 """
 
 
@@ -65,8 +66,9 @@ def serve(hosts: set[str]) -> None:
 
 
 def forwards(host: str, as_pod) -> bool:
-    """Whether a new connection reaches a broker. Without a route, Traefik presents its own certificate."""
-    return "TRAEFIK DEFAULT CERT" not in kube.run(*as_pod([sys.executable, "-c", PRINT_CERTIFICATE, host]))
+    """Whether a new connection reaches a broker. Without a route, Traefik closes it or presents its own certificate."""
+    certificate = kube.run(*as_pod([sys.executable, "-c", PRINT_CERTIFICATE, host])).strip()
+    return bool(certificate) and "TRAEFIK DEFAULT CERT" not in certificate
 
 
 def write_kubeconfig(file: Path) -> None:

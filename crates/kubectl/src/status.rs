@@ -168,7 +168,8 @@ fn say_some(lines: Vec<String>, command: &str) {
 fn nodes(cluster: &Cluster) -> String {
     let word = |is: bool| if is { "yes" } else { "no" }.to_owned();
     let rows = cluster.status.nodes.iter().map(|it| {
-        let votes = word(cluster.status.voters.contains(&it.id));
+        let voters = &cluster.status.voters;
+        let votes = if voters.is_empty() { "unknown".to_owned() } else { word(voters.contains(&it.id)) };
         [
             it.id.to_string(),
             it.pod(),

@@ -5,6 +5,7 @@
 
 pub(crate) mod command;
 mod file;
+mod rivals;
 mod secrets;
 mod tenant_record;
 
@@ -126,7 +127,9 @@ pub fn plan(
     present: &[Value],
     options: &RestoreOptions,
 ) -> Result<RestorePlan, RestoreError> {
-    let file = prepare(items, options)?;
+    let mut file = prepare(items, options)?;
+    let contested = rivals::unmark_contested(&mut file.resources, present);
+
     let present = PresentObjects(present.iter().map(|it| (title(it), it)).collect());
     let secrets = SecretComparison::new(&file, &present);
     let state = target_state(&file.cluster, &present);
@@ -139,7 +142,7 @@ pub fn plan(
     let mut plan = RestorePlan {
         cluster: name(&file.cluster).to_owned(),
         steps: Vec::new(),
-        warnings: missing_cas(&file),
+        warnings: [missing_cas(&file), contested].concat(),
     };
     if state == TargetState::Restoring {
         // It may have been deleted on purpose since.
@@ -238,7 +241,8 @@ fn obstacles(
         obstacles.push(format!(
             "KafkaCluster {cluster} or its PVCs already exist. To keep their records, restore into another \
              namespace. To discard them, suspend your GitOps tool, and delete the KafkaCluster and the PVCs \
-             with the label {}={cluster}",
+             with the label {}={cluster}. To correct only the time of a failed restore, edit its \
+             spec.restore.time",
             names::CLUSTER
         ));
     }

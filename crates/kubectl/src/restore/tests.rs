@@ -186,6 +186,26 @@ fn an_existing_topic_keeps_its_spec_and_owns_only_its_exported_name() {
 }
 
 #[test]
+fn an_export_does_not_take_a_name_back_from_a_renamed_resource() {
+    for (kind, field) in [(TOPIC, "topicName"), (TENANT, "prefix"), (USER, "userName")] {
+        let mut items = export();
+        items.push(json!({"kind": kind, "metadata": {"name": "pay"}, "spec": {"cluster": "demo"}}));
+        annotate(items.last_mut().unwrap(), OWNER, "pay");
+
+        for (cluster, owner) in [("demo", None), ("other", Some("pay"))] {
+            let spec = json!({"cluster": cluster, field: "pay"});
+            let present = vec![json!({"kind": kind, "metadata": {"name": "renamed"}, "spec": spec})];
+            let plan = planned(&items, &present, Refuse).unwrap();
+            assert_eq!(plan.warnings.iter().any(|it| it.contains("renamed")), owner.is_none());
+
+            // A second run finds both resources.
+            let objects = restored(&items, after(&plan.steps, present), Refuse);
+            assert_eq!(annotation(find(&objects, "pay"), OWNER), owner);
+        }
+    }
+}
+
+#[test]
 fn an_existing_user_is_marked_before_it_gets_the_exported_password() {
     let user = json!({"kind": USER, "metadata": {"name": "app"}, "spec": {"cluster": "demo"}});
     let mut items = export();

@@ -1,4 +1,4 @@
-//! One reconciliation of a cluster's tenants: save their prefixes' owners and their partition limits in Kafka,
+//! One reconciliation of a cluster's tenants: save their prefixes' owners and partition limits in Kafka,
 //! and write their statuses.
 
 use super::{

@@ -58,7 +58,10 @@ impl TenantState {
         let store = known.stores.get(&None).or_else(|| known.stores.get(&Some(cluster.namespace.clone())))?;
         let all = store.state();
         let here = all.iter().filter(|it| it.namespace().as_ref() == Some(&cluster.namespace));
-        let parsed: Vec<_> = here.map(|it| it.0.as_ref().ok()).collect::<Option<_>>()?;
+        let mut parsed: Vec<_> = here.map(|it| it.0.as_ref().ok()).collect::<Option<_>>()?;
+
+        // The store's order is random, and a simulation must replay exactly.
+        parsed.sort_by(|left, right| left.metadata.name.cmp(&right.metadata.name));
         Some(parsed.into_iter().filter(|it| it.spec.cluster == cluster.name).cloned().collect())
     }
 

@@ -64,7 +64,8 @@ impl Panel {
         frame.axes(&self.x, svg);
         for (index, (line, colour)) in self.lines.iter().zip(COLOURS.iter().cycle()).enumerate() {
             frame.line(line, colour, self.scatter, svg);
-            let (x, y) = (WIDTH - RIGHT + 12.0, TOP + 10.0 + 18.0 * index as f64);
+            let x = WIDTH - RIGHT + 12.0;
+            let y = TOP + 10.0 + 18.0 * index as f64;
             let _ = writeln!(
                 svg,
                 "<rect x=\"{x}\" y=\"{}\" width=\"14\" height=\"4\" fill=\"{colour}\"/><text x=\"{}\" y=\"{}\">{}</text>",
@@ -88,8 +89,10 @@ struct Frame {
 impl Frame {
     fn around(panel: &Panel) -> Self {
         let points = || panel.lines.iter().flat_map(|line| line.points.iter().copied());
-        let (mut left, mut right) = (f64::INFINITY, f64::NEG_INFINITY);
-        let (mut least, mut most) = (f64::INFINITY, f64::NEG_INFINITY);
+        let mut left = f64::INFINITY;
+        let mut right = f64::NEG_INFINITY;
+        let mut least = f64::INFINITY;
+        let mut most = f64::NEG_INFINITY;
         for (x, y) in points().filter(|(_, y)| !panel.logarithmic || *y > 0.0) {
             let x = if panel.logarithmic_x { x.log10() } else { x };
             (left, right) = (left.min(x), right.max(x));
@@ -125,7 +128,8 @@ impl Frame {
     fn axes(&self, name: &str, svg: &mut String) {
         for value in self.ticks() {
             let (_, y) = self.at(self.x.0, value);
-            let (right, text) = (WIDTH - RIGHT, short(value));
+            let right = WIDTH - RIGHT;
+            let text = short(value);
             let _ = writeln!(
                 svg,
                 "<line x1=\"{LEFT}\" x2=\"{right}\" y1=\"{y:.1}\" y2=\"{y:.1}\" stroke=\"#ddd\"/>\

@@ -168,7 +168,9 @@ async fn send<E: BatchedRequest>(peer: &mut impl Peer, items: &[E]) -> Result<Ve
 
 /// Takes the items of the next request. One that does not fit into it keeps its place in the queue.
 fn next_request<E: BatchedRequest>(waiting: &mut VecDeque<(E, Reply<E>)>) -> (Vec<E>, Vec<Reply<E>>) {
-    let (mut keys, mut taken, mut later) = (HashSet::new(), Vec::<(E, Reply<E>)>::new(), Vec::new());
+    let mut keys = HashSet::new();
+    let mut taken = Vec::<(E, Reply<E>)>::new();
+    let mut later = Vec::new();
     while taken.len() < MOST
         && later.len() < MOST
         && let Some((item, reply)) = waiting.pop_front()

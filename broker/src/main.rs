@@ -152,8 +152,10 @@ impl Node {
 async fn start(config: Config, loggers: Arc<Loggers>) -> anyhow::Result<Node> {
     let mut locked_since = None;
     loop {
-        let (config, loggers) = (config.clone(), Arc::clone(&loggers));
-        let (http, is_broker) = (config.http.clone(), config.roles.broker);
+        let config = config.clone();
+        let loggers = Arc::clone(&loggers);
+        let http = config.http.clone();
+        let is_broker = config.roles.broker;
         let started = match is_broker {
             true => node::start_with(config, loggers).await.map(Node::Broker),
             false => node::start_controller(config, loggers).await.map(Node::Controller),

@@ -99,7 +99,8 @@ impl Mounted {
 
     fn put(&mut self, made: &Made, authorities: &str) {
         self.version += 1;
-        let (root, name) = (self.dir.path(), format!("..{}", self.version));
+        let root = self.dir.path();
+        let name = format!("..{}", self.version);
         std::fs::create_dir(root.join(&name)).unwrap();
         for (file, text) in [("tls.crt", &*made.certificate), ("tls.key", &made.key), ("ca.crt", authorities)]
         {
@@ -187,7 +188,8 @@ async fn traffic_and_ends_are_told_and_what_a_follower_copies_is_not_out() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_files_are_where_configured() {
-    let (ours, foreign) = (Authority::new("ours"), Authority::new("foreign"));
+    let ours = Authority::new("ours");
+    let foreign = Authority::new("foreign");
     let both = ours.pem() + &foreign.pem();
     let first = Mounted::new(&ours.node("first"), &ours.pem());
     let second = Mounted::new(&ours.node("second"), &both);
@@ -203,7 +205,8 @@ async fn the_files_are_where_configured() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_shows_no_certificate_of_the_clusters_for_asking_is_refused() {
-    let (ours, foreign) = (Authority::new("ours"), Authority::new("foreign"));
+    let ours = Authority::new("ours");
+    let foreign = Authority::new("foreign");
     let node = start(&Mounted::new(&ours.node("node"), &ours.pem())).await;
     let ask = async |made: &Made, trusted: &str, name: &str| {
         client(address(&node), made, trusted, name).state().await
@@ -319,7 +322,8 @@ const TWO_LOOKS: Duration = Duration::from_millis(4500);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn renewed_certificates_are_served_to_new_connections_and_old_ones_live_on() {
-    let (ours, next) = (Authority::new("ours"), Authority::new("next"));
+    let ours = Authority::new("ours");
+    let next = Authority::new("next");
     let both = ours.pem() + &next.pem();
     let first = ours.node("node");
     let mut mounted = Mounted::new(&first, &ours.pem());
@@ -419,7 +423,8 @@ async fn a_broker_that_is_not_the_active_controller_says_who_is() {
     let asked = |node: &ottla_broker::node::Node| {
         client(node.admin_address().unwrap(), &ours.operator(), &ours.pem(), "node")
     };
-    let (controller, broker) = (asked(&pair.controller), asked(&pair.broker));
+    let controller = asked(&pair.controller);
+    let broker = asked(&pair.broker);
     for elsewhere in [broker.ask_permit(2, 1).await.map(drop), broker.return_permit(2).await] {
         let Err(AdminError::NotActive(NotActive { active_controller })) = elsewhere else {
             panic!("{elsewhere:?}")
@@ -505,7 +510,8 @@ async fn what_is_no_question_is_refused() {
         ask(&mut stream, "/metrics").await.unwrap().starts_with("HTTP/1.1 404"),
         "that is open elsewhere"
     );
-    let (post, put) = (format!("POST {PERMIT}"), format!("PUT {ADDRESSES}"));
+    let post = format!("POST {PERMIT}");
+    let put = format!("PUT {ADDRESSES}");
     for (question, body, code) in [
         (&post, "{}".to_owned(), 400),
         (&post, "x".repeat(5000), 413),

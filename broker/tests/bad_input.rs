@@ -7,7 +7,8 @@ use tokio::io::AsyncWriteExt as _;
 
 /// Does `harm` with one connection; another that was there before must still be served.
 async fn unharmed(node: &TestNode, harm: impl AsyncFnOnce(&mut Client)) {
-    let (mut other, mut bad) = (node.client().await, node.client().await);
+    let mut other = node.client().await;
+    let mut bad = node.client().await;
     let before = other.produce("t", 0, batch(&["before"], None)).await;
     harm(&mut bad).await;
     let after = other.produce("t", 0, batch(&["after"], None)).await;

@@ -131,10 +131,12 @@ async fn large_requests_are_served_in_turn_within_the_budget() {
     let records = sized(SIZE);
     let mut senders = tokio::task::JoinSet::new();
     for _ in 0..SENDERS {
-        let (mut client, records) = (node.client().await, records.clone());
+        let mut client = node.client().await;
+        let records = records.clone();
         senders.spawn(async move { client.produce("t", 0, records).await.error_code });
     }
-    let (mut most, mut done) = (0, 0);
+    let mut most = 0;
+    let mut done = 0;
     while done < SENDERS {
         tokio::select! {
             answer = senders.join_next() => {
@@ -307,7 +309,8 @@ async fn a_blocked_worker_holds_up_no_listener_and_no_probe() {
     assert_eq!(second.read(&mut [0]).unwrap(), 0);
 
     for path in ["/livez", "/readyz"] {
-        let (mut probe, mut response) = (connect(node.node.http_address().unwrap()), String::new());
+        let mut probe = connect(node.node.http_address().unwrap());
+        let mut response = String::new();
         write!(probe, "GET {path} HTTP/1.0\r\n\r\n").unwrap();
         probe.read_to_string(&mut response).unwrap();
         assert!(response.ends_with("ok\n"), "{response}");

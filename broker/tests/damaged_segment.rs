@@ -13,7 +13,8 @@ use crate::transactions::has_succeeded;
 #[tokio::test(flavor = "multi_thread")]
 async fn damage_is_refused_and_counted_and_the_rest_is_served() {
     let node = TestNode::start().await;
-    let (mut client, value) = (node.client().await, "x".repeat(400_000));
+    let mut client = node.client().await;
+    let value = "x".repeat(400_000);
     for (topic, position, was_read) in [("header", 0, false), ("read", 0, true), ("body", 1_000, false)] {
         client.create_topic(topic, 1, &[("segment.bytes", "1048576")]).await;
         for _ in 0..3 {
@@ -51,7 +52,8 @@ async fn failed_reads(node: &TestNode, topic: &str) -> f64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_segment_is_counted_at_the_start_and_by_reads_and_the_rest_is_served() {
     let node = TestNode::start().await;
-    let (mut client, value) = (node.client().await, "x".repeat(600_000));
+    let mut client = node.client().await;
+    let value = "x".repeat(600_000);
     client.create_topic("t", 1, &[("segment.bytes", "1048576")]).await;
     for _ in 0..3 {
         client.produce("t", 0, batch(&[&value], None)).await;
@@ -93,7 +95,8 @@ async fn damage_that_stops_a_coordinator_is_counted() {
         let segment = node.node.broker().config.log_dirs[0].join(format!("{TOPIC}-0/{:020}.log", 0));
         let dir = node.stop().await;
         std::fs::File::options().write(true).open(segment).unwrap().write_all_at(b"oops", position).unwrap();
-        let (node, began) = (TestNode::start_in(dir, &settings).await, Instant::now());
+        let node = TestNode::start_in(dir, &settings).await;
+        let began = Instant::now();
         while failed_reads(&node, TOPIC).await < 1.0 {
             assert!(began.elapsed() < TEST_TIMEOUT, "damage at position {position} is not counted");
             tokio::time::sleep(Duration::from_millis(20)).await;

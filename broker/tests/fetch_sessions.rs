@@ -65,15 +65,18 @@ async fn wrong_sessions_are_told_so() {
 async fn a_session_reads_only_changed_partitions_and_wakes_for_their_sum() {
     const READS: &str = "kafka_server_brokertopicmetrics_totalfetchrequests_total";
     let node = TestNode::start().await;
-    let (mut consumer, mut producer) = (node.client().await, node.client().await);
+    let mut consumer = node.client().await;
+    let mut producer = node.client().await;
     producer.create_topic("t", 100, &[]).await;
     let at = |partition, offset| fetch_request("t", partition, offset).topics.remove(0);
     let full = FetchRequest { topics: (0..100).map(|it| at(it, 0)).collect(), ..next(0, 0) };
     let id = consumer.call(&full, 12).await.session_id;
     consumer.call(&next(id, 1), 12).await;
 
-    let (before, records) = (scrape(&node).await[READS], batch(&["news"], None));
-    let (min_bytes, mut topics) = (2 * i32::try_from(records.len()).unwrap(), Vec::new());
+    let before = scrape(&node).await[READS];
+    let records = batch(&["news"], None);
+    let min_bytes = 2 * i32::try_from(records.len()).unwrap();
+    let mut topics = Vec::new();
     for round in 0..50 {
         consumer
             .send(&FetchRequest { topics, min_bytes, max_wait_ms: i32::MAX, ..next(id, round + 2) }, 12)

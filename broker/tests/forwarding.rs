@@ -114,7 +114,8 @@ async fn what_is_the_brokers_own_stays_with_it() {
         .iter()
         .map(|row| (row.resource_type, &*row.resource_name, row.error_code))
         .collect();
-    let (invalid, unknown) = (ErrorCode::InvalidRequest.code(), ErrorCode::UnknownTopicOrPartition.code());
+    let invalid = ErrorCode::InvalidRequest.code();
+    let unknown = ErrorCode::UnknownTopicOrPartition.code();
     assert_eq!(rows, [(8, "2", 0), (2, "t", 0), (8, "1", invalid), (2, "t2", unknown)]);
     let levels =
         |node: &Node| node.broker().loggers.described().into_iter().find(|(name, _)| *name == "root");

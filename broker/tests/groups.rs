@@ -200,7 +200,8 @@ async fn a_member_goes_through_its_life_in_every_version() {
     for version in 0..=9_i16 {
         let group = format!("life-{version}");
         ready(&mut client, &group).await;
-        let (sync_version, other_version) = (version.min(5), version.min(4));
+        let sync_version = version.min(5);
+        let other_version = version.min(4);
         let joined = join_fully(&mut client, &group, version).await;
         assert_eq!((joined.error_code, joined.generation_id), (0, 1), "version {version}");
         assert_eq!(joined.leader, joined.member_id);
@@ -261,7 +262,8 @@ async fn offset_fetch_lists_topics_with_an_error_last() {
     let mut client = node.client().await;
     client.create_topic("t", 1, &[]).await;
     ready(&mut client, "g").await;
-    let (known, unknown) = (topic_id(&mut client, "t").await, Uuid::from_bytes([7; 16]));
+    let known = topic_id(&mut client, "t").await;
+    let unknown = Uuid::from_bytes([7; 16]);
     let topic =
         |topic_id| OffsetFetchRequestTopics { topic_id, partition_indexes: vec![0], ..Default::default() };
     let topics = Some(vec![topic(unknown), topic(known)]);
@@ -296,7 +298,8 @@ async fn a_stable_group_survives_a_restart() {
 #[tokio::test]
 async fn two_members_share_and_one_takes_over() {
     let node = start(&[("group.initial.rebalance.delay.ms", "300")]).await;
-    let (mut one, mut two) = (node.client().await, node.client().await);
+    let mut one = node.client().await;
+    let mut two = node.client().await;
     ready(&mut one, "g").await;
     let (first, second) = tokio::join!(join_fully(&mut one, "g", 9), join_fully(&mut two, "g", 9));
     assert_eq!((first.error_code, second.error_code), (0, 0));

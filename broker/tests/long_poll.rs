@@ -9,7 +9,8 @@ use ottla_wire::{ErrorCode, Str};
 #[tokio::test(flavor = "multi_thread")]
 async fn data_ends_the_wait() {
     let node = TestNode::start().await;
-    let (mut consumer, mut producer) = (node.client().await, node.client().await);
+    let mut consumer = node.client().await;
+    let mut producer = node.client().await;
     producer.create_topic("t", 1, &[]).await;
     let mut request = fetch_request("t", 0, 0);
     request.max_wait_ms = 60_000;
@@ -24,7 +25,8 @@ async fn data_ends_the_wait() {
 #[tokio::test(flavor = "multi_thread")]
 async fn min_bytes_are_waited_for() {
     let node = TestNode::start().await;
-    let (mut consumer, mut producer) = (node.client().await, node.client().await);
+    let mut consumer = node.client().await;
+    let mut producer = node.client().await;
     producer.create_topic("t", 1, &[]).await;
     let mut request = fetch_request("t", 0, 0);
     (request.max_wait_ms, request.min_bytes) = (60_000, 200);
@@ -54,7 +56,8 @@ async fn the_time_ends_the_wait() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_end_of_the_topic_ends_the_wait() {
     let node = TestNode::start().await;
-    let (mut consumer, mut admin) = (node.client().await, node.client().await);
+    let mut consumer = node.client().await;
+    let mut admin = node.client().await;
     admin.create_topic("t", 1, &[]).await;
     let mut request = fetch_request("t", 0, 0);
     request.max_wait_ms = 60_000;
@@ -88,7 +91,9 @@ async fn the_end_of_the_broker_ends_the_wait() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_full_fetch_that_waits_returns_every_partition_in_its_place() {
     let node = TestNode::start().await;
-    let (mut consumer, mut producer, value) = (node.client().await, node.client().await, "x".repeat(1000));
+    let mut consumer = node.client().await;
+    let mut producer = node.client().await;
+    let value = "x".repeat(1000);
     producer.create_topic("t", 6, &[]).await;
     producer.produce("t", 1, batch(&[&value], None)).await;
     let topics =

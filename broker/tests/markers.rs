@@ -71,7 +71,8 @@ async fn described(client: &mut Client) -> (i32, i64) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_marker_lets_those_go_on_who_wait_for_committed_records() {
     let node = TestNode::start_with(&[(VERIFIES, "false")]).await;
-    let (mut client, mut reader) = (node.client().await, node.client().await);
+    let mut client = node.client().await;
+    let mut reader = node.client().await;
     client.create_topic("t", 1, &[]).await;
     assert_eq!(produce(&mut client, &in_transaction(0, 7, "a"), 11).await, [ErrorCode::None]);
     assert_eq!(described(&mut client).await, (-1, 0));
@@ -146,8 +147,8 @@ async fn a_broker_sends_markers_to_itself() {
         commit: true,
         transaction_version: 2,
     };
-    let (markers, partitions) =
-        (&node.node.broker().markers, vec![("t".into(), 0), ("gone".into(), 0), ("t".into(), 1)]);
+    let markers = &node.node.broker().markers;
+    let partitions = vec![("t".into(), 0), ("gone".into(), 0), ("t".into(), 1)];
     assert_eq!(markers.write(marker, partitions.clone()).await, Ok(()));
     assert_eq!((client.list_offset("t", 1, -1).await, described(&mut client).await), (1, (5, -1)));
     assert_eq!(markers.write(Marker { coordinator_epoch: 4, ..marker }, partitions).await, Err(Fenced));

@@ -69,7 +69,8 @@ async fn described(client: &mut Client, dir: &str, partition: i32) -> Vec<Descri
 pub async fn until_moved(client: &mut Client, dir: &Path, to: &str, partition: i32) {
     let look = async {
         loop {
-            let (here, other) = (path(dir, to), path(dir, if to == "d0" { "d1" } else { "d0" }));
+            let here = path(dir, to);
+            let other = path(dir, if to == "d0" { "d1" } else { "d0" });
             let here = described(client, &here, partition).await;
             let gone = described(client, &other, partition).await.is_empty();
             if gone && here.len() == 1 && !here[0].is_future_key {
@@ -274,7 +275,8 @@ async fn a_move_takes_no_more_than_configured() {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_rate_of_moves_is_measured_over_the_configured_time() {
     let prefix = "alter.log.dirs.replication.quota.window";
-    let (num, seconds) = (format!("{prefix}.num"), format!("{prefix}.size.seconds"));
+    let num = format!("{prefix}.num");
+    let seconds = format!("{prefix}.size.seconds");
     for (samples, length, moves) in [("1", "1", true), ("3600", "3600", true), ("3600", "1", false)] {
         let dir = tempfile::tempdir().unwrap();
         let (node, mut client, target) =

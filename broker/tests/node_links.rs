@@ -32,7 +32,8 @@ async fn ask<R: Request>(
     request: &R,
 ) -> Result<R::Response, CallError> {
     let encryption = settings.map(|settings| Encryption::new(move || Some(Arc::clone(&settings)), true));
-    let (client_id, longest_answer) = (Str::from_static("test"), 1 << 20);
+    let client_id = Str::from_static("test");
+    let longest_answer = 1 << 20;
     let security = Security { encryption, login: None };
     let options = Options { client_id, deadline: TEST_TIMEOUT, longest_answer, security };
     Connection::open(&node.address.to_string(), options).await?.send(request).await
@@ -40,7 +41,8 @@ async fn ask<R: Request>(
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_comes_with_a_certificate_of_the_cluster_is_a_node_and_may_do_everything() {
-    let (ours, other) = (Authority::new("ours"), Authority::new("other"));
+    let ours = Authority::new("ours");
+    let other = Authority::new("other");
     let mounted = Mounted::new(&ours.peer("127.0.0.1"), &ours.pem());
     let node = start(&mounted, &[("authorizer.class.name", ACLS)]).await;
     let cluster =
@@ -70,7 +72,8 @@ async fn plain_text_is_let_in_as_long_as_configured() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_certificate_replaces_sasl_if_configured() {
-    let (ours, other) = (Authority::new("ours"), Authority::new("other"));
+    let ours = Authority::new("ours");
+    let other = Authority::new("other");
     let mounted = Mounted::new(&ours.peer("127.0.0.1"), &ours.pem());
     let module = r#"org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="x" user_a="x";"#;
     for skips in [false, true] {
@@ -81,7 +84,8 @@ async fn a_node_certificate_replaces_sasl_if_configured() {
             ("listener.name.plaintext.plain.sasl.jaas.config", module),
             ("ottla.nodes.tls.skip.sasl", &skips.to_string()),
         ];
-        let (node, request) = (start(&mounted, &sasl).await, DescribeClusterRequest::default());
+        let node = start(&mounted, &sasl).await;
+        let request = DescribeClusterRequest::default();
         let peer = ask(&node, Some(settings(&ours.peer("demo-1"), &ours)), &request).await;
         assert_eq!(peer.is_ok(), skips, "{peer:?}");
         assert!(ask(&node, Some(settings(&other.peer("demo-1"), &ours)), &request).await.is_err());
@@ -111,7 +115,8 @@ fn closed(dir: &std::path::Path, made: &Made, ours: &Authority) -> Vec<(&'static
 
 #[tokio::test(flavor = "multi_thread")]
 async fn nodes_call_each_other_by_tls_and_with_a_password_as_configured() {
-    let (ours, dir) = (Authority::new("ours"), tempfile::tempdir().unwrap());
+    let ours = Authority::new("ours");
+    let dir = tempfile::tempdir().unwrap();
     // The second has a certificate for another host, which is fine only if nobody looks at that.
     let settings = closed(dir.path(), &ours.peer("elsewhere"), &ours);
     let any_name = [&borrowed(&settings)[..], &[("ssl.endpoint.identification.algorithm", "")]].concat();
@@ -119,9 +124,11 @@ async fn nodes_call_each_other_by_tls_and_with_a_password_as_configured() {
 
     let own = settings_of(&ours);
     let encryption = Some(Encryption::new(move || Some(Arc::clone(&own)), true));
-    let (user, password) = ("admin".to_owned(), "x".to_owned());
+    let user = "admin".to_owned();
+    let password = "x".to_owned();
     let login = Some(Arc::new(Login { mechanism: Mechanism::Plain, user, password, is_token: false }));
-    let (client_id, longest_answer) = (Str::from_static("test"), 1 << 20);
+    let client_id = Str::from_static("test");
+    let longest_answer = 1 << 20;
     let security = Security { encryption, login };
     let options = Options { client_id, deadline: TEST_TIMEOUT, longest_answer, security };
     let address = pair.broker.address("PLAINTEXT").unwrap().to_string();

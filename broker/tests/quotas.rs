@@ -128,7 +128,8 @@ async fn a_producer_beyond_its_quota_is_answered_and_then_not_read() {
 
     let sent = Instant::now();
     let response = client.call(&produce_request("t", 0, records.clone(), -1), 9).await;
-    let (answered, pause) = (sent.elapsed(), response.throttle_time_ms);
+    let answered = sent.elapsed();
+    let pause = response.throttle_time_ms;
     assert!((500..2000).contains(&pause), "{pause} ms for about 200 bytes too many");
     assert_eq!(only_partition(response).base_offset, 1, "it was appended all the same");
     client.call(&MetadataRequest::default(), 12).await;

@@ -26,7 +26,8 @@ fn frame(bytes: usize, correlation_id: i32) -> Vec<u8> {
 
 /// What goes over the wire, in records of at most so many bytes.
 fn encrypted(stream: &mut TlsStream<TcpStream>, frame: &[u8], record: usize) -> Vec<u8> {
-    let (session, mut wire) = (stream.get_mut().1, Vec::new());
+    let session = stream.get_mut().1;
+    let mut wire = Vec::new();
     let (first, rest) = frame.split_at(10);
     for piece in [first].into_iter().chain(rest.chunks(record)) {
         session.writer().write_all(piece).unwrap();

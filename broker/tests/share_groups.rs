@@ -52,7 +52,8 @@ async fn node(settings: &[(&str, &str)], configs: &[(&str, &str)]) -> TestNode {
 
 impl Member {
     pub async fn join(node: &TestNode, id: &'static str) -> Self {
-        let (mut client, began) = (node.client().await, Instant::now());
+        let mut client = node.client().await;
+        let began = Instant::now();
         client.call(&FindCoordinatorRequest { key: "g".into(), ..Default::default() }, 0).await;
         let subscribed_topic_names = Some(vec!["t".into()]);
         let request = ShareGroupHeartbeatRequest {
@@ -117,10 +118,12 @@ impl Member {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lost_connection_wakes_another_member_with_its_records() {
     let node = node(&[], &[EARLIEST]).await;
-    let (mut first, mut second) = (Member::join(&node, "first").await, Member::join(&node, "second").await);
+    let mut first = Member::join(&node, "first").await;
+    let mut second = Member::join(&node, "second").await;
     assert_eq!(first.fetch(&[], true).await, [(0, 2, 1)]);
     assert_eq!(second.fetch(&[], false).await, []);
-    let (began, dies) = (Instant::now(), async { drop(first.fetch(&[(0, 0, ACCEPT)], false).await) });
+    let began = Instant::now();
+    let dies = async { drop(first.fetch(&[(0, 0, ACCEPT)], false).await) };
     let waits = tokio::spawn(async move { second.fetch(&[], true).await });
     dies.await;
     drop(first);
@@ -136,13 +139,15 @@ async fn a_recreated_group_does_not_inherit_the_position_of_an_abandoned_session
     assert_eq!(old.fetch(&[], true).await, [(0, 2, 1)]);
     assert_eq!(old.fetch(&[(0, 2, ACCEPT)], false).await, []);
     // It leaves the group, and its share session stays open.
-    let (group_id, member_id) = ("g".into(), old.id.into());
+    let group_id = "g".into();
+    let member_id = old.id.into();
     let leave = ShareGroupHeartbeatRequest { group_id, member_id, member_epoch: -1, ..Default::default() };
     assert_eq!(old.client.call(&leave, 1).await.error_code, 0);
     let delete = DeleteGroupsRequest { groups_names: vec!["g".into()], ..Default::default() };
     assert_eq!(old.client.call(&delete, 2).await.results[0].error_code, 0);
 
-    let (mut new, began) = (Member::join(&node, "new").await, Instant::now());
+    let mut new = Member::join(&node, "new").await;
+    let began = Instant::now();
     let acquired = loop {
         assert!(began.elapsed() < TEST_TIMEOUT, "the new group has skipped the records");
         let response = new.ask(&[], 300).await;
@@ -216,7 +221,8 @@ async fn dead_letters_go_where_and_as_configured() {
         ("errors.deadletterqueue.copy.record.enable", "true"),
     ];
     let node = node(&settings, &configs).await;
-    let (mut member, began) = (Member::join(&node, "m").await, Instant::now());
+    let mut member = Member::join(&node, "m").await;
+    let began = Instant::now();
     member.fetch(&[], true).await;
     member.fetch(&[(0, 0, ACCEPT), (1, 2, REJECT)], false).await;
     while member.client.fetch("dead-t", 0, 0).await.high_watermark < 2 && began.elapsed() < TEST_TIMEOUT {
@@ -258,13 +264,15 @@ async fn states_are_compressed_as_configured() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_drained_partition_is_skipped_until_it_has_records_or_is_deleted() {
     let node = node(&[], &[EARLIEST]).await;
-    let (mut member, mut client) = (Member::join(&node, "member").await, node.client().await);
+    let mut member = Member::join(&node, "member").await;
+    let mut client = node.client().await;
     let is_skipped = || {
         let session = node.node.broker().sharing.sessions.resume(&"g".into(), &"member".into(), -1);
         session.unwrap().partitions.lock().has_idle()
     };
     assert_eq!(member.fetch(&[], true).await, [(0, 2, 1)]);
-    let (began, mut held) = (Instant::now(), (0, 2, ACCEPT));
+    let began = Instant::now();
+    let mut held = (0, 2, ACCEPT);
     for offset in 3..6 {
         assert!(!is_skipped(), "a lock may end");
         assert_eq!(member.fetch(&[held], false).await, []);

@@ -76,7 +76,8 @@ async fn write(client: &mut Client, producer_id: i64, producer_epoch: i16, offse
     until(client, &produce, 12, |it| has_succeeded(only_partition(it.clone()).error_code)).await;
     let partitions = vec![TxnOffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
     let topics = vec![TxnOffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
-    let (transactional_id, group_id) = ("tx".into(), "g".into());
+    let transactional_id = "tx".into();
+    let group_id = "g".into();
     let commit = TxnOffsetCommitRequest {
         transactional_id,
         group_id,

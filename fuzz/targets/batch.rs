@@ -73,7 +73,8 @@ fn append(data: Bytes) {
     let scratch = Scratch::new();
     let config = LogConfig { max_decompressed_bytes: MAX_BODY, ..LogConfig::default() };
     let open = || {
-        let (path, disk) = (scratch.path().join("t-0"), Arc::new(StdDisk));
+        let path = scratch.path().join("t-0");
+        let disk = Arc::new(StdDisk);
         Log::open(path, config.clone(), disk, Opening::default(), NOW).expect("the log opens")
     };
     let mut log = open();

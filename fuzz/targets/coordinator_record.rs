@@ -4,12 +4,12 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
-use ottla_wire::records::split_prefix;
-use ottla_wire::registry::{Kind, SCHEMAS};
-use ottla_coordinators::runtime::StateMachine as _;
 use ottla_coordinators::group::record::GroupRecord;
+use ottla_coordinators::runtime::StateMachine as _;
 use ottla_coordinators::share_state::ShareState;
 use ottla_coordinators::transaction::TransactionRecord;
+use ottla_wire::records::split_prefix;
+use ottla_wire::registry::{Kind, SCHEMAS};
 
 fuzz_target!(|data: &[u8]| {
     let mut rest = data;
@@ -31,7 +31,10 @@ fuzz_target!(|data: &[u8]| {
         if let Ok(Some(record)) = TransactionRecord::decode(key.clone(), value.clone())
             && let Ok((key, value)) = record.encode()
         {
-            assert_eq!(TransactionRecord::decode(key, value).expect("what was written can be read"), Some(record));
+            assert_eq!(
+                TransactionRecord::decode(key, value).expect("what was written can be read"),
+                Some(record)
+            );
         }
         if let Ok(Some(record)) = ShareState::decode(key.clone(), value.clone())
             && let Ok((key, value)) = ShareState::encode(&record)

@@ -7,10 +7,10 @@ use ottla_client::pkix::{ClientVerifier, Truststore, subject};
 use ottla_client::stores::{read_keystore, read_truststore};
 use ottla_config::{MappingRules, Mechanism, jaas};
 use ottla_fuzz::flags;
-use rustls::pki_types::UnixTime;
-use rustls::server::danger::ClientCertVerifier as _;
 use ottla_security::oauth::KeySet;
 use ottla_security::sasl::{Credentials, Exchange, ScramCredential, Step};
+use rustls::pki_types::UnixTime;
+use rustls::server::danger::ClientCertVerifier as _;
 
 /// The public key of RFC 8037, A.2.
 const KEYS: &[u8] =

@@ -41,7 +41,9 @@ fn check_metadata(mut data: &[u8]) {
         let has_prefix = SegmentKeys::of("prefix/", segment).is_ok_and(|it| it.log.starts_with("prefix/"));
         assert!(has_prefix || segment.custom_metadata.is_some());
 
-        let (offset, end, epochs) = (segment.offsets.start, segment.offsets.end, segment.epochs.clone());
+        let offset = segment.offsets.start;
+        let end = segment.offsets.end;
+        let epochs = segment.epochs.clone();
         let lineage = Lineage { start: Offset::ZERO, local_start: end, end, epochs, generation: 0 };
         assert!(remote.find(&lineage, offset).is_none_or(|(found, _)| found.offsets.contains(&offset)));
         assert!(remote.missing_epochs(&lineage).is_sorted_by_key(|it| (it.epoch, it.start)));

@@ -3,10 +3,10 @@
 
 use bytes::Bytes;
 use libfuzzer_sys::fuzz_target;
+use ottla_broker::transaction_rpc::MarkerToken;
 use ottla_wire::messages::WriteTxnMarkersRequest;
 use ottla_wire::registry::Schema;
 use ottla_wire::{ApiKey, decode_exact, decode_request_header};
-use ottla_broker::transaction_rpc::MarkerToken;
 
 fuzz_target!(|data: &[u8]| {
     let Ok((header, mut body)) = decode_request_header(Bytes::copy_from_slice(data)) else { return };

@@ -133,7 +133,8 @@ fn resource(kind: &str, namespace: &str, name: &str, age: i64, mut spec: Value) 
 
 /// Everything that passes share, with the API server behind `client`.
 pub fn context(client: Client) -> Context {
-    let (leadership, metrics) = (Leadership::always(), Arc::new(Metrics::default()));
+    let leadership = Leadership::always();
+    let metrics = Arc::new(Metrics::default());
     Context {
         writer: Writer::new(client.clone(), leadership.clone(), Arc::clone(&metrics)),
         events: Events::new(client.clone(), "test"),

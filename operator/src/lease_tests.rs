@@ -63,7 +63,8 @@ fn a_hold_ends_by_itself() {
 #[tokio::test(start_paused = true)]
 async fn a_hold_that_is_renewed_goes_on_and_ends_before_a_rival_begins() {
     let server = Server::default();
-    let (here, there) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicBool::new(true)));
+    let here = Arc::new(AtomicBool::new(true));
+    let there = Arc::new(AtomicBool::new(true));
     let first = server.instance("first", &here);
     tokio::time::sleep(at(1)).await;
     let mut second = server.instance("second", &there);
@@ -117,7 +118,8 @@ impl Server {
     /// without an answer.
     fn instance(&self, identity: &str, reachable: &Arc<AtomicBool>) -> Leadership {
         let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
-        let (server, reachable) = (self.clone(), Arc::clone(reachable));
+        let server = self.clone();
+        let reachable = Arc::clone(reachable);
         tokio::spawn(async move {
             let mut lost = Vec::new();
             while let Some((request, respond)) = handle.next_request().await {
@@ -156,20 +158,24 @@ async fn a_leader_that_is_cut_off_has_stopped_before_the_next_one_starts() {
     // The cut falls into every part of the leader's period.
     for delay in (0..10).map(|part| Duration::from_millis(7_000 + 300 * part)) {
         let server = Server::default();
-        let (here, there) = (Arc::new(AtomicBool::new(true)), Arc::new(AtomicBool::new(true)));
+        let here = Arc::new(AtomicBool::new(true));
+        let there = Arc::new(AtomicBool::new(true));
         let first = server.instance("first", &here);
         tokio::time::sleep(Duration::from_millis(500)).await;
         let second = server.instance("second", &there);
         pass(delay, |_| assert!(first.check().is_ok() && second.check().is_err())).await;
 
         here.store(false, Ordering::SeqCst);
-        let (cut, mut last, mut taken) = (Instant::now(), None, None);
+        let cut = Instant::now();
+        let mut last = None;
+        let mut taken = None;
         pass(at(40), |now| {
             last = first.check().is_ok().then_some(now).or(last);
             taken = taken.or(second.check().is_ok().then_some(now));
         })
         .await;
-        let (last, taken) = (last.unwrap(), taken.expect("the second one takes over"));
+        let last = last.unwrap();
+        let taken = taken.expect("the second one takes over");
         assert!(
             last + WRITE < taken,
             "writes go on for {WRITE:?} after {:?}, taken over after {:?}",

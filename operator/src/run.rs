@@ -198,7 +198,9 @@ async fn controllers(
 ) {
     let scopes = scopes(&options.watch_namespaces);
     let client = context.writer.client();
-    let (mut clusters, mut runs, mut marking) = (Vec::new(), Vec::new(), Vec::new());
+    let mut clusters = Vec::new();
+    let mut runs = Vec::new();
+    let mut marking = Vec::new();
     for scope in &scopes {
         let namespace = scope.map(str::to_owned);
         marking.push(volumes::marks::run(Arc::clone(context), namespace, leadership.clone(), stop.clone()));

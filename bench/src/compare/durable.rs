@@ -126,17 +126,22 @@ struct Row<'a> {
 
 impl fmt::Display for Row<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (phase, outcome) = (&self.run.phase, &self.run.phase.outcome);
-        let (p50, p99) = (outcome.latency.p50_ms, outcome.latency.p99_ms);
+        let phase = &self.run.phase;
+        let outcome = &self.run.phase.outcome;
+        let p50 = outcome.latency.p50_ms;
+        let p99 = outcome.latency.p99_ms;
         let aim = self.aim.map_or(String::new(), |aim| {
             format!("≤ {aim:.1}: {}", if p99 <= aim { "met" } else { "**not met**" })
         });
         let (sync, syncs) = self.run.syncs.map_or((" | ".to_owned(), String::new()), |syncs| {
             (format!("{:.2} | {:.1}", syncs.p50, syncs.p99), format!("{:.1}", syncs.per_mib))
         });
-        let (cpu, resident) = (phase.cpu_per_gib(), phase.resident as f64 / crate::load::MB);
-        let (promise, partitions, rate, others) =
-            (self.run.promise, self.partitions, outcome.rate, phase.others);
+        let cpu = phase.cpu_per_gib();
+        let resident = phase.resident as f64 / crate::load::MB;
+        let promise = self.run.promise;
+        let partitions = self.partitions;
+        let rate = outcome.rate;
+        let others = phase.others;
         write!(
             f,
             "| {promise} | {partitions} | {rate:.1} | {p50:.2} | {p99:.1} | {aim} | {sync} | {cpu:.1} | {syncs} | {resident:.0} | {others:.2} |"

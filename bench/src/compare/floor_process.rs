@@ -28,7 +28,8 @@ impl FloorProcess {
             format!("--keystore={}", identity.keystore),
         ];
         let mut process = Self(prepared(&command, cpu)?.args(more).spawn()?);
-        let (target, deadline) = (identity.target(format!("127.0.0.1:{port}")), Instant::now() + READY);
+        let target = identity.target(format!("127.0.0.1:{port}"));
+        let deadline = Instant::now() + READY;
         let probe =
             || Connection::to(&target, Duration::from_secs(5))?.call(&ApiVersionsRequest::default(), 0);
         while let Err(error) = probe() {

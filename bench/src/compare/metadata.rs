@@ -81,8 +81,9 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
             let middle = median(&values).unwrap_or_default();
             (middle, spread(middle, &values))
         };
-        let ((micros, cpu), rss, longest) =
-            (column(|it| it.cpu_micros), column(|it| it.rss_mb).1, column(|it| it.longest_ms).1);
+        let (micros, cpu) = column(|it| it.cpu_micros);
+        let rss = column(|it| it.rss_mb).1;
+        let longest = column(|it| it.longest_ms).1;
         let ratio = ratio_of(micros / *first.get_or_insert(micros));
         table.push_str(&format!("| {topics} | {cpu} | {ratio} | {rss} | {longest} |\n"));
     }
@@ -98,14 +99,17 @@ fn measure(options: &Options, topics: u32) -> anyhow::Result<Sample> {
         Node::format(Kind::Ottla, home(&options.disk)?, &options.programs, Place::ALONE, properties)?;
     node.start(None)?;
     let mut brokers = SimulatedBrokers::register_when_ready(&mut node, address)?;
-    let (mut ids, mut longest) = (Vec::new(), Duration::ZERO);
+    let mut ids = Vec::new();
+    let mut longest = Duration::ZERO;
     for numbers in Vec::from_iter(0..topics).chunks(TOPICS_PER_REQUEST) {
         let began = Instant::now();
         ids.extend(brokers.create_topics(numbers, options.partitions)?);
         longest = longest.max(began.elapsed());
     }
     let pid = node.pid()?;
-    let (cpu, began, mut changes) = (usage::cpu_seconds(pid)?, Instant::now(), 0_u32);
+    let cpu = usage::cpu_seconds(pid)?;
+    let began = Instant::now();
+    let mut changes = 0_u32;
     let in_turn = (0..).flat_map(|epoch| ids.iter().map(move |id| (*id, epoch)));
     for (id, epoch) in in_turn.take_while(|_| began.elapsed().as_secs() < options.seconds.into()) {
         brokers.toggle_isr(id, epoch)?;
@@ -137,8 +141,10 @@ impl SimulatedBrokers {
     }
 
     fn register(address: SocketAddr) -> anyhow::Result<Self> {
-        let (mut connection, mut epochs) = (Connection::open(address, "bench")?, [0; 2]);
-        let (client_software_name, client_software_version) = ("bench".into(), "1".into());
+        let mut connection = Connection::open(address, "bench")?;
+        let mut epochs = [0; 2];
+        let client_software_name = "bench".into();
+        let client_software_version = "1".into();
         let versions =
             ApiVersionsRequest { client_software_name, client_software_version, ..Default::default() };
         let supported = connection.call(&versions, 4)?.supported_features;
@@ -150,7 +156,8 @@ impl SimulatedBrokers {
         });
         for (broker_id, epoch) in BROKERS.into_iter().zip(&mut epochs) {
             let id = Uuid::from_bytes([u8::try_from(broker_id)?; 16]);
-            let (name, host) = ("PLAINTEXT".into(), address.ip().to_string().into());
+            let name = "PLAINTEXT".into();
+            let host = address.ip().to_string().into();
             let request = BrokerRegistrationRequest {
                 broker_id,
                 cluster_id: CLUSTER_ID.into(),
@@ -211,7 +218,8 @@ impl SimulatedBrokers {
     /// Shrinks the ISR of the topic's first partition at an even epoch, and expands it at an odd one.
     fn toggle_isr(&mut self, topic_id: Uuid, partition_epoch: i32) -> anyhow::Result<()> {
         self.heartbeat_if_due()?;
-        let ([broker_id, _], [broker_epoch, _]) = (BROKERS, self.epochs);
+        let [broker_id, _] = BROKERS;
+        let [broker_epoch, _] = self.epochs;
         let new_isr = if partition_epoch % 2 == 0 { vec![broker_id] } else { BROKERS.into() };
         let partitions = vec![PartitionData { new_isr, partition_epoch, ..Default::default() }];
         let topics = vec![TopicData { topic_id, partitions, ..Default::default() }];

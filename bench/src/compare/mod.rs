@@ -155,7 +155,8 @@ fn rates(options: &Options, side: &mut Side) -> anyhow::Result<()> {
     for partitions in &options.partitions {
         for rate in &options.rates {
             let topic = format!("load-{partitions}-{rate}");
-            let (rate, partitions) = (*rate, *partitions);
+            let rate = *rate;
+            let partitions = *partitions;
             let produced = bench.pour(&topic, partitions, f64::from(rate), options.seconds, &[])?;
             side.produced(rate, partitions, &produced);
             let consumed = bench.drain(&topic, f64::from(rate), options.seconds)?;

@@ -181,7 +181,8 @@ impl Node {
         std::fs::create_dir_all(&home).with_context(|| home.display().to_string())?;
         std::fs::write(home.join("server.properties"), properties(&home, place, programs.port, more))?;
         std::fs::write(home.join("log4j2.properties"), LOGGING)?;
-        let (programs, wrapper) = (programs.clone(), Vec::new());
+        let programs = programs.clone();
+        let wrapper = Vec::new();
         Ok(Self { kind, home, programs, place, descriptors: None, wrapper, process: None })
     }
 
@@ -330,9 +331,12 @@ pub fn prepared(command: &[String], cpu: Option<usize>) -> anyhow::Result<Comman
 
 /// Apache Kafka's `server.properties` for one node, with our own ports, directory and number of replicas.
 fn properties(home: &Path, place: Place, first: u16, more: &[(&str, &str)]) -> String {
-    let (id, replicas) = (place.index + 1, place.nodes.min(3));
+    let id = place.index + 1;
+    let replicas = place.nodes.min(3);
     let port = place.port(first);
-    let (controller, http, controllers) = (port + 1, port + 2, place.controllers(first));
+    let controller = port + 1;
+    let http = port + 2;
+    let controllers = place.controllers(first);
     let listener =
         more.iter().find(|(key, _)| *key == "inter.broker.listener.name").map_or("PLAINTEXT", |it| it.1);
     let mut properties = format!(

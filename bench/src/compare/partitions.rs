@@ -105,7 +105,8 @@ pub struct Load {
 /// Where the broker refuses, fails, or takes too long.
 pub fn run(options: &Options) -> anyhow::Result<Figures> {
     let mut figures = Figures { partitions: options.partitions, ..Figures::default() };
-    let (began, busy) = (Instant::now(), usage::machine_seconds()?);
+    let began = Instant::now();
+    let busy = usage::machine_seconds()?;
     let mut own = usage::cpu_seconds(std::process::id())?;
     if options.seconds > 0.0 {
         let mut bench = Bench::start(options)?;
@@ -252,7 +253,8 @@ impl<'a> Bench<'a> {
         let outcome: Outcome = serde_json::from_slice(&text)?;
         anyhow::ensure!(outcome.failed == 0, "{} records failed", outcome.failed);
         self.cpu += outcome.cpu;
-        let (p50, p99) = (outcome.latency.p50_ms, outcome.latency.p99_ms);
+        let p50 = outcome.latency.p50_ms;
+        let p99 = outcome.latency.p99_ms;
         let cpu = (step.end(self)?.cpu, outcome.cpu);
         Ok(Load { partitions, p50, p99, rate: outcome.rate, cpu })
     }

@@ -52,16 +52,18 @@ impl Phase {
     ) -> anyhow::Result<Self> {
         let mut command = vec![std::env::current_exe()?.display().to_string()];
         command.extend_from_slice(arguments);
-        let (memory, since) = (MemoryPeak::follow(pids.to_vec()), Instant::now());
-        let (brokers, machine) = (usage::total_cpu_seconds(pids)?, usage::machine_seconds()?);
+        let memory = MemoryPeak::follow(pids.to_vec());
+        let since = Instant::now();
+        let brokers = usage::total_cpu_seconds(pids)?;
+        let machine = usage::machine_seconds()?;
 
         let answer = files.join(format!("load-{}.json", std::process::id()));
         let child = prepared(&command, cpu)?.stdout(File::create(&answer)?).spawn()?;
         let ended = ended(child, Duration::try_from_secs_f64(bound)?);
         let resident = memory.end();
         ended.with_context(|| command.join(" "))?;
-        let (brokers, machine) =
-            (usage::total_cpu_seconds(pids)? - brokers, usage::machine_seconds()? - machine);
+        let brokers = usage::total_cpu_seconds(pids)? - brokers;
+        let machine = usage::machine_seconds()? - machine;
 
         let outcome: Outcome = serde_json::from_slice(&std::fs::read(&answer)?)?;
         let _ = std::fs::remove_file(&answer);

@@ -212,7 +212,8 @@ impl Results {
             "| measurement | Apache Kafka | Ottla | ratio | target | result |\n|---|---|---|---|---|---|\n"
                 .to_owned();
         for measure in self.measures() {
-            let (theirs, ours) = (self.values(Kind::Apache, measure), self.values(Kind::Ottla, measure));
+            let theirs = self.values(Kind::Apache, measure);
+            let ours = self.values(Kind::Ottla, measure);
             let (Some(their), Some(our)) = (median(&theirs), median(&ours)) else { continue };
             let ratio = our / their;
             let (aim, met) = match measure.aim(self.nodes) {
@@ -307,7 +308,8 @@ impl Results {
 pub(super) fn median(values: &[f64]) -> Option<f64> {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
-    let (low, high) = (sorted.get((sorted.len().max(1) - 1) / 2)?, sorted.get(sorted.len() / 2)?);
+    let low = sorted.get((sorted.len().max(1) - 1) / 2)?;
+    let high = sorted.get(sorted.len() / 2)?;
     Some((low + high) / 2.0)
 }
 

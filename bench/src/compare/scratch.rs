@@ -41,7 +41,8 @@ impl Drop for Scratch {
 
 impl Identity {
     pub fn create(directory: &Scratch) -> anyhow::Result<Self> {
-        let (keystore, truststore) = (directory.file("keystore.pem"), directory.file("truststore.pem"));
+        let keystore = directory.file("keystore.pem");
+        let truststore = directory.file("truststore.pem");
         let identity = rcgen::generate_simple_self_signed(["127.0.0.1".to_owned()])?;
         std::fs::write(&keystore, identity.signing_key.serialize_pem() + &identity.cert.pem())?;
         std::fs::write(&truststore, identity.cert.pem())?;

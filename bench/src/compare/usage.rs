@@ -69,8 +69,10 @@ impl MemoryPeak {
     /// Starts to follow these processes.
     #[must_use]
     pub fn follow(pids: Vec<u32>) -> Self {
-        let (peak, over) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicBool::new(false)));
-        let (noted, ended) = (Arc::clone(&peak), Arc::clone(&over));
+        let peak = Arc::new(AtomicU64::new(0));
+        let over = Arc::new(AtomicBool::new(false));
+        let noted = Arc::clone(&peak);
+        let ended = Arc::clone(&over);
         let thread = std::thread::spawn(move || {
             while !ended.load(Ordering::Relaxed) {
                 let all = pids.iter().map(|pid| resident(*pid).unwrap_or(0)).sum();

@@ -65,7 +65,8 @@ struct Node {
 ///
 /// The port, the keystore or the directory is not usable.
 pub fn run(options: Options) -> anyhow::Result<()> {
-    let (port, node) = (options.port, Arc::new(Node::new(options)?));
+    let port = options.port;
+    let node = Arc::new(Node::new(options)?);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).with_context(|| format!("port {port}"))?;
     if let Some(bytes) = node.options.retention_bytes {
         let node = Arc::clone(&node);
@@ -86,7 +87,8 @@ impl Node {
 
     fn serve(self: Arc<Self>, listener: &TcpListener) -> anyhow::Result<()> {
         loop {
-            let (socket, node) = (listener.accept()?.0, Arc::clone(&self));
+            let socket = listener.accept()?.0;
+            let node = Arc::clone(&self);
             std::thread::spawn(move || {
                 if let Err(error) = session::serve(&node, socket) {
                     eprintln!("floor on port {}: {error:#}", node.options.port);

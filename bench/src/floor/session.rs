@@ -55,7 +55,8 @@ impl Session<'_> {
     fn handle(&mut self, frame: &Bytes) -> anyhow::Result<()> {
         let (header, mut body) = decode_request_header(frame.clone())?;
         let key = ApiKey::try_from(header.request_api_key)?;
-        let (version, id) = (header.request_api_version, header.correlation_id);
+        let version = header.request_api_version;
+        let id = header.correlation_id;
         let response = match key {
             ApiKey::Produce => {
                 let request = ProduceRequest::decode(&mut body, version)?;

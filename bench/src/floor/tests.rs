@@ -69,7 +69,8 @@ fn batch() -> Vec<u8> {
 
 #[test]
 fn acknowledged_batches_are_on_every_node_and_reach_the_reader() {
-    let (fixture, expected) = (Fixture::start("copies", [1; 4]), batch().repeat(7));
+    let fixture = Fixture::start("copies", [1; 4]);
+    let expected = batch().repeat(7);
     fixture.produce(&batch(), 7).unwrap();
     assert!((0..3).all(|node| fixture.stored(node) == expected));
     let deadline = Instant::now() + Duration::from_secs(60);
@@ -81,7 +82,8 @@ fn acknowledged_batches_are_on_every_node_and_reach_the_reader() {
 
 #[test]
 fn a_bad_crc_is_neither_acknowledged_nor_stored() {
-    let (fixture, mut damaged) = (Fixture::start("crc", [1; 4]), batch());
+    let fixture = Fixture::start("crc", [1; 4]);
+    let mut damaged = batch();
     damaged[1000] ^= 1;
     assert!(fixture.produce(&damaged, 1).is_err());
     fixture.produce(&batch(), 1).unwrap();

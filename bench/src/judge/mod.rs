@@ -169,7 +169,8 @@ impl Judge {
                 }
                 if matches!(record.fate(), Fate::Acked(_)) && !record.is_found() {
                     self.counts.lost += 1;
-                    let (producer, partition) = (ledger.producer(), record.partition());
+                    let producer = ledger.producer();
+                    let partition = record.partition();
                     self.fault(format!(
                         "lost: producer {producer} number {number}, acknowledged by partition {partition}"
                     ));
@@ -205,7 +206,8 @@ impl Judge {
             self.counts.duplicated += 1;
             return self.fault(format!("duplicated: {} is in the log already", at(found, id)));
         }
-        let (fate, partition) = (record.fate(), record.partition());
+        let fate = record.fate();
+        let partition = record.partition();
         match fate {
             Fate::Acked(Some(offset)) if offset != found.offset || partition != found.partition => {
                 self.counts.misplaced += 1;

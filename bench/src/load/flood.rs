@@ -206,7 +206,9 @@ impl Batch {
     ) -> anyhow::Result<Self> {
         let records = filled(options, index, (id, epoch))?;
         let (header, body) = records.split_at_checked(HEADER_LEN).context("a batch")?;
-        let (header, body_crc, body_len) = (BatchHeader::parse(header)?, crc32c(body), body.len());
+        let header = BatchHeader::parse(header)?;
+        let body_crc = crc32c(body);
+        let body_len = body.len();
         let data = PartitionProduceData {
             index,
             records: Some(Records::Bytes(records)),

@@ -46,7 +46,9 @@ impl Strain {
     /// Adds a client that reads a topic of one partition from its beginning, again and again, at `rate` MB/s
     /// at the most. Each time, it first drops the partition's files from the page cache.
     pub(super) fn cold_reader(mut self, address: SocketAddr, topic: &str, files: PathBuf, rate: f64) -> Self {
-        let (stop, bytes, topic) = (Arc::clone(&self.stop), Arc::clone(&self.bytes), topic.to_owned());
+        let stop = Arc::clone(&self.stop);
+        let bytes = Arc::clone(&self.bytes);
+        let topic = topic.to_owned();
         self.threads.push(std::thread::spawn(move || {
             let mut connection = Connection::open(address, "cold-reader")?;
             let begun = Instant::now();
@@ -93,7 +95,9 @@ impl Strain {
         let frame: Arc<[u8]> = large_frame(&Connection::open(address, "large-frames")?, topic)?.into();
         let every = Duration::try_from_secs_f64(f64::from(count) * frame.len() as f64 / rate / 1e6)?;
         for _ in 0..count {
-            let (stop, bytes, frame) = (Arc::clone(&self.stop), Arc::clone(&self.bytes), Arc::clone(&frame));
+            let stop = Arc::clone(&self.stop);
+            let bytes = Arc::clone(&self.bytes);
+            let frame = Arc::clone(&frame);
             self.threads.push(std::thread::spawn(move || {
                 let mut connection = Connection::open(address, "large-frames")?;
                 while !stop.load(Ordering::Relaxed) {
@@ -170,7 +174,8 @@ fn read_through(
 
 /// The offset after the last batch; `None` where there is none.
 fn next_offset(records: &Bytes) -> anyhow::Result<Option<i64>> {
-    let (mut rest, mut next) = (records.as_ref(), None);
+    let mut rest = records.as_ref();
+    let mut next = None;
     while rest.len() >= HEADER_LEN {
         let header = BatchHeader::parse(rest)?;
         next = Some(header.next_offset());

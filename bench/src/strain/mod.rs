@@ -235,8 +235,10 @@ impl Bench<'_> {
 
     fn measured(&mut self, number: usize, with: With) -> anyhow::Result<Measured> {
         let pid = self.node.pid()?;
-        let (broker, machine) = (usage::cpu_seconds(pid)?, usage::machine_seconds()?);
-        let (own, since) = (usage::cpu_seconds(std::process::id())?, Instant::now());
+        let broker = usage::cpu_seconds(pid)?;
+        let machine = usage::machine_seconds()?;
+        let own = usage::cpu_seconds(std::process::id())?;
+        let since = Instant::now();
         let memory = MemoryPeak::follow(vec![pid]);
         let strain = self.strain(with)?;
         let outcome = self.pour(&format!("load-{number}"), self.options.seconds);
@@ -246,7 +248,8 @@ impl Bench<'_> {
         // If the broker has ended, that is the error to report, and not what its clients say.
         let pid = self.node.pid()?;
         let (strain, outcome) = strain?;
-        let (broker, machine) = (usage::cpu_seconds(pid)? - broker, usage::machine_seconds()? - machine);
+        let broker = usage::cpu_seconds(pid)? - broker;
+        let machine = usage::machine_seconds()? - machine;
         let own = usage::cpu_seconds(std::process::id())? - own;
         let others = (machine - broker - own - outcome.cpu).max(0.0) / since.elapsed().as_secs_f64();
         Ok(Measured { with, outcome, resident, cpu: broker, others, strain, group })
@@ -261,8 +264,10 @@ impl Bench<'_> {
         let options = self.options;
         let bootstrap = self.node.address().to_string();
         let program = std::env::current_exe()?.display().to_string();
-        let (rate, partitions) = (options.rate.to_string(), options.partitions.to_string());
-        let (length, ramp) = (seconds.to_string(), (seconds / 5.0).min(3.0).to_string());
+        let rate = options.rate.to_string();
+        let partitions = options.partitions.to_string();
+        let length = seconds.to_string();
+        let ramp = (seconds / 5.0).min(3.0).to_string();
         let arguments = [
             &program,
             "pour",
@@ -321,7 +326,8 @@ pub fn table(rows: &[Measured]) -> String {
             row.others,
         ));
         if let Some(group) = row.group {
-            let (peak, cached) = (group.peak as f64 / MB, group.cached as f64 / MB);
+            let peak = group.peak as f64 / MB;
+            let cached = group.cached as f64 / MB;
             text.push_str(&format!(" {peak:.0} | {cached:.0} | {} |", group.kills));
         }
         text.push('\n');

@@ -50,7 +50,8 @@ impl Audit {
             }
             match self.reader.poll(Duration::from_millis(100)) {
                 Some(Ok(message)) => {
-                    let (partition, offset) = (message.partition(), message.offset());
+                    let partition = message.partition();
+                    let offset = message.offset();
                     let read = message.payload().and_then(record::read);
                     if self.advance(partition, offset + 1) {
                         let whole = read.is_some_and(|(_, whole)| whole);

@@ -32,7 +32,8 @@ impl Group {
         let threads = (0..load.options.consumers)
             .map(|consumer| {
                 let client = client(load, &name, consumer)?;
-                let (load, deliveries) = (Arc::clone(load), Arc::clone(&deliveries));
+                let load = Arc::clone(load);
+                let deliveries = Arc::clone(&deliveries);
                 let member = Member { load, deliveries, group: name.clone(), consumer, client };
                 Ok(std::thread::Builder::new()
                     .name(format!("{name}-{consumer}"))
@@ -58,7 +59,8 @@ impl Group {
 pub(super) fn wait(groups: &[Group], acked: u64, patience: Duration) {
     let bound = Instant::now() + patience * 2;
     for group in groups {
-        let (mut known, mut end) = (0, bound);
+        let mut known = 0;
+        let mut end = bound;
         while known < acked && Instant::now() < end {
             std::thread::sleep(Duration::from_millis(20));
             let delivered = group.deliveries.lock().delivered();

@@ -67,7 +67,8 @@ impl ProducerContext for ReportingContext {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
-        let (reports, number) = (&self.0, number as u64);
+        let reports = &self.0;
+        let number = number as u64;
         let now = reports.load.now();
         match result {
             Ok(message) => {

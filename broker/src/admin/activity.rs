@@ -37,7 +37,8 @@ pub(super) fn progress(broker: &Broker) -> Progress {
 pub(super) fn load(broker: &Broker) -> LoadReport {
     let mut replicas: BTreeMap<String, BTreeMap<i32, ReplicaLoad>> = BTreeMap::new();
     for partition in broker.partitions.all() {
-        let (name, (bytes_in, bytes_out)) = (partition.name(), partition.leader_traffic());
+        let name = partition.name();
+        let (bytes_in, bytes_out) = partition.leader_traffic();
         let load = ReplicaLoad(partition.size(), bytes_in, bytes_out);
         replicas.entry(name.topic.to_string()).or_default().insert(name.partition, load);
     }
@@ -68,7 +69,8 @@ fn committed(group: GroupProgress) -> CommittedOffsets {
 
 /// The items that fit into `room` bytes of JSON, and whether all do.
 fn fitting<T: Serialize>(all: impl IntoIterator<Item = T>, mut room: usize) -> (Vec<T>, bool) {
-    let (mut kept, mut all_fit) = (Vec::new(), true);
+    let mut kept = Vec::new();
+    let mut all_fit = true;
     for item in all {
         match serde_json::to_vec(&item).ok().and_then(|text| room.checked_sub(text.len() + 1)) {
             Some(rest) => {

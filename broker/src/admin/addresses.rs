@@ -70,7 +70,8 @@ fn bound(config: &Config) -> impl Iterator<Item = &Listener> {
 }
 
 fn endpoint(listener: &Listener, address: &Address) -> Result<Endpoint, AddressError> {
-    let (name, host) = (&listener.name, &address.host);
+    let name = &listener.name;
+    let host = &address.host;
     if let Some(what) = fault(host) {
         // A long host must not make a long error.
         let host = host.chars().take(LONGEST_HOST).collect();

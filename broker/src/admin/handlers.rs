@@ -90,7 +90,8 @@ impl Questions {
 
     fn state(&self) -> NodeState {
         let node = &self.0.node;
-        let (image, leader) = (node.controller.image(), node.controller.leader().borrow().clone());
+        let image = node.controller.image();
+        let leader = node.controller.leader().borrow().clone();
         let roles = node.config.roles;
         let roles = [("broker", roles.broker), ("controller", roles.controller)];
         let broker = image.broker(node.node_id).map(|broker| BrokerState {
@@ -138,7 +139,8 @@ impl Questions {
         let last = opening.iter().map(|it| it.last).max().filter(|_| is_open);
         answer.open_for_ms = last.and_then(|last| u64::try_from(clock::monotonic().since(last)).ok());
         if let Some(broker) = self.0.broker.get() {
-            let (image, id) = (broker.image(), broker.node_id);
+            let image = broker.image();
+            let id = broker.node_id;
             (answer.lagging, answer.lagging_count) = lagging(&image, id);
             answer.coordinators_loaded = broker.groups.is_loaded() && broker.transactions.is_loaded();
             let serves = image.active_broker(id).is_some();
@@ -152,7 +154,8 @@ impl Questions {
 /// and their number.
 fn lagging(image: &MetadataImage, id: i32) -> (Vec<String>, usize) {
     let lags = |it: &PartitionImage| it.leader >= 0 && it.replicas.contains(&id) && !it.isr.contains(&id);
-    let (mut names, mut count) = (Vec::new(), 0);
+    let mut names = Vec::new();
+    let mut count = 0;
     for topic in image.topics.iter() {
         for (index, _) in topic.partitions.iter().filter(|(_, partition)| lags(partition)) {
             count += 1;

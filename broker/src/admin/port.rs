@@ -61,7 +61,8 @@ async fn greet(mut listener: TcpListener, in_force: InForce<NodeTls>, greeted: m
             );
             continue;
         };
-        let (greeted, refusals) = (greeted.clone(), Arc::clone(&refusals));
+        let greeted = greeted.clone();
+        let refusals = Arc::clone(&refusals);
         handshakes.spawn(async move {
             let accepting = TlsAcceptor::from(config).accept(stream);
             match tokio::time::timeout(DEADLINE, accepting).await {

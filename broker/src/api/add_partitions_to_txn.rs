@@ -114,8 +114,8 @@ async fn decide(
         return Ok(refusals.into_iter().map(|it| it.unwrap_or(ErrorCode::OperationNotAttempted)).collect());
     }
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
-    let (verify_only, version) =
-        (request.verify_only, if client.is_some() { Version::One } else { Version::Two });
+    let verify_only = request.verify_only;
+    let version = if client.is_some() { Version::One } else { Version::Two };
     transactions::decide(broker, &request.transactional_id, move |transactions, id, turn| {
         if verify_only {
             let fate = |is_added| if is_added { ErrorCode::None } else { ErrorCode::TransactionAbortable };

@@ -36,7 +36,9 @@ async fn alter(broker: &Broker, context: &RequestContext, request: Request) -> R
     if request.group_id.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
-    let (group, image, mut starts) = (owned(&request.group_id), broker.image(), BTreeMap::new());
+    let group = owned(&request.group_id);
+    let image = broker.image();
+    let mut starts = BTreeMap::new();
     let may = |it: &Asked| broker.allows(context, Operation::Read, Resource::Topic(&it.topic_name));
     let topics: Vec<_> =
         request.topics.into_iter().map(|it| (may(&it), image.topics.by_name(&it.topic_name), it)).collect();

@@ -160,7 +160,8 @@ mod tests {
 
     #[test]
     fn what_the_controller_decides_is_offered_as_the_controller_serves_it() {
-        let (create, produce) = (range(ApiKey::CreateTopics), range(ApiKey::Produce));
+        let create = range(ApiKey::CreateTopics);
+        let produce = range(ApiKey::Produce);
         assert_eq!(offered(ApiKey::CreateTopics, None), Some(create.clone()), "it is here, or not known yet");
         let with = |versions: &[(ApiKey, i16, i16)]| -> Versions {
             versions.iter().map(|(api, lowest, highest)| (api.code(), (*lowest, *highest))).collect()

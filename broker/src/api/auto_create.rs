@@ -79,7 +79,8 @@ async fn create_allowed(
 
 /// As in Kafka, a default that is set on this broker wins. -1 leaves it to the controller.
 fn creatable(broker: &Broker, name: &Str) -> CreatableTopic {
-    let (defaults, is_set) = (&broker.config.topics, |key| broker.config.settings.is_set(key));
+    let defaults = &broker.config.topics;
+    let is_set = |key| broker.config.settings.is_set(key);
     internal_topic(name, &broker.config, &broker.image().cluster).unwrap_or_else(|| CreatableTopic {
         name: name.clone(),
         num_partitions: if is_set("num.partitions") { defaults.num_partitions } else { -1 },

@@ -123,7 +123,9 @@ async fn wait_for_metadata(broker: &Broker, offset: i64) -> Result<(), BackupErr
 async fn commit_offsets(broker: &Broker, topic: Str, offsets: Vec<GroupOffset>) -> Vec<String> {
     let mut groups = BTreeMap::<String, Vec<_>>::new();
     for GroupOffset { group, partition, offset, leader_epoch, metadata } in offsets {
-        let (topic, topic_id, partition) = (topic.clone(), partition.topic_id(), partition.index);
+        let topic = topic.clone();
+        let topic_id = partition.topic_id();
+        let partition = partition.index;
         groups.entry(group).or_default().push(CommitPartition {
             topic,
             topic_id,

@@ -81,7 +81,8 @@ impl Call {
     /// Encodes header and body of the response. Frees the request's memory.
     pub(crate) fn encode<M: Message>(mut self, response: &M) -> Result<Response, Refusal> {
         self.permit = None;
-        let (version, correlation_id) = (self.context.api_version, self.context.correlation_id);
+        let version = self.context.api_version;
+        let correlation_id = self.context.correlation_id;
         let mut response = encode(self.api, correlation_id, response, version, self.timing)?;
         response.payer = self.counted.then(|| {
             let RequestContext { principal, client_id, .. } = self.context;

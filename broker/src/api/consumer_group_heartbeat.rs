@@ -69,7 +69,8 @@ async fn beat(
 }
 
 fn check(request: &ConsumerGroupHeartbeatRequest, version: i16) -> Result<(), Refused> {
-    let (epoch, joins) = (request.member_epoch, request.member_epoch == JOIN_EPOCH);
+    let epoch = request.member_epoch;
+    let joins = request.member_epoch == JOIN_EPOCH;
     let needs_id = version >= OWN_MEMBER_ID || epoch > JOIN_EPOCH || epoch == LEAVE_EPOCH;
     let subscribes = request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some();
     check_fields([
@@ -149,7 +150,8 @@ async fn fault_of(expression: Option<Str>) -> Result<Option<String>, ErrorCode> 
 }
 
 fn rights_of(broker: &Broker, context: &RequestContext) -> MayDescribe {
-    let (node, context) = (Arc::clone(&broker.node), context.clone());
+    let node = Arc::clone(&broker.node);
+    let context = context.clone();
     Box::new(move |topic| node.would_allow(&context, Operation::Describe, Resource::Topic(topic)))
 }
 

@@ -72,7 +72,8 @@ async fn make(
     request: &CreateDelegationTokenRequest,
     owner: &Principal,
 ) -> Result<CreateDelegationTokenResponse, ErrorCode> {
-    let (tokens, name) = (tokens(node, context)?, owner.to_string());
+    let tokens = tokens(node, context)?;
+    let name = owner.to_string();
     if *owner != context.principal && !node.allows(context, Operation::CreateTokens, Resource::User(&name)) {
         return Err(ErrorCode::DelegationTokenAuthorizationFailed);
     }
@@ -137,7 +138,8 @@ async fn end_after(
     secret: &[u8],
     period_ms: i64,
 ) -> Result<i64, ErrorCode> {
-    let (tokens, secret) = (Arc::clone(tokens(node, context)?), secret.to_vec());
+    let tokens = Arc::clone(tokens(node, context)?);
+    let secret = secret.to_vec();
     let client = context.principal.clone();
     let now = clock::now().0;
     let decide = move |image: &MetadataImage| {

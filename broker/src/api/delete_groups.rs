@@ -33,7 +33,8 @@ async fn delete(broker: &Arc<Broker>, context: &RequestContext, group: &Str) -> 
     if !broker.allows(context, Operation::Delete, Resource::Group(group)) {
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
-    let (id, again) = (owned(group), owned(group));
+    let id = owned(group);
+    let again = owned(group);
     let states =
         broker.groups.decide(group, move |shard, turn| match shard.delete_share_offsets(&id, None, turn) {
             Ok(states) if !states.is_empty() => Ok(Some(states)),

@@ -61,7 +61,8 @@ async fn delete_states(
     group: Str,
     topics: BTreeSet<Uuid>,
 ) -> Result<BTreeMap<Uuid, ErrorCode>, ErrorCode> {
-    let (id, mut outcomes) = (group.clone(), BTreeMap::new());
+    let id = group.clone();
+    let mut outcomes = BTreeMap::new();
     let states = broker
         .groups
         .decide(&group, move |shard, turn| shard.delete_share_offsets(&id, Some(&topics), turn))
@@ -70,8 +71,8 @@ async fn delete_states(
         let known = outcomes.entry(topic).or_insert(ErrorCode::None);
         *known = outcome.err().unwrap_or(*known);
     }
-    let (id, deleted) =
-        (group.clone(), outcomes.iter().filter(|(_, it)| !it.is_error()).map(|(topic, _)| *topic).collect());
+    let id = group.clone();
+    let deleted = outcomes.iter().filter(|(_, it)| !it.is_error()).map(|(topic, _)| *topic).collect();
     let noted = broker.groups.decide(&group, move |shard, turn| {
         shard.on_share_offsets_deleted(&id, &deleted, turn);
         Ok(())

@@ -44,7 +44,8 @@ pub(crate) fn answer(
     mut request: DescribeConfigsRequest,
 ) -> DescribeConfigsResponse {
     repeats::bound(&mut request.resources, |it| Some((it.resource_type, it.resource_name.clone())));
-    let (own, cluster) = (image.configs.broker(node.node_id), image.configs.default_broker());
+    let own = image.configs.broker(node.node_id);
+    let cluster = image.configs.default_broker();
     let topic = |name: &str| {
         let found: Arc<dyn Lookup> = image.configs.topic(name);
         image.topics.by_name(name).map(|_| found)
@@ -63,7 +64,8 @@ pub(crate) fn answer(
     };
     let config = node.access.config();
     let layers = BrokerLayers { broker: &*own, cluster: &*cluster, fixed: &config.settings };
-    let (node_id, loggers) = (node.node_id, &node.loggers);
+    let node_id = node.node_id;
+    let loggers = &node.loggers;
     describe(&View { node_id, layers, topic: &topic, stored: &stored, loggers, allowed: &allowed }, &request)
 }
 
@@ -258,7 +260,8 @@ fn describe_subscription(
 ) -> Vec<DescribeConfigsResourceResult> {
     let own = (view.stored)(CLIENT_METRICS, name);
     let entry = |key: &'static Key| {
-        let (set, source) = (own.lookup(key.name), ConfigSource::DynamicClientMetrics);
+        let set = own.lookup(key.name);
+        let source = ConfigSource::DynamicClientMetrics;
         let found = set.map(|value| Synonym { name: key.name, value: value.to_owned(), source });
         asked.entry(key, set.or(key.default_text()).map(str::to_owned), found.into_iter().collect(), false)
     };

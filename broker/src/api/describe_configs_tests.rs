@@ -25,7 +25,8 @@ fn ask(
         let found: Arc<dyn Lookup> = Arc::new(lookup(topic));
         (asked == "t").then_some(found)
     };
-    let (broker, cluster) = (lookup(broker), lookup(cluster));
+    let broker = lookup(broker);
+    let cluster = lookup(cluster);
     let layers = BrokerLayers { broker: &broker, cluster: &cluster, fixed: &config.settings };
     let resource = DescribeConfigsResource {
         resource_type: kind,

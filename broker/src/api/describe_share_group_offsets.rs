@@ -45,7 +45,8 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, mut request:
 
 async fn describe(broker: &Broker, context: &RequestContext, asked: Asked) -> Result<Vec<Topic>, ErrorCode> {
     admit::<Share>(broker, context, Operation::Describe, &asked.group_id)?;
-    let (group, image) = (owned(&asked.group_id), broker.image());
+    let group = owned(&asked.group_id);
+    let image = broker.image();
     let may = |name: &Str| broker.allows(context, Operation::Describe, Resource::Topic(name));
     let wanted: Vec<(Str, Vec<i32>)> = match asked.topics {
         Some(topics) => topics.into_iter().map(|it| (it.topic_name, it.partitions)).collect(),
@@ -108,6 +109,7 @@ async fn row(
 }
 
 fn without_offset(partition_index: i32, error: ErrorCode) -> Row {
-    let (error_code, error_message) = (error.code(), message(error));
+    let error_code = error.code();
+    let error_message = message(error);
     Row { partition_index, start_offset: UNCHOSEN, error_code, error_message, ..Default::default() }
 }

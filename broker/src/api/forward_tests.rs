@@ -60,7 +60,8 @@ async fn forward<R: ControllerApi>(
     version: i16,
     request: R,
 ) -> (R::Response, usize) {
-    let (context, until) = (RequestContext::example(version), deadline(&request, Instant::now()));
+    let context = RequestContext::example(version);
+    let until = deadline(&request, Instant::now());
     let attempt = || send(controller, &context, &request, until.max(Instant::now() + ATTEMPT));
     let response = until_decided(&request, until, &CancellationToken::new(), attempt).await;
     (response, controller.sent.lock().len())
@@ -123,7 +124,8 @@ async fn a_controller_that_does_not_answer_is_given_up() {
             Box::pin(std::future::pending())
         }
     }
-    let (controller, request) = (Silent(AtomicUsize::new(0)), create("t", 200));
+    let controller = Silent(AtomicUsize::new(0));
+    let request = create("t", 200);
     let began = Instant::now();
     let failure = send(&controller, &RequestContext::example(7), &request, deadline(&request, began)).await;
     assert!(matches!(failure, Err(Failure::Retriable(_))));
@@ -148,7 +150,8 @@ async fn what_is_wrong_between_the_nodes_is_not_tried_again() {
 
 #[tokio::test]
 async fn a_node_that_stops_waits_for_no_controller() {
-    let (request, stopping) = (DescribeQuorumRequest::default(), CancellationToken::new());
+    let request = DescribeQuorumRequest::default();
+    let stopping = CancellationToken::new();
     stopping.cancel();
     let began = Instant::now();
     let attempt = || async { Err(Failure::Retriable("nobody".to_owned())) };

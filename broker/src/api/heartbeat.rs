@@ -37,7 +37,8 @@ async fn beat(
     if group.is_empty() {
         return Err(ErrorCode::InvalidGroupId);
     }
-    let (member_id, generation_id) = (owned(&request.member_id), request.generation_id);
+    let member_id = owned(&request.member_id);
+    let generation_id = request.generation_id;
     let group_instance_id = request.group_instance_id.as_ref().map(owned);
     let answer = broker.groups.ask(&request.group_id, move |shard, turn, reply| {
         let from = Identity { member_id: &member_id, instance_id: group_instance_id.as_ref() };

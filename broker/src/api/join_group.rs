@@ -39,7 +39,8 @@ pub async fn handle(
         return refusal(context, member_id, ErrorCode::UnknownServerError);
     };
     context.lifetime.note_join(&group);
-    let (id, join) = (group.clone(), join(context, &request, unique));
+    let id = group.clone();
+    let join = join(context, &request, unique);
     match broker.groups.ask(&group, move |shard, turn, reply| shard.join(&id, join, reply, turn)).await {
         Ok(Ok(joined)) => response(context, joined),
         Ok(Err(refused)) => refusal(context, refused.member_id, refused.error),

@@ -39,7 +39,8 @@ impl<'a> LeaderHints<'a> {
         if let Some(broker) = self.image.broker(found.leader)
             && let Some(endpoint) = broker.endpoint(self.listener.as_str())
         {
-            let (host, port) = (endpoint.host.clone(), i32::from(endpoint.port));
+            let host = endpoint.host.clone();
+            let port = i32::from(endpoint.port);
             self.nodes.insert(broker.id, HintedNode { host, port, rack: broker.rack.clone() });
         }
         (found.leader, found.leader_epoch)

@@ -92,7 +92,8 @@ fn examine(
     request: &OffsetCommitRequest,
     find: impl Fn(&OffsetCommitRequestTopic) -> Result<(Str, Uuid), ErrorCode>,
 ) -> (Vec<Entry>, Vec<CommitPartition>) {
-    let (mut entries, mut accepted) = (Vec::new(), Vec::new());
+    let mut entries = Vec::new();
+    let mut accepted = Vec::new();
     for (index, topic) in request.topics.iter().enumerate() {
         let found = find(topic);
         for partition in &topic.partitions {

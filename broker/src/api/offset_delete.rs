@@ -59,7 +59,8 @@ fn examine(
     request: &OffsetDeleteRequest,
 ) -> (Vec<OffsetDeleteResponseTopic>, Vec<TopicIndex>) {
     let image = broker.image();
-    let (mut topics, mut accepted) = (Vec::with_capacity(request.topics.len()), Vec::new());
+    let mut topics = Vec::with_capacity(request.topics.len());
+    let mut accepted = Vec::new();
     for topic in request.topics.iter().filter(|topic| !topic.partitions.is_empty()) {
         let allowed = broker.allows(context, Operation::Read, Resource::Topic(&topic.name));
         let name = owned(&topic.name);

@@ -117,7 +117,8 @@ async fn ask(
         return Err(ErrorCode::GroupAuthorizationFailed);
     }
     let group = owned(&request.group_id);
-    let (member_id, member_epoch) = (request.member_id.as_ref().map(owned), request.member_epoch);
+    let member_id = request.member_id.as_ref().map(owned);
+    let member_epoch = request.member_epoch;
     let fetch = Fetch { group: group.clone(), member_id, member_epoch, topics, require_stable };
     let log = require_stable.then(|| broker.groups.log_of(&group));
     let fetched = broker.groups.ask(&group, move |shard, turn, reply| shard.fetch(&fetch, reply, turn));

@@ -38,7 +38,8 @@ impl Call {
         }
         let length = frame.bytes.len();
         let (header, body) = ottla_wire::decode_request_header(frame.bytes).map_err(Refusal::Header)?;
-        let (key, version) = (header.request_api_key, header.request_api_version);
+        let key = header.request_api_key;
+        let version = header.request_api_version;
         let api = ApiKey::try_from(key).map_err(|_| Refusal::UnknownApi(key))?;
         let timing = Timing { api, version, arrived: frame.arrived, bytes: length };
         if !served.contains(&api) {

@@ -31,7 +31,8 @@ async fn take(
     context: &RequestContext,
     request: PushTelemetryRequest,
 ) -> Result<(), ErrorCode> {
-    let (instance, metrics) = (request.client_instance_id, request.metrics.clone());
+    let instance = request.client_instance_id;
+    let metrics = request.metrics.clone();
     // Kafka reserves 0 and 1.
     if u128::from_be_bytes(*instance.as_bytes()) <= 1 {
         return Err(ErrorCode::InvalidRequest);
@@ -59,7 +60,8 @@ fn admit(
     demand: &Demand,
     request: &PushTelemetryRequest,
 ) -> Result<Compression, ErrorCode> {
-    let (mut instances, now) = (broker.client_metrics.instances.lock(), clock::monotonic());
+    let mut instances = broker.client_metrics.instances.lock();
+    let now = clock::monotonic();
     instances.push(&context.lifetime, demand, request.terminating, now)?;
     let codec = Compression::try_from(request.compression_type.cast_unsigned()).ok();
     let codec = match request.subscription_id == demand.id() {

@@ -30,13 +30,14 @@ async fn serve(
     context: &RequestContext,
     mut request: Request,
 ) -> Result<Response, ErrorCode> {
-    let (sent, epoch) = (sent!(request), request.share_session_epoch);
+    let sent = sent!(request);
+    let epoch = request.share_session_epoch;
     let (group, member) = identify(broker, context, request.group_id.as_ref(), request.member_id.as_ref())?;
     if epoch == OPENING_EPOCH {
         return Err(ErrorCode::InvalidShareSessionEpoch);
     }
-    let (session, limits) =
-        (broker.sharing.sessions.resume(group, member, epoch)?, broker.sharing.limits(group));
+    let session = broker.sharing.sessions.resume(group, member, epoch)?;
+    let limits = broker.sharing.limits(group);
     let stored = acknowledge(Topics::new(broker, context), &session, sent, (&limits, request.is_renew_ack));
     if epoch == CLOSING_EPOCH {
         broker.sharing.close(&session);
@@ -55,7 +56,8 @@ fn response(
     let row = |(at, error): (TopicPartition, ErrorCode)| {
         let (leader_id, leader_epoch) = hint(&mut hints, &image, at, &[error]);
         let current_leader = LeaderIdAndEpoch { leader_id, leader_epoch, ..Default::default() };
-        let (error_code, error_message) = (error.code(), message(error));
+        let error_code = error.code();
+        let error_message = message(error);
         (
             at.0,
             PartitionData {

@@ -45,7 +45,8 @@ pub(super) async fn initialise(
     group: &Str,
     asked: Initialisation,
 ) -> BTreeMap<TopicPartition, Result<(), ErrorCode>> {
-    let (outcomes, id) = (broker.sharing.persister.initialise(group, &asked).await, group.clone());
+    let outcomes = broker.sharing.persister.initialise(group, &asked).await;
+    let id = group.clone();
     let failure = outcomes.values().find_map(|outcome| outcome.err());
     if let Some(error) = failure {
         tracing::warn!(
@@ -97,7 +98,8 @@ async fn beat(
         .decide(&request.group_id, move |shard, turn| Ok(shard.share_heartbeat(&id, heartbeat, turn)));
     let (beat, initialisation) = broker.groups.until_handover(&request.group_id, decided).await??;
     if let Some(asked) = initialisation {
-        let (broker, group) = (Arc::clone(broker), owned(&request.group_id));
+        let broker = Arc::clone(broker);
+        let group = owned(&request.group_id);
         tokio::spawn(async move { drop(initialise(&broker, &group, asked).await) });
     }
     Ok(beat)

@@ -19,12 +19,13 @@ pub async fn handle<R: StateRequest>(
     context: &RequestContext,
     request: R,
 ) -> R::Response {
-    let ((group, topics), may) =
-        (request.into_rows(), broker.allows(context, Operation::ClusterAction, Resource::Cluster));
+    let (group, topics) = request.into_rows();
+    let may = broker.allows(context, Operation::ClusterAction, Resource::Cluster);
     if may && (group.is_empty() || topics.iter().any(|(_, rows)| rows.is_empty())) {
         return R::response(Vec::new());
     }
-    let (group, mut decisions) = (owned(&group), BTreeMap::<_, BTreeMap<_, _>>::new());
+    let group = owned(&group);
+    let mut decisions = BTreeMap::<_, BTreeMap<_, _>>::new();
     for (topic_id, rows) in topics {
         for asked in rows {
             let partition = R::partition(&asked);

@@ -124,8 +124,8 @@ pub(super) fn acknowledge(
 fn acknowledgements(ranges: &[Span<Vec<i8>>], renews: bool) -> Option<Vec<Span<Acknowledgement>>> {
     let mut spans: Vec<Span<Acknowledgement>> = Vec::new();
     for range in ranges {
-        let (types, follows) =
-            (i64::try_from(range.value.len()).ok()?, spans.last().map_or(-1, |it| it.last) < range.first);
+        let types = i64::try_from(range.value.len()).ok()?;
+        let follows = spans.last().map_or(-1, |it| it.last) < range.first;
         if !follows || range.first > range.last || (types != 1 && types != range.size()) {
             return None;
         }

@@ -77,7 +77,8 @@ fn topology(topology: &Topology, group: &StreamsGroup, broker: &Broker) -> told:
 }
 
 fn member(id: &Str, member: &Member, group: &StreamsGroup) -> told::Member {
-    let (current, progress) = (group.current(id), group.progress(id));
+    let current = group.current(id);
+    let progress = group.progress(id);
     told::Member {
         member_id: id.clone(),
         member_epoch: current.epoch,

@@ -44,7 +44,8 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Req
 
 async fn beat(broker: &Broker, context: &RequestContext, request: &Request) -> Result<Answer, Refused> {
     admit::<Streams>(broker, context, Operation::Read, &request.group_id)?;
-    let (id, heartbeat) = (owned(&request.group_id), heartbeat(context, request));
+    let id = owned(&request.group_id);
+    let heartbeat = heartbeat(context, request);
     let subtopologies = heartbeat.topology.as_ref().map(|it| it.subtopologies()).unwrap_or_default();
     streams_topics::check(broker, context, subtopologies)?;
     check(request)?;
@@ -64,7 +65,8 @@ async fn beat(broker: &Broker, context: &RequestContext, request: &Request) -> R
 }
 
 fn check(request: &Request) -> Result<(), Refused> {
-    let (epoch, joins) = (request.member_epoch, request.member_epoch == JOIN_EPOCH);
+    let epoch = request.member_epoch;
+    let joins = request.member_epoch == JOIN_EPOCH;
     let tasks = [&request.active_tasks, &request.standby_tasks, &request.warmup_tasks];
     let mut subtopologies = request.topology.iter().flat_map(|it| &it.subtopologies);
     check_fields([

@@ -61,7 +61,8 @@ pub(super) fn create(
     let failed = |topic: &TopicInfo| {
         Some(format!("Failed to create {}: {}", topic.name, broker.stream_topics.failure(&topic.name)?))
     };
-    let (failure, now) = (topics.iter().find_map(failed), clock::monotonic_ms());
+    let failure = topics.iter().find_map(failed);
+    let now = clock::monotonic_ms();
     broker.stream_topics.begin(&mut topics, |topic| &topic.name, now, now + pause_ms);
     if !topics.is_empty() {
         let client_id = context.client_id.as_ref().map(owned);

@@ -34,7 +34,8 @@ pub async fn handle(
     if group.is_empty() {
         return refusal(ErrorCode::InvalidGroupId);
     }
-    let (id, sync) = (group.clone(), sync(&request));
+    let id = group.clone();
+    let sync = sync(&request);
     match broker.groups.ask(&group, move |shard, turn, reply| shard.sync(&id, sync, reply, turn)).await {
         Ok(synced) => SyncGroupResponse {
             protocol_type: synced.protocol_type,

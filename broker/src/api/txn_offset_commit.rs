@@ -86,7 +86,9 @@ async fn verify(
 ) -> Result<Option<Guard>, ErrorCode> {
     let index = broker.groups.partition_for(&request.group_id).ok_or(ErrorCode::NotCoordinator)?;
     let partition = broker.partitions.find(OFFSETS_TOPIC, index).ok_or(ErrorCode::NotCoordinator)?;
-    let (id, epoch, adds) = (request.producer_id, request.producer_epoch, context.api_version >= ADDS_FROM);
+    let id = request.producer_id;
+    let epoch = request.producer_epoch;
+    let adds = context.api_version >= ADDS_FROM;
     let guard = partition.run_when_unlocked(
         || partition.has_other_leader(),
         move |it| it.begin_verification(id, epoch, NO_SEQUENCE, adds, clock::now()),

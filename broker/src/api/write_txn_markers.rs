@@ -66,7 +66,8 @@ pub(crate) async fn answer(
     is_allowed: bool,
 ) -> WriteTxnMarkersResponse {
     let deadline = Instant::now() + REPLICATION_TIMEOUT;
-    let (mut outcomes, mut writes) = (Outcomes::new(), Vec::new());
+    let mut outcomes = Outcomes::new();
+    let mut writes = Vec::new();
     for (marker, topic, index, token) in request.markers.iter().flat_map(partitions) {
         let refusal = if is_allowed {
             refusal(logs, &marker, topic, index)
@@ -128,7 +129,8 @@ async fn write(
     let Some(partition) = logs.partitions.find(topic, index) else {
         return ErrorCode::UnknownTopicOrPartition;
     };
-    let (fence, topic_id) = (Arc::clone(logs.fence), partition.topic_id());
+    let fence = Arc::clone(logs.fence);
+    let topic_id = partition.topic_id();
     let is_current =
         move |leader_epoch| token.is_none_or(|token| fence.admits(token, topic_id, leader_epoch));
     if topic == OFFSETS_TOPIC && is_enforced(Invariant::MarkThroughGroups) {

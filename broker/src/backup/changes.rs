@@ -106,7 +106,9 @@ fn create_topic(
     plan: &PlanId,
     topic: &RestoredTopic,
 ) -> Result<(), BackupError> {
-    let (image, id, name) = (controller.image(), Uuid::from_bytes(topic.id), topic.name.as_str());
+    let image = controller.image();
+    let id = Uuid::from_bytes(topic.id);
+    let name = topic.name.as_str();
     if image.topics.by_id(&id).is_some() {
         return Ok(());
     }

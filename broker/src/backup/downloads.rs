@@ -40,7 +40,8 @@ impl BackupService {
     /// # Errors
     /// The checkpoints cannot be written.
     pub async fn downloaded(&self) -> Result<Vec<PartitionKey>, BackupError> {
-        let (image, partitions) = (self.image(), Arc::clone(&self.partitions));
+        let image = self.image();
+        let partitions = Arc::clone(&self.partitions);
         let mut complete = partitions.all();
         complete.retain(|it| state::is_downloading(&image, &it.name().topic));
         complete.retain(|it| !it.has_remote_prefix() || self.has_tiered_history(it));
@@ -107,7 +108,8 @@ impl BackupService {
         loop {
             let mut pending: Vec<_> = replicas.lock().values().cloned().collect();
             pending.retain(|it| is_internal(&it.partition.name().topic) == wants_internal);
-            let (source, own) = (Arc::clone(source), Arc::clone(&progress));
+            let source = Arc::clone(source);
+            let own = Arc::clone(&progress);
             let pass = async move { download_all(&source, &pending, &own).await };
             report(&progress, &mut log, self.run_blocking(pass.boxed()).await.flatten().err()).await;
         }
@@ -115,7 +117,8 @@ impl BackupService {
 
     /// Keeps one reader for each hosted replica that lacks records.
     fn attach(&self, source: &Arc<RestoreSource>, replicas: &Replicas) {
-        let (logs, mut replicas) = (self.logs(), replicas.lock());
+        let logs = self.logs();
+        let mut replicas = replicas.lock();
         let hosted = source.plan.partitions.keys().filter_map(|key| logs.find(*key));
         let lacking =
             hosted.filter(|it| it.is_restoring() && state::is_downloading(&logs.image, &it.name().topic));
@@ -146,8 +149,10 @@ async fn download_all(
     replicas: &[Arc<RestoringReplica>],
     progress: &Progress,
 ) -> Result<(), BackupError> {
-    let (mut result, mut claimed) = (Ok(()), BTreeMap::new());
-    let (mut wanted, mut target) = (Vec::new(), ReplicaWriter { progress, replicas: Vec::new() });
+    let mut result = Ok(());
+    let mut claimed = BTreeMap::new();
+    let mut wanted = Vec::new();
+    let mut target = ReplicaWriter { progress, replicas: Vec::new() };
     for replica in replicas {
         result = result.and(replica.begin(claimed.entry(replica.partition.device()).or_default()));
         if let Some(found) = replica.plan().zip(replica.prefix.lock().as_ref().map(RestoredPrefix::remaining))

@@ -97,8 +97,8 @@ impl RestoringReplica {
     }
 
     async fn download(&self, offset: Offset) -> Result<BackupSlice, PartitionError> {
-        let (_permit, plan) =
-            (self.source.readers.acquire().await, self.plan().ok_or(PartitionError::RemoteNotReady)?);
+        let _permit = self.source.readers.acquire().await;
+        let plan = self.plan().ok_or(PartitionError::RemoteNotReady)?;
         let hint = self.positions.lock().iter().find(|it| it.offset == offset).copied();
         let read = match plan.read(&self.source.repository, offset, hint).await {
             Err(damage @ BackupError::Damaged(_)) => self.read_past_damage(plan, offset, damage).await,
@@ -145,8 +145,8 @@ impl RestoringReplica {
 
 impl RemoteTier for RestoringReplica {
     fn read(self: Arc<Self>, fetch: RemoteFetch) -> Result<RemoteSlice, PartitionError> {
-        let (key @ (own, offset), mut reads) =
-            ((self.partition.backup_key(), fetch.offsets.start), self.source.reads.lock());
+        let key @ (own, offset) = (self.partition.backup_key(), fetch.offsets.start);
+        let mut reads = self.source.reads.lock();
         let found = reads.results.iter().find(|((partition, from), result)| {
             *partition == own
                 && (*from..result.as_ref().map_or(from.plus(1), |it| it.next.offset)).contains(&offset)
@@ -168,8 +168,8 @@ impl RemoteTier for RestoringReplica {
         at: TimestampMs,
     ) -> BoxFuture<'static, Result<Option<TimestampOffset>, PartitionError>> {
         let search = self.source.handle.clone().spawn(async move {
-            let (_permit, plan) =
-                (self.source.readers.acquire().await, self.plan().ok_or(PartitionError::RemoteNotReady)?);
+            let _permit = self.source.readers.acquire().await;
+            let plan = self.plan().ok_or(PartitionError::RemoteNotReady)?;
             plan.find_timestamp(&self.source.repository, self.partition.log_start_offset(), at)
                 .await
                 .map_err(partition_error)

@@ -82,7 +82,8 @@ impl BackupService {
         let (repository, ChosenPoint { catalog, warnings }) =
             request.choose(self.location(None)?, &self.image().cluster_id).await?;
         warnings.iter().for_each(|warning| warn!("{warning}"));
-        let (source, point) = (repository.cluster_id().to_owned(), time::format(catalog.id().time));
+        let source = repository.cluster_id().to_owned();
+        let point = time::format(catalog.id().time);
         info!(
             source,
             point, "restoring this backup once {brokers} brokers are running (ottla.restore.brokers)"
@@ -101,10 +102,8 @@ impl BackupService {
             }
         };
         if !has_begun(&image) {
-            let (mut plan, id) = (
-                repository.plan_cluster(&catalog, self.terms(self.setup.allows_damaged)).await?,
-                PlanId { source, nonce: self.cluster.nonce() },
-            );
+            let mut plan = repository.plan_cluster(&catalog, self.terms(self.setup.allows_damaged)).await?;
+            let id = PlanId { source, nonce: self.cluster.nonce() };
             plan.revoked = repository.revoked_after(&catalog).await?;
             if self.setup.is_drill {
                 plan.records.retain(|it| !limits_clients(it));
@@ -120,7 +119,8 @@ impl BackupService {
     /// Tells the other brokers what this one is configured to restore, and returns that.
     async fn announce(&self, request: &ClusterRestore, source: &str) -> Result<String, BackupError> {
         let time = request.point.time.map_or("the newest point".to_owned(), time::format);
-        let (id, requested) = (self.partitions.context().node_id, format!("{source} at {time}"));
+        let id = self.partitions.context().node_id;
+        let requested = format!("{source} at {time}");
         let epoch = self.image().broker(id).map_or(-1, |it| it.epoch);
         let entry =
             StateEntry::set(CLUSTER, &format!("{}{id}", state::REQUESTED), &format!("{epoch} {requested}"));
@@ -157,7 +157,8 @@ impl BackupService {
         for topics in plan.topics.chunks(TOPICS_PER_REQUEST) {
             self.cluster.change(MetadataChange::CreateTopics(id.clone(), topics.to_vec())).await?;
         }
-        let (point, topics) = (time::format(plan.point.time), plan.topics.len());
+        let point = time::format(plan.point.time);
+        let topics = plan.topics.len();
         info!(
             source = id.source,
             point,

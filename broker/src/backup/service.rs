@@ -55,7 +55,8 @@ impl BackupService {
         (tasks, stopping): (TaskTracker, CancellationToken),
     ) -> Arc<Self> {
         let (coordinator_status, downloads) = Default::default();
-        let (cluster, images) = (ClusterNodes::new(links), watch::Sender::new(image));
+        let cluster = ClusterNodes::new(links);
+        let images = watch::Sender::new(image);
         let service = Arc::new(Self {
             setup,
             cluster,
@@ -99,7 +100,8 @@ impl BackupService {
     /// # Errors
     /// The store failed, or this broker has none or another one.
     pub async fn upload(&self, request: UploadRequest) -> Result<Vec<TaskOutcome>, BackupError> {
-        let (repository, logs) = (self.repository(&self.image().cluster_id)?, self.logs());
+        let repository = self.repository(&self.image().cluster_id)?;
+        let logs = self.logs();
         self.run_blocking(async move { upload(&repository, &logs, request).await }.boxed()).await?
     }
 
@@ -185,7 +187,8 @@ impl BackupService {
         &self,
         task: BoxFuture<'static, T>,
     ) -> Result<T, BackupError> {
-        let (handle, cancel) = (self.setup.handle.clone(), self.stopping.child_token());
+        let handle = self.setup.handle.clone();
+        let cancel = self.stopping.child_token();
         let _guard = cancel.clone().drop_guard();
         let run = move || handle.block_on(cancel.run_until_cancelled_owned(task));
         let result = self.tasks.spawn_blocking_on(run, &self.setup.handle).await;

@@ -84,7 +84,9 @@ pub(crate) struct Member {
 impl Member {
     /// A broker that is not registered yet.
     pub(crate) fn new(registration: BrokerRegistrationRequest) -> Self {
-        let (standing, failing, unamended) = (BrokerState::Unregistered, None, None);
+        let standing = BrokerState::Unregistered;
+        let failing = None;
+        let unamended = None;
         Self { registration, epoch: -1, standing, failing, unamended, asked_to_stop: 0 }
     }
 
@@ -361,7 +363,8 @@ mod tests {
 
     #[test]
     fn what_is_not_granted_yet_is_asked_for_again_soon() {
-        let (interval, wanted) = (Duration::from_secs(2), Wanted::default());
+        let interval = Duration::from_secs(2);
+        let wanted = Wanted::default();
         assert_eq!(member(BrokerState::Fenced).pause(&wanted, interval), interval);
         let serve = Wanted { serve: true, ..wanted };
         assert_eq!(member(BrokerState::Fenced).pause(&serve, interval), WHILE_WAITING);

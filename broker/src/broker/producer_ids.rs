@@ -33,7 +33,8 @@ impl ProducerIds {
         let mut source = self.source.lock().await;
         let (left, channel) = &mut *source;
         if left.is_empty() {
-            let (broker_id, broker_epoch) = (self.node_id, self.broker_epoch.load(Ordering::Acquire));
+            let broker_id = self.node_id;
+            let broker_epoch = self.broker_epoch.load(Ordering::Acquire);
             let request = AllocateProducerIdsRequest { broker_id, broker_epoch, ..Default::default() };
             let block = channel.call(move |_| request).await?;
             match ErrorCode::try_from(block.error_code).unwrap_or(ErrorCode::UnknownServerError) {

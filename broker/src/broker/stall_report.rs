@@ -93,7 +93,8 @@ mod tests {
 
     #[test]
     fn only_a_confirmed_report_hands_over_its_directories() {
-        let (root, mut report) = (tempfile::tempdir().unwrap(), StallReport::default());
+        let root = tempfile::tempdir().unwrap();
+        let mut report = StallReport::default();
         let directories = [1, 2].map(|id| directory(root.path(), id));
         let handed_over = || directories.each_ref().map(|it| it.is_handed_over());
         set_stalled(&directories[0], true);
@@ -117,7 +118,8 @@ mod tests {
 
     #[test]
     fn the_answer_to_a_withdrawal_has_the_offset_of_the_outcome() {
-        let (root, mut report) = (tempfile::tempdir().unwrap(), StallReport::default());
+        let root = tempfile::tempdir().unwrap();
+        let mut report = StallReport::default();
         let directories = [directory(root.path(), 1)];
         assert!(!report.update(&directories) && report.encode().is_empty());
 

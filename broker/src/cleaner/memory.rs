@@ -40,7 +40,8 @@ mod tests {
 
     #[test]
     fn concurrent_cleanings_stay_within_the_budget() {
-        let (memory, total) = (SharedMemory::default(), Buffers { dedupe_bytes: 400, ..Buffers::default() });
+        let memory = SharedMemory::default();
+        let total = Buffers { dedupe_bytes: 400, ..Buffers::default() };
         let bytes = |index, disks| memory.lend(index, disks, &total, |it| it.dedupe_bytes);
 
         assert_eq!(bytes(0, 1), 400);

@@ -164,7 +164,9 @@ mod tests {
 
     #[test]
     fn a_client_keeps_its_interval_but_for_its_first_and_last_push() {
-        let (mut all, connection, second) = (Instances::default(), Arc::default(), demand(1000));
+        let mut all = Instances::default();
+        let connection = Arc::default();
+        let second = demand(1000);
         assert_eq!(all.ask(&connection, &second, Millis(0)), Ok(()));
         assert_eq!(all.ask(&connection, &second, Millis(999)), EARLY);
         assert_eq!(all.push(&connection, &second, false, Millis(500)), Ok(()));
@@ -177,8 +179,10 @@ mod tests {
 
     #[test]
     fn reports_share_their_room_and_go_with_their_clients() {
-        let (mut all, second) = (Instances::default(), demand(1000));
-        let (first, other) = (Arc::default(), Arc::default());
+        let mut all = Instances::default();
+        let second = demand(1000);
+        let first = Arc::default();
+        let other = Arc::default();
         for connection in [&first, &first, &other] {
             all.keep(connection, &second, report(MOST_BYTES / 2), Millis(0));
         }

@@ -80,7 +80,8 @@ impl Found {
     }
 
     fn add_point(&mut self, name: &str, mut point: &[u8], shared: &Labels) -> Result<()> {
-        let (mut labels, mut value) = (Labels::new(), f64::NAN);
+        let mut labels = Labels::new();
+        let mut value = f64::NAN;
         while !point.is_empty() {
             match field(&mut point)? {
                 (4, Field::Fixed(bits)) => value = f64::from_bits(bits),
@@ -102,7 +103,8 @@ impl Found {
 
 fn add_attribute(attribute: &[u8], labels: &mut Labels) -> Result<()> {
     const MOST_LABELS: usize = 32;
-    let (name, mut any) = (identifier(&String::from_utf8_lossy(last(attribute, 1)?)), last(attribute, 2)?);
+    let name = identifier(&String::from_utf8_lossy(last(attribute, 1)?));
+    let mut any = last(attribute, 2)?;
     if any.is_empty() || !name.starts_with(char::is_alphabetic) || RESERVED.contains(&&*name) {
         return Ok(());
     }

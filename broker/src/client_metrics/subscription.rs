@@ -26,7 +26,8 @@ impl Client<'_> {
     /// The attributes, in the order of [`Subscription::SELECTORS`].
     fn facts(&self) -> [String; 6] {
         let (name, version) = self.software;
-        let (address, port) = (self.source.ip().to_string(), self.source.port().to_string());
+        let address = self.source.ip().to_string();
+        let port = self.source.port().to_string();
         [self.instance.to_string(), self.id.into(), name.into(), version.into(), address, port]
     }
 }

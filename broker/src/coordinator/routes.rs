@@ -172,8 +172,10 @@ impl<M: StateMachine> Coordinator<M> {
     fn host(&self, index: i32, topic_id: Uuid, epoch: i32, partition: Arc<Partition>) -> Hosted<M> {
         let log = Arc::new(PartitionLog { partition, since: LeaderEpoch(epoch) });
         let (sender, jobs) = mpsc::unbounded_channel();
-        let (serves, stop) = (Arc::<AtomicBool>::default(), CancellationToken::new());
-        let (config, image) = (self.config.clone(), Arc::clone(&self.image));
+        let serves = Arc::<AtomicBool>::default();
+        let stop = CancellationToken::new();
+        let config = self.config.clone();
+        let image = Arc::clone(&self.image);
         let task =
             Task { index, log: Arc::clone(&log), jobs, serves: Arc::clone(&serves), stop: stop.clone() };
         (self.spawn)(

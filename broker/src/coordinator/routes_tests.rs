@@ -113,7 +113,8 @@ fn batch(base: i64, epoch: i32, records: usize) -> Bytes {
 
 #[tokio::test]
 async fn nobody_is_answered_before_the_log_is_replayed_or_after_the_stop() {
-    let (fixture, coordinator) = (Fixture::new(&[1]), coordinator());
+    let fixture = Fixture::new(&[1]);
+    let coordinator = coordinator();
     assert_eq!(
         (add(&coordinator).await, numbers(&coordinator).await),
         (Err(ErrorCode::NotCoordinator), Ok(vec![]))
@@ -132,7 +133,8 @@ async fn nobody_is_answered_before_the_log_is_replayed_or_after_the_stop() {
 
 #[tokio::test]
 async fn slow_work_holds_nobody_up_and_is_dropped_when_its_time_has_passed() {
-    let (fixture, coordinator) = (Fixture::new(&[1]), coordinator());
+    let fixture = Fixture::new(&[1]);
+    let coordinator = coordinator();
     fixture.tell(&coordinator);
     until(async || coordinator.is_loaded()).await;
     assert_eq!(tokio::join!(add(&coordinator), add(&coordinator)), (Ok(1), Ok(2)));
@@ -143,11 +145,13 @@ async fn slow_work_holds_nobody_up_and_is_dropped_when_its_time_has_passed() {
 /// Removing replicas raises the epoch, too.
 #[tokio::test]
 async fn a_machine_is_loaded_anew_after_another_leader_and_not_after_another_epoch() {
-    let (mut fixture, coordinator) = (Fixture::new(&[1, 2]), coordinator());
+    let mut fixture = Fixture::new(&[1, 2]);
+    let coordinator = coordinator();
     fixture.tell(&coordinator);
     until(async || coordinator.is_loaded()).await;
     let task = || coordinator.hosted.lock().get(&0).map(|hosted| Arc::clone(&hosted.serves));
-    let (first, waiting) = (task().unwrap(), add(&coordinator));
+    let first = task().unwrap();
+    let waiting = add(&coordinator);
     let mut elect = |leader| {
         fixture.elect(leader);
         fixture.tell(&coordinator);
@@ -189,7 +193,8 @@ async fn what_another_coordinator_wrote_confirms_nothing() {
 
 #[tokio::test]
 async fn a_coordinator_that_never_saw_the_other_leader_takes_the_new_epoch() {
-    let (mut fixture, coordinator) = (Fixture::new(&[1, 2]), coordinator());
+    let mut fixture = Fixture::new(&[1, 2]);
+    let coordinator = coordinator();
     fixture.tell(&coordinator);
     until(async || coordinator.is_loaded()).await;
     let unseen =
@@ -217,7 +222,8 @@ async fn a_blocked_write_does_not_hold_up_the_client_that_was_answered_before_it
     let fixture = Fixture::new(&[1]);
     let partition = fixture.partitions.find(Counters::TOPIC, 0).unwrap();
     let log = || PartitionLog { partition: Arc::clone(&partition), since: LeaderEpoch(0) };
-    let (appending, deleting) = (log(), log());
+    let appending = log();
+    let deleting = log();
     assert_the_woken_task_runs(async move { assert_eq!(appending.append(batch(0, 0, 1), None), Ok(1)) })
         .await;
     assert_the_woken_task_runs(async move { deleting.delete_before(1) }).await;

@@ -69,7 +69,9 @@ impl<M: StateMachine> Task<M> {
     }
 
     async fn run(mut self, start: Start<M>, carry_out: impl Fn(M::Command) -> BoxFuture<'static, Job<M>>) {
-        let (topic, partition, began) = (M::TOPIC, self.index, clock::running());
+        let topic = M::TOPIC;
+        let partition = self.index;
+        let began = clock::running();
         while self.log.partition.has_remote_prefix() {
             tokio::time::sleep(RESTORE_POLL).await;
         }
@@ -82,12 +84,15 @@ impl<M: StateMachine> Task<M> {
             }
         };
         tracing::info!(topic, partition, elapsed = ?clock::running() - began, "coordinator loaded");
-        let (mut first, mut working) = (None, FuturesUnordered::new());
+        let mut first = None;
+        let mut working = FuturesUnordered::new();
         // The timer is set anew only when the deadline comes nearer. One that goes off early costs a turn.
-        let (mut timer, mut set_for) = (pin!(tokio::time::sleep(LONGEST_SLEEP)), Millis(i64::MAX));
+        let mut timer = pin!(tokio::time::sleep(LONGEST_SLEEP));
+        let mut set_for = Millis(i64::MAX);
         while let Some(commands) = self.turn(&mut runtime, first) {
             working.extend(commands.into_iter().map(&carry_out));
-            let (awaited, deadline) = (runtime.awaited(), Millis(runtime.next_deadline()));
+            let awaited = runtime.awaited();
+            let deadline = Millis(runtime.next_deadline());
             if deadline < set_for || timer.is_elapsed() {
                 timer.as_mut().reset(Instant::now() + left_until(deadline).min(LONGEST_SLEEP));
                 set_for = deadline;

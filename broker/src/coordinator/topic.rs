@@ -73,7 +73,8 @@ pub fn internal_topic(name: &str, config: &Config, cluster: &ClusterImage) -> Op
     let replicas = |key: &str, configured: i16| {
         if !config.settings.is_set(key) && is_whole_cluster(config, cluster) { 1 } else { configured }
     };
-    let (offsets, transactions) = (&config.offsets, &config.transaction_coordinator);
+    let offsets = &config.offsets;
+    let transactions = &config.transaction_coordinator;
     let state_replicas =
         replicas("transaction.state.log.replication.factor", transactions.replication_factor);
     let mut settings = vec![("cleanup.policy", "compact".to_owned())];
@@ -119,7 +120,8 @@ pub fn internal_topic(name: &str, config: &Config, cluster: &ClusterImage) -> Op
 /// Whether this node is broker and controller of a cluster without other nodes, and its configuration names
 /// no others.
 fn is_whole_cluster(config: &Config, cluster: &ClusterImage) -> bool {
-    let (quorum, id) = (&config.quorum, config.node_id);
+    let quorum = &config.quorum;
+    let id = config.node_id;
     let has_both_roles = config.roles.broker && config.roles.controller;
     let expects_others =
         quorum.voters.iter().any(|voter| voter.id != id) || quorum.bootstrap_servers.len() > 1;
@@ -145,7 +147,8 @@ mod tests {
         let shape = |overrides: &[(&str, &str)], brokers| {
             let topic = named(TRANSACTIONS_TOPIC, overrides, brokers);
             let value = |name: &str| topic.configs.iter().find(|it| &*it.name == name)?.value.clone();
-            let (min_isr, segment) = (value("min.insync.replicas").unwrap(), value("segment.bytes").unwrap());
+            let min_isr = value("min.insync.replicas").unwrap();
+            let segment = value("segment.bytes").unwrap();
             format!("{} {} {min_isr} {segment}", topic.num_partitions, topic.replication_factor)
         };
         assert_eq!([shape(&[], 1), shape(&[], 2)], ["50 1 2 104857600", "50 3 2 104857600"]);

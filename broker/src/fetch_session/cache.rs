@@ -195,7 +195,8 @@ impl Sessions {
         }
         session.epoch = if epoch == i32::MAX { 1 } else { epoch + 1 };
         session.used = now;
-        let (epoch, feed) = (session.epoch, Arc::clone(&session.partitions.feed));
+        let epoch = session.epoch;
+        let feed = Arc::clone(&session.partitions.feed);
         drop(session);
         Ok((Context::Incremental(IncrementalFetch { id, epoch, slot, feed }), Vec::new()))
     }

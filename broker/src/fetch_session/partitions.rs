@@ -139,7 +139,8 @@ impl SessionPartitions {
                 let place = cached.place;
                 self.active.insert(place, id);
             } else {
-                let (id, wanted) = (self.next_place, Wanted { key: wanted.key.owned(), ..wanted });
+                let id = self.next_place;
+                let wanted = Wanted { key: wanted.key.owned(), ..wanted };
                 self.ids.insert(wanted.key.clone(), id);
                 self.by_id.insert(id, CachedPartition::new(wanted, id));
                 self.active.insert(id, id);

@@ -59,7 +59,8 @@ fn open(sessions: &Sessions, now: Instant) -> i32 {
 
 #[test]
 fn only_news_are_told() {
-    let (sessions, now) = (Sessions::new(10, 7), Instant::now());
+    let sessions = Sessions::new(10, 7);
+    let now = Instant::now();
     let id = open(&sessions, now);
     assert!(id > 0);
     let (context, all) = sessions.begin((id, 1), false, vec![], &[], now).unwrap();
@@ -70,7 +71,8 @@ fn only_news_are_told() {
 
 #[test]
 fn an_error_is_told_and_so_is_its_end() {
-    let (sessions, now) = (Sessions::new(10, 7), Instant::now());
+    let sessions = Sessions::new(10, 7);
+    let now = Instant::now();
     let id = open(&sessions, now);
     for (epoch, error, expected) in [(1, 3, vec![0]), (2, 3, vec![0]), (3, 0, vec![0]), (4, 0, vec![])] {
         let (context, all) = sessions.begin((id, epoch), false, vec![], &[], now).unwrap();
@@ -83,7 +85,8 @@ fn an_error_is_told_and_so_is_its_end() {
 
 #[test]
 fn what_had_data_goes_to_the_end() {
-    let (sessions, now) = (Sessions::new(10, 7), Instant::now());
+    let sessions = Sessions::new(10, 7);
+    let now = Instant::now();
     let id = open(&sessions, now);
     let (context, all) = sessions.begin((id, 1), false, vec![], &[], now).unwrap();
     sessions.finish(context, false, all, answers(&[(0, 6, b"x"), (1, 5, b"")]), now);
@@ -93,7 +96,8 @@ fn what_had_data_goes_to_the_end() {
 
 #[test]
 fn partitions_are_added_changed_and_forgotten() {
-    let (sessions, now) = (Sessions::new(10, 7), Instant::now());
+    let sessions = Sessions::new(10, 7);
+    let now = Instant::now();
     let id = open(&sessions, now);
     let (context, _) =
         sessions.begin((id, 1), false, vec![wanted(0, 9), wanted(2, 0)], &[key(1)], now).unwrap();
@@ -105,7 +109,8 @@ fn partitions_are_added_changed_and_forgotten() {
 
 #[test]
 fn wrong_ids_epochs_and_kinds_are_refused() {
-    let (sessions, now) = (Sessions::new(10, 7), Instant::now());
+    let sessions = Sessions::new(10, 7);
+    let now = Instant::now();
     let id = open(&sessions, now);
     let error = |id, epoch, by_id| sessions.begin((id, epoch), by_id, vec![], &[], now).unwrap_err();
     assert_eq!(error(id + 1, 1, false), ErrorCode::FetchSessionIdNotFound);
@@ -115,7 +120,8 @@ fn wrong_ids_epochs_and_kinds_are_refused() {
 
 #[test]
 fn the_final_epoch_closes() {
-    let (sessions, now) = (Sessions::new(10, 7), Instant::now());
+    let sessions = Sessions::new(10, 7);
+    let now = Instant::now();
     let id = open(&sessions, now);
     let (context, all) = sessions.begin((id, -1), false, vec![wanted(0, 0)], &[], now).unwrap();
     assert!(matches!(context, Context::Sessionless) && all.len() == 1 && sessions.is_empty());
@@ -123,7 +129,8 @@ fn the_final_epoch_closes() {
 
 #[test]
 fn a_full_cache_gives_slots_of_the_silent_only() {
-    let (sessions, start) = (Sessions::new(1, 7), Instant::now());
+    let sessions = Sessions::new(1, 7);
+    let start = Instant::now();
     let first = open(&sessions, start);
     assert_eq!(open(&sessions, start), 0, "no slot, no session");
     let later = start + EVICTION + Duration::from_secs(1);
@@ -133,7 +140,8 @@ fn a_full_cache_gives_slots_of_the_silent_only() {
 
 #[test]
 fn a_followers_session_takes_a_consumers_slot_and_not_the_other_way_round() {
-    let (sessions, now) = (Sessions::new(1, 7), Instant::now());
+    let sessions = Sessions::new(1, 7);
+    let now = Instant::now();
     open(&sessions, now);
     let full = |of_replica: bool| {
         let (context, all) = sessions.begin((0, 0), false, vec![wanted(0, 0)], &[], now).unwrap();
@@ -149,7 +157,8 @@ fn a_followers_session_takes_a_consumers_slot_and_not_the_other_way_round() {
 
 #[test]
 fn a_request_that_the_client_has_abandoned_lets_no_partition_idle() {
-    let (sessions, now) = (Sessions::new(10, 7), Instant::now());
+    let sessions = Sessions::new(10, 7);
+    let now = Instant::now();
     let id = open(&sessions, now);
     let requests = [1, 2].map(|epoch| sessions.begin((id, epoch), false, vec![], &[], now).unwrap().0);
     for (request, left) in requests.iter().zip([2, 1]) {

@@ -197,7 +197,8 @@ impl MemoryBudget {
     /// piece. Smaller pieces cost more system calls, so they shrink only as unsent responses fill their
     /// memory.
     pub(super) fn response_piece(&self) -> usize {
-        let (unsent, limit) = (self.responses(), self.0.responses_limit);
+        let unsent = self.responses();
+        let limit = self.0.responses_limit;
         if unsent <= limit / 8 {
             return 64 * 1024;
         }

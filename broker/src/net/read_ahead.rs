@@ -103,7 +103,8 @@ impl AsyncRead for ReadAhead {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let (this, before) = (self.get_mut(), buffer.filled().len());
+        let this = self.get_mut();
+        let before = buffer.filled().len();
         ready!(this.low_water.poll_lowered(&this.socket, context))?;
         if this.unread.is_empty() && !ready!(this.poll_may_read_ahead(context))? {
             this.free_buffer();

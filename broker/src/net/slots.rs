@@ -250,7 +250,8 @@ mod tests {
     #[tokio::test]
     async fn the_least_recently_used_makes_room_for_a_protected_one() {
         let slots = ConnectionSlots::new(limits(2, 5));
-        let (first, second) = (take(&slots, LOCAL).unwrap().unwrap(), take(&slots, LOCAL).unwrap().unwrap());
+        let first = take(&slots, LOCAL).unwrap().unwrap();
+        let second = take(&slots, LOCAL).unwrap().unwrap();
         first.touch(Instant::now() + Duration::from_secs(1));
         let protected = slots.take(LOCAL, true).now_or_never().unwrap().unwrap();
         assert!(second.evicted().is_cancelled() && !first.evicted().is_cancelled());

@@ -138,7 +138,8 @@ fn poll_plain_text(stream: &mut TlsStream<ReadAhead>, context: &mut Context<'_>)
 /// A read that does not fill the buffer has emptied the socket. Tokio is told so, which saves the system call
 /// that would find nothing.
 fn read_plain(socket: &TcpStream, buffer: &mut impl BufMut) -> io::Result<usize> {
-    let (room, mut read) = (buffer.chunk_mut().len(), 0);
+    let room = buffer.chunk_mut().len();
+    let mut read = 0;
     let outcome = socket.try_io(Interest::READABLE, || {
         read = socket.try_read_buf(buffer)?;
         if (1..room).contains(&read) { Err(io::ErrorKind::WouldBlock.into()) } else { Ok(read) }

@@ -210,7 +210,8 @@ async fn load(region: &FileRegion, ahead: usize) -> io::Result<Bytes> {
     drop(bytes);
 
     let region = region.clone();
-    let (device, from) = (device(&region.file), region.position);
+    let device = device(&region.file);
+    let from = region.position;
     if cached == Err(Errno::OPNOTSUPP) {
         return blocking::unprobed_read(device, move || region.read()).await;
     }
@@ -249,7 +250,8 @@ async fn warm(file: &Arc<std::fs::File>, from: u64, to: u64) -> io::Result<()> {
         return Ok(());
     };
 
-    let (device, file) = (device(file), Arc::clone(file));
+    let device = device(file);
+    let file = Arc::clone(file);
     let read = move || blocking::touch(&file, from, to);
     if miss == Errno::OPNOTSUPP {
         blocking::unprobed_read(device, read).await

@@ -55,7 +55,8 @@ async fn begin(config: Config, loggers: Arc<Loggers>) -> Result<ControllerNode, 
         return Err(error.into());
     }
     let SharedServer { storage, settings, context, control, server, http, admin, .. } = shared;
-    let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
+    let tasks = TaskTracker::new();
+    let stopping = CancellationToken::new();
     if let Some(http) = http {
         let begun = Arc::default();
         tasks.spawn_on(admin::serve(http, Arc::clone(&begun), stopping.clone()), control.acceptor());
@@ -66,7 +67,8 @@ async fn begin(config: Config, loggers: Arc<Loggers>) -> Result<ControllerNode, 
         tasks.spawn_on(questions.serve(admin, stopping.clone()), &control.handle());
     }
     tasks.spawn(look(storage.file_systems, stopping.clone()));
-    let (controller, node_id) = (context.controller.clone(), context.node_id);
+    let controller = context.controller.clone();
+    let node_id = context.node_id;
     let channel = ControllerChannel::new(
         controller.clone(),
         Str::from(format!("controller-{node_id}")),

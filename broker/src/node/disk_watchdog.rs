@@ -112,7 +112,8 @@ fn tick(broker: &Broker, directory: &LogDirectory) {
 /// The kernel's count for a block device. Network and virtual file systems have none, and it stays 0 if the
 /// device's statistics are off.
 fn sectors_written(device: u64) -> Option<u64> {
-    let (major, minor) = (rustix::fs::major(device), rustix::fs::minor(device));
+    let major = rustix::fs::major(device);
+    let minor = rustix::fs::minor(device);
     let fields = std::fs::read_to_string(format!("/sys/dev/block/{major}:{minor}/stat")).ok()?;
     fields.split_whitespace().nth(6)?.parse().ok().filter(|sectors| *sectors > 0)
 }

@@ -38,8 +38,10 @@ pub(super) async fn follow_metadata(broker: Arc<Broker>) {
 
 /// Tells the controller in which log directory each new partition lies.
 pub(super) async fn follow_placements(broker: Arc<Broker>) {
-    let (mut applied, mut channel) = (broker.in_effect.offsets(), broker.channel.clone());
-    let (mut steps, epoch) = (Assigner::default(), broker.lifecycle.epoch());
+    let mut applied = broker.in_effect.offsets();
+    let mut channel = broker.channel.clone();
+    let mut steps = Assigner::default();
+    let epoch = broker.lifecycle.epoch();
     let follow = async {
         loop {
             applied.mark_unchanged();

@@ -253,7 +253,8 @@ fn prepare(config: &Config, disk: &Arc<dyn Disk>) -> Result<NodeStorage, StartEr
     let for_data = readable.filter(|(entry, _)| config.log_dirs.contains(&entry.path));
     let mut directories: Vec<_> = for_data
         .map(|(entry, file_system)| {
-            let (disk, file_system) = (Arc::clone(disk), Arc::clone(file_system));
+            let disk = Arc::clone(disk);
+            let file_system = Arc::clone(file_system);
             LogDirectory::new(entry.path.clone(), entry.id, disk, file_system, Arc::clone(&failures))
         })
         .collect();

@@ -144,14 +144,17 @@ async fn serve(
 ) -> Result<(Node, Option<BackupError>), StartError> {
     let began = Instant::now();
     let SharedServer { storage, settings, disk, context, control, server, http, admin } = shared;
-    let (config, controller) = (&settings.config, context.controller.clone());
+    let config = &settings.config;
+    let controller = context.controller.clone();
     let NodeStorage { mut found, identity, directories, file_systems, failures, .. } = storage;
     let addresses = listeners.iter().filter_map(|it| Some((it.name().clone(), it.local_addr().ok()?)));
     let addresses = addresses.chain(server.addresses().iter().cloned()).collect();
     let http_address = http.as_ref().and_then(|listener| listener.local_addr().ok());
     let admin_address = admin.as_ref().and_then(|listener| listener.local_addr().ok());
     let questions = admin::Questions::new(Arc::clone(&context), directories.clone());
-    let (tasks, stopping, begun) = (TaskTracker::new(), CancellationToken::new(), Arc::default());
+    let tasks = TaskTracker::new();
+    let stopping = CancellationToken::new();
+    let begun = Arc::default();
     // Stops the tasks if the start fails below.
     let failing = stopping.clone().drop_guard();
     if let Some(http) = http {
@@ -421,8 +424,10 @@ fn transaction_rpc(
     config: &Config,
     seed: u64,
 ) -> (Verifier, Markers, LeadershipCheck) {
-    let (controller, metrics) = (&context.controller, Arc::clone(&context.metrics));
-    let (images, link) = (controller.image_changes(), |purpose| to_brokers(config, controller, purpose));
+    let controller = &context.controller;
+    let metrics = Arc::clone(&context.metrics);
+    let images = controller.image_changes();
+    let link = |purpose| to_brokers(config, controller, purpose);
     let verifier = Verifier::new(link("verifier"), images.clone(), &config.producers, metrics);
     let leadership_check =
         LeadershipCheck::new(link("witnesses"), FreshMetadata::new(controller.clone(), config));
@@ -435,7 +440,8 @@ fn sharing(
     partitions: &Arc<ReplicaManager>,
     image: &Arc<MetadataImage>,
 ) -> Arc<Sharing> {
-    let (config, controller) = (&context.config, &context.controller);
+    let config = &context.config;
+    let controller = &context.controller;
     let states = coordinators::share_states(config);
     states.apply(image, partitions);
     let links = (controller.image_changes(), channel, to_brokers(config, controller, "sharing"));
@@ -525,7 +531,8 @@ impl Node {
         let watchdog = watch_disks(Arc::clone(broker), Handle::current(), replicas);
         self.tasks.spawn_on(watchdog, &self.control.handle());
 
-        let (health, failed) = (monitor::watch_health(Arc::clone(broker), failures), self.failed.clone());
+        let health = monitor::watch_health(Arc::clone(broker), failures);
+        let failed = self.failed.clone();
         let stopping = broker.resources.stopping.clone();
         self.tasks.spawn(async move {
             tokio::select! {
@@ -540,13 +547,16 @@ impl Node {
 
     /// Starts the tasks that report to the active controller.
     fn spawn_members(&self, settings: ControllerSettings) {
-        let (broker, control) = (&self.broker, self.control.handle());
-        let (channel, stopping) = (broker.channel.clone(), broker.resources.stopping.clone());
+        let broker = &self.broker;
+        let control = self.control.handle();
+        let channel = broker.channel.clone();
+        let stopping = broker.resources.stopping.clone();
         let context = Arc::clone(broker.partitions.context());
         let epoch = broker.lifecycle.epoch();
         self.tasks.spawn_on(propose(context, epoch, channel.clone(), stopping.clone()), &control);
         if settings.config.roles.controller {
-            let (controller, node_id) = (broker.controller.clone(), broker.node_id);
+            let controller = broker.controller.clone();
+            let node_id = broker.node_id;
             self.tasks.spawn_on(look_when_active(controller.clone(), node_id, stopping.clone()), &control);
             self.tasks.spawn_on(announce(controller, channel, settings, stopping), &control);
         }
@@ -554,7 +564,8 @@ impl Node {
 
     fn serve(&self, listeners: Vec<Listener>) {
         for listener in listeners {
-            let (broker, connections) = (Arc::clone(&self.broker), self.connections.clone());
+            let broker = Arc::clone(&self.broker);
+            let connections = self.connections.clone();
             let policy = broker.access.policy(listener.name());
             self.tasks.spawn_on(listener.serve(broker, policy, connections), self.control.acceptor());
         }

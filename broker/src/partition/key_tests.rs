@@ -48,7 +48,9 @@ fn image(partitions: i32, replicas: &[i32]) -> MetadataImage {
 }
 
 fn set(resource_type: i8, name: &str, key: &str, value: &str) -> MetadataRecord {
-    let (resource_name, name, value) = (Str::from(name), Str::from(key), Some(Str::from(value)));
+    let resource_name = Str::from(name);
+    let name = Str::from(key);
+    let value = Some(Str::from(value));
     ConfigRecord { resource_type, resource_name, name, value, ..Default::default() }.into()
 }
 

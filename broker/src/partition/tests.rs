@@ -104,7 +104,8 @@ impl Fixture {
 
     /// As after a restart.
     fn reload(&mut self) {
-        let (config, directories) = (Arc::clone(&self.config), self.directories.clone());
+        let config = Arc::clone(&self.config);
+        let directories = self.directories.clone();
         self.partitions = ReplicaManager::load(config, directories, &self.image, clock::now()).unwrap();
     }
 
@@ -116,7 +117,8 @@ impl Fixture {
 
 /// A partition that this node leads alone.
 fn led(partition_id: i32) -> PartitionRecord {
-    let (replicas, isr) = (vec![NODE], vec![NODE]);
+    let replicas = vec![NODE];
+    let isr = vec![NODE];
     PartitionRecord {
         partition_id,
         topic_id: TOPIC,
@@ -180,7 +182,8 @@ fn replicas_that_are_being_added_count_for_the_minimum_in_sync() {
     let mut fixture = Fixture::new(1, &[("min.insync.replicas", "2")]);
     let partition = fixture.create(0);
     append(&partition, 1).unwrap();
-    let (replicas, adding_replicas) = (Some(vec![NODE, 2, 3]), Some(vec![2, 3]));
+    let replicas = Some(vec![NODE, 2, 3]);
+    let adding_replicas = Some(vec![2, 3]);
     fixture.change(PartitionChangeRecord { replicas, adding_replicas, ..Default::default() });
     assert_eq!(append(&partition, 1).unwrap_err().code(), ErrorCode::NotEnoughReplicas);
     fixture.change(PartitionChangeRecord { isr: Some(vec![NODE, 2]), ..Default::default() });
@@ -193,7 +196,8 @@ fn replicas_that_are_being_added_count_for_the_minimum_in_sync() {
 #[tokio::test]
 async fn a_directory_that_fails_is_fenced_and_the_others_go_on() {
     let mut fixture = Fixture::new(2, &[]);
-    let (bad, good) = (fixture.create(0), fixture.create(1));
+    let bad = fixture.create(0);
+    let good = fixture.create(1);
     assert!(!Arc::ptr_eq(&bad.directory(), &good.directory()), "the emptiest directory takes the next");
     append(&bad, 1).unwrap();
     append(&good, 1).unwrap();
@@ -347,7 +351,8 @@ fn a_new_topic_of_an_old_name_does_not_take_up_the_old_ones_checkpoints() {
 #[test]
 fn a_full_disk_refuses_clients_there_and_the_others_go_on() {
     let mut fixture = Fixture::new(2, &[("ottla.disk.reserve.bytes", "1000000")]);
-    let (full, other) = (fixture.create(0), fixture.create(1));
+    let full = fixture.create(0);
+    let other = fixture.create(1);
     append(&full, 1).unwrap();
     let at = fixture.directories.iter().position(|one| Arc::ptr_eq(one, &full.directory())).unwrap();
     let space = |left| {
@@ -442,7 +447,8 @@ fn a_stop_waits_for_a_flush_under_way() {
     let partition = fixture.create(0);
     append(&partition, 1).unwrap();
     let threads = fixture.disks[0].while_syncs_wait(|| {
-        let (flushed, partitions) = (Arc::clone(&partition), Arc::clone(&fixture.partitions));
+        let flushed = Arc::clone(&partition);
+        let partitions = Arc::clone(&fixture.partitions);
         let flushing = std::thread::spawn(move || flushed.flush(clock::now()).unwrap());
         while fixture.disks[0].syncs_kept_waiting() == 0 {
             std::thread::yield_now();
@@ -484,7 +490,8 @@ fn a_log_that_cannot_be_opened_for_want_of_space_stays_as_it_is() {
     // Of a finished segment: it has to be written again.
     std::fs::remove_file(partition.directory().path().join("t-0").join(LEADER_EPOCH)).unwrap();
     fixture.disks[0].set_space_left(Some(0));
-    let (config, directories) = (Arc::clone(&fixture.config), fixture.directories.clone());
+    let config = Arc::clone(&fixture.config);
+    let directories = fixture.directories.clone();
     let loaded = ReplicaManager::load(config, directories, &fixture.image, clock::now());
     assert!(loaded.is_err_and(|error| error.is_no_space()));
     assert!(!fixture.directories[0].is_offline());
@@ -496,10 +503,12 @@ fn a_log_that_cannot_be_opened_for_want_of_space_stays_as_it_is() {
 /// Its disk was replaced: the registration under a new directory has taken it out of the ISR.
 #[test]
 fn a_replica_whose_directory_is_gone_is_made_anew_unless_it_counts_as_having_everything() {
-    let (gone, other) = (Uuid::from_bytes([99; 16]), 2);
+    let gone = Uuid::from_bytes([99; 16]);
+    let other = 2;
     let mut fixture = Fixture::new(1, &[]);
     for (index, isr) in [(0, vec![other]), (1, vec![NODE, other]), (2, vec![])] {
-        let (replicas, directories) = (vec![NODE, other], vec![gone, gone]);
+        let replicas = vec![NODE, other];
+        let directories = vec![gone, gone];
         let record = PartitionRecord { replicas, isr, directories, leader: other, ..led(index) };
         fixture.image.apply(&record.into()).unwrap();
     }
@@ -559,7 +568,9 @@ fn whoever_waits_for_the_high_watermark_is_told_where_it_is_in_the_end() {
     fixture.image.apply(&PartitionRecord { isr: replicas.clone(), replicas, ..led(0) }.into()).unwrap();
     fixture.partitions.apply(&old, &fixture.image, clock::now());
     let partition = fixture.partitions.find("t", 0).unwrap();
-    let (both, outdated, rounds) = (std::sync::Barrier::new(2), AtomicUsize::new(0), 20_000);
+    let both = std::sync::Barrier::new(2);
+    let outdated = AtomicUsize::new(0);
+    let rounds = 20_000;
     let fetch = |ends_with: i64| {
         for round in 0..rounds {
             both.wait();

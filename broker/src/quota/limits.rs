@@ -49,8 +49,8 @@ impl Limits {
     pub(super) fn find(&self, kind: QuotaKind, user: &Str, client: &str) -> Option<(Payer, f64)> {
         let limits = self.0.get(&kind)?;
         let client = Str::from(client);
-        let (user_named, client_named) =
-            (Some(Holder::Named(user.clone())), Some(Holder::Named(client.clone())));
+        let user_named = Some(Holder::Named(user.clone()));
+        let client_named = Some(Holder::Named(client.clone()));
         let default = Some(Holder::Default);
         let order = [
             (&user_named, &client_named),

@@ -94,7 +94,8 @@ mod tests {
 
     #[test]
     fn strict_ones_refuse_what_comes_after_the_debt() {
-        let (quota, now) = (quota(true), Instant::now());
+        let quota = quota(true);
+        let now = Instant::now();
         assert_eq!(quota.charge(15, now), Ok(()), "what goes beyond is let through once");
         assert_eq!(quota.pause(now), Duration::ZERO);
         assert_eq!(quota.charge(1, now), Err(QuotaExceeded));
@@ -105,7 +106,8 @@ mod tests {
 
     #[test]
     fn others_only_slow_down() {
-        let (quota, now) = (quota(false), Instant::now());
+        let quota = quota(false);
+        let now = Instant::now();
         assert_eq!((quota.charge(15, now), quota.pause(now)), (Ok(()), Duration::from_secs(5)));
         assert_eq!((quota.charge(1, now), quota.pause(now)), (Ok(()), Duration::from_secs(6)));
         assert_eq!(MutationQuota::unlimited().charge(1 << 20, now), Ok(()));

@@ -123,7 +123,8 @@ mod tests {
 
     #[test]
     fn beyond_the_rate_is_held_until_it_has_come_down() {
-        let (quota, start) = (quota(100), Millis(0));
+        let quota = quota(100);
+        let start = Millis(0);
         assert!(!quota.is_exceeded(start));
         quota.record(500, start);
         let after = |seconds: i64| quota.is_exceeded(start.plus(seconds * 1_000));
@@ -132,7 +133,8 @@ mod tests {
 
     #[test]
     fn a_rate_of_nothing_holds_what_follows_the_first_byte() {
-        let (quota, start) = (quota(0), Millis(0));
+        let quota = quota(0);
+        let start = Millis(0);
         assert!(!quota.is_exceeded(start));
         quota.record(1, start);
         assert!(quota.is_exceeded(start.plus(10_000)));
@@ -140,7 +142,8 @@ mod tests {
 
     #[test]
     fn without_a_limit_nothing_is_counted() {
-        let (quota, start) = (quota(i64::MAX), Millis(0));
+        let quota = quota(i64::MAX);
+        let start = Millis(0);
         quota.record(1 << 40, start);
         assert!(!quota.is_limited() && !quota.is_exceeded(start));
         quota.limit(1);

@@ -74,7 +74,8 @@ impl ServedFetch {
     ) -> Option<String> {
         let Context::Incremental(session) = &self.pending.session else { return None };
         session.idle()?.into_iter().find_map(|(wanted, log_start)| {
-            let (known, partition) = ((wanted.offset, log_start), find(&wanted.key));
+            let known = (wanted.offset, log_start);
+            let partition = find(&wanted.key);
             let reading = self.read_targets(&[FetchTarget { wanted, partition }]);
             let (key, data) = &reading.answers[0];
             let is_missed = match ErrorCode::try_from(data.error_code).unwrap() {
@@ -93,7 +94,8 @@ impl ServedFetch {
         let mut responses = Vec::new();
         for (key, mut data) in rows {
             data.records = data.records.map(|records| Records::Bytes(in_memory(records)));
-            let (topic_id, partitions) = (key.topic_id, vec![data]);
+            let topic_id = key.topic_id;
+            let partitions = vec![data];
             responses.push(FetchableTopicResponse { topic_id, partitions, ..Default::default() });
         }
         FetchResponse { session_id, responses, ..Default::default() }

@@ -132,7 +132,8 @@ mod tests {
     }
 
     fn connections(newest: &Arc<Mutex<Arc<MetadataImage>>>) -> Connections {
-        let (newest, second) = (Arc::clone(newest), Duration::from_secs(10));
+        let newest = Arc::clone(newest);
+        let second = Duration::from_secs(10);
         Connections::new(
             Arc::new(move || newest.lock().clone()),
             "INTERNAL".into(),
@@ -154,7 +155,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_is_kept_until_it_fails_and_the_next_goes_to_where_the_broker_is_then() {
-        let (first, second) = (third_fails().await, third_fails().await);
+        let first = third_fails().await;
+        let second = third_fails().await;
         let newest = Arc::new(Mutex::new(image(&first.0)));
         let mut peer = connections(&newest).peer(1);
         let mut succeeded = Vec::new();

@@ -158,7 +158,8 @@ pub struct Fetcher {
 impl Fetcher {
     /// Without partitions.
     pub fn new(settings: FetchSettings) -> Self {
-        let (partitions, session) = (BTreeMap::new(), Session::default());
+        let partitions = BTreeMap::new();
+        let session = Session::default();
         let resting_until = Millis::default();
         Self {
             settings,

@@ -243,7 +243,9 @@ fn a_leader_that_does_not_answer_is_asked_less_and_less_often() {
 
 #[test]
 fn a_bootstrap_is_checked_often_at_first_and_then_at_the_backoff() {
-    let (mut fetcher, mut now, mut pauses) = (fetcher(1), Millis(0), Vec::new());
+    let mut fetcher = fetcher(1);
+    let mut now = Millis(0);
+    let mut pauses = Vec::new();
     for _ in 0..100 {
         asked(fetcher.step(now));
         let commands =

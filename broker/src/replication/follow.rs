@@ -68,7 +68,8 @@ fn find(partitions: &ReplicaManager, key: &FollowedKey, name: &TopicPartition) -
 
 /// Carries out the appends that only write to the page cache, and defers the other commands.
 fn append_quickly(partitions: &ReplicaManager, commands: Vec<Command>, now: TimestampMs) -> Positions {
-    let (mut outcomes, mut deferred) = (Vec::with_capacity(commands.len()), Vec::new());
+    let mut outcomes = Vec::with_capacity(commands.len());
+    let mut deferred = Vec::new();
     for command in commands {
         let Action::Append { from, records, leader } = &command.action else {
             deferred.push(command);
@@ -131,7 +132,8 @@ fn act(
     command: &Command,
     now: TimestampMs,
 ) -> Result<(), FollowError> {
-    let (epoch, asked) = (command.leader_epoch, (command.fetch_offset, command.last_epoch));
+    let epoch = command.leader_epoch;
+    let asked = (command.fetch_offset, command.last_epoch);
     match &command.action {
         Action::Append { from, records, leader } => {
             let append = |from| partition.append_as_follower(epoch, from, records.clone(), *leader, now);

@@ -90,8 +90,8 @@ impl FollowedPartition {
     pub(super) fn digest(&mut self, data: PartitionData) -> Option<Action> {
         self.refusals = 0;
         if data.diverging_epoch.epoch >= 0 && data.diverging_epoch.end_offset >= 0 {
-            let (epoch, end) =
-                (LeaderEpoch(data.diverging_epoch.epoch), Offset(data.diverging_epoch.end_offset));
+            let epoch = LeaderEpoch(data.diverging_epoch.epoch);
+            let end = Offset(data.diverging_epoch.end_offset);
             return Some(Action::Truncate { epoch, end });
         }
         let leader = LeaderBounds {

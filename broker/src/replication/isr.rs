@@ -50,7 +50,8 @@ impl Proposer {
             tell(again);
         }
         self.asked = take(&self.context);
-        let (node_id, asked) = (self.context.node_id, self.asked.clone());
+        let node_id = self.context.node_id;
+        let asked = self.asked.clone();
         (!asked.is_empty()).then_some(move |version| request(node_id, broker_epoch, &asked, version))
     }
 

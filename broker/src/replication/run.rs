@@ -73,7 +73,8 @@ impl<C: Connect> Replication<C> {
 
     fn start(&self, loops: Vec<FetchLoop>) {
         for steps in loops {
-            let (stop, peer) = (steps.orders.stop.clone(), self.connect.peer(steps.leader));
+            let stop = steps.orders.stop.clone();
+            let peer = self.connect.peer(steps.leader);
             let fetching = fetch(steps, peer, Arc::clone(&self.broker_epoch));
             self.tracker.spawn_on(stop.run_until_cancelled_owned(fetching), &self.runtime);
         }
@@ -126,7 +127,8 @@ async fn change_logs(steps: &mut FetchLoop, work: LogWork) {
 }
 
 fn in_background(steps: &FetchLoop, work: LogWork) -> impl Future<Output = Option<Positions>> + use<> {
-    let (partitions, directory) = (Arc::clone(&steps.partitions), steps.directory.clone());
+    let partitions = Arc::clone(&steps.partitions);
+    let directory = steps.directory.clone();
     async move {
         // The permit bounds the threads of all fetchers that wait for one disk.
         let permit = match directory {

@@ -49,7 +49,8 @@ impl Session {
         &mut self,
         changes: impl IntoIterator<Item = (FollowedKey, Option<Ask>)>,
     ) -> SessionRequest {
-        let (mut asks, mut forgotten) = (Vec::new(), Vec::new());
+        let mut asks = Vec::new();
+        let mut forgotten = Vec::new();
         for (key, ask) in changes {
             match ask {
                 Some(ask) => asks.extend((self.asked.insert(key, ask) != Some(ask)).then_some((key, ask))),

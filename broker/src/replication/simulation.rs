@@ -133,7 +133,8 @@ impl World {
             truth.apply(&record.into()).unwrap();
         }
         let node = |id| {
-            let (dir, disk) = (PathBuf::from(format!("/node-{id}")), FaultyDisk::in_memory());
+            let dir = PathBuf::from(format!("/node-{id}"));
+            let disk = FaultyDisk::in_memory();
             disk.create_dir_all(&dir).unwrap();
             disk.settle();
             Node { id, dir, disk, up: None }
@@ -210,7 +211,8 @@ impl World {
         let file_system = FileSystem::new(Arc::clone(&disk), &path, Some(0));
         let directory_id = Uuid::from_bytes([u8::try_from(id).unwrap(); 16]);
         let directory = LogDirectory::new(path, directory_id, disk, file_system, Arc::new(Notify::new()));
-        let (config, around) = (Arc::new(config), Arc::new(context));
+        let config = Arc::new(config);
+        let around = Arc::new(context);
         let partitions =
             ReplicaManager::load_in(around, Arc::clone(&config), vec![directory], &image, NOW).unwrap();
         let mut supervisor = Supervisor::new(&config, Arc::clone(&partitions));
@@ -295,9 +297,11 @@ impl World {
     /// One step of one of a broker's fetchers. What is sent may be lost.
     fn fetch(&mut self, id: i32, losses: bool) {
         let lost = losses && self.rng.one_in(12);
-        let (now, at) = (self.now(), self.rng.below(NODES.len()));
+        let now = self.now();
+        let at = self.rng.below(NODES.len());
         let Some(up) = self.node(id).up.as_mut().filter(|up| !up.fetchers.is_empty()) else { return };
-        let (at, broker_epoch) = (at % up.fetchers.len(), up.broker_epoch);
+        let at = at % up.fetchers.len();
+        let broker_epoch = up.broker_epoch;
         let (mut steps, flight) = up.fetchers.remove(at);
         let is_on_the_wire = !matches!(flight, Flight::Nothing | Flight::Sent(Output::Work(_)));
         self.counters.lost_messages += usize::from(lost && is_on_the_wire);
@@ -347,7 +351,8 @@ impl World {
             return up.proposer.answered(answer, now);
         }
         let Some(request) = up.proposer.turn(up.broker_epoch, now) else { return };
-        let (unsent, unheard) = (losses && self.rng.one_in(6), losses && self.rng.one_in(6));
+        let unsent = losses && self.rng.one_in(6);
+        let unheard = losses && self.rng.one_in(6);
         let response = (!unsent).then(|| self.alter(&request(3))).filter(|_| !unheard);
         self.node(id).up.as_mut().unwrap().altered = Some(response.ok_or_else(gone));
     }
@@ -377,8 +382,10 @@ impl World {
         let line = |(index, state): (i32, PartitionImage)| {
             let log = |node: &Node| {
                 let partition = node.up.as_ref()?.partitions.find("t", index)?;
-                let (start, end) = (partition.log_start_offset(), partition.log_end_offset());
-                let (high, leads) = (partition.high_watermark(), partition.leadership());
+                let start = partition.log_start_offset();
+                let end = partition.log_end_offset();
+                let high = partition.high_watermark();
+                let leads = partition.leadership();
                 let role = if leads.here { "L" } else { "f" };
                 Some(format!("{}{role}{}:{start}-{high}-{end}", node.id, leads.epoch))
             };
@@ -450,9 +457,11 @@ impl World {
                 for (other_id, other) in logs.iter().skip(at + 1) {
                     let end = partition.high_watermark().min(other.high_watermark());
                     let start = partition.log_start_offset().max(other.log_start_offset());
-                    let (ours, theirs) = (content(partition, start, end), content(other, start, end));
+                    let ours = content(partition, start, end);
+                    let theirs = content(other, start, end);
                     if ours != theirs {
-                        let (ours, theirs) = (outline(&ours), outline(&theirs));
+                        let ours = outline(&ours);
+                        let theirs = outline(&theirs);
                         return Err(format!(
                             "partition {index}: brokers {id} and {other_id} differ in {start}..{end}: {ours} {theirs}"
                         ));

@@ -26,7 +26,8 @@ struct Follower {
 impl Follower {
     /// Each partition has one record, and a fetch is in flight.
     fn new(max_bytes: i32) -> Self {
-        let (node, mut new) = (Node::new(2, "1000000"), image());
+        let node = Node::new(2, "1000000");
+        let mut new = image();
         (1..PARTITIONS).for_each(|index| new.apply(&partition_record(index).into()).unwrap());
         node.partitions.apply(&image(), &new, clock::now());
 

@@ -78,7 +78,8 @@ struct Node {
 impl Node {
     fn new(id: i32, flush_messages: &str) -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let (path, id_text) = (dir.path().display().to_string(), id.to_string());
+        let path = dir.path().display().to_string();
+        let id_text = id.to_string();
         let config = Config::from_overrides(&[
             ("log.dirs", &*path),
             ("node.id", &*id_text),
@@ -219,8 +220,10 @@ async fn until(what: &str, holds: impl Fn() -> bool) {
 
 /// From out of sync to acknowledged by both; then the follower leads.
 async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
-    let (leader, follower) = (Node::new(1, flush_messages), Node::new(2, flush_messages));
-    let (tracker, stopping) = (TaskTracker::new(), CancellationToken::new());
+    let leader = Node::new(1, flush_messages);
+    let follower = Node::new(2, flush_messages);
+    let tracker = TaskTracker::new();
+    let stopping = CancellationToken::new();
     let old = append(&leader.partition(), RequiredAcks::Leader, "before");
 
     let failures = Arc::new(Mutex::new(failures));
@@ -249,7 +252,8 @@ async fn follow_and_lead(version: i16, flush_messages: &str, failures: usize) {
         leader.partition().wait_committed(end).await.unwrap();
         assert!(follower.partition().log_end_offset() >= end, "both have it");
         until("the follower knows", || follower.partition().high_watermark() == end).await;
-        let (start, ours) = (Offset(0), leader.partition());
+        let start = Offset(0);
+        let ours = leader.partition();
         assert_eq!(content(&ours, start, end), content(&follower.partition(), start, end));
 
         // The metadata brings what the leader knows already, and another leader.
@@ -309,7 +313,8 @@ async fn an_append_that_too_few_have_is_refused_or_waits() {
 fn a_follower_whose_log_has_moved_goes_on_where_it_ends() {
     let follower = Node::new(2, "1000000");
     let run = |from: i64, last_epoch, action| {
-        let (key, name) = (FollowedKey { topic_id: TOPIC, partition: 0 }, TopicPartition::new("t", 0));
+        let key = FollowedKey { topic_id: TOPIC, partition: 0 };
+        let name = TopicPartition::new("t", 0);
         let command = Command { key, name, leader_epoch: 0, fetch_offset: Offset(from), last_epoch, action };
         let (_, position) = carry_out(&follower.partitions, vec![command], clock::now()).remove(0);
         position.map(|position| position.offset)

@@ -47,7 +47,9 @@ impl Hosted {
             Some(fault) => Err((false, fault)),
         };
         let Err((passes, reason)) = sent else { return Ok(()) };
-        let (group, partition, Span { first, last, .. }) = (&self.key.group, self.partition.name(), span);
+        let group = &self.key.group;
+        let partition = self.partition.name();
+        let Span { first, last, .. } = span;
         if passes {
             warn!(%group, %partition, first, last, %topic, reason, "failed to write to the dead-letter queue topic; retrying");
             return Err(ErrorCode::LeaderNotAvailable);
@@ -105,7 +107,8 @@ impl Hosted {
 impl Sharing {
     /// Why a topic may not take dead letters. Otherwise whoever may configure a group could write anywhere.
     fn fault_of(&self, topic: &Str) -> Option<String> {
-        let (image, own) = (self.image(), &self.config.group.share);
+        let image = self.image();
+        let own = &self.config.group.share;
         let set = |key| self.dynamic(&image, key);
         let prefix =
             set("errors.deadletterqueue.topic.name.prefix").unwrap_or_else(|| own.dead_letter_prefix.clone());
@@ -199,7 +202,8 @@ impl Sharing {
 
 /// Waits for the disk.
 fn originals(read: Read, first: i64, last: i64) -> io::Result<Originals> {
-    let (mut found, mut bytes) = (Originals::new(), 0);
+    let mut found = Originals::new();
+    let mut bytes = 0;
     for batch in batches(&read.records.read()?) {
         let batch = batch.map_err(io::Error::other)?;
         // Each batch may grow a thousandfold, so one that has enough ends the round.

@@ -61,7 +61,8 @@ enum Phase {
 impl Hosted {
     /// Begins to load the state.
     pub(super) fn load(home: Arc<Sharing>, key: Key, partition: Arc<Partition>) -> Arc<Self> {
-        let (leader_epoch, (inner, reading, storing)) = (partition.leadership().epoch, Default::default());
+        let leader_epoch = partition.leadership().epoch;
+        let (inner, reading, storing) = Default::default();
         let hosted = Arc::new(Self { home, key, partition, leader_epoch, inner, reading, storing });
         let wanted = Arc::downgrade(&hosted);
         tokio::spawn(async move {
@@ -183,7 +184,8 @@ impl Hosted {
         limits: &Limits,
         change: impl FnOnce(&mut SharePartition, i64) -> T,
     ) -> Option<T> {
-        let (now, log_start) = (clock::monotonic_ms(), self.partition.log_start_offset().0);
+        let now = clock::monotonic_ms();
+        let log_start = self.partition.log_start_offset().0;
         let mut inner = self.inner.lock();
         let Phase::Ready(records, _) = &mut inner.phase else { return None };
         let before = records.next_offset(limits).unwrap_or(i64::MAX);
@@ -272,7 +274,8 @@ impl Hosted {
 
     /// Where a group begins that has never read this partition.
     async fn first_offset(&self) -> Result<i64, ErrorCode> {
-        let (partition, end) = (Arc::clone(&self.partition), self.partition.high_watermark().0);
+        let partition = Arc::clone(&self.partition);
+        let end = self.partition.high_watermark().0;
         match self.home.limits(&self.key.group).reset {
             OffsetReset::Earliest => Ok(partition.log_start_offset().0),
             // A new leader's high watermark may be behind for a moment.

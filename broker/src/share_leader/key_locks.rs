@@ -62,8 +62,8 @@ mod tests {
 
     #[test]
     fn a_lock_is_removed_with_its_last_user() {
-        let (locks, key) =
-            (KeyLocks::default(), Key { group: "g".into(), topic_id: Uuid::ZERO, partition: 0 });
+        let locks = KeyLocks::default();
+        let key = Key { group: "g".into(), topic_id: Uuid::ZERO, partition: 0 };
         let held = locks.lock(&key).now_or_never().unwrap();
         for _ in 0..2 {
             assert!(locks.lock(&key).now_or_never().is_none());

@@ -150,7 +150,8 @@ async fn patiently<T, A>(
 where
     A: Future<Output = Result<T, ErrorCode>>,
 {
-    let (deadline, mut pause) = (Instant::now() + RETRY_TIMEOUT, FIRST_PAUSE);
+    let deadline = Instant::now() + RETRY_TIMEOUT;
+    let mut pause = FIRST_PAUSE;
     loop {
         match tokio::time::timeout_at(deadline, attempt()).await.unwrap_or(Err(ErrorCode::RequestTimedOut)) {
             Err(error) if passes(error) && Instant::now() + pause < deadline => {

@@ -162,7 +162,8 @@ impl<C: Connect + Clone> Persister<C> {
             ErrorCode::FencedLeaderEpoch => false,
             other => other.is_retriable(),
         };
-        let (guard, asked) = (&OnceCell::new(), &asked);
+        let guard = &OnceCell::new();
+        let asked = &asked;
         let attempt = move || async move {
             let guard = guard.get_or_init(|| self.lock::<R>(key)).await.clone();
             self.ask_once(Row::<R> { key: key.clone(), asked: asked.clone(), _guard: guard }).await

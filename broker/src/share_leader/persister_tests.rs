@@ -37,9 +37,11 @@ struct Cluster {
 impl Cluster {
     /// Broker 7 is the coordinator.
     async fn start() -> Self {
-        let ((arrived, arrivals), mut ports) = (mpsc::unbounded_channel(), Vec::new());
+        let (arrived, arrivals) = mpsc::unbounded_channel();
+        let mut ports = Vec::new();
         for node in BROKERS {
-            let (listener, arrived) = (TcpListener::bind("127.0.0.1:0").await.unwrap(), arrived.clone());
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let arrived = arrived.clone();
             ports.push(listener.local_addr().unwrap().port());
             tokio::spawn(async move {
                 while let Ok((stream, _)) = listener.accept().await {
@@ -47,7 +49,8 @@ impl Cluster {
                 }
             });
         }
-        let (first, config) = (image(&ports, 7), Arc::new(Config::from_overrides(&[]).unwrap()));
+        let first = image(&ports, 7);
+        let config = Arc::new(Config::from_overrides(&[]).unwrap());
         let (images, changes) = watch::channel(Arc::clone(&first));
         let addresses = Arc::new(move || Arc::clone(&first));
         let connections = Connections::new(addresses, "L".into(), "test".into(), LONG, Default::default());
@@ -60,7 +63,8 @@ impl Cluster {
 
     /// Initializes or deletes the state of one partition. The task returns whether that has succeeded.
     fn send(&self, api: ApiKey, group: &'static str) -> JoinHandle<bool> {
-        let (persister, at) = (Arc::clone(&self.persister), (TOPIC_ID, 0));
+        let persister = Arc::clone(&self.persister);
+        let at = (TOPIC_ID, 0);
         tokio::spawn(async move {
             let outcomes = if api == Delete::KEY {
                 persister.delete(&group.into(), &[at].into()).await
@@ -81,11 +85,14 @@ impl Cluster {
 
 fn image(ports: &[u16], leader: i32) -> Arc<MetadataImage> {
     let broker = |(broker_id, port): (i32, &u16)| {
-        let (name, host) = ("L".into(), "127.0.0.1".into());
+        let name = "L".into();
+        let host = "127.0.0.1".into();
         let end_points = vec![BrokerEndpoint { name, host, port: *port, ..Default::default() }];
         MetadataRecord::RegisterBroker(RegisterBrokerRecord { broker_id, end_points, ..Default::default() })
     };
-    let (topic_id, replicas, isr) = (STATE_TOPIC_ID, BROKERS.to_vec(), BROKERS.to_vec());
+    let topic_id = STATE_TOPIC_ID;
+    let replicas = BROKERS.to_vec();
+    let isr = BROKERS.to_vec();
     let partition =
         PartitionRecord { topic_id, partition_id: 0, replicas, isr, leader, ..Default::default() };
     let topic = [
@@ -107,7 +114,8 @@ async fn serve(node: i32, mut stream: TcpStream, arrived: mpsc::UnboundedSender<
         let mut frame = vec![0; usize::try_from(length).unwrap()];
         stream.read_exact(&mut frame).await.unwrap();
         let (header, _) = decode_request_header(frame.into()).unwrap();
-        let (key, id) = (ApiKey::try_from(header.request_api_key).unwrap(), header.correlation_id);
+        let key = ApiKey::try_from(header.request_api_key).unwrap();
+        let id = header.correlation_id;
         let response = if key == ApiKey::ApiVersions {
             let offer = |key: ApiKey| ApiVersion { api_key: key.code(), ..Default::default() };
             let api_keys = [Initialize::KEY, Delete::KEY].map(offer).to_vec();
@@ -127,7 +135,8 @@ async fn serve(node: i32, mut stream: TcpStream, arrived: mpsc::UnboundedSender<
 
 #[tokio::test]
 async fn a_state_is_not_initialized_or_deleted_while_an_abandoned_request_for_it_is_in_flight() {
-    let (initialize, delete) = (Initialize::KEY, Delete::KEY);
+    let initialize = Initialize::KEY;
+    let delete = Delete::KEY;
     for (first, second) in [(delete, initialize), (initialize, delete), (initialize, initialize)] {
         let mut cluster = Cluster::start().await;
         let earlier = cluster.send(first, "g");

@@ -49,7 +49,8 @@ impl Hosted {
         limits: &Limits,
         (max_bytes, min_one): (usize, bool),
     ) -> Result<Fetched, ErrorCode> {
-        let (mut fetched, mut last) = (Fetched::default(), None);
+        let mut fetched = Fetched::default();
+        let mut last = None;
         if self.next_readable(limits).is_some() {
             let _turn = self.reading.lock().await;
             // A round may find nothing but markers and aborted batches.
@@ -107,7 +108,8 @@ impl Hosted {
         (max_bytes, min_one): (usize, bool),
         take: impl FnOnce(Read) -> io::Result<T> + Send + 'static,
     ) -> Result<T, ErrorCode> {
-        let (partition, isolation) = (Arc::clone(&self.partition), isolation(limits));
+        let partition = Arc::clone(&self.partition);
+        let isolation = isolation(limits);
         let max_bytes =
             if partition.is_remote(Offset(from)) { max_bytes.min(REMOTE_BYTES) } else { max_bytes };
         let read = move || {
@@ -126,7 +128,9 @@ impl Hosted {
 /// The batches that have the first `wanted` records from `from` on. Waits for the disk.
 fn scan(read: Read, from: i64, mut wanted: i64) -> io::Result<Found> {
     let mut found = Found { records: read.records, ..Found::default() };
-    let (mut position, mut window, mut ahead) = (0, (0, Bytes::new()), HEADER_LEN);
+    let mut position = 0;
+    let mut window = (0, Bytes::new());
+    let mut ahead = HEADER_LEN;
     while wanted > 0 && position < found.records.len() {
         if position + HEADER_LEN > window.0 + window.1.len() {
             window =
@@ -137,7 +141,9 @@ fn scan(read: Read, from: i64, mut wanted: i64) -> io::Result<Found> {
             Err(_) if position > 0 => break,
             header => header.map_err(io::Error::other)?,
         };
-        let (first, last, size) = (header.base_offset, header.last_offset(), header.size_in_bytes());
+        let first = header.base_offset;
+        let last = header.last_offset();
+        let size = header.size_in_bytes();
         let is_aborted = header.is_transactional()
             && read.aborted.iter().any(|it| {
                 it.producer_id == header.producer_id
@@ -156,8 +162,8 @@ impl Found {
     /// The batches from the first acquired offset to the last.
     fn around(self, acquired: Vec<Span<i16>>) -> Fetched {
         let place = |offset| self.places.get(self.batches.partition_point(|batch| batch.last < offset));
-        let (first, last) =
-            (acquired.first().and_then(|it| place(it.first)), acquired.last().and_then(|it| place(it.last)));
+        let first = acquired.first().and_then(|it| place(it.first));
+        let last = acquired.last().and_then(|it| place(it.last));
         let records = first.zip(last).map(|(first, last)| part(&self.records, first.start..last.end));
         Fetched { records: records.unwrap_or_default(), acquired }
     }

@@ -190,7 +190,8 @@ fn write(
     asked: &Asked<Write>,
     turn: &mut WriteContext<ShareState>,
 ) -> Decided<Write> {
-    let (start, done) = (asked.start_offset, asked.delivery_complete_count);
+    let start = asked.start_offset;
+    let done = asked.delivery_complete_count;
     let update = Update { version: 0, start, done, delivery_states: state_batches!(asked.state_batches) };
     states.write(key, (asked.leader_epoch, asked.state_epoch), &update, turn).map(|()| Default::default())
 }

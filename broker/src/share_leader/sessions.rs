@@ -93,7 +93,8 @@ impl Sharing {
         member: Str,
         connection: Arc<Lifetime>,
     ) -> Result<Arc<Session>, ErrorCode> {
-        let (key, (ended, partitions)) = ((group.clone(), member.clone()), Default::default());
+        let key = (group.clone(), member.clone());
+        let (ended, partitions) = Default::default();
         let session = Arc::new(Session { group, member, ended, epoch: Mutex::new(1), partitions });
         let mut all = self.sessions.all.lock();
         if all.len() >= self.sessions.most && !all.contains_key(&key) {
@@ -104,7 +105,8 @@ impl Sharing {
             let held = former.partitions.lock().take_all();
             session.partitions.lock().inherit(held);
         }
-        let (home, watched) = (Arc::clone(self), Arc::clone(&session));
+        let home = Arc::clone(self);
+        let watched = Arc::clone(&session);
         tokio::spawn(async move {
             tokio::select! {
               () = watched.ended.cancelled() => {}
@@ -136,14 +138,16 @@ impl Sharing {
 
     /// Ends a session, and releases its records.
     pub fn close(&self, session: &Arc<Session>) {
-        let (key, mut all) = ((session.group.clone(), session.member.clone()), self.sessions.all.lock());
+        let key = (session.group.clone(), session.member.clone());
+        let mut all = self.sessions.all.lock();
         if all.get(&key).is_some_and(|it| Arc::ptr_eq(it, session)) {
             all.remove(&key);
             self.sessions.closed.notify_waiters();
         }
         drop(all);
         session.ended.cancel();
-        let (held, limits) = (session.partitions.lock().take_all(), self.limits(&session.group));
+        let held = session.partitions.lock().take_all();
+        let limits = self.limits(&session.group);
         held.iter().filter(|(_, it)| it.is_valid()).for_each(|(_, it)| it.release(&session.member, &limits));
     }
 }

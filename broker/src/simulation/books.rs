@@ -302,10 +302,12 @@ impl Books {
         if (self.cleans_markers && &*id.0 == ATOMIC) || offsets.is_empty() {
             return Ok(());
         }
-        let (part, mut next) = (&self.parts[id], offsets.start);
+        let part = &self.parts[id];
+        let mut next = offsets.start;
         ensure(next <= part.deleted, || format!("{id:?} is restored only from {next} on"))?;
         for batch in found {
-            let (base, epoch) = (batch.header.base_offset, batch.header.partition_leader_epoch);
+            let base = batch.header.base_offset;
+            let epoch = batch.header.partition_leader_epoch;
             let own = Batch { next: batch.header.next_offset(), epoch, content: digest(&batch.bytes) };
             let is_committed = base < part.deleted || part.committed.get(&base) == Some(&own);
             ensure(is_committed && (base..own.next).contains(&next), || {
@@ -337,7 +339,8 @@ impl Books {
         if self.cleans_markers && &*id.0 == ATOMIC {
             return Ok(());
         }
-        let (start, high_watermark) = (partition.log_start_offset().0, partition.high_watermark().0);
+        let start = partition.log_start_offset().0;
+        let high_watermark = partition.high_watermark().0;
         let may_start = if self.retains && &*id.0 != OFFSETS_TOPIC { part.end } else { part.deleted };
         // The share coordinator prunes its own log, and its group judges what is left.
         ensure(start <= may_start || &*id.0 == SHARE_STATE_TOPIC, || {
@@ -367,7 +370,8 @@ impl Books {
 fn batches(partition: &Partition, from: i64, to: i64) -> Vec<(i64, Batch)> {
     let batch = |bytes: &bytes::Bytes| {
         let header = BatchHeader::parse(bytes).unwrap();
-        let (epoch, content) = (header.partition_leader_epoch, digest(bytes));
+        let epoch = header.partition_leader_epoch;
+        let content = digest(bytes);
         (header.base_offset, Batch { next: header.next_offset(), epoch, content })
     };
     content(partition, Offset(from), Offset(to)).iter().map(batch).collect()
@@ -438,7 +442,8 @@ impl Part {
 
     /// What is stable is committed, and stays stable under one leader.
     fn check_stable(&mut self, partition: &Partition) -> Result<(), Violation> {
-        let (stable, committed) = (partition.last_stable_offset(), partition.high_watermark());
+        let stable = partition.last_stable_offset();
+        let committed = partition.high_watermark();
         let before = self.stable.insert(partition.leadership().epoch, stable).unwrap_or(stable);
         ensure(before <= stable && stable <= committed, || {
             format!("was stable up to {before}, is up to {stable}, and has committed {committed}")

@@ -103,7 +103,8 @@ impl Broker {
         }
         let mono = clock::monotonic_ms();
         let cleaner = LogCleaner::new(Arc::clone(&partitions), config.cleaner.clone());
-        let (groups, share) = (ShardConfig::of(config), config.group.share.coordinator);
+        let groups = ShardConfig::of(config);
+        let share = config.group.share.coordinator;
         let share = ShareCoordinator { updates_per_snapshot: 5, prune_interval_ms: 3_000, ..share };
         let transactions =
             TransactionsConfig { timeouts_interval_ms: 1_000, ..TransactionsConfig::of(config) };
@@ -169,7 +170,8 @@ impl Broker {
     /// Whether the compacted log was cut below what was clean since the last look.
     pub(super) fn was_cut_below_clean(&mut self) -> bool {
         let Some(partition) = self.partitions.find(KEYED, 0) else { return false };
-        let (end, clean) = (partition.log_end_offset(), partition.cleaned_up_to());
+        let end = partition.log_end_offset();
+        let clean = partition.cleaned_up_to();
         let (end_before, clean_before) = std::mem::replace(&mut self.seen_clean, (end, clean));
         end < end_before && clean < clean_before
     }

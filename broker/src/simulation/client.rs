@@ -161,7 +161,8 @@ impl World {
         at: usize,
         future: Pin<Box<dyn Future<Output = Outcome> + Send>>,
     ) -> Result<(), Violation> {
-        let (node, life) = (self.nodes[at].id, self.nodes[at].life);
+        let node = self.nodes[at].id;
+        let life = self.nodes[at].life;
         self.nodes[at].set_clock(self.now);
         let mut admin = Admin { node, life, future };
         // Sent before the node is looked at.
@@ -209,7 +210,8 @@ impl World {
             return Ok(());
         }
         node.set_clock(self.now);
-        let (id, life) = (node.id, node.life);
+        let id = node.id;
+        let life = node.life;
         let broker = node.up.as_ref().and_then(|up| up.broker.as_ref());
         let Some(partition) = broker.and_then(|broker| broker.partitions.find(topic, index)) else {
             return Ok(());
@@ -228,7 +230,8 @@ impl World {
         });
         let Ok(appended) = appended else { return Ok(()) };
         broker.map_or(Ok(()), |it| it.engine.disks.check_append(&partition, &appended))?;
-        let (base, next) = (appended.base_offset.0, appended.last_offset.0 + 1);
+        let base = appended.base_offset.0;
+        let next = appended.last_offset.0 + 1;
         let name = (Str::from(topic), index);
         if self.settings.broken == Broken::AckAtOwnEnd {
             self.books.acked(&name, base, next, &batch);
@@ -300,7 +303,8 @@ impl World {
         let group = Str::from(format!("g{}", self.rng.below(GROUPS)));
         let node = &mut self.nodes[at];
         node.set_clock(self.now);
-        let (id, life) = (node.id, node.life);
+        let id = node.id;
+        let life = node.life;
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
         let next = self.client.offsets.entry(group.clone()).or_insert(0);
         *next += 1;
@@ -346,7 +350,9 @@ impl World {
 
     /// Looks what became of what was asked of a node.
     pub(super) fn hear_back(&mut self, at: usize) -> Result<(), Violation> {
-        let (id, life, now) = (self.nodes[at].id, self.nodes[at].life, self.now);
+        let id = self.nodes[at].id;
+        let life = self.nodes[at].life;
+        let now = self.now;
         let is_up = self.nodes[at].up.is_some();
         let mut next = 0;
         while let Some(pending) = self.client.pending.get_mut(next) {
@@ -398,7 +404,8 @@ impl World {
     }
 
     fn hear_admin(&mut self, at: usize, is_up: bool) -> Result<(), Violation> {
-        let (id, life) = (self.nodes[at].id, self.nodes[at].life);
+        let id = self.nodes[at].id;
+        let life = self.nodes[at].life;
         let mut next = 0;
         while let Some(admin) = self.client.admin.get_mut(next) {
             if admin.node != id {

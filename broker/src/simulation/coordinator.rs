@@ -123,7 +123,8 @@ impl SimulatedCoordinator<Shard> {
     pub(super) fn replay(&self, group: &str) -> Option<Shard> {
         let (task, _) =
             self.serving(group).filter(|(task, _)| task.log.partition.leads_since(task.log.since.0))?;
-        let (log, (config, settings)) = (Arc::clone(&task.log) as _, self.config.clone());
+        let log = Arc::clone(&task.log) as _;
+        let (config, settings) = self.config.clone();
         let start = Start::<Shard> { log, config, settings, image: Arc::default(), epoch: 0 };
         Some(Runtime::load(start, Now::read()).ok()?.machine)
     }

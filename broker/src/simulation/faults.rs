@@ -94,7 +94,8 @@ impl World {
     /// The process is gone; what it had written and not synced is still there. Its connections end.
     pub(super) fn kill(&mut self, at: usize, is_silent: bool, down: i64) {
         let node = &mut self.nodes[at];
-        let (id, now) = (node.id, self.now);
+        let id = node.id;
+        let now = self.now;
         let Some(up) = node.up.take() else { return };
         let epoch = up.member.epoch();
         drop(up);
@@ -107,7 +108,8 @@ impl World {
         }
         for other in 0..self.nodes.len() {
             let node = &self.nodes[other];
-            let (to, life) = (node.id, node.life);
+            let to = node.id;
+            let life = node.life;
             if self.network.is_cut(id, to) {
                 continue;
             }
@@ -165,7 +167,8 @@ impl World {
 
     fn fill_disk(&mut self, at: usize) {
         self.books.counters.full_disks += 1;
-        let (left, until) = (self.rng.below(3_000), self.now + 500 + below(&mut self.rng, 4_000));
+        let left = self.rng.below(3_000);
+        let until = self.now + 500 + below(&mut self.rng, 4_000);
         let node = &mut self.nodes[at];
         node.full_until = until;
         let one = self.rng.below(node.disks.len());

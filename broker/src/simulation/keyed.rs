@@ -51,7 +51,9 @@ pub(super) fn check_cleaned(node: i32, partition: &Partition) -> Result<(), Viol
         for record in RecordIter::new(&batch.header, batch.body()).map(Result::unwrap) {
             let is_new = Offset(record.offset) >= cleaned || seen.insert(record.key.clone());
             ensure(is_new, || {
-                let (name, key, at) = (partition.name(), &record.key, record.offset);
+                let name = partition.name();
+                let key = &record.key;
+                let at = record.offset;
                 format!("{name} on {node} is clean up to {cleaned}, and has {key:?} again at {at}")
             })?;
         }

@@ -105,7 +105,8 @@ impl Members {
     pub(super) fn lack(&self) -> Option<String> {
         let mut generations = BTreeMap::new();
         for seat in self.seats.iter().filter(|seat| seat.is_taken) {
-            let (group, member) = (&seat.group, &seat.member);
+            let group = &seat.group;
+            let member = &seat.member;
             if !matches!(member.standing, Standing::Assigned) {
                 return Some(format!("member {:?} of {group} has no assignment", member.id));
             }
@@ -177,7 +178,8 @@ impl World {
         let now = self.now;
         let members = &mut self.client.members;
         members.named += 1;
-        let (seat, number) = (&mut members.seats[at], members.named);
+        let seat = &mut members.seats[at];
+        let number = members.named;
         let node = &mut self.nodes[node_at];
         node.set_clock(now);
         let Some(broker) = running(node, now) else { return Ok(()) };
@@ -190,7 +192,9 @@ impl World {
         if matches!(what, MemberRequest::Leave) {
             seat.is_taken = false;
         }
-        let (id, life, until) = (node.id, node.life, now + RESPONSE_TIMEOUT_MS);
+        let id = node.id;
+        let life = node.life;
+        let until = now + RESPONSE_TIMEOUT_MS;
         members.asked.push(PendingRequest {
             seat: at,
             number,
@@ -206,7 +210,9 @@ impl World {
 
     /// Looks what the coordinator on a node has answered.
     pub(super) fn members_hear(&mut self, at: usize) -> Result<(), Violation> {
-        let (id, life, is_up) = (self.nodes[at].id, self.nodes[at].life, self.nodes[at].up.is_some());
+        let id = self.nodes[at].id;
+        let life = self.nodes[at].life;
+        let is_up = self.nodes[at].up.is_some();
         let mut next = 0;
         while let Some(asked) = self.client.members.asked.get_mut(next) {
             let is_lost = asked.until < self.now || (asked.node == id && (asked.life != life || !is_up));
@@ -296,8 +302,10 @@ impl Seat {
         what: &MemberRequest,
         number: u64,
     ) -> BoxFuture<'static, Result<Heard, ErrorCode>> {
-        let (group, member) = (self.group.clone(), &self.member);
-        let (member_id, generation) = (member.id.clone(), member.generation);
+        let group = self.group.clone();
+        let member = &self.member;
+        let member_id = member.id.clone();
+        let generation = member.generation;
         let fates = match what {
             MemberRequest::Join => {
                 let join = member.joining(number);

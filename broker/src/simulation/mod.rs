@@ -224,7 +224,8 @@ fn a_cluster_loses_nothing_and_comes_together_again() {
     let seeds = from_environment("OTTLA_SIMULATION", first, SCHEDULES);
     println!("seeds from {first} on");
     let is_any = asked("OTTLA_SIMULATION_TRANSACTIONS").is_none();
-    let (began, mut total) = (Instant::now(), Counters::default());
+    let began = Instant::now();
+    let mut total = Counters::default();
     let is_covered = |total: &Counters| seeds.len() < 50 || !is_any || total.all_happened();
     // A few hundred seeds can miss the rarest event by chance. The run then continues until it happens.
     let extra = (first..).skip(seeds.len()).take(1_500);
@@ -247,7 +248,8 @@ fn a_cluster_loses_nothing_and_comes_together_again() {
 
 /// Runs `schedules` seeds, unless the environment sets another number, and panics at the first violation.
 fn run_seeds(world: Broken, schedules: u64) -> Counters {
-    let (first, mut total) = (asked("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh), Counters::default());
+    let first = asked("OTTLA_SIMULATION_FIRST").unwrap_or_else(fresh);
+    let mut total = Counters::default();
     for seed in from_environment("OTTLA_SIMULATION", first, schedules) {
         let _told = Told(SEED, seed);
         total.add(&run(seed, world).unwrap_or_else(|violation| panic!("{SEED}={seed}: {violation}")));

@@ -151,7 +151,8 @@ impl Node {
 
     /// An empty disk, as `kafka-storage format` leaves it.
     fn format(&mut self, settings: &Settings, at: usize, first: bool) {
-        let (disk, root) = (FaultyDisk::in_memory(), self.disks[at].path.clone());
+        let disk = FaultyDisk::in_memory();
+        let root = self.disks[at].path.clone();
         self.disks[at].disk = disk.clone();
         disk.create_dir_all(&root).unwrap();
         if at > 0 {
@@ -246,7 +247,8 @@ impl Node {
         let found = |of: &LogDisk| {
             let disk: Arc<dyn Disk> = Arc::new(of.disk.clone());
             let file_system = FileSystem::new(Arc::clone(&disk), &of.path, Some(0));
-            let (path, failures) = (of.path.clone(), Arc::clone(&failures));
+            let path = of.path.clone();
+            let failures = Arc::clone(&failures);
             match of.is_broken() {
                 true => LogDirectory::failed(path, disk, file_system, failures),
                 false => LogDirectory::new(path, of.id, disk, file_system, failures),
@@ -257,7 +259,8 @@ impl Node {
 
     fn config(&self, settings: &Settings) -> Config {
         let paths: Vec<String> = self.disks.iter().map(|disk| disk.path.display().to_string()).collect();
-        let (id, paths) = (self.id.to_string(), paths.join(","));
+        let id = self.id.to_string();
+        let paths = paths.join(",");
         let is_voter = self.id <= settings.voters;
         let servers: Vec<String> = (1..=settings.voters).map(|id| format!("node-{id}:9093")).collect();
         let servers = servers.join(",");

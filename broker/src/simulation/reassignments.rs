@@ -33,7 +33,8 @@ impl World {
         else {
             return Ok(());
         };
-        let (own, is_alone) = (state.replicas.clone(), state.replicas.len() == 1);
+        let own = state.replicas.clone();
+        let is_alone = state.replicas.len() == 1;
         // The copy on a node that is away keeps the others waiting.
         let is_time = is_alone && self.nodes.iter().any(|node| node.up.is_none());
         if !is_time && !self.rng.one_in(4) {

@@ -40,7 +40,8 @@ impl Senders {
         states: Arc<Coordinator<ShareState>>,
     ) -> Self {
         static METRICS: LazyLock<Arc<Metrics>> = LazyLock::new(Arc::default);
-        let (mailbox, (images, changes)) = (Mailbox::default(), watch::channel(Arc::clone(image)));
+        let mailbox = Mailbox::default();
+        let (images, changes) = watch::channel(Arc::clone(image));
         let verifier =
             Verifier::new(mailbox.clone(), changes.clone(), &config.producers, Arc::clone(&METRICS));
         // The simulation creates the state topic itself.

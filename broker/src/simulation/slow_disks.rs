@@ -124,7 +124,8 @@ impl SlowDisks {
         let Some(fault) = self.fault.as_mut().filter(|it| it.next_tick <= now) else { return Ok(()) };
         fault.next_tick = now.plus(i64::try_from(STALL_TICK.as_millis()).unwrap());
 
-        let (is_over, is_slow) = (fault.until <= now, matches!(fault.kind, FaultKind::Slow(_)));
+        let is_over = fault.until <= now;
+        let is_slow = matches!(fault.kind, FaultKind::Slow(_));
         if is_over {
             fault.pending_write.take();
         }
@@ -154,7 +155,8 @@ impl World {
             1 => FaultKind::Stalled,
             _ => FaultKind::Frozen,
         };
-        let (now, lasts) = (clock::monotonic(), 300 + below(&mut self.rng, 14_000));
+        let now = clock::monotonic();
+        let lasts = 300 + below(&mut self.rng, 14_000);
         self.trace.note(self.now, &[40, node.id.into(), lasts], || {
             format!("{} is {kind:?} for {lasts} ms", directory.path().display())
         });
@@ -190,7 +192,9 @@ impl World {
     }
 
     fn record_handovers(&mut self, at: usize) {
-        let (id, truth, counters) = (self.nodes[at].id, &self.books.truth, &mut self.books.counters);
+        let id = self.nodes[at].id;
+        let truth = &self.books.truth;
+        let counters = &mut self.books.counters;
         let Some(broker) = self.nodes[at].up.as_mut().and_then(|up| up.broker.as_mut()) else { return };
         let disks = &mut broker.engine.disks;
         counters.fetches_during_slow_work += std::mem::take(&mut broker.engine.fetches_during_slow_work);

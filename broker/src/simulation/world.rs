@@ -69,7 +69,8 @@ impl World {
         let is_large = stalls || broken == Broken::NothingInLargeCluster;
         let nodes = if is_large { 30 } else { 3 + i32::from(rng.one_in(3)) };
         let durable = broken == Broken::CountUnsynced || rng.one_in(2);
-        let (elr, retains) = (!rng.one_in(3) || broken == Broken::MissAdding, rng.one_in(3));
+        let elr = !rng.one_in(3) || broken == Broken::MissAdding;
+        let retains = rng.one_in(3);
         let directories = 1 + rng.below(3).min(1) + usize::from(rng.one_in(4));
         let patient = rng.one_in(2);
         let further = match (rng.below(4), broken) {
@@ -203,7 +204,8 @@ impl World {
     }
 
     pub(super) fn start(&mut self, at: usize) -> Result<(), Violation> {
-        let (settings, now) = (self.settings, self.now);
+        let settings = self.settings;
+        let now = self.now;
         let node = &mut self.nodes[at];
         let id = node.id;
         self.books.started(id);
@@ -268,7 +270,8 @@ impl World {
     fn join(&mut self, at: usize) -> Result<(), Violation> {
         let mono = clock::monotonic_ms();
         let node = &mut self.nodes[at];
-        let (id, ailing) = (node.id, node.is_ailing());
+        let id = node.id;
+        let ailing = node.is_ailing();
         let directories = node.log_directories();
         let Some(up) = &mut node.up else { return Ok(()) };
         let image = up.controller.handle().image();
@@ -334,7 +337,8 @@ impl World {
 
     /// The end of a planned stop.
     fn leave(&mut self, at: usize) -> Result<(), Violation> {
-        let (now, id) = (self.now, self.nodes[at].id);
+        let now = self.now;
+        let id = self.nodes[at].id;
         let Some(up) = &mut self.nodes[at].up else { return Ok(()) };
         let since = *up.may_stop_since.get_or_insert(now);
         up.beat_at = clock::monotonic_ms() + 50;
@@ -364,7 +368,8 @@ impl World {
         let late = if self.faulty && is_late { 3_000 } else { 15 };
         let slow = (below(&mut self.rng, 30), 1 + below(&mut self.rng, 15), below(&mut self.rng, late));
         let node = &mut self.nodes[at];
-        let (id, ailing) = (node.id, node.is_ailing());
+        let id = node.id;
+        let ailing = node.is_ailing();
         let Some(up) = &mut node.up else { return Ok(()) };
         let newest = up.controller.handle().image();
         let leader = up.controller.handle().leader().borrow().id;
@@ -419,7 +424,8 @@ impl World {
     /// Sends a question.
     fn ask(&mut self, at: usize, to: i32, kind: Kind, question: Question) {
         let node = &mut self.nodes[at];
-        let (from, life) = (node.id, node.life);
+        let from = node.id;
+        let life = node.life;
         let Some(up) = &mut node.up else { return };
         up.next_call += 1;
         let caller = Caller { node: from, life, call: up.next_call };
@@ -434,7 +440,8 @@ impl World {
     }
 
     fn answer(&mut self, at: usize, caller: Caller, reply: Reply) {
-        let (from, to) = (self.nodes[at].id, caller.node);
+        let from = self.nodes[at].id;
+        let to = caller.node;
         let parcel = Parcel::Answer(caller, reply);
         if from == to {
             self.network.post(self.now + 1, to, parcel);
@@ -529,7 +536,8 @@ impl World {
     fn take_answer(&mut self, at: usize, call: u64, reply: Reply, failure: Failure) {
         let Some(up) = &mut self.nodes[at].up else { return };
         let Some(Call { kind, .. }) = up.calls.remove(&call) else { return };
-        let (mono, gone) = (Millis(clock::monotonic_ms()), || PeerError("gone".into()));
+        let mono = Millis(clock::monotonic_ms());
+        let gone = || PeerError("gone".into());
         let reply = Some(reply).filter(|reply| !matches!(reply, Reply::Broken));
         match kind {
             Kind::Quorum { known_as: from, correlation } => up.controller.answered(match reply {
@@ -588,7 +596,8 @@ impl World {
         let node = &self.nodes[at];
         let Some(broker) = node.up.as_ref().and_then(|up| up.broker.as_ref()) else { return Ok(()) };
         for partition in broker.partitions.all() {
-            let (name, directory) = (partition.name(), partition.directory());
+            let name = partition.name();
+            let directory = partition.directory();
             if !node.works(&directory) {
                 continue;
             }
@@ -604,7 +613,8 @@ impl World {
     fn check(&mut self, at: usize) -> Result<(), Violation> {
         let node = &mut self.nodes[at];
         let Some(up) = &mut node.up else { return Ok(()) };
-        let (quorum, books) = (up.controller.quorum(), &mut self.books);
+        let quorum = up.controller.quorum();
+        let books = &mut self.books;
         let end = quorum.next_offset();
         books.counters.truncations += u64::from(end < up.seen.1);
         let before = self.trace.is_printed().then(|| books.truth.clone());

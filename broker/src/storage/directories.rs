@@ -162,7 +162,9 @@ impl Directories {
     /// Not formatted, of another node or cluster, or in use; or no directory for records can be read, or not
     /// the one with the metadata log.
     pub fn open(config: &Config, disk: &dyn Disk, now: TimestampMs) -> Result<Directories, StorageError> {
-        let (mut locks, mut paths, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+        let mut locks = Vec::new();
+        let mut paths = Vec::new();
+        let mut failed = Vec::new();
         for path in self::paths(config) {
             match lock(disk, &path)
                 .and_then(|lock| MetaProperties::read(disk, &path).map(|_| lock).map_err(Into::into))

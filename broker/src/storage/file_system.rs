@@ -182,7 +182,8 @@ impl FileSystem {
         // A little more than the reserve, so that the answer does not change every second.
         let low = if was_low { left < signed(reserve / 16) } else { reserve > 0 && (left < 0 || refused) };
         self.low.store(low, Ordering::Relaxed);
-        let (available, directory) = (space.available, self.dir.display());
+        let available = space.available;
+        let directory = self.dir.display();
         if low && !was_low {
             error!(%directory, available, reserve, "disk is full: rejecting produce requests until space is freed (ottla.disk.reserve.bytes)");
         } else if was_low && !low {

@@ -39,7 +39,8 @@ impl FirstUser {
         let mut fields = self::fields(fields).ok_or(FORM)?;
         let mut take = |name: &str| fields.remove(name);
         let name = take("name").filter(|name| !name.is_empty()).ok_or("name is missing")?;
-        let (password, salted) = (take("password"), take("saltedpassword"));
+        let password = take("password");
+        let salted = take("saltedpassword");
         let iterations = take("iterations").map_or(Ok(FEWEST_ITERATIONS), |it| it.parse());
         let iterations = iterations.ok().filter(|it| (FEWEST_ITERATIONS..=MOST_ITERATIONS).contains(it));
         let iterations = iterations
@@ -103,7 +104,8 @@ fn random_salt() -> Result<Vec<u8>, String> {
 
 /// Fields by name: `a=b,c="d,e"`.
 fn fields(text: &str) -> Option<BTreeMap<String, String>> {
-    let (mut fields, mut rest) = (BTreeMap::new(), text.trim());
+    let mut fields = BTreeMap::new();
+    let mut rest = text.trim();
     while !rest.is_empty() {
         let (name, after) = rest.split_once('=')?;
         let (value, after) = match after.trim_start().strip_prefix('"') {

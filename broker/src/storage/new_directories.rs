@@ -91,7 +91,8 @@ pub(super) fn check_metadata(
     for records in paths {
         if contents::has_records(disk, records).map_err(|error| failed(records, error))? {
             if is_alone {
-                let (records, configured) = (records.clone(), configured.clone());
+                let records = records.clone();
+                let configured = configured.clone();
                 return Err(StorageError::WithoutMetadata { records, configured });
             }
             tracing::warn!(

@@ -78,7 +78,8 @@ fn formatting_writes_what_kafka_writes() {
     let said = run(&plan(&config), &StdDisk, NOW).unwrap();
     assert_eq!(said.len(), 2, "{said:?}");
     assert!(said[0].ends_with("/a with metadata.version 4.4-IV2"), "{said:?}");
-    let (a, b) = (meta(&root.path().join("a")), meta(&root.path().join("b")));
+    let a = meta(&root.path().join("a"));
+    let b = meta(&root.path().join("b"));
     assert_eq!((a.cluster_id.as_deref(), a.node_id), (Some(CLUSTER), Some(3)));
     assert_eq!((b.cluster_id.as_deref(), b.node_id), (Some(CLUSTER), Some(3)));
     assert_ne!(a.directory_id, b.directory_id);
@@ -335,7 +336,8 @@ fn a_metadata_log_in_another_directory_is_pointed_to() {
     let config = node(root.path(), &[]);
     run(&plan(&config), &StdDisk, NOW).unwrap();
     write_log(&root.path().join("b/__cluster_metadata-0"));
-    let (a, b) = (root.path().join("a"), root.path().join("b"));
+    let a = root.path().join("a");
+    let b = root.path().join("b");
     let turned = node(root.path(), &[("metadata.log.dir", &a.display().to_string())]);
     let error = Directories::open(&turned, &StdDisk, NOW).unwrap_err().to_string();
     assert!(error.ends_with(&format!("set metadata.log.dir={}", b.display())), "{error}");

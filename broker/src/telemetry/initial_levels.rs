@@ -7,7 +7,8 @@ use super::loggers;
 
 /// Parses a comma-separated list. Returns the levels, and the entries that are invalid.
 pub fn parse(text: &str) -> (Targets, Vec<&str>) {
-    let (mut levels, mut invalid) = (Targets::new(), Vec::new());
+    let mut levels = Targets::new();
+    let mut invalid = Vec::new();
     for entry in text.split(',').map(str::trim).filter(|entry| !entry.is_empty()) {
         let (name, level) = match entry.split_once('=') {
             Some((name, value)) => (name.trim(), level(value.trim())),

@@ -45,7 +45,8 @@ fn released_filter(levels: &[(&str, LevelFilter)]) -> Targets {
 }
 
 fn assert_as_released(levels: &[(&str, LevelFilter)], loggers: &Loggers, modules: &[(&str, String)]) {
-    let (expected, actual) = (released_filter(levels), loggers.targets());
+    let expected = released_filter(levels);
+    let actual = loggers.targets();
     for (released, current) in modules {
         for level in [Level::DEBUG, Level::INFO] {
             let is_logged = actual.would_enable(current, &level);
@@ -56,7 +57,8 @@ fn assert_as_released(levels: &[(&str, LevelFilter)], loggers: &Loggers, modules
 
 #[test]
 fn each_pair_of_released_loggers_controls_the_same_code() {
-    let (names, modules) = (released_loggers(), modules());
+    let names = released_loggers();
+    let modules = modules();
     for (first, second) in names.iter().flat_map(|first| names.iter().map(move |second| (first, second))) {
         assert!(exists(first), "{first}");
         let loggers = Loggers::default();

@@ -76,7 +76,9 @@ impl TopicMetrics {
         partitions: impl Iterator<Item = &'a PartitionData>,
         is_follower: bool,
     ) {
-        let (mut all, mut failed, mut bytes) = (0, 0, 0);
+        let mut all = 0;
+        let mut failed = 0;
+        let mut bytes = 0;
         for data in partitions {
             all += 1;
             failed += u64::from(data.error_code != 0);

@@ -32,7 +32,8 @@ impl VerificationMetrics {
     /// Measures a verification in which so many partitions were not confirmed.
     pub fn done(&self, took: Duration, failed: usize) {
         self.failures.inc_by(failed as u64);
-        let (now, micros) = (Instant::now(), u64::try_from(took.as_micros()).unwrap_or(u64::MAX));
+        let now = Instant::now();
+        let micros = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.micros.0.lock().get_or_insert_with(|| Histogram::new(now)).add(micros, now);
     }
 

@@ -17,11 +17,14 @@ const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
 impl TieredPartition {
     pub(super) async fn bootstrap(&self) -> Result<(), TaskError> {
-        let (storage, leadership) = (&self.storage, self.partition.leadership());
-        let (leader, own) = ((leadership.leader, leadership.epoch), self.partition.lineage()?);
+        let storage = &self.storage;
+        let leadership = self.partition.leadership();
+        let leader = (leadership.leader, leadership.epoch);
+        let own = self.partition.lineage()?;
         let ask =
             |timestamp| storage.environment.list_offset(leader, self.partition.name().clone(), timestamp);
-        let (start, mut target) = (ask(EARLIEST).await?, ask(EARLIEST_LOCAL).await?);
+        let start = ask(EARLIEST).await?;
+        let mut target = ask(EARLIEST_LOCAL).await?;
         if own.end.max(start) >= target {
             return Ok(());
         }
@@ -37,7 +40,8 @@ impl TieredPartition {
         let storage = &self.storage;
         let prefix =
             storage.segments.prefix_through(start, &*self.segment_reaching(leader, target).await?).await?;
-        let (partition, partitions) = (Arc::clone(&self.partition), Arc::clone(&storage.partitions));
+        let partition = Arc::clone(&self.partition);
+        let partitions = Arc::clone(&storage.partitions);
         let now = storage.environment.now();
         let restart = move || {
             let end = partition.restart_after(leader.1, &prefix, now)?;
@@ -55,7 +59,8 @@ impl TieredPartition {
         leader: (i32, i32),
         target: Offset,
     ) -> Result<Arc<RemoteSegment>, TaskError> {
-        let (remote, name) = (self.remote_log().unwrap_or_default(), self.partition.name());
+        let remote = self.remote_log().unwrap_or_default();
+        let name = self.partition.name();
         let mut candidates: Vec<_> =
             remote.finished().filter(|it| (it.offsets.start..=it.offsets.end).contains(&target)).collect();
         candidates.sort_by_key(|it| it.offsets.end);

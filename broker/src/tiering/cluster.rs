@@ -120,7 +120,8 @@ impl ClusterEnvironment {
 
     /// Returns a position within the batch, which is consumed as a whole.
     async fn produce(&self, log: StateLog, batch: Bytes) -> Result<Position, TaskError> {
-        let ((topic_id, (leader, _)), name) = (locate(&self.links.controller.image(), log)?, log.name());
+        let (topic_id, (leader, _)) = locate(&self.links.controller.image(), log)?;
+        let name = log.name();
         let partition_data = vec![PartitionProduceData {
             index: name.partition,
             records: Some(batch.into()),
@@ -206,7 +207,8 @@ impl Environment for ClusterEnvironment {
         name: TopicPartition,
         epoch: LeaderEpoch,
     ) -> TaskFuture<'_, Option<Offset>> {
-        let (partition, current_leader_epoch) = (name.partition, leader.1);
+        let partition = name.partition;
+        let current_leader_epoch = leader.1;
         let partitions = vec![OffsetForLeaderPartition {
             partition,
             current_leader_epoch,

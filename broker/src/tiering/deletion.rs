@@ -19,8 +19,10 @@ const BATCH: usize = 300;
 impl TieredPartition {
     /// Raises the log start offset, or else deletes segments.
     pub(super) async fn expire(&self, view: &LeaderView) -> Result<NextStep, TaskError> {
-        let (storage, partition) = (&self.storage, Arc::clone(&self.partition));
-        let (epoch, start) = (view.leader_epoch, view.retained_start());
+        let storage = &self.storage;
+        let partition = Arc::clone(&self.partition);
+        let epoch = view.leader_epoch;
+        let start = view.retained_start();
         let due: Vec<_> = match view.config.tiering {
             Some(_) if start > view.lineage.start => {
                 storage.blocking(move || Ok(partition.expire_below(epoch, start)?)).await?;
@@ -105,7 +107,8 @@ impl TieredStorage {
             return Err(TaskError::Unavailable("the claim on the object store's prefix has expired".into()));
         }
         let except = |state| segments.iter().filter(|it| it.state != state).cloned().collect::<Vec<_>>();
-        let (new, last) = (except(SegmentState::DeleteStarted), except(SegmentState::CopyStarted));
+        let new = except(SegmentState::DeleteStarted);
+        let last = except(SegmentState::CopyStarted);
         self.set_state(&new, SegmentState::DeleteStarted).await?;
         self.segments.delete(segments).await?;
         self.set_state(&last, SegmentState::DeleteFinished).await?;

@@ -32,7 +32,8 @@ impl TieredStorage {
 
     /// An outdated copy has valid claims, but lacks the newest segment of this broker's partitions.
     pub(super) async fn check_newest_segment(&self) -> Result<(), TaskError> {
-        let (image, mut own) = (self.environment.fresh_image().await?, Vec::new());
+        let image = self.environment.fresh_image().await?;
+        let mut own = Vec::new();
         for topic in image.topics.iter() {
             let hosted = topic.partitions.iter().filter(|(_, it)| it.replicas.contains(&self.node_id()));
             if self.partitions.log_config(&image, &topic.name).tiering.is_some() {

@@ -215,7 +215,8 @@ impl TieredStorage {
     async fn confirm_claim(&self, cluster_id: &str, now: Millis) -> Result<(), TaskError> {
         let ownership = &self.ownership;
         let mut claims = self.verified_claims().await?;
-        let (newest, seen) = (claims.last().copied(), ownership.status.lock().head);
+        let newest = claims.last().copied();
+        let seen = ownership.status.lock().head;
         let is_stale = seen.is_some_and(|(head, since)| Some(head) == newest && now.since(since) >= RENEW_MS);
         if newest.is_none() && !self.takes_over(0) {
             self.check_unclaimed_location().await?;

@@ -126,7 +126,8 @@ impl TieredPartition {
 
     /// Whether the leader may still delete finished segments because tiering was disabled a moment ago.
     pub(super) fn may_be_deleted(&self, remote: &RemoteLog) -> bool {
-        let (is_tiered, now) = (self.partition.is_tiered(), self.storage.monotonic());
+        let is_tiered = self.partition.is_tiered();
+        let now = self.storage.monotonic();
         let mut disabled = self.disabled.lock();
         if is_tiered != Some(true) {
             *disabled = remote.finished().next_back().map(|it| (it.id, now));

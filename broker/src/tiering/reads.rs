@@ -322,10 +322,12 @@ impl TieredPartition {
     }
 
     async fn download(&self, fetch: RemoteFetch) -> Result<ReadState, TaskError> {
-        let (storage, reads) = (&self.storage, &self.storage.reads);
+        let storage = &self.storage;
+        let reads = &self.storage.reads;
         let max_bytes = fetch.max_bytes.min(reads.largest_read());
         let _permit = reads.readers.acquire(|| storage.config().reader_threads).await;
-        let (from, readers) = (fetch.offsets.start, storage.pending_reads());
+        let from = fetch.offsets.start;
+        let readers = storage.pending_reads();
         let mut found =
             self.reader()?.records(&ReadRequest { offsets: fetch.offsets, max_bytes, readers }).await?;
         if found.batches.is_empty() {
@@ -347,7 +349,9 @@ impl TieredPartition {
 
     /// Searches the remote segments and then the local ones, and again if some have left the disk meanwhile.
     async fn aborted(&self, range: Range<Offset>) -> Result<Vec<AbortedTxn>, TaskError> {
-        let (mut found, mut from, end) = (Vec::new(), range.start, range.end);
+        let mut found = Vec::new();
+        let mut from = range.start;
+        let end = range.end;
         loop {
             let ControlFlow::Continue(next) = self.reader()?.aborted(&range, from, &mut found).await? else {
                 return Ok(found);
@@ -365,7 +369,8 @@ impl TieredPartition {
         self: Arc<Self>,
         at: TimestampMs,
     ) -> Result<Option<TimestampOffset>, PartitionError> {
-        let (environment, (mut sender, result)) = (Arc::clone(&self.storage.environment), oneshot::channel());
+        let environment = Arc::clone(&self.storage.environment);
+        let (mut sender, result) = oneshot::channel();
         environment.spawn(Box::pin(async move {
             let search = async {
                 let _permit =

@@ -68,7 +68,8 @@ impl TieringRuntime {
                 error.to_string()
             }
             (None, store) => {
-                let (store, mut builder) = (store?, Builder::new_multi_thread());
+                let store = store?;
+                let mut builder = Builder::new_multi_thread();
                 builder.worker_threads(blocking::cores().div_ceil(4)).max_blocking_threads(32);
                 let runtime = builder.thread_name("tiering").enable_all().build()?;
                 return Ok(Some(Self { handle: runtime.handle().clone(), runtime: Some(runtime), store }));
@@ -133,7 +134,8 @@ impl Driver {
         let storage = &self.storage;
         self.wait_for_topics().await;
         self.spawn(self.clone().own_prefix());
-        let (mut consumers, mut loaders) = (BTreeMap::<_, JoinHandle<_>>::new(), BTreeMap::new());
+        let mut consumers = BTreeMap::<_, JoinHandle<_>>::new();
+        let mut loaders = BTreeMap::new();
         for tick in 0_u64.. {
             storage.attach_new().into_iter().for_each(|it| drop(self.spawn(self.clone().drive(it))));
             let led = (0..storage.config().metadata_partitions)
@@ -178,8 +180,8 @@ impl Driver {
 
     async fn own_prefix(self) {
         let pause = self.interval().clamp(SECOND, LONGEST_PAUSE);
-        let (cluster_id, mut retry) =
-            (self.cluster.links.controller.image().cluster_id.clone(), Retry::up_to(pause));
+        let cluster_id = self.cluster.links.controller.image().cluster_id.clone();
+        let mut retry = Retry::up_to(pause);
         loop {
             if retry
                 .check(&"the object store", self.storage.check_ownership(&cluster_id).await)
@@ -193,7 +195,8 @@ impl Driver {
 
     /// Loads a partition of an internal topic, and cleans up after deleted topics.
     async fn maintain(self, log: StateLog) {
-        let (mut retry, name) = (Retry::up_to(LONGEST_PAUSE), log.name());
+        let mut retry = Retry::up_to(LONGEST_PAUSE);
+        let name = log.name();
         let mut watch = CleanupWatch::default();
         loop {
             let mut result = self.storage.load(log).await;
@@ -216,7 +219,8 @@ impl Driver {
     }
 
     async fn consume(self, leader: i32) {
-        let (mut peer, mut retry) = (self.cluster.links.connections.peer(leader), Retry::up_to(SECOND));
+        let mut peer = self.cluster.links.connections.peer(leader);
+        let mut retry = Retry::up_to(SECOND);
         loop {
             let mut assignments = self.cluster.assignments();
             assignments.retain(|it| it.leader.0 == leader);

@@ -60,7 +60,8 @@ impl TieredStorage {
         config: &RemoteStorageConfig,
         partitions: Arc<ReplicaManager>,
     ) -> Arc<Self> {
-        let (spawner, responses) = (Arc::clone(&environment), config.cache_bytes / 4);
+        let spawner = Arc::clone(&environment);
+        let responses = config.cache_bytes / 4;
         let spawn = Box::new(move |task| spawner.spawn(task));
         state.subscribe(StateLog::Claims);
         let storage = Self {
@@ -221,7 +222,8 @@ impl TieredStorage {
 
     /// Appends records in one batch, and waits until they are in this broker's view.
     pub(super) async fn publish(&self, log: StateLog, values: Vec<Bytes>) -> Result<(), TaskError> {
-        let (mut batch, timestamp) = (BatchBuilder::new(0), self.environment.now().0);
+        let mut batch = BatchBuilder::new(0);
+        let timestamp = self.environment.now().0;
         values
             .into_iter()
             .for_each(|value| batch.push(Record { timestamp, value: Some(value), ..Record::default() }));

@@ -63,7 +63,8 @@ impl ClusterEnvironment {
 
     /// The subscriptions that have a leader. One whose topic is new starts again from offset 0.
     pub(super) fn assignments(&self) -> Vec<Assignment> {
-        let (positions, image) = (self.state.positions(), self.links.controller.image());
+        let positions = self.state.positions();
+        let image = self.links.controller.image();
         let assign = |(log, mut position): (StateLog, Position)| {
             let (topic_id, leader) = locate(&image, log).ok()?;
             if position.0 != topic_id {
@@ -86,7 +87,8 @@ impl ClusterEnvironment {
         let response = peer.call(|_| request).await.map_err(|error| TaskError::Unavailable(error.0))?;
         let mut result = Ok(());
         for assignment in assignments {
-            let (topic_id, index) = (assignment.position.0, assignment.log.name().partition);
+            let topic_id = assignment.position.0;
+            let index = assignment.log.name().partition;
             let topics = response.responses.iter().filter(|it| it.topic_id == topic_id);
             let row = topics.flat_map(|it| &it.partitions).find(|it| it.partition_index == index);
             result = result.and(self.apply(storage, assignment, row).await);
@@ -122,7 +124,8 @@ fn fetch_request(assignments: &[Assignment]) -> FetchRequest {
         ..Default::default()
     };
     let topic = |all: &[Assignment]| {
-        let (topic_id, partitions) = (all.first()?.position.0, all.iter().map(partition).collect());
+        let topic_id = all.first()?.position.0;
+        let partitions = all.iter().map(partition).collect();
         Some(FetchTopic { topic_id, partitions, ..Default::default() })
     };
     let topics =
@@ -138,8 +141,8 @@ fn fetch_request(assignments: &[Assignment]) -> FetchRequest {
 
 /// No broker default may make these topics lose a record: local segments are deleted because of them.
 fn topics(config: &RemoteStorageConfig) -> [CreatableTopic; 2] {
-    let (min_isr, retention_ms) =
-        (config.metadata_min_isr.to_string(), config.metadata_retention_ms.to_string());
+    let min_isr = config.metadata_min_isr.to_string();
+    let retention_ms = config.metadata_retention_ms.to_string();
     let common = [
         ("cleanup.policy", "delete"),
         ("flush.messages", "1"),

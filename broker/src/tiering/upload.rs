@@ -44,7 +44,8 @@ impl TieredPartition {
         epoch: LeaderEpoch,
         base: Offset,
     ) -> Result<Option<(SegmentExport, SegmentIndexes)>, TaskError> {
-        let (partition, now) = (Arc::clone(&self.partition), self.storage.environment.now());
+        let partition = Arc::clone(&self.partition);
+        let now = self.storage.environment.now();
         let allows_gaps = self.storage.config().allows_gaps;
         let export = move || {
             let export = match partition.export_segment(epoch, base, now) {
@@ -64,7 +65,9 @@ impl TieredPartition {
         export: SegmentExport,
         indexes: SegmentIndexes,
     ) -> Result<(), TaskError> {
-        let (storage, name, generation) = (&self.storage, self.partition.name(), export.generation);
+        let storage = &self.storage;
+        let name = self.partition.name();
+        let generation = export.generation;
         let uploader = (storage.node_id(), storage.environment.new_id()?);
         let now = storage.checked_now();
         let has_aborts = !indexes.transactions.is_empty();
@@ -87,7 +90,8 @@ impl TieredPartition {
             return Ok(uploaded?);
         }
         storage.set_state(one, SegmentState::CopyFinished).await?;
-        let (start, end) = (segment.offsets.start, segment.offsets.end.plus(-1));
+        let start = segment.offsets.start;
+        let end = segment.offsets.end.plus(-1);
         info!(partition = %name, %start, %end, bytes = segment.size, "uploaded a segment to tiered storage");
         Ok(())
     }

@@ -105,7 +105,8 @@ impl FreshMetadata {
     }
 
     async fn describe(&self, channel: &mut ControllerChannel) -> Option<DescribeQuorumResponse> {
-        let (topic_name, partitions) = (METADATA_TOPIC.into(), vec![PartitionData::default()]);
+        let topic_name = METADATA_TOPIC.into();
+        let partitions = vec![PartitionData::default()];
         let topics = vec![TopicData { topic_name, partitions, ..Default::default() }];
         let request = DescribeQuorumRequest { topics, ..Default::default() };
         match self.controller.is_active() {

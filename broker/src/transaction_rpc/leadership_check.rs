@@ -66,7 +66,8 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
 
     /// Returns once current metadata has this broker's leader epoch. The replicas get a head start.
     async fn hear_quorum(&self, log: &PartitionLog) {
-        let (name, mut pause) = (log.partition.name(), PAUSE);
+        let name = log.partition.name();
+        let mut pause = PAUSE;
         loop {
             sleep(pause).await;
             let image = Box::pin(self.metadata.read()).await;
@@ -80,7 +81,8 @@ impl<C: Connect, M: ReadMetadata> LeadershipCheck<C, M> {
 
     /// Returns once the replica has confirmed, or cannot succeed this broker any more.
     async fn hear(&self, log: &PartitionLog, replica: i32) {
-        let (partition, name) = (&log.partition, log.partition.name());
+        let partition = &log.partition;
+        let name = log.partition.name();
         let question = || Question {
             topic: name.topic.clone(),
             index: name.partition,

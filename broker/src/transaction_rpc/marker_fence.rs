@@ -138,7 +138,8 @@ mod tests {
     const TOKEN: MarkerToken = MarkerToken { sender: 1, generation: 2, topic_id: TOPIC, leader_epoch: 3 };
 
     fn topic(partitions: i32, fields: &[RawTaggedField]) -> WritableTxnMarkerTopic {
-        let (partition_indexes, unknown_tagged_fields) = ((0..partitions).collect(), fields.to_vec());
+        let partition_indexes = (0..partitions).collect();
+        let unknown_tagged_fields = fields.to_vec();
         WritableTxnMarkerTopic { name: "t".into(), partition_indexes, unknown_tagged_fields }
     }
 

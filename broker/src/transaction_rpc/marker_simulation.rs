@@ -62,7 +62,8 @@ impl MarkerWorld {
     }
 
     fn image(&self) -> Arc<MetadataImage> {
-        let (mut image, topic_id) = (MetadataImage::empty("cluster".into()), TOPIC_ID);
+        let mut image = MetadataImage::empty("cluster".into());
+        let topic_id = TOPIC_ID;
         image.apply(&TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into()).unwrap();
         for (partition_id, it) in (0..).zip(&self.partitions) {
             let record = PartitionRecord {
@@ -121,7 +122,8 @@ impl Peer for FaultyLink {
     ) -> Result<R::Response, PeerError> {
         let request = encode_to_bytes(&build(VERSION), VERSION).unwrap();
         let request: WriteTxnMarkersRequest = decode_exact(request, VERSION).unwrap();
-        let (node, world) = (self.0, Arc::clone(&self.1.0));
+        let node = self.0;
+        let world = Arc::clone(&self.1.0);
         let (delay, wait) = {
             let mut world = world.lock();
             let longest = [5, 5, 5, 5, 300, 60_000][world.rng.below(6)];
@@ -146,7 +148,8 @@ async fn move_leaders(world: SharedWorld, metadata: watch::Sender<Arc<MetadataIm
         sleep(pause).await;
         let (image, lag) = {
             let mut world = world.0.lock();
-            let (index, leader) = (world.rng.below(PARTITIONS), world.rng.below(BROKERS));
+            let index = world.rng.below(PARTITIONS);
+            let leader = world.rng.below(BROKERS);
             world.partitions[index].leader = leader;
             world.partitions[index].leader_epoch += 1;
             (world.image(), world.millis_below(500))

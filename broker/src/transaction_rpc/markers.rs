@@ -45,7 +45,8 @@ pub struct Markers<C: Connect = Connections> {
 
 impl<C: Connect> Clone for Markers<C> {
     fn clone(&self) -> Self {
-        let (requests, generations) = (Arc::clone(&self.requests), Arc::clone(&self.generations));
+        let requests = Arc::clone(&self.requests);
+        let generations = Arc::clone(&self.generations);
         Self { requests, images: self.images.clone(), sender: self.sender, generations }
     }
 }
@@ -88,7 +89,8 @@ impl<C: Connect> Markers<C> {
     /// # Errors
     /// A partition has refused the marker for good. Others may have it.
     pub async fn write(&self, marker: Marker, mut partitions: Vec<(Str, i32)>) -> Result<(), Fenced> {
-        let (mut pause, mut quiet_since) = (FIRST_PAUSE, Instant::now());
+        let mut pause = FIRST_PAUSE;
+        let mut quiet_since = Instant::now();
         loop {
             let image = Arc::clone(&self.images.borrow());
             let (led, mut lacking) = route(&image, partitions);
@@ -120,7 +122,8 @@ impl<C: Connect> Markers<C> {
         partitions: Vec<(Str, i32)>,
     ) -> Result<Vec<Lacking>, Fenced> {
         let mut attempt = self.generations.begin(node);
-        let (sender, generation) = (self.sender, attempt.generation);
+        let sender = self.sender;
+        let generation = attempt.generation;
         let token = |(topic, index): &(Str, i32)| {
             let leader_epoch = image.partition(topic, *index)?.leader_epoch;
             let topic_id = image.topics.by_name(topic)?.id;
@@ -162,7 +165,8 @@ fn can_abandon(image: &MetadataImage, node: i32, marker: Marker, partitions: &[(
 
 /// The partitions by their leader, and those without one. Deleted partitions are in neither.
 fn route(image: &MetadataImage, partitions: Vec<(Str, i32)>) -> (ByLeader, Vec<Lacking>) {
-    let (mut led, mut leaderless) = (ByLeader::new(), Vec::new());
+    let mut led = ByLeader::new();
+    let mut leaderless = Vec::new();
     for (topic, index) in partitions {
         match image.partition(&topic, index).map(|partition| partition.leader) {
             None if is_enforced(Invariant::SkipDeleted) => {}

@@ -151,10 +151,12 @@ fn added(
 
 /// Metadata with one topic, whose partitions have these leaders.
 fn image(topic: &str, leaders: &[i32]) -> Arc<MetadataImage> {
-    let (mut image, topic_id) = (MetadataImage::empty("cluster".into()), Uuid::from_bytes([7; 16]));
+    let mut image = MetadataImage::empty("cluster".into());
+    let topic_id = Uuid::from_bytes([7; 16]);
     image.apply(&TopicRecord { name: topic.into(), topic_id, ..Default::default() }.into()).unwrap();
     for (partition_id, leader) in (0..).zip(leaders.iter().copied()) {
-        let (replicas, isr) = (vec![1, 2, SILENT], vec![1, 2, SILENT]);
+        let replicas = vec![1, 2, SILENT];
+        let isr = vec![1, 2, SILENT];
         let partition =
             PartitionRecord { partition_id, topic_id, leader, replicas, isr, ..Default::default() };
         image.apply(&partition.into()).unwrap();
@@ -169,13 +171,15 @@ fn of_t(indexes: &[i32]) -> Vec<(Str, i32)> {
 type Metadata = watch::Sender<Arc<MetadataImage>>;
 
 fn verifier(coordinators: &[i32], overrides: &[(&str, &str)]) -> (Verifier<Brokers>, Brokers, Metadata) {
-    let (brokers, (metadata, images)) = (Brokers::default(), watch::channel(image(STATES, coordinators)));
+    let brokers = Brokers::default();
+    let (metadata, images) = watch::channel(image(STATES, coordinators));
     let config = Config::from_overrides(overrides).unwrap();
     (Verifier::new(brokers.clone(), images, &config.producers, Arc::default()), brokers, metadata)
 }
 
 fn markers(leaders: &[i32]) -> (Markers<Brokers>, Brokers, Metadata) {
-    let (brokers, (metadata, images)) = (Brokers::default(), watch::channel(image("t", leaders)));
+    let brokers = Brokers::default();
+    let (metadata, images) = watch::channel(image("t", leaders));
     (Markers::new(brokers.clone(), images, SENDER), brokers, metadata)
 }
 
@@ -193,7 +197,8 @@ async fn questions_gather_by_coordinator_and_each_gets_its_own_codes() {
     let ask = |(id, producer, indexes): (&'static str, i64, Vec<i32>)| async move {
         verifier.verify(&id.into(), producer, 0, true, of_t(&indexes)).await
     };
-    let (none, abortable) = (ErrorCode::None, ErrorCode::TransactionAbortable);
+    let none = ErrorCode::None;
+    let abortable = ErrorCode::TransactionAbortable;
     assert_eq!(
         join_all(asked.map(ask)).await,
         [vec![abortable, none], vec![none], vec![abortable], vec![none]]
@@ -222,8 +227,8 @@ async fn a_coordinator_that_is_missing_or_fails_or_is_replaced_holds_nobody_up()
 
 #[tokio::test]
 async fn adding_waits_for_the_previous_transaction_as_configured() {
-    let (pause, patience) =
-        ("add.partitions.to.txn.retry.backoff.ms", "add.partitions.to.txn.retry.backoff.max.ms");
+    let pause = "add.partitions.to.txn.retry.backoff.ms";
+    let patience = "add.partitions.to.txn.retry.backoff.max.ms";
     // A busy machine makes fewer requests and takes longer, never the other way round.
     for (overrides, verify_only, requests, at_least_ms) in [
         (&[][..], true, 1..=1, 0),
@@ -236,7 +241,8 @@ async fn adding_waits_for_the_previous_transaction_as_configured() {
         brokers.0.lock().errors.insert(0, ErrorCode::ConcurrentTransactions);
         let began = Instant::now();
         assert_eq!(verify(&verifier, verify_only).await, ErrorCode::ConcurrentTransactions);
-        let (sent, took) = (brokers.0.lock().seen.len(), began.elapsed().as_millis());
+        let sent = brokers.0.lock().seen.len();
+        let took = began.elapsed().as_millis();
         assert!(requests.contains(&sent) && took >= at_least_ms, "{overrides:?}: {sent} in {took} ms");
     }
 }

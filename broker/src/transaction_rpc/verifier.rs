@@ -95,7 +95,8 @@ impl<C: Connect> Verifier<C> {
         }
         let transactional_id = transactional_id.clone();
         let question = Question { transactional_id, producer_id, producer_epoch, verify_only, partitions };
-        let (began, mut pause) = (Instant::now(), FIRST_PAUSE);
+        let began = Instant::now();
+        let mut pause = FIRST_PAUSE;
         loop {
             let codes = self.ask(&question).await;
             let left = self.patience.saturating_sub(began.elapsed());

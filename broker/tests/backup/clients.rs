@@ -106,7 +106,8 @@ async fn end_of_epoch(client: &mut Client, leader_epoch: i32) -> i64 {
 async fn a_consumer_beyond_the_point_detects_the_truncation() {
     let store = Store::new();
     let (node, mut client) = store.source(&[], &["a", "b"]).await;
-    let (point, first) = (time::format(next_point(&mut client).await), leader_epoch(&node));
+    let point = time::format(next_point(&mut client).await);
+    let first = leader_epoch(&node);
     append(&mut client, "t", &["lost"]).await;
     let node = node.restart(&[]).await;
     let later = leader_epoch(&node);

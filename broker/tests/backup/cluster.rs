@@ -40,7 +40,8 @@ async fn a_new_cluster_gets_records_offsets_and_configs() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn excluded_topics_are_left_out() {
-    let (store, names) = (Store::new(), ["scratch-1", "tmp", "tmp2"]);
+    let store = Store::new();
+    let names = ["scratch-1", "tmp", "tmp2"];
     let (node, mut client) = start(&store.backup(&[("ottla.backup.exclude.topics", "scratch-.*|tmp")])).await;
     client.create_topics(&names.map(|it| (it.to_owned(), 1))).await;
     destroy(node).await;
@@ -51,7 +52,8 @@ async fn excluded_topics_are_left_out() {
 
 /// Formats one of two nodes. Node 1 is also the controller.
 fn formatted(store: &Store, dir: &TempDir, id: &str, quorum: &str) -> Config {
-    let (data, plain) = (dir.path().join(id), "PLAINTEXT://127.0.0.1:0");
+    let data = dir.path().join(id);
+    let plain = "PLAINTEXT://127.0.0.1:0";
     let (roles, listeners, controllers) = match id {
         "1" => ("broker,controller", format!("{plain},CONTROLLER://{quorum}"), Controllers::Standalone),
         _ => ("broker", plain.to_owned(), Controllers::Elsewhere),
@@ -72,7 +74,8 @@ fn formatted(store: &Store, dir: &TempDir, id: &str, quorum: &str) -> Config {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_waits_for_its_brokers() {
-    let (store, dir) = (Store::new(), tempdir().unwrap());
+    let store = Store::new();
+    let dir = tempdir().unwrap();
     let (node, mut client) = start(&store.backup(&[])).await;
     client.create_topic("t", 4, &[]).await;
     append(&mut client, "t", &["a"]).await;
@@ -164,7 +167,8 @@ async fn access_that_was_revoked_after_the_point_is_listed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_remote_records_of_a_tiered_topic_are_backed_up() {
-    let (store, tier) = (Store::new(), Store::new());
+    let store = Store::new();
+    let tier = Store::new();
     let tiering = tier.tiering();
     let (node, mut client) = start(&tiering).await;
     let configs = [

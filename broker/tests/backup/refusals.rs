@@ -31,7 +31,8 @@ async fn existing_data_is_never_overwritten() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wrong_time_or_name_is_refused_and_can_be_corrected() {
-    let (store, dir) = (Store::new(), tempdir().unwrap());
+    let store = Store::new();
+    let dir = tempdir().unwrap();
     assert_start_fails(&dir, &store.restore(&[]), "there is no backup").await;
     let (node, mut client) = store.source(&[], &["a"]).await;
     let point = next_point(&mut client).await;
@@ -98,7 +99,8 @@ async fn a_topic_restore_needs_cluster_action() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_with_a_descendant_needs_consent() {
-    let (store, dir) = (Store::new(), tempdir().unwrap());
+    let store = Store::new();
+    let dir = tempdir().unwrap();
     let parent = destroy(store.source(&[], &["a"]).await.0).await;
     let (node, mut client) = start(&store.backup(&[("ottla.restore.brokers", "1")])).await;
     append(&mut client, "t", &["b"]).await;
@@ -140,7 +142,8 @@ async fn a_partial_point_needs_consent() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mistakes_that_would_go_unnoticed_stop_the_start() {
-    let (store, dir) = (Store::new(), tempdir().unwrap());
+    let store = Store::new();
+    let dir = tempdir().unwrap();
     assert_start_fails(&dir, &store.restore(&[("ottla.restore.time", "")]), "is not a time").await;
     assert_start_fails(&dir, &store.backup(&[("ottla.backup.exclude.topics", "a,b")]), "not commas").await;
     let overrides = vec![("ottla.restore.timestamp".to_owned(), "2026-12-01T09:30:00Z".to_owned())];

@@ -75,7 +75,8 @@ pub async fn fetch_committed(client: &mut Client, topic: &str, offset: i64) -> P
 
 /// What a `read_committed` consumer gets up to the high watermark, as `offset:value`.
 pub async fn consume(client: &mut Client, topic: &str, mut offset: i64) -> String {
-    let (end, mut found) = (client.list_offset(topic, 0, LATEST).await, Vec::new());
+    let end = client.list_offset(topic, 0, LATEST).await;
+    let mut found = Vec::new();
     while offset < end {
         let data = fetch_committed(client, topic, offset).await;
         assert_eq!(data.error_code, 0, "at offset {offset} of {topic}");

@@ -9,7 +9,8 @@ use crate::keys::topic::{DAY, SOON, record};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn points_follow_the_interval() {
-    let (hourly, frequent) = (Store::new(), Store::new());
+    let hourly = Store::new();
+    let frequent = Store::new();
     let (slow_node, mut slow) = start(&hourly.backup(&[("ottla.backup.interval.ms", "3600000")])).await;
     let only = point_after(&mut slow, TimestampMs(0)).await;
     let (fast_node, mut fast) = start(&frequent.backup(&[])).await;

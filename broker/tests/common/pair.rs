@@ -33,7 +33,8 @@ impl Pair {
         let free = TcpListener::bind("127.0.0.1:0").unwrap();
         let port = free.local_addr().unwrap().port();
         drop(free);
-        let (quorum, own) = (format!("127.0.0.1:{port}"), format!("CONTROLLER://127.0.0.1:{port}"));
+        let quorum = format!("127.0.0.1:{port}");
+        let own = format!("CONTROLLER://127.0.0.1:{port}");
         let listeners = format!("PLAINTEXT://127.0.0.1:0,{own}");
         let first = [
             ("process.roles", "broker,controller"),
@@ -47,7 +48,8 @@ impl Pair {
             ("listeners", "PLAINTEXT://127.0.0.1:0"),
             ("controller.quorum.bootstrap.servers", &quorum),
         ];
-        let (first, second) = ([&first, controller].concat(), [&second, broker].concat());
+        let first = [&first, controller].concat();
+        let second = [&second, broker].concat();
         let configs = [
             formatted(&dir.path().join("1"), &first, Controllers::Standalone),
             formatted(&dir.path().join("2"), &second, Controllers::Elsewhere),

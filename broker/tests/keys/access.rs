@@ -69,7 +69,8 @@ async fn clients_may_do_what_entries_allow() {
     assert_eq!((described.len(), described[0].acls.len()), (1, 1));
     assert_eq!(ada.call(&any, 3).await.error_code, 31);
     let node = node.restart(&[&LISTENERS[..], &SETTINGS].concat()).await;
-    let (mut admin, mut ada) = (node.client().await, authenticated(&node, "ada", "lovelace").await);
+    let mut admin = node.client().await;
+    let mut ada = authenticated(&node, "ada", "lovelace").await;
     assert_eq!(
         ada.produce("orders", 0, batch(&["c"], None)).await.error_code,
         0,

@@ -33,7 +33,8 @@ async fn is_answered(client: &mut Client) -> bool {
 async fn a_listener_closes_and_opens_while_the_node_runs() {
     let open = "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,SSL:PLAINTEXT";
     let closed = "ssl.client.auth=required\nlistener.name.ssl.ottla.plaintext.enable=true";
-    let (keys, file) = (Keys::new(), file(open));
+    let keys = Keys::new();
+    let file = file(open);
     let node = keys.node(&[(PATH, file.path().to_str().unwrap())]).await;
     let plain = async || Client::connect(node.node.address("SSL").unwrap()).await;
     let served = async || {
@@ -78,8 +79,9 @@ async fn clients_may_go_without_sasl_as_long_as_the_file_says() {
     ada.create_topic("orders", 1, &[]).await;
     assert_eq!(node.node.broker().access.report().open_clients, []);
 
-    let (mut anonymous, mut undecided, mut begun) =
-        (sasl::connect(&node).await, sasl::connect(&node).await, sasl::connect(&node).await);
+    let mut anonymous = sasl::connect(&node).await;
+    let mut undecided = sasl::connect(&node).await;
+    let mut begun = sasl::connect(&node).await;
     undecided.call(&ApiVersionsRequest::default(), 0).await;
     let longer_than_a_login = batch(&[&"x".repeat(600_000)], None);
     assert_eq!(anonymous.produce("orders", 0, longer_than_a_login).await.error_code, 0);

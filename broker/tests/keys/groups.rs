@@ -79,7 +79,8 @@ async fn a_group_has_at_most_the_configured_members() {
         let node = TestNode::start_with(&[settings, &[AT_ONCE]].concat()).await;
         let mut first = node.client().await;
         let joined = join(&mut first, "g", 10_000).await;
-        let (mut second, keep) = (node.client().await, node);
+        let mut second = node.client().await;
+        let keep = node;
         let second = tokio::spawn(async move { join(&mut second, "g", 10_000).await.error_code });
         if refused {
             assert_eq!(second.await.unwrap(), ErrorCode::GroupMaxSizeReached.code());

@@ -184,7 +184,8 @@ async fn the_receive_buffer_is_as_large_as_configured() {
         node.stop().await;
         taken
     };
-    let (small, large) = (taken("4096").await, taken("200000").await);
+    let small = taken("4096").await;
+    let large = taken("200000").await;
     assert!(small < 50_000 && large > 100_000, "{small} {large}");
 }
 
@@ -208,6 +209,7 @@ async fn the_send_buffer_is_as_large_as_configured() {
         node.stop().await;
         all.len()
     };
-    let (small, large) = (sent("4096").await, sent("200000").await);
+    let small = sent("4096").await;
+    let large = sent("200000").await;
     assert!(small < 100_000 && large > 100_000, "{small} {large}");
 }

@@ -149,8 +149,10 @@ async fn a_token_counts_if_the_provider_signed_it_for_us() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_follow_the_provider() {
-    let (old, new) = (Key::new("old"), Key::new("new"));
-    let (of_old, of_new) = (old.sign(json!({})), new.sign(json!({})));
+    let old = Key::new("old");
+    let new = Key::new("new");
+    let of_old = old.sign(json!({}));
+    let of_new = new.sign(json!({}));
     let provider = Provider::start(old.published()).await;
     let node = provider.node(JWKS, &[]).await;
     assert_eq!(join_all((0..40).map(|_| login(&node, &of_new))).await, [Err("denied"); 40]);

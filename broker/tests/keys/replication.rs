@@ -52,8 +52,8 @@ async fn begin_moves(configuration: &[(&str, &str)], throttled: (&str, &str)) ->
         }
     }
     let (side, replicas) = throttled;
-    let (key, rate) =
-        (format!("{side}.replication.throttled.replicas"), format!("{side}.replication.throttled.rate"));
+    let key = format!("{side}.replication.throttled.replicas");
+    let rate = format!("{side}.replication.throttled.rate");
     set(&mut client, TOPIC, "throttled", &[(&key, replicas)]).await;
     for node in ["1", "2"] {
         set(&mut client, BROKER, node, &[(&rate, "1000")]).await;

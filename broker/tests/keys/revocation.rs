@@ -12,7 +12,8 @@ use crate::common::{TEST_TIMEOUT, TestNode};
 
 /// A certificate of `CN=<name>` that is valid from the start of `year`.
 fn issue(authority: &Authority, name: &str, year: i32) -> Option<(String, String)> {
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::default();
+    let key = KeyPair::generate().unwrap();
     params.not_before = date_time_ymd(year, 1, 1);
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
@@ -22,7 +23,8 @@ fn issue(authority: &Authority, name: &str, year: i32) -> Option<(String, String
 /// Writes a list that revokes the certificates of `CN=ada` from before 2022.
 fn revoke(keys: &Keys) -> String {
     let (_, ca) = x509_parser::parse_x509_certificate(keys.authority.0.der()).unwrap();
-    let (issuer, before) = (fingerprint(ca.subject().as_raw()), date_time_ymd(2022, 1, 1).unix_timestamp());
+    let issuer = fingerprint(ca.subject().as_raw());
+    let before = date_time_ymd(2022, 1, 1).unix_timestamp();
     let text = format!("issuer {issuer}\nsubject {before} {} CN=ada\n", i64::MAX);
     std::fs::write(keys.file(REVOCATION_FILE), &text).unwrap();
     text
@@ -36,7 +38,8 @@ async fn start(keys: &Keys, version: &str) -> TestNode {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn revoked_certificates_are_rejected_and_their_connections_closed() {
-    let (keys, other) = (Keys::new(), Authority::named("other"));
+    let keys = Keys::new();
+    let other = Authority::named("other");
     std::fs::write(keys.file("trust.pem"), keys.authority.0.pem() + &other.0.pem()).unwrap();
     let node = start(&keys, "TLSv1.3").await;
     let [first, renewed, recreated] = [2020, 2021, 2022].map(|year| issue(&keys.authority, "ada", year));

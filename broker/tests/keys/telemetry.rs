@@ -19,7 +19,8 @@ async fn subscribe(client: &mut Client, name: &str, configs: &[(&str, &str)]) {
         value: Some((*value).into()),
         ..Default::default()
     };
-    let (resource_name, configs) = (name.into(), configs.iter().map(config).collect());
+    let resource_name = name.into();
+    let configs = configs.iter().map(config).collect();
     let resources =
         vec![AlterConfigsResource { resource_type: 16, resource_name, configs, ..Default::default() }];
     let answer = client.call(&IncrementalAlterConfigsRequest { resources, ..Default::default() }, 1).await;

@@ -75,7 +75,8 @@ impl Keys {
 
     /// A node with one more listener, which has TLS.
     pub async fn node(&self, settings: &[(&str, &str)]) -> TestNode {
-        let (node, trust) = (self.file("node.pem"), self.file("trust.pem"));
+        let node = self.file("node.pem");
+        let trust = self.file("trust.pem");
         let listeners = [
             ("listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,CONTROLLER://127.0.0.1:0"),
             ("advertised.listeners", "PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0"),
@@ -150,7 +151,8 @@ pub async fn is_served(keys: &Keys, node: &TestNode, shown: Option<(String, Stri
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_show_a_certificate_where_configured() {
-    let (keys, stranger) = (Keys::new(), Authority::new());
+    let keys = Keys::new();
+    let stranger = Authority::new();
     for (client_auth, without, with_another) in
         [("none", true, true), ("requested", true, false), ("required", false, false)]
     {
@@ -198,7 +200,8 @@ async fn keys_are_read_from_where_they_are_configured() {
 
     // A changed file is taken up, one without a key is not, and nobody's connection ends for it.
     let node = keys.node(&[]).await;
-    let (first, mut open) = (shown(&node).await, keys.connect(&node, None).await.unwrap());
+    let first = shown(&node).await;
+    let mut open = keys.connect(&node, None).await.unwrap();
     keys.renew("again");
     let until_changed = async {
         while shown(&node).await == first {
@@ -250,7 +253,8 @@ async fn a_truststore_that_no_client_needs_does_not_stop_the_start() {
 /// Has the listener show another certificate. Returns why not.
 async fn replace(keys: &Keys, node: &TestNode, file: &str, (certificate, key): (String, String)) -> String {
     std::fs::write(keys.file(file), certificate + &key).unwrap();
-    let (name, value) = ("listener.name.ssl.ssl.keystore.location".into(), Some(keys.file(file).into()));
+    let name = "listener.name.ssl.ssl.keystore.location".into();
+    let value = Some(keys.file(file).into());
     let resource = AlterConfigsResource {
         resource_type: 4,
         resource_name: node.node.broker().node_id.to_string().into(),
@@ -299,7 +303,8 @@ async fn a_request_changes_the_keystore_of_a_running_listener() {
 async fn records_of_all_sizes_arrive_intact_in_one_response() {
     let keys = Keys::new();
     let node = keys.node(&[]).await;
-    let (mut client, mut request) = (node.client().await, fetch_request("t", 0, 0));
+    let mut client = node.client().await;
+    let mut request = fetch_request("t", 0, 0);
     let text =
         |length| (0..).flat_map(|n: u32| n.to_string().into_bytes()).take(length).map(char::from).collect();
     let sent: [String; 7] = [1, 16_400, 65_400, 65_536, 3, 900_000, 49_000].map(text);

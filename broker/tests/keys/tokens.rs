@@ -37,7 +37,8 @@ async fn a_token_stands_for_its_owner_until_it_is_expired() {
     };
     assert_eq!((bob.call(&expire, 2).await.error_code, holder(now_ms())), (0, None));
 
-    let (owner_principal_type, owner_principal_name) = (Some("Node".into()), Some("main-0".into()));
+    let owner_principal_type = Some("Node".into());
+    let owner_principal_name = Some("main-0".into());
     let for_node = CreateDelegationTokenRequest { owner_principal_type, owner_principal_name, ..create };
     assert_eq!(bob.call(&for_node, 3).await.error_code, 67);
     node.stop().await;

@@ -94,7 +94,8 @@ impl Client {
 
     /// Reads these records of `t-0`, which must end at a segment's end.
     pub(super) async fn assert_reads(&mut self, offsets: Range<i64>) {
-        let (mut found, mut next) = (Vec::new(), offsets.start);
+        let mut found = Vec::new();
+        let mut next = offsets.start;
         while next < offsets.end {
             found.extend(values(&self.next_records(&fetch_request("t", 0, next)).await));
             let last = found.last().unwrap().0;

@@ -123,7 +123,8 @@ async fn disabling_keeps_or_deletes_remote_data() {
 /// A roll starts an upload at once, but only the periodic task finds a deleted topic.
 #[tokio::test(flavor = "multi_thread")]
 async fn remote_tasks_run_at_the_configured_interval() {
-    let (seldom, often) = (Directory::new(), Directory::new());
+    let seldom = Directory::new();
+    let often = Directory::new();
     let mut nodes = Vec::new();
     for (store, interval) in [(&seldom, "3600000"), (&often, "50")] {
         let settings = store.settings(&[("remote.log.manager.task.interval.ms", interval)]);
@@ -143,7 +144,8 @@ async fn unsupported_plugins_are_reported() {
     let store = Directory::new();
     let keys = ["remote.log.storage.manager.class.name", "remote.log.metadata.manager.class.name"];
     for key in keys {
-        let (dir, settings) = (tempfile::tempdir().unwrap(), store.settings(&[(key, "com.example.Plugin")]));
+        let dir = tempfile::tempdir().unwrap();
+        let settings = store.settings(&[(key, "com.example.Plugin")]);
         let settings: Vec<_> = settings.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let settings: Vec<_> = settings.iter().map(String::as_str).collect();
         let _process = Process::start(dir.path(), free_port(), &settings, None).await;
@@ -158,7 +160,8 @@ async fn unsupported_plugins_are_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn prefixed_settings_apply_and_stay_hidden() {
-    let (unused, store) = (Directory::new(), Directory::new());
+    let unused = Directory::new();
+    let store = Directory::new();
     let settings = unused.settings(&[
         ("remote.log.storage.manager.impl.prefix", "objects."),
         ("objects.storage.backend.class", "directory"),

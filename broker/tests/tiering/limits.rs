@@ -9,7 +9,8 @@ use crate::keys::topic::record;
 #[tokio::test(flavor = "multi_thread")]
 async fn the_block_cache_stays_within_its_limit() {
     let peak_while_reading = async |node: &TestNode| {
-        let (mut client, mut peak) = (node.client().await, 0);
+        let mut client = node.client().await;
+        let mut peak = 0;
         client.until_offset("t", 0, EARLIEST_LOCAL, 12).await;
         for offset in 0..12 {
             assert_eq!(values(&client.next_records(&fetch_request("t", 0, offset)).await)[0].0, offset);
@@ -113,7 +114,8 @@ async fn check_quota(kind: &str, window: (&str, &str)) {
     if kind == "fetch" {
         client.until_offset("t", 0, EARLIEST_LOCAL, 3).await;
     }
-    let (what, mut read) = (format!("the {kind} progress with the window {window:?}"), 0);
+    let what = format!("the {kind} progress with the window {window:?}");
+    let mut read = 0;
     let mut progress = async || {
         if kind == "copy" {
             return client.offset("t", 0, LATEST_TIERED).await.unwrap() + 1;

@@ -51,8 +51,10 @@ async fn an_outage_raises_the_lag_of_the_leader_and_deletes_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn uploads_resume_and_free_space_on_a_disk_at_its_reserve() {
-    let (store, dir) = (Directory::new(), tempfile::tempdir().unwrap());
-    let (disk, data) = (FaultyDisk::new(dir.path()).unwrap(), dir.path().join("data"));
+    let store = Directory::new();
+    let dir = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(dir.path()).unwrap();
+    let data = dir.path().join("data");
     let settings = store.settings(&[
         ("log.dirs", data.to_str().unwrap()),
         ("ottla.disk.reserve.bytes", "4000000"),

@@ -61,7 +61,8 @@ async fn a_takeover_replaces_the_named_claim() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_changed_location_stops_uploads_until_it_is_confirmed() {
-    let (store, other) = (Directory::new(), Directory::new());
+    let store = Directory::new();
+    let other = Directory::new();
     let dir = start_filled(&store.settings(&[]), 2).await.0.stop().await;
     let node = TestNode::start_in(dir, &other.settings(&[])).await;
     let mut client = node.client().await;

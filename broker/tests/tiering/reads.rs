@@ -69,7 +69,8 @@ async fn fifty_remote_partitions_and_a_local_one_progress_within_max_bytes() {
         client.until_offset("t", partition, EARLIEST_LOCAL, 1).await;
     }
     store.hold(Operation::Read);
-    let (mut unread, mut rounds): (Vec<_>, _) = ((0..=50).collect(), 0);
+    let mut unread: Vec<_> = (0..=50).collect();
+    let mut rounds = 0;
     while !unread.is_empty() {
         let request = FetchRequest { max_bytes: 5000, ..fetch_many(unread.iter().map(|it| ("t", *it, 0))) };
         let rows = client.fetch_rows(&request).await;
@@ -193,7 +194,8 @@ async fn a_much_later_abort_marker_hides_remote_records() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_move_between_log_directories_keeps_a_transaction_across_the_local_start() {
-    let (store, dir) = (Directory::new(), tempfile::tempdir().unwrap());
+    let store = Directory::new();
+    let dir = tempfile::tempdir().unwrap();
     let (node, mut client) = moves::start(dir.path(), &store.settings(&[UNVERIFIED])).await;
     abort_across_the_local_start(&mut client).await;
     let target = moves::other(dir.path(), 0);

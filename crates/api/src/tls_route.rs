@@ -138,7 +138,8 @@ mod tests {
     #[test]
     fn a_route_works_once_its_own_parent_has_confirmed_the_current_generation() {
         let edge = json!({"name": "edge", "namespace": "shop", "kind": "Gateway", "group": "gateway.networking.k8s.io"});
-        let (accepted, resolved) = (("Accepted", "True", 2), ("ResolvedRefs", "True", 2));
+        let accepted = ("Accepted", "True", 2);
+        let resolved = ("ResolvedRefs", "True", 2);
         assert_eq!(problem(&edge, &[accepted, resolved]), None);
         assert_eq!(problem(&edge, &[("Accepted", "True", 1), resolved]), Some(("RoutePending", false)));
         assert_eq!(problem(&json!({"name": "other"}), &[accepted, resolved]), Some(("RoutePending", false)));

@@ -55,7 +55,8 @@ pub(crate) struct OpenTransaction {
 impl Extent {
     /// An empty extent at the start of a log.
     pub(crate) fn at(offset: Offset) -> Self {
-        let (last_epoch, max_timestamp) = (LeaderEpoch::NONE, TimestampMs::NONE);
+        let last_epoch = LeaderEpoch::NONE;
+        let max_timestamp = TimestampMs::NONE;
         Self { offsets: offset..offset, last_epoch, max_timestamp, ..Self::default() }
     }
 
@@ -75,7 +76,8 @@ impl Extent {
     /// Accounts for the next batch.
     pub(crate) fn push(&mut self, batch: &Batch) {
         let header = &batch.header;
-        let (base, producer_id) = (Offset(header.base_offset), header.producer_id);
+        let base = Offset(header.base_offset);
+        let producer_id = header.producer_id;
         let is_whole = i64::from(header.record_count) == i64::from(header.last_offset_delta) + 1;
         self.is_compacted |= base != self.offsets.end || !is_whole;
         self.offsets.end = Offset(header.next_offset());

@@ -232,7 +232,8 @@ impl Repository {
     }
 
     async fn outside_window(&self, target: TimestampMs) -> Result<BackupError, BackupError> {
-        let (newest, id) = (self.newest().await?, &self.cluster_id);
+        let newest = self.newest().await?;
+        let id = &self.cluster_id;
         Ok(BackupError::Refused(match self.window_start(&newest).await?.zip(newest.last_complete) {
             Some((first, last)) => {
                 let [target, first, last] = [target, first, last.time].map(time::format);
@@ -330,7 +331,8 @@ fn ambiguous(target: TimestampMs, one: PointId, other: PointId) -> BackupError {
 }
 
 fn gap(found: &Catalog, usable: PointId, target: TimestampMs) -> BackupError {
-    let (target, usable) = (time::format(target), time::format(usable.time));
+    let target = time::format(target);
+    let usable = time::format(usable.time);
     let partial = found.problem().map(|problem| {
         format!(", or allow the partial point of {}, in which {problem}", time::format(found.id().time))
     });

@@ -88,7 +88,8 @@ pub(crate) fn revoked_since(restored: &Catalog, newest: &Catalog) -> BTreeSet<St
             let name = |names: &'static str, code: i8| {
                 names.split(' ').nth(code.unsigned_abs().into()).unwrap_or("?")
             };
-            let (kind, operation) = (name(RESOURCE_TYPES, it.resource_type), name(OPERATIONS, it.operation));
+            let kind = name(RESOURCE_TYPES, it.resource_type);
+            let operation = name(OPERATIONS, it.operation);
             let how = if is_removed { "Allow removed" } else { "Deny added" };
             Some(format!("access of {} to {} ({kind}, {operation}, {how})", it.principal, it.resource_name))
         }

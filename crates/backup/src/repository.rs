@@ -62,7 +62,8 @@ impl BackupLocation {
         if !config.prefix.is_empty() && !config.prefix.ends_with('/') {
             config.prefix.push('/');
         }
-        let (store, name) = (ottla_store::open(&config).map_err(refused)?, config.location());
+        let store = ottla_store::open(&config).map_err(refused)?;
+        let name = config.location();
         Ok((
             Self { store, prefix: config.prefix, name, spawner: None },
             config.warnings.iter().map(renamed).collect(),
@@ -90,7 +91,8 @@ impl BackupLocation {
     /// # Errors
     /// There is no such backup, or there are several.
     pub async fn find(&self, cluster_id: Option<&str>) -> Result<Repository, BackupError> {
-        let (clusters, name) = (self.clusters().await?, &self.name);
+        let clusters = self.clusters().await?;
+        let name = &self.name;
         let all = clusters.join(", ");
         Err(BackupError::Refused(match (cluster_id, clusters.as_slice()) {
             (_, []) => format!("there is no backup in {name}: check the bucket and the prefix"),
@@ -260,7 +262,8 @@ impl Repository {
         if extent.matches(&content) {
             return Ok(content);
         }
-        let (key, Range { start, end }) = (self.pack_key(extent.pack), extent.range());
+        let key = self.pack_key(extent.pack);
+        let Range { start, end } = extent.range();
         Err(BackupError::Damaged(format!("{key} fails its checksum in bytes {start} to {end}")))
     }
 

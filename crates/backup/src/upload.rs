@@ -139,7 +139,8 @@ pub async fn upload(
         limit: 0,
         deadlines: BTreeMap::new(),
     };
-    let (mut outcomes, mut tail_bytes) = (Vec::new(), 0);
+    let mut outcomes = Vec::new();
+    let mut tail_bytes = 0;
     for task in &tasks {
         let is_tail = matches!(task.work, UploadWork::Tail(_));
         // Merges must keep up with new records.
@@ -304,7 +305,8 @@ impl PackWriter<'_> {
                 ))
             };
             let batch = batch.ok().filter(|it| it.verify_crc().is_ok()).ok_or_else(corrupt)?;
-            let (base, end) = (Offset(batch.header.base_offset), Offset(batch.header.next_offset()));
+            let base = Offset(batch.header.base_offset);
+            let end = Offset(batch.header.next_offset());
             if base >= range.end {
                 break;
             }
@@ -329,7 +331,8 @@ impl PackWriter<'_> {
 
         self.make_room(total_bytes(parts)).await;
         let level = first.level.saturating_add(u8::from(parts.len() > 1));
-        let (mut merged, position) = (Extent { level, ..Extent::at(first.offsets.start) }, self.buffer.len());
+        let mut merged = Extent { level, ..Extent::at(first.offsets.start) };
+        let position = self.buffer.len();
         let mut local = Vec::new();
         for part in parts {
             local.push(read_local(self.logs, task, part).await);
@@ -367,7 +370,8 @@ impl PackWriter<'_> {
         }
         self.wait_for_puts(self.max_puts - 1).await;
         self.buffer.shrink_to_fit();
-        let (repository, content) = (self.repository.clone(), Bytes::from(std::mem::take(&mut self.buffer)));
+        let repository = self.repository.clone();
+        let content = Bytes::from(std::mem::take(&mut self.buffer));
         let key = repository.pack_key(self.pack);
         let put = async move { Ok(repository.store().put(&key, content).await?) };
         self.puts.push(self.repository.detach(put.boxed()));
@@ -395,7 +399,8 @@ impl PackWriter<'_> {
 
 /// Saves a request if the log still has exactly these bytes.
 async fn read_local(logs: &dyn LeaderLogs, task: &UploadTask, part: &Extent) -> Option<Bytes> {
-    let (mut content, mut next) = (Vec::new(), part.offsets.start);
+    let mut content = Vec::new();
+    let mut next = part.offsets.start;
     while (content.len() as u64) < part.bytes && !logs.is_out_of_time() {
         let (records, _) = logs.read(task.key, task.epoch, next..part.offsets.end).await.ok()?;
         next = Offset(batches(&records).map_while(Result::ok).last()?.header.next_offset());

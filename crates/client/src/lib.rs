@@ -174,7 +174,9 @@ impl Connection {
 
     /// Asks for the versions.
     async fn greet(stream: Box<dyn Stream>, address: &str, options: Options) -> Result<Self, CallError> {
-        let (address, versions, unread) = (address.to_owned(), Arc::default(), BytesMut::new());
+        let address = address.to_owned();
+        let versions = Arc::default();
+        let unread = BytesMut::new();
         let mut connection = Self {
             stream,
             address,

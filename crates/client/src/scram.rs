@@ -86,7 +86,8 @@ mod tests {
     /// The example of RFC 7677.
     #[test]
     fn the_example_of_the_standard_is_answered_as_there() {
-        let (user, password) = ("user".to_owned(), "pencil".to_owned());
+        let user = "user".to_owned();
+        let password = "pencil".to_owned();
         let login = Login { mechanism: Mechanism::ScramSha256, user, password, is_token: false };
         let scram = Scram::with_nonce(&login, "rOprNGfwEbeRWgbNEkqO".to_owned());
         assert_eq!(scram.first(), b"n,,n=user,r=rOprNGfwEbeRWgbNEkqO");
@@ -101,7 +102,8 @@ mod tests {
 
     #[test]
     fn a_challenge_that_makes_no_sense_is_not_answered() {
-        let (user, password) = ("a=b,c".to_owned(), "x".to_owned());
+        let user = "a=b,c".to_owned();
+        let password = "x".to_owned();
         let login = Login { mechanism: Mechanism::ScramSha512, user, password, is_token: false };
         let scram = Scram::with_nonce(&login, "mine".to_owned());
         assert_eq!(scram.first(), b"n,,n=a=3Db=2Cc,r=mine");

@@ -11,7 +11,8 @@ use super::testing::{broker, framed};
 use super::*;
 
 async fn open(address: &str) -> Result<Connection, CallError> {
-    let (client_id, deadline) = (Str::from_static("test"), Duration::from_secs(10));
+    let client_id = Str::from_static("test");
+    let deadline = Duration::from_secs(10);
     Connection::open(
         address,
         Options { client_id, deadline, longest_answer: 1 << 20, security: Security::default() },
@@ -99,7 +100,8 @@ async fn answered_in_pieces(pieces: Vec<Bytes>) -> Result<MetadataResponse, Call
     };
     let ask = async {
         let stream = tokio::net::TcpStream::connect(&address).await.unwrap();
-        let (client_id, deadline) = (Str::from_static("test"), Duration::from_secs(10));
+        let client_id = Str::from_static("test");
+        let deadline = Duration::from_secs(10);
         let options = Options { client_id, deadline, longest_answer: 1 << 20, security: Security::default() };
         let mut connection = Connection {
             stream: Box::new(stream),

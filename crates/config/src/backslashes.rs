@@ -45,7 +45,8 @@ fn is_valid(key: &str, value: &str) -> bool {
 
 /// Continues each line that ends in an unescaped backslash with the next.
 fn join_lines(text: &str) -> String {
-    let (mut joined, mut continues) = (String::new(), false);
+    let mut joined = String::new();
+    let mut continues = false;
     for line in text.split_inclusive('\n') {
         let line = if continues { line.trim_start_matches([' ', '\t']) } else { line };
         let content = line.trim_end_matches(['\r', '\n']);
@@ -66,7 +67,8 @@ mod tests {
 
     #[test]
     fn a_value_is_unescaped_only_if_it_is_not_valid_as_it_stands() {
-        let (jaas, rules) = ("listener.name.a.plain.sasl.jaas.config", "ssl.principal.mapping.rules");
+        let jaas = "listener.name.a.plain.sasl.jaas.config";
+        let rules = "ssl.principal.mapping.rules";
         for (key, literal, expected, warns) in [
             (jaas, "M required \\\r\n   a=\"b\" \\\n  c=d;", "M required a=\"b\" c=d;", false),
             (jaas, r#"M required \ a=\"b\";"#, r#"M required  a="b";"#, false),

@@ -243,8 +243,8 @@ fn check_bounds(key: &Key, value: &str, layers: &BrokerLayers<'_>) -> Result<(),
 fn conflicts(layers: &BrokerLayers<'_>, own: &dyn Lookup) -> Vec<ConfigError> {
     let number = |name: &str| first_number(&group_synonyms(keys::find(Scope::Group, name)?, layers, own));
     let conflict = |kind: &str| {
-        let (session, heartbeat) =
-            (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
+        let session = format!("{kind}.session.timeout.ms");
+        let heartbeat = format!("{kind}.heartbeat.interval.ms");
         (number(&session)? <= number(&heartbeat)?)
             .then(|| ConfigError::Conflict(format!("{session} must be more than {heartbeat}")))
     };

@@ -33,7 +33,8 @@ pub fn parse(text: &str) -> Result<LoginModule, String> {
 /// # Errors
 /// As [`parse`].
 pub fn parse_sections(text: &str) -> Result<BTreeMap<String, Vec<LoginModule>>, String> {
-    let (mut words, mut sections) = (Words { rest: text.chars().peekable() }, BTreeMap::new());
+    let mut words = Words { rest: text.chars().peekable() };
+    let mut sections = BTreeMap::new();
     while words.next().is_some() {
         let name =
             words.word()?.filter(|_| words.takes('{')).ok_or("a section must look like Name { ... };")?;

@@ -61,7 +61,9 @@ impl JavaRegex {
         if !self.whole.is_match(text)? {
             return Ok(None);
         }
-        let (mut result, mut copied, mut from) = (String::new(), 0, 0);
+        let mut result = String::new();
+        let mut copied = 0;
+        let mut from = 0;
         // Unlike Rust's iterators, Java also finds an empty match directly after another match.
         while let Some(groups) = self.anywhere.captures_from_pos(text, from)? {
             let Some(found) = groups.get(0).filter(|found| found.start() >= copied) else { break };

@@ -30,7 +30,8 @@ impl MappingRules {
     /// A rule is malformed. Kafka skips some of those, which would give users other names than intended.
     pub fn parse(text: &str) -> Result<Self, MappingRuleError> {
         let is_separator = |letter: char| letter == ',' || letter.is_whitespace();
-        let (mut rules, mut rest) = (Vec::new(), text.trim_matches(is_separator));
+        let mut rules = Vec::new();
+        let mut rest = text.trim_matches(is_separator);
         while !rest.is_empty() {
             let (rule, after) = first_rule(rest)?;
             if !after.is_empty() && !after.trim_start().starts_with(',') {

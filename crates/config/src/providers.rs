@@ -299,7 +299,8 @@ mod tests {
 
     #[test]
     fn files_and_directories_know_variables_where_they_may_be_read() {
-        let (open, other) = (tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        let open = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
         for root in [&open, &other] {
             std::fs::write(root.path().join("secrets.properties"), "user=me\nuser = you\nodd:key=3\n")
                 .unwrap();

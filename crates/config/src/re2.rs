@@ -29,7 +29,8 @@ impl Pattern {
     /// # Errors
     /// RE2 would refuse it, or it is too large.
     pub fn new(expression: &str) -> Result<Self, PatternError> {
-        let (mut rest, mut translated) = (expression.chars().peekable(), String::new());
+        let mut rest = expression.chars().peekable();
+        let mut translated = String::new();
         while let Some(next) = rest.next() {
             match next {
                 '\\' => escape(&mut rest, &mut translated)?,

@@ -238,7 +238,8 @@ fn compacted_twice_is_compacted() {
         let pick = |yes: i32, key| if yes == 1 { set(key) } else { BTreeMap::new() };
         let overrides = if file == 1 { vec![("log.cleanup.policy", "compact,compact")] } else { Vec::new() };
         let config = load(&overrides).unwrap();
-        let (own, cluster) = (pick(own, "cleanup.policy"), pick(cluster, "log.cleanup.policy"));
+        let own = pick(own, "cleanup.policy");
+        let cluster = pick(cluster, "log.cleanup.policy");
         let log = TopicConfig::resolve(&layers(&config, &Nothing, &cluster), &own).log;
         assert_eq!((log.compact, log.delete), (true, false));
     }

@@ -190,7 +190,9 @@ impl MetadataTopicKey {
         let name = self.name(read);
         let Some(text) = read.0.text(&name) else { return Ok(self.default) };
         text.parse().ok().filter(|number| self.range.contains(number)).ok_or_else(|| {
-            let (min, max, default) = (self.range.start(), self.range.end(), self.default);
+            let min = self.range.start();
+            let max = self.range.end();
+            let default = self.default;
             read.secret(&name, format!("must be an integer from {min} to {max} (default: {default})"))
         })
     }

@@ -23,7 +23,8 @@ fn a_listener_has_its_own_mechanisms_and_users() {
     let [(name, listener)] = sasl.listeners.iter().collect::<Vec<_>>()[..] else { panic!("{sasl:?}") };
     assert_eq!(name.as_str(), "OPEN");
     assert_eq!(listener.users, [("ada".to_owned(), "lovelace".to_owned())].into());
-    let (plain, scram) = (Mechanism::Plain, Mechanism::ScramSha512);
+    let plain = Mechanism::Plain;
+    let scram = Mechanism::ScramSha512;
     assert_eq!(listener.mechanisms, [(plain, Some(Duration::from_secs(5))), (scram, None)].into());
     assert!(!format!("{sasl:?}").contains("lovelace"));
     assert!(!warnings.iter().any(|it| it.contains("sasl") || it.contains("reauth")), "{warnings:?}");

@@ -116,7 +116,8 @@ fn listener_names(settings: &Settings) -> Vec<String> {
 /// Renames keys from variables in which a single underscore stands for the `_` or `-` of a listener's or a
 /// mechanism's name, as in Bitnami's image. An exactly spelled variable wins.
 pub(super) fn resolve_listener_names(settings: &mut Settings) {
-    let (listeners, dotted) = (listener_names(settings), |name: &str| name.replace(['_', '-'], "."));
+    let listeners = listener_names(settings);
+    let dotted = |name: &str| name.replace(['_', '-'], ".");
     let mechanisms = Mechanism::EACH.map(|it| format!("{}.", it.name().to_lowercase()));
     let mut prefixes = Vec::new();
     for listener in &listeners {

@@ -19,7 +19,8 @@ fn every_security_key_changes_the_configuration_or_stops_the_start() {
         sasl.oauthbearer.allow.unverified.issuer=true\nsasl.oauthbearer.allow.unverified.audience=true\n\
         ssl.allow.dn.changes=true\nssl.allow.san.changes=true\n";
     let effect = |line: &str| load(&format!("{oauth}{line}"), &[]).map(|it| (it.tls, it.sasl));
-    let (before, mut tried) = (effect("").unwrap(), 0);
+    let before = effect("").unwrap();
+    let mut tried = 0;
     for key in keys::all(Scope::Broker).filter_map(|key| base_key(key.name)).filter(|key| !is_harmless(key)) {
         let value = match key.value_type {
             _ if key.name == "ssl.client.auth" => "required",
@@ -95,8 +96,8 @@ fn a_jaas_file_has_the_users_and_the_login_that_no_key_has() {
     let read = |text: &str, lines: &str| {
         std::fs::write(&file, text).unwrap();
         let config = load(&format!("{plain}{lines}"), &[("KAFKA_OPTS", &options)])?;
-        let (users, login) =
-            (&config.sasl.listeners[&ListenerName::new("SASL_SSL")].users, config.to_brokers.login);
+        let users = &config.sasl.listeners[&ListenerName::new("SASL_SSL")].users;
+        let login = config.to_brokers.login;
         Ok::<_, String>(format!("{users:?} {}", login.unwrap().password.0))
     };
     let module = |user: &str| format!("{PLAIN} required username=a password=\"${{pw}}\" user_{user}=x;");

@@ -199,7 +199,8 @@ pub(super) fn of_listener(
 /// `ssl.endpoint.identification.algorithm`: `https`, or nothing.
 fn checks_names(keys: &Keys<'_>) -> Result<bool, ConfigError> {
     const KEY: &str = "ssl.endpoint.identification.algorithm";
-    let (settings, own) = (keys.read.0, keys.listener.key(KEY));
+    let settings = keys.read.0;
+    let own = keys.listener.key(KEY);
     let name = if settings.text(&own).is_some() { &own } else { KEY };
     match settings.text(name).map(str::to_ascii_lowercase).as_deref() {
         None | Some("https") => Ok(true),

@@ -19,7 +19,8 @@ fn a_listener_has_its_own_keys_or_those_of_all() {
     let own = "listener.name.ssl.ssl.keystore.location=/own.pem\nssl.client.auth=required\n\
         ssl.enabled.protocols=TLSv1.3,TLSv1.1\nssl.cipher.suites=TLS_AES_128_GCM_SHA256,TLS_RSA_WITH_AES_128_CBC_SHA\n";
     let found = load(&format!("{KEYS}{own}")).unwrap();
-    let (ssl, sasl) = (&found[&ListenerName::new("SSL")], &found[&ListenerName::new("SASL_SSL")]);
+    let ssl = &found[&ListenerName::new("SSL")];
+    let sasl = &found[&ListenerName::new("SASL_SSL")];
     let file = |path: &str| Store::File { path: path.into(), password: Some(Secret("changeit".into())) };
     assert_eq!((&ssl.keystore, &sasl.keystore), (&file("/own.pem"), &file("/keys.jks")));
     assert_eq!((ssl.client_auth, sasl.client_auth), (ClientAuth::Required, ClientAuth::None));

@@ -163,7 +163,8 @@ fn the_command_line_is_stronger_than_the_environment_and_that_than_the_file() {
         let dir = tempfile::tempdir().unwrap();
         let file = dir.path().join("server.properties");
         std::fs::write(&file, "num.partitions=2\nnum.partitions=3\n").unwrap();
-        let (environment, overrides) = (pairs(environment), pairs(overrides));
+        let environment = pairs(environment);
+        let overrides = pairs(overrides);
         let sources = Sources {
             file: Some(file),
             environment,

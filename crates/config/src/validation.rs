@@ -129,7 +129,8 @@ pub fn has_repeats(key: &Key, value: &str) -> bool {
 fn unknown(name: &str, setting: &Setting, strictly: bool) -> Verdict {
     let suggestion = keys::nearest(Scope::Broker, name);
     if strictly || suggestion == Some(authorizer::CLASS) {
-        let (key, origin) = (name.to_owned(), setting.origin.clone());
+        let key = name.to_owned();
+        let origin = setting.origin.clone();
         return Verdict::Refused(ConfigError::Unknown { key, origin, suggestion });
     }
     if authorizer::reads(name) {

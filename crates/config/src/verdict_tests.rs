@@ -28,7 +28,8 @@ const JAVAS: [&str; 5] = ["\u{ff19}", "NaN", "5f", "0x1p3", ","];
 #[test]
 fn every_value_is_judged_as_kafka_judges_it() {
     let (values, rows) = rows();
-    let (mut wrong, mut count) = (Vec::new(), 0);
+    let mut wrong = Vec::new();
+    let mut count = 0;
     for (scope, name, verdicts) in rows {
         let key = keys::find(scope, name).unwrap_or_else(|| panic!("{name} is no key"));
         assert_eq!(verdicts.len(), values.len());

@@ -87,6 +87,7 @@ fn addition(settings: &ControllerSettings) -> AddRaftVoterRequest {
 }
 
 fn removal(settings: &ControllerSettings, voter_directory_id: Uuid) -> RemoveRaftVoterRequest {
-    let (cluster_id, voter_id) = (Some(settings.identity.cluster_id.clone()), settings.config.node_id);
+    let cluster_id = Some(settings.identity.cluster_id.clone());
+    let voter_id = settings.config.node_id;
     RemoveRaftVoterRequest { cluster_id, voter_id, voter_directory_id, ..Default::default() }
 }

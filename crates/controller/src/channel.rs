@@ -52,7 +52,8 @@ type Served = (Leadership, Arc<Versions>);
 
 impl Clone for ControllerChannel {
     fn clone(&self) -> Self {
-        let (controller, options) = (self.controller.clone(), self.options.clone());
+        let controller = self.controller.clone();
+        let options = self.options.clone();
         Self { controller, options, connection: None, served: Arc::clone(&self.served) }
     }
 }

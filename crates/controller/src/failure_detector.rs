@@ -29,7 +29,8 @@ const AGAIN_AFTER_MS: [u64; 5] = [0, 10, 40, 100, 250];
 /// The connection with a broker's heartbeats has ended. If its listeners refuse connections, too, the broker
 /// is fenced.
 pub async fn connection_ended(controller: &ControllerHandle, id: i32, epoch: i64) {
-    let (image, since) = (controller.image(), clock::monotonic_ms());
+    let image = controller.image();
+    let since = clock::monotonic_ms();
     let broker = image.active_broker(id).filter(|broker| broker.epoch == epoch);
     if let Some(broker) = broker.filter(|_| controller.is_active())
         && soon_refuses(broker).await
@@ -53,9 +54,11 @@ async fn look_whenever_active(controller: ControllerHandle, node_id: i32) {
     loop {
         let active = leader.borrow_and_update().is_active_here;
         if active {
-            let (image, since) = (controller.image(), clock::monotonic_ms());
+            let image = controller.image();
+            let since = clock::monotonic_ms();
             let all: Vec<_> = image.cluster.brokers.values().filter(|broker| broker.is_active()).collect();
-            let (others, gone) = (all.iter().filter(|broker| broker.id != node_id), AtomicUsize::new(0));
+            let others = all.iter().filter(|broker| broker.id != node_id);
+            let gone = AtomicUsize::new(0);
             let disconnected_leader = controller.take_disconnected_leader().await;
             let look = async |broker: &BrokerImage| {
                 if soon_refuses(broker).await && (gone.fetch_add(1, Ordering::Relaxed) + 1) * 2 < all.len() {
@@ -78,7 +81,8 @@ async fn look_whenever_active(controller: ControllerHandle, node_id: i32) {
 }
 
 async fn fence(controller: &ControllerHandle, broker: &BrokerImage, since: i64) {
-    let (id, epoch) = (broker.id, broker.epoch);
+    let id = broker.id;
+    let epoch = broker.epoch;
     match controller.broker_gone(id, epoch, since).await {
         Ok(true) => {
             info!(

@@ -97,7 +97,8 @@ impl Controller {
         request: &UpdateFeaturesRequest,
         version: i16,
     ) -> Result<UpdateFeaturesResponse, ControllerError> {
-        let (name, level) = (KRaftVersion::FEATURE, KRaftVersion::Dynamic.level());
+        let name = KRaftVersion::FEATURE;
+        let level = KRaftVersion::Dynamic.level();
         let asks = |update: &FeatureUpdateKey| &*update.feature == name && update.max_version_level == level;
         let raises = self.image().features.level(name) < level && request.feature_updates.iter().any(asks);
         let voting = Voting {
@@ -138,7 +139,8 @@ fn check(
     upgrade: UpgradeType,
     voting: &Voting,
 ) -> Result<Option<MetadataRecord>, TopicError> {
-    let (name, level) = (&*update.feature, update.max_version_level);
+    let name = &*update.feature;
+    let level = update.max_version_level;
     let current = image.features.level(name);
     let invalid = |reason: &str| Err(invalid(name, level, reason));
     if upgrade == UpgradeType::Unknown {

@@ -170,7 +170,8 @@ impl ControllerHandle {
         &self,
         request: AllocateProducerIdsRequest,
     ) -> AllocateProducerIdsResponse {
-        let (id, epoch) = (request.broker_id, request.broker_epoch);
+        let id = request.broker_id;
+        let epoch = request.broker_epoch;
         producer_ids::response(self.ask(move |task| task.allocate_producer_ids(id, epoch)).await)
     }
 

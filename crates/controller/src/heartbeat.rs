@@ -43,7 +43,8 @@ pub(crate) fn heartbeat(
     next_offset: i64,
     now: i64,
 ) -> Result<Decision<BrokerHeartbeatResponse>, ControllerError> {
-    let (id, epoch) = (request.broker_id, request.broker_epoch);
+    let id = request.broker_id;
+    let epoch = request.broker_epoch;
     let broker = view.broker_at(id, epoch)?;
     let registered_at = brokers.registered_at(id, epoch);
     let before = current(brokers, broker);

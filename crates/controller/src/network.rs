@@ -39,7 +39,9 @@ impl Network {
 
 impl NetworkChannel for Network {
     fn send(&mut self, to: Destination, correlation: Correlation, request: QuorumRequest) {
-        let (runtime, options, messages) = (&self.runtime, &self.options, &self.messages);
+        let runtime = &self.runtime;
+        let options = &self.options;
+        let messages = &self.messages;
         let node = self.nodes.entry(to.id).or_insert_with(|| {
             let (requests, waiting) = unbounded_channel();
             let node = OtherNode { options: options.clone(), connection: None, is_of_other_cluster: false };

@@ -169,7 +169,8 @@ impl<'a> PartitionChange<'a> {
         let staying = |ids: &[i32]| -> Vec<i32> {
             ids.iter().copied().filter(|id| !self.removing.contains(id)).collect()
         };
-        let (isr, replicas) = (staying(&self.isr), staying(&self.replicas));
+        let isr = staying(&self.isr);
+        let replicas = staying(&self.replicas);
         let in_sync = |ids: &[i32]| ids.iter().all(|id| isr.contains(id));
         let smaller = self.adding.len() < self.removing.len();
         let nobody = !self.removing.is_empty() && (isr.is_empty() || replicas.is_empty());
@@ -296,7 +297,8 @@ impl<'a> PartitionChange<'a> {
         if !self.view.keeps_elr() {
             return;
         }
-        let (known, last) = (!self.partition.last_known_elr.is_empty(), self.partition.leader);
+        let known = !self.partition.last_known_elr.is_empty();
+        let last = self.partition.leader;
         if record.leader == NO_LEADER && !known && last != NO_LEADER {
             record.last_known_elr = Some(vec![last]);
         } else if record.leader >= 0 && known {

@@ -287,7 +287,8 @@ impl Cluster<'_> {
                 if whole && min_isr == partition.replicas.len() {
                     cost.partitions.push((topic.name.clone(), *index));
                 } else {
-                    let (topic, partition) = (topic.name.clone(), *index);
+                    let topic = topic.name.clone();
+                    let partition = *index;
                     blockers.push(Blocker::BelowMinIsr { topic, partition, in_sync, min_isr });
                 }
             }

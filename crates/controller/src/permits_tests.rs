@@ -70,7 +70,8 @@ impl World {
     /// This run of a node that is a controller and no broker is registered.
     fn register_controller(&mut self, id: i32, incarnation: u8) {
         let incarnation_id = Uuid::from_bytes([incarnation; 16]);
-        let (endpoints, features) = (Vec::new(), Vec::new());
+        let endpoints = Vec::new();
+        let features = Vec::new();
         let registered =
             ControllerImage { id, incarnation_id, zk_migration_ready: false, endpoints, features };
         Arc::make_mut(&mut self.controller.image.cluster).controllers.insert(id, Arc::new(registered));

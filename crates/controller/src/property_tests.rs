@@ -478,7 +478,8 @@ impl World {
         assert!(!elr.iter().any(|id| isr.contains(id)), "in sync and eligible: {told}");
         assert!(!isr.is_empty() || (self.keeps_elr && *leader == NO_LEADER), "nobody in sync: {told}");
         assert!(self.keeps_elr || (elr.is_empty() && partition.last_known_elr.is_empty()), "ELR: {told}");
-        let (adding, removing) = (&partition.adding_replicas, &partition.removing_replicas);
+        let adding = &partition.adding_replicas;
+        let removing = &partition.removing_replicas;
         assert!(within(adding, replicas) && within(removing, replicas), "reassignment: {told}");
         assert!(!adding.iter().any(|id| removing.contains(id)), "reassignment: {told}");
         assert!(partition.directories.len() == replicas.len() && !replicas.is_empty(), "{told}");

@@ -153,7 +153,8 @@ fn check_entity(entity: &QuotaEntity, unknown_hosts: &BTreeSet<Str>) -> Result<b
 }
 
 fn check_value(op: &OpData, of_address: bool) -> Result<(), TopicError> {
-    let (key, value) = (&*op.key, op.value);
+    let key = &*op.key;
+    let value = op.value;
     let known =
         if of_address { key == CONNECTION_RATE } else { BYTE_RATES.contains(&key) || OTHERS.contains(&key) };
     if !known {

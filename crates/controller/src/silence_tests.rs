@@ -7,7 +7,8 @@ use super::*;
 /// Thirty brokers with staggered heartbeats. Those below `silent` send none from 5 s on. With `commit_at`,
 /// the responses to their last ones wait until then. Returns how many are fenced by `end`.
 fn fenced(silent: i32, commit_at: Option<i64>, end: i64) -> usize {
-    let (mut brokers, mut fenced) = (Brokers::new(9_000), BTreeSet::new());
+    let mut brokers = Brokers::new(9_000);
+    let mut fenced = BTreeSet::new();
     for now in 0..end {
         for id in (0..30).filter(|id| now % 500 == i64::from(*id) * 16 && (*id >= silent || now < 5_000)) {
             brokers.heartbeat(id, 1, 0, now);

@@ -118,7 +118,8 @@ pub async fn ask_permit(handle: ControllerHandle, node: i32) -> Option<(Verdict,
 /// Elects `leader` for a topic's first partition if it is active and in sync, as a preferred election would.
 pub async fn elect_leader(handle: ControllerHandle, name: &'static str, leader: i32) {
     let change = move |image: &MetadataImage| {
-        let (topic_id, state) = (image.topics.by_name(name)?.id, image.partition(name, 0)?);
+        let topic_id = image.topics.by_name(name)?.id;
+        let state = image.partition(name, 0)?;
         let is_eligible = state.isr.contains(&leader) && image.active_broker(leader).is_some();
         let record = PartitionChangeRecord { partition_id: 0, topic_id, leader, ..Default::default() };
         (is_eligible && state.leader != leader).then(|| record.into())

@@ -166,7 +166,8 @@ impl Controller {
 
     /// Whether a broker that wants to stop must serve on for now: others stay, and cannot do without it.
     pub(super) fn is_held_back(&mut self, id: i32, epoch: i64) -> bool {
-        let (voters, now) = (self.voters(), self.now.monotonic);
+        let voters = self.voters();
+        let now = self.now.monotonic;
         let image = self.quorum.image();
         if image.active_broker(id).is_none_or(|broker| broker.epoch != epoch) {
             return false;
@@ -197,7 +198,8 @@ impl Controller {
     pub(super) fn run(&mut self, job: Job, now: Now) {
         self.now = now;
         if let Some(answer) = job(self) {
-            let (epoch, end) = (self.quorum.epoch(), self.quorum.next_offset());
+            let epoch = self.quorum.epoch();
+            let end = self.quorum.next_offset();
             self.waiting.push_back(Waiting { epoch, end, answer });
         }
     }
@@ -264,7 +266,8 @@ impl Controller {
     /// Answers the requests whose changes are committed, or cannot be any more. Call it when the image is
     /// published.
     pub(super) fn settle(&mut self) {
-        let (epoch, committed) = (self.quorum.epoch(), self.quorum.high_watermark());
+        let epoch = self.quorum.epoch();
+        let committed = self.quorum.high_watermark();
         let leads = self.quorum.is_leader();
         while let Some(first) = self.waiting.front() {
             let overtaken = !leads || first.epoch != epoch;

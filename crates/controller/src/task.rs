@@ -115,7 +115,8 @@ pub(super) struct Task<N> {
 impl<N: NetworkChannel> Task<N> {
     /// Publishes the first image and sends the first messages.
     pub(super) fn begin(controller: Controller, publisher: Publisher, network: N) -> Self {
-        let (callers, clean_due) = (HashMap::new(), clock::monotonic_ms() + HOUSEKEEPING_MS);
+        let callers = HashMap::new();
+        let clean_due = clock::monotonic_ms() + HOUSEKEEPING_MS;
         let mut task = Self { controller, publisher, network, callers, next_token: 0, clean_due };
         task.publish();
         task
@@ -124,7 +125,8 @@ impl<N: NetworkChannel> Task<N> {
     /// Runs until it is told to stop, until all handles are dropped, or until the log fails.
     pub(super) fn run(mut self, messages: &Receiver<Message>) {
         loop {
-            let (patience, waits_from) = (self.patience(), clock::monotonic());
+            let patience = self.patience();
+            let waits_from = clock::monotonic();
             let received = messages.recv_timeout(patience);
             let patience = i64::try_from(patience.as_millis()).unwrap_or(i64::MAX);
             let late = clock::monotonic().since(waits_from).saturating_sub(patience);

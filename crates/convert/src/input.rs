@@ -183,7 +183,8 @@ impl<'de> Visitor<'de> for ValueSeed<'_> {
     }
 
     fn visit_map<A: de::MapAccess<'de>>(self, mut access: A) -> Result<Value, A::Error> {
-        let (mut map, mut merged) = (Map::new(), Vec::new());
+        let mut map = Map::new();
+        let mut merged = Vec::new();
         while let Some(key) = access.next_key::<String>()? {
             let path = child_path(&self.path, &key);
             match access.next_value_seed(ValueSeed { path: path.clone(), state: self.state })? {

@@ -106,8 +106,10 @@ pub fn convert(inputs: &[Input], options: &Options) -> Result<Conversion, Conver
         documents.extend(input::parse(input)?);
     }
     let (manifests, rest): (Vec<_>, Vec<_>) = documents.into_iter().partition(strimzi::recognizes);
-    let (mut releases, mut owners, mut files, mut unrelated) =
-        (Vec::new(), Vec::new(), Vec::new(), Vec::new());
+    let mut releases = Vec::new();
+    let mut owners = Vec::new();
+    let mut files = Vec::new();
+    let mut unrelated = Vec::new();
     for document in rest {
         let is_wanted = manifests.is_empty() || !document.from_directory;
         let found = if is_wanted { bitnami::releases(&document) } else { Vec::new() };

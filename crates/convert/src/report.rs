@@ -62,7 +62,8 @@ impl fmt::Display for Finding {
 
 pub(crate) fn render(findings: &[Finding]) -> String {
     let (errors, others): (Vec<_>, Vec<_>) = findings.iter().partition(|it| it.outcome.is_error());
-    let (mut lines, mut heading) = (Vec::new(), None);
+    let mut lines = Vec::new();
+    let mut heading = None;
     for finding in others.into_iter().chain(errors) {
         let Finding { file, object, outcome, path, message } = finding;
         if heading.replace((file, object)) != Some((file, object)) {

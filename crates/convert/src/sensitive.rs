@@ -38,7 +38,8 @@ const PHRASES: [&str; 7] = [
 
 /// Whether a key in camel case, or with any separators, names a security or retention setting.
 pub fn is_sensitive(key: &str) -> bool {
-    let (mut words, mut after_lowercase) = (String::new(), false);
+    let mut words = String::new();
+    let mut after_lowercase = false;
     for character in key.chars() {
         if after_lowercase && character.is_ascii_uppercase() {
             words.push(' ');

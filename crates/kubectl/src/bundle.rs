@@ -50,7 +50,8 @@ impl Bundle {
 type File = (String, anyhow::Result<String>);
 
 fn objects(kubectl: &Kubectl, cluster: &Cluster, secrets: &mut Secrets) -> Vec<File> {
-    let (reference, selector) = (cluster.reference(), cluster.selector());
+    let reference = cluster.reference();
+    let selector = cluster.selector();
     let wanted: [(&str, &[&str]); 5] = [
         ("cluster.json", &["get", &reference]),
         ("topics-and-users.json", &["get", MEMBERS]),

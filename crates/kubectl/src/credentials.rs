@@ -74,7 +74,8 @@ fn request(run: Run<'_>, cluster: &Cluster, timeout: Duration) -> anyhow::Result
     aws_lc_rs::rand::fill(&mut random).map_err(failed)?;
     let id = format!("{:016x}", u64::from_be_bytes(random));
 
-    let (reference, now) = (cluster.reference(), jiff::Timestamp::now());
+    let reference = cluster.reference();
+    let now = jiff::Timestamp::now();
     run(&["annotate", &reference, &format!("{ANNOTATION_PREFIX}{id}={now}\n{public_key}")])?;
     let response = await_response(run, cluster, &id, timeout);
     // An annotation that stays behind is harmless: the certificate expires an hour after the time in it.
@@ -89,7 +90,8 @@ fn await_response(
     id: &str,
     timeout: Duration,
 ) -> anyhow::Result<(String, String)> {
-    let (name, start) = (format!("configmap/{}.kubectl", cluster.metadata.name), Instant::now());
+    let name = format!("configmap/{}.kubectl", cluster.metadata.name);
+    let start = Instant::now();
     loop {
         let data = run(&["get", &name, "--ignore-not-found", "--output=jsonpath={.data}"])?;
         let mut data: BTreeMap<String, String> = serde_json::from_str(&data).unwrap_or_default();
@@ -137,7 +139,8 @@ mod tests {
         operator_responds: bool,
         use_operator_key: bool,
     ) -> (anyhow::Result<Credentials>, Vec<String>) {
-        let (commands, response) = (RefCell::new(Vec::new()), RefCell::new(String::new()));
+        let commands = RefCell::new(Vec::new());
+        let response = RefCell::new(String::new());
         let run = |arguments: &[&str]| {
             commands.borrow_mut().push(arguments[1..].join(" "));
             let request = arguments[2].strip_prefix(ANNOTATION_PREFIX).and_then(|it| it.split_once('='));

@@ -91,8 +91,8 @@ impl ResetOffsets {
         let group = format!("--group={}", self.group);
         let listed: Vec<Listed> = tunnel.ask("groups", &["--list"])?;
         let kind = listed.iter().find(|it| it.group == self.group).map_or("consumer", type_of);
-        let (tool, topic) =
-            (&format!("{kind}-groups"), if kind == "streams" { "input-topic" } else { "topic" });
+        let tool = &format!("{kind}-groups");
+        let topic = if kind == "streams" { "input-topic" } else { "topic" };
         let scope = self.topic.as_ref().map_or(format!("--all-{topic}s"), |name| format!("--{topic}={name}"));
         let target = match self.to {
             Place::Beginning => "--to-earliest".to_owned(),
@@ -113,7 +113,8 @@ impl ResetOffsets {
 fn preview(planned: &[Progress], now: &[Progress]) -> String {
     let rows = planned.iter().map(|it| {
         let same = now.iter().find(|other| (&other.topic, other.partition) == (&it.topic, it.partition));
-        let (from, to) = (same.and_then(|it| it.current_offset), it.new_offset.unwrap_or_default());
+        let from = same.and_then(|it| it.current_offset);
+        let to = it.new_offset.unwrap_or_default();
         let effect = match from.map(|from| to.saturating_sub(from)) {
             Some(skipped @ 1..) => format!("skips {skipped}"),
             Some(again @ ..=-1) => format!("reads {} again", again.unsigned_abs()),

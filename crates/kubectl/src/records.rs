@@ -99,7 +99,8 @@ impl Tail {
         let topic = format!("--topic={}", self.topic);
         for start in self.starts(tunnel, &topic)? {
             let mut consumer = tunnel.tool("console-consumer", &[&topic, "--output=json"])?;
-            let (printed, sender) = (tunnel.spawn(consumer.args(start))?, sender.clone());
+            let printed = tunnel.spawn(consumer.args(start))?;
+            let sender = sender.clone();
             let lines = printed.lines().map_while(Result::ok).map(Some);
             std::thread::spawn(move || lines.chain([None]).try_for_each(|line| sender.send(line)));
         }

@@ -49,7 +49,8 @@ impl Restart {
             let Metadata { name, namespace, .. } = &cluster.metadata;
             self.consent.ask(&format!("{name} is in another namespace, {namespace}. Restart it?"))?;
         }
-        let (mut pods, mut target) = (cluster.pods(kubectl)?, cluster.reference());
+        let mut pods = cluster.pods(kubectl)?;
+        let mut target = cluster.reference();
         if let Some(id) = self.node {
             let node = cluster.status.nodes.iter().find(|node| node.id == id);
             let pod = node
@@ -70,7 +71,8 @@ impl Approve {
         say(status::plan(plan));
         self.consent.ask("Approve this plan?")?;
         let nodes = cluster.status.nodes.iter().filter(|node| plan.nodes.iter().any(|it| it.node == node.id));
-        let (planned, mut pods) = (Vec::from_iter(nodes.map(|node| node.pod())), cluster.pods(kubectl)?);
+        let planned = Vec::from_iter(nodes.map(|node| node.pod()));
+        let mut pods = cluster.pods(kubectl)?;
         pods.retain(|pod| planned.contains(&pod.metadata.name));
         kubectl.run(&[
             "annotate",
@@ -95,9 +97,11 @@ impl Following {
         if self.no_wait {
             return Ok(());
         }
-        let (began, mut told) = (Instant::now(), String::new());
+        let began = Instant::now();
+        let mut told = String::new();
         loop {
-            let (pods, now) = (cluster.pods(kubectl)?, cluster.again(kubectl)?);
+            let pods = cluster.pods(kubectl)?;
+            let now = cluster.again(kubectl)?;
             let is_new = |old: &&Pod| {
                 let pod = pods.iter().find(|pod| pod.metadata.name == old.metadata.name);
                 pod.is_some_and(|pod| pod.metadata.uid != old.metadata.uid && pod.is_ready())

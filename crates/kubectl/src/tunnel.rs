@@ -47,7 +47,8 @@ impl Traces {
     fn remove_at_a_signal(self: Arc<Self>) -> io::Result<()> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         for kind in [SignalKind::interrupt(), SignalKind::terminate(), SignalKind::hangup()] {
-            let (mut signal, traces) = (runtime.block_on(async { signal(kind) })?, Arc::clone(&self));
+            let mut signal = runtime.block_on(async { signal(kind) })?;
+            let traces = Arc::clone(&self);
             runtime.spawn(async move {
                 signal.recv().await;
                 traces.remove();
@@ -78,7 +79,8 @@ impl Tunnel {
         ensure!(!pods.is_empty(), "no broker is ready; run `kubectl ottla why` for details");
         let mut tunnel = Self::closed()?;
         let started = pods.iter().map(|pod| {
-            let (pod, port) = (format!("pod/{}", pod.metadata.name), format!(":{PORT}"));
+            let pod = format!("pod/{}", pod.metadata.name);
+            let port = format!(":{PORT}");
             tunnel.spawn(&mut kubectl.command(&["port-forward", "--address=127.0.0.1", &pod, &port]))
         });
         let forwards = started.collect::<anyhow::Result<Vec<_>>>()?;

@@ -117,7 +117,8 @@ impl<R: Read> RecordStream<R> {
     ) -> io::Result<()> {
         let mut left = self.length()?;
         let (timestamp, _) = self.deltas(&mut left)?;
-        let (mut front, mut meta) = (Vec::with_capacity(32), Vec::with_capacity(16));
+        let mut front = Vec::with_capacity(32);
+        let mut meta = Vec::with_capacity(16);
         meta.push(0);
         write_varlong(&mut meta, timestamp_delta(timestamp));
         write_varint(&mut meta, offset_delta);

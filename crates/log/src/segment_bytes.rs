@@ -10,7 +10,8 @@ use ottla_wire::batch::Batch;
 /// An offset index with at least `spacing` log bytes between its entries.
 #[must_use]
 pub fn thin_offset_index(index: &[u8], spacing: i32) -> Vec<u8> {
-    let (mut thin, mut next) = (Vec::new(), spacing);
+    let mut thin = Vec::new();
+    let mut next = spacing;
     for entry in entries::<OffsetEntry>(index) {
         if entry.position >= next {
             entry.write(&mut thin);
@@ -67,7 +68,8 @@ pub fn find_record(
     max_bytes: usize,
     fits: impl Fn(TimestampMs) -> bool,
 ) -> Result<Option<TimestampOffset>, String> {
-    let (header, body) = (&batch.header, batch.body());
+    let header = &batch.header;
+    let body = batch.body();
     let codec = header.compression().map_err(|reason| reason.to_string())?;
     let unread = |cause| compression::decode_error(codec, cause, max_bytes).to_string();
     let mut records = RecordStream::new(compression::reader(codec, &body, max_bytes).map_err(unread)?);

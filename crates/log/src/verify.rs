@@ -37,7 +37,8 @@ pub fn verify(disk: &dyn Disk, dir: &Path, only: Option<Offset>) -> Result<Verif
         let parsed = files.iter().filter_map(|name| names::parse(name));
         parsed.filter_map(|(base, extension)| (extension == wanted).then_some(base)).collect()
     };
-    let (logs, indexes) = (bases(names::LOG), bases(names::INDEX));
+    let logs = bases(names::LOG);
+    let indexes = bases(names::INDEX);
     let Some(start) = only.or(logs.first().copied()) else {
         return Err(LogError::Corrupt { path: dir.to_path_buf(), reason: "no segment found".into() });
     };

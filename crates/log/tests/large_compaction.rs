@@ -77,7 +77,10 @@ fn clean(log: &Shared, checkpoint: &mut Offset, buffers: &Buffers, force: bool) 
 /// Every key is there with its last value; nothing below the checkpoint has a successor there.
 fn check(log: &Log, model: &Model) -> (usize, usize) {
     let mut found = vec![-1; model.0.len()];
-    let (mut records, mut superseded, mut at, mut previous) = (0, 0, log.start_offset(), -1);
+    let mut records = 0;
+    let mut superseded = 0;
+    let mut at = log.start_offset();
+    let mut previous = -1;
     while at < log.end_offset() {
         let slice = log.read(at, 4 << 20, Offset::MAX, true).unwrap();
         let raw = match &slice.records {
@@ -139,8 +142,12 @@ fn a_large_log_equals_its_model_and_memory_is_bounded() {
     // Room for half of the keys: what does not fit is left to the next round.
     let buffers = Buffers { dedupe_bytes: model.0.len() / 2 * 24, ..Buffers::default() };
     let mut rng = Rng::new(1);
-    let (mut written, mut checkpoint) = (0, Offset::ZERO);
-    let (mut rounds, mut read, mut took, mut growth) = (0, 0, Duration::ZERO, 0);
+    let mut written = 0;
+    let mut checkpoint = Offset::ZERO;
+    let mut rounds = 0;
+    let mut read = 0;
+    let mut took = Duration::ZERO;
+    let mut growth = 0;
     let mut next_look = 0;
     let mut round = |checkpoint: &mut Offset, force: bool| {
         // Resets the peak of the memory in use (VmHWM).

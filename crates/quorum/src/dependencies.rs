@@ -70,7 +70,8 @@ pub fn check_change(
 
 fn unmet(rows: &[Dependency], level: impl Fn(&str) -> i16) -> impl Iterator<Item = Unmet> {
     rows.iter().filter_map(move |dependency| {
-        let (wanted, found) = (level(dependency.feature), level(dependency.needs));
+        let wanted = level(dependency.feature);
+        let found = level(dependency.needs);
         let is_met = wanted < dependency.level || found >= dependency.at_least;
         (!is_met).then_some(Unmet { dependency: *dependency, wanted, found })
     })

@@ -56,7 +56,8 @@ impl VoterHistory {
 
     /// Forgets voters and levels from the offset on; true if there were any.
     pub fn truncate(&mut self, offset: i64) -> bool {
-        let (voters, versions) = (self.voters.split_off(&offset), self.versions.split_off(&offset));
+        let voters = self.voters.split_off(&offset);
+        let versions = self.versions.split_off(&offset);
         !voters.is_empty() || !versions.is_empty()
     }
 

@@ -117,15 +117,19 @@ impl Observer {
 
     /// What to ask next.
     pub fn request(&self) -> QuorumRequest {
-        let (epoch, replica, max_bytes) = (self.epoch, NO_REPLICA, PIECE);
+        let epoch = self.epoch;
+        let replica = NO_REPLICA;
+        let max_bytes = PIECE;
         let request = match &self.part {
             Some(PartialSnapshot { id, position, .. }) => {
-                let (id, position) = (*id, *position);
+                let id = *id;
+                let position = *position;
                 Request::FetchSnapshot(FetchSnapshot { epoch, replica, id, position, max_bytes })
             }
             None => {
                 let (offset, last_epoch) = self.end();
-                let (high_watermark, max_wait_ms) = (self.high_watermark, self.max_wait_ms);
+                let high_watermark = self.high_watermark;
+                let max_wait_ms = self.max_wait_ms;
                 Request::Fetch(Fetch {
                     epoch,
                     replica,

@@ -60,7 +60,9 @@ pub fn next_change_of_voters(
         AddRaftVoterRequest, RemoveRaftVoterRequest, add_raft_voter_request::Listener,
     };
     let Some(old) = voters.iter().find(|voter| voter.id == replica.id) else {
-        let (name, host, port) = (endpoint.name, endpoint.host, endpoint.port);
+        let name = endpoint.name;
+        let host = endpoint.host;
+        let port = endpoint.port;
         return Some(crate::QuorumRequest::AddRaftVoter(AddRaftVoterRequest {
             cluster_id: None,
             timeout_ms: 1000,

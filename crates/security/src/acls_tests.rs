@@ -87,7 +87,8 @@ fn operations_imply_that_the_resource_may_be_seen() {
 #[test]
 fn some_topic_is_enough_for_a_producer_id_unless_it_is_denied() {
     let some = |entries: &[&str]| {
-        let (ada, client) = (Principal::parse("User:ada").unwrap(), "10.0.0.7".parse().unwrap());
+        let ada = Principal::parse("User:ada").unwrap();
+        let client = "10.0.0.7".parse().unwrap();
         acls(entries).allow_some(&ada, client, Operation::Write, ResourceType::Topic)
     };
     assert!(some(&["allow ada WRITE literal orders *"]));

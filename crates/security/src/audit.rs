@@ -77,7 +77,8 @@ mod tests {
         let principal = Principal::parse("User:ada").unwrap();
         let client = Client { principal: &principal, address: "::1".parse().unwrap(), api: ApiKey::Produce };
         let rule = Rule::NoAcl { allows: false };
-        let (operation, resource) = (Operation::Write, Resource::Topic("orders"));
+        let operation = Operation::Write;
+        let resource = Resource::Topic("orders");
         let decision = Decision { client, operation, resource, rule: &rule };
         assert_eq!(
             decision.to_string(),

@@ -233,7 +233,8 @@ mod tests {
 
     #[test]
     fn nothing_is_served_before_the_client_has_said_who_it_is() {
-        let (mut connection, now) = (connection(None), Instant::now());
+        let mut connection = connection(None);
+        let now = Instant::now();
         assert!(!connection.permits(ApiKey::Metadata, now));
         assert!(connection.permits(ApiKey::ApiVersions, now));
         assert!(!connection.permits(ApiKey::ApiVersions, now), "once");
@@ -251,7 +252,8 @@ mod tests {
 
     #[test]
     fn who_is_believed_for_a_while_says_it_again_as_the_same() {
-        let (mut connection, start) = (connection(Some(Duration::from_secs(10))), Instant::now());
+        let mut connection = connection(Some(Duration::from_secs(10)));
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         connection.choose("PLAIN", true, at(0));
         say(&mut connection, "\0ada\0x", at(0)).unwrap();
@@ -269,7 +271,8 @@ mod tests {
 
     #[test]
     fn who_comes_again_does_so_by_the_same_mechanism() {
-        let (mut connection, start) = (connection(Some(Duration::from_secs(10))), Instant::now());
+        let mut connection = connection(Some(Duration::from_secs(10)));
+        let start = Instant::now();
         connection.choose("PLAIN", false, start);
         assert!(connection.takes_bare_messages());
         say(&mut connection, "\0ada\0x", start).unwrap();

@@ -93,8 +93,8 @@ impl fmt::Display for Rule<'_> {
 
 fn warn_if_misspelled(principal: &str, place: &str) {
     if let Some(name) = principal.strip_prefix("User:").and_then(respelled) {
-        let (principal, name) =
-            (principal.replace(char::is_control, "?"), name.replace(char::is_control, "?"));
+        let principal = principal.replace(char::is_control, "?");
+        let name = name.replace(char::is_control, "?");
         tracing::warn!("{principal} in {place} cannot match a certificate subject: use User:{name}");
     }
 }

@@ -62,8 +62,8 @@ impl NodeLinks {
                 login: calls(with_file.as_deref().unwrap_or(config)).login.as_ref().map(login),
             })
         };
-        let (to_brokers, to_controllers) =
-            (security(|it| &it.to_brokers)?, security(|it| &it.to_controllers)?);
+        let to_brokers = security(|it| &it.to_brokers)?;
+        let to_controllers = security(|it| &it.to_controllers)?;
         Ok(Self { to_brokers, to_controllers, ..links })
     }
 

@@ -235,7 +235,8 @@ mod tests {
     #[test]
     fn a_missing_empty_or_invalid_file_ends_no_revocation() {
         let dir = tempfile::tempdir().unwrap();
-        let (security, path) = (dir.path().join("security.properties"), dir.path().join(REVOCATION_FILE));
+        let security = dir.path().join("security.properties");
+        let path = dir.path().join(REVOCATION_FILE);
         let mut source = RevocationSource::load(Some(&security)).unwrap();
         let mut list = source.subscribe();
         assert_eq!(source.fingerprint().as_deref(), Some(""));

@@ -127,7 +127,8 @@ mod tests {
 
     #[test]
     fn a_crowd_takes_bounded_memory_and_hides_no_other_listener() {
-        let (trial, address) = (Trial::new(Millis(0)), IpAddr::from([127, 0, 0, 1]));
+        let trial = Trial::new(Millis(0));
+        let address = IpAddr::from([127, 0, 0, 1]);
         trial.note_client(&ListenerName::new("quiet"), Lack::Tls, address, "nightly\n", Millis(0));
         for at in 1..=10_000 {
             trial.note_client(

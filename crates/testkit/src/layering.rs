@@ -101,7 +101,9 @@ fn without_comments_and_tests(text: &str) -> String {
 fn first_names(path: &str) -> Vec<String> {
     let name = |path: &str| path.chars().take_while(|it| it.is_alphanumeric() || *it == '_').collect();
     let Some(group) = path.strip_prefix('{') else { return vec![name(path)] };
-    let (mut depth, mut names, mut is_next) = (0_i32, Vec::new(), true);
+    let mut depth = 0_i32;
+    let mut names = Vec::new();
+    let mut is_next = true;
     for (at, character) in group.char_indices() {
         match character {
             '{' => depth += 1,
@@ -151,7 +153,8 @@ mod tests {
     #[test]
     fn a_cycle_within_a_module_is_found_through_relative_and_absolute_paths() {
         let within = |deep: &str| {
-            let (parent, a) = (("m/mod.rs", "mod a;\nmod b;\n"), ("m/a.rs", "use super::{b::X, Y};"));
+            let parent = ("m/mod.rs", "mod a;\nmod b;\n");
+            let a = ("m/a.rs", "use super::{b::X, Y};");
             let root = write(&[parent, a, ("m/b/mod.rs", "mod deep;"), ("m/b/deep.rs", deep)]);
             cycle_within(root.path(), "m").unwrap()
         };

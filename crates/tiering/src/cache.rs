@@ -95,7 +95,8 @@ impl BlockCache {
 
     /// A task completes the download even if its reader gives up, so that it frees its connection.
     fn start(self: &Arc<Self>, key: CacheKey, bytes: usize, download: Download) -> Entry {
-        let (content, cache) = (download.shared(), Arc::clone(self));
+        let content = download.shared();
+        let cache = Arc::clone(self);
         (self.spawn)(content.clone().map(move |_| cache.settle(key)).boxed());
         Entry { content, bytes: bytes + OVERHEAD, is_ahead: true, used_at: 0 }
     }
@@ -150,7 +151,8 @@ impl BlockCache {
             return false;
         }
         if state.ahead_bytes + parts.iter().map(|it| it.1).sum::<usize>() <= self.read_ahead_budget() {
-            let (whole, mut start) = (download.shared(), 0);
+            let whole = download.shared();
+            let mut start = 0;
             for &(key, bytes) in parts {
                 // A copy, so that evicting one entry frees its memory.
                 let cut = move |all: Bytes| {

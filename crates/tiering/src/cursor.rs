@@ -77,7 +77,8 @@ impl<'a> BatchCursor<'a> {
 
     /// Takes the next batch, whose length [`Self::next_size`] has returned.
     pub(crate) async fn take(&mut self, size: usize) -> Result<Batch, TieringError> {
-        let (position, end) = (self.position, self.position + size as u64);
+        let position = self.position;
+        let end = self.position + size as u64;
         let raw = self.bytes(position, size).await?;
         let batch = Batch::parse(&raw).and_then(|batch| batch.verify_crc().map(|()| batch));
         let batch = batch.map_err(|error| self.corrupt(position, error))?;

@@ -130,7 +130,8 @@ fn chunk_ends(chunks: &ChunkIndex) -> Option<Vec<u64>> {
     let packed =
         base64::engine::general_purpose::STANDARD.decode(chunks.transformed_chunks.as_ref()?).ok()?;
     let mut raw = decompress_bounded(Compression::Zstd, &packed.into(), LARGEST_MANIFEST).ok()?;
-    let (count, mut sizes) = (raw.try_get_uint(4).ok()?, Vec::new());
+    let count = raw.try_get_uint(4).ok()?;
+    let mut sizes = Vec::new();
     if count > 1 {
         let base = raw.try_get_uint(4).ok()?;
         let width = raw.try_get_u8().ok().filter(|width| (1..=4).contains(width))?;

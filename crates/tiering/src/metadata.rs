@@ -82,7 +82,8 @@ impl MetadataEvent {
 /// # Errors
 /// The segment does not fit Kafka's format.
 pub fn encode_start(segment: &RemoteSegment) -> Result<Bytes, MetadataError> {
-    let (name, PartitionId { topic_id: id, partition }) = (segment.topic.clone(), segment.partition);
+    let name = segment.topic.clone();
+    let PartitionId { topic_id: id, partition } = segment.partition;
     let topic_id_partition = added::TopicIdPartitionEntry { name, id, partition, ..Default::default() };
     let epoch = |it: &EpochStart| added::SegmentLeaderEpochEntry {
         leader_epoch: it.epoch.0,
@@ -121,7 +122,8 @@ pub fn encode_change(
     broker_id: i32,
     now: TimestampMs,
 ) -> Result<Bytes, MetadataError> {
-    let (name, PartitionId { topic_id: id, partition }) = (segment.topic.clone(), segment.partition);
+    let name = segment.topic.clone();
+    let PartitionId { topic_id: id, partition } = segment.partition;
     let topic_id_partition = updated::TopicIdPartitionEntry { name, id, partition, ..Default::default() };
     let record = RemoteLogSegmentMetadataUpdateRecord {
         remote_log_segment_id: updated::RemoteLogSegmentIdEntry {

@@ -115,7 +115,8 @@ impl LeaderView {
     ///
     /// What an unclean election has discarded stays until the retention ends, unlike in Kafka.
     pub fn deletions(&self) -> impl Iterator<Item = &Arc<RemoteSegment>> {
-        let (lineage, uploaded) = (&self.lineage, self.remote.uploaded_end(&self.lineage));
+        let lineage = &self.lineage;
+        let uploaded = self.remote.uploaded_end(&self.lineage);
         deletable(&self.remote, self.now).filter(move |it| match it.state {
             _ if it.offsets.end <= lineage.start => true,
             // It may be a running upload of restored records.

@@ -292,7 +292,8 @@ impl RemoteReader<'_> {
         let near = segment_bytes::offset_before_time(&index, segment.offsets.start, at).max(from);
         let mut cursor = BatchCursor::seek(self.store, &open, near, DownloadUnit::Block).await?;
         while let Some(size) = cursor.next_size().await? {
-            let (position, batch) = (cursor.position, cursor.take(size).await?);
+            let position = cursor.position;
+            let batch = cursor.take(size).await?;
             if batch.header.max_timestamp >= at.0 {
                 let found = segment_bytes::find_record(&batch, from, MAX_DECOMPRESSED, |it| it >= at);
                 if let Some(found) = found.map_err(|reason| cursor.corrupt(position, reason))? {

@@ -192,7 +192,8 @@ impl RemoteLog {
     #[must_use]
     pub fn missing_epochs(&self, lineage: &Lineage) -> Vec<EpochStart> {
         let unknown = EpochStart { epoch: LeaderEpoch(i32::MAX), start: lineage.end };
-        let (mut first, mut found) = (lineage.epochs.first().copied().unwrap_or(unknown), Vec::new());
+        let mut first = lineage.epochs.first().copied().unwrap_or(unknown);
+        let mut found = Vec::new();
         while first.start > lineage.start
             && let Some(before) = self.epoch_before(first)
         {

@@ -173,17 +173,20 @@ impl SegmentStore {
 
     /// Returns false if any of the blocks is cached.
     fn read_blocks_ahead(&self, segment: &OpenSegment, first: u64) -> bool {
-        let (manifest, last) = (&segment.manifest, first + BLOCKS_PER_REQUEST - 1);
+        let manifest = &segment.manifest;
+        let last = first + BLOCKS_PER_REQUEST - 1;
         let part = |index| ((segment.id, Part::Block(index)), manifest.block(index).count());
         let parts: Vec<_> = (first..=last).map(part).filter(|(_, bytes)| *bytes > 0).collect();
         let range = manifest.block(first).start..manifest.block(last).end;
-        let (store, key) = (Arc::clone(&self.store), segment.keys.log.clone());
+        let store = Arc::clone(&self.store);
+        let key = segment.keys.log.clone();
         self.cache
             .read_ahead_together(&parts, Box::pin(async move { Ok(store.get_range(&key, range).await?) }))
     }
 
     fn manifest(&self, keys: &SegmentKeys) -> Download {
-        let (store, key) = (Arc::clone(&self.store), keys.manifest.clone());
+        let store = Arc::clone(&self.store);
+        let key = keys.manifest.clone();
         // A copy, because a small body can share a large receive buffer.
         Box::pin(async move { Ok(Bytes::copy_from_slice(&store.get(&key, LARGEST_MANIFEST).await?)) })
     }
@@ -203,7 +206,8 @@ impl SegmentStore {
             }
             Part::Block(index) => (&keys.log, manifest.block(index), manifest.compressed_block(index)),
         };
-        let (store, key) = (Arc::clone(&self.store), key.clone());
+        let store = Arc::clone(&self.store);
+        let key = key.clone();
         let bytes = usize::try_from(range.end - range.start).unwrap_or(0);
         let download = async move {
             let raw = store.get_range(&key, compressed.clone().unwrap_or(range)).await?;

@@ -155,7 +155,8 @@ impl Nodes {
     /// A client that has not connected yet.
     pub fn client(&self) -> anyhow::Result<Client> {
         let mut properties = Properties::of_file(self.command_config.as_deref())?;
-        let (servers, controllers) = (&self.bootstrap_server, &self.bootstrap_controller);
+        let servers = &self.bootstrap_server;
+        let controllers = &self.bootstrap_controller;
         demand!(
             servers.is_some() || controllers.is_some(),
             "specify --bootstrap-server or --bootstrap-controller"

@@ -49,7 +49,8 @@ pub fn decode_frame(bytes: Bytes) -> Result<Frame, DecodeFault> {
         FRAME_VERSION => {}
         other => return Err(DecodeFault::FrameVersion(other)),
     }
-    let (api_key, version) = (frame_number(&mut d)?, frame_number(&mut d)?);
+    let api_key = frame_number(&mut d)?;
+    let version = frame_number(&mut d)?;
     Ok(Frame { api_key, version, body: d.rest() })
 }
 

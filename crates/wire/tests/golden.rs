@@ -61,7 +61,8 @@ fn there_are_goldens_for_every_message_and_version() {
 /// the other version cannot express.
 #[test]
 fn messages_move_between_versions() {
-    let (mut written, mut refused) = (0, 0);
+    let mut written = 0;
+    let mut refused = 0;
     for golden in goldens() {
         for version in golden.schema.versions.clone() {
             match golden.schema.recode(golden.bytes.clone(), *golden.versions.end(), version).unwrap() {
@@ -108,7 +109,9 @@ fn api_keys_are_those_of_kafka() {
         let versions = key.min_version()..=key.latest_version();
         let headers = versions
             .map(|v| format!(" {}/{}", key.request_header_version(v), key.response_header_version(v)));
-        let (min, latest, max) = (key.min_version(), key.latest_version(), key.max_version());
+        let min = key.min_version();
+        let latest = key.latest_version();
+        let max = key.max_version();
         format!("{} {key} {min} {latest} {max}{}", key.code(), headers.collect::<String>())
     });
     assert_eq!(ours.collect::<Vec<_>>(), include_str!("../golden/api-keys.txt").lines().collect::<Vec<_>>());

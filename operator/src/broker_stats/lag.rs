@@ -10,7 +10,8 @@ const NAMED: usize = 50;
 /// `are_all` says that each broker that serves has answered.
 pub fn of(answers: Vec<Progress>, are_all: bool) -> Lags {
     let is_partial = !are_all || answers.iter().any(|it| it.is_partial);
-    let (mut ends, mut groups) = (BTreeMap::<String, BTreeMap<i32, i64>>::new(), BTreeMap::new());
+    let mut ends = BTreeMap::<String, BTreeMap<i32, i64>>::new();
+    let mut groups = BTreeMap::new();
     for answer in answers {
         for (topic, partitions) in answer.ends {
             ends.entry(topic).or_default().extend(partitions);

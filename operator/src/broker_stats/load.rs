@@ -46,7 +46,8 @@ impl LoadMeter {
 
     /// Replaces a sample with the new averages. A new partition starts at its size and without traffic.
     fn blend(&self, sample: &mut ClusterLoad, elapsed: Duration) {
-        let (weight, total) = (elapsed.as_millis(), self.measured.as_millis().max(1));
+        let weight = elapsed.as_millis();
+        let total = self.measured.as_millis().max(1);
         let mix = |old: u64, new: u64| {
             let sum = u128::from(old) * total.saturating_sub(weight) + u128::from(new) * weight;
             u64::try_from(sum / total).unwrap_or(u64::MAX)
@@ -118,7 +119,8 @@ mod tests {
 
     #[test]
     fn a_rate_survives_a_leader_change_and_a_restart() {
-        let (mut meter, start) = (LoadMeter::default(), Instant::now());
+        let mut meter = LoadMeter::default();
+        let start = Instant::now();
         let at = |seconds| start + Duration::from_secs(seconds);
         let samples =
             [[(50, 7000), (50, 0)], [(50, 8000), (50, 0)], [(50, 8500), (9, 500)], [(50, 0), (9, 1500)]];

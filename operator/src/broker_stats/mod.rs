@@ -259,10 +259,12 @@ async fn ask<T>(
     let Some(own) = context.kafka.identities.of(&cluster.key) else { return (BTreeMap::new(), false) };
     let namespace = &cluster.key.namespace;
     let asked = cluster.brokers.values().map(async |name| {
-        let (address, host) = (names::admin_address(name, namespace), names::service_host(name, namespace));
+        let address = names::admin_address(name, namespace);
+        let host = names::service_host(name, namespace);
         question(AdminClient::new(&own, address, &host, DEADLINE)?).await
     });
-    let (mut answers, mut is_complete) = (BTreeMap::new(), !cluster.brokers.is_empty());
+    let mut answers = BTreeMap::new();
+    let mut is_complete = !cluster.brokers.is_empty();
     for ((id, name), answer) in cluster.brokers.iter().zip(join_all(asked).await) {
         match answer {
             Ok(answer) => drop(answers.insert(*id, answer)),
@@ -286,7 +288,8 @@ async fn orphans(
         return Some(BTreeSet::new());
     }
     let producers: Vec<_> = late.iter().map(|it| it.producer_id).collect();
-    let (image, mut enlisted) = (context.metadata.image(&cluster.key)?, Vec::new());
+    let image = context.metadata.image(&cluster.key)?;
+    let mut enlisted = Vec::new();
     for id in hanging::coordinators(&image) {
         let address = names::replication_address(cluster.brokers.get(&id)?, &cluster.key.namespace);
         let broker = context.kafka.admin(&cluster.key, &address);

@@ -176,7 +176,8 @@ pub fn take(
             CertificateAuthority { next: Some(next), origin: String::new(), asked_at: Some(now), ..authority }
         }
         (Step::AddNext, Some(authority)) => {
-            let (new, asked_at) = (new()?, desired.replaces(&authority).then_some(now));
+            let new = new()?;
+            let asked_at = desired.replaces(&authority).then_some(now);
             let parents = unexpired(&(authority.parents.clone() + &new.parents), now);
             // A rotation that the spec asks for is no automatic renewal.
             let has_revoked = authority.has_revoked && new.origin == authority.origin;
@@ -311,7 +312,8 @@ impl CertificateAuthority {
 
     /// The cross-certificates once `next` signs; `None` if the present one cannot vouch for it.
     fn cross_of(&self, next: &Signer, now: Timestamp) -> Option<String> {
-        let (own, other) = (&self.current.facts, &next.facts);
+        let own = &self.current.facts;
+        let other = &next.facts;
         if (&own.subject, &own.public_key) == (&other.subject, &other.public_key) {
             return Some(self.cross.clone());
         }

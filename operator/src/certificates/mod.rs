@@ -103,13 +103,15 @@ impl Facts {
     /// The last sixth of its time has begun, long after the next one was made: whoever shows it still has not
     /// taken that.
     pub fn is_late(&self, now: Timestamp) -> bool {
-        let (from, to) = (self.not_before.as_second(), self.not_after.as_second());
+        let from = self.not_before.as_second();
+        let to = self.not_after.as_second();
         now >= later(self.not_after, to.saturating_sub(from) / -6)
     }
 
     /// After two thirds of its time.
     pub fn renewed_at(&self) -> Timestamp {
-        let (from, to) = (self.not_before.as_second(), self.not_after.as_second());
+        let from = self.not_before.as_second();
+        let to = self.not_after.as_second();
         later(self.not_before, to.saturating_sub(from) / 3 * 2)
     }
 }

@@ -44,7 +44,8 @@ const MALFORMED: Error = Error::CouldNotParseCertificate;
 
 /// The elements of a DER sequence, each with its header.
 fn elements(sequence: &[u8]) -> Result<Vec<&[u8]>, Error> {
-    let (mut rest, mut elements) = (Any::from_der(sequence).map_err(|_| MALFORMED)?.1.data, Vec::new());
+    let mut rest = Any::from_der(sequence).map_err(|_| MALFORMED)?.1.data;
+    let mut elements = Vec::new();
     while !rest.is_empty() {
         let (after, _) = Any::from_der(rest).map_err(|_| MALFORMED)?;
         elements.extend(rest.get(..rest.len() - after.len()));

@@ -40,7 +40,8 @@ pub fn extend(
     list: &mut RevocationList,
     entries: impl IntoIterator<Item = (String, Revocation)>,
 ) -> BTreeSet<String> {
-    let (mut size, mut rejected) = (size(list), BTreeSet::new());
+    let mut size = size(list);
+    let mut rejected = BTreeSet::new();
     for (subject, new) in entries {
         if let Some(entry) = list.subjects.get_mut(&subject) {
             *entry = entry.union(new);
@@ -120,7 +121,8 @@ mod tests {
     fn entries_end_with_their_certificates_or_in_a_long_list_with_their_ca() {
         let mut key = || rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
         let mut ca = |day| take(None, &DesiredCa::default(), ("Clients", "demo"), at(day), &mut key).unwrap();
-        let (first, second) = (ca(-1), ca(1));
+        let first = ca(-1);
+        let second = ca(1);
         let left = |count, authority: &CertificateAuthority, day| {
             let mut list = RevocationList { subjects: users(count).collect(), ..RevocationList::default() };
             prune(&mut list, Some(authority), at(day));

@@ -106,7 +106,8 @@ fn a_certificate_says_names_and_addresses() {
 fn stores_for_java_hold_what_they_were_made_of() {
     use p12_keystore::{KeyStore, Pkcs12ImportPolicy};
     let now = at(1_790_000_000);
-    let (one, other) = (made(now), made(now));
+    let one = made(now);
+    let other = made(now);
     let read = |bytes: &[u8]| KeyStore::from_pkcs12(bytes, "secret", Pkcs12ImportPolicy::Strict).unwrap();
     let both = one.trusted() + &other.trusted();
     assert_eq!(read(&trust_store(&both, "secret").unwrap()).entries_len(), 2);
@@ -140,8 +141,8 @@ fn cas_from_openssl_sign_and_are_cross_signed_whatever_their_names_and_key_files
             .map(|(name, it)| (name.to_owned(), bytes(&run(it))));
         let now = Facts::read(&run("cat ca")).unwrap().not_before;
         let secret = Secret { data: Some(data.into()), ..Secret::default() };
-        let (ca, previous) =
-            (user_provided::authority(&secret, BTreeSet::new(), now).unwrap(), made(now).current);
+        let ca = user_provided::authority(&secret, BTreeSet::new(), now).unwrap();
+        let previous = made(now).current;
         for (name, pem) in [
             ("leaf", user().sign(&ca, now, &fresh_key().unwrap()).unwrap()),
             ("cross", previous.vouch_for(&ca.current, now).unwrap()),

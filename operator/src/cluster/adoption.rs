@@ -71,7 +71,8 @@ async fn stop_returning_node(
     for set in &observed.stateful_sets {
         let node = names::pool_and_id(set).and_then(|(pool, id)| adoption.node(&pool, id.0));
         if node.is_some_and(|it| it.state == Returning) {
-            let (namespace, uid) = (set.namespace().unwrap_or_default(), set.uid().unwrap_or_default());
+            let namespace = set.namespace().unwrap_or_default();
+            let uid = set.uid().unwrap_or_default();
             context.writer.delete::<StatefulSet>(&namespace, &set.name_any(), uid).await?;
         }
     }
@@ -85,7 +86,9 @@ async fn start_nodes(
     addresses: &Addresses,
     context: &Context,
 ) -> Result<bool, Interruption> {
-    let (writer, namespace, mut is_waiting) = (&context.writer, &cluster.namespace, false);
+    let writer = &context.writer;
+    let namespace = &cluster.namespace;
+    let mut is_waiting = false;
     for (node, rendered) in cluster.nodes.iter().zip(build::workload(cluster, observed, addresses).nodes) {
         if !cluster.adopted(node).is_some_and(|it| matches!(it.state, Adopting | Adopted)) {
             continue;
@@ -119,7 +122,8 @@ fn outcome(cluster: &ValidatedCluster, observed: &Observed) -> Outcome {
         let is_ready = named(&observed.pods, &names::pod(&node.name)).is_some_and(pod::is_ready);
         is_ready && cluster.adopted(node).is_some_and(|it| it.state == Adopted)
     };
-    let (running, all) = (cluster.nodes.iter().filter(runs).count(), cluster.nodes.len());
+    let running = cluster.nodes.iter().filter(runs).count();
+    let all = cluster.nodes.len();
     if running < all {
         let failure = observed.pod_failures.values().next().map(|it| format!("; {it}")).unwrap_or_default();
         return Outcome::progressing(

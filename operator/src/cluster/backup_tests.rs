@@ -80,7 +80,8 @@ fn effect(change: impl FnOnce(&mut Value), is_restored: bool, is_downloading: bo
             .stateful_set;
         [names::TEMPLATE, names::REQUEST].map(|key| set.annotations()[key].clone())
     };
-    let (old, new) = (marks(&initial()), marks(&changed));
+    let old = marks(&initial());
+    let new = marks(&changed);
     assert_eq!(old[0] == new[0], old[1] == new[1], "a changed pod needs no approval");
     (old != new, changed.warnings.concat())
 }

@@ -58,7 +58,8 @@ fn node_certificate(store: &SecretStore) -> Facts {
 async fn due_for_renewal() -> SecretStore {
     let store = SecretStore::default();
     after_restart(&store, fixtures::cluster(|_| {})).await;
-    let (names, purpose) = (node_certificate(&store).names, ottla_client::admin::Purpose::Both);
+    let names = node_certificate(&store).names;
+    let purpose = ottla_client::admin::Purpose::Both;
     let wanted = Wanted {
         subject: "demo-main-0".to_owned(),
         names,
@@ -67,10 +68,8 @@ async fn due_for_renewal() -> SecretStore {
         organization: None,
         renewal: None,
     };
-    let (ca, key) = (
-        CertificateAuthority::read(&store.get("demo-admin-ca")).unwrap(),
-        rcgen::KeyPair::generate().unwrap(),
-    );
+    let ca = CertificateAuthority::read(&store.get("demo-admin-ca")).unwrap();
+    let key = rcgen::KeyPair::generate().unwrap();
     let old = wanted.issue(&ca, later(clock::now(), -80 * DAY), &key).unwrap();
     store.patch(NODE, &json!({"data": {"tls.crt": bytes(&old.certificate), "tls.key": bytes(&old.key)}}));
     store

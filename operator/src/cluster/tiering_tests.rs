@@ -97,7 +97,8 @@ fn an_adopted_prefix_is_used_exactly() {
 #[test]
 fn every_file_is_mounted_and_no_secret_is_needed_to_start() {
     let cluster = tiered(AppliedStore { ca_certificates: Some("PEM".into()), ..s3("b") }, |_| {}).unwrap();
-    let (template, properties) = (template(&cluster, 0), config(&cluster, 0).store);
+    let template = template(&cluster, 0);
+    let properties = config(&cluster, 0).store;
     assert_eq!(StoreConfig::parse(&properties).unwrap().warnings, [""; 0]);
     assert!(pods::references(&template).is_empty());
     let mounts = template.spec.unwrap().containers.remove(0).volume_mounts.unwrap();
@@ -215,7 +216,8 @@ fn workload_identity_needs_a_service_account() {
 
 #[test]
 fn a_confirmation_allows_only_the_change_that_it_names() {
-    let (mut resource, old) = (fixtures::cluster(|_| {}), Some(s3("old")));
+    let mut resource = fixtures::cluster(|_| {});
+    let old = Some(s3("old"));
     let refused = resolve(&resource, choice(Some(s3("new")), old.clone())).unwrap();
     let Some(StoreProblem::ChangeRefused { id, .. }) = refused.store_problem else { panic!("not refused") };
     assert_eq!(refused.store, old);
@@ -227,8 +229,8 @@ fn a_confirmation_allows_only_the_change_that_it_names() {
 
 #[test]
 fn replacing_store_properties_needs_a_confirmation() {
-    let (mut resource, adoption) =
-        (fixtures::cluster(|_| {}), || StoreChoice { is_in_use: true, ..choice(Some(s3("b")), None) });
+    let mut resource = fixtures::cluster(|_| {});
+    let adoption = || StoreChoice { is_in_use: true, ..choice(Some(s3("b")), None) };
     let Err(Invalid::Store(StoreProblem::ChangeRefused { id, .. })) = resolve(&resource, adoption()) else {
         panic!("not refused")
     };

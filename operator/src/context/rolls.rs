@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_roll_has_the_restarts_of_one_plan_and_each_change_once() {
-        let (rolls, image) = (Rolls::default(), ["image".to_owned()]);
+        let rolls = Rolls::default();
+        let image = ["image".to_owned()];
         rolls.began(&key(), 1, "a", &image, at(1));
         rolls.began(&key(), 1, "a", &image, at(2));
         rolls.observe(&key(), |_| false, false, at(3));

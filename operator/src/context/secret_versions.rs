@@ -24,7 +24,8 @@ pub struct SecretVersions {
 impl SecretVersions {
     /// Records a Secret's version, or with `None` its deletion.
     pub fn set(&self, scope: Option<&str>, namespace: &str, name: &str, version: Option<&str>) {
-        let (mut scopes, key) = (self.lock(), self.hasher.hash_one((namespace, name)));
+        let mut scopes = self.lock();
+        let key = self.hasher.hash_one((namespace, name));
         let versions = scopes.entry(scope.map(str::to_owned)).or_default();
         match version {
             Some(version) => versions.insert(key, self.hasher.hash_one(version)),
@@ -39,7 +40,8 @@ impl SecretVersions {
 
     /// Whether the watch shows the Secret at this version.
     pub fn is_at(&self, namespace: &str, name: &str, version: Option<&str>) -> bool {
-        let (scopes, key) = (self.lock(), self.hasher.hash_one((namespace, name)));
+        let scopes = self.lock();
+        let key = self.hasher.hash_one((namespace, name));
         let scope = scopes.get(&None).or_else(|| scopes.get(&Some(namespace.to_owned())));
         let shown = scope.and_then(|versions| versions.get(&key));
         version.is_some_and(|version| shown == Some(&self.hasher.hash_one(version)))

@@ -67,9 +67,11 @@ mod tests {
 
     #[test]
     fn what_passes_is_not_told() {
-        let (troubles, start) = (Troubles::default(), Instant::now());
+        let troubles = Troubles::default();
+        let start = Instant::now();
         let key = ClusterKey { namespace: "shop".to_owned(), name: "demo".to_owned() };
-        let (ready, listeners) = (ConditionType::Ready, ConditionType::ListenersReady);
+        let ready = ConditionType::Ready;
+        let listeners = ConditionType::ListenersReady;
         let lasts = |trouble, second| troubles.lasts(&key, trouble, start + Duration::from_secs(second));
         let fenced = (ready, "BrokerFenced");
         assert!(!lasts(fenced, 0) && !lasts(fenced, 29) && lasts(fenced, 30));

@@ -87,8 +87,9 @@ fn a_broker_stays_one_and_a_pool_goes_only_when_it_is_empty() {
             s["nodePools"][0]["roles"] = roles;
         })
     };
-    let (both, broker, controller) =
-        (apart(&json!(["broker", "controller"])), apart(&json!(["broker"])), apart(&json!(["controller"])));
+    let both = apart(&json!(["broker", "controller"]));
+    let broker = apart(&json!(["broker"]));
+    let controller = apart(&json!(["controller"]));
     for (from, to) in [(&both, &broker), (&broker, &both), (&controller, &both)] {
         assert_eq!(judge::<KafkaCluster>(to, Some(from)), Vec::<String>::new());
     }
@@ -206,7 +207,8 @@ fn kafkas_own_topics_are_not_ours_to_manage() {
 
 #[test]
 fn a_store_has_one_cloud_and_one_source_of_credentials() {
-    let (s3, secret) = (json!({"bucket": "b", "region": "r"}), json!({"secret": "keys"}));
+    let s3 = json!({"bucket": "b", "region": "r"});
+    let secret = json!({"secret": "keys"});
     let with_s3 = |s3: Value| json!({"s3": s3, "credentials": secret});
     let messages = |spec: Value| judge::<KafkaObjectStore>(&json!({"spec": spec}), None).concat();
     assert_eq!(messages(with_s3(s3.clone())), "");

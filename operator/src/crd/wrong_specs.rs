@@ -137,7 +137,8 @@ fn structure(schema: &Value, value: &Value, path: &str, wrong: &mut Vec<String>)
         say("is not supported");
     }
     if let Some(number) = value.as_f64() {
-        let (least, most) = (schema["minimum"].as_f64(), schema["maximum"].as_f64());
+        let least = schema["minimum"].as_f64();
+        let most = schema["maximum"].as_f64();
         if least.is_some_and(|l| number < l) || most.is_some_and(|m| number > m) {
             say("is out of range");
         }

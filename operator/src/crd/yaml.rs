@@ -50,7 +50,8 @@ fn unwrap_descriptions(value: &mut Value) {
 fn to_yaml(mut value: Value) -> Result<String, serde_yaml::Error> {
     let mut leaves = Vec::new();
     take_leaves(&mut value, &mut leaves);
-    let (text, mut leaves) = (serde_yaml::to_string(&value)?, leaves.into_iter());
+    let text = serde_yaml::to_string(&value)?;
+    let mut leaves = leaves.into_iter();
     Ok(text.split(LEAF).flat_map(|part| [part.to_owned(), leaves.next().unwrap_or_default()]).collect())
 }
 

@@ -105,7 +105,8 @@ fn same_value(left: &str, right: &str) -> bool {
         return true;
     }
     let plain = |text: &str| text.split(',').map(str::trim).collect::<Vec<_>>().join(",");
-    let (left, right) = (plain(left), plain(right));
+    let left = plain(left);
+    let right = plain(right);
     let boolean = |text: &str| text.eq_ignore_ascii_case("true") || text.eq_ignore_ascii_case("false");
     left == right || (boolean(&left) && left.eq_ignore_ascii_case(&right))
 }

@@ -71,7 +71,8 @@ impl Identities {
     }
 
     fn unknown(&self, cluster: &ClusterKey) -> Known {
-        let (all, cluster) = (self.clone(), cluster.clone());
+        let all = self.clone();
+        let cluster = cluster.clone();
         let settings = move || Some(Arc::clone(&all.lock().get(&cluster)?.identity.as_ref()?.1));
         Known { identity: None, encryption: Encryption::new(settings, false).strict(), cluster_id: None }
     }

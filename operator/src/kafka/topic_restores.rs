@@ -69,7 +69,8 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn slow_restores_are_not_repeated_and_failures_are_retried_after_a_pause() {
-        let (mut restores, (started, mut starts)) = (TopicRestores::default(), mpsc::unbounded_channel());
+        let mut restores = TopicRestores::default();
+        let (started, mut starts) = mpsc::unbounded_channel();
         for second in (0..=160).step_by(10) {
             for name in ["a", "b", "c"] {
                 let started = started.clone();

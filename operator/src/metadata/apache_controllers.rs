@@ -74,7 +74,8 @@ async fn until(metadata: &Metadata, key: &ClusterKey, is_so: impl Fn(&MetadataIm
 async fn what_apaches_controller_commits_is_known() {
     let libs = std::env::var_os("OTTLA_KAFKA_LIBS").expect("OTTLA_KAFKA_LIBS names Kafka's jars");
     let home = tempfile::tempdir().unwrap();
-    let (broker, controller) = (free_port(), free_port());
+    let broker = free_port();
+    let controller = free_port();
     let _node = start(Path::new(&libs), home.path(), broker, controller);
     let metadata = Metadata::new(Arc::default());
     let key = ClusterKey { namespace: "shop".into(), name: "demo".into() };

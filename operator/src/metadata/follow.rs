@@ -24,9 +24,12 @@ const LOG_INTERVAL: Duration = Duration::from_mins(1);
 /// Follows `cluster` for ever.
 pub(super) async fn run(cluster: Arc<Cluster>) {
     let new_observer = || Observer::new(cluster.id.as_str().into(), MAX_WAIT_MS);
-    let (mut observer, limit) = (new_observer(), Usage::now().limit);
-    let (mut route, mut way) = (Route::default(), None);
-    let (mut is_followed, mut logged_at) = (false, Instant::now());
+    let mut observer = new_observer();
+    let limit = Usage::now().limit;
+    let mut route = Route::default();
+    let mut way = None;
+    let mut is_followed = false;
+    let mut logged_at = Instant::now();
     loop {
         let controllers = cluster.controllers();
         let Some(to) = route.next(&controllers).map(str::to_owned) else { return };

@@ -223,7 +223,8 @@ impl Cluster {
         if !budget::is_exceeded(observer, limit) {
             return false;
         }
-        let (cluster, namespace) = (&self.key.name, &self.key.namespace);
+        let cluster = &self.key.name;
+        let namespace = &self.key.namespace;
         tracing::error!(
             cluster,
             namespace,
@@ -239,7 +240,9 @@ impl Cluster {
 
     /// What the observer has is everything that is committed.
     fn confirm(&self, observer: &Observer, leader: &str) {
-        let (image, voters, at) = (observer.image(), observer.voters(), Instant::now());
+        let image = observer.image();
+        let voters = observer.voters();
+        let at = Instant::now();
         self.is_too_large.store(false, Ordering::Relaxed);
         let mut known = lock(&self.known);
         let news = match &*known {

@@ -100,7 +100,8 @@ async fn what_nobody_has_confirmed_for_long_is_not_known_until_somebody_does() {
 
 #[tokio::test(start_paused = true)]
 async fn the_active_controller_is_the_last_one_that_confirmed_the_metadata() {
-    let (metadata, observer) = (Metadata::new(Arc::default()), Observer::new("id".into(), 0));
+    let metadata = Metadata::new(Arc::default());
+    let observer = Observer::new("id".into(), 0);
     metadata.know_from(&key(), MetadataImage::default(), "first:9090".into());
     let cluster = Arc::clone(&lock(&metadata.clusters)[&key()].cluster);
     cluster.confirm(&observer, "second:9090");

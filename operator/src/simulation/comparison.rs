@@ -47,7 +47,8 @@ struct Recorder {
 
 impl Recorder {
     fn record(&mut self, step: &str, world: &World) -> Value {
-        let (mut deleted, mut applied) = (Vec::new(), Vec::new());
+        let mut deleted = Vec::new();
+        let mut applied = Vec::new();
         for change in world.store.changes[self.version..].iter().filter(|it| it.by == Actor::User) {
             let it = &change.after;
             if change.is_removed || it.is_terminating() {
@@ -85,7 +86,8 @@ impl Recorder {
 }
 
 fn record(history: &History) -> Vec<Value> {
-    let (mut player, mut recorder) = (Player::new(0, history), Recorder::default());
+    let mut player = Player::new(0, history);
+    let mut recorder = Recorder::default();
     let steps = [None].into_iter().chain(history.steps.iter().map(Some));
     let play = |step: Option<&Step>| {
         step.into_iter().for_each(|it| player.take(*it).unwrap());

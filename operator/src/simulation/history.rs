@@ -78,7 +78,8 @@ pub struct History {
 impl History {
     pub fn generate(seed: u64) -> Self {
         let rng = &mut Rng::new(seed);
-        let (replicas, is_secured) = (if rng.one_in(3) { 1 } else { 3 }, !rng.one_in(4));
+        let replicas = if rng.one_in(3) { 1 } else { 3 };
+        let is_secured = !rng.one_in(4);
         let mut steps = Vec::new();
         for _ in 0..3 + rng.below(6) {
             steps.extend(rng.one_in(2).then(|| fault(rng)));
@@ -123,7 +124,8 @@ fn action(rng: &mut Rng) -> Vec<Step> {
 }
 
 fn fault(rng: &mut Rng) -> Step {
-    let (node, seconds) = (rng.below(3), pick(rng, &[2, 10, 40]));
+    let node = rng.below(3);
+    let seconds = pick(rng, &[2, 10, 40]);
     match rng.below(11) {
         0 => Step::Crash { after_writes: 0, down_seconds: seconds },
         1..=3 => Step::Crash { after_writes: 1 + rng.below(12), down_seconds: seconds },

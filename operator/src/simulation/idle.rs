@@ -48,7 +48,8 @@ fn a_hundred_idle_clusters_with_5000_users_cause_fewer_than_two_requests_per_sec
 
 /// A cluster that a finalizer keeps terminating.
 fn create_placeholder(harness: &Harness, name: &str) {
-    let (store, key) = (&mut harness.world.lock().store, Key::new(CLUSTERS, "ottla-system", name));
+    let store = &mut harness.world.lock().store;
+    let key = Key::new(CLUSTERS, "ottla-system", name);
     let mut cluster = Spec { replicas: 1, ..Spec::default() }.manifest();
     cluster["metadata"] = json!({"finalizers": ["example.com/keep"]});
     store.create(&key, cluster, Actor::User).unwrap();

@@ -80,7 +80,8 @@ impl World {
         let changes = self.store.changes[self.ledger.checked..].to_vec();
         self.ledger.checked = self.store.changes.len();
         for change in changes.iter().filter(|it| it.after.key.namespace == NAMESPACE) {
-            let (after, before) = (&change.after, change.before.as_ref());
+            let after = &change.after;
+            let before = change.before.as_ref();
             let is_deleted = change.is_removed || after.is_terminating();
             let deletes = is_deleted && before.is_some_and(|it| !it.is_terminating());
             let volume = text(&after["spec"]["volumeName"]);
@@ -112,7 +113,8 @@ impl World {
     }
 
     fn check_secret(&mut self, object: &Object) {
-        let (name, secret) = (&object.key.name, object.secret());
+        let name = &object.key.name;
+        let secret = object.secret();
         if let Some(issued) = certificates::text(&secret, "user.crt") {
             self.ledger.certificates.entry(name.clone()).or_default().insert(issued.to_owned());
         }
@@ -188,7 +190,8 @@ impl World {
             self.violate("1: the remote records of a topic are deleted".to_owned());
         }
         let kafka = &self.clusters[cluster];
-        let (after, ledger) = (&kafka.image, &self.ledger);
+        let after = &kafka.image;
+        let ledger = &self.ledger;
         let topics =
             before.topics.iter().filter(|it| after.topics.by_id(&it.id).is_none()).map(|it| &it.name);
         let topics = topics
@@ -288,7 +291,8 @@ impl World {
 /// with the model's restart permits, so a wrong permit is detected too.
 fn harm_of_stop(kafka: &Kafka, id: i32, remaining: &[i32]) -> Option<String> {
     let left = |ids: &[i32]| ids.iter().filter(|it| remaining.contains(it)).count();
-    let (voters, size) = (kafka.live_voters(), kafka.voter_count());
+    let voters = kafka.live_voters();
+    let size = kafka.voter_count();
     if size < 3 {
         return None;
     }
@@ -297,7 +301,8 @@ fn harm_of_stop(kafka: &Kafka, id: i32, remaining: &[i32]) -> Option<String> {
     }
     let serves = kafka.image.active_broker(id).is_some();
     kafka.partitions().filter(|(_, _, it)| serves && it.isr.contains(&id)).find_map(|(topic, index, it)| {
-        let (count, minimum) = (left(&it.isr), kafka.min_isr(&topic.name, it));
+        let count = left(&it.isr);
+        let minimum = kafka.min_isr(&topic.name, it);
         let has_spare = it.replicas.len() > minimum;
         (has_spare && count < minimum).then(|| {
             format!("{}-{index} keeps {count} of the {minimum} in-sync replicas it needs", topic.name)
@@ -322,7 +327,8 @@ pub fn is_available(kafka: &Kafka) -> bool {
 /// Whether a user has a password, or an ACL that allows something.
 pub fn has_access(kafka: &Kafka, name: &str) -> bool {
     const ALLOW: i8 = 3;
-    let (security, principals) = (&kafka.image.security, [format!("User:{name}"), format!("User:CN={name}")]);
+    let security = &kafka.image.security;
+    let principals = [format!("User:{name}"), format!("User:CN={name}")];
     security.scram.keys().any(|(_, user)| **user == *name)
         || security
             .acls

@@ -57,7 +57,8 @@ impl World {
             "conditions": [{"type": "PodScheduled", "status": "True"}],
         }});
         let pod = self.store.patch(&pod.key, Kubernetes, &patch).unwrap();
-        let (starts_at, uid) = (self.now + self.random(500, 4000), pod.uid().to_owned());
+        let starts_at = self.now + self.random(500, 4000);
+        let uid = pod.uid().to_owned();
         let sandbox = Sandbox {
             pod,
             node: None,

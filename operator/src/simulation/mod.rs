@@ -150,7 +150,8 @@ fn a_cluster_that_is_deleted_and_applied_again_keeps_its_cas() {
 
 #[test]
 fn the_certificates_of_a_deleted_user_are_revoked_under_a_typo_and_stay_so() {
-    let (carol, wait) = (2, Step::Wait { seconds: 200 });
+    let carol = 2;
+    let wait = Step::Wait { seconds: 200 };
     let again = [Step::ToggleTypo, Step::ApplyUser(carol), Step::Reapply, wait, wait];
     assert_passes(&[&[Step::ToggleTypo, Step::DeleteUser(carol), wait], &again[..]].concat());
 }
@@ -189,7 +190,8 @@ fn a_deleted_user_is_revoked_if_a_restore_comes_first() {
 
 #[test]
 fn a_user_gets_its_finalizer_back_after_a_replace() {
-    let (wait, crash) = (Step::Wait { seconds: 10 }, Step::Crash { after_writes: 0, down_seconds: 10 });
+    let wait = Step::Wait { seconds: 10 };
+    let crash = Step::Crash { after_writes: 0, down_seconds: 10 };
     // Only the finalizer tells an operator that was down of the deletion.
     let deletions = [crash, Step::DeleteUser(0), Step::DeleteUser(2), Step::Wait { seconds: 200 }];
     for before in [wait, Step::ToggleHibernation] {
@@ -207,7 +209,8 @@ fn a_user_that_is_deleted_right_after_a_replace_is_revoked() {
 
 #[test]
 fn a_cluster_that_does_not_parse_is_reconciled_with_its_last_valid_spec() {
-    let (wait, crash) = (Step::Wait { seconds: 200 }, Step::Crash { after_writes: 0, down_seconds: 2 });
+    let wait = Step::Wait { seconds: 200 };
+    let crash = Step::Crash { after_writes: 0, down_seconds: 2 };
     assert_passes(&[Step::ToggleUnparsable, crash, Step::DeleteUser(0), wait, Step::Age { days: 100 }]);
 }
 
@@ -217,8 +220,8 @@ fn the_operator_stops_writing_while_a_users_secret_is_rejected() {
         on_large_stack(|| {
             let mut player = Player::new(0, &History { replicas: 1, is_secured: true, steps: Vec::new() });
             player.converge().unwrap();
-            let (world, [dave, erin]) =
-                (player.harness.world.clone(), ["dave", "erin"].map(|it| key(USERS, it)));
+            let world = player.harness.world.clone();
+            let [dave, erin] = ["dave", "erin"].map(|it| key(USERS, it));
             let mut other = manifests::user("erin");
             other["spec"]["authentication"]["password"] =
                 json!({"valueFrom": {"secretKeyRef": {"name": "missing", "key": "password"}}});
@@ -348,7 +351,8 @@ fn the_replication_defaults_follow_a_scale_up_across_a_restore() {
 #[test]
 fn a_recorded_change_is_applied_although_the_broker_that_checked_it_has_lost_its_service() {
     for after_writes in 2..6 {
-        let (crash, wait) = (Step::Crash { after_writes, down_seconds: 10 }, Step::Wait { seconds: 3 });
+        let crash = Step::Crash { after_writes, down_seconds: 10 };
+        let wait = Step::Wait { seconds: 3 };
         assert_passes(&[crash, Step::EditStatic, wait, Step::DeleteOfNode("services", 0)]);
     }
 }

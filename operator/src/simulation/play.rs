@@ -161,7 +161,8 @@ impl Player {
         // A backup of a cluster whose volumes are being replaced would not match the volumes.
         self.end_faults()?;
         self.harness.run_for(30)?;
-        let (namespace, world) = (Key::new(NAMESPACES, "", NAMESPACE), self.harness.world.clone());
+        let namespace = Key::new(NAMESPACES, "", NAMESPACE);
+        let world = self.harness.world.clone();
         let kinds = [CLAIMS, SECRETS, CONFIG_MAPS, CLUSTERS, TOPICS, USERS];
         let backup = kinds.map(|kind| world.lock().store.list(kind, NAMESPACE)).concat();
         if backup.iter().any(|it| it.is_terminating() || it["status"]["phase"] == "Lost") {

@@ -154,7 +154,8 @@ fn a_removed_grant_revokes_access_and_keeps_data_and_a_new_one_restores_the_same
         let password = |player: &Player| {
             secret_text(&player.harness.world.lock(), &of_team(SECRETS, "red", "app"), "password").unwrap()
         };
-        let (before, certificate) = (password(player), player.expect_revocation("red"));
+        let before = password(player);
+        let certificate = player.expect_revocation("red");
         player.harness.world.lock().faults.crashed_after = Some(BTreeSet::new());
         player.remove(&key(TENANTS, "red"));
         player.await_revoked("red", certificate.as_deref())?;
@@ -220,7 +221,8 @@ fn without_the_tenant_crd_a_user_that_is_removed_without_its_finalizer_is_revoke
     script(0, &History { replicas: 1, is_secured: true, steps: Vec::new() }, |player| {
         player.converge()?;
         player.remove(&Key::new("customresourcedefinitions", "", "kafkatenants.ottla.dev"));
-        let (user, patch) = (key(USERS, "ada"), json!({"metadata": {"finalizers": null}}));
+        let user = key(USERS, "ada");
+        let patch = json!({"metadata": {"finalizers": null}});
         let mut world = player.harness.world.lock();
         ensure(has_access(world.kafka().unwrap(), "ada"), "the user has no access")?;
         world.ledger.deleted_users.insert("ada".to_owned());
@@ -260,7 +262,8 @@ fn resources_without_a_grant_change_nothing_even_when_they_are_deleted() {
 #[test]
 fn a_reader_has_its_acl_only_while_the_owner_lists_it() {
     simulate(0, |player| {
-        let (reader, topic) = (of_team(USERS, "red", "app"), of_team(TOPICS, "blue", "a"));
+        let reader = of_team(USERS, "red", "app");
+        let topic = of_team(TOPICS, "blue", "a");
         let acls = json!([acl("prefix", "red.", "Write"), acl("literal", "blue.a", "Read")]);
         player.put(&reader, "KafkaUser", user("scram-sha-512", &acls));
         for (readers, reason, count) in
@@ -305,7 +308,8 @@ fn lowered_limits_reach_the_controller_and_delete_nothing() {
 
 /// Takes one team's access away in a random way, under random faults, and gives it back.
 fn random_round(player: &mut Player, rng: &mut Rng) -> Verdict {
-    let (team, seconds) = (TEAMS[rng.below(2)], [2, 10, 40][rng.below(3)]);
+    let team = TEAMS[rng.below(2)];
+    let seconds = [2, 10, 40][rng.below(3)];
     player.take(match rng.below(5) {
         0 => Step::Crash { after_writes: rng.below(8), down_seconds: seconds },
         1 => Step::StaleCache { kind: [TENANTS, TOPICS, USERS][rng.below(3)], seconds },
@@ -356,7 +360,8 @@ fn random_revocations_under_faults_lose_no_topic_and_spare_the_other_team() {
 #[test]
 fn a_reader_loses_its_acl_although_its_secret_keeps_it_from_being_reconciled() {
     simulate(0, |player| {
-        let (reader, topic) = (of_team(USERS, "red", "app"), of_team(TOPICS, "blue", "a"));
+        let reader = of_team(USERS, "red", "app");
+        let topic = of_team(TOPICS, "blue", "a");
         player.put(&topic, "KafkaTopic", json!({"partitions": 1, "readers": ["red"]}));
         player.put(&reader, "KafkaUser", user("scram-sha-512", &json!([acl("literal", "blue.a", "Read")])));
         player.harness.run_until(200, |world| ensure(acls_on(world, "blue.a") == 1, "the ACL is missing"))?;

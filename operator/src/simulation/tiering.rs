@@ -116,7 +116,8 @@ impl Player {
                 ensure(found["reason"] == reason, format!("{type_} is {found}, not {reason}"))
             });
         }
-        let (wanted, mut world) = (self.wanted.store.get_or_insert_default(), self.harness.world.lock());
+        let wanted = self.wanted.store.get_or_insert_default();
+        let mut world = self.harness.world.lock();
         let store = &mut world.clusters.values_mut().next().unwrap().object_store;
         match step {
             StoreStep::Enable => self.wanted.topics.extend([(TOPIC, 1)]),
@@ -158,8 +159,8 @@ fn annotate_as_advised(world: &mut World, type_: &str, annotation: &str) {
 
 impl World {
     pub fn check_store_location(&mut self, node: &Node) {
-        let (needed, found) =
-            (self.kafka().and_then(|it| it.object_store.uploaded_to.clone()), node.store_location());
+        let needed = self.kafka().and_then(|it| it.object_store.uploaded_to.clone());
+        let found = node.store_location();
         if needed.is_some() && needed != found {
             self.violate(format!(
                 "6: node {} starts with {found:?}, but the segments are in {needed:?}",
@@ -206,7 +207,8 @@ fn generate(seed: u64) -> History {
     let mistakes = [NoStore, NoSecret, InvalidStore, OtherBucket, WrongKey, NoTieredStorage, NoTopicConfig];
     let others = [StoreStep::EditRegion, StoreStep::RotateKey, StoreStep::ToggleOutage];
     let all = [&mistakes.map(StoreStep::Make)[..], &others].concat();
-    let (mut history, mut rng) = (History::generate(seed), Rng::new(!seed));
+    let mut history = History::generate(seed);
+    let mut rng = Rng::new(!seed);
     for step in std::mem::replace(&mut history.steps, vec![Step::Store(StoreStep::Enable), Step::Settle]) {
         history.steps.extend(rng.one_in(2).then(|| Step::Store(all[rng.below(all.len())])));
         history.steps.push(step);

@@ -39,7 +39,8 @@ impl CertificateExpiries {
 
     /// Replaces the series of a cluster's users.
     pub fn set_users(&self, namespace: &str, cluster: &str, expiries: Expiries) {
-        let (mut users, of) = (lock(&self.users), labels(namespace, cluster));
+        let mut users = lock(&self.users);
+        let of = labels(namespace, cluster);
         match expiries.is_empty() {
             true => users.remove(&of),
             false => users.insert(of, expiries),
@@ -96,7 +97,8 @@ mod tests {
 
     #[test]
     fn the_earliest_user_certificate_is_reported_without_its_name() {
-        let (expiries, mut registry) = (CertificateExpiries::default(), Registry::default());
+        let expiries = CertificateExpiries::default();
+        let mut registry = Registry::default();
         registry.register_collector(Box::new(expiries.clone()));
         let series = |users: Expiries| {
             expiries.set_users("shop", "demo", users);

@@ -141,7 +141,8 @@ impl TenantController {
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
         let cluster = cluster.and_then(|it| context.substitutes.resolve(&it));
-        let (start, name) = (Instant::now(), format!("KafkaTenant/{}/{}", key.namespace, key.name));
+        let start = Instant::now();
+        let name = format!("KafkaTenant/{}/{}", key.namespace, key.name);
         let result =
             tokio::time::timeout(RECONCILE_DEADLINE, reconcile(&key, cluster, &self.watched, context));
         let error =

@@ -138,7 +138,8 @@ async fn write(
     observed: KafkaTenantStatus,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let (before, generation) = (tenant.status.clone().unwrap_or_default(), tenant.metadata.generation);
+    let before = tenant.status.clone().unwrap_or_default();
+    let generation = tenant.metadata.generation;
     let conditions = outcome.conditions(&before.conditions, generation, clock::now());
     let status = KafkaTenantStatus { observed_generation: generation, conditions, ..observed };
     if status != before {

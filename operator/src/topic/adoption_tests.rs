@@ -123,9 +123,11 @@ async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
     let stale = Arc::new(lock(&topic.scene.world).image.clone());
     topic.set("retention.bytes", Some("-1"));
     topic.store(json!({}));
-    let (scene, input) = (&topic.scene, topic.scene.input(0));
+    let scene = &topic.scene;
+    let input = topic.scene.input(0);
     let claims = plan::claimants(input.topics.iter().map(AsRef::as_ref));
-    let (cluster, context) = (input.cluster.as_ref().unwrap(), &scene.context);
+    let cluster = input.cluster.as_ref().unwrap();
+    let context = &scene.context;
     let admin = context.kafka.admin(&scene.key, &topic.address);
     let pass = Pass { input: &input, cluster, claims: &claims, admin, context };
     pass.reconcile(stale, &mut Memory::default(), &mut Done::default()).await.unwrap();
@@ -158,7 +160,8 @@ async fn a_late_status_of_a_deleted_resource_does_not_skip_the_adoption_by_its_s
     for is_watched in [false, true] {
         let topic = Existing::new().await;
         topic.apply(original()).await;
-        let (late, topics) = (topic.status(), &topic.scene.topics);
+        let late = topic.status();
+        let topics = &topic.scene.topics;
         assert!(late["topicId"].is_string() && late["adoptedConfig"].is_null());
         let mut successor = resource(NAME);
         successor["metadata"]["uid"] = json!("successor");

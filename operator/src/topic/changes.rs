@@ -42,7 +42,9 @@ struct Request<'a, T> {
 
 /// Carries out all steps of `due`. Those that the cluster refuses are noted in `tried`.
 pub async fn carry_out<'a>(admin: &Admin, due: &'a [Due<'_>], tried: &mut Tried, now: Duration) -> Left<'a> {
-    let (mut create, mut grow, mut alter) = (Vec::new(), Vec::new(), Vec::new());
+    let mut create = Vec::new();
+    let mut grow = Vec::new();
+    let mut alter = Vec::new();
     for (name, topic, step) in due.iter().flat_map(|it| it.steps.iter().map(|step| (it.name, it.topic, step)))
     {
         match step {

@@ -275,7 +275,8 @@ impl Controller {
 
     fn give_up(&mut self, usage: Usage) {
         let keys: Vec<_> = self.topics.keys().cloned().collect();
-        let (topics, mib) = (self.topics.len(), |bytes: u64| bytes >> 20);
+        let topics = self.topics.len();
+        let mib = |bytes: u64| bytes >> 20;
         let note = format!(
             "suspended topic reconciliation: the operator has {} MiB of memory left for {topics} or more \
              KafkaTopics. It still manages clusters. Raise the Helm value resources.limits.memory \

@@ -206,7 +206,8 @@ impl Source<'_> {
         decision: &Decision,
         memory: &mut DeletionMemory,
     ) -> Result<Option<Duration>, PassError> {
-        let (pass, input) = (self.pass, self.pass.input);
+        let pass = self.pass;
+        let input = self.pass.input;
         memory.undeleted.retain(|name, at| {
             decision.delete.contains_key(name) && input.now.saturating_sub(*at) < REFUSED_FOR
         });
@@ -257,7 +258,8 @@ async fn delete_batch(
 ) -> Result<(), KafkaError> {
     let ids: Vec<_> = batch.iter().map(|(_, id)| **id).collect();
     let mut results = pass.admin.delete_topics(&ids).await?;
-    let (mut deleted, mut failed) = (Vec::new(), Ok(()));
+    let mut deleted = Vec::new();
+    let mut failed = Ok(());
     for (name, id) in batch {
         match results.remove(id) {
             Some(Ok(())) => {

@@ -74,7 +74,8 @@ pub async fn are_gone(
     record: &Record,
     topics: &BTreeSet<&str>,
 ) -> Result<bool, kube::Error> {
-    let (cluster, client) = (&pass.input.key, pass.context.writer.client());
+    let cluster = &pass.input.key;
+    let client = pass.context.writer.client();
     let tenants = pass.input.grants.iter().flat_map(|it| it.tenants());
     let tenants = tenants.filter(|it| topics.iter().any(|name| name.starts_with(&it.spec.prefix)));
     let tenants: BTreeMap<_, _> = tenants.map(|it| (it.name_any(), it)).collect();
@@ -106,7 +107,8 @@ async fn claimed_in(
     namespace: &str,
     source: Option<&str>,
 ) -> Result<Option<Vec<String>>, kube::Error> {
-    let (cluster, grants) = (&pass.input.key, pass.input.grants.as_ref());
+    let cluster = &pass.input.key;
+    let grants = pass.input.grants.as_ref();
     let api: Api<Sighted> = Api::namespaced(pass.context.writer.client().clone(), namespace);
     let mut page = ListParams::default().fields(&format!("spec.cluster={}", cluster.name)).limit(PAGE);
     let mut names = Vec::new();

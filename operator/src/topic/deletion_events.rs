@@ -30,7 +30,8 @@ pub async fn tell_held(
     surroundings: &Surroundings,
     context: &Context,
 ) {
-    let (count, named) = (topics.len(), abbreviate(topics));
+    let count = topics.len();
+    let named = abbreviate(topics);
     let why = match surroundings.max_unconfirmed {
         Some(max) if count > max => format!("spec.topicDeletion.maxUnconfirmed is {max}"),
         _ if surroundings.is_forbidden => {

@@ -223,7 +223,8 @@ mod tests {
 
     #[test]
     fn a_deleted_resource_takes_its_topic_along_once_settled() {
-        let (record, live) = (record(&["a", "b"]), live(&["b"]));
+        let record = record(&["a", "b"]);
+        let live = live(&["b"]);
         let mut gone = GoneSince::new();
         let first = decide(&record, &live, &calm(), &mut gone, Duration::from_secs(100));
         assert!(first.look_again && first.delete.is_empty());
@@ -341,7 +342,8 @@ mod tests {
 
     #[test]
     fn a_deletion_over_the_limit_is_held_at_once_and_reported_when_it_has_settled() {
-        let (record, live) = (record(&["a", "b", "c"]), live(&["c"]));
+        let record = record(&["a", "b", "c"]);
+        let live = live(&["c"]);
         let surroundings = Surroundings { max_unconfirmed: Some(1), ..calm() };
         let first = decide(&record, &live, &surroundings, &mut GoneSince::new(), Duration::ZERO);
         assert_eq!((first.hold.len(), first.confirmation, first.look_again), (2, None, true));

@@ -110,7 +110,8 @@ impl<'a> Situation<'a, '_> {
     /// The topics with something to change or to say: the first `most` of them, and how many there are.
     /// `is_silent` says of whom nothing can be said.
     pub fn due(&self, most: usize, is_silent: impl Fn(&str) -> bool) -> (Vec<Due<'a>>, usize) {
-        let (mut due, mut count) = (Vec::new(), 0);
+        let mut due = Vec::new();
+        let mut count = 0;
         let mut add = |it: Due<'a>| {
             count += 1;
             if due.len() < most {

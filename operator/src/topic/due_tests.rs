@@ -37,7 +37,8 @@ fn reason(situation: &Situation<'_, '_>, due: &Due<'_>, is_answered: bool) -> Op
 fn a_pass_takes_on_so_many_and_the_next_one_the_rest() {
     let topics: Vec<_> = (0..9).map(|i| topic(&format!("topic-{i}"), 0, &json!({}))).collect();
     let claims = claimants(topics.iter());
-    let (mut world, tried) = (world(), Tried::default());
+    let mut world = world();
+    let tried = Tried::default();
     let (due, count) = situation(&claims, &world, &tried).due(4, |_| false);
     assert_eq!(
         (names(&due), count),
@@ -55,7 +56,8 @@ fn a_pass_takes_on_so_many_and_the_next_one_the_rest() {
 
 #[test]
 fn a_topic_as_it_should_be_that_says_so_is_not_looked_at() {
-    let (mut world, tried) = (world(), Tried::default());
+    let mut world = world();
+    let tried = Tried::default();
     world.topic("a", &[&[0]]);
     let wanted = topic("a", 0, &json!({"partitions": 1}));
     let claims = claimants([&wanted].into_iter());
@@ -73,7 +75,8 @@ fn a_topic_as_it_should_be_that_says_so_is_not_looked_at() {
 
 #[test]
 fn a_refused_step_is_told_and_not_taken_again_for_a_while() {
-    let (mut world, mut tried) = (world(), Tried::default());
+    let mut world = world();
+    let mut tried = Tried::default();
     world.topic("a", &[&[0]]);
     let wanted = topic("a", 0, &json!({"partitions": 3, "config": {"retention.ms": "x"}}));
     let claims = claimants([&wanted].into_iter());
@@ -95,7 +98,8 @@ fn a_refused_step_is_told_and_not_taken_again_for_a_while() {
 
 #[test]
 fn what_the_cluster_takes_for_the_same_is_not_set_again_and_again() {
-    let (mut world, mut tried) = (world(), Tried::default());
+    let mut world = world();
+    let mut tried = Tried::default();
     world.topic("a", &[&[0]]);
     world.set(ConfigResource::topic("a".into()), "cleanup.policy", Some("compact"));
     let wanted = topic("a", 0, &json!({"config": {"cleanup.policy": "compact,compact"}}));
@@ -112,7 +116,8 @@ fn what_the_cluster_takes_for_the_same_is_not_set_again_and_again() {
 
 #[test]
 fn a_topic_that_was_made_and_is_not_known_yet_is_being_created() {
-    let (world, tried) = (world(), Tried::default());
+    let world = world();
+    let tried = Tried::default();
     let wanted = topic("a", 0, &json!({}));
     let claims = claimants([&wanted].into_iter());
     let situation = situation(&claims, &world, &tried);
@@ -124,9 +129,11 @@ fn a_topic_that_was_made_and_is_not_known_yet_is_being_created() {
 
 #[test]
 fn a_resource_about_another_s_topic_is_told_so_once() {
-    let (mut world, tried) = (world(), Tried::default());
+    let mut world = world();
+    let tried = Tried::default();
     world.topic("a", &[&[0]]);
-    let (owner, other) = (topic("a", 9, &json!({})), topic("b", 1, &json!({"topicName": "a"})));
+    let owner = topic("a", 9, &json!({}));
+    let other = topic("b", 1, &json!({"topicName": "a"}));
     let claims = claimants([&owner, &other].into_iter());
     let before = situation(&claims, &world, &tried);
     assert_eq!(names(&before.due(9, |_| false).0), ["a", "b"]);

@@ -247,7 +247,8 @@ impl Pass<'_> {
     ) -> Result<(), PassError> {
         self.record_owners(&image).await?;
 
-        let (claims, now) = (self.claims, self.input.now);
+        let claims = self.claims;
+        let now = self.input.now;
         let grants = self.input.grants.as_ref();
         memory.tried.retain(|name| claims.contains_key(name), now);
         let before = Situation { claims, image: &image, grants, tried: &memory.tried, now };

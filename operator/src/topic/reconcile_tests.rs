@@ -267,7 +267,8 @@ impl Scene {
         let admin = self.context.kafka.admin(&self.key, address);
         let cluster = input.cluster.as_ref().unwrap();
         let pass = Pass { input: &input, cluster, claims: &claims, admin, context: &self.context };
-        let (image, mut done) = (Arc::new(lock(&self.world).image.clone()), Done::default());
+        let image = Arc::new(lock(&self.world).image.clone());
+        let mut done = Done::default();
         pass.reconcile(image, memory, &mut done).await.unwrap();
         for (name, uid, status_digest) in &done.told {
             lock(&self.topics).set_status_digest(&self.key, name, uid, status_digest.clone());

@@ -169,7 +169,8 @@ mod tests {
 
     #[test]
     fn a_new_topic_has_only_its_part_written() {
-        let (before, mut after) = (of(2_000), of(2_000));
+        let before = of(2_000);
+        let mut after = of(2_000);
         after.topics.insert("another".into(), Uuid::from_bytes([1; 16]));
         let changed =
             before.data().iter().zip(after.data()).filter(|(before, after)| *before != after).count();

@@ -32,7 +32,8 @@ impl RecordMaps<'_> {
         if before == record {
             return Ok(());
         }
-        let (before, namespace) = (before.data(), self.cluster.namespace().unwrap_or_default());
+        let before = before.data();
+        let namespace = self.cluster.namespace().unwrap_or_default();
         let changed =
             record.data().into_iter().enumerate().filter(|(at, data)| before.get(*at) != Some(data));
         let (first, parts): (Vec<_>, Vec<_>) = changed.partition(|(place, _)| *place == 0);

@@ -52,8 +52,10 @@ pub async fn tell(
     context: &Context,
 ) -> Result<(), WriteError> {
     silent.forget_old(input.now);
-    let (mut events, mut failed) = (Vec::new(), None);
-    let (mut updates, mut writes) = (updates.into_iter(), FuturesUnordered::new());
+    let mut events = Vec::new();
+    let mut failed = None;
+    let mut updates = updates.into_iter();
+    let mut writes = FuturesUnordered::new();
     loop {
         let begun = AT_ONCE.saturating_sub(writes.len());
         writes.extend(
@@ -79,7 +81,8 @@ pub async fn tell(
         }
     }
     if let Some(error) = failed {
-        let (cluster, topics) = (&input.key.name, silent.0.len());
+        let cluster = &input.key.name;
+        let topics = silent.0.len();
         tracing::warn!(
             cluster, topics, %error,
             "failed to update KafkaTopic status; will retry"
@@ -109,6 +112,7 @@ async fn publish(namespace: &str, update: &StatusUpdate<'_>, context: &Context) 
         State::Degraded | State::ReadyDegraded => EventType::Warning,
         _ => EventType::Normal,
     };
-    let (object, note) = (update.topic.reference(namespace), update.outcome.message.clone());
+    let object = update.topic.reference(namespace);
+    let note = update.outcome.message.clone();
     report::event(context, &object, type_, update.outcome.reason, note).await;
 }

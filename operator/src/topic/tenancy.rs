@@ -56,7 +56,8 @@ pub fn claims<'a>(
     owned.sort_by_key(|(_, claim)| claim.owner.created);
     let mut usages = BTreeMap::new();
     for (tenant, claim) in owned {
-        let (topic, prefix) = (claim.owner, &tenant.spec.prefix);
+        let topic = claim.owner;
+        let prefix = &tenant.spec.prefix;
         let suspended = grants.suspension.clone().map(|message| Refusal { reason: NOT_ENFORCED, message });
         let forbidden = || {
             let message = forbidden_restore(topic, tenant).or_else(|| forbidden_config(topic, tenant))?;
@@ -129,7 +130,8 @@ fn is_impossible(topic: &Topic, image: &MetadataImage) -> bool {
 }
 
 fn forbidden_restore(topic: &Topic, tenant: &KafkaTenant) -> Option<String> {
-    let (restore, prefix) = (topic.restore.as_ref()?, &tenant.spec.prefix);
+    let restore = topic.restore.as_ref()?;
+    let prefix = &tenant.spec.prefix;
     let (field, problem) = match &restore.topic {
         Some(source) if !source.starts_with(prefix) => {
             ("topic", format!("{source} does not start with {prefix}"))
@@ -146,7 +148,8 @@ fn forbidden_restore(topic: &Topic, tenant: &KafkaTenant) -> Option<String> {
 }
 
 fn forbidden_config(topic: &Topic, tenant: &KafkaTenant) -> Option<String> {
-    let (config, name) = (topic.config.as_ref().ok()?, tenant.name_any());
+    let config = topic.config.as_ref().ok()?;
+    let name = tenant.name_any();
     if config.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_CONFIG_BYTES {
         return Some(format!("spec.config: a tenant's topic may have {MAX_CONFIG_BYTES} bytes; shorten it"));
     }

@@ -68,7 +68,8 @@ fn only_allowed_properties_within_their_maximum_are_applied() {
 fn properties_that_can_harm_other_tenants_must_be_listed() {
     let reason =
         |spec, config| reasons(spec, &[topic("red", "red.a", 0, &json!({"config": config}))], &[])[0];
-    let (open, listed) = (json!({}), json!({"topicConfig": {"allowed": ["preallocate", "cleanup.policy"]}}));
+    let open = json!({});
+    let listed = json!({"topicConfig": {"allowed": ["preallocate", "cleanup.policy"]}});
     assert_eq!(reason(&open, json!({"preallocate": false, "segment.bytes": 1 << 20})), "");
     assert_eq!(reason(&open, json!({"preallocate": " TRUE"})), NOT_PERMITTED);
     assert_eq!(reason(&open, json!({"internal.segment.bytes": 100})), NOT_PERMITTED);

@@ -31,7 +31,8 @@ pub struct Ended {
 
 /// Makes a pass, unless somebody else leads.
 pub async fn work(input: Input, mut memory: Memory, context: Arc<Context>) -> Ended {
-    let (key, seen) = (input.key.clone(), input.topics.len());
+    let key = input.key.clone();
+    let seen = input.topics.len();
     // By their statuses, until the cluster itself is looked at.
     let pending = input.topics.iter().filter(|topic| !topic.is_carried_out()).count();
     let mut done = Done { pending, ..Done::default() };

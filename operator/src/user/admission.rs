@@ -164,7 +164,8 @@ impl UserAdmission<'_> {
     }
 
     fn tenant_of(&self, user: &KafkaUser) -> Result<&KafkaTenant, Outcome> {
-        let (namespace, name) = (user.namespace().unwrap_or_default(), user.common_name());
+        let namespace = user.namespace().unwrap_or_default();
+        let name = user.common_name();
         let tenant = self.grants.find(&namespace, &name);
         let tenant = tenant.ok_or_else(|| self.grants.rejection(&namespace, &name, "spec.userName"))?;
         // Both forms count, because a listener may map a certificate's subject to the plain name.
@@ -180,7 +181,8 @@ impl UserAdmission<'_> {
     }
 
     fn verdict(&self, user: &KafkaUser, tenant: &KafkaTenant, allocation: &mut Allocation) -> UserVerdict {
-        let (wanted, has_access) = (Wanted::of(user), self.has_access(user));
+        let wanted = Wanted::of(user);
+        let has_access = self.has_access(user);
         let mut held = if has_access { self.present.held(&user.username()) } else { Wanted::default() };
         let mut acls = wanted.acls.iter().chain(&held.acls);
         if self.readers.is_none() && acls.any(|it| is_read(it) && !it.name.starts_with(&tenant.spec.prefix)) {
@@ -212,7 +214,8 @@ impl UserAdmission<'_> {
 
     /// Why a user of this tenant may not have the ACL.
     fn forbidden(&self, entry: &AclEntry, user: &KafkaUser, tenant: &KafkaTenant) -> Option<String> {
-        let (prefix, name) = (&tenant.spec.prefix, tenant.name_any());
+        let prefix = &tenant.spec.prefix;
+        let name = tenant.name_any();
         let problem = match entry.resource_type {
             acl::CLUSTER if entry.operation == acl::IDEMPOTENT_WRITE => return None,
             acl::CLUSTER => "a tenant may have only IdempotentWrite on the cluster".to_owned(),
@@ -261,7 +264,8 @@ impl Allocation {
     /// The limit that a user would exceed by going from `held` to `wanted`. Only an increase can exceed one.
     #[expect(clippy::cast_precision_loss, reason = "Kafka stores quotas as doubles")]
     fn excess(&self, is_new: bool, wanted: &Wanted, held: &Wanted, tenant: &KafkaTenant) -> Option<Problem> {
-        let (name, sums) = (tenant.name_any(), tenant.spec.quotas.unwrap_or_default());
+        let name = tenant.name_any();
+        let sums = tenant.spec.quotas.unwrap_or_default();
         let too_many = tenant.limits().users.filter(|limit| is_new && self.users >= *limit).map(|limit| {
             format!(
                 "KafkaTenant {name} is limited to {limit} users; delete an unused one, or ask the cluster's \
@@ -273,7 +277,8 @@ impl Allocation {
             ("consumerByteRate", plan::CONSUMER_BYTE_RATE, sums.consumer_byte_rate),
         ];
         let too_fast = quotas.into_iter().find_map(|(field, key, limit)| {
-            let (limit, of) = (limit?, |it: &BTreeMap<&str, f64>| it.get(key).copied().unwrap_or(0.0));
+            let limit = limit?;
+            let of = |it: &BTreeMap<&str, f64>| it.get(key).copied().unwrap_or(0.0);
             let increase = of(&wanted.quotas) - of(&held.quotas);
             let fix = match wanted.quotas.contains_key(key) {
                 false => "so each user must set it",

@@ -237,7 +237,8 @@ const OPERATIONS: [&str; 11] = [
 
 fn random_user(dice: &mut Dice, tenant: &KafkaTenant) -> KafkaUser {
     let random_rule = |dice: &mut Dice| {
-        let (type_, pattern) = (TYPES[dice.below(8).saturating_sub(4)], ["literal", "prefix"][dice.below(2)]);
+        let type_ = TYPES[dice.below(8).saturating_sub(4)];
+        let pattern = ["literal", "prefix"][dice.below(2)];
         let operation = if dice.one_in(2) { "Read" } else { OPERATIONS[dice.below(11)] };
         rule(
             type_,
@@ -262,7 +263,8 @@ fn reaches(acl: &AccessControlEntryRecord, name: &str) -> bool {
 
 #[test]
 fn no_history_of_edits_gives_a_user_access_outside_its_prefix_without_a_grant() {
-    let (mut own, mut shared) = (0, 0);
+    let mut own = 0;
+    let mut shared = 0;
     for seed in 0..3_000 {
         let dice = &mut Dice::new(seed);
         let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[dice.below(6)]}));

@@ -124,7 +124,8 @@ mod tests {
             0,
             &json!({"authentication": {"type": "tls", "validityDays": 90, "renewalDays": 20}}),
         );
-        let (wanted, authority) = (wanted("ada", ada.spec.authentication.as_ref().unwrap()), authority());
+        let wanted = wanted("ada", ada.spec.authentication.as_ref().unwrap());
+        let authority = authority();
         let first = Certified::issue(&wanted, &authority, at(0), "p".to_owned()).unwrap();
         assert_eq!(first.not_after(), Some(at(90)));
         let mut there = secret::secret(

@@ -131,7 +131,8 @@ pub async fn finish(pass: &Pass<'_>, works: &mut [Work<'_>]) {
 
 /// Deletes the user's Secret, unless it is not the operator's.
 pub(super) async fn delete_secret(user: &KafkaUser, context: &Context) -> Result<(), PassError> {
-    let (namespace, name) = (user.namespace().unwrap_or_default(), user.name_any());
+    let namespace = user.namespace().unwrap_or_default();
+    let name = user.name_any();
     let api: Api<Secret> = Api::namespaced(context.writer.client().clone(), &namespace);
     let found = api.get_opt(&name).await?.filter(|it| is_ours(it, &user.spec.cluster));
     if let Some(uid) = found.and_then(|it| it.uid()) {
@@ -182,7 +183,8 @@ pub(super) async fn release(user: &KafkaUser, known: &mut Known, context: &Conte
 /// Of this very resource. Where somebody has changed it since it was seen, that is read first: the list has
 /// the finalizers of others, too.
 async fn set_finalizer(user: &KafkaUser, is_held: bool, context: &Context) -> Result<(), PassError> {
-    let (namespace, name) = (user.namespace().unwrap_or_default(), user.name_any());
+    let namespace = user.namespace().unwrap_or_default();
+    let name = user.name_any();
     let set = async |user: &KafkaUser| {
         let others = user.finalizers().iter().filter(|it| *it != FINALIZER).cloned();
         let finalizers: Vec<_> = others.chain(is_held.then(|| FINALIZER.to_owned())).collect();

@@ -32,7 +32,8 @@ const AT_ONCE: usize = 8;
 
 /// Postpones the look at Secrets that the watch shows unchanged.
 pub fn skip_unchanged(pass: &Pass<'_>, works: &mut [Work<'_>]) {
-    let (signer, now) = (digest(pass.signer.as_ref()), clock::now());
+    let signer = digest(pass.signer.as_ref());
+    let now = clock::now();
     for work in works.iter_mut().filter(|it| it.is_due_for_a_look(pass.input.now)) {
         let namespace = work.user.namespace().unwrap_or_default();
         let is_at = |name: &str, version: &Option<String>| {
@@ -209,7 +210,8 @@ async fn certified(pass: &Pass<'_>, work: &mut Work<'_>, secrets: &Secrets) -> R
     );
     work.replaced_not_after = revocation::last_expiry(current.as_ref(), work.known);
     // Backdating must not move the certificate before the revocation of its name.
-    let (authority, now) = (authority.clone(), now.max(later(valid_from, BACKDATED)));
+    let authority = authority.clone();
+    let now = now.max(later(valid_from, BACKDATED));
     let issued = move || Certified::issue(&wanted, &authority, now, password::fresh());
     let issued = crate::blocking::run(issued).await.map_err(|_| waiting())?;
     issued.map_err(|error| Outcome::degraded("CertificateFailed", error.to_string(), false))

@@ -5,7 +5,8 @@ use super::*;
 #[tokio::test]
 async fn a_secret_is_read_again_once_the_watch_shows_a_change() {
     let (scene, address) = Scene::new().await;
-    let (mut memory, versions) = (Memory::default(), &scene.context.secret_versions);
+    let mut memory = Memory::default();
+    let versions = &scene.context.secret_versions;
     scene.apply("ada", &reader(&json!(["Read"])));
     scene.pass(&address, &mut memory, 0).await;
     versions.set(None, "shop", "ada", scene.secret("ada").unwrap().resource_version().as_deref());

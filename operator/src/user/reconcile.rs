@@ -423,7 +423,8 @@ impl Pass<'_> {
         look::skip_unchanged(self, &mut works);
         let forgotten: BTreeSet<_> =
             works.iter().filter(|it| it.action != UserAction::Settle).map(|it| it.username.clone()).collect();
-        let (mut due, mut left) = (0, false);
+        let mut due = 0;
+        let mut left = false;
         works.retain(|it| {
             // Who takes over from another resource comes after it.
             let waits = it.action == UserAction::Settle && forgotten.contains(&it.username);

@@ -193,7 +193,8 @@ impl Scene {
             }
             ApiKey::AlterUserScramCredentials => {
                 let request = AlterUserScramCredentialsRequest::decode(&mut body, version).unwrap();
-                let (set, removed) = (request.upsertions.len(), request.deletions.len());
+                let set = request.upsertions.len();
+                let removed = request.deletions.len();
                 self.note(if set > 0 {
                     format!("set {set} passwords")
                 } else {
@@ -626,7 +627,8 @@ async fn a_user_has_a_second_credential_while_a_sasl_listener_needs_it() {
     let (scene, address) = Scene::new().await;
     let mut memory = Memory::default();
     let has_both = |name: &str| {
-        let (secret, stored) = (scene.secret(name).unwrap(), &scene.security().scram[&(1, name.into())]);
+        let secret = scene.secret(name).unwrap();
+        let stored = &scene.security().scram[&(1, name.into())];
         scene.lets_in(name) && Mechanism::Sha256.is_of(stored, text(&secret, secret::PASSWORD).unwrap())
     };
     scene.apply("ada", &reader(&json!(["Read"])));

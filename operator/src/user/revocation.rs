@@ -127,7 +127,8 @@ pub async fn record(
 }
 
 async fn check(user: &KafkaUser, known: &Known, context: &Context) -> Result<Finding, kube::Error> {
-    let (client, namespace) = (context.writer.client(), user.namespace().unwrap_or_default());
+    let client = context.writer.client();
+    let namespace = user.namespace().unwrap_or_default();
     let secret = Api::<Secret>::namespaced(client.clone(), &namespace).get_opt(&user.name_any()).await?;
     let current = current_certificate(user, secret.as_ref());
     if let Some(certificate) = &current
@@ -142,7 +143,8 @@ async fn check(user: &KafkaUser, known: &Known, context: &Context) -> Result<Fin
     if !known.is_removed && latest.is_some_and(|it| it.uid() != user.uid() || version(&it) != version(user)) {
         return Ok(Finding::Outdated);
     }
-    let (now, current) = (clock::now().as_second(), current.map(|it| it.not_before.as_second()));
+    let now = clock::now().as_second();
+    let current = current.map(|it| it.not_before.as_second());
     // The operator that issued the certificate may have had a faster clock.
     let newest = current.unwrap_or(0).clamp(now - BACKDATED, now);
     let entry = Revocation { issued_before: newest + 1, expires: expires.as_second().min(now + LIFE) };
@@ -199,7 +201,8 @@ async fn revoke(
         result => result?,
     };
     for (user, ..) in issued {
-        let (subject, cluster) = (subject(user), &input.key.name);
+        let subject = subject(user);
+        let cluster = &input.key.name;
         if rejected.contains(&subject) {
             report_full(&subject, &user.object_ref(&()), cluster, context).await;
         } else {

@@ -11,7 +11,8 @@ fn tls() -> Value {
 
 /// A cluster with the Secret of its clients CA, and the TLS users `ada` and `bob`.
 async fn with_users(spec: &Value) -> (Arc<Scene>, String, Memory) {
-    let ((scene, address), mut memory) = (Scene::new().await, Memory::default());
+    let (scene, address) = Scene::new().await;
+    let mut memory = Memory::default();
     let metadata = json!({"name": CA, "labels": names::labels("demo"), "resourceVersion": "0"});
     scene.put("secrets", CA, json!({"metadata": metadata, "data": scene.signer.data()}));
     ["ada", "bob"].iter().for_each(|name| scene.apply(name, spec));
@@ -52,7 +53,8 @@ impl Scene {
 #[tokio::test]
 async fn a_deleted_user_is_revoked_and_its_successor_is_not() {
     let (scene, address, mut memory) = with_users(&tls()).await;
-    let (first, backup) = (scene.certificate("ada"), scene.take("secrets", "ada"));
+    let first = scene.certificate("ada");
+    let backup = scene.take("secrets", "ada");
     scene.pass(&address, &mut memory, 100).await;
     let second = scene.certificate("ada");
     assert!(first != second && !scene.is_revoked(&first), "a lost Secret revokes nothing");
@@ -116,7 +118,8 @@ async fn a_revocation_lasts_as_long_as_a_replaced_certificate() {
 async fn a_user_is_revoked_while_its_cluster_is_down_or_deleted() {
     for cluster in [Some(cluster(|_| {})), None] {
         let (scene, ..) = with_users(&tls()).await;
-        let (certificate, is_deleted) = (scene.certificate("ada"), cluster.is_none());
+        let certificate = scene.certificate("ada");
+        let is_deleted = cluster.is_none();
         scene.delete("ada");
         assert!(scene.offline_pass(cluster, vec![scene.user("ada")]).await);
         assert!(scene.is_revoked(&certificate));
@@ -129,7 +132,8 @@ async fn a_user_keeps_its_finalizer_but_not_its_acls_until_it_is_revoked() {
     let mut spec = reader(&json!(["Read"]));
     spec["authentication"] = tls()["authentication"].take();
     let (scene, address, mut memory) = with_users(&spec).await;
-    let (certificate, ca) = (scene.certificate("ada"), scene.take("secrets", CA));
+    let certificate = scene.certificate("ada");
+    let ca = scene.take("secrets", CA);
     scene.delete("ada");
     scene.pass(&address, &mut memory, 1).await;
     assert_eq!(scene.done(), ["delete 1 acls", "alter 1 quotas"]);
@@ -165,7 +169,8 @@ async fn a_partial_restore_a_stale_watch_or_a_deleted_namespace_revokes_nothing(
 #[tokio::test]
 async fn a_full_list_is_reported() {
     let (scene, address, mut memory) = with_users(&tls()).await;
-    let (mut full, mut ca) = (RevocationList::default(), scene.take("secrets", CA));
+    let mut full = RevocationList::default();
+    let mut ca = scene.take("secrets", CA);
     let now = clock::now().as_second();
     let entry = ottla_client::admin::Revocation { issued_before: now, expires: now + DAY };
     list::extend(&mut full, (0..20_000).map(|index| (format!("CN={index}"), entry)));

@@ -192,7 +192,8 @@ pub async fn tell_deleted(
          runs; do not remove the finalizer",
         waiting.message
     );
-    let (outcome, events) = (Outcome { message, ..waiting.clone() }, AtomicUsize::new(0));
+    let outcome = Outcome { message, ..waiting.clone() };
+    let events = AtomicUsize::new(0);
     for user in input.users.iter().filter(|it| it.metadata.deletion_timestamp.is_some()) {
         if let Some(known) = known.remove(&user.qualified_name()).filter(|it| it.is_held && !it.is_removed) {
             let status = about_the_rest(user, known, &outcome);

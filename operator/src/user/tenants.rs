@@ -104,7 +104,8 @@ impl TenantUsers {
             Err(error) => return (admitted, Err(error)),
         };
 
-        let (events, mut result) = (AtomicUsize::new(0), Ok(()));
+        let events = AtomicUsize::new(0);
+        let mut result = Ok(());
         for user in tenants {
             let name = user.qualified_name();
             let Some(known) = known.remove(&name) else { continue };

@@ -136,7 +136,8 @@ pub async fn revoke(
     let (revoked, failure) = remove_from_kafka(pass, &batch, present).await;
     let cluster = &pass.input.key;
     for user in revoked {
-        let (name, uid) = (user.name_any(), user.uid().unwrap_or_default());
+        let name = user.name_any();
+        let uid = user.uid().unwrap_or_default();
         pass.context.writer.delete::<ConfigMap>(&cluster.namespace, &name, uid).await?;
         tombstones.retain(|it| it.name_any() != name);
         tracing::info!(

@@ -180,7 +180,8 @@ impl Known {
     fn apply_tenancy(&mut self, wanted: &mut Wanted, mut held: Wanted) {
         held.acls.retain(|it| it.permission != acl::DENY);
         held.quotas.clear();
-        let (before, held) = (&self.status.made, held.made());
+        let before = &self.status.made;
+        let held = held.made();
         let is_recorded = held.acls.iter().all(|it| before.acls.contains(it))
             && held.passwords.iter().all(|it| before.passwords.contains(it));
         if !is_recorded {

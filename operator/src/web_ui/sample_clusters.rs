@@ -94,7 +94,8 @@ fn upgrading(context: &Context) -> Value {
     let message = "node 1 is restarting".to_owned();
     let outcome = Outcome { reason: "Restarting", message, state: State::ReadyProgressing };
     let mut cluster = running(context, &key, &COMBINED, &outcome, "Absent");
-    let (status, new) = (&mut cluster["status"], IMAGE.replace("0.1.0", "0.2.0"));
+    let status = &mut cluster["status"];
+    let new = IMAGE.replace("0.1.0", "0.2.0");
     let changes = [format!("image {IMAGE} to {new}")];
     status["nodes"][1]["ready"] = json!(false);
     status["plan"] = json!({"id": "1", "nodes": [{"node": 0, "changes": changes}]});
@@ -125,9 +126,11 @@ const COMBINED: [Pool; 1] = [("main", &[Role::Broker, Role::Controller], 3)];
 
 /// A cluster with ready nodes, and with one listener whose security settings are all at `stage`.
 fn running(context: &Context, key: &ClusterKey, pools: &[Pool], outcome: &Outcome, stage: &str) -> Value {
-    let (ClusterKey { namespace, name }, mut nodes) = (key, Vec::new());
+    let ClusterKey { namespace, name } = key;
+    let mut nodes = Vec::new();
     for (id, (pool, roles, _)) in (0..).zip(pools.iter().flat_map(|it| std::iter::repeat_n(it, it.2))) {
-        let (node, rack) = (format!("{name}-{pool}-{id}"), format!("zone-{}", id % 3));
+        let node = format!("{name}-{pool}-{id}");
+        let rack = format!("zone-{}", id % 3);
         nodes.push(json!({"id": id, "name": node, "pool": pool, "ready": true, "rack": rack}));
         let deployed = DeployedNode { image: Some(IMAGE.to_owned()), roles: roles.to_vec() };
         context.readings.note(key, |it| it.nodes.insert(id, deployed));
@@ -219,7 +222,8 @@ fn metadata(topics: &[(&str, &[&[i32]])]) -> MetadataImage {
 }
 
 fn change(image: &mut MetadataImage, topic: &str, partition_id: i32, leader: i32, isr: &[i32]) {
-    let (topic_id, isr) = (image.topics.by_name(topic).unwrap().id, Some(isr.to_vec()));
+    let topic_id = image.topics.by_name(topic).unwrap().id;
+    let isr = Some(isr.to_vec());
     let record = PartitionChangeRecord { topic_id, partition_id, leader, isr, ..Default::default() };
     image.apply(&record.into()).unwrap();
 }

@@ -103,7 +103,8 @@ struct PartitionView {
 impl ClusterView {
     /// The unredacted view.
     pub fn new(key: ClusterKey, cluster: &Guarded, context: &Context) -> Self {
-        let (resource, image) = (cluster.0.as_ref().ok(), context.metadata.image(&key));
+        let resource = cluster.0.as_ref().ok();
+        let image = context.metadata.image(&key);
         let mut status = resource.and_then(|it| it.status.clone());
         let reading = context.readings.read(&key, Reading::clone).unwrap_or_default();
         if let Some((backup, health)) = status.as_mut().and_then(|it| it.backup.as_mut()).zip(reading.backup)

@@ -250,7 +250,8 @@ impl Writer {
             + Serialize
             + DeserializeOwned,
     {
-        let (api, name) = (Api::<K>::namespaced(self.client.clone(), namespace), object.name_any());
+        let api = Api::<K>::namespaced(self.client.clone(), namespace);
+        let name = object.name_any();
         if api.get_metadata_opt(&name).await.map_err(|e| failed::<K>(&name, e))?.is_some() {
             return Err(WriteError::Appeared { kind: K::kind(&()).into_owned(), name });
         }
@@ -427,7 +428,8 @@ impl Writer {
     where
         K: Resource<DynamicType = ()>,
     {
-        let (namespace, name) = (object.namespace().unwrap_or_default(), object.name_any());
+        let namespace = object.namespace().unwrap_or_default();
+        let name = object.name_any();
         let kind = ApiResource::erase::<K>(&());
         let api: Api<DynamicObject> = Api::namespaced_with(self.client.clone(), &namespace, &kind);
         let body = json!({

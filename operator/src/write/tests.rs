@@ -22,7 +22,8 @@ pub fn writer(
         while let Some((request, respond)) = handle.next_request().await {
             let (parts, body) = request.into_parts();
             let body = body.collect_bytes().await.unwrap();
-            let (method, path) = (parts.method.to_string(), parts.uri.to_string());
+            let method = parts.method.to_string();
+            let path = parts.uri.to_string();
             let (code, value) = answer(&method, &path);
             log.lock().unwrap().push((method, path, serde_json::from_slice(&body).unwrap_or_default()));
             let body = Body::from(serde_json::to_vec(&value).unwrap());
@@ -210,7 +211,8 @@ async fn a_write_waits_for_admission_webhooks_while_the_lease_is_held_and_no_lon
     writer.apply("shop", &objects, &objects).await.unwrap();
 
     let hold = Duration::from_secs(7);
-    let (writer, start) = (slow_writer(Leadership::lasting(hold), webhooks), tokio::time::Instant::now());
+    let writer = slow_writer(Leadership::lasting(hold), webhooks);
+    let start = tokio::time::Instant::now();
     let result = writer.apply("shop", &objects, &objects).await;
     assert!(matches!(result, Err(WriteError::NotLeader)), "{result:?}");
     assert_eq!(start.elapsed(), hold);

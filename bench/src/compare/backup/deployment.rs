@@ -123,7 +123,8 @@ impl BackedUpBroker {
         self.wait_until_backed_up()?;
         let traffic = self.bucket.minio.proxy.take_traffic();
         let points = self.bucket.list("points")?.len() - before;
-        let (puts, uploaded) = (traffic.puts, traffic.uploaded as f64);
+        let puts = traffic.puts;
+        let uploaded = traffic.uploaded as f64;
         ensure!(bytes > 0.0 && uploaded >= bytes, "produced {bytes:.0} bytes, but uploaded {uploaded}");
         ensure!(points > 0 && puts > points as u64, "counted {points} points and {puts} PUTs");
         Ok((result, BackupWork { points, points_under_load, puts, uploaded_per_byte: uploaded / bytes }))
@@ -144,7 +145,8 @@ impl BackedUpBroker {
     fn newest_point(&mut self) -> anyhow::Result<u64> {
         self.broker.cluster.pids()?;
         let address = self.broker.node()?.http_address();
-        let (mut socket, mut response) = (TcpStream::connect(address)?, String::new());
+        let mut socket = TcpStream::connect(address)?;
+        let mut response = String::new();
         socket.set_read_timeout(Some(READY))?;
         socket.write_all(b"GET /metrics HTTP/1.0\r\n\r\n")?;
         socket.read_to_string(&mut response)?;

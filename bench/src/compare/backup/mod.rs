@@ -106,7 +106,8 @@ pub fn run(mut options: Options) -> anyhow::Result<()> {
         (options.latency_rate, options.puts_rate, options.partitions, options.backup_mb) = (1, 1, 300, 5);
         options.upload_mb = 50;
     }
-    let (options, mut shared) = (&options, None);
+    let options = &options;
+    let mut shared = None;
     Report::collect(&options.output, "backup", &options.measures, |measure, report| {
         let measure = match measure {
             Measure::Latency => return overhead::latency(options, report),

@@ -64,7 +64,8 @@ fn start(options: &Options, cpu: Option<usize>) -> anyhow::Result<(BackedUpBroke
 
 /// Returns the results and the bytes produced.
 fn produce(options: &Options, broker: &mut Broker) -> anyhow::Result<(Phase, f64)> {
-    let (seconds, rate) = (options.seconds + RAMP_SECONDS, options.latency_rate);
+    let seconds = options.seconds + RAMP_SECONDS;
+    let rate = options.latency_rate;
     let command = format!("pour --topic={TOPIC} --rate={rate} --seconds={seconds} --ramp={RAMP_SECONDS}");
     let arguments: Vec<_> = command.split(' ').map(str::to_owned).collect();
     let phase =
@@ -76,7 +77,8 @@ fn produce(options: &Options, broker: &mut Broker) -> anyhow::Result<(Phase, f64
 
 /// Returns the transactions per second after the ramp, and a lower bound of the bytes produced.
 fn commit(options: &Options, broker: &mut Broker) -> anyhow::Result<(f64, f64)> {
-    let (mut rate, mut bytes) = (0.0, 0.0);
+    let mut rate = 0.0;
+    let mut bytes = 0.0;
     for seconds in [RAMP_SECONDS, options.seconds] {
         rate = unpaced(broker.node()?, options.producers, Duration::from_secs(seconds.into()))?;
         bytes += rate * f64::from(seconds) * f64::from(RECORD_BYTES);
@@ -85,7 +87,8 @@ fn commit(options: &Options, broker: &mut Broker) -> anyhow::Result<(f64, f64)> 
 }
 
 fn warn_if_behind(options: &Options, measure: &str, work: &BackupWork, report: &mut Report) {
-    let (taken, due) = (work.points_under_load, usize::from(options.seconds / INTERVAL_SECONDS));
+    let taken = work.points_under_load;
+    let due = usize::from(options.seconds / INTERVAL_SECONDS);
     if taken < due {
         report.warn(format!("{measure}: the backup fell behind, with {taken} of {due} points under load"));
     }

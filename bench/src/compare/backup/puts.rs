@@ -28,7 +28,8 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
             let baseline = scope.spawn(|| run(&mut few, FEW_PARTITIONS.into()));
             anyhow::Ok([run(&mut many, options.partitions)?, join(baseline)?])
         })?;
-        let (rates, work) = (sides.each_ref().map(|it| it.0), sides.each_ref().map(|it| &it.1));
+        let rates = sides.each_ref().map(|it| it.0);
+        let work = sides.each_ref().map(|it| &it.1);
         report.pair("puts: PUTs, many partitions / 100", work.map(|it| it.puts as f64));
         report.pair("puts: points", work.map(|it| it.points as f64));
         report.pair("puts: bytes uploaded per byte produced", work.map(|it| it.uploaded_per_byte));
@@ -53,14 +54,16 @@ fn start(options: &Options, name: &str, side: Side, partitions: i32) -> anyhow::
 /// fewer partitions. Returns the MB/s and the bytes produced.
 fn produce(options: &Options, broker: &Broker, partitions: i32, bytes: f64) -> anyhow::Result<(f64, f64)> {
     let mut connection = Connection::open(broker.cluster.first()?, "backup")?;
-    let (mut batch, timestamp) = (BatchBuilder::new(0), i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?);
+    let mut batch = BatchBuilder::new(0);
+    let timestamp = i64::try_from(UNIX_EPOCH.elapsed()?.as_millis())?;
     batch.push(Record {
         timestamp,
         value: Some(vec![b'x'; RECORD_BYTES as usize].into()),
         ..Record::default()
     });
     let mut batches = (0..partitions).cycle().zip(std::iter::repeat(batch.build()));
-    let (start, mut sent) = (Instant::now(), 0.0);
+    let start = Instant::now();
+    let mut sent = 0.0;
     while sent < bytes {
         produce_to(&mut connection, None, TOPIC, batches.by_ref().take(FEW_PARTITIONS.into()))?;
         sent += f64::from(FEW_PARTITIONS) * f64::from(RECORD_BYTES);

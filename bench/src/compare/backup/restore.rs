@@ -91,7 +91,8 @@ impl StoredBackup {
             Err(_) if start.elapsed() < READY => Ok(false),
             bytes => Ok(bytes? > 0),
         })?;
-        let (fetched, end) = (start.elapsed().as_secs_f64(), partition.end_offset()?);
+        let fetched = start.elapsed().as_secs_f64();
+        let end = partition.end_offset()?;
         ensure!(end > self.end_offset, "the restored log ends at {end}, not after {}", self.end_offset);
         Ok((produced, fetched))
     }
@@ -105,7 +106,8 @@ impl StoredBackup {
         };
         let is_complete =
             || segments(&partition.directory).is_ok_and(|it| it.values().sum::<u64>() >= self.log_bytes);
-        let (staging, mut bytes) = (partition.directory.join("restore"), 0);
+        let staging = partition.directory.join("restore");
+        let mut bytes = 0;
         let began = time_of("the download to start", &mut || staging.exists() || is_complete())?;
         ensure!(!is_complete(), "the download was too short to time; raise --backup-mb");
         let received = time_of("the store to send the log", &mut || {
@@ -119,7 +121,8 @@ impl StoredBackup {
 
     /// MB/s of GETs of all packs.
     fn raw_rate(&self, options: &Options) -> anyhow::Result<f64> {
-        let (packs, start) = (self.bucket.list("packs")?, Instant::now());
+        let packs = self.bucket.list("packs")?;
+        let start = Instant::now();
         let requests = stream::iter(&packs).map(|key| self.bucket.client.get(key, MAX_PACK_BYTES));
         let bodies = requests.buffer_unordered(options.parallel_gets.into());
         let sum = bodies.try_fold(0, async |sum, body| Ok(sum + body.len() as u64));

@@ -53,7 +53,8 @@ pub fn run(options: &Options) -> anyhow::Result<String> {
     if !options.without_tls {
         encryption(options, &mut table)?;
     }
-    let (mut guarded, open) = (Server::guarded(options, 0)?, Server::open(options, 1)?);
+    let mut guarded = Server::guarded(options, 0)?;
+    let open = Server::open(options, 1)?;
     guarded.load("pour", Listener::Plain, 1, 1.0)?;
     guarded.make_entries(1000)?;
     side_by_side("SCRAM and 1,000 ACLs / neither", (guarded, Listener::Scram), open, options, &mut table)?;
@@ -85,7 +86,8 @@ fn encryption(options: &Options, table: &mut Table) -> anyhow::Result<()> {
                 apache.load(load, Listener::Tls, rate, options.seconds)?,
             ])
         };
-        let (steady, peak) = (both("pour", RATE)?, both("flood", 0)?.map(|it| it.outcome.rate));
+        let steady = both("pour", RATE)?;
+        let peak = both("flood", 0)?.map(|it| it.outcome.rate);
         let small = both(SMALL_FLOOD, 0)?.map(|it| it.outcome.rate);
         table.note_steady("TLS, Ottla / Apache", &steady);
         table.note("TLS, Ottla / Apache: peak, MB/s", peak);

@@ -121,7 +121,11 @@ impl Server {
             ..Default::default()
         };
         admin.call(&AlterUserScramCredentialsRequest { upsertions: vec![user], ..Default::default() }, 0)?;
-        let (topic, all, allow, literal, prefixed) = (2, 2, 3, 3, 4);
+        let topic = 2;
+        let all = 2;
+        let allow = 3;
+        let literal = 3;
+        let prefixed = 4;
         let entry = |number: usize| AclCreation {
             resource_type: topic,
             resource_name: if number == 0 { NAME.into() } else { format!("b{number}").into() },
@@ -190,7 +194,8 @@ impl Server {
     /// Seconds until so many clients have shaken hands and have their metadata. All stay connected.
     pub(super) fn storm(&self, clients: usize) -> anyhow::Result<f64> {
         let target = self.target(Listener::Tls)?;
-        let (address, tls) = (target.bootstrap.parse::<SocketAddr>()?, target.tls()?);
+        let address = target.bootstrap.parse::<SocketAddr>()?;
+        let tls = target.tls()?;
         let connect = |_| -> anyhow::Result<Connection> {
             let mut connection = Connection::open(address, NAME)?.encrypted(tls.as_ref())?;
             connection.call(&ApiVersionsRequest::default(), 0)?;

@@ -50,7 +50,8 @@ pub(super) fn rebalances(target: &Target) -> anyhow::Result<Figures> {
 pub(super) fn rolling_restart(target: &Target) -> anyhow::Result<Figures> {
     target.find_coordinator(0)?;
     create(target.address, WIDE, i32::try_from(PARTITIONS)?)?;
-    let (group, mut members) = (Str::from_static("rolled"), Members::new(target, WIDE)?);
+    let group = Str::from_static("rolled");
+    let mut members = Members::new(target, WIDE)?;
     (0..MEMBERS).for_each(|at| members.join(&group, at));
     members.until_shared()?;
     members.measured(&format!("rolling restart of {MEMBERS} members"), |members| {
@@ -64,12 +65,14 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
     target.find_coordinator(0)?;
     let mut clients = (0..CLIENTS).map(|_| Members::new(target, TOPIC)).collect::<Result<Vec<_>, _>>()?;
     for (group, client) in (0..GROUPS).zip((0..CLIENTS).cycle()) {
-        let (name, members) = (Str::from(format!("small-{group}")), clients.get_mut(client));
+        let name = Str::from(format!("small-{group}"));
+        let members = clients.get_mut(client);
         members
             .into_iter()
             .for_each(|it| (0..GROUP_MEMBERS).for_each(|at| it.join(&name, group * GROUP_MEMBERS + at)));
     }
-    let (what, mut figures) = (format!("{GROUPS} groups of {GROUP_MEMBERS}"), Figures::new());
+    let what = format!("{GROUPS} groups of {GROUP_MEMBERS}");
+    let mut figures = Figures::new();
     for phase in ["form", "rest"] {
         let (_, _, cpu) = target.together(clients.iter_mut().collect(), |members| members.run_for(PHASE))?;
         figures.push((format!("CPU-s while {what} {phase} for {PHASE:?}"), cpu));
@@ -146,7 +149,8 @@ impl Members {
     }
 
     fn until_shared(&mut self) -> anyhow::Result<()> {
-        let (end, share) = (Instant::now() + 2 * RETRY_TIMEOUT, PARTITIONS / self.members.len().max(1));
+        let end = Instant::now() + 2 * RETRY_TIMEOUT;
+        let share = PARTITIONS / self.members.len().max(1);
         while self.members.values().any(|member| member.partitions.len() != share) {
             anyhow::ensure!(Instant::now() < end, "the group did not become stable");
             self.run_for(Duration::from_millis(5))?;
@@ -187,7 +191,8 @@ impl Members {
 }
 
 fn request(member: &Member, at: usize, topic: &'static str) -> ConsumerGroupHeartbeatRequest {
-    let (joins, partitions) = (member.epoch == 0, Vec::from_iter(member.partitions.iter().copied()));
+    let joins = member.epoch == 0;
+    let partitions = Vec::from_iter(member.partitions.iter().copied());
     let owned = TopicPartitions { topic_id: member.topic_id, partitions, ..Default::default() };
     ConsumerGroupHeartbeatRequest {
         group_id: member.group.clone(),

@@ -23,7 +23,8 @@ pub(super) fn commits(target: &Target) -> anyhow::Result<Figures> {
     target.find_coordinator(0)?;
     let end = Instant::now() + target.time;
     let (counts, seconds, cpu) = target.together((0..COMMITTERS).collect(), |client| {
-        let (mut connection, mut count) = (target.connect()?, 0_u32);
+        let mut connection = target.connect()?;
+        let mut count = 0_u32;
         while Instant::now() < end {
             commit(&mut connection, format!("commits-{client}").into(), Str::default(), -1)?;
             count += 1;

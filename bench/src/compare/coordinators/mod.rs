@@ -155,7 +155,8 @@ impl Load {
 
 /// Moves this thread, and those that it will start, to the generator's CPU.
 pub(super) fn pin_clients() -> anyhow::Result<()> {
-    let (cpu, link) = (GENERATOR_CPU.to_string(), std::fs::read_link("/proc/thread-self")?);
+    let cpu = GENERATOR_CPU.to_string();
+    let link = std::fs::read_link("/proc/thread-self")?;
     let thread = link.file_name().context("/proc/thread-self has no thread ID")?;
     let pinned =
         std::process::Command::new("taskset").args(["-pc", &cpu]).arg(thread).output().context("taskset")?;
@@ -264,7 +265,9 @@ impl Target {
         clients: Vec<C>,
         run: impl Fn(C) -> anyhow::Result<T> + Sync,
     ) -> anyhow::Result<(Vec<T>, f64, f64)> {
-        let (began, cpu, run) = (Instant::now(), usage::cpu_seconds(self.pid)?, &run);
+        let began = Instant::now();
+        let cpu = usage::cpu_seconds(self.pid)?;
+        let run = &run;
         let results = std::thread::scope(|scope| {
             let threads: Vec<_> =
                 clients.into_iter().map(|client| scope.spawn(move || run(client))).collect();
@@ -303,7 +306,8 @@ fn table(other: &str, [theirs, ours]: &[Figures; 2]) -> String {
     for (name, _) in ours {
         let values =
             |side: &Figures| side.iter().filter(|it| it.0 == *name).map(|it| it.1).collect::<Vec<_>>();
-        let (theirs, ours) = (values(theirs), values(ours));
+        let theirs = values(theirs);
+        let ours = values(ours);
         if let (Some(their), Some(our), false) = (median(&theirs), median(&ours), shown.contains(&name)) {
             let _ = writeln!(
                 table,

@@ -26,7 +26,8 @@ pub(super) fn all(target: &Target) -> anyhow::Result<Figures> {
     target.find_coordinator(1)?;
     let mut figures = Figures::new();
     for (ms, partitions) in [(10, 1), (10, 16), (100, 1), (100, 16)] {
-        let (every, name) = (Duration::from_millis(ms), format!("{ms} ms, {partitions} partitions"));
+        let every = Duration::from_millis(ms);
+        let name = format!("{ms} ms, {partitions} partitions");
         figures.push((format!("transactions a second: {name}"), most(target, every, partitions)?));
         let (reads, cpu) = steady(target, every, partitions)?;
         let last_write = |due: Duration| last_write_due(due, every);
@@ -66,7 +67,8 @@ pub(crate) fn unpaced(node: &mut Node, producers: u64, time: Duration) -> anyhow
 
 fn rate(target: &Target, count: u64, every: Duration, partitions: i32) -> anyhow::Result<f64> {
     let producers = (0..count).map(|index| Producer::new(target, format!("most-{index}"), partitions));
-    let (producers, began) = (producers.collect::<Result<Vec<_>, _>>()?, Instant::now());
+    let producers = producers.collect::<Result<Vec<_>, _>>()?;
+    let began = Instant::now();
     let (counts, seconds, _) = target.together(producers, |mut producer| {
         let mut count = 0_u32;
         while began.elapsed() < target.time {
@@ -145,7 +147,8 @@ struct Producer {
 
 impl Producer {
     fn new(target: &Target, id: String, partitions: i32) -> anyhow::Result<Self> {
-        let (mut connection, id) = (target.connect()?, Str::from(id));
+        let mut connection = target.connect()?;
+        let id = Str::from(id);
         let producer = init(&mut connection, &id)?;
         Ok(Self { connection, id, producer, partitions, sequence: 0 })
     }
@@ -166,7 +169,8 @@ impl Producer {
     }
 
     fn commit(&mut self) -> anyhow::Result<()> {
-        let (transactional_id, (producer_id, producer_epoch)) = (self.id.clone(), self.producer);
+        let transactional_id = self.id.clone();
+        let (producer_id, producer_epoch) = self.producer;
         let request = EndTxnRequest {
             transactional_id,
             producer_id,

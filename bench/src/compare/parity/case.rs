@@ -136,7 +136,8 @@ impl ParityCase {
 
     /// The limit that `docs/operations/sizing.md` recommends, rounded up to 64 MiB.
     pub fn recommended_memory(&self) -> u64 {
-        let (cluster, mib) = (&self.cluster, u64::from(MIB));
+        let cluster = &self.cluster;
+        let mib = u64::from(MIB);
         let base = 30_000_000 + 9_000 * u64::from(cluster.partitions + cluster.connections);
         let requests_and_responses = (128 + 16 + 16 + 64 + if cluster.tls { 8 } else { 0 }) * mib;
         let fetchers = u64::from((cluster.nodes - 1) * cluster.disks) * 10 * mib;
@@ -164,7 +165,8 @@ impl ParityCase {
             ("machine.disk_speed.mb_per_s", machine.disk_speed.map_or(1, |it| it.mb_per_s), 1..=10_000),
         ];
         for (name, value, range) in ranges {
-            let (least, most) = (range.start(), range.end());
+            let least = range.start();
+            let most = range.end();
             ensure!(range.contains(&value), "{name} is {value}; set it to {least} to {most}");
         }
 

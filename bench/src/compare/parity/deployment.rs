@@ -62,7 +62,8 @@ impl ParityDeployment {
         let tls = identity.as_ref().map(resuming_tls).transpose()?;
         let network = DelayedNetwork::new(Duration::from_millis(case.machine.network_delay_ms.into()))?;
 
-        let (hosts, logs) = (Vec::new(), logs.to_owned());
+        let hosts = Vec::new();
+        let logs = logs.to_owned();
         let mut deployment = Self { case: case.clone(), hosts, network, identity, tls, logs, directory };
         for index in 0..case.cluster.nodes {
             let host = deployment.create_host(kind, options, Place { index, nodes: case.cluster.nodes })?;
@@ -148,7 +149,8 @@ impl ParityDeployment {
 
     pub fn create_topics(&mut self, deadline: RunDeadline) -> anyhow::Result<()> {
         self.wait_until_healthy(deadline)?;
-        let (cluster, mut admin) = (&self.case.cluster, self.admin(1)?);
+        let cluster = &self.case.cluster;
+        let mut admin = self.admin(1)?;
 
         let min_isr = |replicas: u16| ("min.insync.replicas", replicas.div_ceil(2).to_string());
         let bystander = placement(BYSTANDER_PARTITIONS, cluster.nodes, cluster.nodes, 0);

@@ -40,7 +40,8 @@ impl SideRun<'_> {
     }
 
     fn reassign(&mut self) -> anyhow::Result<()> {
-        let (cluster, mut admin) = (&self.case.cluster, self.deployment.admin(VICTIM)?);
+        let cluster = &self.case.cluster;
+        let mut admin = self.deployment.admin(VICTIM)?;
         let target = placement(cluster.partitions.min(MOST_REASSIGNED), cluster.replicas, cluster.nodes, 1);
         admin.reassign(LOAD_TOPIC, target.clone())?;
 

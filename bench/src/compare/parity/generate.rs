@@ -111,7 +111,8 @@ fn cluster(random: &mut Random, event: ClusterEvent) -> ClusterSetup {
 
 fn machine(random: &mut Random, cluster: &ClusterSetup) -> MachineSetup {
     // The baseline of an AWS gp3 volume, and a small volume.
-    let (gp3, small) = (DiskSpeed { iops: 3000, mb_per_s: 125 }, DiskSpeed { iops: 1000, mb_per_s: 30 });
+    let gp3 = DiskSpeed { iops: 3000, mb_per_s: 125 };
+    let small = DiskSpeed { iops: 1000, mb_per_s: 30 };
     let fsync_delay_ms = pick(random, &[0, 0, 0, 5, 20]);
 
     MachineSetup {

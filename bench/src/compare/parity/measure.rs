@@ -60,7 +60,8 @@ impl AttemptPlan<'_> {
         reference_peak: Option<f64>,
         deadline: RunDeadline,
     ) -> anyhow::Result<SideOutcome> {
-        let (Self { case, options, clients, .. }, start) = (self, Instant::now());
+        let Self { case, options, clients, .. } = self;
+        let start = Instant::now();
         let logs = self.logs.join(format!("{kind:?}").to_lowercase());
         std::fs::create_dir_all(&logs)?;
 
@@ -159,7 +160,8 @@ impl SideRun<'_> {
 
     /// The time counts until the consumers have every record, because a short run can hide a lot in buffers.
     fn peak(&mut self) -> anyhow::Result<()> {
-        let (start, length) = (Instant::now(), Duration::from_secs(self.options.seconds.into()));
+        let start = Instant::now();
+        let length = Duration::from_secs(self.options.seconds.into());
         self.load.produce_unthrottled(self.records_within(PEAK_VOLUME))?;
         self.wait_until(|run| run.load.tally().is_done || start.elapsed() >= length)?;
         let finished = self.finish_load();

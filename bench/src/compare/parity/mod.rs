@@ -109,7 +109,8 @@ fn check_machine(programs: &Programs) -> anyhow::Result<()> {
 }
 
 fn run_cases(cases: Vec<(String, ParityCase)>, options: &Options) -> anyhow::Result<()> {
-    let (build, durations) = (build_of(&options.programs)?, (options.warm_up, options.seconds));
+    let build = build_of(&options.programs)?;
+    let durations = (options.warm_up, options.seconds);
     let results = ResultDirectory::open(&options.output)?;
     let classes = Scratch::create(&options.disk, "parity-client")?;
     let clients = ClientPrograms::compile(&options.programs.peers.join("kafka"), classes.path())?;
@@ -161,7 +162,8 @@ fn run_case(
 fn attempt(plan: AttemptPlan<'_>) -> anyhow::Result<ParityAttempt> {
     // By default 235 s, which leaves time to clean up within four minutes. JVMs need the larger part.
     let load_seconds = u64::from(plan.options.warm_up) + 2 * u64::from(plan.options.seconds);
-    let (start, limit) = (Instant::now(), Duration::from_secs(155 + 4 * load_seconds));
+    let start = Instant::now();
+    let limit = Duration::from_secs(155 + 4 * load_seconds);
 
     let apache = plan.measure(Kind::Apache, None, RunDeadline(start + limit.mul_f64(0.58)))?;
     check_interrupt()?;

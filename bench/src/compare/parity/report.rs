@@ -14,7 +14,9 @@ pub(super) fn markdown(results: &[CaseResult]) -> String {
     let _ = writeln!(text, "|{}", "---|".repeat(names.len() + 5));
 
     for (row, result) in (1..).zip(results) {
-        let (name, verdict, build) = (escape(&result.name), result.verdict().name(), &result.build);
+        let name = escape(&result.name);
+        let verdict = result.verdict().name();
+        let build = &result.build;
         let ratios = cells(|metric| result.ratio(metric));
         let _ =
             writeln!(text, "| {row} | {name} | {verdict} | {ratios} | {build} | {} |", result.case.summary());

@@ -138,7 +138,8 @@ impl ClientTally {
         let ledgers = self.producers.drain(..).map(|producer| producer.ledger).collect();
         let mut judge = Judge::new(RUN, ledgers, self.groups.drain(..).map(|(group, _)| group).collect());
         for record in &self.log {
-            let (partition, offset) = (record.partition, record.offset);
+            let partition = record.partition;
+            let offset = record.offset;
             judge.found(LogRecord { partition, offset, id: Some(id_of(record)), whole: true });
         }
         let verdict = judge.verdict();

@@ -34,7 +34,8 @@ pub(super) fn run(contender: Contender<'_>, load: Load, options: &Options) -> an
     let measurement = Measurement { options, load, scratch: Scratch::create(&options.tmpfs, "peak")? };
     // A tmpfs can be larger than the free memory. The factor covers the warm-up and the record headers.
     let free = measurement.free_bytes()?.min(usage::available_memory()?) / 1_000_000;
-    let (needed, tmpfs) = (2 * u64::from(options.megabytes), options.tmpfs.display());
+    let needed = 2 * u64::from(options.megabytes);
+    let tmpfs = options.tmpfs.display();
     ensure!(free >= needed, "{tmpfs} has room for {free} MB and needs {needed}; lower --megabytes");
     let phase = match contender {
         Contender::Ottla => measurement.ottla(),
@@ -55,7 +56,8 @@ pub(super) fn run(contender: Contender<'_>, load: Load, options: &Options) -> an
 
 impl Measurement<'_> {
     fn ottla(&self) -> anyhow::Result<Phase> {
-        let (options, identity) = (self.options, Identity::create(&self.scratch)?);
+        let options = self.options;
+        let identity = Identity::create(&self.scratch)?;
         let ottla = options.broker.as_deref().map(std::path::absolute).transpose()?;
         let programs = Programs { ottla, peers: Default::default(), port: options.port };
         let mut target = identity.target(format!("127.0.0.1:{}", options.port));
@@ -91,7 +93,8 @@ impl Measurement<'_> {
     }
 
     fn floor(&self) -> anyhow::Result<Phase> {
-        let (port, identity) = (self.options.port, Identity::create(&self.scratch)?);
+        let port = self.options.port;
+        let identity = Identity::create(&self.scratch)?;
         let mut arguments = vec![
             format!("--directory={}", self.scratch.file("node")),
             format!("--partitions={}", self.load.partitions),
@@ -99,7 +102,8 @@ impl Measurement<'_> {
         ];
         arguments.extend(self.retention().map(|bytes| format!("--retention-bytes={bytes}")));
         let mut process = FloorProcess::start(port, &identity, &arguments, Some(BROKER_CPU))?;
-        let (target, pids) = (identity.target(format!("127.0.0.1:{port}")), [process.pid()?]);
+        let target = identity.target(format!("127.0.0.1:{port}"));
+        let pids = [process.pid()?];
         self.flood(&target, &pids, "load", WARM_UP_DIVISOR).context("warm-up")?;
         self.flood(&target, &pids, "load", 1)
     }
@@ -134,7 +138,8 @@ impl Measurement<'_> {
         let warm_up = self.flood(target, pids, &topic.name, WARM_UP_DIVISOR).context("warm-up")?;
         let phase = self.flood(target, pids, &topic.name, 1)?;
         // A broker that drops batches as duplicates would look fast.
-        let (acknowledged, stored) = (warm_up.outcome.records + phase.outcome.records, topic.records()?);
+        let acknowledged = warm_up.outcome.records + phase.outcome.records;
+        let stored = topic.records()?;
         ensure!(stored == acknowledged, "{acknowledged} records were acknowledged, but {stored} appended");
         Ok(phase)
     }

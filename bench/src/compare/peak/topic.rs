@@ -52,7 +52,8 @@ impl<'a> Topic<'a> {
             let message = result.error_message.unwrap_or_default();
             check(result.error_code).with_context(|| format!("cannot create {name}: {message}"))?;
         }
-        let (topic, deadline) = (Self { name, target, partitions }, Instant::now() + TIMEOUT);
+        let topic = Self { name, target, partitions };
+        let deadline = Instant::now() + TIMEOUT;
         while let Err(error) = topic.records() {
             ensure!(Instant::now() < deadline, "{} is not ready after {TIMEOUT:?}: {error:#}", topic.name);
             std::thread::sleep(Duration::from_millis(20));

@@ -75,7 +75,8 @@ impl Librdkafka {
     }
 
     fn wait_for(&self, records: u64) -> anyhow::Result<()> {
-        let (deadline, read) = (Instant::now() + TIMEOUT, || self.progress.records.load(Relaxed));
+        let deadline = Instant::now() + TIMEOUT;
+        let read = || self.progress.records.load(Relaxed);
         while read() < records {
             ensure!(Instant::now() < deadline, "the consumer read only {} of {records} records", read());
             std::thread::sleep(Duration::from_millis(20));

@@ -138,7 +138,8 @@ impl Deployment {
 
     pub fn check_isrs(&mut self, partitions: u32) -> anyhow::Result<()> {
         let Nodes::Brokers(cluster) = &mut self.nodes else { return Ok(()) };
-        let (tls, nodes) = (self.target.tls()?, usize::from(NODES));
+        let tls = self.target.tls()?;
+        let nodes = usize::from(NODES);
         for node in cluster.nodes() {
             let mut connection = Connection::open(node.address(), "bench")?.encrypted(tls.as_ref())?;
             let metadata = connection.call(&MetadataRequest { topics: None, ..Default::default() }, 9)?;
@@ -154,7 +155,8 @@ impl Deployment {
 /// Formats a contender's first cluster and copies it afterwards, which saves Apache Kafka three JVM starts.
 fn format_once(cluster: &mut Cluster, formatted: &Scratch) -> anyhow::Result<()> {
     for (index, node) in cluster.nodes().enumerate() {
-        let (saved, data) = (formatted.path().join(index.to_string()), node.home().join("data"));
+        let saved = formatted.path().join(index.to_string());
+        let data = node.home().join("data");
         if !saved.exists() {
             node.format_storage()?;
             std::fs::rename(&data, &saved)?;

@@ -88,7 +88,8 @@ impl Metric {
     }
 
     fn cell(self, values: &[f64]) -> Option<String> {
-        let (median, (min, max)) = (median(values)?, range(values));
+        let median = median(values)?;
+        let (min, max) = range(values);
         // An idle cluster uses only hundredths of a core.
         Some(if self == Self::Cores {
             format!("{median:.3} ({min:.3}–{max:.3})")

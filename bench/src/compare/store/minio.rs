@@ -31,7 +31,8 @@ impl Minio {
     pub fn start(programs: &Programs, home: Scratch, priority: Priority) -> anyhow::Result<Self> {
         std::fs::create_dir_all(home.path().join("data").join(BUCKET))?;
         let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
-        let (proxy, log) = (DelayProxy::start(address, priority)?, File::create(home.file("log"))?);
+        let proxy = DelayProxy::start(address, priority)?;
+        let log = File::create(home.file("log"))?;
         let wrapper = match priority {
             Priority::Normal => ["nice", "-n", "0"],
             Priority::Low => ["nice", "-n", "19"],
@@ -84,7 +85,8 @@ impl Drop for Minio {
 }
 
 fn is_healthy(address: SocketAddr) -> io::Result<bool> {
-    let (mut socket, mut status) = (TcpStream::connect(address)?, [0; 12]);
+    let mut socket = TcpStream::connect(address)?;
+    let mut status = [0; 12];
     socket.set_read_timeout(Some(READY))?;
     write!(socket, "GET /minio/health/cluster HTTP/1.1\r\nHost: {address}\r\n\r\n")?;
     socket.read_exact(&mut status)?;

@@ -91,7 +91,8 @@ impl Partition {
 
     /// Enables tiering and waits until all closed segments are uploaded. Returns their size in bytes.
     pub fn upload(&self) -> anyhow::Result<u64> {
-        let (mut closed, mut connection) = (segments(&self.directory)?, self.connect()?);
+        let mut closed = segments(&self.directory)?;
+        let mut connection = self.connect()?;
         let (active, _) = closed.pop_last().context("the log has no segments")?;
         self.configure("remote.storage.enable", "true")?;
         wait_for("the uploads", || {

@@ -42,7 +42,8 @@ impl DelayProxy {
     pub fn start(server: SocketAddr, priority: Priority) -> anyhow::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         let proxy = Self { address: listener.local_addr()?, state: Arc::default() };
-        let (state, (sender, started)) = (Arc::clone(&proxy.state), mpsc::channel());
+        let state = Arc::clone(&proxy.state);
+        let (sender, started) = mpsc::channel();
         std::thread::spawn(move || {
             let _ = sender.send(priority.take());
             for client in listener.incoming().map_while(Result::ok).take_while(|_| !state.lock().is_stopped) {
@@ -77,7 +78,8 @@ impl Drop for DelayProxy {
 }
 
 fn serve(client: &TcpStream, server: SocketAddr, state: &Mutex<ProxyState>) -> io::Result<()> {
-    let (server, is_answered) = (TcpStream::connect(server)?, AtomicBool::new(true));
+    let server = TcpStream::connect(server)?;
+    let is_answered = AtomicBool::new(true);
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
     std::thread::scope(|scope| {

@@ -29,13 +29,15 @@ struct BatchCheck(Option<Bytes>);
 
 impl CheckingReader {
     pub fn open(partition: &Partition, fetch_bytes: i32) -> anyhow::Result<Self> {
-        let (connection, topic) = (partition.connect()?, partition.topic.clone());
+        let connection = partition.connect()?;
+        let topic = partition.topic.clone();
         Ok(Self { connection, topic, fetch_bytes, check: BatchCheck::default() })
     }
 
     /// Reads all of `offsets`. Returns the bytes received.
     pub fn read(&mut self, mut offsets: Range<i64>) -> anyhow::Result<u64> {
-        let (start, mut bytes) = (Instant::now(), 0);
+        let start = Instant::now();
+        let mut bytes = 0;
         while !offsets.is_empty() {
             ensure!(start.elapsed() < STEP_TIMEOUT, "timed out reading offsets {offsets:?}");
             bytes += self.fetch(&mut offsets.start)?;

@@ -31,7 +31,8 @@ impl Report {
         mut run: impl FnMut(&M, &mut Self) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         std::fs::create_dir_all(directory)?;
-        let (mut report, mut failures) = (Self::default(), 0);
+        let mut report = Self::default();
+        let mut failures = 0;
         for measure in measures {
             let start = Instant::now();
             eprintln!("{measure:?}");

@@ -59,7 +59,8 @@ pub(super) fn measure(options: &Options, report: &mut Report) -> anyhow::Result<
 impl DirectoryDeployment {
     fn start(mut options: Options, kind: Kind) -> anyhow::Result<Self> {
         let home = Scratch::create(&options.disk, &format!("{kind:?}"))?;
-        let (root, cache) = (home.file("store"), home.file("cache"));
+        let root = home.file("store");
+        let cache = home.file("cache");
         [&root, &cache].into_iter().try_for_each(std::fs::create_dir)?;
         let jars = format!("{}/*", options.programs.peer("aiven")?.display());
         let paths = [

@@ -23,12 +23,15 @@ const RAMP_SECONDS: u32 = 2;
 const COLD_FETCH_BYTES: i32 = 4_000_000;
 
 pub(super) fn measure(options: &Options, history: &mut History, report: &mut Report) -> anyhow::Result<()> {
-    let (pids, mut offset) = (history.deployment.cluster.pids()?, 0);
-    let (history, rate) = (&*history, f64::from(options.reader_rate));
+    let pids = history.deployment.cluster.pids()?;
+    let mut offset = 0;
+    let history = &*history;
+    let rate = f64::from(options.reader_rate);
     for pair in 0..options.pairs {
         let alone = produce(options, history, &pids, &format!("untiered-{pair}"), UNTIERED)?;
         history.take_traffic(0)?;
-        let (stop, start) = (AtomicBool::new(false), Instant::now());
+        let stop = AtomicBool::new(false);
+        let start = Instant::now();
         let (tiered, read) = std::thread::scope(|scope| {
             let reader = scope.spawn(|| read_paced(history, &mut offset, rate, &stop));
             let tiered = produce(options, history, &pids, &format!("tiered-{pair}"), TIERED);
@@ -61,7 +64,8 @@ fn produce(
     topic: &str,
     configs: &str,
 ) -> anyhow::Result<Phase> {
-    let (seconds, leader) = (u32::from(options.seconds) + RAMP_SECONDS, history.partition.leader);
+    let seconds = u32::from(options.seconds) + RAMP_SECONDS;
+    let leader = history.partition.leader;
     let command = format!(
         "{LOAD} {configs} --bootstrap={leader} --topic={topic} --seconds={seconds} --ramp={RAMP_SECONDS}"
     );
@@ -76,7 +80,8 @@ fn produce(
 /// Reads the remote records in a cycle, at `rate` MB/s at most. Returns the bytes read.
 fn read_paced(history: &History, offset: &mut i64, rate: f64, stop: &AtomicBool) -> anyhow::Result<u64> {
     let mut reader = CheckingReader::open(&history.partition, COLD_FETCH_BYTES)?;
-    let (start, mut bytes) = (Instant::now(), 0);
+    let start = Instant::now();
+    let mut bytes = 0;
     while !stop.load(Ordering::Relaxed) {
         bytes += reader.fetch(offset)?;
         *offset %= history.local_start;

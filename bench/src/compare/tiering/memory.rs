@@ -22,7 +22,8 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
         history.take_traffic(0)?;
         let start = Instant::now();
         let bytes = read_in_parallel(history, options.readers.into())?;
-        let (seconds, traffic) = (start.elapsed().as_secs_f64(), history.take_traffic(bytes)?);
+        let seconds = start.elapsed().as_secs_f64();
+        let traffic = history.take_traffic(bytes)?;
         let extra = usage::resident_peak(pid)? as f64 / MB - idle;
         report.pair("memory: MB, extra RSS / cache limit plus 32 MB", [extra, allowed]);
         report.value("memory: idle RSS MB", idle);

@@ -52,9 +52,11 @@ pub(super) fn measure(options: &Options, history: &mut History, report: &mut Rep
 
 fn timed(history: &History, read: impl FnOnce() -> anyhow::Result<u64>) -> anyhow::Result<ReadPass> {
     history.take_traffic(0)?;
-    let (machine, start) = (usage::machine_seconds()?, Instant::now());
+    let machine = usage::machine_seconds()?;
+    let start = Instant::now();
     let bytes = read()?;
-    let (seconds, traffic) = (start.elapsed().as_secs_f64(), history.take_traffic(bytes)?);
+    let seconds = start.elapsed().as_secs_f64();
+    let traffic = history.take_traffic(bytes)?;
     Ok(ReadPass {
         bytes,
         mb_per_second: bytes as f64 / MB / seconds,
@@ -66,7 +68,8 @@ fn timed(history: &History, read: impl FnOnce() -> anyhow::Result<u64>) -> anyho
 
 /// Splits all remote segments of a topic into ranges.
 async fn ranges(store: &dyn Store, topic: &str) -> anyhow::Result<Vec<ObjectRange>> {
-    let (prefix, mut ranges) = (format!("{KEY_PREFIX}{topic}-"), Vec::new());
+    let prefix = format!("{KEY_PREFIX}{topic}-");
+    let mut ranges = Vec::new();
     for key in store.list(KEY_PREFIX).await?.iter().filter(|it| it.starts_with(&prefix)) {
         let Some(segment) = key.strip_suffix(".rsm-manifest") else { continue };
         let manifest: serde_json::Value = serde_json::from_slice(&store.get(key, MAX_MANIFEST_BYTES).await?)?;

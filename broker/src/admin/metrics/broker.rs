@@ -79,7 +79,8 @@ fn numbers(broker: &Broker) -> Vec<Number> {
 }
 
 fn memory(broker: &Broker) -> Vec<Number> {
-    let (used, size) = (broker.resources.memory.used(), broker.resources.memory.size());
+    let used = broker.resources.memory.used();
+    let size = broker.resources.memory.size();
     vec![
         ("kafka_network_socketserver_memorypoolused", "Bytes of memory used by requests", number(used)),
         (
@@ -351,10 +352,8 @@ fn logs(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Erro
 
 /// Only partitions that have any.
 fn failed_reads(broker: &Broker, encoder: &mut DescriptorEncoder<'_>) -> Result<(), Error> {
-    let (name, help) = (
-        "ottla_log_failed_reads",
-        "Log reads that failed because of corrupt or missing records or an I/O error",
-    );
+    let name = "ottla_log_failed_reads";
+    let help = "Log reads that failed because of corrupt or missing records or an I/O error";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Counter)?;
     for partition in broker.partitions.all().iter().filter(|partition| partition.failed_reads() > 0) {
         let id = partition.name();

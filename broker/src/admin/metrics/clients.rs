@@ -41,10 +41,8 @@ impl Collector for ClientState {
                 ConstGauge::new(*value).encode(family.encode_family(&labels)?)?;
             }
         }
-        let (name, help) = (
-            "ottla_client_pushes_left_out",
-            "Client metric pushes dropped because the memory limit for them was reached",
-        );
+        let name = "ottla_client_pushes_left_out";
+        let help = "Client metric pushes dropped because the memory limit for them was reached";
         ConstCounter::new(left_out).encode(encoder.encode_descriptor(
             name,
             help,

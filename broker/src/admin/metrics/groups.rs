@@ -66,25 +66,26 @@ fn write(mut groups: Vec<GroupProgress>, mut encoder: DescriptorEncoder<'_>) -> 
         left = rest.unwrap_or(left);
         rest.is_some()
     });
-    let (name, help) = ("kafka_consumergroup_members", "Members of a consumer group");
+    let name = "kafka_consumergroup_members";
+    let help = "Members of a consumer group";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     for group in &groups {
         let label = GroupLabel { consumergroup: group.id.to_string() };
         ConstGauge::new(number(group.members)).encode(family.encode_family(&label)?)?;
     }
-    let (name, help) = ("kafka_consumergroup_current_offset", "Offset that a consumer group has committed");
+    let name = "kafka_consumergroup_current_offset";
+    let help = "Offset that a consumer group has committed";
     let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     for group in &groups {
         for ((topic, partition), offset) in &group.offsets {
-            let (consumergroup, topic) = (group.id.to_string(), topic.to_string());
+            let consumergroup = group.id.to_string();
+            let topic = topic.to_string();
             let label = OffsetLabel { consumergroup, topic, partition: *partition };
             ConstGauge::new(*offset).encode(family.encode_family(&label)?)?;
         }
     }
-    let (name, help) = (
-        "ottla_consumergroups_left_out",
-        "Consumer groups omitted from the metrics because of the series limit",
-    );
+    let name = "ottla_consumergroups_left_out";
+    let help = "Consumer groups omitted from the metrics because of the series limit";
     let family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
     ConstGauge::new(number(all - groups.len())).encode(family)
 }

@@ -14,7 +14,9 @@ const GRACE: Duration = Duration::from_secs(300);
 
 /// Counts the partitions hosted here, led or not, whose oldest transaction no coordinator is going to end.
 pub(super) fn late(broker: &Broker) -> Number {
-    let (now, longest, all) = (clock::now(), longest(broker), broker.partitions.all());
+    let now = clock::now();
+    let longest = longest(broker);
+    let all = broker.partitions.all();
     let oldest = all.iter().filter_map(|partition| partition.oldest_transaction_time());
     (
         "kafka_server_replicamanager_partitionswithlatetransactionscount",
@@ -25,7 +27,9 @@ pub(super) fn late(broker: &Broker) -> Number {
 
 /// Names the late transactions of the partitions that are led here, up to [`AT_MOST`].
 pub fn late_transactions(broker: &Broker) -> Vec<LateTransaction> {
-    let (now, longest, all) = (clock::now(), longest(broker), broker.partitions.all());
+    let now = clock::now();
+    let longest = longest(broker);
+    let all = broker.partitions.all();
     let is_late = |written| is_late(written, now, longest);
     let held =
         all.iter().filter(|it| it.leadership().here && it.oldest_transaction_time().is_some_and(is_late));

@@ -30,8 +30,8 @@ struct SharePartitionLabel {
 impl Collector for ShareGroupLag {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> Result<(), Error> {
         let (Some(broker), Ok(runtime)) = (self.0.upgrade(), Handle::try_current()) else { return Ok(()) };
-        let (name, help) =
-            ("kafka_sharegroup_lag", "Share group lag: records that the group has not finished processing");
+        let name = "kafka_sharegroup_lag";
+        let help = "Share group lag: records that the group has not finished processing";
         let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
         for (label, lag) in runtime.block_on(lags(&broker)) {
             ConstGauge::new(lag).encode(family.encode_family(&label)?)?;
@@ -44,7 +44,8 @@ impl Collector for ShareGroupLag {
 async fn lags(broker: &Broker) -> Vec<(SharePartitionLabel, i64)> {
     let answers = broker.share_states().read_all(|states, _| states.progress(MOST_OFFSETS));
     let answers = join_all(answers.into_iter().map(|answer| timeout(SCRAPE_TIMEOUT, answer))).await;
-    let (image, progress) = (broker.image(), answers.into_iter().flatten().flatten().flatten());
+    let image = broker.image();
+    let progress = answers.into_iter().flatten().flatten().flatten();
     let rows: Vec<_> = progress
         .take(MOST_OFFSETS)
         .filter_map(|(key, done)| {

@@ -99,11 +99,13 @@ async fn heartbeat(
     call: &Call,
     request: BrokerHeartbeatRequest,
 ) -> BrokerHeartbeatResponse {
-    let (id, epoch) = (request.broker_id, request.broker_epoch);
+    let id = request.broker_id;
+    let epoch = request.broker_epoch;
     let response = node.controller.broker_heartbeat(request, arrived_ms(call)).await;
     let lifetime = &call.context.lifetime;
     if response.error_code == 0 && lifetime.is_first_of(epoch) {
-        let (node, lifetime) = (Arc::clone(node), Arc::clone(lifetime));
+        let node = Arc::clone(node);
+        let lifetime = Arc::clone(lifetime);
         tokio::spawn(async move {
             lifetime.ended().await;
             connection_ended(&node.controller, id, epoch).await;

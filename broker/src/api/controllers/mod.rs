@@ -89,7 +89,8 @@ pub fn start(node: Arc<NodeContext>, listeners: Vec<Listener>, runtime: &Handle)
         stopping: stopping.clone(),
     };
     let service = Arc::new(ControllerService { node, resources });
-    let (tasks, connections) = (TaskTracker::new(), TaskTracker::new());
+    let tasks = TaskTracker::new();
+    let connections = TaskTracker::new();
     let addresses = listeners.iter().filter_map(|it| Some((it.name().clone(), it.local_addr().ok()?)));
     let addresses = addresses.collect();
     tasks.spawn_on(follow_metadata(Arc::clone(&service)), runtime);

@@ -54,7 +54,9 @@ mod tests {
     }
 
     fn names(partition: i32) -> Wanted {
-        let (offset, log_start, max_bytes) = (0, 0, 1 << 20);
+        let offset = 0;
+        let log_start = 0;
+        let max_bytes = 1 << 20;
         Wanted { key: key(partition), leader_epoch: 0, offset, last_fetched_epoch: 0, log_start, max_bytes }
     }
 

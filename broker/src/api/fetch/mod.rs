@@ -51,7 +51,8 @@ pub async fn handle(broker: &Arc<Broker>, context: &RequestContext, request: Fet
         return replica::unauthorised(wanted);
     }
     let gathering = limits.replica.and_then(|_| Gathering::after(&wanted, tokio::time::Instant::now()));
-    let (sessions, partitions) = (&broker.fetch_sessions, broker.partitions.context());
+    let sessions = &broker.fetch_sessions;
+    let partitions = broker.partitions.context();
     let begun = match sessions.begin(epoch, limits.by_id, wanted, &forgotten, Instant::now()) {
         Ok(begun) => begun,
         Err(error) => return FetchResponse { error_code: error.code(), ..Default::default() },
@@ -133,7 +134,8 @@ fn count(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
 }
 
 fn count_consumed(broker: &Broker, fetch: &PendingFetch, reading: &Reading) {
-    let (rack, limits) = (broker.config.rack.as_deref(), &fetch.limits);
+    let rack = broker.config.rack.as_deref();
+    let limits = &fetch.limits;
     broker.metrics.locality.fetched(rack, &limits.rack, reading.bytes);
     // A leader change does not move a same-rack read, so it does not count as leader traffic.
     if limits.prefers_own_rack(broker) && !limits.rack.is_empty() && rack == Some(&*limits.rack) {

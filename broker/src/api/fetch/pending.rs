@@ -135,7 +135,8 @@ impl PendingFetch {
             replica::note_high_watermarks(&self.targets, &reading, replica);
         }
         if let Context::Incremental(session) = &self.session {
-            let (rows, at) = (self.targets.iter().zip(&reading.answers), context.now());
+            let rows = self.targets.iter().zip(&reading.answers);
+            let at = context.now();
             let caught_up = rows.filter(|(it, (_, data))| is_caught_up(&it.wanted, data)).map(|(it, _)| it);
             session.set_idle(caught_up, |it, last_fetch| match (self.limits.replica, &it.partition) {
                 (Some(replica), Ok(partition)) => {

@@ -63,7 +63,8 @@ mod tests {
         let mut image = MetadataImage::empty("cluster".into());
         for (broker_id, rack) in [(1, "a"), (2, "b"), (3, "b"), (4, "c")] {
             let end_points = vec![BrokerEndpoint { name: "L".into(), ..Default::default() }];
-            let (rack, fenced) = (Some(Str::from(rack)), broker_id == 4);
+            let rack = Some(Str::from(rack));
+            let fenced = broker_id == 4;
             let record = RegisterBrokerRecord { broker_id, rack, fenced, end_points, ..Default::default() };
             image.apply(&MetadataRecord::from(record)).unwrap();
         }

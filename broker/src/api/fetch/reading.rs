@@ -72,7 +72,8 @@ impl Limits {
 
     /// The limits of a request whose response may have `most` bytes.
     pub(crate) fn within(most: i32, api_version: i16, request: &FetchRequest) -> Self {
-        let (replica, max_bytes) = (Replica::of(api_version, request), request.max_bytes.min(most));
+        let replica = Replica::of(api_version, request);
+        let max_bytes = request.max_bytes.min(most);
         let size = |bytes: i32| usize::try_from(bytes).unwrap_or(0);
         Self {
             max_wait: super::max_wait(request.max_wait_ms),
@@ -143,7 +144,8 @@ impl Reading {
     /// The same error for all `targets`.
     pub(super) fn failed(targets: &[FetchTarget], error: ErrorCode) -> Self {
         let answer = |it: &FetchTarget| (it.wanted.key.clone(), failed(it.wanted.key.partition, error));
-        let (answers, wakeups) = (targets.iter().map(answer).collect(), vec![None; targets.len()]);
+        let answers = targets.iter().map(answer).collect();
+        let wakeups = vec![None; targets.len()];
         Self { answers, wakeups, urgent: true, ..Self::default() }
     }
 
@@ -208,7 +210,8 @@ pub(crate) fn pass<'a>(
         let offset = Offset(wanted.offset);
         let offset = found.as_ref().map_or(offset, |it| it.remote_fetch_start(offset, limits.isolation));
         let is_remote = found.as_ref().is_ok_and(|it| it.is_remote(offset));
-        let (index, room) = (wanted.key.partition, reading.room(limits, is_remote));
+        let index = wanted.key.partition;
+        let room = reading.room(limits, is_remote);
         let asked = usize::try_from(wanted.max_bytes).unwrap_or(0);
 
         let answer = match found {

@@ -36,7 +36,8 @@ impl Replica {
 
     /// What this follower's request says about one partition.
     pub(super) fn fetch(self, wanted: &Wanted, at: Millis) -> FollowerFetch {
-        let (offset, log_start) = (Offset(wanted.offset), Offset(wanted.log_start));
+        let offset = Offset(wanted.offset);
+        let log_start = Offset(wanted.log_start);
         FollowerFetch { replica: self.id, broker_epoch: self.broker_epoch, offset, log_start, at }
     }
 

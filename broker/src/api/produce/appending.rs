@@ -56,7 +56,8 @@ pub(super) async fn append(
     mut batches: Batches,
     size: usize,
 ) -> Result<(Batches, Duration), Refusal> {
-    let (limit, kind) = (WaitLimit::of(broker, &batches), write_kind(&batches, size));
+    let limit = WaitLimit::of(broker, &batches);
+    let kind = write_kind(&batches, size);
     let mut spent = Duration::ZERO;
 
     while let Some(directory) = batches.next_directory() {

@@ -255,7 +255,8 @@ fn without_repeats(mut topics: Vec<TopicProduceData>) -> Vec<TopicProduceData> {
     }
     let mut seen = HashSet::new();
     for topic in topics.iter_mut().rev() {
-        let (name, id) = (topic.name.clone(), topic.topic_id);
+        let name = topic.name.clone();
+        let id = topic.topic_id;
         let mut kept = std::mem::take(&mut topic.partition_data);
         kept.reverse();
         kept.retain(|data| seen.insert((name.clone(), id, data.index)));

@@ -37,7 +37,8 @@ const MANY_ENTRIES: usize = 1000;
 pub(super) fn start(broker: Arc<Broker>, mut call: Call, body: Decoder) -> Result<Handling, Refusal> {
     let request = call.decode::<ProduceRequest>(body)?;
     Ok(Box::pin(async move {
-        let (context, size) = (&call.context, call.size());
+        let context = &call.context;
+        let size = call.size();
         let (batches, sorting) = if transaction::is_in(&request) {
             // Boxed, so that requests without a transaction do not carry its state.
             Box::pin(verified_batches(&broker, context, size, request)).await?
@@ -101,7 +102,8 @@ async fn sort(
     if size < LARGE || entries() < MANY_ENTRIES {
         return Ok(timed(|| Batches::of(broker, context, request, refused)));
     }
-    let (broker, context) = (Arc::clone(broker), context.clone());
+    let broker = Arc::clone(broker);
+    let context = context.clone();
     let sorted = blocking::large_request(move || timed(|| Batches::of(&broker, &context, request, refused)));
     sorted.await.map_err(|_| Refusal::Stopping)
 }

@@ -56,7 +56,8 @@ pub(super) async fn verify(broker: &Broker, id: &Str, version: i16, batches: &mu
     }
 
     let limit = WaitLimit::of(broker, batches);
-    let (mut partitions, mut guarded) = (Vec::new(), Vec::new());
+    let mut partitions = Vec::new();
+    let mut guarded = Vec::new();
     for batch in batches.iter_mut() {
         if let Some(partition) = guard(batch, adds, limit).await {
             partitions.push(partition);

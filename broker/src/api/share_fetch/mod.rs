@@ -57,10 +57,12 @@ async fn serve(
     context: &RequestContext,
     mut request: Request,
 ) -> Result<Response, ErrorCode> {
-    let (mut sent, epoch) = (sent!(request), request.share_session_epoch);
+    let mut sent = sent!(request);
+    let epoch = request.share_session_epoch;
     let (group, member) = identify(broker, context, request.group_id.as_ref(), request.member_id.as_ref())?;
     let session = session(broker, context, (group, member), &request, &sent)?;
-    let (named, limits) = (Vec::from_iter(sent.keys().copied()), broker.sharing.limits(group));
+    let named = Vec::from_iter(sent.keys().copied());
+    let limits = broker.sharing.limits(group);
     if sent.values().all(Vec::is_empty) {
         sent.clear();
     }

@@ -51,7 +51,8 @@ impl<'a> Poll<'a> {
             is_exact: request.share_acquire_mode == EXACTLY,
             range_size: request.batch_size.into(),
         };
-        let (min_bytes, turn) = (size(request.min_bytes).min(max_bytes), size(request.share_session_epoch));
+        let min_bytes = size(request.min_bytes).min(max_bytes);
+        let turn = size(request.share_session_epoch);
         Self {
             broker,
             context,
@@ -67,7 +68,8 @@ impl<'a> Poll<'a> {
 
     /// The partitions that have records, an error, or no answer in this session yet.
     pub(super) async fn run(&self) -> Rows {
-        let (mut waiter, stopping) = (None, &self.broker.resources.stopping);
+        let mut waiter = None;
+        let stopping = &self.broker.resources.stopping;
         loop {
             let found = self.find(waiter.as_ref());
             // Before the partitions are looked at, so that nothing comes unnoticed.
@@ -130,7 +132,9 @@ impl<'a> Poll<'a> {
     }
 
     async fn acquire(&self, found: &ActivePartitions) -> Rows {
-        let (mut rows, mut wish, mut bytes) = (Rows::new(), self.wish.clone(), 0);
+        let mut rows = Rows::new();
+        let mut wish = self.wish.clone();
+        let mut bytes = 0;
         for (at, partition) in found {
             let Some(partition) =
                 partition.as_ref().ok().filter(|_| wish.records > 0 && bytes < self.max_bytes)

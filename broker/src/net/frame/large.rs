@@ -73,7 +73,8 @@ impl LargeFrame {
             match self.0.as_mut().ok_or(FrameError::Half)? {
                 Stage::InMemory(frame) => space = frame.fill(stream, budget).await?,
                 Stage::Spooled(file, chunk) => {
-                    let (arrived, length) = (file.written, file.length);
+                    let arrived = file.written;
+                    let length = file.length;
                     let filled = fill_chunk(stream, chunk, FREE.min(length - arrived));
                     let filled = tokio::time::timeout(CHUNK_TIMEOUT, filled).await;
                     filled.map_err(|_| FrameError::Stalled { arrived, length })??;
@@ -146,7 +147,8 @@ enum Memory {
 
 impl BufferedFrame {
     fn new(memory: Memory, length: usize, permit: MemoryPermit) -> Self {
-        let (window, rate) = (ProgressWindow::new(), Some(ArrivalRate::default()));
+        let window = ProgressWindow::new();
+        let rate = Some(ArrivalRate::default());
         Self { memory, length, permit, window, rate }
     }
 
@@ -178,7 +180,8 @@ impl BufferedFrame {
                     }
                 }
                 Err(e) if e.kind() == io::ErrorKind::WouldBlock => {
-                    let (arrived, length) = (self.arrived().len(), self.length);
+                    let arrived = self.arrived().len();
+                    let length = self.length;
                     tokio::select! {
                         ready = stream.readable(length - arrived) => ready?,
                         Some(space) = evicted(&mut self.rate, arrived, length, budget) => return Ok(Some(space)),

@@ -53,7 +53,8 @@ fn nearly_full(kind: SmallKind) -> (MemoryBudget, Vec<MemoryPermit>) {
 
 #[tokio::test]
 async fn a_small_fetch_request_waits_in_its_socket_and_delays_no_producer_or_heartbeat() {
-    let ((budget, _held), fetch) = (nearly_full(SmallKind::Other), request(ApiKey::Fetch, SIZE));
+    let (budget, _held) = nearly_full(SmallKind::Other);
+    let fetch = request(ApiKey::Fetch, SIZE);
     let first = Peer::sending(&budget, &fetch).await.frame().await;
     let mut second = Peer::sending(&budget, &fetch).await;
     let mut waiting = Box::pin(second.frame());
@@ -76,7 +77,8 @@ async fn a_small_fetch_request_waits_in_its_socket_and_delays_no_producer_or_hea
 
 #[tokio::test]
 async fn a_small_produce_request_waits_in_its_socket_and_delays_no_other_api() {
-    let ((budget, held), produce) = (nearly_full(SmallKind::Produce), request(ApiKey::Produce, SIZE));
+    let (budget, held) = nearly_full(SmallKind::Produce);
+    let produce = request(ApiKey::Produce, SIZE);
     let first = Peer::sending(&budget, &produce).await.frame().await;
     let mut second = Peer::sending(&budget, &produce).await;
     let mut waiting = Box::pin(second.frame());
@@ -95,7 +97,8 @@ async fn a_small_produce_request_waits_in_its_socket_and_delays_no_other_api() {
 
 #[tokio::test]
 async fn slow_senders_long_polls_and_large_requests_delay_no_small_produce_request() {
-    let (budget, produce) = (MemoryBudget::new(BUDGET), request(ApiKey::Produce, SIZE));
+    let budget = MemoryBudget::new(BUDGET);
+    let produce = request(ApiKey::Produce, SIZE);
     let _large = budget.take(BUDGET).await;
     let _long_poll = Peer::sending(&budget, &request(ApiKey::Fetch, SIZE)).await.frame().await;
 
@@ -114,7 +117,8 @@ async fn slow_senders_long_polls_and_large_requests_delay_no_small_produce_reque
 
 #[tokio::test]
 async fn a_large_request_behind_others_waits_in_its_socket() {
-    let (budget, produce) = (MemoryBudget::new(BUDGET), request(ApiKey::Produce, 40_000));
+    let budget = MemoryBudget::new(BUDGET);
+    let produce = request(ApiKey::Produce, 40_000);
     let all = budget.take(BUDGET).await;
     let mut ahead = Box::pin(budget.take(BUDGET));
     assert!(ahead.as_mut().now_or_never().is_none());

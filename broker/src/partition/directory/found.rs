@@ -35,9 +35,11 @@ struct Copy {
 impl Found {
     /// Lists partitions with their topic ids, and removes what was being deleted.
     pub(in crate::partition) fn look(directory: &Arc<LogDirectory>) -> Result<Self, LogError> {
-        let (disk, path) = (directory.disk(), directory.path());
+        let disk = directory.disk();
+        let path = directory.path();
         let clean = CleanShutdown::read(&**disk, path)?.is_some();
-        let (mut partitions, mut copies) = (BTreeMap::new(), Vec::new());
+        let mut partitions = BTreeMap::new();
+        let mut copies = Vec::new();
         let list = disk.list(path);
         let list = list.map_err(|source| LogError::Io { action: "list", path: path.to_owned(), source })?;
         for name in list {
@@ -108,7 +110,8 @@ impl Found {
     /// nothing of the partition was durable: then its directory may be this topic's, or an older one's of the
     /// same name.
     fn is_empty(&self, name: &TopicPartition) -> bool {
-        let (disk, path) = (self.directory.disk(), self.directory.path().join(name.to_string()));
+        let disk = self.directory.disk();
+        let path = self.directory.path().join(name.to_string());
         let has_records = |file: &String| {
             file.ends_with(".log")
                 && disk.len(&path.join(file)).is_ok_and(|len| len.is_some_and(|len| len > 0))

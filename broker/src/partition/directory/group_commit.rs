@@ -192,7 +192,8 @@ impl LogDirectory {
     /// Prepares the flushes of one round. The others are flushed alone after it: they have moved to another
     /// directory, or somebody else flushes them now.
     fn begin<'a>(&self, partitions: &[&'a Arc<Partition>]) -> (Vec<Begun<'a>>, Vec<&'a Arc<Partition>>) {
-        let (mut begun, mut alone) = (Vec::with_capacity(partitions.len()), Vec::new());
+        let mut begun = Vec::with_capacity(partitions.len());
+        let mut alone = Vec::new();
         for &partition in partitions {
             // Nobody waits for a turn while holding another. During a turn the partition stays in its
             // directory.

@@ -42,7 +42,8 @@ pub(in crate::partition) fn create(
     restored: Option<(Offset, Offset)>,
     now: TimestampMs,
 ) -> Result<Log, LogError> {
-    let (disk, path) = (directory.disk(), directory.path().join(name.to_string()));
+    let disk = directory.disk();
+    let path = directory.path().join(name.to_string());
     let mut was_there = !matches!(disk.len(&path), Ok(None));
     if was_there && self::topic_id(&**disk, &path)? != Some(topic_id) {
         set_aside(directory, &path)?;
@@ -65,7 +66,8 @@ pub(in crate::partition) fn create(
 
 /// Renames a directory that an older topic of the same name left behind, for example on a full disk.
 fn set_aside(directory: &LogDirectory, path: &Path) -> Result<(), LogError> {
-    let (disk, stray) = (directory.disk(), with_suffix(path, &format!(".{}{STRAY}", unique())));
+    let disk = directory.disk();
+    let stray = with_suffix(path, &format!(".{}{STRAY}", unique()));
     let renamed = disk.rename(path, &stray).and_then(|()| disk.sync_dir(directory.path()));
     renamed.map_err(|source| match source.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => LogError::NoSpace { path: path.to_owned() },

@@ -180,7 +180,8 @@ mod tests {
 
     #[test]
     fn a_long_sync_is_no_stall_while_the_device_writes() {
-        let (detector, mut sectors) = (StallDetector::default(), 1..);
+        let detector = StallDetector::default();
+        let mut sectors = 1..;
         assert_eq!(detector.track_long_write(|| ticks(&detector, || sectors.next())), [Healthy; 20]);
     }
 

@@ -44,7 +44,8 @@ pub(super) struct SyncCosts {
 
 impl Default for SyncCosts {
     fn default() -> Self {
-        let (wait, trial) = (Duration::ZERO, Duration::ZERO);
+        let wait = Duration::ZERO;
+        let trial = Duration::ZERO;
         Self { each: None, together: None, wait, better: Way::Together, trial, put_off: SOON }
     }
 }
@@ -119,7 +120,8 @@ mod tests {
         each: u64,
         together: u64,
     ) -> (u32, u32) {
-        let (end, mut counts) = (*now + Duration::from_secs(seconds), (0, 0));
+        let end = *now + Duration::from_secs(seconds);
+        let mut counts = (0, 0);
         while *now < end {
             let way = costs.choose(LOGS, *now);
             let time = match way {
@@ -138,7 +140,8 @@ mod tests {
 
     #[test]
     fn the_better_way_is_used_and_the_other_one_tried_ever_less_often() {
-        let (mut costs, mut now) = (SyncCosts::default(), Duration::ZERO);
+        let mut costs = SyncCosts::default();
+        let mut now = Duration::ZERO;
         let (each, together) = rounds(&mut costs, &mut now, 200, 1, 2);
         assert!((5..10).contains(&each) && together > 90_000, "{each} {together}");
         // Somebody else begins to write much.

@@ -104,7 +104,8 @@ impl Partition {
         mode: AppendMode,
         now: TimestampMs,
     ) -> Result<Appended, ProduceError> {
-        let (origin, claim) = (Origin::Client, verification.into());
+        let origin = Origin::Client;
+        let claim = verification.into();
         self.append_as_leader(&LeaderAppend { records, origin, acks, claim, now }, mode)
     }
 
@@ -238,7 +239,8 @@ impl Partition {
         self.check_may_append(&leadership, append.acks)?;
         self.take_room(append.records.len(), append.origin)?;
 
-        let (epoch, now) = (LeaderEpoch(leadership.epoch), append.now);
+        let epoch = LeaderEpoch(leadership.epoch);
+        let now = append.now;
         let mut appended = batch
             .and_then(|batch| log.append_validated(batch, epoch, standing, now))
             .inspect_err(|error| self.judge_append(error))

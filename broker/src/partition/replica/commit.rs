@@ -105,7 +105,8 @@ impl Partition {
     /// # Errors
     /// Another broker has taken over, the partition is gone, or its directory failed.
     pub async fn wait_acknowledgeable(&self, appended: &Appended) -> Result<(), ProduceError> {
-        let (epoch, end) = (appended.leader_epoch, Offset(appended.last_offset.0 + 1));
+        let epoch = appended.leader_epoch;
+        let end = Offset(appended.last_offset.0 + 1);
         let mut changes = self.commits.0.subscribe();
         loop {
             let committed = *changes.borrow_and_update();

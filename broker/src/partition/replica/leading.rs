@@ -200,7 +200,8 @@ impl Partition {
         let end = self.log_end_offset();
         let mut role = self.role.lock();
         let Role::Leading(replicas, _) = &mut *role else { return };
-        let (now, max_lag) = (self.context.now(), self.context.max_lag_ms);
+        let now = self.context.now();
+        let max_lag = self.context.max_lag_ms;
         let proposal = replicas.shrink(end, now, max_lag);
         if let Some(proposal) = &proposal {
             info!(partition = %self.name(), isr = ?replicas.isr(), proposed_isr = ?proposal.members(), "shrinking the ISR: followers are lagging");
@@ -244,13 +245,15 @@ impl Partition {
         let Role::Leading(replicas, arrivals) = &mut *role else { return };
         let cluster = self.context.cluster();
         let own = LeaderEnd { log: self.log_end_offset(), safe: self.bounds.own_end() };
-        let (now, max_lag) = (self.context.now(), self.context.max_lag_ms);
+        let now = self.context.now();
+        let max_lag = self.context.max_lag_ms;
         if replicas.has_follower_behind(own.log) {
             self.mark_due(PeriodicTask::IsrCheck);
         }
         let low = replicas.low_watermark(self.log_start_offset(), &cluster);
         let low_moved = self.bounds.set_low_watermark(low);
-        let (before, mut readable) = (self.high_watermark(), None);
+        let before = self.high_watermark();
+        let mut readable = None;
         if let Some(at) = replicas.high_watermark(own, now, max_lag, &cluster)
             && self.bounds.raise_high_watermark(at)
         {

@@ -158,7 +158,8 @@ impl PartitionReader<'_> {
         if isolation == Isolation::LogEnd {
             return Err(PartitionError::MovedToTieredStorage(offsets.start));
         }
-        let (reads_committed, generation) = (isolation == Isolation::ReadCommitted, self.log.generation());
+        let reads_committed = isolation == Isolation::ReadCommitted;
+        let generation = self.log.generation();
         self.partition.tier.serving(&self.log, offsets.start)?.read(RemoteFetch {
             offsets,
             max_bytes,

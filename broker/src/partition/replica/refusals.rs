@@ -94,7 +94,8 @@ impl Refusals {
             Ok(_) => self.0.retain(|id, refused| *id != producer || !refused.is_done_with(batch)),
             Err(error) => {
                 let Some(why) = Why::of(error) else { return };
-                let (epoch, sequence) = (batch.producer_epoch, batch.base_sequence);
+                let epoch = batch.producer_epoch;
+                let sequence = batch.base_sequence;
                 self.remember(batch, Refused { epoch, sequence, leader_epoch, why, at: now });
             }
         }

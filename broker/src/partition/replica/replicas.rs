@@ -369,7 +369,8 @@ impl Replicas {
     /// how long ago in ms each had everything (KIP-392).
     pub fn readable_at(&self, offset: Offset, now: Millis) -> Vec<(i32, Offset, i64)> {
         let has = |(id, follower): (&i32, &Follower)| {
-            let (end, start) = (follower.end?, follower.start?);
+            let end = follower.end?;
+            let start = follower.start?;
             let has = self.isr.contains(id) && start <= offset && offset <= end;
             let behind = follower.last_caught_up().map_or(i64::MAX, |at| now.since(at));
             has.then_some((*id, end, behind))

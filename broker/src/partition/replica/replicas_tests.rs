@@ -84,13 +84,15 @@ impl World {
         broker_epoch: i64,
         offset: i64,
     ) -> Result<Option<Proposal>, FollowerError> {
-        let (offset, log_start) = (Offset(offset), Offset(i64::from(replica)));
+        let offset = Offset(offset);
+        let log_start = Offset(i64::from(replica));
         let fetch = FollowerFetch { replica, broker_epoch, offset, log_start, at: self.now };
         self.replicas.fetched(&fetch, self.end, self.high_watermark, &self.image.cluster)
     }
 
     fn try_idle(&mut self, replica: i32, offset: i64, session: &LastFetchTime) -> bool {
-        let (offset, log_start) = (Offset(offset), Offset(i64::from(replica)));
+        let offset = Offset(offset);
+        let log_start = Offset(i64::from(replica));
         let broker_epoch = i64::from(replica) * 100;
         let fetch = FollowerFetch { replica, broker_epoch, offset, log_start, at: self.now };
         self.replicas.try_idle(&fetch, session, self.end)
@@ -142,7 +144,8 @@ fn only_a_recorded_fetch_of_an_in_sync_follower_at_the_log_end_is_idle() {
 #[test]
 fn the_lag_of_an_idle_follower_counts_from_its_sessions_last_request_before_the_append() {
     for lags_from in [0, 400, 10 * LAG] {
-        let (mut world, session) = (World::new(&[1, 2], 1), LastFetchTime::default());
+        let mut world = World::new(&[1, 2], 1);
+        let session = LastFetchTime::default();
         world.fetch(2, 110).unwrap();
         assert!(world.try_idle(2, 110, &session));
         session.set(Millis(lags_from));
@@ -349,7 +352,8 @@ fn what_a_replica_fetched_while_it_stopped_does_not_count_when_it_is_back() {
 #[test]
 fn two_replicas_that_cannot_take_the_same_record_are_both_left_behind() {
     let mut world = World::new(&[1, 2, 3], 1);
-    let (mut isr, mut epoch) = (vec![1, 2, 3], 7);
+    let mut isr = vec![1, 2, 3];
+    let mut epoch = 7;
     for turn in 0..40 {
         world.now = Millis(turn * 250);
         for replica in [2, 3] {
@@ -463,7 +467,8 @@ fn a_cluster_of_others_is_no_reason_to_wait() {
 
 #[test]
 fn a_session_that_has_forgotten_the_partition_keeps_no_follower_in_sync() {
-    let (mut world, sessions) = (World::new(&[1, 2, 3], 1), [2, 3].map(|id| (id, LastFetchTime::default())));
+    let mut world = World::new(&[1, 2, 3], 1);
+    let sessions = [2, 3].map(|id| (id, LastFetchTime::default()));
     for (replica, session) in &sessions {
         world.fetch(*replica, 110).unwrap();
         assert!(world.try_idle(*replica, 110, session));

@@ -38,7 +38,9 @@ impl Partition {
     ) -> Result<Appended, ProduceError> {
         let standing = if marker.has_own_epoch() { Standing::BumpingMarker } else { Standing::Trusted };
         let claim = Claim::Marker { standing, is_current };
-        let (records, origin, acks) = (marker.batch(now), Origin::Coordinator, RequiredAcks::All);
+        let records = marker.batch(now);
+        let origin = Origin::Coordinator;
+        let acks = RequiredAcks::All;
         self.append_as_leader(&LeaderAppend { records, origin, acks, claim, now }, AppendMode::MayBlock)
     }
 

@@ -248,7 +248,8 @@ mod tests {
 
     #[test]
     fn who_missed_something_is_told_so() {
-        let (waiters, waiter) = (WaitList::default(), Arc::new(Waiter::new(1)));
+        let waiters = WaitList::default();
+        let waiter = Arc::new(Waiter::new(1));
         let since = waiters.told();
         waiters.tell(WakeUp::Bytes(1));
         assert!(!waiters.add(Arc::downgrade(&waiter), since));
@@ -259,8 +260,10 @@ mod tests {
 
     #[test]
     fn an_abandoned_subscription_ends_and_wakes_its_poll() {
-        let (waiters, feed) = (WaitList::default(), Arc::<ChangeFeed>::default());
-        let (subscription, waiter) = (waiters.subscribe(&feed, 7), Arc::new(Waiter::new(usize::MAX)));
+        let waiters = WaitList::default();
+        let feed = Arc::<ChangeFeed>::default();
+        let subscription = waiters.subscribe(&feed, 7);
+        let waiter = Arc::new(Waiter::new(usize::MAX));
         assert!(feed.watch(Arc::downgrade(&waiter), feed.take().0));
         for (changes, continues) in [(MAX_UNSEEN_CHANGES, true), (MAX_UNSEEN_CHANGES + 1, false)] {
             (0..changes).for_each(|_| waiters.tell(WakeUp::Bytes(1)));

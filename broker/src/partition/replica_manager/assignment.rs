@@ -10,7 +10,8 @@ use crate::partition::{Leadership, Throttled, has_tiering_state, is_internal};
 
 /// A topic's config, with what this broker and the cluster set for all topics.
 pub(crate) fn topic_config(config: &Config, image: &MetadataImage, topic: &str) -> TopicConfig {
-    let (broker, cluster) = (image.configs.broker(config.node_id), image.configs.default_broker());
+    let broker = image.configs.broker(config.node_id);
+    let cluster = image.configs.default_broker();
     let layers = BrokerLayers { broker: &*broker, cluster: &*cluster, fixed: &config.settings };
     let mut resolved = TopicConfig::resolve(&layers, &*image.configs.topic(topic));
     if is_internal(topic) || has_tiering_state(topic) {

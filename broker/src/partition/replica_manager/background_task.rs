@@ -150,7 +150,8 @@ fn space_check(file_system: Arc<FileSystem>) -> Periodic {
 
 /// The maintenance of one log directory.
 fn upkeep(partitions: &ReplicaManager, directory: &Arc<LogDirectory>) -> [Periodic; 7] {
-    let (log, delay) = (&partitions.config.log, partitions.config.log.initial_delay);
+    let log = &partitions.config.log;
+    let delay = partitions.config.log.initial_delay;
     let producers = partitions.config.producers.expiration_check_interval;
     let often = log.high_watermark_checkpoint_interval;
 

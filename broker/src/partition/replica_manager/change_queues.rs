@@ -181,7 +181,8 @@ impl ReplicaManager {
 
     fn drain(&self, id: &QueueId) {
         while let Some(batch) = self.changes.next_batch(id) {
-            let (mut outcomes, mut renamed) = (Vec::new(), Vec::new());
+            let mut outcomes = Vec::new();
+            let mut renamed = Vec::new();
             for (name, change, now) in batch {
                 let is_creation = matches!(change, Change::Create(_));
                 let outcome = self.execute(&name, change, &mut renamed, now);

@@ -190,7 +190,8 @@ impl ReplicaManager {
     fn tells_too_much(&self, kind: Kind, partition: &Partition) -> bool {
         let files = self.checkpoints.lock(&partition.directory());
         files.is_some_and(|mut files| {
-            let (noted, actual) = (kind.file(&mut files).get(partition.name()), kind.of(partition));
+            let noted = kind.file(&mut files).get(partition.name());
+            let actual = kind.of(partition);
             // In a tiered log, a lower start offset claims remote records.
             noted > actual
                 || (kind == Kind::LogStart && noted < actual && partition.is_tiered() == Some(true))

@@ -148,12 +148,14 @@ fn close_one(partition: &Partition, unclean: &Unclean, now: TimestampMs) {
 
 /// A copy that is still to be filled, and where it ends.
 fn close_copy(moving: &Move, unclean: &Unclean, now: TimestampMs) -> Option<Row> {
-    let (name, target) = (moving.partition().name(), moving.target());
+    let name = moving.partition().name();
+    let target = moving.target();
     let copy = moving.take_copy()?;
     if target.is_offline() {
         return None;
     }
-    let (end, high_watermark) = (copy.end_offset(), moving.high_watermark());
+    let end = copy.end_offset();
+    let high_watermark = moving.high_watermark();
     let start = moving.partition().log_start_offset();
     if let Err(error) = copy.close_clean(now) {
         warn!(

@@ -182,7 +182,9 @@ fn jobs(
             place.will_open();
             let leadership = leadership(config, (*index, state), &resolved);
             let restored = ottla_backup::state::restored_offsets(image, &topic.name, *index);
-            let (directory, topic_id, topic) = (place, topic.id, resolved.clone());
+            let directory = place;
+            let topic_id = topic.id;
+            let topic = resolved.clone();
             jobs.push(Job { name, topic_id, directory, topic, noted, restored, copy, leadership });
         }
     }
@@ -231,7 +233,8 @@ fn open_all(
     context: &Arc<BrokerContext>,
     now: TimestampMs,
 ) -> Result<(Vec<OpenedPartition>, bool), LogError> {
-    let (mut opened, mut lacks_space) = (Vec::new(), false);
+    let mut opened = Vec::new();
+    let mut lacks_space = false;
     for outcome in in_parallel(jobs, threads, |job| job.run(context, now)).into_iter().flatten() {
         match outcome {
             Opened::Partition(partition, copy) => opened.push((partition, copy)),
@@ -270,7 +273,8 @@ impl Job {
         match opened {
             Ok(log) => {
                 let copy = copy.and_then(|copy| copy.open(&name, topic_id, config, now));
-                let (at, context) = (high_watermark, Arc::clone(context));
+                let at = high_watermark;
+                let context = Arc::clone(context);
                 let partition = Partition::new(name, topic_id, directory, context, log, leadership, at);
                 Some(Opened::Partition(partition, copy))
             }

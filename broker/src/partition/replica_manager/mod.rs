@@ -137,7 +137,8 @@ impl ReplicaManager {
     /// Advances the directory's stall detector. When its disk recovers, this wakes the fetches that have
     /// skipped it or failed on it.
     pub fn watch_disk(&self, directory: &LogDirectory, sectors_written: impl FnOnce() -> Option<u64>) {
-        let (before, was_paused) = (directory.stalls().state(), directory.is_paused());
+        let before = directory.stalls().state();
+        let was_paused = directory.is_paused();
         directory.stalls().tick(self.context.stall_timeout(), sectors_written);
 
         if was_paused && directory.stalls().state() < before {

@@ -69,7 +69,8 @@ impl ReplicaManager {
             image.partition(&name.topic, name.partition)?.directory_of(self.config.node_id)
         };
         let placement = |partition: &Arc<Partition>| {
-            let (name, noted) = (partition.name(), noted(partition)?);
+            let name = partition.name();
+            let noted = noted(partition)?;
             let lies = self.moves.place_of(partition, noted);
             (noted != lies).then(|| (partition.topic_id(), name.partition, lies))
         };

@@ -23,7 +23,8 @@ impl ReplicaManager {
     /// Deletes segments that are too old, too much, or below the log start.
     pub(super) fn retain_in(&self, directory: &LogDirectory, now: TimestampMs) {
         visit(self.hosted_in(directory), "retention", |partition| {
-            let (start, high_watermark) = (partition.log_start_offset(), partition.high_watermark());
+            let start = partition.log_start_offset();
+            let high_watermark = partition.high_watermark();
             if !self.persist_tiered_start(partition) {
                 return Ok(());
             }

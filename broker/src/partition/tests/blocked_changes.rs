@@ -29,7 +29,8 @@ fn until_hosted(fixture: &Fixture, index: i32) -> Arc<Partition> {
 fn deleting_a_locked_log_ends_its_leadership_and_does_not_pause_the_metadata() {
     let mut fixture = Fixture::new(2, &[]);
     let partition = fixture.create(0);
-    let (replicas, isr) = (Some(vec![2]), Some(vec![2]));
+    let replicas = Some(vec![2]);
+    let isr = Some(vec![2]);
 
     partition.with_log(|_| {
         let reassigned = PartitionChangeRecord { leader: 2, replicas, isr, ..Default::default() };
@@ -61,7 +62,8 @@ fn no_directory_recreates_a_replica_before_its_deletion_has_finished() {
 
 /// Moves partition 0 to this broker alone.
 fn assign(leader: i32) -> PartitionChangeRecord {
-    let (replicas, isr) = (Some(vec![leader]), Some(vec![leader]));
+    let replicas = Some(vec![leader]);
+    let isr = Some(vec![leader]);
     PartitionChangeRecord { topic_id: TOPIC, leader, replicas, isr, ..Default::default() }
 }
 
@@ -109,7 +111,8 @@ fn many_creations_on_one_of_several_disks_do_not_pause_the_metadata() {
     let mut fixture = with_earlier_replica(2);
     fixture.directories[1].set_cordoned(true);
 
-    let (old, topic_id) = (fixture.image.clone(), Uuid::from_bytes([9; 16]));
+    let old = fixture.image.clone();
+    let topic_id = Uuid::from_bytes([9; 16]);
     fixture.image.apply(&TopicRecord { name: "a".into(), topic_id, ..Default::default() }.into()).unwrap();
     for index in 0..100 {
         fixture.image.apply(&PartitionRecord { topic_id, ..led(index) }.into()).unwrap();
@@ -117,7 +120,8 @@ fn many_creations_on_one_of_several_disks_do_not_pause_the_metadata() {
     // The last creation keeps the queue from draining.
     fixture.image.apply(&PartitionChangeRecord { partition_id: 0, ..assign(NODE) }.into()).unwrap();
 
-    let (partitions, new) = (Arc::clone(&fixture.partitions), fixture.image.clone());
+    let partitions = Arc::clone(&fixture.partitions);
+    let new = fixture.image.clone();
     fixture.disks[0].while_syncs_wait(|| {
         let applying = std::thread::spawn(move || partitions.apply(&old, &new, clock::now()));
         // The queue makes progress between the ticks.

@@ -16,13 +16,16 @@ fn due(fixture: &Fixture, task: PeriodicTask) -> Vec<i32> {
 #[test]
 fn the_isr_is_checked_for_as_long_as_a_follower_is_behind() {
     let mut fixture = Fixture::new(1, &[]);
-    let (partition, _idle) = (fixture.create(0), fixture.create(1));
+    let partition = fixture.create(0);
+    let _idle = fixture.create(1);
     let both = Some(vec![NODE, 2]);
     fixture.change(PartitionChangeRecord { replicas: both.clone(), isr: both, ..Default::default() });
     for end in [0, 1] {
         fixture.partitions.shrink_isrs();
         assert_eq!(due(&fixture, PeriodicTask::IsrCheck), [0]);
-        let (offset, log_start, at) = (Offset(end), Offset(0), clock::monotonic());
+        let offset = Offset(end);
+        let log_start = Offset(0);
+        let at = clock::monotonic();
         partition.follower_fetched(&FollowerFetch { replica: 2, broker_epoch: 1, offset, log_start, at }, -1);
         fixture.partitions.shrink_isrs();
         assert!(due(&fixture, PeriodicTask::IsrCheck).is_empty());
@@ -32,8 +35,10 @@ fn the_isr_is_checked_for_as_long_as_a_follower_is_behind() {
 
 #[test]
 fn a_partition_is_purged_until_its_deleted_files_are_gone() {
-    let (mut fixture, now) = (Fixture::new(1, &[]), clock::now());
-    let (partition, _idle) = (fixture.create(0), fixture.create(1));
+    let mut fixture = Fixture::new(1, &[]);
+    let now = clock::now();
+    let partition = fixture.create(0);
+    let _idle = fixture.create(1);
     append(&partition, 3).unwrap();
     partition.with_log(|log| log.roll(now)).unwrap().unwrap();
     partition.delete_records(None).unwrap();

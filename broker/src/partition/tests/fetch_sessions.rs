@@ -26,7 +26,8 @@ struct Scenario {
 
 impl Scenario {
     fn new(seed: u64) -> Self {
-        let (mut fixture, mut rng) = (Fixture::new(1, &[]), Rng::new(seed));
+        let mut fixture = Fixture::new(1, &[]);
+        let mut rng = Rng::new(seed);
         let partition = fixture.create(0);
         if rng.one_in(2) {
             let both = Some(vec![NODE, FOLLOWER]);
@@ -38,7 +39,9 @@ impl Scenario {
     }
 
     fn change(&mut self) {
-        let (partition, now, (producer_id, sequence)) = (&self.partition, clock::now(), self.producer);
+        let partition = &self.partition;
+        let now = clock::now();
+        let (producer_id, sequence) = self.producer;
         match self.rng.below(20) {
             0 => drop(append(partition, 1).unwrap()),
             1 => {
@@ -48,7 +51,8 @@ impl Scenario {
                 self.producer.1 += 1;
             }
             2..=4 if sequence > 0 => {
-                let (commit, transaction_version) = (self.rng.one_in(2), 1);
+                let commit = self.rng.one_in(2);
+                let transaction_version = 1;
                 let marker = Marker {
                     producer_id,
                     producer_epoch: 0,
@@ -61,8 +65,10 @@ impl Scenario {
             }
             5 => drop(partition.delete_records(Some(partition.last_stable_offset())).unwrap()),
             6..=9 => {
-                let (offset, log_start) = (partition.log_end_offset(), partition.log_start_offset());
-                let (replica, broker_epoch) = (FOLLOWER, NO_BROKER_EPOCH);
+                let offset = partition.log_end_offset();
+                let log_start = partition.log_start_offset();
+                let replica = FOLLOWER;
+                let broker_epoch = NO_BROKER_EPOCH;
                 partition.follower_fetched(
                     &FollowerFetch { replica, broker_epoch, offset, log_start, at: Millis(0) },
                     -1,
@@ -170,7 +176,8 @@ fn a_new_high_watermark_ends_one_poll_of_each_follower_if_consumers_read_from_th
     for (is_on, session_epoch) in [(true, 0), (true, -1), (false, 0), (false, -1)] {
         let selector = if is_on { ottla_config::RACK_AWARE } else { "" };
         let mut fixture = Fixture::new(1, &[("replica.selector.class", selector)]);
-        let (partition, all) = (fixture.create(0), Some(vec![NODE, 2, 3, 4]));
+        let partition = fixture.create(0);
+        let all = Some(vec![NODE, 2, 3, 4]);
         fixture.change(PartitionChangeRecord { replicas: all.clone(), isr: all, ..Default::default() });
         let mut followers = [2, 3, 4].map(|id| FollowerClient::new(&partition, id, session_epoch));
 

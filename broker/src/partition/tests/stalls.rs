@@ -12,7 +12,8 @@ fn idempotent_batch(sequence: i32) -> bytes::Bytes {
 }
 
 fn produce(partition: &Arc<Partition>, sequence: i32, mode: AppendMode) -> Result<i64, ProduceError> {
-    let (records, acks) = (idempotent_batch(sequence), RequiredAcks::All);
+    let records = idempotent_batch(sequence);
+    let acks = RequiredAcks::All;
     let appended = partition.append_from_client(records, acks, Verification::Skipped, mode, clock::now());
     appended.map(|it| it.base_offset.0)
 }
@@ -91,7 +92,8 @@ fn the_batches_behind_a_rejected_one_wait_for_its_retry() {
 /// The result for an acks=1 batch that waits for a handover when `event` happens.
 fn withheld_until(event: impl FnOnce(&mut Fixture, &Arc<Partition>)) -> Option<Result<(), ErrorCode>> {
     let mut fixture = Fixture::new(1, &[]);
-    let (partition, both) = (fixture.create(0), Some(vec![NODE, 2]));
+    let partition = fixture.create(0);
+    let both = Some(vec![NODE, 2]);
     fixture.change(PartitionChangeRecord { replicas: both.clone(), isr: both, ..Default::default() });
     partition.directory().set_handover(Handover::Withdrawn { report: 2, offset: None });
 
@@ -125,7 +127,8 @@ fn a_pending_handover_does_not_withhold_what_no_successor_can_lose() {
     });
     assert_eq!(without_successor, Some(Ok(())));
 
-    let (offset, log_start) = (Offset(1), Offset::ZERO);
+    let offset = Offset(1);
+    let log_start = Offset::ZERO;
     let fetch = FollowerFetch { replica: 2, broker_epoch: NO_BROKER_EPOCH, offset, log_start, at: Millis(0) };
     let committed = withheld_until(|_, partition| {
         partition.follower_fetched(&fetch, -1);

@@ -171,7 +171,8 @@ fn who_waits_for_committed_records_wakes_with_the_marker_and_not_before() {
         assert!(partition.watch(Arc::downgrade(&waiter), isolation, partition.told(isolation)));
         waiter
     };
-    let (committed, any) = (waiting(Isolation::ReadCommitted), waiting(Isolation::ReadUncommitted));
+    let committed = waiting(Isolation::ReadCommitted);
+    let any = waiting(Isolation::ReadUncommitted);
     begin(&partition);
     assert!(any.woken().now_or_never().is_some() && committed.woken().now_or_never().is_none());
     partition.append_marker(Marker { commit: true, ..abort(0, 1) }, NOW).unwrap();
@@ -233,7 +234,8 @@ fn a_follower_fetches_an_open_transaction_again_if_another_leader_may_have_remov
     fixture.elect(OTHER);
     let follow = |records| {
         let leader = LeaderBounds { high_watermark: Offset(99), log_start: Offset::ZERO };
-        let (epoch, end) = (partition.leadership().epoch, partition.log_end_offset());
+        let epoch = partition.leadership().epoch;
+        let end = partition.log_end_offset();
         let followed = partition.append_as_follower(epoch, end, records, leader, NOW);
         assert!(matches!(followed, Ok(()) | Err(FollowError::Moved { .. })), "{followed:?}");
         (partition.log_end_offset().0, partition.last_stable_offset().0)

@@ -19,7 +19,8 @@ impl World {
 
     pub(super) fn register(&mut self, id: i32, fenced: bool) {
         self.next_epoch += 1;
-        let (broker_epoch, incarnation_id) = (self.next_epoch, Uuid::from_bytes([1; 16]));
+        let broker_epoch = self.next_epoch;
+        let incarnation_id = Uuid::from_bytes([1; 16]);
         self.decide(RegisterBrokerRecord {
             broker_id: id,
             broker_epoch,
@@ -52,7 +53,8 @@ impl World {
             if isr == state.isr && leader == -2 {
                 continue;
             }
-            let (isr, topic_id) = (Some(isr), TOPIC);
+            let isr = Some(isr);
+            let topic_id = TOPIC;
             self.counters.elections += usize::from(leader >= 0);
             self.decide(PartitionChangeRecord { partition_id, topic_id, isr, leader, ..Default::default() });
         }
@@ -104,7 +106,8 @@ impl World {
                 let grows = isr.len() > state.isr.len();
                 self.counters.growths += usize::from(grows);
                 self.counters.shrinks += usize::from(!grows);
-                let (partition_id, topic_id) = (data.partition_index, TOPIC);
+                let partition_id = data.partition_index;
+                let topic_id = TOPIC;
                 let isr = Some(isr);
                 self.decide(PartitionChangeRecord { partition_id, topic_id, isr, ..Default::default() });
             }

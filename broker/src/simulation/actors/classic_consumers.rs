@@ -20,7 +20,8 @@ pub(super) async fn live(wire: &Wire, seat: usize, name: Str) {
     let topics = some_topics(wire);
     let wanted = topics.iter().flat_map(|topic| partitions_of(topic)).collect();
     wire.0.holdings.borrow_mut().seats.get_mut(&seat).unwrap().wanted = wanted;
-    let (mut id, mut generation) = (Str::default(), None);
+    let mut id = Str::default();
+    let mut generation = None;
     for attempt in 0.. {
         let outcome = match generation {
             Some(generation) => heartbeat(wire, id.clone(), generation).await.map(|()| generation),
@@ -72,7 +73,8 @@ async fn rebalance(wire: &Wire, seat: usize, id: &mut Str, join: Join) -> Result
         refused.error
     })?;
     wire.0.holdings.borrow_mut().seats.get_mut(&seat).unwrap().member_id = id.clone();
-    let (member_id, assignments) = (id.clone(), assign(&members));
+    let member_id = id.clone();
+    let assignments = assign(&members);
     let sync = Sync {
         member_id,
         instance_id: None,

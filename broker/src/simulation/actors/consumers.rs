@@ -64,7 +64,8 @@ pub(super) async fn ask<T: Send + 'static>(
     let shared = wire.clone();
     let handle = move |broker: &mut Broker, _| {
         shared.0.holdings.borrow_mut().decisions += 1;
-        let (number, (shown, sight)) = (shared.0.holdings.borrow().decisions, Reply::new());
+        let number = shared.0.holdings.borrow().decisions;
+        let (shown, sight) = Reply::new();
         let answer = broker.groups.ask(GROUP, move |shard, turn, reply| {
             request(shard, turn, reply);
             shown.send(Ok(Sight::of(shard, number, turn.epoch)));
@@ -227,7 +228,8 @@ impl<'a> Consumer<'a> {
 
 fn commit_of(member_id: Str, epoch: i32, (topic_id, partition): TopicPartition) -> Commit {
     let topic = if partitions_of(TOPIC).any(|(id, _)| id == topic_id) { TOPIC } else { ATOMIC };
-    let (topic, metadata) = (topic.into(), Str::default());
+    let topic = topic.into();
+    let metadata = Str::default();
     Commit {
         group: GROUP.into(),
         member_id,

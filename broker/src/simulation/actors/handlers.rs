@@ -63,7 +63,8 @@ fn respond<R: Message, F: Future<Output: Message> + 'static>(
 }
 
 fn write_markers(broker: &Broker, request: WriteTxnMarkersRequest) -> impl Future<Output: Message> + use<> {
-    let (partitions, groups) = (Arc::clone(&broker.partitions), Arc::clone(&broker.groups.coordinator));
+    let partitions = Arc::clone(&broker.partitions);
+    let groups = Arc::clone(&broker.groups.coordinator);
     let fence = Arc::clone(&broker.senders.marker_fence);
     async move {
         let logs = MarkerLogs { partitions: &partitions, groups: &groups, fence: &fence };
@@ -87,8 +88,10 @@ fn add_partition(
     broker: &mut Broker,
     request: AddPartitionsToTxnTransaction,
 ) -> impl Future<Output = AddPartitionsToTxnResult> + use<> {
-    let (id, verify_only) = (request.transactional_id.clone(), request.verify_only);
-    let (name, partition_index) = (request.topics[0].name.clone(), request.topics[0].partitions[0]);
+    let id = request.transactional_id.clone();
+    let verify_only = request.verify_only;
+    let name = request.topics[0].name.clone();
+    let partition_index = request.topics[0].partitions[0];
     let partitions = [(name.clone(), partition_index)];
     let producer = Producer { id: request.producer_id, epoch: request.producer_epoch };
     let decided = broker.transactions.ask("", move |it, turn, reply| {

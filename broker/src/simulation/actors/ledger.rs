@@ -134,7 +134,8 @@ impl World {
             return Some("producers still run".to_owned());
         }
         for partition in self.brokers().flat_map(|broker| broker.partitions.all()) {
-            let (stable, end) = (partition.last_stable_offset(), partition.log_end_offset());
+            let stable = partition.last_stable_offset();
+            let end = partition.log_end_offset();
             if stable < end
                 && [ATOMIC, OFFSETS_TOPIC].contains(&&*partition.name().topic)
                 && partition.oldest_transaction_time().is_some()
@@ -184,7 +185,9 @@ impl World {
 
 /// The numbers that a consumer reads, as clients filter. The epochs of a producer never fall on the way.
 fn read_committed(partition: &Partition) -> Result<Vec<i64>, Violation> {
-    let (mut shown, mut epochs, mut next) = (Vec::new(), BTreeMap::new(), partition.log_start_offset());
+    let mut shown = Vec::new();
+    let mut epochs = BTreeMap::new();
+    let mut next = partition.log_start_offset();
     while next < partition.last_stable_offset() {
         let read =
             partition.read(next, 700, Isolation::ReadCommitted, true).map_err(|error| error.to_string())?;

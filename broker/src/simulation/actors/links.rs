@@ -80,7 +80,9 @@ pub(super) async fn write_markers(
     let are_written = outcome.is_ok();
     tracing::info!(at = wire.0.now.get(), %id, ?marker, are_written, "a coordinator has sent its markers");
     loop {
-        let (id, stop, own) = (id.clone(), stop.clone(), wire.clone());
+        let id = id.clone();
+        let stop = stop.clone();
+        let own = wire.clone();
         let report = move |broker: &mut Broker, _| {
             if !stop.is_cancelled() {
                 if !are_written {
@@ -180,7 +182,8 @@ pub(super) async fn deliver_held_markers(wire: &Wire) {
 }
 
 fn deliver_later(wire: &Wire, from: i32, request: EncodedRequest) {
-    let (own, delay) = (wire.clone(), wire.below(2_000));
+    let own = wire.clone();
+    let delay = wire.below(2_000);
     wire.spawn(async move {
         own.sleep(delay).await;
         deliver(&own, from, request).await;
@@ -188,7 +191,8 @@ fn deliver_later(wire: &Wire, from: i32, request: EncodedRequest) {
 }
 
 async fn deliver(wire: &Wire, from: i32, request: EncodedRequest) -> Option<Bytes> {
-    let (link, is_remote) = (To::Link(from, request.to), from != request.to);
+    let link = To::Link(from, request.to);
+    let is_remote = from != request.to;
     let own = wire.clone();
     let handle = move |broker: &mut Broker, _| {
         for marker in markers_of(&request) {

@@ -311,7 +311,8 @@ impl World {
         let node = &mut self.nodes[at];
         node.set_clock(self.now);
         let Some(broker) = node.up.as_mut().and_then(|up| up.broker.as_mut()) else { return Ok(()) };
-        let (handled, wire) = (handler(broker, To::Node(at, node.life)), wire.clone());
+        let handled = handler(broker, To::Node(at, node.life));
+        let wire = wire.clone();
         // A handler holds its partition, which must not outlive its node for long.
         wire.clone()
             .spawn(async move { drop(select(handled, Box::pin(wire.sleep(RESPONSE_TIMEOUT_MS))).await) });

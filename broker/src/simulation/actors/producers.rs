@@ -30,7 +30,8 @@ pub(super) fn start(wire: &Wire) {
     for (id, version, rest_ms) in
         [("one", Version::One, 300), ("two", Version::Two, 300), ("two", Version::Two, 9_000)]
     {
-        let (wire, id) = (wire.clone(), Str::from(id));
+        let wire = wire.clone();
+        let id = Str::from(id);
         wire.0.ledger.borrow_mut().producers += 1;
         wire.clone().spawn(async move {
             while wire.0.is_faulty.get() {
@@ -59,8 +60,8 @@ impl Instance {
             it.init(id, TIMEOUT_MS, None, Some(fresh), turn)
         };
         let producer = coordinate(wire, id, false, init).await?;
-        let (mut this, mut sequences) =
-            (Self { wire: wire.clone(), id: id.clone(), version, producer }, [0; 2]);
+        let mut this = Self { wire: wire.clone(), id: id.clone(), version, producer };
+        let mut sequences = [0; 2];
         wire.0.ledger.borrow_mut().given(producer);
         while wire.0.is_faulty.get() {
             wire.sleep(wire.below(200)).await;
@@ -112,7 +113,8 @@ impl Instance {
     async fn end(&self, number: i64, commit: bool) -> Result<Producer, ErrorCode> {
         let note = |fate| self.wire.0.ledger.borrow_mut().of(number).fate = fate;
         note(if commit { Fate::Unknown } else { Fate::Open });
-        let (producer, how) = (self.producer, (commit, self.version));
+        let producer = self.producer;
+        let how = (commit, self.version);
         // In version 1 nothing tells a late EndTxn from that of the next transaction.
         let may_be_late = self.version == Version::Two || self.wire.0.broken == Broken::LateEnd;
         let end = move |it: &mut Transactions, id: &Str, turn: &mut _| it.end(id, producer, how, None, turn);
@@ -140,9 +142,11 @@ impl Instance {
     }
 
     async fn attempt(&self, partition: (Str, i32), sequence: i32, payload: Payload) -> Result<(), ErrorCode> {
-        let (this, to) = (self.clone(), To::Leader(partition.0.clone(), partition.1));
+        let this = self.clone();
+        let to = To::Leader(partition.0.clone(), partition.1);
         let serve = move |broker: &mut Broker, here: To| {
-            let (Producer { id, epoch }, adds) = (this.producer, this.version == Version::Two);
+            let Producer { id, epoch } = this.producer;
+            let adds = this.version == Version::Two;
             let found =
                 broker.partitions.find(&partition.0, partition.1).ok_or(ErrorCode::NotLeaderOrFollower);
             let guard = found.and_then(|it| {
@@ -162,7 +166,8 @@ impl Instance {
     }
 
     async fn add(&self, partition: (Str, i32)) -> Result<(), ErrorCode> {
-        let (producer, version) = (self.producer, self.version);
+        let producer = self.producer;
+        let version = self.version;
         let add = move |it: &mut Transactions, id: &Str, turn: &mut WriteContext<Transactions>| {
             Ok(it.add(id, producer, std::slice::from_ref(&partition), version, turn)?)
         };
@@ -225,7 +230,8 @@ async fn coordinate<T: Send + 'static>(
     + 'static,
 ) -> Result<T, ErrorCode> {
     for _ in 0..8 {
-        let (id, decision) = (id.clone(), decision.clone());
+        let id = id.clone();
+        let decision = decision.clone();
         let decide = move |it: &mut Transactions, turn: &mut WriteContext<Transactions>, reply: Reply<T>| {
             it.when_complete(&id.clone(), turn, move |it, turn| {
                 let told = |refusal| {

@@ -105,7 +105,8 @@ pub(super) fn start(wire: &Wire) {
 }
 
 async fn live(wire: &Wire, id: Str) {
-    let (mut epoch, mut assigned) = (JOIN_EPOCH, Partitions::new());
+    let mut epoch = JOIN_EPOCH;
+    let mut assigned = Partitions::new();
     while !wire.fails(40) {
         let request = Heartbeat {
             member_id: id.clone(),
@@ -145,7 +146,8 @@ async fn work(wire: &Wire, id: &Str, at: TopicPartition) -> Option<()> {
     let value = if wire.fails(3) { kinds[usize::from(wire.fails(5))] } else { Acknowledgement::Accept };
     let offsets = || acquired.iter().flat_map(|span| span.first..=span.last);
     let (epochs, update) = {
-        let (mut leader, now) = (leader.borrow_mut(), wire.0.now.get());
+        let mut leader = leader.borrow_mut();
+        let now = wire.0.now.get();
         leader.records.expire(&LIMITS, now);
         let start = leader.records.start();
         leader
@@ -162,7 +164,8 @@ async fn work(wire: &Wire, id: &Str, at: TopicPartition) -> Option<()> {
         let (version, stored) = leader.records.versions();
         (stored < version).then(|| (leader.epochs, leader.records.update()))?
     };
-    let (version, start) = (update.version, update.start);
+    let version = update.version;
+    let start = update.start;
     let written = ask(wire, broker_of(epochs.0), async |it| it.write(&key(at), epochs, &update).await).await;
     let mut queue = wire.0.queue.borrow_mut();
     let line = queue.lines.get_mut(&at)?;
@@ -179,7 +182,8 @@ async fn work(wire: &Wire, id: &Str, at: TopicPartition) -> Option<()> {
 }
 
 fn acquire(wire: &Wire, id: &Str, at: TopicPartition, leader: &mut Leader) -> Vec<Span<i16>> {
-    let (now, mut queue) = (wire.0.now.get(), wire.0.queue.borrow_mut());
+    let now = wire.0.now.get();
+    let mut queue = wire.0.queue.borrow_mut();
     leader.records.expire(&LIMITS, now);
     let Some(from) = leader.records.next_offset(&LIMITS) else { return Vec::new() };
     let batches: Vec<_> = (from / 5..RECORDS / 5)
@@ -220,7 +224,8 @@ async fn leader(wire: &Wire, at: TopicPartition) -> Option<Rc<RefCell<Leader>>> 
         (line.epoch, line.stored_start)
     };
     let stored = ask(wire, broker_of(epoch), async |it| it.read(&key(at), epoch).await).await.ok()?;
-    let (start, mut queue) = (stored.start_offset.max(0), wire.0.queue.borrow_mut());
+    let start = stored.start_offset.max(0);
+    let mut queue = wire.0.queue.borrow_mut();
     queue.check(start >= known_start, || format!("the start offset falls from {known_start} to {start}"));
     let records = SharePartition::new(start, &state_batches!(stored.state_batches));
     let leader = Rc::new(RefCell::new(Leader {

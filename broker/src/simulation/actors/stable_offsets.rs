@@ -35,7 +35,8 @@ pub(super) fn start(wire: &Wire, brokers: i32) {
 
 fn commit(offset: i64) -> Commit {
     let (topic_id, partition) = partitions_of(TOPIC).next().unwrap();
-    let (topic, metadata) = (TOPIC.into(), Str::default());
+    let topic = TOPIC.into();
+    let metadata = Str::default();
     Commit {
         group: GROUP.into(),
         member_id: Str::default(),
@@ -50,8 +51,8 @@ fn commit(offset: i64) -> Commit {
 async fn fetch(wire: &Wire, broker: i32) -> Result<Option<i64>, ErrorCode> {
     let confirms = wire.0.broken != Broken::NoLeadershipCheck;
     let handle = move |broker: &mut Broker, _| {
-        let (log, leadership_check) =
-            (broker.groups.coordinator.log_of(GROUP), Arc::clone(&broker.senders.leadership_check));
+        let log = broker.groups.coordinator.log_of(GROUP);
+        let leadership_check = Arc::clone(&broker.senders.leadership_check);
         let read = broker.groups.ask(GROUP, |shard, turn, reply| {
             turn.answer(reply, Ok(shard.committed(&GROUP.into(), &TOPIC.into(), 0).map(|it| it.offset)));
         });

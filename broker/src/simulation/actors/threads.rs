@@ -100,7 +100,9 @@ pub(super) fn start(wire: &Wire) {
 }
 
 async fn live(wire: &Wire, seat: usize, id: Str) {
-    let (mut epoch, mut told, threads) = (JOIN_EPOCH, None, &wire.0.threads);
+    let mut epoch = JOIN_EPOCH;
+    let mut told = None;
+    let threads = &wire.0.threads;
     while !wire.fails(25) {
         match heartbeat(wire, seat, &id, epoch).await {
             Some(Ok((next, assignment, sight))) => {

@@ -113,7 +113,8 @@ impl Engine {
 
     /// Lets the loops go on that talk to other nodes. `slow`, from 1 to 15, says how slow disks are.
     pub(super) fn turn(&mut self, image: &MetadataImage, epoch: i64, slow: i64) -> Vec<Asked> {
-        let (now, mut asked) = (clock::monotonic(), Vec::new());
+        let now = clock::monotonic();
+        let mut asked = Vec::new();
         for (mut steps, mut waits, mut jobs) in std::mem::take(&mut self.fetchers) {
             while self.resume(&mut steps, &mut waits, &mut jobs, now) && !steps.orders.stop.is_cancelled() {
                 jobs.finished.drain(..).for_each(|positions| steps.worked(positions, now));
@@ -163,7 +164,8 @@ impl Engine {
         slow: i64,
         asked: &mut Vec<Asked>,
     ) -> Waits {
-        let (now, number) = (clock::monotonic(), self.requests);
+        let now = clock::monotonic();
+        let number = self.requests;
         let (question, waits) = match steps.turn(epoch, now) {
             Output::Fetch(request) => (Question::Fetch(Box::new(request)), Waits::Fetch(number)),
             Output::Bounds(both) => (Question::Bounds(Box::new(both)), Waits::Answer(number)),
@@ -217,7 +219,8 @@ impl Engine {
 
     /// Hands a reply to the loop that asked; `None` where none came.
     pub(in crate::simulation) fn answered(&mut self, asker: Asker, reply: Option<Reply>) {
-        let (now, gone) = (clock::monotonic(), PeerError("gone".into()));
+        let now = clock::monotonic();
+        let gone = PeerError("gone".into());
         match asker {
             Asker::Proposer => {
                 let answer = if let Some(Reply::Isrs(response)) = reply { Ok(*response) } else { Err(gone) };
@@ -292,7 +295,8 @@ impl Engine {
             Waits::Answer(_) | Waits::Stopped => None,
             Waits::Disk(_, until) => Some(*until),
         };
-        let (proposer, assigner) = (&self.proposer, &self.assigner);
+        let proposer = &self.proposer;
+        let assigner = &self.assigner;
         let fetchers = self.fetchers.iter().map(|(steps, waits, _)| of(waits, steps.next_deadline()));
         let others =
             [of(&proposer.1, proposer.0.next_deadline()), of(&assigner.1, assigner.0.next_deadline())];

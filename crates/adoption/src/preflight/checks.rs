@@ -46,7 +46,8 @@ pub(super) fn kafka(platform: &dyn Platform, survey: &Survey, findings: &mut Fin
     }
 
     let broker = survey.broker.endpoint(&survey.replication);
-    let (metadata, brokers) = (platform.metadata(&broker)?, Vec::from_iter(survey.brokers().map(|it| it.id)));
+    let metadata = platform.metadata(&broker)?;
+    let brokers = Vec::from_iter(survey.brokers().map(|it| it.id));
     let problem = health::problem(&voters, &metadata, &brokers, None);
     findings
         .refusals

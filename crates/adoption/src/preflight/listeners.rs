@@ -111,7 +111,8 @@ fn mechanism(name: &str) -> Result<SaslMechanism, String> {
 
 fn authentication(node: &SourceNode, name: &str) -> Result<Option<Authentication>, String> {
     let protocol = node.protocol(name);
-    let (has_tls, has_sasl) = (protocol.ends_with("SSL"), protocol.starts_with("SASL"));
+    let has_tls = protocol.ends_with("SSL");
+    let has_sasl = protocol.starts_with("SASL");
     let key = node.listener_key(name, "sasl.enabled.mechanisms");
     let mut mechanisms =
         node.list(&key).filter(|_| has_sasl).map(mechanism).collect::<Result<Vec<_>, _>>()?;
@@ -215,7 +216,8 @@ fn load_balancer_annotations(service: &Value, all: &[&Value]) -> BTreeMap<String
 fn allowed_peers(survey: &Survey, port: u16) -> Result<Vec<Peer>, String> {
     let node = &survey.broker;
     let covers = |it: &Value| {
-        let (first, last) = (node.port_number(it.at("/port")), node.port_number(it.at("/endPort")));
+        let first = node.port_number(it.at("/port"));
+        let last = node.port_number(it.at("/endPort"));
         it.at("/port").is_null() || first.is_some_and(|first| (first..=last.unwrap_or(first)).contains(&port))
     };
     let rules = survey.policies_of(node, "Ingress").flat_map(|it| it.items("/spec/ingress"));

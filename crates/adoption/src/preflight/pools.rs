@@ -86,7 +86,8 @@ fn pod_spec(survey: &Survey, node: &SourceNode) -> Value {
             terms.extend(replaced);
         }
     }
-    let ((user, group), context) = (node.user, node.pod.at("/spec/securityContext"));
+    let (user, group) = node.user;
+    let context = node.pod.at("/spec/securityContext");
     let ids = json!({
         "runAsUser": user,
         "runAsGroup": group,
@@ -153,7 +154,8 @@ pub(super) fn adopted_nodes(survey: &Survey, findings: &mut Findings) -> Vec<Ado
 }
 
 fn controller_host(survey: &Survey, node: &SourceNode) -> String {
-    let (id, pod) = (format!("{}@", node.id), format!("{}.", node.pod.name()));
+    let id = format!("{}@", node.id);
+    let pod = format!("{}.", node.pod.name());
     let voter = node.list("controller.quorum.voters").find_map(|it| it.strip_prefix(&id));
     let listed =
         voter.or_else(|| node.list("controller.quorum.bootstrap.servers").find(|it| it.starts_with(&pod)));

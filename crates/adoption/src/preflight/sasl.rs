@@ -17,7 +17,8 @@ fn options(node: &SourceNode, listener: &str, mechanism: &str) -> Option<BTreeMa
 
 /// How a node logs in to the others.
 pub(super) fn credentials(node: &SourceNode, listener: &str, mechanism_key: &str) -> Result<NodeCredentials> {
-    let (pod, mechanism) = (node.pod.name(), node.get(mechanism_key).to_uppercase());
+    let pod = node.pod.name();
+    let mechanism = node.get(mechanism_key).to_uppercase();
     if node.addresses("listeners").any(|it| node.protocol(&it.0).ends_with("SSL")) {
         return refuse(format!(
             "pod {pod} uses TLS, and the chart keeps no CA key to renew it with: {USE_MIRRORMAKER}"
@@ -64,7 +65,8 @@ pub(super) fn security_properties(survey: &Survey, findings: &mut Findings) -> S
 
 /// The passwords by user. After the commit, every SASL listener accepts all of them.
 pub(super) fn plain_users(survey: &Survey, findings: &mut Findings) -> BTreeMap<String, String> {
-    let (node, mut found) = (&survey.broker, None);
+    let node = &survey.broker;
+    let mut found = None;
     for (name, _) in survey.client_listeners(node) {
         let has_plain =
             node.list(&node.listener_key(&name, "sasl.enabled.mechanisms")).any(|it| it == "PLAIN");

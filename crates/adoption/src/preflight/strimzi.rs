@@ -80,7 +80,8 @@ pub(super) fn survey(platform: &dyn Platform, source: &SourceCluster, name: &str
 }
 
 fn read_node(platform: &dyn Platform, cluster: &str, manifest: &Value) -> Result<SourceNode> {
-    let (pod, revision) = (manifest.name(), "strimzi.io/revision");
+    let pod = manifest.name();
+    let revision = "strimzi.io/revision";
     let node = SourceNode::read(platform, pod, CONFIG_FILE)?;
     if node.pod.annotation(revision) != manifest.annotation(revision) {
         return refuse(format!("pod {pod} has an outdated template: wait for Strimzi's rolling restart"));
@@ -98,7 +99,8 @@ pub(super) fn complete(
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
-    let (cluster, kafka) = (plan.source.name.clone(), &survey.kafka);
+    let cluster = plan.source.name.clone();
+    let kafka = &survey.kafka;
     check_tls(survey, findings);
 
     let manifests: Vec<_> = survey.workloads.iter().flat_map(|it| it.items("/spec/pods")).collect();
@@ -187,7 +189,8 @@ fn import_authorities(
     plan: &mut AdoptionPlan,
     findings: &mut Findings,
 ) -> Result<()> {
-    let (name, labels) = (plan.name().to_owned(), operator_labels(plan.name()));
+    let name = plan.name().to_owned();
+    let labels = operator_labels(plan.name());
     for (field, old, new) in [
         ("clusterCa", "cluster-ca", names::authority_secret(&name)),
         ("clientsCa", "clients-ca", names::clients_authority_secret(&name)),
@@ -198,8 +201,10 @@ fn import_authorities(
                 .insert(format!("spec.{field} is your own CA, which cannot be adopted: {USE_MIRRORMAKER}"));
             continue;
         }
-        let (private, public) = (format!("{}-{old}", kafka.name()), format!("{}-{old}-cert", kafka.name()));
-        let (key, certificate) = (value(platform, &private, "ca.key")?, value(platform, &public, "ca.crt")?);
+        let private = format!("{}-{old}", kafka.name());
+        let public = format!("{}-{old}-cert", kafka.name());
+        let key = value(platform, &private, "ca.key")?;
+        let certificate = value(platform, &public, "ca.crt")?;
         lasting_certificate(platform, &format!("Secret {public}"), &certificate)?;
         let secret = platform.get(SECRETS, &public)?.unwrap_or_default();
         let files = secret.entries("/data");

@@ -144,7 +144,8 @@ fn validations(plan: &AdoptionPlan, is_migrating: bool) -> Value {
          (request.operation == 'UPDATE' && (!({mark} in ['', {old_mark}]) || ({pause} == {old_pause} && \
          dyn(object).?spec == dyn(oldObject).?spec && dyn(object).?data == dyn(oldObject).?data)))"
     );
-    let (cluster, source) = (plan.name(), &plan.source);
+    let cluster = plan.name();
+    let source = &plan.source;
     let (unchanged, message) = match is_migrating {
         true => (
             unchanged,

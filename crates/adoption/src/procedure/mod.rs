@@ -116,7 +116,8 @@ impl Procedure<'_> {
     fn amend(&self, kind: &str, name: &str, patch: &Value) -> Result<bool> {
         let Some(object) = self.platform.get(kind, name)? else { return Ok(false) };
         if merged(&object, patch) != object {
-            let (mut fields, mut metadata) = (patch.entries(""), patch.entries("/metadata"));
+            let mut fields = patch.entries("");
+            let mut metadata = patch.entries("/metadata");
             let mut annotations = patch.entries("/metadata/annotations");
             if kind != PODS {
                 annotations

@@ -14,7 +14,8 @@ const MAX_CRASHES: u64 = 4;
 
 impl Procedure<'_> {
     pub(super) fn take(&self, node: &PlannedNode) -> Result<()> {
-        let (taken, count) = (self.position(node) + 1, self.plan.nodes.len());
+        let taken = self.position(node) + 1;
+        let count = self.plan.nodes.len();
         self.platform.say(&format!(
             "[{taken}/{count}] node {}: replacing pod {} with {}",
             node.id,
@@ -67,7 +68,8 @@ impl Procedure<'_> {
     }
 
     pub(super) fn give_back(&self, node: &PlannedNode) -> Result<()> {
-        let (kept, state) = (self.position(node), self.progress()?.state(node));
+        let kept = self.position(node);
+        let state = self.progress()?.state(node);
         self.platform.say(&format!("node {}: giving it back to pod {}", node.id, node.old_pod));
         self.until("the other nodes are healthy", || match state {
             _ if !self.is_ready(&node.new_pod())? => Ok(None),
@@ -126,7 +128,8 @@ impl Procedure<'_> {
     /// Proves that the cluster's DNS server supports the alias, while the old pod still runs.
     fn dns_obstacle(&self, node: &PlannedNode) -> Obstacle {
         let service = self.platform.get(SERVICES, &node.name)?.unwrap_or_default();
-        let (address, host) = (service.text("/spec/clusterIP"), &node.old_host);
+        let address = service.text("/spec/clusterIP");
+        let host = &node.old_host;
         let answer = self.platform.exec(&node.old_pod, &["getent", "ahosts", host])?;
         Ok((!answer.split_whitespace().any(|it| it == address))
             .then(|| format!("{host} does not resolve to {address} yet")))

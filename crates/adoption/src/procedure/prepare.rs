@@ -71,9 +71,10 @@ impl Procedure<'_> {
 
     /// Lets old and new nodes reach each other. They select only pods that other policies already isolate.
     pub(super) fn bridge_policies(&self) -> Vec<Value> {
-        let (plan, (key, value)) = (self.plan, self.plan.source.pod_label());
-        let (old, new) =
-            (json!({"matchLabels": {key: value}}), json!({"matchLabels": {CLUSTER_LABEL: plan.name()}}));
+        let plan = self.plan;
+        let (key, value) = self.plan.source.pod_label();
+        let old = json!({"matchLabels": {key: value}});
+        let new = json!({"matchLabels": {CLUSTER_LABEL: plan.name()}});
         let ports = [CONTROLLER_PORT, REPLICATION_PORT, plan.controller.port, plan.replication.port];
         let ports = ports.map(|port| json!({"port": port, "protocol": "TCP"}));
         let policy = |(side, pods): (&str, &Value)| {

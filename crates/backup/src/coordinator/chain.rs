@@ -133,7 +133,8 @@ impl Chain {
         if let Some((nonce, _)) = self.nonce.filter(|(_, since)| now.0.abs_diff(since.0) < NONCE_MS) {
             return Ok(nonce);
         }
-        let (image, head) = (cluster.fresh_image().await?, self.catalog.id().sequence);
+        let image = cluster.fresh_image().await?;
+        let head = self.catalog.id().sequence;
         // During a change of the location, brokers extend two chains.
         let prefix = format!("{WRITER}{:08x}.", crc32c(repository.location.name.as_bytes()));
         let writers = state::with_prefix(&image, CLUSTER, &prefix);

@@ -160,7 +160,8 @@ impl PointDraft<'_> {
         if has_outgrown(stored, sample, self.point.header.oldest, self.settings) {
             self.bases.entry(sample.key).or_insert_with(|| PendingBase::new(sample.epoch, end));
         }
-        let (base, mut work) = (self.bases.get(&sample.key), Vec::new());
+        let base = self.bases.get(&sample.key);
+        let mut work = Vec::new();
         // An empty task still moves the cleaner's limit.
         if (end < sample.end || sample.compacted_bytes.is_some()) && base.is_none_or(|it| it.end <= end) {
             work.push(UploadWork::Tail(range_after(&stored.extents, stored.start, sample.end)));
@@ -177,7 +178,8 @@ impl PointDraft<'_> {
         for (broker, tasks) in &mut tasks {
             self.prioritize(tasks);
             let first_pack = PackId { sequence: self.point.header.id.sequence, nonce: self.cluster.nonce() };
-            let (location, pack_bytes) = (self.repository.location.name.clone(), self.settings.pack_bytes);
+            let location = self.repository.location.name.clone();
+            let pack_bytes = self.settings.pack_bytes;
             let request = UploadRequest { location, first_pack, pack_bytes, tasks: tasks.clone() };
             requests.push((*broker, request));
         }
@@ -260,7 +262,8 @@ impl PointDraft<'_> {
         }
 
         let TaskOutcome { extents, cleanings, needs_base, error } = outcome;
-        let (key, has_progress) = (task.key, needs_base || !extents.is_empty());
+        let key = task.key;
+        let has_progress = needs_base || !extents.is_empty();
         let Some((_, sample)) = self.sample.partitions.get(&key) else { return Ok(()) };
         match (&task.work, self.bases.get_mut(&key)) {
             (UploadWork::Base(range, _), Some(base)) if base.end == range.end && needs_base => {

@@ -227,7 +227,8 @@ impl BackupCoordinator {
             next_producer_id: sample.image.producer_ids.next,
             oldest: chain.oldest_catalog.map_or(0, |it| it.sequence),
         };
-        let (mut point, catalog) = (Point { header, ..Point::default() }, &mut chain.catalog);
+        let mut point = Point { header, ..Point::default() };
+        let catalog = &mut chain.catalog;
         record_changes(&mut point, catalog, &sample.image, &settings.topics(&sample.image))?;
 
         let mut draft = PointDraft {

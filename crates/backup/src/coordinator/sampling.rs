@@ -60,7 +60,8 @@ async fn attempt(
     scopes
         .insert(if is_enforced(Invariant::SampleOffsetsFirst) { scopes.len() } else { 0 }, SampleScope::Data);
 
-    let (starts, nonce) = (rounds.sample(SampleScope::All).await, cluster.nonce());
+    let starts = rounds.sample(SampleScope::All).await;
+    let nonce = cluster.nonce();
     let mut held: Vec<(i32, HeldCoordinator)> = rounds.ask(HoldRequest { nonce, duration_ms }).await;
     let mut ends = BTreeMap::new();
     for scope in scopes {
@@ -122,7 +123,9 @@ impl ClusterSample {
     ) {
         for topic in settings.topics(&self.image) {
             for (index, state) in &topic.partitions {
-                let (key, leader, name) = (PartitionKey::new(topic.id, *index), state.leader, &topic.name);
+                let key = PartitionKey::new(topic.id, *index);
+                let leader = state.leader;
+                let name = &topic.name;
                 if let Some(sample) =
                     samples.get(&(leader, key)).filter(|it| it.epoch.0 == state.leader_epoch)
                 {

@@ -135,7 +135,8 @@ fn requests(wanted: &[(&PartitionPlan, Range<Offset>)]) -> Vec<PackRead> {
 }
 
 fn windows(requests: Vec<PackRead>) -> Vec<Vec<PackRead>> {
-    let (mut windows, mut bytes) = (Vec::<Vec<_>>::new(), 0_u64);
+    let mut windows = Vec::<Vec<_>>::new();
+    let mut bytes = 0_u64;
     for request in requests {
         let size = request.range.end - request.range.start;
         bytes = bytes.saturating_add(size);
@@ -157,7 +158,8 @@ fn read_window(
     async move {
         let reads: Vec<_> =
             window.iter().map(|it| repository.read_range(it.pack, it.range.clone())).collect();
-        let (contents, mut downloaded) = (join_all(reads).await, Vec::new());
+        let contents = join_all(reads).await;
+        let mut downloaded = Vec::new();
         for (request, content) in window.iter().zip(contents) {
             let content = match content {
                 Err(error) if !matches!(error, BackupError::Damaged(_)) => return Err(error),

@@ -177,7 +177,8 @@ fn restored_offset(
     let end = catalog.partitions.get(&partition).map_or(0, |it| it.offsets().end.0);
     let is_ahead = catalog.problem().is_some() && value.offset > end;
     let (offset, leader_epoch) = if is_ahead { (end, -1) } else { (value.offset, value.leader_epoch) };
-    let (group, metadata) = (key.group.to_string(), value.metadata.to_string());
+    let group = key.group.to_string();
+    let metadata = value.metadata.to_string();
     let is_same_topic = [Uuid::ZERO, partition.topic_id()].contains(&value.topic_id);
     is_same_topic
         .then(|| (key.topic.to_string(), GroupOffset { group, partition, offset, leader_epoch, metadata }))
@@ -208,7 +209,8 @@ impl GroupState {
                     .ok_or_else(undecodable)?,
             );
         }
-        let (mut plan, mut records) = (PartitionPlan::default(), records.into_iter());
+        let mut plan = PartitionPlan::default();
+        let mut records = records.into_iter();
         while records.len() > 0 {
             let mut batch = BatchBuilder::new(0);
             while batch.size_in_bytes() < BATCH_BYTES

@@ -100,7 +100,8 @@ impl PartitionPlan {
 
     /// `content` starts at `position` in the extent.
     fn slice(&self, extent: &Extent, mut position: u64, content: &Bytes, offset: Offset) -> BackupSlice {
-        let (mut taken, mut next) = (Vec::new(), extent.offsets.end);
+        let mut taken = Vec::new();
+        let mut next = extent.offsets.end;
         for batch in batches(content).map_while(Result::ok) {
             if batch.header.next_offset() > offset.0 {
                 if !taken.is_empty() && (taken.len() + batch.bytes.len()) as u64 > SLICE_BYTES {

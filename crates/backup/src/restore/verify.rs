@@ -42,7 +42,9 @@ pub async fn verify(
     plan.records.iter().try_for_each(|it| decode_record(it).map(drop))?;
     let losses = Losses::of_missing_packs(repository, plan).await?;
 
-    let (total, mut wanted, mut scanned) = (plan.bytes().max(1), Vec::new(), Vec::new());
+    let total = plan.bytes().max(1);
+    let mut wanted = Vec::new();
+    let mut scanned = Vec::new();
     for partition in plan.partitions.values() {
         let count = partition.extents.len();
         let share = (count as u128 * u128::from(options.max_bytes.min(total))).div_ceil(total.into());

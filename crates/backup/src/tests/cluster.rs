@@ -144,7 +144,9 @@ impl ClusterState {
     }
 
     fn set_partition(&mut self, key: PartitionKey, leader: i32, leader_epoch: i32) {
-        let (topic_id, partition_id, replicas) = (key.topic_id(), key.index, vec![BROKER]);
+        let topic_id = key.topic_id();
+        let partition_id = key.index;
+        let replicas = vec![BROKER];
         let record =
             PartitionRecord { topic_id, partition_id, replicas, leader, leader_epoch, ..Default::default() };
         self.apply(&MetadataRecord::Partition(record));

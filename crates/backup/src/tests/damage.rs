@@ -58,7 +58,8 @@ fn a_read_of_a_part_of_an_extent_detects_damage() {
     let mut backup = Backup::new(1, settings());
     (0..20).for_each(|_| backup.log().append(&"x".repeat(100_000)));
     backup.point();
-    let (plan, pack) = (backup.plan(NEWEST).unwrap(), first_pack(&backup));
+    let plan = backup.plan(NEWEST).unwrap();
+    let pack = first_pack(&backup);
     let read = || block_on(plan.partitions[&key(0)].read(&backup.repository, Offset::ZERO, None));
     // The base offset, the length, the leader epoch, the magic byte, and a value in the third batch.
     for position in [7, 8, 15, 16, 250_000] {
@@ -75,8 +76,11 @@ fn verify_reads_the_newest_records_up_to_its_limit_and_writes_nothing() {
     backup.point_with("a");
     backup.log().append_transactional(1, "b");
     backup.point();
-    let (plan, pack) = (backup.plan(NEWEST).unwrap(), first_pack(&backup));
-    let (total, puts, reported) = (plan.bytes(), *backup.store.puts.lock(), Mutex::new((0, 0)));
+    let plan = backup.plan(NEWEST).unwrap();
+    let pack = first_pack(&backup);
+    let total = plan.bytes();
+    let puts = *backup.store.puts.lock();
+    let reported = Mutex::new((0, 0));
     let progress = |read: u64, total: u64| *reported.lock() = (read, total);
     let check = |max_bytes| {
         block_on(verify(&backup.repository, &plan, VerifyOptions { max_bytes, progress: &progress }))

@@ -29,10 +29,13 @@ fn acl() -> MetadataRecord {
 }
 
 fn write_fixture(root: &Path) {
-    let (mut backup, topic_id) = (Backup::new(1, settings()), Uuid::from_bytes([3; 16]));
+    let mut backup = Backup::new(1, settings());
+    let topic_id = Uuid::from_bytes([3; 16]);
     backup.state().add_topic("deleted", topic_id);
     backup.state().apply(&acl());
-    let (resource_name, name, value) = ("t".into(), "retention.ms".into(), Some("-1".into()));
+    let resource_name = "t".into();
+    let name = "retention.ms".into();
+    let value = Some("-1".into());
     let config = ConfigRecord { resource_type: 2, resource_name, name, value, ..Default::default() };
     backup.state().apply(&MetadataRecord::Config(config));
     backup.log().append("purged");

@@ -120,12 +120,14 @@ impl Backup {
 
     /// The committed records of `t-0` as `offset:value`. The store and the downloaded log must agree.
     fn records(&self, plan: &RestorePlan) -> String {
-        let (plan, disk) = (&plan.partitions[&key(0)], Arc::new(FaultyDisk::in_memory()));
+        let plan = &plan.partitions[&key(0)];
+        let disk = Arc::new(FaultyDisk::in_memory());
         let log =
             block_on(restore_log(&self.repository, plan, (disk, Path::new("/logs/t-0")), TERMS.now)).unwrap();
         assert_eq!(log.start_offset()..log.end_offset(), plan.offsets);
         assert_eq!(log.first_open_offset(), None);
-        let (mut remote, mut local) = (Vec::new(), Vec::new());
+        let mut remote = Vec::new();
+        let mut local = Vec::new();
         for offset in (plan.offsets.start.0..plan.offsets.end.0).map(Offset) {
             let slice = block_on(plan.read(&self.repository, offset, None)).unwrap();
             remote.extend(committed(offset, &slice.batches, &slice.aborted));

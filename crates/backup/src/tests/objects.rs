@@ -96,7 +96,8 @@ fn a_sequential_reader_downloads_a_large_extent_about_once() {
         |offset, hint| block_on(plan.partitions[&key(0)].read(&backup.repository, offset, hint)).unwrap();
     assert_eq!(backup.newest().extents().count(), 1);
 
-    let (mut offset, mut hint) = (Offset::ZERO, None);
+    let mut offset = Offset::ZERO;
+    let mut hint = None;
     for expected in written.chunks(10) {
         let slice = read(offset, hint);
         assert!(slice.batches == expected.concat(), "wrong batches at offset {offset}");

@@ -47,7 +47,8 @@ impl Revocation {
 impl RevocationList {
     /// Reads the valid lines, and reports the first invalid one.
     pub fn parse(text: &str) -> (Self, Option<InvalidLine>) {
-        let (mut list, mut invalid) = (Self::default(), None);
+        let mut list = Self::default();
+        let mut invalid = None;
         for (index, line) in text.lines().map(str::trim).enumerate() {
             if !line.is_empty() && !line.starts_with('#') && list.add_line(line).is_none() {
                 invalid.get_or_insert(InvalidLine(index + 1));
@@ -98,7 +99,8 @@ mod tests {
 
     #[test]
     fn only_earlier_certificates_of_the_subject_and_the_issuers_are_revoked() {
-        let (ca, other) = ("a".repeat(64), "b".repeat(64));
+        let ca = "a".repeat(64);
+        let other = "b".repeat(64);
         let text = format!("issuer {ca}\r\n\nsubject 100 900 CN=ada\nsubject 0 900 CN=bob b\n");
         let (list, invalid) = RevocationList::parse(&text);
         assert_eq!(invalid, None);

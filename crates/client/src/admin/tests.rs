@@ -45,7 +45,8 @@ fn read((certificate, key): &(String, String), authorities: &str) -> Result<Iden
 
 #[test]
 fn a_certificate_holds_in_its_time_and_for_its_purpose_alone() {
-    let (ours, other) = (authority(), authority());
+    let ours = authority();
+    let other = authority();
     let made = issue(&ours, ExtendedKeyUsagePurpose::ServerAuth);
     let identity = read(&made, &ours.pem()).unwrap();
     assert!(identity.check(Purpose::Server, day(40)).is_ok());

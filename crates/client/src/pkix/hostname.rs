@@ -39,7 +39,8 @@ pub(super) fn check(leaf: &X509Certificate<'_>, expected: &ServerName<'_>) -> Re
 
 /// A wildcard stands for all or a part of the first label.
 fn matches(pattern: &str, host: &str) -> bool {
-    let (pattern, host) = (pattern.to_ascii_lowercase(), host.trim_end_matches('.').to_ascii_lowercase());
+    let pattern = pattern.to_ascii_lowercase();
+    let host = host.trim_end_matches('.').to_ascii_lowercase();
     let Some((prefix, suffix)) = pattern.split_once('*') else { return pattern == host };
     let middle = host.strip_prefix(prefix).and_then(|rest| rest.strip_suffix(suffix));
     !prefix.contains('.') && suffix.contains('.') && middle.is_some_and(|middle| !middle.contains('.'))

@@ -137,7 +137,8 @@ mod tests {
     ) -> Result<OwnKeys, PkixError> {
         let mut store = KeyStore::new();
         for (alias, usage, (from, to)) in entries {
-            let (mut params, key) = (named(alias), KeyPair::generate().unwrap());
+            let mut params = named(alias);
+            let key = KeyPair::generate().unwrap();
             (params.not_before, params.not_after) = (date_time_ymd(*from, 1, 1), date_time_ymd(*to, 1, 1));
             params.extended_key_usages = vec![usage.clone()];
             let issuer = Issuer::new(named(&format!("{alias}-ca")), KeyPair::generate().unwrap());

@@ -29,10 +29,12 @@ pub fn common_name(certificate: &[u8]) -> Option<String> {
 
 /// Today's spelling of a distinguished name that release bebfa6a spelled differently. `None` for other text.
 pub fn respelled(name: &str) -> Option<String> {
-    let (mut result, mut rest) = (String::new(), name);
+    let mut result = String::new();
+    let mut rest = name;
     while !rest.is_empty() {
         let (kind, after) = rest.split_once('=')?;
-        let (mut value, mut letters) = (String::new(), after.chars());
+        let mut value = String::new();
+        let mut letters = after.chars();
         let separator = loop {
             match letters.next() {
                 Some('\\') if letters.as_str().starts_with("00") => {

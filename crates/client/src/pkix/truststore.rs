@@ -81,7 +81,8 @@ impl Truststore {
         let issuers = intermediates.iter().filter(|der| rules::parse(der).is_ok_and(|it| rules::is_ca(&it)));
         let issuers: Vec<_> = issuers.filter_map(|der| normalized::issuer(der)).collect();
         // Copies have no extended key usage, so either purpose passes.
-        let (leaf, usage) = (EndEntityCert::try_from(copy)?, KeyUsage::client_auth());
+        let leaf = EndEntityCert::try_from(copy)?;
+        let usage = KeyUsage::client_auth();
         leaf.verify_for_usage(&normalized::ALGORITHMS, &self.anchors, &issuers, now, usage, None, None)
             .map(drop)
     }

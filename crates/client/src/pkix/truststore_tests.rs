@@ -8,7 +8,8 @@ type Made = CertifiedIssuer<'static, KeyPair>;
 const CA: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 
 fn make(name: &str, is_ca: IsCa, issuer: Option<&Made>) -> Made {
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::default();
+    let key = KeyPair::generate().unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = is_ca;
     match issuer {

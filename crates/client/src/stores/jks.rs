@@ -62,9 +62,13 @@ fn read<'a>(bytes: &'a [u8], password: Option<&str>) -> Result<Vec<JksEntry<'a>>
 }
 
 fn entries(mut rest: Bytes<'_>) -> Option<Vec<JksEntry<'_>>> {
-    let (_magic, version, count) = (rest.u32()?, rest.u32()?, rest.u32()?);
+    let _magic = rest.u32()?;
+    let version = rest.u32()?;
+    let count = rest.u32()?;
     let entry = |_| {
-        let (kind, alias, _created) = (rest.u32()?, rest.short()?, rest.take(8)?);
+        let kind = rest.u32()?;
+        let alias = rest.short()?;
+        let _created = rest.take(8)?;
         let (encrypted_key, certificates) = match kind {
             KEY => (Some(rest.long()?), rest.u32()?),
             CERTIFICATE => (None, 1),
@@ -82,7 +86,8 @@ fn decrypted(encrypted: &[u8], password: &str) -> Option<Vec<u8>> {
     let [_algorithm, octets] = der::split(der::first(encrypted)?.content)?[..] else { return None };
     let (salt, data) = octets.content.split_first_chunk::<DIGEST>()?;
     let (data, sum) = data.split_last_chunk::<DIGEST>()?;
-    let (password, mut last) = (wide(password), *salt);
+    let password = wide(password);
+    let mut last = *salt;
     let mut plain = Vec::with_capacity(data.len());
     for block in data.chunks(DIGEST) {
         last = sha1(&[&password, &last]);

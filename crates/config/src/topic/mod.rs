@@ -125,7 +125,8 @@ pub fn validate_topic_configs(
     if !errors.is_empty() {
         return Err(ConfigErrors(errors));
     }
-    let (before, after) = (Effective { layers, overrides: before }, Effective { layers, overrides: after });
+    let before = Effective { layers, overrides: before };
+    let after = Effective { layers, overrides: after };
     tiering::check_disabling(&before, &after)?;
     only_new(conflicts(&before), conflicts(&after))
 }

@@ -67,7 +67,8 @@ struct Racks {
 impl Racks {
     fn of(image: &MetadataImage, mut random: SplitMix64) -> Self {
         let mut racks: BTreeMap<Option<&str>, Rack> = BTreeMap::new();
-        let (mut brokers, mut unfenced) = (0, 0);
+        let mut brokers = 0;
+        let mut unfenced = 0;
         for broker in image.cluster.brokers.values().filter(|broker| is_usable(broker)) {
             let rack = racks.entry(broker.rack.as_deref()).or_default();
             let ring = if broker.fenced { &mut rack.fenced } else { &mut rack.unfenced };

@@ -323,7 +323,8 @@ fn topics_are_deleted_by_name_or_id() {
     use ErrorCode as E;
     let mut image = cluster(&[1]);
     let made = create(&mut image, vec![topic("a", 1, 1), topic("b", 1, 1), topic("c", 1, 1)]);
-    let (a, b) = (made[0].topic_id, made[1].topic_id);
+    let a = made[0].topic_id;
+    let b = made[1].topic_id;
     assert_eq!(delete(&mut image, &[(None, Uuid::ZERO)]), [E::InvalidRequest]);
     assert_eq!(delete(&mut image, &[(Some("a"), a)]), [E::InvalidRequest]);
     assert_eq!(delete(&mut image, &[(None, a), (None, a)]), [E::InvalidRequest]);

@@ -28,8 +28,9 @@ pub fn users(chart: &Chart<'_>, cluster: &Cluster) -> Vec<Value> {
     let logins = if users.exists() { users.texts() } else { vec![default.to_owned()] };
     let existing = existing_secret(&own_secret, logins.len());
     let mut inline = inline_passwords(&passwords, own_secret.is_set()).into_iter();
-    let (secret_name, mut data, mut resources) =
-        (format!("{}-client-passwords", cluster.name), Map::new(), Vec::new());
+    let secret_name = format!("{}-client-passwords", cluster.name);
+    let mut data = Map::new();
+    let mut resources = Vec::new();
     for login in logins {
         names::check_user(&users, &login);
         let name = names::resource(&login);

@@ -91,7 +91,8 @@ fn node_ports(service: &Field<'_>, brokers: &[Broker<'_>], listener: &mut Listen
 
 /// The chart expects a proxy in front, with either a name or a port for each broker.
 fn cluster_ips(service: &Field<'_>, brokers: &[Broker<'_>], listener: &mut Listener) {
-    let (names, first_port) = (service.at("loadBalancerNames").items(), service_port(service));
+    let names = service.at("loadBalancerNames").items();
+    let first_port = service_port(service);
     for (broker, name) in brokers.iter().zip(&names) {
         listener.advertise(broker, "host", host(name));
         listener.advertise(broker, "port", first_port);

@@ -54,8 +54,8 @@ fn name(chart: &Chart<'_>, source: &Field<'_>, default: &str) -> String {
 }
 
 fn client(chart: &Chart<'_>, cluster: &Cluster) -> Listener {
-    let (source, service) =
-        (chart.versioned("listeners.client", &["auth.clientProtocol"]), chart.at("service"));
+    let source = chart.versioned("listeners.client", &["auth.clientProtocol"]);
+    let service = chart.at("service");
     let port = chart
         .versioned("service.ports.client", &["service.ports.client", "service.port"])
         .port()

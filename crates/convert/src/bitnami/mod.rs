@@ -67,7 +67,8 @@ fn cluster_name(chart: &Chart<'_>, release: &Release, options: &Options) -> Stri
 }
 
 fn rack(chart: &Chart<'_>, cluster: &mut Cluster) {
-    let (current, older) = (chart.at("brokerRackAwareness"), chart.at("brokerRackAssignment"));
+    let current = chart.at("brokerRackAwareness");
+    let older = chart.at("brokerRackAssignment");
     if current.at("enabled").is_true() || older.is_set() {
         let message =
             "the rack is the zone label of the Kubernetes node, which requires Kubernetes 1.35 or later";

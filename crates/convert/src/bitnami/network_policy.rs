@@ -41,7 +41,8 @@ pub fn convert(chart: &Chart<'_>, cluster: &mut Cluster) {
 }
 
 fn rule_per_port(source: &Field<'_>, cluster: &mut Cluster) {
-    let (namespaces, external) = (source.at("explicitNamespacesSelector"), source.at("externalAccess.from"));
+    let namespaces = source.at("explicitNamespacesSelector");
+    let external = source.at("externalAccess.from");
     let nodes = select(json!({CLUSTER: cluster.name}));
     let mut clients = Vec::new();
     if source.at("allowExternal").flag() == Some(false) {

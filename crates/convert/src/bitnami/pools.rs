@@ -40,7 +40,8 @@ pub fn convert<'a>(chart: &Chart<'a>, cluster: &mut Cluster) -> Vec<Field<'a>> {
         let replicas = zookeeper.at("replicaCount").number(0..=MAX_REPLICAS).unwrap_or(1).max(1);
         let first = cluster.node_count();
         let spec = json!({"storage": storage(chart, &zookeeper)});
-        let (name, source_ids) = ("controller".to_owned(), (first..first + replicas).collect());
+        let name = "controller".to_owned();
+        let source_ids = (first..first + replicas).collect();
         cluster.add_pool(
             &zookeeper,
             Pool { name, roles: vec!["controller"], source_ids, service: Value::Null, spec },
@@ -125,7 +126,8 @@ fn add<'a>(chart: &Chart<'a>, group: NodeGroup<'a>, cluster: &mut Cluster) -> Op
 }
 
 fn storage(chart: &Chart<'_>, source: &Field<'_>) -> Value {
-    let (persistence, policy) = (source.at("persistence"), source.at("persistentVolumeClaimRetentionPolicy"));
+    let persistence = source.at("persistence");
+    let policy = source.at("persistentVolumeClaimRetentionPolicy");
     if persistence.at("enabled").flag() == Some(false) {
         policy.dropped("the pool has no PVCs");
         return json!({"type": "ephemeral"});
@@ -157,7 +159,8 @@ fn storage(chart: &Chart<'_>, source: &Field<'_>) -> Value {
 }
 
 fn resources(chart: &Chart<'_>, source: &Field<'_>) -> Value {
-    let (explicit, field) = (pods::resources(&source.at("resources")), source.at("resourcesPreset"));
+    let explicit = pods::resources(&source.at("resources"));
+    let field = source.at("resourcesPreset");
     if !explicit.is_null() || chart.is_legacy {
         return explicit;
     }
@@ -215,7 +218,8 @@ fn affinity_presets(source: &Field<'_>, cluster: &str, pool: &str) -> Value {
     }
     let preset = source.at("nodeAffinityPreset");
     if preset.at("type").is_set() {
-        let (key, values) = (preset.at("key").required().text(), preset.at("values").required().texts());
+        let key = preset.at("key").required().text();
+        let values = preset.at("values").required().texts();
         let term = json!({"matchExpressions": [{"key": key, "operator": "In", "values": values}]});
         put(
             &mut affinity,

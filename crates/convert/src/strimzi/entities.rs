@@ -51,7 +51,8 @@ pub fn topic(root: &Field<'_>, name: &str, cluster: Option<&Cluster>) -> Option<
 }
 
 pub fn user(root: &Field<'_>, name: &str) -> Value {
-    let (source, mut spec) = (root.at("spec"), json!({}));
+    let source = root.at("spec");
+    let mut spec = json!({});
     if names::resource(name) != name {
         names::check_user(&root.at("metadata.name"), name);
         put(&mut spec, "userName", name);

@@ -13,7 +13,8 @@ const GATEWAY_API: &str = "gateway.networking.k8s.io";
 
 /// Runs once `listener` has the address of each broker, and removes those that the template gives.
 pub fn convert(source: &Field<'_>, kind: &str, cluster: &Cluster, listener: &mut Listener) {
-    let (type_, host) = (source.at("type"), source.at("configuration.bootstrap.host"));
+    let type_ = source.at("type");
+    let host = source.at("configuration.bootstrap.host");
     let bootstrap = host.text().filter(|_| source.at("tls").is_true());
     let Some(bootstrap) = bootstrap.map(|it| names::host(&host, &it).to_ascii_lowercase()) else {
         return type_.changed(&format!(

@@ -15,7 +15,8 @@ pub const REBALANCING: &str = "the operator moves replicas when brokers are adde
     balance by load, set spec.reassignment.balance. See docs/operations/balance.md";
 
 pub fn convert(document: &Document, pools: Vec<&Document>, options: &Options) -> (Cluster, Value) {
-    let (root, (name, metadata)) = (document.root(), header(document));
+    let root = document.root();
+    let (name, metadata) = header(document);
     let (spec, kafka) = (root.at("spec"), root.at("spec.kafka").required());
     let mut cluster = Cluster {
         name: names::cluster(&root.at("metadata.name"), &name),

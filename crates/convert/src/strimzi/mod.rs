@@ -41,7 +41,8 @@ pub fn recognizes(document: &Document) -> bool {
 pub fn convert(documents: &[Document], options: &Options) -> Vec<Value> {
     let of_kind = |kind: &'static str| documents.iter().filter(move |it| it.kind() == kind);
     let kafkas: Vec<_> = of_kind("Kafka").collect();
-    let (mut clusters, mut resources) = (Vec::new(), Vec::new());
+    let mut clusters = Vec::new();
+    let mut resources = Vec::new();
     for (index, document) in kafkas.iter().enumerate() {
         let pools = of_kind("KafkaNodePool").filter(|it| owner(it, &kafkas, options) == Some(index));
         let (cluster, converted) = kafka::convert(document, pools.collect(), options);
@@ -149,7 +150,8 @@ fn header(document: &Document) -> (String, Value) {
 
 /// Converts a KafkaTopic or KafkaUser, whose cluster need not be in the input.
 fn entity(document: &Document, cluster: Option<&Cluster>, options: &Options) -> Option<Value> {
-    let (root, label) = (document.root(), cluster_label(document));
+    let root = document.root();
+    let label = cluster_label(document);
     let (name, metadata) = header(document);
     let mut spec = match document.kind() {
         "KafkaTopic" => entities::topic(&root, &name, cluster)?,

@@ -13,7 +13,8 @@ use crate::output::{put, text_at};
 use crate::{names, pods};
 
 pub fn convert(root: &Field<'_>, mut pools: Vec<&Document>, cluster: &mut Cluster) {
-    let (kafka, zookeeper) = (root.at("spec.kafka"), root.at("spec.zookeeper"));
+    let kafka = root.at("spec.kafka");
+    let zookeeper = root.at("spec.zookeeper");
     cluster.max_pool_name = max_pool_name(root, &pools, &cluster.name);
     let annotation = root.at("metadata.annotations").key("strimzi.io/node-pools");
     if pools.is_empty() && kafka.at("replicas").is_set() && annotation.value != "enabled" {
@@ -57,7 +58,8 @@ fn max_pool_name(root: &Field<'_>, pools: &[&Document], cluster: &str) -> usize 
 }
 
 fn node_pool(document: &Document, kafka: &Field<'_>, cluster: &mut Cluster) {
-    let (root, (name, metadata)) = (document.root(), header(document));
+    let root = document.root();
+    let (name, metadata) = header(document);
     for part in ["labels", "annotations"] {
         for key in metadata.get(part).and_then(Value::as_object).into_iter().flat_map(serde_json::Map::keys) {
             root.at("metadata").at(part).key(key).dropped("a pool is part of the KafkaCluster");
@@ -83,7 +85,8 @@ fn add(
     defaults: &Field<'_>,
 ) {
     let inherited = |path| if source.at(path).exists() { source.at(path) } else { defaults.at(path) };
-    let (pod, container) = (inherited("template.pod"), inherited("template.kafkaContainer"));
+    let pod = inherited("template.pod");
+    let container = inherited("template.kafkaContainer");
     let mut spec = json!({"storage": storage(&source.at("storage").required())});
     if spec.pointer("/storage/volumes").is_some() {
         put(

@@ -141,7 +141,8 @@ fn super_users_come_from_the_brokers() {
     let values = "extraConfig: authorizer.class.name=kafka.security.authorizer.AclAuthorizer
 controller: {controllerOnly: true, extraConfig: 'super.users=User:ANONYMOUS;User:a'}
 broker: {replicaCount: 1, extraConfig: 'super.users=User:a'}";
-    let (it, path) = (converted(values), "controller.extraConfig[super.users]");
+    let it = converted(values);
+    let path = "controller.extraConfig[super.users]";
     check(&it, "/0/spec/authorization/superUsers", "[a]");
     assert!(has(&it, Outcome::Dropped, path));
     let combined = values.replace("true", "false");

@@ -87,8 +87,8 @@ impl OffsetStore {
 
     /// The groups and partitions that have offsets for a topic, also in open transactions.
     pub fn of_topic(&self, topic: &Str, topic_id: Uuid) -> BTreeSet<(Str, TopicIndex)> {
-        let (partitions, mut found) =
-            ((topic.clone(), i32::MIN)..=(topic.clone(), i32::MAX), BTreeSet::new());
+        let partitions = (topic.clone(), i32::MIN)..=(topic.clone(), i32::MAX);
+        let mut found = BTreeSet::new();
         for (group, offsets) in self.all().flatten() {
             let own = offsets.range(partitions.clone()).filter(|(_, it)| !it.is_of_another_topic(topic_id));
             found.extend(own.map(|(index, _)| (group.clone(), index.clone())));
@@ -190,7 +190,8 @@ mod tests {
 
     /// Of each partition its offset, and whether it is unstable.
     fn seen(store: &OffsetStore) -> [(Option<i64>, bool); 3] {
-        let (group, topic) = (Str::from("g"), Str::from("t"));
+        let group = Str::from("g");
+        let topic = Str::from("t");
         let offset = |partition| store.get(&group, &topic, partition).map(|it| it.offset);
         [0, 1, 2].map(|partition| (offset(partition), store.is_unstable(&group, &(topic.clone(), partition))))
     }

@@ -173,7 +173,8 @@ impl StateMachine for Shard {
         // A group that has had no generation existed only for its offsets.
         let offsets = &self.offsets;
         self.groups.retain(|id, group| group.generation() != 0 || offsets.has_any(id));
-        let (limits, now) = (self.config.limits, turn.now);
+        let limits = self.config.limits;
+        let now = turn.now;
         for id in self.groups.keys().cloned().collect::<Vec<_>>() {
             self.with_group(&id, turn, |group, effects| group.on_loaded(&limits, now, effects));
             turn.split();
@@ -190,7 +191,8 @@ impl StateMachine for Shard {
     }
 
     fn on_deadline(&mut self, turn: &mut WriteContext<Self>) {
-        let (limits, now) = (self.config.limits, turn.now);
+        let limits = self.config.limits;
+        let now = turn.now;
         while let Some(id) = self.deadlines.pop_due(now.monotonic_ms) {
             self.with_group(&id, turn, |group, effects| group.on_deadline(&limits, now, effects));
             turn.split();

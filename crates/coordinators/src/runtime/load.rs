@@ -60,7 +60,8 @@ pub(super) fn replay(
     let (mut offset, end) = log.bounds();
     while offset < end {
         let bytes = log.read(offset, buffer).map_err(|source| LoadError::Read { offset, source })?;
-        let (before, mut skipped) = (offset, 0);
+        let before = offset;
+        let mut skipped = 0;
         let replayed = batches(&bytes).try_for_each(|batch| {
             let batch = batch?;
             if batch.header.last_offset() >= offset {

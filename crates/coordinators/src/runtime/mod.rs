@@ -169,7 +169,8 @@ impl<M: StateMachine> Runtime<M> {
     /// Puts the records of the newest decision into the open batch. Those of a producer get a batch of their
     /// own, which the partition may refuse for that producer alone.
     fn gather(&mut self) -> Result<(), ErrorCode> {
-        let (author, runs) = (std::mem::take(&mut self.turn.author), std::mem::take(&mut self.turn.runs));
+        let author = std::mem::take(&mut self.turn.author);
+        let runs = std::mem::take(&mut self.turn.runs);
         if let Author::Marker(marker) = author {
             self.append()?;
             return self.log.append_marker(marker).map(|end| self.note_appended(end, 1));

@@ -93,8 +93,10 @@ impl SharePartition {
     }
 
     fn choose(&self, request: &AcquireRequest, batches: &[Batch], limits: &Limits) -> Vec<Span<i16>> {
-        let (end, window_end) = (self.end(), self.start.saturating_add(limits.max_locks.into()));
-        let (mut chosen, mut left) = (Vec::<Span<i16>>::new(), request.records);
+        let end = self.end();
+        let window_end = self.start.saturating_add(limits.max_locks.into());
+        let mut chosen = Vec::<Span<i16>>::new();
+        let mut left = request.records;
         for batch in batches.iter().filter(|batch| batch.value) {
             if left <= 0 || batch.first >= end.max(window_end) {
                 break;

@@ -99,8 +99,8 @@ impl ShareState {
         if old.is_some_and(|old| (old.state_epoch, old.initial_start) == (state_epoch, Some(start))) {
             return Ok(());
         }
-        let (snapshot_epoch, done) =
-            (old.map_or(-1, |old| old.snapshot_epoch), if start == UNCHOSEN { -1 } else { 0 });
+        let snapshot_epoch = old.map_or(-1, |old| old.snapshot_epoch);
+        let done = if start == UNCHOSEN { -1 } else { 0 };
         let state = Stored {
             state_epoch,
             start,

@@ -59,8 +59,8 @@ fn kinds(world: &World) -> Vec<u8> {
 #[test]
 fn an_update_that_comes_late_takes_nothing_back() {
     let mut world = world(&[]);
-    let (earlier, later) =
-        (update(2, 7, 1, RecordState::Available), update(4, 7, 2, RecordState::Acknowledged));
+    let earlier = update(2, 7, 1, RecordState::Available);
+    let later = update(4, 7, 2, RecordState::Acknowledged);
     write(&mut world, 0, &later).unwrap();
     write(&mut world, 0, &earlier).unwrap();
     let stored = state(&mut world.successor(), 0).unwrap();

@@ -35,7 +35,8 @@ pub struct Limits {
 impl Limits {
     /// The group's configs within the broker's bounds, over the broker's.
     pub fn of(group: &Str, config: &Config, image: &MetadataImage) -> Self {
-        let (own, configs) = (&config.group.share, Configs::of("share", group, config.node_id, image));
+        let own = &config.group.share;
+        let configs = Configs::of("share", group, config.node_id, image);
         let bounded = |key, (mut value, bounds)| {
             configs.within(key, bounds, &mut value);
             value

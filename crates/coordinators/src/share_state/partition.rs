@@ -52,7 +52,8 @@ pub struct Update {
 impl SharePartition {
     /// The partition as it was stored.
     pub fn new(start: i64, delivery_states: &[Span<DeliveryState>]) -> Self {
-        let (mut records, unstored) = (Spans::default(), Spans::default());
+        let mut records = Spans::default();
+        let unstored = Spans::default();
         delivery_states
             .iter()
             .for_each(|span| records.set(&span.with(Delivery { delivery_state: span.value, lock: None })));

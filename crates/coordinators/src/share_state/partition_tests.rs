@@ -96,7 +96,8 @@ fn a_lock_ends_unless_it_is_renewed() {
 
 #[test]
 fn a_bad_record_takes_few_others_to_the_limit() {
-    let (mut world, mut accepted) = (World::new(1), Vec::new());
+    let mut world = World::new(1);
+    let mut accepted = Vec::new();
     while let [(first, last, _)] = world.fetch("a", 10)[..] {
         let is_bad = (first..=last).contains(&2);
         world.says("a", &[(first, last, if is_bad { Release } else { Accept })]).unwrap();
@@ -209,7 +210,8 @@ fn a_groups_own_limits_count_within_the_brokers_bounds() {
 fn a_group_chooses_its_isolation_and_whether_locks_are_renewed() {
     let image = with_config(Default::default(), "g", "share.isolation.level", "read_committed");
     let image = with_config(image, "g", "share.renew.acknowledge.enable", "false");
-    let (usual, own) = (limits(), Limits::of(&"g".into(), &Config::default_single_node(), &image));
+    let usual = limits();
+    let own = Limits::of(&"g".into(), &Config::default_single_node(), &image);
     assert_eq!(
         [usual.reads_committed, usual.renews, own.reads_committed, own.renews],
         [false, true, true, false]

@@ -76,7 +76,8 @@ fn snapshot_value(state: &Stored, at: i64) -> ShareSnapshotValue {
 
 fn snapshot(key: Key, value: &ShareSnapshotValue) -> StateRecord {
     let ShareSnapshotValue { snapshot_epoch, state_epoch, leader_epoch, .. } = *value;
-    let (start, done) = (value.start_offset, value.delivery_complete_count);
+    let start = value.start_offset;
+    let done = value.delivery_complete_count;
     let mut state = Stored { state_epoch, leader_epoch, start, done, snapshot_epoch, ..Stored::default() };
     state.merge(&state_batches!(value.state_batches));
     let tagged = value.unknown_tagged_fields.iter().find(|field| field.tag == INITIAL_START_TAG);
@@ -98,7 +99,8 @@ fn update_value(change: &Stored) -> ShareUpdateValue {
 
 fn update(value: &ShareUpdateValue) -> Stored {
     let ShareUpdateValue { snapshot_epoch, leader_epoch, .. } = *value;
-    let (start, done) = (value.start_offset, value.delivery_complete_count);
+    let start = value.start_offset;
+    let done = value.delivery_complete_count;
     let mut change = Stored { leader_epoch, start, done, snapshot_epoch, ..Stored::default() };
     change.merge(&state_batches!(value.state_batches));
     change

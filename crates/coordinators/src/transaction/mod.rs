@@ -71,7 +71,8 @@ impl Transactions {
             None => Transaction::first(fresh.ok_or(Refusal::NeedsProducerId)?, timeout_ms, now),
             Some(current) => current.initialised(timeout_ms, known, fresh, level(turn), now)?,
         };
-        let (producer, is_fence) = (next.producer, next.state.outcome().is_some());
+        let producer = next.producer;
+        let is_fence = next.state.outcome().is_some();
         self.write(id, next, turn);
         if is_fence { Err(ErrorCode::ConcurrentTransactions.into()) } else { Ok(producer) }
     }

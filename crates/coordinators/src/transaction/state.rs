@@ -156,7 +156,8 @@ impl Transaction {
         if !known.is_none_or(is_ours) {
             return Err(ErrorCode::ProducerFenced.into());
         }
-        let (epoch, sent) = (self.producer.epoch, known.map(|known| known.epoch));
+        let epoch = self.producer.epoch;
+        let sent = known.map(|known| known.epoch);
         let is_repeat = sent.is_some() && sent == self.last_epoch;
         let (producer, last_epoch) = match self.state {
             Ongoing => {

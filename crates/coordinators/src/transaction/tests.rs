@@ -18,7 +18,8 @@ const TIMEOUT_MS: i32 = 60_000;
 
 fn world(level: i16, settings: &[(&str, &str)]) -> World {
     let config = TransactionsConfig::of(&Config::from_overrides(settings).unwrap());
-    let (world, mut image) = (World::new(config, config.runtime), MetadataImage::empty("cluster".into()));
+    let world = World::new(config, config.runtime);
+    let mut image = MetadataImage::empty("cluster".into());
     image.apply(&feature_level(TRANSACTION_VERSION, level).record).unwrap();
     world.image.store(Arc::new(image));
     world
@@ -34,7 +35,8 @@ fn refused(error: ErrorCode) -> Told {
 
 /// Producer 7 with the epoch `epoch`, and a transaction that has come so far under the rules of `version`.
 fn in_state(state: TransactionState, version: Version, epoch: i16) -> World {
-    let (mut world, writer) = (world(version.level().into(), &[]), producer(7, epoch));
+    let mut world = world(version.level().into(), &[]);
+    let writer = producer(7, epoch);
     let first = Transaction { producer: writer, ..Transaction::first(7, TIMEOUT_MS, 0) };
     world.read(|it, turn| it.write(&"tx".into(), first, turn));
     if state != Empty {
@@ -134,8 +136,9 @@ fn a_new_instance_aborts_the_open_transaction_under_an_epoch_that_nobody_gets() 
 
 #[test]
 fn a_transaction_of_version_1_ends_by_kafkas_table() {
-    let (same, wrong, later) =
-        (Ok(producer(7, 5)), refused(E::InvalidTxnState), refused(E::ConcurrentTransactions));
+    let same = Ok(producer(7, 5));
+    let wrong = refused(E::InvalidTxnState);
+    let later = refused(E::ConcurrentTransactions);
     for (state, commit, abort) in [
         (Empty, wrong, wrong),
         (Ongoing, same, same),
@@ -153,8 +156,9 @@ fn a_transaction_of_version_1_ends_by_kafkas_table() {
 
 #[test]
 fn a_transaction_of_version_2_ends_by_kafkas_table() {
-    let (wrong, later, fenced) =
-        (refused(E::InvalidTxnState), refused(E::ConcurrentTransactions), refused(E::ProducerFenced));
+    let wrong = refused(E::InvalidTxnState);
+    let later = refused(E::ConcurrentTransactions);
+    let fenced = refused(E::ProducerFenced);
     let at = |epoch| Ok(producer(7, epoch));
     for (state, epoch, expected) in [
         (Empty, 5, [wrong, at(6), fenced, fenced]),
@@ -176,7 +180,8 @@ fn a_transaction_of_version_2_ends_by_kafkas_table() {
 
 #[test]
 fn partitions_are_added_once_and_verified() {
-    let (mut world, writer) = (in_state(Ongoing, Version::One, 5), producer(7, 5));
+    let mut world = in_state(Ongoing, Version::One, 5);
+    let writer = producer(7, 5);
     let written = world.log.lock().end();
     assert_eq!((world.add(writer, 0, Version::One), world.log.lock().end()), (Ok(()), written));
     assert_eq!(world.add(producer(8, 5), 1, Version::One), Err(E::InvalidProducerIdMapping));
@@ -218,7 +223,8 @@ fn markers_leave_when_the_decision_is_replicated_and_again_from_the_next_coordin
     assert_eq!((world.commands.len(), world.current().state, world.listed()), (0, Ongoing, vec![Ongoing]));
     assert_eq!(world.successor().commands, []);
     world.settle();
-    let (own, next) = (world.commands[0].marker, world.successor().mark().marker);
+    let own = world.commands[0].marker;
+    let next = world.successor().mark().marker;
     assert_eq!((own.coordinator_epoch, own.producer_epoch, own.commit), (0, 6, true));
     assert_eq!(next, ottla_common::transaction::Marker { coordinator_epoch: 1, ..own });
 }

@@ -268,7 +268,8 @@ impl ForwardedNodes {
     }
 
     fn send<R: Request>(&self, node: &NodeEndpoint, request: &R) -> Result<R::Response> {
-        let (key, mut connections) = ((node.pod.clone(), node.port), self.connections.borrow_mut());
+        let key = (node.pod.clone(), node.port);
+        let mut connections = self.connections.borrow_mut();
         let response = self.runtime.block_on(async {
             let mut connection = match connections.remove(&key) {
                 Some(connection) => connection,
@@ -287,7 +288,8 @@ impl ForwardedNodes {
     }
 
     async fn connect(&self, node: &NodeEndpoint) -> Result<Connection> {
-        let (pod, port) = (format!("pod/{}", node.pod), format!(":{}", node.port));
+        let pod = format!("pod/{}", node.pod);
+        let port = format!(":{}", node.port);
         let mut command = self.kubectl.command(&["port-forward", "--address=127.0.0.1", &pod, &port]);
         let address = local_address(self.tunnel.spawn(command.stderr(Stdio::null()))?);
         let address = address.context("kubectl port-forward failed; check the pod and your permissions")?;

@@ -50,8 +50,9 @@ impl Adopt {
             None => self.preflight(&platform, name)?,
         };
         let timing = Timing { timeout: self.timeout, settle: self.settle };
-        let (procedure, source, name) =
-            (Procedure { platform: &platform, plan: &plan, timing }, &plan.source, plan.name());
+        let procedure = Procedure { platform: &platform, plan: &plan, timing };
+        let source = &plan.source;
+        let name = plan.name();
         if self.rollback {
             self.consent.ask(&format!("Give the nodes back to {source}, and delete KafkaCluster {name}?"))?;
             procedure.roll_back().context("the rollback is incomplete; run it again to resume")?;

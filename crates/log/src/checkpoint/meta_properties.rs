@@ -43,7 +43,8 @@ impl MetaProperties {
         if version != "0" && version != "1" {
             return Err(format!("unknown version {version}; expected version=0 or version=1"));
         }
-        let (node_id, broker_id) = (others.remove("node.id"), others.remove("broker.id"));
+        let node_id = others.remove("node.id");
+        let broker_id = others.remove("broker.id");
         let node_id = if version == "1" { node_id } else { broker_id };
         let node_id = node_id
             .map(|id| id.parse().map_err(|_| format!("malformed node.id {id:?}; expected an integer")))

@@ -75,7 +75,8 @@ fn a_producers_last_batch_is_not_merged_away() {
 #[test]
 fn segments_are_not_merged_beyond_the_range_of_an_index() {
     let dir = tempfile::tempdir().unwrap();
-    let (log, far) = (plain(dir.path()), i64::from(i32::MAX));
+    let log = plain(dir.path());
+    let far = i64::from(i32::MAX);
     replicate_empty_segment(&log, far);
     write_segments(&log, 1);
 

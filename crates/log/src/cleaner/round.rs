@@ -192,7 +192,8 @@ impl Cleaning {
             let mut reader = source.read(&*self.disk, 0, pass.io_bytes)?;
             while let Some(batch) = reader.next()? {
                 pass.meter.count(&batch, pace)?;
-                let (part, is_last) = (pass.met.see(&batch), at + 1 == group.len() && reader.at_end());
+                let part = pass.met.see(&batch);
+                let is_last = at + 1 == group.len() && reader.at_end();
                 let left = pass.filter.apply(&batch, part, is_last);
                 let left = left.map_err(|reason| self.corrupt(&batch, &reason))?;
                 cleaned.records_before += left.records;

@@ -371,7 +371,8 @@ fn a_full_map_cleans_what_it_holds_and_goes_on_next_time() {
     }
     roll(&log);
     let buffers = Buffers { dedupe_bytes: 24 * 20, ..Buffers::default() };
-    let (mut checkpoint, mut rounds) = (Offset::ZERO, 0);
+    let mut checkpoint = Offset::ZERO;
+    let mut rounds = 0;
     while checkpoint < Offset(150) {
         let cleaned = log.clean_with(checkpoint, 2, &buffers, &mut Unhurried).unwrap();
         assert!(cleaned.end > checkpoint && cleaned.map_bytes <= buffers.dedupe_bytes);
@@ -569,7 +570,10 @@ fn a_power_cut_at_each_step_leaves_the_old_segments_or_the_new() {
     log.clean(Offset::ZERO, 2).unwrap();
     let new = log.seen();
     assert!(new.len() < old.len());
-    let (mut steps, mut olds, mut news, mut mixed) = (0, 0, 0, 0);
+    let mut steps = 0;
+    let mut olds = 0;
+    let mut news = 0;
+    let mut mixed = 0;
     loop {
         let mut finished = false;
         for seed in 0..4 {

@@ -51,8 +51,8 @@ fn consume(log: &Log, mut at: Offset, bytes: usize) -> BTreeSet<i64> {
         if slice.records.is_empty() {
             break;
         }
-        let (mut listed, mut skipped) =
-            (log.aborted_transactions(at, slice.next_offset).unwrap(), HashSet::new());
+        let mut listed = log.aborted_transactions(at, slice.next_offset).unwrap();
+        let mut skipped = HashSet::new();
         for batch in batches(&bytes_of(&slice.records)).map(Result::unwrap) {
             let header = batch.header;
             let begun = listed.extract_if(.., |txn| txn.first_offset.0 <= header.last_offset());
@@ -85,7 +85,8 @@ impl Model {
 
     /// Ends a transaction, which may be empty. Every second producer speaks version 2.
     fn end(&mut self, log: &LockedLog, index: usize, commit: bool) {
-        let (producer, id) = (&mut self.producers[index], index.try_into().unwrap());
+        let producer = &mut self.producers[index];
+        let id = index.try_into().unwrap();
         if index.is_multiple_of(2) {
             (producer.epoch, producer.sequence) = (producer.epoch + 1, 0);
         }
@@ -152,7 +153,9 @@ fn replay(log: LockedLog, dir: &Path) -> LockedLog {
 }
 
 fn run(seed: u64) {
-    let (dir, mut rng, mut model) = (tempfile::tempdir().unwrap(), Rng::new(seed), Model::default());
+    let dir = tempfile::tempdir().unwrap();
+    let mut rng = Rng::new(seed);
+    let mut model = Model::default();
     let mut log = open(dir.path());
     for _ in 0..150 {
         model.now += i64::try_from(rng.below(40)).unwrap();

@@ -97,7 +97,8 @@ impl<'a> Writer<'a> {
             return Ok(());
         }
         self.segment.sync().map_err(LogError::of_copy)?;
-        let (disk, [path, ..]) = (&self.cleaning.disk, self.segment.paths());
+        let disk = &self.cleaning.disk;
+        let [path, ..] = self.segment.paths();
         let modified = self.group.last().map_or(self.now, |source| source.modified);
         Ok(disk.set_modified_ms(&path, modified.0).map_err(|e| LogError::io("set the time of", &path, e))?)
     }

@@ -270,7 +270,8 @@ mod tests {
     #[test]
     fn a_sync_that_fails_is_told_to_the_next_user_and_files_in_use_stay() {
         let fixture = Fixture::new(1, |dir| FaultyDisk::new(dir).unwrap());
-        let (first, second) = (fixture.slot(0), fixture.slot(1));
+        let first = fixture.slot(0);
+        let second = fixture.slot(1);
         let held = second.get(&fixture.disk, &fixture.path(1)).unwrap();
         fixture.write(0, &first);
         fixture.disk.inner().set_sync_fails(true);

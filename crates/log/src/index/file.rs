@@ -73,7 +73,9 @@ impl<E: Entry> IndexView<E> {
         }
         // `holds` is true for all entries below `low`, and false from `high` on. `known` is the last entry
         // below `low`.
-        let (mut low, mut high, mut known) = (0, self.stored, None);
+        let mut low = 0;
+        let mut high = self.stored;
+        let mut known = None;
         let mut near = near;
         while low < high {
             let from = near.saturating_sub(CHUNK / 2).min(high.saturating_sub(CHUNK)).max(low);
@@ -184,7 +186,8 @@ impl<E: Entry> IndexFile<E> {
     /// The entries as they are now, to be searched without a lock.
     pub(crate) fn view(&self) -> Result<IndexView<E>, LogError> {
         let (state, stored) = self.loaded()?;
-        let (last, tail) = (state.last, state.tail.clone());
+        let last = state.last;
+        let tail = state.tail.clone();
         drop(state);
 
         let file = if stored > 0 { Some(self.file()?) } else { None };
@@ -283,7 +286,8 @@ impl<E: Entry> IndexFile<E> {
 
         let stored = len / E::SIZE;
         let Some(at) = stored.checked_sub(1) else { return Ok((0, None)) };
-        let (last, first) = (self.entry(&*file, at)?, self.entry(&*file, 0)?);
+        let last = self.entry(&*file, at)?;
+        let first = self.entry(&*file, 0)?;
         if last.relative_offset() < first.relative_offset().max(0) || last.key() < first.key() {
             let reason = format!("index is out of order: last entry {last:?} is below the first, {first:?}");
             return Err(self.corrupt(reason));

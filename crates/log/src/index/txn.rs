@@ -141,7 +141,8 @@ impl TxnIndex {
             return Ok(ControlFlow::Continue(()));
         };
         let file = self.readable()?;
-        let (mut low, mut high) = (0, count);
+        let mut low = 0;
+        let mut high = count;
         while high - low > PIECE {
             let middle = low.midpoint(high);
             let is_below = self.entries(&*file, middle, 1)?.first().is_some_and(|txn| txn.last_offset < from);

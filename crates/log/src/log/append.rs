@@ -70,7 +70,9 @@ impl Log {
     /// Whether [`Log::append_as_follower`] rolls the log for these batches, which can wait for the disk.
     #[must_use]
     pub fn rolls_for_replicated(&self, records: &Bytes, now: TimestampMs) -> bool {
-        let (mut last, mut newest, mut size) = (self.end, i64::MIN, 0);
+        let mut last = self.end;
+        let mut newest = i64::MIN;
+        let mut size = 0;
         for batch in batches(records).map_while(Result::ok) {
             last = Offset(batch.header.last_offset());
             newest = newest.max(batch.header.max_timestamp);

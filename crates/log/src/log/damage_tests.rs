@@ -13,7 +13,8 @@ use std::os::unix::fs::FileExt as _;
 
 /// Reads as a consumer does. Returns the base offsets that it got, and the error that stopped it.
 fn consume(log: &Log, max_bytes: usize) -> (Vec<i64>, Option<String>) {
-    let (mut offset, mut bases) = (log.start_offset(), Vec::new());
+    let mut offset = log.start_offset();
+    let mut bases = Vec::new();
     while offset < log.end_offset() {
         drop(log.view().lookup(offset).unwrap().map(|lookup| lookup.run(max_bytes)));
         let bytes = match log.read(offset, max_bytes, Offset::MAX, true) {

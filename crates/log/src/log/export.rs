@@ -78,7 +78,8 @@ impl Log {
         self.check_usable()?;
         let end = self.base_after(base).filter(|end| *end <= self.recovery_point && self.swap.is_none());
         let Some(end) = end else { return Ok(None) };
-        let (before, after) = (self.replay_producers(base, now)?, self.ensure_snapshot(end, now)?);
+        let before = self.replay_producers(base, now)?;
+        let after = self.ensure_snapshot(end, now)?;
         let Some(segment) = self.segments.get(&base) else { return Ok(None) };
         let indexes = SegmentIndexes {
             producers: snapshot::encode(&after.entries()),
@@ -134,8 +135,11 @@ impl SegmentExport {
     pub fn verify(&mut self) -> Result<SegmentIndexes, LogError> {
         let mut sparse = SparseIndexes::new(self.indexes.clone());
         let mut order = OffsetOrder::new(self.offsets.clone(), self.offsets.start);
-        let (mut producers, mut window) = (self.producers.clone(), Bytes::new());
-        let (mut position, mut end, mut records) = (0, self.offsets.start, 0);
+        let mut producers = self.producers.clone();
+        let mut window = Bytes::new();
+        let mut position = 0;
+        let mut end = self.offsets.start;
+        let mut records = 0;
         while position < self.size {
             let batch = self.next_batch(position, &mut window)?;
             let at = BatchAt { header: batch.header, position };

@@ -69,12 +69,14 @@ fn a_full_disk_refuses_the_batch_and_leaves_the_log_as_it_was() {
 fn what_a_full_disk_refused_does_not_come_back_after_a_power_cut() {
     for seed in 0..200 {
         let mut setup = setup(LogConfig::default());
-        let (refused, kept) = ([batch(0, 100), batch(1, 4000)].concat(), batch(0, 300));
+        let refused = [batch(0, 100), batch(1, 4000)].concat();
+        let kept = batch(0, 300);
         setup.disk.set_space_left(Some(1000));
         setup.log.append_as_follower(refused.into(), NOW).unwrap_err();
         setup.disk.set_space_left(None);
         setup.log.append_as_follower(kept.clone(), NOW).unwrap();
-        let (dir, config) = (setup.log.dir().to_path_buf(), setup.log.config().clone());
+        let dir = setup.log.dir().to_path_buf();
+        let config = setup.log.config().clone();
         drop(setup.log);
         setup.disk.cut_power(seed).unwrap();
         let disk = Arc::new(FaultyDisk::new(setup.disk.root()).unwrap());
@@ -172,7 +174,8 @@ fn a_compacted_log_rolls_on_nothing_that_is_not_durable() {
         setup.log.roll(NOW).unwrap();
         let opening = Opening { recovery_point: setup.log.recovery_point(), ..Opening::default() };
         assert_eq!(opening.recovery_point, Offset(5));
-        let (dir, config) = (setup.log.dir().to_path_buf(), setup.log.config().clone());
+        let dir = setup.log.dir().to_path_buf();
+        let config = setup.log.config().clone();
         drop((under_way, setup.log));
         setup.disk.cut_power(seed).unwrap();
         let disk = Arc::new(FaultyDisk::new(setup.disk.root()).unwrap());
@@ -255,8 +258,9 @@ fn indexes_that_had_no_room_are_built_anew_after_a_crash() {
             setup.append(1500).unwrap();
         }
         setup.log.flush(NOW).unwrap();
-        let (dir, config, disk) =
-            (setup.log.dir().to_path_buf(), setup.log.config().clone(), setup.disk.clone());
+        let dir = setup.log.dir().to_path_buf();
+        let config = setup.log.config().clone();
+        let disk = setup.disk.clone();
         drop(setup.log);
         disk.set_space_left(Some(0));
         let open = |disk: &FaultyDisk, recovery_point| {

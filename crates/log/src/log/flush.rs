@@ -155,7 +155,8 @@ impl Log {
         let first = self.floor(self.recovery_checkpoint()).unwrap_or_default();
         let active = self.active()?.base();
         self.unflushed_bytes = 0;
-        let (mut files, mut unindexed) = (Vec::new(), None);
+        let mut files = Vec::new();
+        let mut unindexed = None;
         for (base, segment) in self.segments.for_flush(first) {
             if *base == active {
                 files.extend(segment.take_dirty_log()?);

@@ -274,7 +274,8 @@ impl Log {
         let Some(segment) = self.segments.get_mut(&base) else {
             return Ok(Recovered { end: self.end, cut: None });
         };
-        let (producers, epochs) = (&mut self.producers, &mut self.epochs);
+        let producers = &mut self.producers;
+        let epochs = &mut self.epochs;
         producers.set_end(base);
         segment.recover(&self.config, skip, keeps(Rule::CutDamaged), |segment, batch| {
             epochs.note(LeaderEpoch(batch.header.partition_leader_epoch), Offset(batch.header.base_offset));

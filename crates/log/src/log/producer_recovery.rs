@@ -71,7 +71,8 @@ impl Log {
 
     /// How many segments have the last [`LOOK_BACK`] bytes.
     fn recent_segments(&self) -> usize {
-        let (mut seen, mut count) = (0, 0);
+        let mut seen = 0;
+        let mut count = 0;
         for segment in self.segments.values().rev() {
             if seen >= LOOK_BACK {
                 break;

@@ -53,7 +53,8 @@ impl Pair {
 }
 
 fn content(log: &Log) -> Vec<u8> {
-    let (mut at, mut all) = (log.start_offset(), Vec::new());
+    let mut at = log.start_offset();
+    let mut all = Vec::new();
     while at < log.end_offset() {
         let slice = log.read(at, 1 << 20, Offset::MAX, true).unwrap();
         all.extend_from_slice(&bytes_of(&slice));
@@ -77,7 +78,8 @@ fn a_copy_takes_the_place_of_its_original_with_all_that_is_known() {
     assert_eq!(pair.copy.end_offset_for_epoch(LeaderEpoch(4)), Some((LeaderEpoch(4), end)));
     assert_eq!(pair.copy.active_producers(), pair.original.active_producers());
 
-    let (old, new) = (pair.dir.path().join("t-0.1-delete"), pair.dir.path().join("t-0"));
+    let old = pair.dir.path().join("t-0.1-delete");
+    let new = pair.dir.path().join("t-0");
     pair.original.rename(&old).unwrap();
     pair.copy.rename(&new).unwrap();
     pair.append(5, 3);

@@ -105,7 +105,8 @@ impl RestoredPrefix {
     /// # Errors
     /// A batch is corrupt, or the disk failed.
     pub fn push(&mut self, records: &Bytes) -> Result<(), AppendError> {
-        let (mut wanted, mut first) = (0..0, None);
+        let mut wanted = 0..0;
+        let mut first = None;
         for batch in batches(records) {
             let header = batch.map_err(|reason| AppendError::Corrupt(reason.to_string()))?.header;
             if header.base_offset >= self.end.0 {

@@ -70,7 +70,8 @@ fn restore(log: &mut Log) -> Result<(), AppendError> {
 #[track_caller]
 fn assert_no_gap(log: &Log, start: i64) {
     assert_eq!((log.start_offset(), log.end_offset()), (Offset(start), END.plus(2)));
-    let (mut next, backup) = (log.local_start_offset(), backup());
+    let mut next = log.local_start_offset();
+    let backup = backup();
     assert!(next <= END.max(Offset(start)));
     while next < log.end_offset() {
         let records = bytes_of(&log.read(next, 1, Offset::MAX, true).unwrap());

@@ -127,7 +127,8 @@ impl Log {
     /// later flush looks at it.
     fn finish_active(&mut self) -> Result<(), LogError> {
         self.epochs.save()?;
-        let (flushed, is_preallocated) = (self.recovery_point >= self.end, self.config.preallocate);
+        let flushed = self.recovery_point >= self.end;
+        let is_preallocated = self.config.preallocate;
         let active = self.active_mut()?;
         active.finish()?;
         if is_preallocated {

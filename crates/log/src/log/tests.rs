@@ -168,7 +168,8 @@ fn segments_roll_and_reopening_finds_everything_again() {
     let fixture = Fixture::with_small_segments();
     let log = fixture.filled(100);
     assert!(log.segment_count() > 8);
-    let (size, bases) = (log.size(), all_bases(&log));
+    let size = log.size();
+    let bases = all_bases(&log);
     let log = fixture.reopen(log);
     assert_eq!((log.end_offset().0, log.size(), all_bases(&log)), (300, size, bases.clone()));
     assert_eq!(log.last_epoch(), Some(EPOCH));
@@ -354,7 +355,8 @@ fn old_segments_go_by_size_age_and_start_but_not_beyond_the_high_watermark() {
     assert!(!log.advance_start_offset(bases[3]).unwrap());
     assert!(matches!(log.read(bases[3], 10, Offset::MAX, true), Err(ReadError::OffsetOutOfRange { .. })));
     assert_eq!(log.retain(fixture.now, log.end_offset()).unwrap(), 2);
-    let (start, end) = (log.start_offset(), log.end_offset());
+    let start = log.start_offset();
+    let end = log.end_offset();
     let mut log = {
         drop(log);
         fixture.open(Opening { log_start_offset: start, ..Opening::default() })
@@ -425,7 +427,8 @@ fn records_without_a_time_have_the_largest_there_is() {
 fn flushes_are_asked_for_by_size_not_by_all_logs_at_once() {
     let fixture = Fixture::with(|config| config.flush_bytes = 10_000);
     let appended_until_due = |name: String| {
-        let (path, opening) = (fixture.dir.path().join(name), Opening::default());
+        let path = fixture.dir.path().join(name);
+        let opening = Opening::default();
         let mut log =
             Log::open(path, fixture.config.clone(), Arc::new(StdDisk), opening, fixture.now).unwrap();
         let mut until_due = || {
@@ -564,7 +567,8 @@ fn a_second_crash_does_not_complete_an_unfinished_swap() {
     for step in 0..4 {
         let fixture = Fixture::with_small_segments();
         let log = fixture.filled(60);
-        let (dir, config) = (log.dir.to_path_buf(), log.config().clone());
+        let dir = log.dir.to_path_buf();
+        let config = log.config().clone();
         log.close_clean(fixture.now).unwrap();
         fs::write(fixture.file(Offset(0), "log.swap"), []).unwrap();
         fs::write(fixture.file(Offset(0), "txnindex.cleaned"), []).unwrap();
@@ -587,7 +591,8 @@ fn region_of(slice: &Slice) -> (u64, usize) {
 fn after_a_lookup_a_read_and_the_next_one_look_into_no_file() {
     let f = Fixture::with_small_segments();
     let log = f.filled(300);
-    let (first, second) = (*log.segments.keys().nth(1).unwrap(), *log.segments.keys().nth(2).unwrap());
+    let first = *log.segments.keys().nth(1).unwrap();
+    let second = *log.segments.keys().nth(2).unwrap();
     let two = 2 * batch(3, 100, 0).len() + 5;
     let read = |offset: Offset| log.read(offset, two, Offset::MAX, false).unwrap();
     let before = read(first.plus(4));
@@ -628,7 +633,8 @@ fn what_was_looked_up_is_forgotten_where_the_log_is_cut() {
 fn a_lookup_reads_ahead_what_a_read_will_need() {
     let f = Fixture::with_small_segments();
     let log = f.filled(300);
-    let (end, segments) = (log.end_offset(), log.segment_count());
+    let end = log.end_offset();
+    let segments = log.segment_count();
     assert!(segments > 5);
     for offset in [0, 1, 44, 100, 333, 599].map(Offset) {
         let lookup = log.view().lookup(offset).unwrap().unwrap();

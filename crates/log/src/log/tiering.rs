@@ -126,7 +126,8 @@ impl Log {
 
     /// The new segment comes last: a crash before it leaves a log without segments, which opens as empty.
     fn replace_files(&mut self, prefix: &RemotePrefix, now: TimestampMs) -> Result<(), LogError> {
-        let (end, epochs) = (prefix.offsets.end, epochs::render(&prefix.epochs));
+        let end = prefix.offsets.end;
+        let epochs = epochs::render(&prefix.epochs);
         let files = [
             (self.snapshots.path(end), &*prefix.producers),
             (self.dir.join(checkpoint::LEADER_EPOCH), epochs.as_bytes()),

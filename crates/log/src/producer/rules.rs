@@ -78,7 +78,8 @@ fn check_standing(
     has_sequences: bool,
     standing: Standing,
 ) -> Result<(), AppendError> {
-    let (producer, first) = (batch.producer_id, batch.base_sequence);
+    let producer = batch.producer_id;
+    let first = batch.base_sequence;
     match standing {
         Standing::Unverified if !entry.is_some_and(|entry| entry.is_in_transaction(batch.producer_epoch)) => {
             Err(AppendError::InvalidTxnState(format!(

@@ -32,7 +32,8 @@ impl OffsetOrder {
     /// Checks the next batch. The error may be about the previous one: a base offset that is too large looks
     /// like a compaction gap until the batch after it goes backwards.
     pub(crate) fn check(&mut self, batch: BatchAt) -> Result<(), Box<Misplaced>> {
-        let (base, last) = (Offset(batch.header.base_offset), Offset(batch.header.last_offset()));
+        let base = Offset(batch.header.base_offset);
+        let last = Offset(batch.header.last_offset());
         if base < self.next
             && let Some((previous, start)) = self.previous
             && start.plus(i64::from(previous.header.last_offset_delta)) < base

@@ -6,8 +6,10 @@ impl Segment {
     /// Both indexes hold what the batches in the file ask for; time entries that closing added may lie
     /// between.
     pub(crate) fn check_indexes(&self, config: &LogConfig) {
-        let (mut offsets, mut times) = (Vec::new(), Vec::new());
-        let (mut since, mut max) = (0, MaxTimestamp { timestamp: TimestampMs::NONE, offset: self.base });
+        let mut offsets = Vec::new();
+        let mut times = Vec::new();
+        let mut since = 0;
+        let mut max = MaxTimestamp { timestamp: TimestampMs::NONE, offset: self.base };
         let mut walk = self.walk_from(0).unwrap();
         let mut all = Vec::new();
         while let Some(batch) = walk.next().unwrap() {

@@ -122,7 +122,8 @@ impl SegmentView {
         // The index puts this batch below `offset`. If its header agrees, it is the reference for the rest.
         let is_reference = first.position > 0 && first.header.last_offset() < offset.0;
         let start = if is_reference { self.base.max(Offset(first.header.base_offset)) } else { self.base };
-        let (mut order, mut batch) = (OffsetOrder::new(self.base..end, start), first);
+        let mut order = OffsetOrder::new(self.base..end, start);
+        let mut batch = first;
         let misplaced = loop {
             match order.check(batch) {
                 Err(misplaced) => break misplaced,
@@ -139,7 +140,8 @@ impl SegmentView {
         let offset = if is_start_known { allowed.start } else { offset };
         let is_hidden = is_start_known && batch.header.base_offset < offset.0;
         let count = if is_hidden { i64::from(batch.header.last_offset_delta) + 1 } else { 0 };
-        let (path, reason) = (self.path.clone(), misplaced.to_string());
+        let path = self.path.clone();
+        let reason = misplaced.to_string();
         Some(Damage { position: batch.position, offset, hidden: offset..offset.plus(count), path, reason })
     }
 

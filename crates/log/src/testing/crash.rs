@@ -113,7 +113,9 @@ fn choose(sectors: usize, changes: usize, rng: &mut Rng) -> Vec<usize> {
         let version = |rng: &mut Rng| {
             if mostly_new && !rng.one_in(4) { changes } else { rng.below(changes + 1) }
         };
-        let (page, other, torn) = (version(rng), version(rng), rng.one_in(4));
+        let page = version(rng);
+        let other = version(rng);
+        let torn = rng.one_in(4);
         for _ in 0..SECTORS_PER_PAGE.min(sectors - chosen.len()) {
             chosen.push(if torn && rng.one_in(2) { other } else { page });
         }

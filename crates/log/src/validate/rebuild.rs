@@ -16,7 +16,8 @@ pub(super) fn rebuild(
     max_timestamp: i64,
     terms: &Terms<'_>,
 ) -> Result<Valid, AppendError> {
-    let (max, before) = (terms.config.max_decompressed_bytes, batch.body());
+    let max = terms.config.max_decompressed_bytes;
+    let before = batch.body();
     let most = largest(terms).saturating_sub(HEADER_LEN);
     let too_large = || AppendError::TooLarge { size: largest(terms).saturating_add(1), max: largest(terms) };
     let failed = |cause: io::Error| match cause.kind() {

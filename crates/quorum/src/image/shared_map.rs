@@ -19,7 +19,8 @@ pub(super) fn changes<'a, K: Ord + Clone, V>(
     if std::ptr::eq(old, new) {
         return changes;
     }
-    let (mut old, mut new) = (old.into_iter().peekable(), new.into_iter().peekable());
+    let mut old = old.into_iter().peekable();
+    let mut new = new.into_iter().peekable();
     loop {
         let (key, order) = match (old.peek(), new.peek()) {
             (None, None) => return changes,

@@ -89,7 +89,8 @@ fn decode_fetch(response: FetchResponse) -> Response {
         let node = response.node_endpoints.iter().find(|node| node.node_id == id)?;
         Some((node.host.clone(), u16::try_from(node.port).ok()?))
     };
-    let (diverging, snapshot) = (&partition.diverging_epoch, &partition.snapshot_id);
+    let diverging = &partition.diverging_epoch;
+    let snapshot = &partition.snapshot_id;
     let fetched = if diverging.epoch >= 0 && diverging.end_offset >= 0 {
         Fetched::Diverging { epoch: diverging.epoch, end_offset: diverging.end_offset }
     } else if snapshot.end_offset >= 0 && snapshot.epoch >= 0 {

@@ -130,7 +130,8 @@ impl Raft {
 
     pub(super) fn poll_unattached(&mut self, now: i64, log: &dyn LogView) -> bool {
         let Role::Unattached(state) = &self.role else { return false };
-        let (election_deadline, next_discovery) = (state.election_deadline, state.next_discovery);
+        let election_deadline = state.election_deadline;
+        let next_discovery = state.next_discovery;
         if self.may_stand() && (now >= election_deadline || self.voters.len() == 1) {
             self.stand(now);
             return true;
@@ -325,7 +326,8 @@ impl Raft {
 
     pub(super) fn poll_resigned(&mut self, now: i64) -> bool {
         let Role::Resigned(state) = &self.role else { return false };
-        let (deadline, candidates) = (state.deadline, state.successors.clone());
+        let deadline = state.deadline;
+        let candidates = state.successors.clone();
         let mut ready = self.ready_voters(now);
         ready.retain(|(key, _)| !state.informed.contains(&key.id));
         if now >= deadline {

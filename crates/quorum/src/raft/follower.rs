@@ -42,7 +42,9 @@ impl Raft {
         }
         match state.snapshot {
             Some((id, position)) => {
-                let (epoch, replica, max_bytes) = (self.epoch, self.key(), MAX_FETCH_BYTES);
+                let epoch = self.epoch;
+                let replica = self.key();
+                let max_bytes = MAX_FETCH_BYTES;
                 let fetch = FetchSnapshot { epoch, replica, id, position, max_bytes };
                 self.send(to, RequestKind::FetchSnapshot, Request::FetchSnapshot(fetch), now);
             }

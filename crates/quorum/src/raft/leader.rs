@@ -341,7 +341,9 @@ fn is_answerable(parked: &ParkedFetch, high_watermark: Option<i64>, now: i64, lo
 
 /// Compares the offset, and the epoch of the record before it, with the leader's log.
 fn position(fetch: &Fetch, log: &dyn LogView) -> Position {
-    let (offset, epoch, start) = (fetch.offset, fetch.last_epoch, log.start_offset());
+    let offset = fetch.offset;
+    let epoch = fetch.last_epoch;
+    let start = log.start_offset();
     if (start, offset, epoch) == (0, 0, 0) {
         return Position::Valid;
     }

@@ -97,7 +97,9 @@ fn voters_change_when_the_upgrade_is_committed() {
 /// What a follower tells a new leader of itself, which answers that with `error`.
 fn told(error: ErrorCode) -> Vec<Voter> {
     let log = FakeLog::of(&[(4, 0)], 10);
-    let (mut raft, mut now, mut told) = (raft(2), 0, Vec::new());
+    let mut raft = raft(2);
+    let mut now = 0;
+    let mut told = Vec::new();
     let leader = Leader { id: 1, endpoints: voter(1).endpoints };
     let begin = BeginEpoch { epoch: 5, leader: leader.clone(), voter: None };
     let mut sent = sends(&ask(&mut raft, Request::BeginEpoch(begin), now, &log));

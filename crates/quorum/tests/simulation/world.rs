@@ -298,7 +298,8 @@ impl World {
     /// Sends what a node has to say, and looks at it.
     fn after(&mut self, at: usize) -> Result<(), Violation> {
         let node = &mut self.nodes[at];
-        let (id, key) = (node.id, node.key());
+        let id = node.id;
+        let key = node.key();
         let Some(quorum) = &mut node.quorum else { return Ok(()) };
         let outbound = quorum.take_outbound();
         if quorum.next_offset() < node.seen.1 {
@@ -354,7 +355,9 @@ impl World {
     fn acknowledge(&mut self, at: usize) {
         let node = &self.nodes[at];
         let Some(quorum) = node.quorum.as_ref().filter(|quorum| quorum.is_active()) else { return };
-        let (id, epoch, high_watermark) = (node.id, quorum.epoch(), quorum.high_watermark());
+        let id = node.id;
+        let epoch = quorum.epoch();
+        let high_watermark = quorum.high_watermark();
         let is_upgraded =
             |(by, of, end): &(i32, i32, i64)| *by == id && *of == epoch && *end <= high_watermark;
         self.counters.upgrades += u64::from(self.upgrading.take_if(|it| is_upgraded(it)).is_some());
@@ -370,7 +373,8 @@ impl World {
     }
 
     fn send(&mut self, from: i32, to: i32, parcel: Parcel) {
-        let (network, rng) = (&mut self.network, &mut self.rng);
+        let network = &mut self.network;
+        let rng = &mut self.rng;
         if matches!(parcel, Parcel::Request { .. }) {
             network.send_maybe_twice(rng, &self.weather, self.now, (from, to), parcel);
         } else {
@@ -467,7 +471,8 @@ impl World {
         if self.rng.one_in(6) {
             return self.administer(at);
         }
-        let (id, wall) = (self.nodes[at].id, EPOCH_MS + self.now);
+        let id = self.nodes[at].id;
+        let wall = EPOCH_MS + self.now;
         for _ in 0..=self.rng.below(3) {
             self.next_topic += 1;
             let name = format!("topic-{}", self.next_topic);
@@ -536,7 +541,8 @@ impl World {
             4 => {
                 self.counters.partitions += 1;
                 for other in 0..self.nodes.len() {
-                    let (a, b) = (self.nodes[at].id, self.nodes[other].id);
+                    let a = self.nodes[at].id;
+                    let b = self.nodes[other].id;
                     if a != b && !self.rng.one_in(3) {
                         self.network.cut(a, b);
                     }

@@ -81,7 +81,8 @@ impl Provider {
         let _turn = self.turns.acquire().await?;
         let url: Uri = self.url.parse()?;
         let authority = url.authority().ok_or("the URL has no host")?;
-        let (host, is_tls) = (authority.host().trim_matches(['[', ']']), url.scheme_str() == Some("https"));
+        let host = authority.host().trim_matches(['[', ']']);
+        let is_tls = url.scheme_str() == Some("https");
         let socket =
             TcpStream::connect((host, url.port_u16().unwrap_or(if is_tls { 443 } else { 80 }))).await?;
         let stream = match is_tls {

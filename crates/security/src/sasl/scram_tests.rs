@@ -75,7 +75,8 @@ fn proven(mechanism: Mechanism, challenge: &str, signed: &str, messages: &str, p
 /// librdkafka before 2.7.
 #[test]
 fn clients_that_repeat_their_nonce_twice_are_let_in() {
-    let (mechanism, first) = (Mechanism::ScramSha256, "n,,n=ada,r=abc");
+    let mechanism = Mechanism::ScramSha256;
+    let first = "n,,n=ada,r=abc";
     let (begun, challenge) = Begun::new(mechanism, first, "xyz", &Users(&["ada"])).unwrap();
     let answer = last(mechanism, first, &challenge.replace("r=abcxyz", "r=abcabcxyz"), "pencil");
     assert_eq!(begun.finish(mechanism, &answer), None, "the proof is about the server's message as it came");
@@ -85,7 +86,8 @@ fn clients_that_repeat_their_nonce_twice_are_let_in() {
 }
 
 fn authenticate(mechanism: Mechanism, first: &str, password: &str) -> Result<Step, Denied> {
-    let (users, mut scram) = (Users(&["ada", "a,b=c"]), Scram::new(mechanism));
+    let users = Users(&["ada", "a,b=c"]);
+    let mut scram = Scram::new(mechanism);
     let Step::Challenge(challenge) = scram.take(first.as_bytes(), &users)? else { panic!("too soon") };
     let challenge = String::from_utf8(challenge).unwrap();
     scram.take(last(mechanism, first, &challenge, password).as_bytes(), &users)

@@ -45,7 +45,8 @@ impl Leaf {
 
     /// Refuses a certificate by which clients may not recognise the node (KIP-978).
     pub fn check_follows(&self, former: &Self, settings: &ListenerTls) -> Result<(), TlsError> {
-        let (old, new) = (&former.subject, &self.subject);
+        let old = &former.subject;
+        let new = &self.subject;
         if old != new && !settings.subject_may_change {
             return Err(TlsError::Unfit(format!(
                 "has subject {new} instead of {old}, and ssl.allow.dn.changes is false"

@@ -88,7 +88,8 @@ impl Stores {
         role: PeerRole,
         now: UnixTime,
     ) -> Result<Opened, TlsError> {
-        let (store, key_password) = (&settings.keystore, settings.key_password.as_ref().map(|it| &*it.0));
+        let store = &settings.keystore;
+        let key_password = settings.key_password.as_ref().map(|it| &*it.0);
         let keystore = stores::read_keystore(&self.keys, password(store), key_password)
             .map_err(|source| TlsError::Store { store: name(store), source })?;
         let provider = provider(&settings.cipher_suites);

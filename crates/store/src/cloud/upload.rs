@@ -113,7 +113,9 @@ impl Multipart {
         if !std::mem::take(&mut self.open) {
             return None;
         }
-        let (bucket, path, id) = (Arc::clone(&self.bucket), self.path.clone(), self.id.clone());
+        let bucket = Arc::clone(&self.bucket);
+        let path = self.path.clone();
+        let id = self.id.clone();
         Some(Handle::try_current().ok()?.spawn(async move {
             bucket.writes.call(|| bucket.clients.plain.abort_multipart(&path, &id)).await
         }))

@@ -29,7 +29,8 @@ struct ConnectionString(String);
 
 pub(super) fn parse(properties: &mut Properties) -> Result<CloudConfig, StoreConfigError> {
     let bucket = properties.required_name("storage.azure.container.name")?;
-    let (account, endpoint) = (properties.name(ACCOUNT)?, properties.url(ENDPOINT)?);
+    let account = properties.name(ACCOUNT)?;
+    let endpoint = properties.url(ENDPOINT)?;
     let connection = ConnectionString(properties.take(CONNECTION).unwrap_or_default());
     if !connection.0.is_empty() && (account.is_some() || endpoint.is_some()) {
         return Err(invalid(CONNECTION, format!("conflicts with {ACCOUNT} and {ENDPOINT}; remove them")));

@@ -89,7 +89,8 @@ impl<'a> Properties<'a> {
 pub(super) fn parse_url(key: &str, text: &str) -> Result<String, StoreConfigError> {
     let normalized = || {
         let uri: Uri = text.parse().ok().filter(|_| !text.contains(['@', '?', '#']))?;
-        let (scheme, host) = (uri.scheme_str()?, uri.host().filter(|it| !it.is_empty())?);
+        let scheme = uri.scheme_str()?;
+        let host = uri.host().filter(|it| !it.is_empty())?;
         let port = match (scheme, uri.authority()?.as_str().strip_prefix(host)?) {
             ("http", "" | ":80") | ("https", "" | ":443") => String::new(),
             ("http" | "https", _) => format!(":{}", uri.port_u16()?),

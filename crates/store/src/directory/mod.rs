@@ -52,7 +52,8 @@ impl DirectoryStore {
         timeout: Duration,
         work: impl FnOnce(&Root, &str) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
-        let (root, owned_key) = (self.root.clone(), key.to_owned());
+        let root = self.root.clone();
+        let owned_key = key.to_owned();
         let operation = async move {
             let permit = limit.acquire(1).await?;
             limits::blocking(move || {

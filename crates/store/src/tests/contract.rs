@@ -80,7 +80,8 @@ async fn one_creator_wins(store: &dyn Store, key: &str) {
 
 async fn uploads(store: &dyn Store, prefix: &str) {
     for size in [0, 1000, 16 * MIB + 1] {
-        let (key, data) = (format!("{prefix}upload/{size}"), pattern(size));
+        let key = format!("{prefix}upload/{size}");
+        let data = pattern(size);
         store.upload(&key, source(data.clone())).await.unwrap();
         assert!(store.get(&key, size).await.unwrap() == data, "{size} bytes");
     }

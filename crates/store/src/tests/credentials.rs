@@ -15,7 +15,8 @@ struct Rotation {
 
 impl Rotation {
     async fn new(lines: &[&str], key: &str) -> Self {
-        let (file, mock) = (NamedTempFile::new().unwrap(), Mock::start(|_| Reply::new(200, DATA)).await);
+        let file = NamedTempFile::new().unwrap();
+        let mock = Mock::start(|_| Reply::new(200, DATA)).await;
         let store = mock.store(&[&lines.join("\n"), &format!("{key}={}", file.path().display())]);
         Self { file, mock, store }
     }
@@ -49,7 +50,8 @@ async fn a_part_is_signed_again_when_credentials_expire_during_an_upload() {
         expired.then(|| Reply::error(400, "ExpiredToken"))
     })
     .await;
-    let (store, data) = (mock.store(&[S3, &property]), pattern(9 * MIB));
+    let store = mock.store(&[S3, &property]);
+    let data = pattern(9 * MIB);
     store.upload("key", source(data.clone())).await.unwrap();
     assert!(store.get("key", 9 * MIB).await.unwrap() == data);
     assert!(mock.count("PUT") > 2);

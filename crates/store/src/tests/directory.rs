@@ -21,7 +21,8 @@ async fn a_missing_root_fails_every_operation_and_is_not_created() {
 #[tokio::test]
 async fn keys_cannot_leave_the_root() {
     let volume = tempfile::tempdir().unwrap();
-    let (root, outside) = (volume.path().join("root"), volume.path().join("outside"));
+    let root = volume.path().join("root");
+    let outside = volume.path().join("outside");
     fs::create_dir(&root).unwrap();
     fs::write(&outside, "kept").unwrap();
     let store = open_directory(&root);

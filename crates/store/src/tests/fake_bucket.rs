@@ -67,7 +67,8 @@ impl FakeBucket {
 fn read(data: &Bytes, request: &Request) -> Reply {
     let Some(range) = request.headers.get("range") else { return Reply::new(200, data.clone()) };
     let (first, last) = range.trim_start_matches("bytes=").split_once('-').unwrap();
-    let (first, last): (usize, usize) = (first.parse().unwrap(), last.parse().unwrap());
+    let first: usize = first.parse().unwrap();
+    let last: usize = last.parse().unwrap();
     if first >= data.len() {
         return Reply::error(416, "InvalidRange");
     }

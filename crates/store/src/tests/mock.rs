@@ -80,7 +80,8 @@ impl Mock {
             for connection in 0..usize::MAX {
                 let (stream, _) = listener.accept().await.unwrap();
                 stream.set_nodelay(true).unwrap();
-                let (server, tls) = (server.clone(), tls.clone());
+                let server = server.clone();
+                let tls = tls.clone();
                 tokio::spawn(async move {
                     match tls {
                         Some(tls) => server.serve(tls.accept(stream).await.ok()?, connection).await,
@@ -142,7 +143,8 @@ async fn read_request(stream: &mut BufReader<impl AsyncRead + Unpin>, connection
     let mut body = vec![0; headers.get("content-length").map_or(0, |it| it.parse().unwrap())];
     stream.read_exact(&mut body).await.ok()?;
     let mut words = head.split(' ');
-    let (method, target) = (words.next()?.to_owned(), words.next()?);
+    let method = words.next()?.to_owned();
+    let target = words.next()?;
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let path = form(path.as_bytes()).into_keys().next()?;
     Some(Request { connection, method, path, query: form(query.as_bytes()), headers, body: body.into() })

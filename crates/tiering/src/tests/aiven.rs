@@ -21,7 +21,8 @@ fn zstd(raw: &[u8]) -> Vec<u8> {
 /// The format of the plugin's `ChunkSizesBinaryCodec`, with one byte per size.
 fn encode_sizes(chunks: &[Vec<u8>]) -> String {
     let int = |number: usize| i32::try_from(number).unwrap().to_be_bytes();
-    let ((last, others), mut raw) = (chunks.split_last().unwrap(), int(chunks.len()).to_vec());
+    let (last, others) = chunks.split_last().unwrap();
+    let mut raw = int(chunks.len()).to_vec();
     if let Some(base) = others.iter().map(Vec::len).min() {
         raw.extend(int(base));
         raw.push(1);
@@ -66,7 +67,8 @@ fn custom_metadata_overrides_the_location_for_reads_and_deletions() {
     let all = batches(0..3, 0);
     let (original, log) = Tier::of(&all, 3);
     for (custom, stem) in cases {
-        let (mut tier, plain) = (Tier::new(), original.segment(0));
+        let mut tier = Tier::new();
+        let plain = original.segment(0);
         for suffix in ["log", "indexes", "rsm-manifest"] {
             tier.put(&format!("{stem}.{suffix}"), original.object(&format!("prefix/{path}.{suffix}")));
         }

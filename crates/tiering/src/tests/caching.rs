@@ -15,7 +15,8 @@ fn larger_than_the_cache() -> (Tier, Log, Vec<Bytes>) {
 fn parallel_readers_share_a_download() {
     let all = batches(0..10, 0);
     let (tier, log) = Tier::of(&all, 10);
-    let (reader, request) = (tier.reader(&log), request(5, 1));
+    let reader = tier.reader(&log);
+    let request = request(5, 1);
     for found in block_on(join_all((0..20).map(|_| reader.records(&request)))) {
         assert_eq!(found.unwrap().batches, all[5]);
     }
@@ -83,7 +84,8 @@ fn an_evicted_index_is_downloaded_again() {
 #[test]
 fn a_sequential_reader_downloads_four_blocks_per_request() {
     let all = sized(0..140, 0, MIB / 2);
-    let (mut tier, mut log) = (Tier::with_cache(48 * MIB), replica(&all, 70));
+    let mut tier = Tier::with_cache(48 * MIB);
+    let mut log = replica(&all, 70);
     tier.offload(&mut log);
     for (offset, batch) in (0..).zip(&all) {
         assert!(tier.read(&log, offset, 1).unwrap().batches == *batch, "offset {offset}");

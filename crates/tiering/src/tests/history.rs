@@ -47,7 +47,8 @@ fn lost_epochs_are_restored_until_two_histories_would_fit() {
 
 #[test]
 fn stray_repeated_and_illegal_updates_are_ignored() {
-    let (segment, mut tier) = (Tier::of(&batches(0..1, 0), 1).0.segment(0), Tier::new());
+    let segment = Tier::of(&batches(0..1, 0), 1).0.segment(0);
+    let mut tier = Tier::new();
     // The topic has lost the record that added the segment.
     for state in [CopyFinished, DeleteStarted, DeleteFinished] {
         tier.set_state(&segment, state);

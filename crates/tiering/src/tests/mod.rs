@@ -56,7 +56,8 @@ fn transactional(offset: i64, producer: i64) -> Bytes {
 fn marker(offset: i64, producer: i64, commits: bool) -> Bytes {
     let mut builder =
         BatchBuilder::new(offset).leader_epoch(0).producer(producer, 0, -1).transactional(true).control(true);
-    let (key, value) = (Some(vec![0, 0, 0, commits.into()].into()), Some(vec![0; 6].into()));
+    let key = Some(vec![0, 0, 0, commits.into()].into());
+    let value = Some(vec![0; 6].into());
     builder.push(Record { timestamp: offset, key, value, ..Record::default() });
     builder.build()
 }
@@ -106,7 +107,8 @@ impl Tier {
     }
 
     fn with_cache(bytes: usize) -> Self {
-        let (store, downloads) = (Arc::new(SlowStore::default()), Arc::new(Mutex::new(Vec::new())));
+        let store = Arc::new(SlowStore::default());
+        let downloads = Arc::new(Mutex::new(Vec::new()));
         let queue = Arc::clone(&downloads);
         let spawn = Box::new(move |task| queue.lock().push(task));
         let segments = SegmentStore::new(Arc::clone(&store) as _, PREFIX.into(), bytes, spawn);
@@ -115,7 +117,8 @@ impl Tier {
 
     /// A tier with all these batches, and the replica that has uploaded and then deleted them.
     fn of(batches: &[Bytes], per_segment: usize) -> (Self, Log) {
-        let (mut tier, mut log) = (Self::new(), replica(batches, per_segment));
+        let mut tier = Self::new();
+        let mut log = replica(batches, per_segment);
         tier.offload(&mut log);
         (tier, log)
     }
@@ -137,7 +140,8 @@ impl Tier {
     fn upload(&mut self, mut export: SegmentExport) {
         self.uploads += 1;
         let partition = ("t".into(), PartitionId { topic_id: Uuid::from_bytes([0x41; 16]), partition: 0 });
-        let (indexes, id) = (export.verify().unwrap(), Uuid::from_bytes([self.uploads; 16]));
+        let indexes = export.verify().unwrap();
+        let id = Uuid::from_bytes([self.uploads; 16]);
         let segment =
             RemoteSegment::started(partition, (1, id), &export, !indexes.transactions.is_empty(), NOW);
         self.apply(metadata::encode_start(&segment).unwrap());
@@ -222,7 +226,8 @@ impl Tier {
 
     /// The producers whose aborted transactions have records in `range`.
     fn aborted(&self, log: &Log, range: Range<i64>) -> Result<Vec<i64>, TieringError> {
-        let (range, mut found) = (Offset(range.start)..Offset(range.end), Vec::new());
+        let range = Offset(range.start)..Offset(range.end);
+        let mut found = Vec::new();
         if let ControlFlow::Continue(next) =
             block_on(self.reader(log).aborted(&range, range.start, &mut found))?
         {

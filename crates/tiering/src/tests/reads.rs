@@ -29,7 +29,8 @@ fn a_read_ends_at_its_byte_limit_and_its_offset_limit() {
 fn reads_cross_the_gaps_of_a_formerly_compacted_log() {
     let offsets = [0, 3, 10, 13, 20, 21];
     let all = batches(offsets, 0);
-    let (mut tier, mut log) = (Tier::new(), replica(&all, 2));
+    let mut tier = Tier::new();
+    let mut log = replica(&all, 2);
     // The cleaner also leaves gaps at the end of a segment.
     for (base, start, end) in [(0, 0, 8), (4, 8, 20), (14, 20, 22)] {
         let mut export = export(&mut log, base);

@@ -33,7 +33,8 @@ fn a_new_leader_counts_nothing_twice_and_expires_nothing_that_is_not_uploaded() 
 #[test]
 fn the_log_start_moves_before_a_deletion_and_the_next_leader_completes_it() {
     let all = batches(0..30, 0);
-    let ((mut tier, mut first), mut second) = (Tier::of(&all, 10), replica(&all, 10));
+    let (mut tier, mut first) = Tier::of(&all, 10);
+    let mut second = replica(&all, 10);
     assert!(tier.offload(&mut second).is_empty());
     let mut view = tier.view(&first);
     view.config.retention_ms = NOW.0 - 15;
@@ -56,7 +57,8 @@ fn the_log_start_moves_before_a_deletion_and_the_next_leader_completes_it() {
 #[test]
 fn overlapping_segments_count_once_and_expire_in_order() {
     let all = batches(0..45, 0);
-    let ((mut tier, _), mut log) = (Tier::of(&all[..20], 10), replica(&all, 15));
+    let (mut tier, _) = Tier::of(&all[..20], 10);
+    let mut log = replica(&all, 15);
     assert_eq!(tier.offload(&mut log), [15, 30]);
     // A deposed leader adds a segment within another one.
     tier.upload(export(&mut replica(&all, 3), 21));

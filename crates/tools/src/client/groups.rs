@@ -86,8 +86,10 @@ pub(super) fn sorted<'a>(topics: impl Iterator<Item = (&'a Str, &'a Vec<i32>)>) 
 
 impl From<classic::DescribedGroupMember> for Member {
     fn from(it: classic::DescribedGroupMember) -> Self {
-        let (id, instance_id, client_id, host) =
-            (it.member_id, it.group_instance_id, it.client_id, it.client_host);
+        let id = it.member_id;
+        let instance_id = it.group_instance_id;
+        let client_id = it.client_id;
+        let host = it.client_host;
         Self { id, instance_id, client_id, host, assigned: assigned(it.member_assignment), ..Self::default() }
     }
 }
@@ -96,9 +98,13 @@ impl From<modern::Member> for Member {
     fn from(it: modern::Member) -> Self {
         let listed =
             |it: &Assignment| sorted(it.topic_partitions.iter().map(|it| (&it.topic_name, &it.partitions)));
-        let (assigned, target, epoch) =
-            (listed(&it.assignment), listed(&it.target_assignment), Some(it.member_epoch));
-        let (id, instance_id, client_id, host) = (it.member_id, it.instance_id, it.client_id, it.client_host);
+        let assigned = listed(&it.assignment);
+        let target = listed(&it.target_assignment);
+        let epoch = Some(it.member_epoch);
+        let id = it.member_id;
+        let instance_id = it.instance_id;
+        let client_id = it.client_id;
+        let host = it.client_host;
         Self { id, instance_id, client_id, host, epoch, assigned, target }
     }
 }

@@ -126,7 +126,8 @@ impl Client {
 
     /// The partitions by their leader's address, and those that have none.
     async fn by_leader(&self, asked: Asked) -> Result<(BTreeMap<String, Asked>, Offsets)> {
-        let (mut led, mut refused) = (BTreeMap::<_, Asked>::new(), Offsets::new());
+        let mut led = BTreeMap::<_, Asked>::new();
+        let mut refused = Offsets::new();
         for ((name, partition), number) in
             self.partitions(asked.keys()).await?.into_iter().zip(asked.values())
         {

@@ -33,8 +33,10 @@ impl From<share_group_describe_response::Member> for Member {
     fn from(it: share_group_describe_response::Member) -> Self {
         let assigned =
             sorted(it.assignment.topic_partitions.iter().map(|it| (&it.topic_name, &it.partitions)));
-        let (id, client_id, host, epoch) =
-            (it.member_id, it.client_id, it.client_host, Some(it.member_epoch));
+        let id = it.member_id;
+        let client_id = it.client_id;
+        let host = it.client_host;
+        let epoch = Some(it.member_epoch);
         Self { id, client_id, host, epoch, assigned, ..Self::default() }
     }
 }

@@ -49,7 +49,9 @@ impl Topic {
     fn of(topic: MetadataResponseTopic) -> (Str, Result<Self, Refusal>) {
         let name = topic.name.unwrap_or_default();
         let partition = |it: MetadataResponsePartition| {
-            let (leader, replicas, isr) = (leader(it.leader_id), it.replica_nodes, it.isr_nodes);
+            let leader = leader(it.leader_id);
+            let replicas = it.replica_nodes;
+            let isr = it.isr_nodes;
             (it.partition_index, Partition { leader, replicas, isr, elr: None, last_known_elr: None })
         };
         let partitions = topic.partitions.into_iter().map(partition).collect();
@@ -69,8 +71,11 @@ fn check_topic(name: &str, code: i16) -> Result<(), Refusal> {
 }
 
 fn described(it: DescribeTopicPartitionsResponsePartition) -> (i32, Partition) {
-    let (leader, replicas, isr) = (leader(it.leader_id), it.replica_nodes, it.isr_nodes);
-    let (elr, last_known_elr) = (it.eligible_leader_replicas, it.last_known_elr);
+    let leader = leader(it.leader_id);
+    let replicas = it.replica_nodes;
+    let isr = it.isr_nodes;
+    let elr = it.eligible_leader_replicas;
+    let last_known_elr = it.last_known_elr;
     (it.partition_index, Partition { leader, replicas, isr, elr, last_known_elr })
 }
 
@@ -160,7 +165,8 @@ impl Client {
             }
             let Some(next) = answer.next_cursor else { break };
             request.topics.retain(|it| it.name >= next.topic_name);
-            let (topic_name, partition_index) = (next.topic_name, next.partition_index);
+            let topic_name = next.topic_name;
+            let partition_index = next.partition_index;
             request.cursor = Some(Cursor { topic_name, partition_index, ..Default::default() });
         }
         Ok(())

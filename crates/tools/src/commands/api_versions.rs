@@ -27,8 +27,8 @@ impl Tool for ApiVersions {
 
 /// What a node serves, or any node, with its features.
 pub(super) async fn ask(client: &Client, node: Option<i32>) -> Result<ApiVersionsResponse> {
-    let (client_software_name, client_software_version) =
-        ("ottla-tools".into(), env!("CARGO_PKG_VERSION").into());
+    let client_software_name = "ottla-tools".into();
+    let client_software_version = env!("CARGO_PKG_VERSION").into();
     let answer = client
         .ask_for(
             node,

@@ -125,10 +125,8 @@ async fn list(client: &Client, are_brokers: bool, with_fenced: bool, out: Output
     };
     out.text(line(["ID", "HOST", "PORT", "RACK", "STATE", "ENDPOINT_TYPE"]));
     for node in &nodes {
-        let (state, kind) = (
-            if node.is_fenced { "fenced" } else { "unfenced" },
-            if are_brokers { "broker" } else { "controller" },
-        );
+        let state = if node.is_fenced { "fenced" } else { "unfenced" };
+        let kind = if are_brokers { "broker" } else { "controller" };
         let json = json!({"id": node.id, "host": &*node.host, "port": node.port, "rack": node.rack.as_deref(), "state": state, "endpointType": kind});
         out.result(
             &json,

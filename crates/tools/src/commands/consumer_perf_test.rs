@@ -128,13 +128,17 @@ impl Tally {
     /// Prints the rates since an earlier tally, after the `opening` columns.
     fn show(self, since: Self, opening: &str, out: Output) {
         let mib = |bytes: usize| bytes as f64 / 1_048_576.0;
-        let (time, joining) = (self.at - since.at, self.joining - since.joining);
+        let time = self.at - since.at;
+        let joining = self.joining - since.joining;
         let rates = |ms: i64| {
             [mib(self.bytes - since.bytes), (self.records - since.records) as f64]
                 .map(|it| it * 1000.0 / ms.max(1) as f64)
         };
-        let (total, records, fetching) = (mib(self.bytes), self.records, time - joining);
-        let ([mib_rate, rate], [fetch_mib_rate, fetch_rate]) = (rates(time), rates(fetching));
+        let total = mib(self.bytes);
+        let records = self.records;
+        let fetching = time - joining;
+        let [mib_rate, rate] = rates(time);
+        let [fetch_mib_rate, fetch_rate] = rates(fetching);
         let json = json!({
             "time": self.at, "mib": total, "mibPerSecond": mib_rate, "records": records, "recordsPerSecond": rate, "rebalanceMs": joining,
             "fetchMs": fetching, "fetchMibPerSecond": fetch_mib_rate, "fetchRecordsPerSecond": fetch_rate,
@@ -185,7 +189,9 @@ impl ConsumerPerfTest {
         wanted: u64,
         out: Output,
     ) -> anyhow::Result<Tally> {
-        let (mut tally, mut shown, mut last_record) = (start, start, Instant::now());
+        let mut tally = start;
+        let mut shown = start;
+        let mut last_record = Instant::now();
         while tally.records < wanted {
             let Ok(polled) =
                 timeout_at(last_record + Duration::from_millis(self.load.timeout.into()), consumer.poll())

@@ -62,7 +62,8 @@ pub struct DelegationTokens {
 
 impl Tool for DelegationTokens {
     async fn run(self, out: Output) -> anyhow::Result<()> {
-        let (client, secret) = (self.brokers.client()?, self.hmac.as_deref().unwrap_or_default());
+        let client = self.brokers.client()?;
+        let secret = self.hmac.as_deref().unwrap_or_default();
         let hmac = BASE64.decode(secret).map_err(|_| anyhow::anyhow!("--hmac is not Base64"))?.into();
         let (code, end, opening) =
             match (self.max_life_time_period, self.renew_time_period, self.expiry_time_period) {
@@ -189,7 +190,8 @@ fn show(tokens: &[Token], out: Output) {
         "MAXDATE",
     ]));
     for it in tokens {
-        let (hmac, owner) = (BASE64.encode(&it.hmac), format!("{}:{}", it.principal_type, it.principal_name));
+        let hmac = BASE64.encode(&it.hmac);
+        let owner = format!("{}:{}", it.principal_type, it.principal_name);
         let requester =
             format!("{}:{}", it.token_requester_principal_type, it.token_requester_principal_name);
         let renewers: Vec<_> =

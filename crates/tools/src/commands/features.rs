@@ -113,7 +113,8 @@ fn level(text: &str) -> Result<(String, i16), &'static str> {
 fn release(name: &str) -> anyhow::Result<MetadataVersion> {
     // The last part of 3.9.1 makes no difference.
     let short = name.match_indices('.').nth(1).and_then(|(at, _)| name.get(..at)).unwrap_or(name);
-    let (first, last) = (MetadataVersion::MINIMUM, MetadataVersion::LATEST);
+    let first = MetadataVersion::MINIMUM;
+    let last = MetadataVersion::LATEST;
     MetadataVersion::from_name(short)
         .with_context(|| format!("{name} is not a metadata.version from {first} to {last}"))
 }
@@ -247,7 +248,8 @@ impl Known {
             }
             Self::VersionMapping { release_version } => {
                 let name = release_version.unwrap_or_else(|| MetadataVersion::LATEST.to_string());
-                let (version, feature) = (release(&name)?, MetadataVersion::FEATURE);
+                let version = release(&name)?;
+                let feature = MetadataVersion::FEATURE;
                 out.result(
                     &json!({"feature": feature, "level": version.level()}),
                     format!("{feature}={} ({name})", version.level()),

@@ -49,7 +49,9 @@ impl Tool for Groups {
         let widths = [width(groups.iter().flat_map(|it| [&*it.group_id, &*it.protocol_type]), 20); 3];
         out.text(row(["GROUP", "TYPE", "PROTOCOL"], &widths));
         for group in &groups {
-            let (id, kind, protocol) = (&*group.group_id, group_type(group), &*group.protocol_type);
+            let id = &*group.group_id;
+            let kind = group_type(group);
+            let protocol = &*group.protocol_type;
             out.result(
                 &json!({"group": id, "type": kind, "protocol": protocol}),
                 row([id, &kind, protocol, ""], &widths),

@@ -63,7 +63,8 @@ impl Tool for LeaderElection {
         if self.admin_config.is_some() {
             out.deprecated("Option", "admin.config", "has been", "command-config");
         }
-        let (client, kind) = (Client::new(&properties)?, self.election_type.to_uppercase());
+        let client = Client::new(&properties)?;
+        let kind = self.election_type.to_uppercase();
         let topic = |topic, partitions| TopicPartitions { topic, partitions, ..Default::default() };
         let request = ElectLeadersRequest {
             election_type: (kind == "UNCLEAN").into(),
@@ -106,7 +107,9 @@ fn show(
     kind: &str,
     out: Output,
 ) -> anyhow::Result<()> {
-    let (mut elected, mut needless, mut failed) = (Vec::new(), Vec::new(), Vec::new());
+    let mut elected = Vec::new();
+    let mut needless = Vec::new();
+    let mut failed = Vec::new();
     for (it, outcome) in outcomes {
         let error = outcome.as_ref().err().filter(|refusal| refusal.code != ErrorCode::ElectionNotNeeded);
         out.json(&it.with(json!({"elected": outcome.is_ok(), "error": error.map(Refusal::to_string)})));

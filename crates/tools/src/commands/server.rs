@@ -118,7 +118,8 @@ fn info(file: PathBuf, out: Output) -> anyhow::Result<()> {
     let mut directories: Vec<_> = config.log_dirs.iter().chain([&config.metadata_log_dir]).collect();
     directories.sort();
     directories.dedup();
-    let (mut identity, mut problems) = (None, Vec::new());
+    let mut identity = None;
+    let mut problems = Vec::new();
     for directory in &directories {
         problems.extend(compare(directory, &mut identity).err().map(|problem| problem.to_string()));
     }
@@ -147,7 +148,8 @@ fn info(file: PathBuf, out: Output) -> anyhow::Result<()> {
 
 /// Reads a directory's `meta.properties`. It must name the node that the `first` one names.
 fn compare(directory: &Path, first: &mut Option<BTreeMap<String, String>>) -> anyhow::Result<()> {
-    let (shown, file) = (directory.display(), directory.join("meta.properties"));
+    let shown = directory.display();
+    let file = directory.join("meta.properties");
     ensure!(directory.exists(), "{shown} does not exist");
     ensure!(directory.is_dir(), "{shown} is not a directory");
     ensure!(file.exists(), "{shown} is not formatted.");

@@ -104,10 +104,12 @@ impl ShareConsumerPerfTest {
 
     /// Prints the rates between two tallies, of one member or of all.
     fn show(&self, since: Tally, now: Tally, member: Option<u16>, (opening, end): (&str, &str), out: Output) {
-        let (mib, time) = (|bytes: usize| bytes as f64 / 1_048_576.0, now.at - since.at);
+        let mib = |bytes: usize| bytes as f64 / 1_048_576.0;
+        let time = now.at - since.at;
         let [mib_rate, rate] = [mib(now.bytes - since.bytes), (now.records - since.records) as f64]
             .map(|it| it * 1000.0 / time.max(1) as f64);
-        let (total, records) = (mib(now.bytes), now.records);
+        let total = mib(now.bytes);
+        let records = now.records;
         let json = json!({
             "time": now.at, "consumer": member, "mib": total, "mibPerSecond": mib_rate, "records": records,
             "recordsPerSecond": rate, "fetchMs": time,
@@ -134,8 +136,11 @@ impl Worker<'_> {
 
     /// Reads until all members together have enough, or nothing comes in time. An answer is read to its end.
     async fn read(&self, consumer: &mut ShareConsumer) -> anyhow::Result<Tally> {
-        let (load, mut total) = (&self.test.load, self.total.subscribe());
-        let (mut tally, mut shown, mut last_record) = (self.start, self.start, Instant::now());
+        let load = &self.test.load;
+        let mut total = self.total.subscribe();
+        let mut tally = self.start;
+        let mut shown = self.start;
+        let mut last_record = Instant::now();
         loop {
             tokio::select! {
                 biased;
@@ -154,10 +159,8 @@ impl Worker<'_> {
                 self.total.send_modify(|total| *total += tally.records - before);
                 (last_record, tally.at) = (Instant::now(), java::now());
                 if load.show_detailed_stats && tally.at - shown.at >= load.reporting_interval {
-                    let (since, end) = (
-                        std::mem::replace(&mut shown, tally),
-                        format!(" for share consumer {}", self.number),
-                    );
+                    let since = std::mem::replace(&mut shown, tally);
+                    let end = format!(" for share consumer {}", self.number);
                     self.test.show(since, tally, Some(self.number), ("", &end), self.out);
                 }
             }

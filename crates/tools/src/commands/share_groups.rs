@@ -53,7 +53,8 @@ impl Tool for ShareGroups {
 
 impl ShareGroups {
     async fn describe(&self, client: &Client, out: Output) -> anyhow::Result<()> {
-        let (verbs, mut groups) = (&self.verbs, Vec::new());
+        let verbs = &self.verbs;
+        let mut groups = Vec::new();
         for id in verbs.chosen(client, KIND).await? {
             groups.push(client.share_group(&id).await?);
         }
@@ -71,7 +72,8 @@ impl ShareGroups {
     }
 
     async fn reset(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<()> {
-        let (verbs, described) = (&self.verbs, found(client.share_group(group).await)?);
+        let verbs = &self.verbs;
+        let described = found(client.share_group(group).await)?;
         if described.as_ref().is_some_and(|it| !it.members.is_empty()) {
             return Err(Told(format!(
                 "share group {group} has active members: stop them before you reset its offsets"
@@ -141,7 +143,8 @@ fn show_offsets(group: &str, starts: &BTreeMap<TopicPartition, ShareStart>, verb
         out.json(
             &it.with(json!({"group": group, "leaderEpoch": leader_epoch, "startOffset": offset, "lag": lag})),
         );
-        let (topic, partition) = (it.topic.to_string(), it.partition.to_string());
+        let topic = it.topic.to_string();
+        let partition = it.partition.to_string();
         rows.push([group.to_owned(), topic, partition, or(leader_epoch, "-"), or(offset, "-"), or(lag, "-")]);
     }
     show(&table(&columns, &rows), out);
@@ -188,7 +191,8 @@ fn show_state(group: &Group, verbose: bool, out: Output) {
         fixed("ASSIGNMENT-EPOCH", 17).only(verbose),
         fixed("#MEMBERS", 0),
     ];
-    let (node, (epoch, target)) = (&group.coordinator, group.epochs.unzip());
+    let node = &group.coordinator;
+    let (epoch, target) = group.epochs.unzip();
     let cells = [
         group.id.to_string(),
         format!("{}:{}  ({})", node.host, node.port, node.id),

@@ -69,11 +69,14 @@ impl Tool for VerifiableProducer {
         properties.set_default("acks", &self.acks);
         properties.set_default("retries", 0);
         let mut producer = Producer::connect(&properties, &self.topic).await?;
-        let (mut signals, began, mut counts) = (Signals::catch()?, Instant::now(), (0, 0));
+        let mut signals = Signals::catch()?;
+        let began = Instant::now();
+        let mut counts = (0, 0);
         event("startup_complete", &json!({}));
         let sent = signals.unless(self.send(&mut producer, began, &mut counts)).await;
         let flushed = signals.unless(producer.flush()).await;
-        let (sent_count, acked) = (counts.0, counts.1 + self.report(&mut producer));
+        let sent_count = counts.0;
+        let acked = counts.1 + self.report(&mut producer);
         event("shutdown_complete", &json!({}));
         let rate = acked as f64 / began.elapsed().as_secs_f64();
         event(

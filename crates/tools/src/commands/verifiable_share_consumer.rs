@@ -70,7 +70,8 @@ impl Tool for VerifiableShareConsumer {
         }
         let mut properties = self.brokers.properties_or(None)?;
         properties.set("group.id", &self.group_id);
-        let (mut consumer, mut signals) = (ShareConsumer::new(&properties, &self.topic)?, Signals::catch()?);
+        let mut consumer = ShareConsumer::new(&properties, &self.topic)?;
+        let mut signals = Signals::catch()?;
         event("startup_complete", &json!({}));
         let read = signals.unless(self.read(&mut consumer)).await;
         let close = async {
@@ -101,7 +102,8 @@ impl VerifiableShareConsumer {
         self.set_strategy().await?;
         let mut left = usize::try_from(self.max_messages).unwrap_or(usize::MAX);
         // The records in hand, and how often they have been renewed.
-        let (mut held, mut renewals) = (Vec::new(), 0);
+        let mut held = Vec::new();
+        let mut renewals = 0;
         while left > 0 {
             if held.is_empty() {
                 left = left.saturating_sub(self.tell_acknowledged(&consumer.poll().await?));
@@ -150,7 +152,8 @@ impl VerifiableShareConsumer {
     fn tell_acknowledged(&self, all: &[Acknowledged]) -> usize {
         let mut counted = 0;
         for Acknowledged { partition, verdicts, error } in all {
-            let (mut offsets, mut counts) = (Vec::new(), BTreeMap::<_, usize>::new());
+            let mut offsets = Vec::new();
+            let mut counts = BTreeMap::<_, usize>::new();
             for (run, verdict) in &verdicts.0 {
                 offsets.extend(run.clone());
                 if let Some((name, _)) = VERDICTS.iter().find(|(_, known)| known == verdict) {

@@ -93,7 +93,8 @@ impl Fetcher {
     /// Closes the fetch sessions. If that fails, brokers evict them when they need the slots.
     pub async fn close(&self) {
         let close = async |(leader, session): (&i32, &ConsumerSession)| {
-            let (address, request) = (self.client.address_of(*leader).ok()?, session.closing_request()?);
+            let address = self.client.address_of(*leader).ok()?;
+            let request = session.closing_request()?;
             self.client.call(&address, &request, Duration::ZERO).await.ok()
         };
         let all = futures::future::join_all(self.sessions.iter().map(close));

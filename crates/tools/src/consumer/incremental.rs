@@ -84,8 +84,9 @@ pub async fn leave(member: &Member, client: &Client) -> Result<()> {
 }
 
 fn request(member: &Member, member_epoch: i32) -> ConsumerGroupHeartbeatRequest {
-    let (group_id, member_id, instance_id) =
-        (member.group.clone(), member.id.clone(), member.instance_id.clone());
+    let group_id = member.group.clone();
+    let member_id = member.id.clone();
+    let instance_id = member.instance_id.clone();
     ConsumerGroupHeartbeatRequest { group_id, member_id, member_epoch, instance_id, ..Default::default() }
 }
 
@@ -120,7 +121,8 @@ impl Consumer {
             let topics = self.joined.clone().unwrap_or_default();
             self.heartbeat = Chore::new(incremental.heartbeat(member, &self.client, topics, &reads).await?);
         }
-        let (group, told) = (member.group.clone(), incremental.told.clone());
+        let group = member.group.clone();
+        let told = incremental.told.clone();
         if reads.iter().any(|it| !told.contains(it)) {
             if self.auto_commit.is_some() {
                 self.commit().await?;
@@ -145,8 +147,8 @@ impl Consumer {
         wanted: &BTreeSet<TopicPartition>,
         committed: &BTreeMap<TopicPartition, i64>,
     ) -> Vec<TopicPartition> {
-        let (reached, given_up) =
-            (self.fetcher.offsets(), self.fetcher.partitions().filter(|it| !wanted.contains(it)));
+        let reached = self.fetcher.offsets();
+        let given_up = self.fetcher.partitions().filter(|it| !wanted.contains(it));
         let given_up = given_up.cloned().collect();
         let position =
             |it| reached.get(it).or(committed.get(it)).map_or(Position::Reset, |at| Position::Offset(*at));

@@ -189,8 +189,9 @@ impl Member {
 
     /// Fails as [`is_outdated`] says when the member has to join again.
     pub async fn heartbeat(&self, client: &Client) -> Result<()> {
-        let (group_id, member_id, group_instance_id) =
-            (self.group.clone(), self.id.clone(), self.instance_id.clone());
+        let group_id = self.group.clone();
+        let member_id = self.id.clone();
+        let group_instance_id = self.instance_id.clone();
         let request = HeartbeatRequest {
             group_id,
             generation_id: self.generation,
@@ -203,8 +204,9 @@ impl Member {
 
     /// Commits in this generation.
     pub async fn commit(&self, client: &Client, offsets: &BTreeMap<TopicPartition, i64>) -> Result<()> {
-        let (group_id, member_id, group_instance_id) =
-            (self.group.clone(), self.id.clone(), self.instance_id.clone());
+        let group_id = self.group.clone();
+        let member_id = self.id.clone();
+        let group_instance_id = self.instance_id.clone();
         let who = OffsetCommitRequest {
             group_id,
             generation_id_or_member_epoch: self.generation,

@@ -70,7 +70,8 @@ impl ConsumerSession {
         let first = self.full_requests % named.len().max(1);
         named.rotate_left(first);
         let entries = named.iter().filter_map(|it| {
-            let (partition, fetch_offset) = (it.partition, self.offset(it)?);
+            let partition = it.partition;
+            let fetch_offset = self.offset(it)?;
             Some((*it, FetchPartition { partition, fetch_offset, partition_max_bytes, ..Default::default() }))
         });
         let mut topics =
@@ -83,7 +84,8 @@ impl ConsumerSession {
             partitions,
             ..Default::default()
         });
-        let (session_id, session_epoch) = (self.id, self.epoch);
+        let session_id = self.id;
+        let session_epoch = self.epoch;
         Some(FetchRequest { session_id, session_epoch, topics, forgotten_topics_data, ..template.clone() })
     }
 

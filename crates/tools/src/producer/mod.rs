@@ -55,12 +55,15 @@ pub struct Producer<T> {
 impl<T> Producer<T> {
     /// A producer that knows the topic's partitions.
     pub async fn connect(properties: &Properties, topic: &str) -> anyhow::Result<Self> {
-        let (settings, mut client, now) =
-            (Settings::of(properties)?, Client::new(properties)?, Instant::now());
+        let settings = Settings::of(properties)?;
+        let mut client = Client::new(properties)?;
+        let now = Instant::now();
         client.patience = settings.max_block;
         let needs_identity = settings.is_idempotent;
         let queues = Queues::new(settings, usize::try_from(crate::java::now()).unwrap_or_default());
-        let (lanes, failed, delivered) = (BTreeMap::new(), Vec::new(), Vec::new());
+        let lanes = BTreeMap::new();
+        let failed = Vec::new();
+        let delivered = Vec::new();
         let mut producer = Self {
             client,
             topic: topic.into(),
@@ -80,7 +83,8 @@ impl<T> Producer<T> {
 
     /// Queues a record. Waits while `buffer.memory` is full.
     pub async fn send(&mut self, record: Record<'_>, tag: T, now: Instant) -> anyhow::Result<()> {
-        let (size, Settings { max_request_size, buffer_memory, .. }) = (record.size(), self.queues.settings);
+        let size = record.size();
+        let Settings { max_request_size, buffer_memory, .. } = self.queues.settings;
         if size > max_request_size.min(buffer_memory) {
             let reason = format!("a record of {size} bytes is larger than max.request.size or buffer.memory");
             self.delivered.push((tag, Err(reason.into())));
@@ -223,7 +227,8 @@ impl<T> Producer<T> {
             partition_data: batches.iter().map(entry).collect(),
             ..Default::default()
         }];
-        let (acks, timeout_ms) = (self.queues.settings.acks, self.client.timeout_ms());
+        let acks = self.queues.settings.acks;
+        let timeout_ms = self.client.timeout_ms();
         let transactional_id = self.transaction.as_ref().map(|it| it.id.clone());
         lane.submit(
             &ProduceRequest { transactional_id, acks, timeout_ms, topic_data, ..Default::default() },

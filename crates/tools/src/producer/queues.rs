@@ -130,13 +130,15 @@ impl<T> Queues<T> {
 
     /// Adds a record. Returns whether it has closed a batch.
     pub fn push(&mut self, record: Record<'_>, tag: T, now: Instant) -> bool {
-        let (size, limit) = (record.size(), self.settings.batch_size.min(self.settings.max_request_size));
+        let size = record.size();
+        let limit = self.settings.batch_size.min(self.settings.max_request_size);
         let count = self.partitions.len();
         let partition = record.key.map_or_else(|| self.sticky(size), |key| partitioner::of_key(key, count));
         let Some(queue) = self.partitions.get_mut(partition) else { return false };
         let fits = queue.batches.back().is_some_and(|last| last.open.is_some() && last.size + size <= limit);
         if !fits {
-            let (open, sealed) = (Some(BatchBuilder::new(0)), Bytes::new());
+            let open = Some(BatchBuilder::new(0));
+            let sealed = Bytes::new();
             queue.batches.push_back(Batch {
                 partition,
                 tags: Vec::new(),
@@ -165,7 +167,8 @@ impl<T> Queues<T> {
 
     /// Records without a key stay with one partition for a batch, and keep away from those without a leader.
     fn sticky(&mut self, size: usize) -> usize {
-        let (count, (at, filled)) = (self.partitions.len().max(1), self.sticky);
+        let count = self.partitions.len().max(1);
+        let (at, filled) = self.sticky;
         let is_led = |at: &usize| self.partitions.get(*at).is_some_and(|queue| queue.leader.is_some());
         let moves_on = filled > 0 && filled + size > self.settings.batch_size;
         let first = at % count + usize::from(moves_on);
@@ -189,7 +192,8 @@ impl<T> Queues<T> {
         let mut waiting: Vec<_> =
             self.partitions.iter_mut().filter(|queue| queue.leader == Some(leader)).collect();
         waiting.sort_by_key(|queue| queue.batches.front().map(|first| first.began));
-        let (mut taken, mut size) = (Vec::new(), 0);
+        let mut taken = Vec::new();
+        let mut size = 0;
         for queue in waiting {
             let fits =
                 |first: &mut Batch<T>| size == 0 || size + first.size <= self.settings.max_request_size;

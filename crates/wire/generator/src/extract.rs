@@ -90,7 +90,9 @@ fn parse(text: &str) -> Result<Schema> {
 fn without_comments(text: &str) -> String {
     let mut kept = String::with_capacity(text.len());
     for line in text.lines() {
-        let (mut quoted, mut previous, mut end) = (false, ' ', line.len());
+        let mut quoted = false;
+        let mut previous = ' ';
+        let mut end = line.len();
         for (at, c) in line.char_indices() {
             match c {
                 '"' if previous != '\\' => quoted = !quoted,
@@ -130,7 +132,8 @@ fn render(schema: &Schema) -> Result<String> {
     if !schema.common_structs.is_empty() {
         text.push_str(",\n\"commonStructs\":[");
         for (n, common) in schema.common_structs.iter().enumerate() {
-            let (comma, versions) = (if n == 0 { "" } else { "," }, serde_json::to_string(&common.versions)?);
+            let comma = if n == 0 { "" } else { "," };
+            let versions = serde_json::to_string(&common.versions)?;
             write!(text, "{comma}\n {{\"name\":\"{}\",\"versions\":{versions},\"fields\":[", common.name)?;
             render_fields(&mut text, &common.fields, 2)?;
             text.push_str("]}");

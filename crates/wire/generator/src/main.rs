@@ -43,7 +43,8 @@ mod tests {
 
     #[test]
     fn what_is_committed_is_what_the_schemas_say() {
-        let (wire, elsewhere) = (wire_crate(), wire_crate().join("schemas"));
+        let wire = wire_crate();
+        let elsewhere = wire_crate().join("schemas");
         let sources = generated(&wire).unwrap();
         sources.check(&wire.join("src/generated")).unwrap();
         assert!(sources.check(&elsewhere).is_err());

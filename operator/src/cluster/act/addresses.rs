@@ -171,7 +171,8 @@ async fn tell_one(
     };
     let shown = client_of_node.shown().and_then(Facts::of);
     let is_ending = shown.is_some_and(|it| it.is_late(clock::now()));
-    let (mut wanted, mut answer) = (broker.addresses.clone(), Answer { is_ending, ..Answer::default() });
+    let mut wanted = broker.addresses.clone();
+    let mut answer = Answer { is_ending, ..Answer::default() };
     let to_certify = to_certify(&registered, broker);
     for (listener, host) in &to_certify {
         // The admin port shows the same certificate as the listeners. It is asked under that name.
@@ -246,7 +247,8 @@ mod tests {
         let wants = |pairs: &[(&str, Address)]| -> BTreeMap<_, _> {
             pairs.iter().map(|(name, it)| ((*name).to_owned(), it.clone())).collect()
         };
-        let (old, new) = (address("10.0.0.7", 31_001), address("fd00::7", 31_001));
+        let old = address("10.0.0.7", 31_001);
+        let new = address("fd00::7", 31_001);
         let registered = admin::Addresses(BTreeMap::from([
             ("EDGE".to_owned(), None),
             ("EXTERNAL".to_owned(), Some(old.clone())),

@@ -59,7 +59,8 @@ pub async fn foundation(
         context.writer.apply(namespace, &services, &observed.services),
         network_policies(cluster, observed, context),
     );
-    let (services, policies) = (claims.and(services)?, policies?);
+    let services = claims.and(services)?;
+    let policies = policies?;
     // For the addresses that the Services have by now.
     let mut addresses = Addresses::of(&services, observed.kube_nodes.clone());
     addresses.routes = Box::pin(super::routes::carry_out(cluster, observed, status, context)).await?;
@@ -117,7 +118,8 @@ pub async fn nodes(
     plan: &restart::Plan,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let (writer, namespace) = (&context.writer, cluster.namespace.as_str());
+    let writer = &context.writer;
+    let namespace = cluster.namespace.as_str();
     let config_maps = workload.config_maps(&plan.write, &plan.mend, observed);
     writer.apply(namespace, &config_maps, &observed.config_maps).await?;
     let (chosen, others): (Vec<_>, Vec<_>) = workload.nodes.iter().partition(|n| plan.write.contains(&n.id));
@@ -150,7 +152,8 @@ pub async fn budgets(
     evictable: &BTreeSet<NodeId>,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let (writer, namespace) = (&context.writer, cluster.namespace.as_str());
+    let writer = &context.writer;
+    let namespace = cluster.namespace.as_str();
     let budgets = build::pdb::build(cluster, observed, evictable);
     writer.apply(namespace, &budgets, &observed.budgets).await?;
     // At once: a pod with two budgets cannot be evicted at all.
@@ -189,7 +192,8 @@ pub async fn restore_lost(
     if cluster.spec.mode == Mode::Paused {
         return Ok(());
     }
-    let (namespace, owner) = (cluster.namespace().unwrap_or_default(), cluster.uid().unwrap_or_default());
+    let namespace = cluster.namespace().unwrap_or_default();
+    let owner = cluster.uid().unwrap_or_default();
     let asked = cluster.status.as_ref().map(|status| status.node_ids.as_slice()).unwrap_or_default();
     let nodes = cluster.status.as_ref().map(|status| status.nodes.as_slice()).unwrap_or_default();
     // By name, not by label: any ConfigMap can have a node's labels.

@@ -31,7 +31,9 @@ pub async fn resolve(
     observed: &Observed,
     context: &Context,
 ) -> Result<Result<bool, Invalid>, kube::Error> {
-    let (key, client, spec) = (cluster.key(), context.writer.client(), &resource.spec);
+    let key = cluster.key();
+    let client = context.writer.client();
+    let spec = &resource.spec;
     let has_record = resource.status.as_ref().is_some_and(|it| it.applied_backup.is_some());
     if spec.backup.is_none() && spec.restore.is_none() && !has_record {
         return Ok(Ok(false));
@@ -49,8 +51,10 @@ pub async fn resolve(
         return Ok(Err(Invalid::RestoreCaMismatch(secret)));
     }
 
-    let (image, reported) = (context.metadata.image(&key), status.restore.unwrap_or_default());
-    let (own_id, plans) = (cluster.cluster_id.to_string(), image.as_deref().map(unfinished_plans));
+    let image = context.metadata.image(&key);
+    let reported = status.restore.unwrap_or_default();
+    let own_id = cluster.cluster_id.to_string();
+    let plans = image.as_deref().map(unfinished_plans);
     let reads = |is_own| {
         plans.as_ref().map_or(reported.downloading_topics > 0, |all| {
             all.iter().any(|it| (it.source == own_id) == is_own)
@@ -114,7 +118,9 @@ pub async fn schedule_drill(
     observed: &Observed,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let (writer, namespace, name) = (&context.writer, &cluster.namespace, names::drill(&cluster.name));
+    let writer = &context.writer;
+    let namespace = &cluster.namespace;
+    let name = names::drill(&cluster.name);
     let present = Api::<CronJob>::namespaced(writer.client().clone(), namespace).get_opt(&name).await;
     let present = present.map_err(|error| write::failed::<CronJob>(&name, error))?;
     let present = present.filter(|it| write::has_same_owner(it.labels(), &names::labels(&cluster.name)));

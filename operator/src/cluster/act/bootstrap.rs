@@ -22,8 +22,8 @@ pub async fn update(observed: &Observed, writer: &Writer) -> Result<(), WriteErr
         return Ok(());
     }
     let open = async |service: &Service| {
-        let (namespace, all) =
-            (service.namespace().unwrap_or_default(), json!({"spec": {"publishNotReadyAddresses": true}}));
+        let namespace = service.namespace().unwrap_or_default();
+        let all = json!({"spec": {"publishNotReadyAddresses": true}});
         writer.amend::<Service>(&namespace, &service.name_any(), &all).await.map(drop)
     };
     try_join_all(observed.services.iter().filter(|it| leads_to_the_ready(it)).map(open)).await.map(drop)

@@ -88,7 +88,8 @@ pub async fn carry_out(
     answers: &KafkaState,
     kafka: &Pool,
 ) -> Configured {
-    let (record, image) = (&live(resource), answers.image.as_deref());
+    let record = &live(resource);
+    let image = answers.image.as_deref();
     if record.is_empty() || cluster.mode == Mode::Paused {
         return Configured { record: record.clone(), ..Configured::default() };
     }

@@ -68,7 +68,8 @@ pub async fn update(
         match stays == is_reached(pod) {
             true => Ok(()),
             false => {
-                let (namespace, uid) = (pod.namespace().unwrap_or_default(), pod.uid().unwrap_or_default());
+                let namespace = pod.namespace().unwrap_or_default();
+                let uid = pod.uid().unwrap_or_default();
                 set(&namespace, &pod.name_any(), &uid, stays, writer).await
             }
         }

@@ -66,7 +66,8 @@ async fn reset_on(
     cluster: &ValidatedCluster,
     context: &Context,
 ) -> Result<Option<String>, KafkaError> {
-    let (key, mut lost) = (cluster.key(), lost_on(broker, image));
+    let key = cluster.key();
+    let mut lost = lost_on(broker, image);
     let replicas = lost.iter().flat_map(|it| it.replicas).copied();
     let others: BTreeSet<_> = replicas.filter(|id| *id != broker.id).collect();
     for id in others {

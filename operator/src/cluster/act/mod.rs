@@ -163,7 +163,8 @@ pub async fn carry_out(
     scale_down::carry_out(&asking, &mut scale_down, context).await?;
     prune::carry_out(cluster, observed, &applied, &scale_down, &answers, context).await?;
     let voters = answers.quorum.map(|q| q.voters.iter().map(|v| v.id).collect());
-    let (addresses, authority) = (applied.addresses, applied.certificates.news);
+    let addresses = applied.addresses;
+    let authority = applied.certificates.news;
     Ok(Done {
         addresses,
         told,

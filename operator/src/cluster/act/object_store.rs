@@ -42,7 +42,8 @@ pub async fn resolve(
     observed: &Observed,
     context: &Context,
 ) -> Result<Result<bool, Invalid>, kube::Error> {
-    let (key, client) = (cluster.key(), context.writer.client());
+    let key = cluster.key();
+    let client = context.writer.client();
     let on_claims = tiering::locations_on_claims(cluster, observed);
     let has_record = resource.status.as_ref().is_some_and(|it| it.applied_store.is_some());
     let requested = match &resource.spec.tiered_storage {

@@ -22,8 +22,9 @@ async fn services_and_config(
     scale_down: &scale_down::Plan,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let (writer, namespace, owner) =
-        (&context.writer, cluster.namespace.as_str(), cluster.owner.uid.as_str());
+    let writer = &context.writer;
+    let namespace = cluster.namespace.as_str();
+    let owner = cluster.owner.uid.as_str();
     let mut wanted: Vec<_> = services.iter().map(ResourceExt::name_any).collect();
     wanted.extend(held(&observed.services, scale_down));
     writer.prune(namespace, owner, &observed.services, &wanted).await?;
@@ -59,7 +60,8 @@ pub async fn carry_out(
     answers: &KafkaState,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let (writer, namespace) = (&context.writer, cluster.namespace.as_str());
+    let writer = &context.writer;
+    let namespace = cluster.namespace.as_str();
     services_and_config(cluster, observed, &applied.services, scale_down, context).await?;
     for claim in claims::of_gone_nodes(cluster, observed, scale_down, answers) {
         let uid = claim.uid().unwrap_or_default();

@@ -103,7 +103,8 @@ async fn take_restart(
     permit: StopPermit,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let (cluster, pod) = (asking.cluster, next.pod.as_str());
+    let cluster = asking.cluster;
+    let pod = next.pod.as_str();
     tracing::info!(cluster = cluster.name, pod, "restarting pod to apply its new template");
     if let Err(error) = endpoints::set(&cluster.namespace, pod, &next.uid, false, &context.writer).await {
         permit.give_back().await;

@@ -122,8 +122,10 @@ mod tests {
 
     #[tokio::test]
     async fn the_metadata_is_followed_without_a_validated_spec() {
-        let (store, cluster) = (fixtures::SecretStore::default(), with_status(json!({"clusterId": "id"})));
-        let (context, observed) = (store.context(Vec::new()), fixtures::volumes_there(&cluster));
+        let store = fixtures::SecretStore::default();
+        let cluster = with_status(json!({"clusterId": "id"}));
+        let context = store.context(Vec::new());
+        let observed = fixtures::volumes_there(&cluster);
         carry_out(&cluster, &observed, &context).await.unwrap();
         assert!(!context.metadata.is_followed(&ClusterKey::of(&cluster)), "there is no CA");
         let wanted = fixtures::validated(&fixtures::cluster(|_| {}), &Observed::default()).unwrap();

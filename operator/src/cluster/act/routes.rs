@@ -43,7 +43,8 @@ async fn apply(
     observed: &Observed,
     context: &Context,
 ) -> Result<Vec<TlsRoute>, WriteError> {
-    let (writer, namespace) = (&context.writer, &cluster.namespace);
+    let writer = &context.writer;
+    let namespace = &cluster.namespace;
     let present = observe::list::<TlsRoute>(writer.client(), namespace, &cluster.name).await;
     let present = present.map_err(|error| write::failed::<TlsRoute>(&cluster.name, error))?;
     let wanted =

@@ -25,8 +25,10 @@ pub async fn write(
     observed: &Observed,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let (data, present) = (last_valid::data(resource), last_valid::record(resource, observed));
-    let (digest, known) = (last_valid::digest(&data), last_valid::digests(resource));
+    let data = last_valid::data(resource);
+    let present = last_valid::record(resource, observed);
+    let digest = last_valid::digest(&data);
+    let known = last_valid::digests(resource);
     let set_digests = async |digests: &[&str]| {
         context.writer.amend_status(resource, &json!({"lastValidSpecDigests": digests})).await
     };

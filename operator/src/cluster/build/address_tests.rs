@@ -62,7 +62,8 @@ impl World {
     }
 
     fn at(&self, index: usize, when: When<'_>) -> Option<String> {
-        let (listener, node) = (&self.cluster.listeners[0], &self.cluster.nodes[index]);
+        let listener = &self.cluster.listeners[0];
+        let node = &self.cluster.nodes[index];
         self.addresses.told(&self.cluster, listener, node, when).map(|address| address.to_string())
     }
 

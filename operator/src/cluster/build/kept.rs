@@ -121,7 +121,8 @@ fn kept(
     before: &BTreeMap<String, String>,
     rendered: &BTreeMap<String, String>,
 ) -> Option<BTreeMap<String, String>> {
-    let (old, new) = (before.get(names::CONFIG_FILE)?, rendered.get(names::CONFIG_FILE)?);
+    let old = before.get(names::CONFIG_FILE)?;
+    let new = rendered.get(names::CONFIG_FILE)?;
     let line = |text: &str, key: &str| text.lines().find(|l| l.starts_with(key)).map(str::to_owned);
     let mut kept = rendered.clone();
     if line(old, ROLES) != line(new, ROLES) {
@@ -177,10 +178,8 @@ fn beside(broker: &Container, container: Container) -> Container {
 /// What to note of a node: what it serves with, if it does; otherwise what was noted before.
 pub fn note(rendered: &NodeWorkload, observed: &Observed) -> Option<BTreeMap<String, String>> {
     let name = rendered.config_map.name_any();
-    let (set, map) = (
-        last_served::named(&observed.stateful_sets, &name),
-        last_served::named(&observed.config_maps, &name),
-    );
+    let set = last_served::named(&observed.stateful_sets, &name);
+    let map = last_served::named(&observed.config_maps, &name);
     let has = set.and_then(|set| set.annotations().get(names::TEMPLATE));
     let before = last_served::newest(set, map);
     let is_current = has.is_some() && before.and_then(|it| it.get(names::SERVED)) == has;

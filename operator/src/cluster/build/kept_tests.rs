@@ -34,7 +34,8 @@ fn mended(keeps: Keeps) -> BTreeMap<NodeId, Keeps> {
 #[test]
 fn what_a_node_has_lost_is_made_again_as_it_was() {
     let (observed, cluster, workload) = served(more_partitions);
-    let (map, set) = (observed.config_maps[0].clone(), observed.stateful_sets[0].clone());
+    let map = observed.config_maps[0].clone();
+    let set = observed.stateful_sets[0].clone();
     let without_map = Observed { config_maps: Vec::new(), ..observed.clone() };
     let again = workload.config_maps(&BTreeSet::new(), &BTreeMap::new(), &without_map).remove(0);
     assert_eq!(again.data, map.data);

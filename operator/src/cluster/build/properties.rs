@@ -126,7 +126,8 @@ fn replicas_by(key: &str, cluster: &ValidatedCluster) -> usize {
 
 /// Lines without which fewer than three brokers could not serve transactions, but for those of the user's.
 pub fn transaction_defaults(cluster: &ValidatedCluster, node: &Node) -> Vec<String> {
-    let (brokers, asked) = (cluster.brokers().count().max(1), configuration::fixed(cluster, node));
+    let brokers = cluster.brokers().count().max(1);
+    let asked = configuration::fixed(cluster, node);
     let defaults =
         [("transaction.state.log.min.isr", min_insync_replicas(cluster)), (TRANSACTIONS_REPLICAS, brokers)];
     let needed = defaults.into_iter().filter(|(key, _)| brokers < REPLICAS && !asked.contains_key(*key));

@@ -361,10 +361,8 @@ fn overrides_merge_by_name() {
 #[test]
 fn ids_are_left_to_a_platform_that_has_its_own() {
     let pod = |pod_ids: PodIds| {
-        let (cluster, there) = (
-            validated(&cluster(|_| {}), &Observed::default()).unwrap(),
-            Observed { pod_ids, ..Observed::default() },
-        );
+        let cluster = validated(&cluster(|_| {}), &Observed::default()).unwrap();
+        let there = Observed { pod_ids, ..Observed::default() };
         workload(&cluster, &there, &ports()).nodes[0]
             .stateful_set
             .spec

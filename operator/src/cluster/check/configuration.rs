@@ -63,7 +63,8 @@ fn files(cluster: &ValidatedCluster, node: &Node) -> (Sources, String) {
 /// The node's file, and after it what is set once it runs, as if it were started with that: so all is judged
 /// together. Without the keys that only another release may know, where the image may be of one.
 fn text(cluster: &ValidatedCluster, node: &Node) -> String {
-    let (mut known, mut node) = (cluster.clone(), node.clone());
+    let mut known = cluster.clone();
+    let mut node = node.clone();
     if cluster.image_is_chosen {
         let is_known =
             |key: &str| keys::broker(key).is_some() || keys::removed(key).is_some() || passes_through(key);

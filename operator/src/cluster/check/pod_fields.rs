@@ -25,7 +25,8 @@ pub async fn judge(
     let mut pools: Vec<&str> = Vec::new();
     for (node, rendered) in cluster.nodes.iter().zip(&workload.nodes) {
         let Some(newer) = &rendered.newer else { continue };
-        let (set, name) = (&rendered.stateful_set, rendered.stateful_set.name_any());
+        let set = &rendered.stateful_set;
+        let name = rendered.stateful_set.name_any();
         let present = observed.stateful_sets.iter().find(|it| it.name_any() == name);
         let template = |set: &StatefulSet| set.annotations().get(names::TEMPLATE).cloned();
         if pools.contains(&node.pool.as_str()) || present.is_some_and(|it| template(it) == template(set)) {

@@ -118,7 +118,8 @@ mod tests {
             let cluster = cluster(|s| s["pods"] = json!({"serviceAccountName": account}));
             validated(&cluster, &Observed::default()).unwrap()
         };
-        let (old, new) = (with("old"), with("new"));
+        let old = with("old");
+        let new = with("new");
         let render = |c: &ValidatedCluster| workload(c, &Observed::default(), &Addresses::default());
         let missing =
             |name: &str| BTreeSet::from([Reference { kind: Kind::ServiceAccount, name: name.into() }]);

@@ -88,7 +88,8 @@ pub struct StorageClasses {
 /// # Errors
 /// The first request that fails.
 pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observed, kube::Error> {
-    let (client, kube_nodes) = (context.writer.client(), context.kube_nodes.now().await);
+    let client = context.writer.client();
+    let kube_nodes = context.kube_nodes.now().await;
     let namespace = cluster.metadata.namespace.as_deref().unwrap_or_default();
     let name = cluster.metadata.name.as_deref().unwrap_or_default();
     let (claims, services, config_maps, stateful_sets, budgets, policies, pods) = futures::join!(
@@ -101,9 +102,14 @@ pub async fn observe(cluster: &KafkaCluster, context: &Context) -> Result<Observ
         list(client, namespace, name),
     );
     // Of several that fail it is always the same one that is told of.
-    let (claims, mut services, mut config_maps) = (claims?, services?, config_maps?);
+    let claims = claims?;
+    let mut services = services?;
+    let mut config_maps = config_maps?;
     let inherited = InheritedServices::extract(name, &mut services, &mut config_maps);
-    let (stateful_sets, budgets, policies, pods) = (stateful_sets?, budgets?, policies?, pods?);
+    let stateful_sets = stateful_sets?;
+    let budgets = budgets?;
+    let policies = policies?;
+    let pods = pods?;
     let is_own = |claim: &PersistentVolumeClaim| is_claim_of(cluster, claim);
     let (claims, foreign): (Vec<_>, Vec<_>) = claims.into_iter().partition(is_own);
     let foreign_claims = foreign.iter().map(ResourceExt::name_any).collect();

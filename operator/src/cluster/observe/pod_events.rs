@@ -161,7 +161,8 @@ mod tests {
             )
             .unwrap()
         };
-        let (refused, made) = (event("Warning", "FailedCreate", 1), event("Normal", "SuccessfulCreate", 2));
+        let refused = event("Warning", "FailedCreate", 1);
+        let made = event("Normal", "SuccessfulCreate", 2);
         assert!(is_failure(&refused) && !is_failure(&made));
         assert!(last_seen(&refused) < last_seen(&made));
         assert!(!is_failure(&event("Warning", "Unhealthy", 1)), "it runs");

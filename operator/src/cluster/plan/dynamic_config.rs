@@ -66,7 +66,8 @@ impl Present {
         let values = |of: &BTreeMap<ottla_wire::Str, ottla_wire::Str>| {
             of.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
         };
-        let (all, own) = (image.configs.default_broker(), image.configs.broker(id.0));
+        let all = image.configs.default_broker();
+        let own = image.configs.broker(id.0);
         Self { all: values(&all), own: values(&own), loggers: Values::new() }
     }
 }

@@ -78,7 +78,8 @@ impl World {
         let plan = restart::plan(&self.cluster, &workload, &self.observed, &self.answers);
         let mut restarted = Vec::new();
         for node in workload.nodes.into_iter().filter(|n| plan.write.contains(&n.id)) {
-            let (set, name) = (node.stateful_set, names::pod(&node.config_map.name_any()));
+            let set = node.stateful_set;
+            let name = names::pod(&node.config_map.name_any());
             let known = self.observed.stateful_sets.iter().position(|s| s.name_any() == set.name_any());
             let before = known.map(|index| self.observed.stateful_sets.remove(index));
             let template = |set: &StatefulSet| set.annotations().get(names::TEMPLATE).cloned();

@@ -27,7 +27,8 @@ const INTERNAL: [(&str, &[&str]); 4] = [
 
 /// Whether the nodes are those of the spec, all controllers vote, and the operator moves no replica.
 pub fn is_scaling_complete(cluster: &ValidatedCluster, observed: &Observed, answers: &KafkaState) -> bool {
-    let (moves, nodes) = (&cluster.reassignment, &cluster.nodes);
+    let moves = &cluster.reassignment;
+    let nodes = &cluster.nodes;
     let is_filling = moves.rebalance == Rebalance::Auto && !moves.record.filling.is_empty();
     let votes =
         |id: i32| answers.quorum.as_ref().is_some_and(|it| it.voters.iter().any(|voter| voter.id == id));
@@ -112,7 +113,8 @@ mod tests {
 
     #[test]
     fn the_minimum_is_raised_only_once_the_replicas_are_in_sync() {
-        let (cluster, mut world) = (scaled(1, 3, &json!({})), world("1"));
+        let cluster = scaled(1, 3, &json!({}));
+        let mut world = world("1");
         assert_eq!(changes(&cluster, &world), ["__transaction_state=2", "=2"]);
         assert!(min_isr(&cluster, &world.image, false).is_empty());
         assert_eq!(changes(&scaled(3, 3, &json!({})), &world), ["__transaction_state=2"]);

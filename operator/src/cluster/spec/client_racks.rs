@@ -98,7 +98,9 @@ fn of_nodes(kube_nodes: Option<&KubeNodes>, key: TopologyKey) -> BTreeMap<IpNet,
 
 /// The property's value, and the number of subnets that did not fit.
 fn joined<'a>(subnets: impl Iterator<Item = (&'a IpNet, &'a String)>) -> (String, usize) {
-    let (mut pairs, mut bytes, mut omitted) = (Vec::new(), 0, 0);
+    let mut pairs = Vec::new();
+    let mut bytes = 0;
+    let mut omitted = 0;
     for pair in subnets.map(|(subnet, rack)| format!("{subnet}={rack}")) {
         bytes += pair.len() + 1;
         if bytes <= MAX_VALUE_BYTES { pairs.push(pair) } else { omitted += 1 }

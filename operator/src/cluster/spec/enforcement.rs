@@ -63,7 +63,8 @@ pub fn check(
     for Setting { field, key, value, is_config } in
         common.chain(nodes.iter().flat_map(|node| of_node(spec, node)))
     {
-        let (key, value) = (normalized(key), value.map(str::trim));
+        let key = normalized(key);
+        let value = value.map(str::trim);
         let key = key.strip_prefix("cfg.").unwrap_or(&key);
         if let Some(reason) = objection(spec, key, value) {
             return Err(Invalid::Spec { field, reason });

@@ -167,7 +167,8 @@ mod tests {
 
     #[test]
     fn the_type_of_existing_nodes_cannot_change() {
-        let (persistent, ephemeral) = (cluster(|_| {}), ephemeral_cluster(1));
+        let persistent = cluster(|_| {});
+        let ephemeral = ephemeral_cluster(1);
         let retained = Observed { claims: claims(&persistent), ..Observed::default() };
         let error = validated(&ephemeral, &retained).unwrap_err().to_string();
         assert!(error.contains("PVC data-0-demo-main-0 has persistent data"), "{error}");

@@ -261,7 +261,8 @@ pub fn references(template: &PodTemplateSpec) -> BTreeSet<Reference> {
     spec.image_pull_secrets.iter().flatten().for_each(|s| add(Kind::Secret, Some(&s.name), None));
     let own = |volume: &&Volume| !names::is_own_volume(&volume.name);
     for volume in spec.volumes.iter().flatten().filter(own) {
-        let (config_map, secret) = (volume.config_map.as_ref(), volume.secret.as_ref());
+        let config_map = volume.config_map.as_ref();
+        let secret = volume.secret.as_ref();
         add(Kind::ConfigMap, config_map.map(|c| &c.name), config_map.and_then(|c| c.optional));
         add(Kind::Secret, secret.and_then(|s| s.secret_name.as_ref()), secret.and_then(|s| s.optional));
         let claim = volume.persistent_volume_claim.as_ref();
@@ -273,7 +274,8 @@ pub fn references(template: &PodTemplateSpec) -> BTreeSet<Reference> {
     let variables =
         containers.flat_map(|c| c.env.iter().flatten()).filter(|v| !own.contains(&v.name.as_str()));
     for source in variables.filter_map(|v| v.value_from.as_ref()) {
-        let (config_map, secret) = (source.config_map_key_ref.as_ref(), source.secret_key_ref.as_ref());
+        let config_map = source.config_map_key_ref.as_ref();
+        let secret = source.secret_key_ref.as_ref();
         add(Kind::ConfigMap, config_map.map(|c| &c.name), config_map.and_then(|c| c.optional));
         add(Kind::Secret, secret.map(|s| &s.name), secret.and_then(|s| s.optional));
     }

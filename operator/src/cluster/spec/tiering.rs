@@ -89,8 +89,8 @@ pub struct StoreChoice {
 /// The locations that the PVCs of the cluster's nodes record. Those of removed nodes may be out of date.
 pub fn locations_on_claims(cluster: &ValidatedCluster, observed: &Observed) -> Vec<String> {
     let location = |claim: &PersistentVolumeClaim| {
-        let (location, (_, id)) =
-            (claim.annotations().get(names::STORE_LOCATION)?, names::pool_and_id(claim)?);
+        let location = claim.annotations().get(names::STORE_LOCATION)?;
+        let (_, id) = names::pool_and_id(claim)?;
         cluster.nodes.iter().any(|node| node.id == id).then(|| location.clone())
     };
     observed.claims.iter().filter_map(location).collect()
@@ -182,8 +182,8 @@ pub(super) fn check_config(
         cluster.config.iter().map(|(key, value)| (format!("spec.config[{key}]"), &**key, Some(&**value)));
     let own = enforcement::of_node(&resource.spec, node).into_iter().map(|it| (it.field, it.key, it.value));
     common.chain(own).try_for_each(|(field, key, value)| {
-        let (key, value) =
-            (enforcement::normalized(key), value.filter(|it| !it.contains("${")).map(str::trim));
+        let key = enforcement::normalized(key);
+        let value = value.filter(|it| !it.contains("${")).map(str::trim);
         let reason = objection(key.trim_start_matches("cfg."), value);
         reason.map_or(Ok(()), |reason| Err(Invalid::Spec { field, reason: reason.to_owned() }))
     })

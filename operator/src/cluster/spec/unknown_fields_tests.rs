@@ -38,7 +38,8 @@ fn fields_that_are_not_known_here_are_sent_where_the_user_put_them() {
         }
     }));
     let sent = workload.nodes[0].sent().unwrap();
-    let (spec, known) = (&sent["spec"]["template"]["spec"], &workload.nodes[0].stateful_set);
+    let spec = &sent["spec"]["template"]["spec"];
+    let known = &workload.nodes[0].stateful_set;
     assert_eq!((&spec["hostnameOverride"], &spec["priorityClassName"]), (&json!("broker"), &json!("high")));
     assert_eq!(spec["tolerations"][1]["since"]["days"], 1);
     assert_eq!(spec["tolerations"][0], json!({"operator": "Exists"}));

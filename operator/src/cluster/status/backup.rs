@@ -38,13 +38,15 @@ pub async fn report(
     status: &mut KafkaClusterStatus,
     context: &Context,
 ) -> Vec<Condition> {
-    let (cluster, previous) = (found.cluster, found.resource.status.as_ref());
+    let cluster = found.cluster;
+    let previous = found.resource.status.as_ref();
     if cluster.backup.stores().next().is_none() {
         return Vec::new();
     }
     let health = context.readings.read(&cluster.key(), |it| it.backup.clone()).flatten();
     let restore = health.as_ref().map(|it| it.restore.clone()).or_else(|| previous?.restore.clone());
-    let (restore, is_requested) = (restore.unwrap_or_default(), cluster.backup.restore.is_some());
+    let restore = restore.unwrap_or_default();
+    let is_requested = cluster.backup.restore.is_some();
     let mut verdicts = Vec::from_iter(restored(&restore, is_requested, health.as_ref()));
     for (type_, reason, note) in restore_events(previous.and_then(|it| it.restore.as_ref()), &restore) {
         event(context, &found.resource.object_ref(&()), type_, reason, note).await;
@@ -120,12 +122,12 @@ fn report_last_point(
 }
 
 fn is_rolled_out(found: &Findings<'_>, store: &AppliedStore) -> bool {
-    let (observed, wanted) =
-        (found.observed, store.properties_for(StorePurpose::Backup, store.base_prefix()));
+    let observed = found.observed;
+    let wanted = store.properties_for(StorePurpose::Backup, store.base_prefix());
     let has_store = |node: &Node| {
         let file = named(&observed.config_maps, &node.name)?.data.as_ref()?.get(names::CONFIG_FILE)?;
-        let (set, pod) =
-            (named(&observed.stateful_sets, &node.name)?, named(&observed.pods, &names::pod(&node.name))?);
+        let set = named(&observed.stateful_sets, &node.name)?;
+        let pod = named(&observed.pods, &names::pod(&node.name))?;
         let is_current = pod.annotations().get(names::TEMPLATE) == set.annotations().get(names::TEMPLATE);
         let mut lines = wanted.iter().map(|(key, value)| properties::line(key, value));
         Some(is_current && pod::is_ready(pod) && lines.all(|line| file.lines().any(|it| it == line)))

@@ -15,7 +15,8 @@ pub fn cluster_id(found: &Findings<'_>) -> Option<String> {
 /// The voters that are left cannot form a majority, and a pod that still serves keeps the cluster from
 /// starting empty.
 pub fn quorum_lost(found: &Findings<'_>) -> Option<Outcome> {
-    let (advice, pods) = (advice(found)?, &found.observed.pods);
+    let advice = advice(found)?;
+    let pods = &found.observed.pods;
     // Not while the initial voters start one after the other, or while all pods are being deleted.
     let has_survivor = pods.iter().any(|it| pod::is_running(it) && !pod::is_leaving(it));
     let is_lost = !found.voters.is_empty() && !ephemeral::has_majority(pods, &found.voters);

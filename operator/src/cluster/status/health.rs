@@ -113,7 +113,8 @@ mod tests {
     fn image(leader: i32, fenced: bool) -> MetadataImage {
         let mut image = MetadataImage::empty("cluster".into());
         let topic_id = Uuid::from_bytes([1; 16]);
-        let (replicas, isr) = (vec![0], vec![0]);
+        let replicas = vec![0];
+        let isr = vec![0];
         let partition =
             PartitionRecord { partition_id: 0, topic_id, leader, replicas, isr, ..Default::default() };
         let topic = TopicRecord { name: "orders".into(), topic_id, ..Default::default() };

@@ -62,7 +62,8 @@ pub async fn tell(
     let reported = found.rejection.as_ref().map_or_else(|| outcome.clone(), |it| it.outcome(&outcome));
     let is_settled = reported.state == State::Ready && found.done.restart.to_come.is_none();
     let finalizes = raise_features(&found, &mut status, is_settled, context).await;
-    let (unreachable, lacks) = (unreachable(&status, &found), found.done.not_in_effect());
+    let unreachable = unreachable(&status, &found);
+    let lacks = found.done.not_in_effect();
     let mut about = vec![
         reporting::about(found.resource, ConditionType::ListenersReady, unreachable.clone(), context).await,
         reporting::about(found.resource, ConditionType::ConfigurationApplied, lacks, context).await,
@@ -97,7 +98,8 @@ pub async fn tell(
 
 /// Events about what has been done.
 async fn tell_news(found: &Findings<'_>, context: &Context) {
-    let (object, done) = (found.resource.object_ref(&()), found.done);
+    let object = found.resource.object_ref(&());
+    let done = found.done;
     let authority = done.authority.iter().map(|it| (EventType::Warning, "AdminAuthorityReplaced", it));
     let addresses = done.told.news.iter().map(|it| (EventType::Normal, "AddressChanged", it));
     let configured = done.configured.news.iter().map(|it| (EventType::Normal, "ConfigurationChanged", it));

@@ -139,7 +139,8 @@ fn failure(pod: &Pod) -> Option<Outcome> {
     let (container, reason) = pod::failing(pod)?;
     let waits = container.state.as_ref().and_then(|state| state.waiting.as_ref()?.message.clone());
     let cause = last_words(container).or(waits).unwrap_or_default();
-    let (cause, name) = (last_lines(&cause), pod.name_any());
+    let cause = last_lines(&cause);
+    let name = pod.name_any();
     let claims = claims_in(&cause, pod);
     let message = format!("pod {name}, container {}: {reason}: {cause}{claims}", container.name);
     Some(Outcome::degraded("PodFailing", message, false))

@@ -102,7 +102,8 @@ fn route_pending(found: &Findings<'_>) -> Option<Outcome> {
 }
 
 fn foreign_claim(found: &Findings<'_>) -> Option<Outcome> {
-    let (claim, label) = (found.observed.foreign_claims.first()?, names::CLUSTER);
+    let claim = found.observed.foreign_claims.first()?;
+    let label = names::CLUSTER;
     let message = format!(
         "PVC {claim} has this cluster's label {label}, but its name matches none of the cluster's nodes, \
          so it is ignored; remove the label"

@@ -15,12 +15,14 @@ const LOW_MIN_ISR: &str = "spec.config: the cluster-wide min.insync.replicas is 
 
 /// `None` if there has never been such a topic. It emits no event, because one replica may be intended.
 pub fn condition(found: &Findings<'_>, image: &MetadataImage) -> Option<Condition> {
-    let (type_, before) = (ConditionType::TopicsReplicated, found.conditions());
+    let type_ = ConditionType::TopicsReplicated;
+    let before = found.conditions();
     let lacking = message(image).filter(|_| found.cluster.brokers().count() > 1);
     if lacking.is_none() {
         conditions::of(type_, before)?;
     }
-    let (holds, why) = (lacking.is_none(), lacking.map(|message| ("SingleReplica", message)));
+    let holds = lacking.is_none();
+    let why = lacking.map(|message| ("SingleReplica", message));
     Some(conditions::about(type_, holds, why, before, found.resource.metadata.generation, clock::now()))
 }
 

@@ -265,7 +265,8 @@ pub async fn about(
     lacking: Option<(&'static str, String)>,
     context: &Context,
 ) -> Condition {
-    let (key, previous) = (ClusterKey::of(cluster), cluster.status.as_ref().map(|s| s.conditions.as_slice()));
+    let key = ClusterKey::of(cluster);
+    let previous = cluster.status.as_ref().map(|s| s.conditions.as_slice());
     let previous = previous.unwrap_or_default();
     if lacking.is_none() {
         context.troubles.are_over(&key, type_);

@@ -37,7 +37,8 @@ pub async fn conditions(found: &Findings<'_>, context: &Context) -> Vec<Conditio
             .await;
     }
     if health.is_owner_known {
-        let (type_, generation) = (ConditionType::StoreFenced, found.resource.metadata.generation);
+        let type_ = ConditionType::StoreFenced;
+        let generation = found.resource.metadata.generation;
         all.push(conditions::about(
             type_,
             fenced.is_some(),

@@ -67,9 +67,11 @@ pub fn refused(claim: &str, to: &str, why: &str) -> Note {
 /// by somebody else, and stay, unless their storage has refused it: then the spec may ask for less again.
 pub fn due(volumes: &[PresentVolume<'_>]) -> Vec<Growth> {
     let of = |volume: &PresentVolume<'_>| {
-        let (has, asks) = (requested(volume.claim)?, &volume.asked?.size);
+        let has = requested(volume.claim)?;
+        let asks = &volume.asked?.size;
         let is_bound = volume.claim.status.as_ref()?.phase.as_deref() == Some("Bound");
-        let (size, wanted) = (quantity::bytes(has)?, wanted(volume)?);
+        let size = quantity::bytes(has)?;
+        let wanted = wanted(volume)?;
         let is_other = wanted > size || (wanted < size && may_go_back(volume));
         let is_there = volume.claim.metadata.deletion_timestamp.is_none();
         let growth = Growth { claim: volume.claim_name(), from: has.0.clone(), to: asks.clone() };
@@ -143,7 +145,8 @@ fn may_go_back(volume: &PresentVolume<'_>) -> bool {
 
 /// Under way: the storage has not grown the volume yet, or the machine not its file system.
 fn pending(claim: &PersistentVolumeClaim) -> Option<Note> {
-    let (status, asks) = (claim.status.as_ref()?, requested(claim)?);
+    let status = claim.status.as_ref()?;
+    let asks = requested(claim)?;
     let has = status.capacity.as_ref()?.get("storage")?;
     if quantity::bytes(has)? >= quantity::bytes(asks)? {
         return None;
@@ -153,7 +156,9 @@ fn pending(claim: &PersistentVolumeClaim) -> Option<Note> {
     let failed = conditions.filter(|c| c.type_.ends_with("ResizeError") && c.status == "True");
     let error =
         failed.filter_map(|c| c.message.as_deref()).next().map(|m| format!(": {m}")).unwrap_or_default();
-    let (name, has, asks) = (claim.name_any(), &has.0, &asks.0);
+    let name = claim.name_any();
+    let has = &has.0;
+    let asks = &asks.0;
     Some(match on_machine {
         true => {
             let way = "waiting for the kubelet to resize it; if the storage driver cannot resize a mounted \

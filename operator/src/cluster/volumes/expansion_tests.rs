@@ -17,7 +17,8 @@ fn with_status(cluster: &KafkaCluster, status: &Value) -> Observed {
 #[test]
 fn a_bound_claim_grows_to_what_the_spec_says_and_never_shrinks() {
     let has = with_status(&sized("5Gi"), &json!({"phase": "Bound"}));
-    let (from, claim) = ("5Gi".to_owned(), "data-0-demo-main-0".to_owned());
+    let from = "5Gi".to_owned();
+    let claim = "data-0-demo-main-0".to_owned();
     let grown = Growth { claim, from, to: "6Gi".to_owned() };
     assert_eq!(due(&present(&sized("6Gi"), &has)), [grown]);
     assert_eq!(due(&present(&sized("5Gi"), &has)), []);
@@ -50,7 +51,8 @@ fn what_a_claim_says_of_its_size_is_told() {
             Some("ExpansionRefused"),
         ),
     ] {
-        let (cluster, observed) = (sized("5Gi"), with_status(&sized("5Gi"), &status));
+        let cluster = sized("5Gi");
+        let observed = with_status(&sized("5Gi"), &status);
         let found = present(&cluster, &observed).iter().find_map(told);
         assert_eq!(found.map(|n| n.reason), reason, "{status}");
     }

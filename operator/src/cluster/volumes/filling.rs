@@ -60,7 +60,8 @@ pub async fn run(context: Arc<Context>, clusters: Vec<Store<Guarded>>, stop: Can
         let now = Instant::now();
         let guarded: Vec<_> = clusters.iter().flat_map(Store::state).collect();
         let all = guarded.iter().filter_map(|c| c.0.as_ref().ok()).flat_map(brokers);
-        let (mut due, mut known) = (Vec::new(), HashMap::new());
+        let mut due = Vec::new();
+        let mut known = HashMap::new();
         for node in all {
             let key = format!("{}/{}", node.0.namespace().unwrap_or_default(), node.2.name);
             match next.get(&key).filter(|at| **at > now) {
@@ -97,7 +98,9 @@ async fn look(context: &Context, cluster: &KafkaCluster, pool: &NodePool, node: 
         }
         Err(_) => return SOONEST * 3,
     };
-    let (key, reserve, mut soonest) = (ClusterKey::of(cluster), reserve(cluster, pool, node), LATEST);
+    let key = ClusterKey::of(cluster);
+    let reserve = reserve(cluster, pool, node);
+    let mut soonest = LATEST;
     context.readings.note(&key, |it| it.disks.insert(node.id, disks(&directories, reserve)));
     for directory in &directories {
         let volume = pool.storage.volumes.iter().find(|v| names::volume_of(&directory.path) == Some(v.id));
@@ -161,7 +164,8 @@ async fn act(
     directory: &LogDirectory,
     name: &str,
 ) {
-    let (namespace, object) = (cluster.namespace().unwrap_or_default(), cluster.object_ref(&()));
+    let namespace = cluster.namespace().unwrap_or_default();
+    let object = cluster.object_ref(&());
     let api: Api<PersistentVolumeClaim> = Api::namespaced(context.writer.client().clone(), &namespace);
     let claim = match tokio::time::timeout(DEADLINE, api.get(name)).await {
         Ok(Ok(claim)) => claim,

@@ -48,8 +48,8 @@ fn a_volume_is_full_when_its_broker_refuses_producers() {
     };
     let of = |id| reserve(&spec, &spec.spec.node_pools[0], &node(id));
     assert_eq!((of(0), of(1)), (Some(7), Some(9)));
-    let (full, shop) =
-        (FullVolumes::default(), |name: &str| ClusterKey { namespace: "shop".into(), name: name.into() });
+    let full = FullVolumes::default();
+    let shop = |name: &str| ClusterKey { namespace: "shop".into(), name: name.into() };
     assert!(full.note(&shop("a"), "x", true) && !full.note(&shop("a"), "x", true));
     assert_eq!((full.of(&shop("a")).len(), full.of(&shop("b")).len()), (1, 0));
     assert!(full.note(&shop("a"), "x", false) && full.of(&shop("a")).is_empty());

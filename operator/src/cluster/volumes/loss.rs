@@ -206,7 +206,8 @@ pub fn judge(volume: &Lost, others: &Others) -> Result<(), RebuildBlocker> {
 }
 
 fn note(volume: &Lost, blocker: &RebuildBlocker) -> Note {
-    let (claim, node) = (&volume.claim, volume.node);
+    let claim = &volume.claim;
+    let node = volume.node;
     let (reason, what) = match volume.loss {
         Loss::Lost => ("VolumeLost", "its PersistentVolume no longer exists"),
         Loss::Empty => ("VolumeEmpty", "its volume was formatted before, but is now empty"),

@@ -69,7 +69,8 @@ fn a_node_is_rebuilt_by_itself_where_the_others_have_everything() {
     let (cluster, observed) = world(EMPTY, false);
     let [volume] = lost(&present(&cluster, &observed)).try_into().unwrap();
     assert_eq!(judge(&volume, &others(&[0, 1], &[0, 1])), Ok(()));
-    let (alone, passing) = (RebuildBlocker::Alone as fn(String) -> RebuildBlocker, RebuildBlocker::Passing);
+    let alone = RebuildBlocker::Alone as fn(String) -> RebuildBlocker;
+    let passing = RebuildBlocker::Passing;
     for (others, kind, why) in [
         (others(&[2], &[0, 1]), alone, "partition orders-0 has no other in-sync replica"),
         (

@@ -92,7 +92,8 @@ async fn mend_all(writer: &Writer, namespace: Option<&str>) -> bool {
 /// The claim as it is then, where it needed to be mended and that was possible.
 async fn mend(writer: &Writer, claim: &impl ResourceExt) -> Option<PersistentVolumeClaim> {
     let change = lacking(claim.annotations())?;
-    let (namespace, name) = (claim.namespace().unwrap_or_default(), claim.name_any());
+    let namespace = claim.namespace().unwrap_or_default();
+    let name = claim.name_any();
     match writer.amend::<PersistentVolumeClaim>(&namespace, &name, &change).await {
         Ok(mended) => Some(mended),
         Err(error) => {

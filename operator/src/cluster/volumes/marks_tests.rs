@@ -30,7 +30,8 @@ fn claims_are_made_with_the_marks_and_without_the_label_by_which_they_are_taken_
 #[test]
 fn whatever_else_is_made_has_an_owner() {
     let all = fixtures::cluster(|s| s["nodePools"][0]["replicas"] = json!(3));
-    let (cluster, there) = (fixtures::validated(&all, &Observed::default()).unwrap(), Observed::default());
+    let cluster = fixtures::validated(&all, &Observed::default()).unwrap();
+    let there = Observed::default();
     let workload = build::workload(&cluster, &there, &build::address::Addresses::default());
     let mut owned: Vec<ObjectMeta> = Vec::new();
     owned.extend(build::foundation(&cluster, &there).services.into_iter().map(|it| it.metadata));
@@ -57,7 +58,8 @@ fn the_users_word_on_a_mark_counts() {
 
 #[tokio::test]
 async fn claims_of_an_older_release_are_mended_once_whether_or_not_their_cluster_is_still_there() {
-    let (old, new) = (of_old(), fixtures::claims(&fixtures::cluster(|_| {})).remove(0));
+    let old = of_old();
+    let new = fixtures::claims(&fixtures::cluster(|_| {})).remove(0);
     let mut by_hand = new.clone();
     by_hand.labels_mut().insert(names::INSTANCE.to_owned(), "somebody".to_owned());
     let items = json!([old, by_hand]);

@@ -188,7 +188,8 @@ async fn tell(cluster: &mut KafkaCluster, notes: &[Note], context: &Context) -> 
     let lacks = notes.iter().find(|n| n.weight != Weight::Harmless);
     let why = lacks.or(notes.first()).map(|n| (n.reason, messages.join("; ")));
     let mut status = cluster.status.clone().unwrap_or_default();
-    let (type_, generation) = (ConditionType::VolumesReady, cluster.metadata.generation);
+    let type_ = ConditionType::VolumesReady;
+    let generation = cluster.metadata.generation;
     let now = conditions::about(type_, lacks.is_none(), why, &status.conditions, generation, clock::now());
     let before = status.conditions.iter().find(|c| c.type_ == now.type_);
     let is_news = match before {
@@ -202,7 +203,8 @@ async fn tell(cluster: &mut KafkaCluster, notes: &[Note], context: &Context) -> 
     }
     status.conditions.retain(|c| c.type_ != now.type_);
     status.conditions.push(now.clone());
-    let (namespace, name) = (cluster.namespace().unwrap_or_default(), cluster.name_any());
+    let namespace = cluster.namespace().unwrap_or_default();
+    let name = cluster.name_any();
     match context.writer.status::<KafkaCluster>(&namespace, &name, &status).await {
         Ok(()) => cluster.status = Some(status),
         Err(error) => tracing::warn!(

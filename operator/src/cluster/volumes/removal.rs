@@ -282,7 +282,8 @@ fn moves(from: &LogDirectory, all: &[LogDirectory], open: &[&LogDirectory]) -> (
     let moving: BTreeSet<_> = all.iter().flat_map(|d| &d.replicas).filter(|r| r.is_future).map(key).collect();
     let mut room: Vec<(u64, &str)> =
         open.iter().map(|d| (d.usable.saturating_sub(d.total / MARGIN), d.path.as_str())).collect();
-    let (mut moves, mut without) = (Vec::new(), 0);
+    let mut moves = Vec::new();
+    let mut without = 0;
     for replica in from.replicas.iter().filter(|r| !moving.contains(&key(r))) {
         match room.iter_mut().max_by_key(|(room, _)| *room).filter(|(room, _)| *room > replica.size) {
             Some((room, path)) => {

@@ -109,7 +109,8 @@ impl AdoptionRun {
 
     /// The invariants of an adoption, in addition to the usual ones.
     fn check(&self, world: &World) -> Verdict {
-        let (kafka, pods) = (world.kafka().unwrap(), world.store.list(PODS, NAMESPACE));
+        let kafka = world.kafka().unwrap();
+        let pods = world.store.list(PODS, NAMESPACE);
         let require = |holds: bool, violation: &str| if holds { Ok(()) } else { Err(violation.to_owned()) };
         let claims: Vec<_> = pods.iter().flat_map(|it| claims_of(it)).collect();
         require(BTreeSet::from_iter(&claims).len() == claims.len(), "two pods have the same PVC")?;

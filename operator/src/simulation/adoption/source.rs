@@ -84,7 +84,8 @@ pub fn properties(kind: SourceKind, layout: NodeLayout, id: i32) -> String {
         SourceKind::Strimzi => ("PLAIN-9092", "REPLICATION-9091", "CONTROLPLANE-9090", 9090, "SSL"),
         SourceKind::Bitnami => ("CLIENT", "INTERNAL", "CONTROLLER", 9093, "SASL_PLAINTEXT"),
     };
-    let (own, next) = (host(id), port + 1);
+    let own = host(id);
+    let next = port + 1;
     let voters = [0, 1, 2].map(|id| format!("{id}@{}:{port}", host(id))).join(",");
     let login = r#"plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required username="n" password="p" user_n="p";"#;
     let mut lines = vec![
@@ -132,7 +133,8 @@ fn with_one_role(combined: &str, id: i32) -> String {
 }
 
 fn pod(kind: SourceKind, id: i32) -> Value {
-    let (name, mut labels) = (pod_name(id), labels(kind));
+    let name = pod_name(id);
+    let mut labels = labels(kind);
     labels["statefulset.kubernetes.io/pod-name"] = json!(name);
     let container = json!({"name": "kafka", "env": [{"name": "OTTLA_CLUSTER_ID", "value": CLUSTER_ID}],
         "ports": [{"name": "client", "containerPort": 9092}],
@@ -145,7 +147,8 @@ fn pod(kind: SourceKind, id: i32) -> Value {
 
 /// As Strimzi's: valid for a year, and unable to sign a successor.
 fn authority(name: &str) -> CertificateAuthority {
-    let (mut params, key) = (CertificateParams::default(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::default();
+    let key = KeyPair::generate().unwrap();
     params.distinguished_name.push(DnType::CommonName, name);
     params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     [params.not_before, params.not_after] = [-1, 365].map(|days| {
@@ -228,7 +231,8 @@ impl World {
     }
 
     pub(super) fn install_source(&mut self, kind: SourceKind, layout: NodeLayout) {
-        let (mut kafka, ca) = (Kafka::new(CLUSTER_ID), authority("cluster-ca"));
+        let mut kafka = Kafka::new(CLUSTER_ID);
+        let ca = authority("cluster-ca");
         let voters = [0, 1, 2].map(|id| format!("{id}@{}:9090:{}", host(id), ids::random())).join(",");
         let nodes = if layout == NodeLayout::Dedicated { MAX_NODES } else { 3 };
         for id in 0..nodes {

@@ -83,7 +83,8 @@ fn remove(object: &mut Value, field: &str) {
 #[test]
 fn an_apply_removes_only_its_own_fields() {
     use serde_json::json;
-    let (mut owners, mut object) = (Owners::default(), json!({"data": {"theirs": 1}}));
+    let mut owners = Owners::default();
+    let mut object = json!({"data": {"theirs": 1}});
     owners.update(&Value::Null, &object);
     owners.apply(&mut object, &json!({"data": {"a/b": 1, "theirs": 1}}), false).unwrap();
     owners.apply(&mut object, &json!({"data": {"c": 1}}), false).unwrap();

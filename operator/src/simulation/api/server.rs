@@ -72,7 +72,9 @@ impl Call {
     }
 
     fn selects(&self, object: &Object) -> bool {
-        let (wanted, key, labels) = (&self.key, &object.key, &object["metadata"]["labels"]);
+        let wanted = &self.key;
+        let key = &object.key;
+        let labels = &object["metadata"]["labels"];
         let terms = |name| self.parameter(name).split(',').filter(|it| !it.is_empty());
         let has_label = |term: &str| match term.split_once('=') {
             Some((name, value)) => labels[name.trim_end_matches('!')].eq(value) != name.ends_with('!'),
@@ -231,7 +233,9 @@ impl World {
 
     fn write(&mut self, call: &Call, body: &Value) -> Written {
         assert!(call.parameter("dryRun").is_empty(), "dry runs are not modeled");
-        let (store, key, by) = (&mut self.store, &call.key, Actor::Operator);
+        let store = &mut self.store;
+        let key = &call.key;
+        let by = Actor::Operator;
         match call.method {
             Method::POST => store.create(
                 &key.sibling(&key.kind, super::text(&body["metadata"]["name"])),

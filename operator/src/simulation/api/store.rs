@@ -163,7 +163,8 @@ impl Store {
     /// Changes an object. A UID or resource version that `change` sets is a precondition.
     pub fn update(&mut self, key: &Key, by: Actor, change: impl FnOnce(&mut Value)) -> Written {
         let before = self.get(key).ok_or_else(|| not_found(key))?;
-        let (mut value, mut owners) = (before.value.clone(), before.owners.clone());
+        let mut value = before.value.clone();
+        let mut owners = before.owners.clone();
         change(&mut value);
         if ["metadata", "spec", "data"].iter().any(|part| value[part] != before[part]) {
             owners.update(&before, &value);

@@ -11,7 +11,8 @@ use std::io;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 
 pub async fn serve(peer: &Peer, stream: Box<dyn Stream>) -> io::Result<()> {
-    let (mut stream, mut head) = (BufReader::new(stream), String::new());
+    let mut stream = BufReader::new(stream);
+    let mut head = String::new();
     while stream.read_line(&mut head).await? > 2 {}
     let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
     let mut body = vec![0; length.map_or(0, |it| it.parse().unwrap())];
@@ -69,7 +70,8 @@ impl Kafka {
     }
 
     fn caught_up(&self, id: i32, now: Ms) -> CaughtUp {
-        let (node, lagging) = (&self.nodes[&id], self.lagging(id));
+        let node = &self.nodes[&id];
+        let lagging = self.lagging(id);
         let found = usize::from(node.epoch.is_some());
         let open_for_ms = now.checked_sub(node.recovered_at).filter(|_| found > 0);
         CaughtUp {

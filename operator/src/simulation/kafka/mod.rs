@@ -158,7 +158,8 @@ impl Kafka {
 
     /// The active controller's value of a broker property, dynamic defaults included.
     pub fn setting(&self, key: &'static str) -> Option<String> {
-        let (cluster, fixed) = (self.image.configs.default_broker(), &self.controller()?.settings);
+        let cluster = self.image.configs.default_broker();
+        let fixed = &self.controller()?.settings;
         let layers = BrokerLayers { cluster: &*cluster, ..BrokerLayers::fixed(fixed) };
         layers.synonyms(&[key]).into_iter().next().map(|it| it.value)
     }
@@ -196,10 +197,12 @@ impl Kafka {
 
     /// Registers a broker, or updates its addresses.
     fn register(&mut self, id: i32, fenced: bool) {
-        let (epoch, node) = (self.end(), self.nodes.get_mut(&id).unwrap());
+        let epoch = self.end();
+        let node = self.nodes.get_mut(&id).unwrap();
         let endpoint = |(name, address): (&String, &Option<ottla_client::admin::Address>)| {
             let address = address.as_ref()?;
-            let (name, host) = (name.as_str().into(), address.host.as_str().into());
+            let name = name.as_str().into();
+            let host = address.host.as_str().into();
             Some(BrokerEndpoint { name, host, port: address.port, ..Default::default() })
         };
         let record = RegisterBrokerRecord {

@@ -102,7 +102,8 @@ impl Handshake {
     fn perform(&self) -> Option<CertificateDer<'static>> {
         let client = ClientConnection::new(Arc::new(self.client.client().ok()?), self.name.clone()).ok()?;
         let server = ServerConnection::new(Arc::new(self.server.server(unix_time()).ok()?)).ok()?;
-        let (mut client, mut server) = (Connection::from(client), Connection::from(server));
+        let mut client = Connection::from(client);
+        let mut server = Connection::from(server);
         while client.is_handshaking() || server.is_handshaking() {
             deliver(&mut client, &mut server)?;
             deliver(&mut server, &mut client)?;
@@ -139,8 +140,8 @@ where
     Serving: Future<Output = io::Result<()>> + Send + 'static,
 {
     let (client, server) = tokio::io::duplex(1 << 16);
-    let (exited, serving) =
-        (peer.with(|kafka| kafka.nodes[&peer.id].exited.clone()), Box::pin(serve(server)));
+    let exited = peer.with(|kafka| kafka.nodes[&peer.id].exited.clone());
+    let serving = Box::pin(serve(server));
     tokio::spawn(async move {
         tokio::select! {
             biased;

@@ -36,7 +36,8 @@ impl Kafka {
             Some(_) => StoreState::Fenced,
             None => StoreState::Ready,
         };
-        let (message, remote_bytes) = (format!("{state:?}"), store.uploaded_to.is_some().into());
+        let message = format!("{state:?}");
+        let remote_bytes = store.uploaded_to.is_some().into();
         TieringReport { state, message, remote_bytes, takeover: store.foreign_claim, ..Default::default() }
     }
 
@@ -50,8 +51,8 @@ impl Kafka {
             self.serving().map(|id| &self.nodes[&id]).find(|it| it.config.remote_storage.is_enabled);
         let Some(node) = enabled else { return };
         let config = &node.config.remote_storage;
-        let (replicas, min_isr) =
-            (config.metadata_replication_factor.try_into().ok(), config.metadata_min_isr);
+        let replicas = config.metadata_replication_factor.try_into().ok();
+        let min_isr = config.metadata_min_isr;
         // During the rolling restart that enables tiering, a node may still start without it.
         let is_rolled_out = self.nodes.len() == self.image.cluster.brokers.len()
             && self.nodes.values().all(|it| self.store_report(it).state == StoreState::Ready);

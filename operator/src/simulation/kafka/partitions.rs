@@ -53,7 +53,8 @@ impl Kafka {
     }
 
     pub fn configure(&mut self, resource: &ConfigResource, name: &str, value: Option<Str>) {
-        let (resource_type, resource_name) = (resource.resource_type, resource.name.clone());
+        let resource_type = resource.resource_type;
+        let resource_name = resource.name.clone();
         self.append(ConfigRecord {
             resource_type,
             resource_name,
@@ -82,10 +83,12 @@ impl Kafka {
         for name in ["__consumer_offsets", "__transaction_state"] {
             let missing = self.image.topics.by_name(name).is_none().then(|| self.serving().next());
             let Some(config) = missing.flatten().map(|id| &self.nodes[&id].config) else { continue };
-            let (transactions, is_offsets) = (&config.transaction_coordinator, name == "__consumer_offsets");
+            let transactions = &config.transaction_coordinator;
+            let is_offsets = name == "__consumer_offsets";
             let replicas =
                 if is_offsets { config.offsets.replication_factor } else { transactions.replication_factor };
-            let (replicas, min_isr) = (usize::try_from(replicas).unwrap(), transactions.min_isr.to_string());
+            let replicas = usize::try_from(replicas).unwrap();
+            let min_isr = transactions.min_isr.to_string();
             if self.serving().count() >= replicas
                 && self.create_topic(name, 2, Some(replicas), rng).is_ok()
                 && !is_offsets

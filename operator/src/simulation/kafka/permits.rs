@@ -49,11 +49,13 @@ impl Kafka {
     /// What breaks if `node` stops while the nodes in `away` are missing. Harm that no waiting avoids is a
     /// cost, not a blocker.
     fn without(&self, node: i32, away: &BTreeSet<i32>) -> (Vec<Blocker>, Cost) {
-        let (mut blockers, mut cost) = (Vec::new(), Cost::default());
+        let mut blockers = Vec::new();
+        let mut cost = Cost::default();
         let stays = |id: &i32| *id != node && !away.contains(id);
         let serves = self.image.active_broker(node).is_some();
         for (topic, index, it) in self.partitions().filter(|(_, _, it)| serves && it.isr.contains(&node)) {
-            let (partition, min_isr) = (format!("{}-{index}", topic.name), self.min_isr(&topic.name, it));
+            let partition = format!("{}-{index}", topic.name);
+            let min_isr = self.min_isr(&topic.name, it);
             let in_sync: Vec<_> = it.isr.iter().copied().filter(stays).collect();
             if in_sync.len() < min_isr && in_sync.len() + 1 == it.replicas.len() {
                 cost.partitions.push(partition);
@@ -61,7 +63,8 @@ impl Kafka {
                 blockers.push(Blocker::BelowMinIsr { partition, in_sync, min_isr });
             }
         }
-        let (live, all) = (self.live_voters(), self.voter_count());
+        let live = self.live_voters();
+        let all = self.voter_count();
         let voters: Vec<_> = live.iter().copied().filter(stays).collect();
         if live.contains(&node) && voters.len() <= all / 2 {
             cost.majority = voters.len() + 1 == all;

@@ -93,7 +93,8 @@ impl World {
             return Some(frame.answer(|it: DescribeClusterRequest| self.answer_backup(peer, &it)));
         }
 
-        let (kafka, rng) = (self.clusters.get_mut(&peer.cluster).unwrap(), &mut self.rng);
+        let kafka = self.clusters.get_mut(&peer.cluster).unwrap();
+        let rng = &mut self.rng;
         // The next tick notices that the leader has exited.
         let is_led = kafka.leader.is_some_and(|id| kafka.nodes.contains_key(&id));
         let read = match key {
@@ -114,7 +115,8 @@ impl World {
             _ if !is_led => return None,
             ApiKey::DescribeQuorum => frame.answer(|_: DescribeQuorumRequest| kafka.describe_quorum()),
             _ => {
-                let (before, voters) = (kafka.image.clone(), kafka.voters.clone());
+                let before = kafka.image.clone();
+                let voters = kafka.voters.clone();
                 let answer = kafka.change(key, frame, rng);
                 let are_new_voters = voters != kafka.voters;
                 self.check_kafka_change(&peer.cluster, &before, are_new_voters);
@@ -219,7 +221,8 @@ impl Kafka {
     }
 
     fn describe_quorum(&self) -> DescribeQuorumResponse {
-        let (voters, now) = (self.voters.as_ref().unwrap(), crate::clock::now().as_millisecond());
+        let voters = self.voters.as_ref().unwrap();
+        let now = crate::clock::now().as_millisecond();
         let state = |replica_id, replica_directory_id| {
             let runs = self.nodes.get(&replica_id).is_some_and(|it| it.directory == replica_directory_id);
             let at = if runs { now } else { -1 };
@@ -246,8 +249,9 @@ impl Kafka {
     }
 
     fn add_voter(&mut self, request: &AddRaftVoterRequest) -> Result<(), ErrorCode> {
-        let (voters, id, directory) =
-            (self.voters.clone().unwrap(), request.voter_id, request.voter_directory_id);
+        let voters = self.voters.clone().unwrap();
+        let id = request.voter_id;
+        let directory = request.voter_directory_id;
         if voters.get(id).is_some() {
             return Err(ErrorCode::DuplicateVoter);
         }
@@ -304,7 +308,8 @@ impl Kafka {
         let mut grow = |name: &str, count: i32| {
             let topic =
                 Arc::clone(self.image.topics.by_name(name).ok_or(ErrorCode::UnknownTopicOrPartition)?);
-            let (first, present) = (&topic.partitions[&0], i32::try_from(topic.partitions.len()).unwrap());
+            let first = &topic.partitions[&0];
+            let present = i32::try_from(topic.partitions.len()).unwrap();
             let replicas = first.replicas.len() - first.adding_replicas.len();
             if self.serving().next().is_none() {
                 return Err(ErrorCode::InvalidReplicationFactor);
@@ -373,8 +378,8 @@ impl Kafka {
             };
             let configs = keys::all(scope).filter(is_asked).map(|key| {
                 let value = self.image.configs.get(&resource).and_then(|it| it.get(key.name)).cloned();
-                let (config_source, config_type) =
-                    (if value.is_some() { source } else { 5 }, key.value_type.code());
+                let config_source = if value.is_some() { source } else { 5 };
+                let config_type = key.value_type.code();
                 message!(describe_configs_response::DescribeConfigsResourceResult {
                     name: key.name.into(),
                     value,

@@ -96,7 +96,8 @@ impl Member {
     /// Fetches once, and thereby accepts what the fetch before has brought. Returns how many records came.
     pub(super) fn poll(&mut self) -> anyhow::Result<i64> {
         self.stay()?;
-        let (request, before) = (self.next_fetch(), std::mem::replace(&mut self.asked, Instant::now()));
+        let request = self.next_fetch();
+        let before = std::mem::replace(&mut self.asked, Instant::now());
         let answer = self.leader.call(&request, VERSION)?;
         succeeded("fetch", answer.error_code)?;
         let mut count = 0;
@@ -217,7 +218,8 @@ fn acquired(data: PartitionData) -> anyhow::Result<Vec<Range<i64>>> {
             None => runs.push(range.first_offset..range.last_offset + 1),
         }
     }
-    let (index, mut due) = (data.partition_index, runs.clone().into_iter().flatten().peekable());
+    let index = data.partition_index;
+    let mut due = runs.clone().into_iter().flatten().peekable();
     // The last batch of an answer may be cut off.
     for batch in batches(&data.records.unwrap_or_default().read()?).map_while(Result::ok) {
         for record in batch.records()? {

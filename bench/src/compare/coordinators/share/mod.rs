@@ -36,7 +36,8 @@ const GROUP_RESOURCE: i8 = 32;
 
 /// A new group drains a topic that was filled in the first round.
 pub(super) fn queue(target: &Target) -> anyhow::Result<Figures> {
-    let (topics, batches) = ([Str::from("queue")], i32::try_from(target.time.as_secs() * BATCHES_A_SECOND)?);
+    let topics = [Str::from("queue")];
+    let batches = i32::try_from(target.time.as_secs() * BATCHES_A_SECOND)?;
     if target.round == 0 {
         fill(target, &topics, PARTITIONS, batches)?;
     }
@@ -44,7 +45,8 @@ pub(super) fn queue(target: &Target) -> anyhow::Result<Figures> {
     let mut groups = [Group::new(target, name, MEMBERS, &topics, PARTITIONS, batches)?];
     form(&mut groups)?;
     let own = || usage::cpu_seconds(std::process::id());
-    let (records, before) = (groups.iter().map(Group::records).sum::<i64>() as f64, own()?);
+    let records = groups.iter().map(Group::records).sum::<i64>() as f64;
+    let before = own()?;
     let (seconds, cpu) = drain(target, &mut groups)?;
     let busy = (own()? - before) / seconds;
     groups.into_iter().flat_map(|group| group.members).try_for_each(Member::close)?;
@@ -67,7 +69,8 @@ pub(super) fn many_groups(target: &Target) -> anyhow::Result<Figures> {
     let mut groups = (0..GROUPS).map(group).collect::<Result<Vec<_>, _>>()?;
     form(&mut groups)?;
     drain(target, &mut groups)?;
-    let (all, each) = (i32::from(TOPICS) * TOPIC_PARTITIONS, groups.first().map_or(0, |it| it.partitions));
+    let all = i32::from(TOPICS) * TOPIC_PARTITIONS;
+    let each = groups.first().map_or(0, |it| it.partitions);
     let what = format!("{GROUPS} share groups, each on {each} of {all} partitions");
     Ok(vec![(format!("RSS MB with {what}"), target.resident_mb()?)])
 }
@@ -194,7 +197,8 @@ fn form(groups: &mut [Group]) -> anyhow::Result<()> {
 /// All members poll until all records have come. Returns the seconds until the last one did, and the broker's
 /// CPU-seconds until it was acknowledged.
 fn drain(target: &Target, groups: &mut [Group]) -> anyhow::Result<(f64, f64)> {
-    let (left, began) = (AtomicI64::new(groups.iter().map(Group::records).sum()), Instant::now());
+    let left = AtomicI64::new(groups.iter().map(Group::records).sum());
+    let began = Instant::now();
     let consume = |member: &mut Member| {
         let mut last = Duration::ZERO;
         while left.load(Ordering::Relaxed) > 0 {

@@ -58,8 +58,9 @@ pub fn run_client(job: &str) -> anyhow::Result<()> {
     for line in std::io::stdin().lines() {
         match line?.split(' ').collect::<Vec<_>>().as_slice() {
             ["produce", interval, count] => {
-                let (producers, interval, count) =
-                    (Arc::clone(&producers), interval.parse()?, count.parse()?);
+                let producers = Arc::clone(&producers);
+                let interval = interval.parse()?;
+                let count = count.parse()?;
                 IS_STOPPED.store(false, Ordering::Relaxed);
                 thread::spawn(move || produce(&mut producers.lock(), interval, count));
             }
@@ -129,7 +130,8 @@ impl ProducerContext for DeliveryReporter {
     fn delivery(&self, result: &DeliveryResult<'_>, number: usize) {
         match result {
             Ok(message) => {
-                let (partition, offset) = (message.partition(), message.offset().max(-1));
+                let partition = message.partition();
+                let offset = message.offset().max(-1);
                 let record =
                     PlacedRecord { producer: self.producer, number: number as u64, partition, offset };
                 emit(&ClientEvent::Acked { record, latency_ms: latency_ms(message) });
@@ -151,7 +153,8 @@ impl NumberedProducer {
             client.init_transactions(BLOCK_TIMEOUT)?;
         }
 
-        let (job, value) = (Arc::clone(job), Vec::new());
+        let job = Arc::clone(job);
+        let value = Vec::new();
         Ok(Self { job, index, client, next_number: 0, value, transactions: 0, transaction_start: None })
     }
 
@@ -190,7 +193,9 @@ impl NumberedProducer {
     }
 
     fn send(&mut self, timestamp: i64) {
-        let (job, producer, number) = (&self.job, self.index, self.next_number);
+        let job = &self.job;
+        let producer = self.index;
+        let number = self.next_number;
         self.next_number += 1;
 
         record::write(RecordId { run: RUN, producer, number }, job.random_bytes, &mut self.value);
@@ -316,7 +321,8 @@ fn report_poll_error(error: &KafkaError) {
 }
 
 fn identify(job: &ClientJob, message: &BorrowedMessage<'_>) -> Option<PlacedRecord> {
-    let (partition, offset) = (message.partition(), message.offset());
+    let partition = message.partition();
+    let offset = message.offset();
     let value = message.payload().filter(|value| value.len() == job.record_bytes);
 
     // The client checks the batch's CRC, which covers the rest of the value.

@@ -75,7 +75,8 @@ impl ClientProcess {
 
         let producers = job.producers;
         let tally = Arc::new(Mutex::new(ClientTally::new(job)));
-        let (events, shared) = (child.stdout.take().context("the client has no output")?, Arc::clone(&tally));
+        let events = child.stdout.take().context("the client has no output")?;
+        let shared = Arc::clone(&tally);
         std::thread::spawn(move || collect(events, &shared));
 
         Ok(Self { child, log, producers, tally })

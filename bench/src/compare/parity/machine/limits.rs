@@ -42,7 +42,8 @@ impl NodeLimits {
     }
 
     pub fn limit_disk(&mut self, device: &str, speed: DiskSpeed) -> anyhow::Result<()> {
-        let (iops, bps) = (u64::from(speed.iops), u64::from(speed.mb_per_s) * 1_000_000);
+        let iops = u64::from(speed.iops);
+        let bps = u64::from(speed.mb_per_s) * 1_000_000;
         if self.is_v2 {
             let limits = format!("{device} rbps={bps} wbps={bps} riops={iops} wiops={iops}");
             return set(&self.group("io")?.join("io.max"), limits);

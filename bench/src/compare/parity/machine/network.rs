@@ -34,7 +34,8 @@ impl DelayedNetwork {
         }
 
         let listener = self.runtime.block_on(TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))?;
-        let (address, delay) = (listener.local_addr()?, self.delay);
+        let address = listener.local_addr()?;
+        let delay = self.delay;
         self.runtime.spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
                 tokio::spawn(connect(client, server, delay));
@@ -49,7 +50,8 @@ async fn connect(mut client: TcpStream, server: SocketAddr, delay: Duration) -> 
     client.set_nodelay(true)?;
     server.set_nodelay(true)?;
 
-    let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
+    let (from_client, to_client) = client.split();
+    let (from_server, to_server) = server.split();
     tokio::try_join!(forward(from_client, to_server, delay), forward(from_server, to_client, delay)).map(drop)
 }
 

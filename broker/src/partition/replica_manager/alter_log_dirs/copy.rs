@@ -201,7 +201,8 @@ pub(super) fn append(
     slice: Slice,
     now: TimestampMs,
 ) -> Result<usize, Fault> {
-    let (first, dir) = (slice.first_offset, copy.dir().to_owned());
+    let first = slice.first_offset;
+    let dir = copy.dir().to_owned();
     let bytes = slice
         .records
         .read()

@@ -80,7 +80,8 @@ impl Found {
     /// Gives a copy the partition's name; whether it is there under it now.
     fn promote(&mut self, name: &TopicPartition, topic_id: Uuid) -> bool {
         let Some(from) = self.take_copy(name, topic_id) else { return false };
-        let (disk, to) = (self.directory.disk(), self.directory.path().join(name.to_string()));
+        let disk = self.directory.disk();
+        let to = self.directory.path().join(name.to_string());
         match disk.rename(&from, &to).and_then(|()| disk.sync_dir(self.directory.path())) {
             Ok(()) => {
                 info!(partition = %name, directory = %self.directory.path().display(), "completed an interrupted log directory move");

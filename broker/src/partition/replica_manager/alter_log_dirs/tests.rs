@@ -161,8 +161,8 @@ impl Fixture {
             let entries = fs::read_dir(format!("{}/{name}", self.path(directory))).unwrap();
             entries.map(move |entry| {
                 let entry = entry.unwrap();
-                let (file, len) =
-                    (entry.file_name().to_string_lossy().into_owned(), entry.metadata().unwrap().len());
+                let file = entry.file_name().to_string_lossy().into_owned();
+                let len = entry.metadata().unwrap().len();
                 format!("d{directory}/{name}/{file} {len}")
             })
         });
@@ -192,8 +192,8 @@ fn load(
 ) -> Arc<ReplicaManager> {
     let failures = Arc::new(Notify::new());
     let directories = (0..3).map(|at| {
-        let (path, disk): (PathBuf, Arc<dyn Disk>) =
-            (dir.path().join(format!("d{at}")), Arc::new(disk.clone()));
+        let path: PathBuf = dir.path().join(format!("d{at}"));
+        let disk: Arc<dyn Disk> = Arc::new(disk.clone());
         let file_system = FileSystem::new(Arc::clone(&disk), &path, Some(0));
         LogDirectory::new(path, id(at), disk, file_system, Arc::clone(&failures))
     });
@@ -206,7 +206,8 @@ fn load(
 }
 
 fn values(partition: &Partition) -> Vec<String> {
-    let (mut at, mut all) = (partition.log_start_offset(), Vec::new());
+    let mut at = partition.log_start_offset();
+    let mut all = Vec::new();
     while at < partition.log_end_offset() {
         let slice = partition.look(|log| log.read(at, 1 << 20, log.end_offset(), true)).unwrap().unwrap();
         let bytes = match slice.records {
@@ -375,7 +376,8 @@ fn what_is_refused_is_refused_as_by_kafka() {
     let second = TopicPartition::new("t", 1);
     let moved = fixture.partitions.move_to(&fixture.image, &second, &fixture.path(2), NOW);
     assert_eq!(moved.unwrap_err().code(), ErrorCode::ReplicaNotAvailable);
-    let (replicas, directories) = (Some(vec![2, NODE]), Some(vec![id(0), Uuid::ZERO]));
+    let replicas = Some(vec![2, NODE]);
+    let directories = Some(vec![id(0), Uuid::ZERO]);
     fixture.apply(PartitionChangeRecord { partition_id: 1, replicas, directories, ..Default::default() });
     assert_eq!(fixture.partitions.get(&second).unwrap().directory().id(), id(2), "as was asked for");
 

@@ -20,7 +20,8 @@ impl TieredWorld {
             self.world.bring_back();
             return Ok(());
         };
-        let (index, kind) = (i32::from(self.world.rng.one_in(4)), self.world.rng.below(200));
+        let index = i32::from(self.world.rng.one_in(4));
+        let kind = self.world.rng.below(200);
         let partitions = Arc::clone(&self.brokers[&id].partitions);
         let replica = partitions.find("t", index).unwrap();
         self.world.trace(&format!("broker {id}, partition {index}, {kind}"));
@@ -46,7 +47,8 @@ impl TieredWorld {
     }
 
     fn disturb(&mut self, id: i32, replica: &Partition) {
-        let (world, partition_id) = (&mut self.world, replica.name().partition);
+        let world = &mut self.world;
+        let partition_id = replica.name().partition;
         self.services.state.lock().is_store_down = world.rng.one_in(8);
         match world.rng.below(10) {
             0..=1 => world.move_leader(),
@@ -61,7 +63,8 @@ impl TieredWorld {
                 node.disk.settle();
             }
             6..=7 if self.is_unclean && world.active(id) => {
-                let (topic_id, isr) = (TOPIC, Some(vec![id]));
+                let topic_id = TOPIC;
+                let isr = Some(vec![id]);
                 world.decide(PartitionChangeRecord {
                     partition_id,
                     topic_id,
@@ -87,7 +90,9 @@ impl TieredWorld {
     }
 
     pub(super) fn produce(&mut self, node: i32, leader: &Arc<Partition>) {
-        let (world, now, mut batch) = (&mut self.world, self.services.now(), BatchBuilder::new(0));
+        let world = &mut self.world;
+        let now = self.services.now();
+        let mut batch = BatchBuilder::new(0);
         world.next_value += 1;
         let value = Bytes::from(world.next_value.to_string());
         if world.rng.one_in(5) {
@@ -99,7 +104,8 @@ impl TieredWorld {
         let Ok(appended) = leader.append(batch.build(), Origin::Client, RequiredAcks::All, now) else {
             return;
         };
-        let (partition, epoch) = (leader.name().partition, appended.leader_epoch);
+        let partition = leader.name().partition;
+        let epoch = appended.leader_epoch;
         world.pending.push(Pending { node, partition, epoch, end: appended.last_offset.plus(1), value });
         self.ledger(leader).add(leader, &appended, false);
     }

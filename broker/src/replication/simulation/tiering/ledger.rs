@@ -33,7 +33,8 @@ fn ending_at(partition: &Partition, end: Offset) -> Option<BatchId> {
 
 impl Ledger {
     pub(super) fn add(&mut self, leader: &Partition, appended: &Appended, is_abort: bool) {
-        let (base, end) = (appended.base_offset, appended.last_offset.plus(1));
+        let base = appended.base_offset;
+        let end = appended.last_offset.plus(1);
         let batch = Batch::parse(&content(leader, base, end)[0]).unwrap();
         self.entries.insert(
             (end, appended.leader_epoch),
@@ -99,8 +100,8 @@ impl Ledger {
     ) -> Result<Offset, Failure> {
         let log = self.log_of(replica);
         for batch in batches(&read.records.clone().read().unwrap()).map(Result::unwrap) {
-            let (header, at) =
-                (batch.header, std::mem::replace(&mut offset, Offset(batch.header.next_offset())));
+            let header = batch.header;
+            let at = std::mem::replace(&mut offset, Offset(batch.header.next_offset()));
             let expected = log.clone().map(|it| &it.batch).find(|it| it.header.base_offset <= at.0);
             match expected {
                 None if at < self.deletable => continue,

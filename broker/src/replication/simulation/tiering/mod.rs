@@ -51,8 +51,10 @@ struct TieredWorld {
 
 impl TieredWorld {
     fn new(seed: u64) -> Self {
-        let (mut world, mut rng) = (World::new(seed, Broken::Nothing), Rng::new(!seed));
-        let (is_unclean, retention_ms) = (rng.one_in(2), [15_000, 40_000, i64::MAX][rng.below(3)]);
+        let mut world = World::new(seed, Broken::Nothing);
+        let mut rng = Rng::new(!seed);
+        let is_unclean = rng.one_in(2);
+        let retention_ms = [15_000, 40_000, i64::MAX][rng.below(3)];
         for (name, value) in [
             ("remote.storage.enable", "true"),
             ("retention.ms", &retention_ms.to_string()),
@@ -60,7 +62,9 @@ impl TieredWorld {
             ("min.insync.replicas", if is_unclean { "1" } else { "2" }),
             ("segment.ms", "3000"),
         ] {
-            let (resource_type, name, value) = (resource_type::TOPIC, name.into(), Some(value.into()));
+            let resource_type = resource_type::TOPIC;
+            let name = name.into();
+            let value = Some(value.into());
             world.decide(ConfigRecord {
                 resource_type,
                 resource_name: "t".into(),
@@ -111,7 +115,8 @@ impl TieredWorld {
     fn check(&mut self) -> Result<(), Failure> {
         let services = Arc::clone(&self.services);
         for (id, replica) in self.replicas() {
-            let (mut state, objects) = (services.state.lock(), services.store.objects.lock());
+            let mut state = services.state.lock();
+            let objects = services.store.objects.lock();
             let remote = state.remote.entry(replica.name().partition).or_default();
             let checked = self.ledger(&replica).check_stored(&replica, remote, &objects);
             checked.map_err(|failure| format!("{} on broker {id}: {failure}", replica.name()))?;
@@ -147,7 +152,8 @@ impl TieredWorld {
             self.replicas().iter().for_each(|(_, replica)| self.end_transaction(replica));
             self.world.pass_time(500);
         }
-        let (replicas, state) = (self.replicas(), self.services.state.lock());
+        let replicas = self.replicas();
+        let state = self.services.state.lock();
         let logs: Vec<_> = replicas
             .iter()
             .map(|(id, it)| (id, it.name().partition, it.leadership().here, it.lineage()))
@@ -167,7 +173,8 @@ impl TieredWorld {
             }
             Ok(offset == replica.log_end_offset())
         })?;
-        let (index, start) = (replica.name().partition, replica.log_start_offset().0);
+        let index = replica.name().partition;
+        let start = replica.log_start_offset().0;
         let last = self
             .ledger(replica)
             .log_of(replica)
@@ -181,7 +188,8 @@ impl TieredWorld {
 
     /// Whether each object has a finished segment. An upload of a discarded history may stay unfinished.
     fn has_no_orphan(&self) -> bool {
-        let (state, objects) = (self.services.state.lock(), self.services.store.objects.lock());
+        let state = self.services.state.lock();
+        let objects = self.services.store.objects.lock();
         let segments =
             state.remote.values().flat_map(|it| it.all()).filter(|it| it.was_finished || self.is_unclean);
         let keys = segments.map(|it| SegmentKeys::of("", it).unwrap());
@@ -277,7 +285,8 @@ fn segments_that_were_deleted_before_their_upload_leave_no_gap_after_a_crash() {
         tiered.world.fetch(id, false);
         tiered.world.sync(id);
     }
-    let (segments, start) = (leader.segment_count(), leader.delete_records(None).unwrap());
+    let segments = leader.segment_count();
+    let start = leader.delete_records(None).unwrap();
     partitions.retain(tiered.services.now());
     assert!(leader.segment_count() < segments);
     tiered.world.kill(1, false);

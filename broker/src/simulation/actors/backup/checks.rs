@@ -191,7 +191,8 @@ impl Restored {
     /// The backup can have more keys: a replica that was cleaned and then truncated has lost some.
     fn check_keyed(&self, views: &[(i64, KeyedView)]) -> Result<(), Violation> {
         let Some((log, all)) = self.logs.get(&(KEYED.into(), 0)) else { return Ok(()) };
-        let (end, own) = (log.end_offset().0, view(all));
+        let end = log.end_offset().0;
+        let own = view(all);
         let views: Vec<_> = views.iter().filter(|(at, _)| *at == end).map(|(_, it)| it).collect();
         let matches = views.iter().any(|it| it.iter().all(|(key, record)| own.get(key) == Some(record)));
         ensure(matches, || format!("{KEYED} has {own:?} at {end}, its leader had {views:?}"))
@@ -206,7 +207,8 @@ impl Restored {
             for (at, batch) in
                 all.iter().enumerate().filter(|(_, it)| !it.header.is_control() && it.header.record_count > 0)
             {
-                let (producer, offset) = (batch.header.producer_id, batch.header.base_offset);
+                let producer = batch.header.producer_id;
+                let offset = batch.header.base_offset;
                 let ends =
                     all[at..].iter().any(|it| it.header.is_control() && it.header.producer_id == producer);
                 ensure(ends, || format!("the transaction at {offset} of {ATOMIC}-{index} has no marker"))?;
@@ -237,7 +239,8 @@ fn view(all: &[Batch]) -> KeyedView {
 
 /// `None` if a backup cannot sample it. The view is empty if the disk is broken.
 pub(super) fn view_of_leader(partition: &Partition) -> Option<(i64, KeyedView)> {
-    let (sample, mut all) = (partition.backup_sample()?, Vec::<Batch>::new());
+    let sample = partition.backup_sample()?;
+    let mut all = Vec::<Batch>::new();
     loop {
         let next = all.last().map_or(sample.start, |it| Offset(it.header.next_offset()));
         match partition

@@ -154,7 +154,8 @@ async fn commit_high_watermarks(wire: Wire, partition: i32) {
         };
         let offset = wire.call(To::Leader(TOPIC.into(), partition), false, read).await.unwrap_or(0);
         if offset > committed {
-            let (topic, metadata) = (TOPIC.into(), Str::default());
+            let topic = TOPIC.into();
+            let metadata = Str::default();
             let commit = Commit {
                 group: READERS.into(),
                 member_id: Str::default(),
@@ -191,14 +192,15 @@ fn handle(
     backups: &Shared,
     request: BackupRequest,
 ) -> LocalBoxFuture<'static, DescribeClusterResponse> {
-    let (partitions, image) = (Arc::clone(&broker.partitions), Arc::clone(&broker.image));
+    let partitions = Arc::clone(&broker.partitions);
+    let image = Arc::clone(&broker.image);
     if let (BackupRequest::Sample(SampleScope::Data), Some(keyed)) = (&request, partitions.find(KEYED, 0)) {
         backups.borrow_mut().keyed.extend(checks::view_of_leader(&keyed));
     }
     let logs =
         HostedLogs { began: partitions.context().now(), partitions, image, pause: || ready(()).boxed() };
-    let (transactions, repository) =
-        (Arc::clone(&broker.transactions.coordinator), backups.borrow().world.faulty_repository());
+    let transactions = Arc::clone(&broker.transactions.coordinator);
+    let repository = backups.borrow().world.faulty_repository();
     let probe = backups.borrow().world.probe();
     let mut response = Box::pin(async move {
         match request {
@@ -228,7 +230,8 @@ impl World {
         let mut backups = shared.borrow_mut();
         backups.committed_ends = self.books.committed_ends();
         for (id, request, reply) in backups.world.exchange(self.now, self.faulty, &self.books.truth) {
-            let (own, shared) = (wire.clone(), Rc::clone(&shared));
+            let own = wire.clone();
+            let shared = Rc::clone(&shared);
             wire.spawn(async move {
                 own.sleep(own.below(if own.fails(25) { 600 } else { 40 })).await;
                 let response = own

@@ -153,13 +153,15 @@ impl World {
 
     /// Two members in a stable group: the leader and a follower.
     fn stable_pair(&mut self) -> (Joined, Joined) {
-        let (a, b) = (self.join(""), self.join(""));
+        let a = self.join("");
+        let b = self.join("");
         self.settle(a, b)
     }
 
     fn settle(&mut self, a: Token, b: Token) -> (Joined, Joined) {
         self.advance(7_000);
-        let (a, b) = (self.joined(a), self.joined(b));
+        let a = self.joined(a);
+        let b = self.joined(b);
         let (leader, follower) = if a.leader == a.member_id { (a, b) } else { (b, a) };
         let second = self.sync(&follower, &[]);
         let first = self.sync(&leader, &[(&leader.member_id, "L"), (&follower.member_id, "F")]);
@@ -296,9 +298,11 @@ fn a_follower_that_rejoins_unchanged_keeps_the_generation_and_a_leader_does_not(
 #[test]
 fn who_does_not_sync_in_time_is_removed() {
     let mut world = World::new();
-    let (a, b) = (world.join(""), world.join(""));
+    let a = world.join("");
+    let b = world.join("");
     world.advance(7_000);
-    let (a, b) = (world.joined(a), world.joined(b));
+    let a = world.joined(a);
+    let b = world.joined(b);
     let (leader, follower) = if a.leader == a.member_id { (a, b) } else { (b, a) };
     let token = world.sync(&follower, &[]);
     for _ in 0..12 {
@@ -405,7 +409,8 @@ fn the_last_to_leave_empties_the_group_and_the_record_says_so() {
 #[test]
 fn a_static_member_returns_without_a_rebalance_and_fences_its_former_self() {
     let mut world = World::new();
-    let (a, b) = (world.join_static("", "one"), world.join_static("", "two"));
+    let a = world.join_static("", "one");
+    let b = world.join_static("", "two");
     let (leader, follower) = world.settle(a, b);
     let instance = world.group.roster().get(&follower.member_id).unwrap().instance_id.clone().unwrap();
 
@@ -440,7 +445,8 @@ fn a_static_member_returns_without_a_rebalance_and_fences_its_former_self() {
 #[test]
 fn a_static_leader_returns_and_is_told_not_to_assign() {
     let mut world = World::new();
-    let (a, b) = (world.join_static("", "one"), world.join_static("", "two"));
+    let a = world.join_static("", "one");
+    let b = world.join_static("", "two");
     let (leader, _) = world.settle(a, b);
     let instance = world.group.roster().get(&leader.member_id).unwrap().instance_id.clone().unwrap();
     let token = world.join_static("", &instance);
@@ -458,7 +464,8 @@ fn a_static_leader_returns_and_is_told_not_to_assign() {
 #[test]
 fn a_static_member_that_changes_the_protocol_causes_a_rebalance() {
     let mut world = World::new();
-    let (a, b) = (world.join_static("", "one"), world.join_static("", "two"));
+    let a = world.join_static("", "one");
+    let b = world.join_static("", "two");
     for token in [a, b] {
         assert!(world.parked(token));
     }
@@ -480,7 +487,8 @@ fn a_static_member_that_changes_the_protocol_causes_a_rebalance() {
 #[test]
 fn a_static_member_may_be_away_for_its_session_but_not_longer() {
     let mut world = World::new();
-    let (a, b) = (world.join_static("", "one"), world.join_static("", "two"));
+    let a = world.join_static("", "one");
+    let b = world.join_static("", "two");
     let (leader, follower) = world.settle(a, b);
     world.leave("", Some("nobody"));
     world.advance(9_000);

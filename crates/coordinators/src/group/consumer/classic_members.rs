@@ -173,7 +173,8 @@ fn classic_member(
     old: Option<&Member>,
 ) -> Member {
     let rack_id = subscription.rack_id.as_ref().filter(|rack| !rack.is_empty()).map(owned);
-    let (session_timeout_ms, protocols) = (request.session_timeout_ms, request.protocols.clone());
+    let session_timeout_ms = request.session_timeout_ms;
+    let protocols = request.protocols.clone();
     Member {
         instance_id: request.instance_id.clone().or_else(|| old?.instance_id.clone()),
         rack_id: rack_id.or_else(|| old?.rack_id.clone()),

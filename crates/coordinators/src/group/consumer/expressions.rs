@@ -44,15 +44,16 @@ impl ConsumerGroup {
             || self.own.pace.matched.as_ref().is_none_or(is_outdated)
         {
             self.own.pace.matched = Some((step.image.into(), self.own.pace.resolving.begin(step.now)));
-            let (expressions, image) =
-                (self.own.wanted_expressions.keys().cloned().collect(), step.image.clone().into());
+            let expressions = self.own.wanted_expressions.keys().cloned().collect();
+            let image = step.image.clone().into();
             step.effects.work.push(Work::Resolve { began: step.now, expressions, image, may_describe });
         }
     }
 
     /// Writes the expressions that match other topics than before.
     pub(super) fn on_resolved(&mut self, resolved: BTreeMap<Str, Resolved>, step: &mut Step<'_>) {
-        let (mut has_changed, matched) = (false, self.own.pace.matched.take());
+        let mut has_changed = false;
+        let matched = self.own.pace.matched.take();
         for (text, new) in resolved {
             let old = self.own.expressions.get(&text).map(|old| &old.topics);
             if self.own.wanted_expressions.contains(&text) && old != Some(&new.topics) {

@@ -39,8 +39,10 @@ pub fn upgraded(group: &ClassicGroup, limits: &Limits, image: &MetadataImage) ->
     } else if group.roster().len() > limits.max_size {
         return Err(refused("it has more members than group.consumer.max.size"));
     }
-    let (epoch, mut entries) = (group.generation(), Vec::new());
-    let (mut topics, mut taken) = (std::collections::BTreeSet::new(), Partitions::new());
+    let epoch = group.generation();
+    let mut entries = Vec::new();
+    let mut topics = std::collections::BTreeSet::new();
+    let mut taken = Partitions::new();
     let members = group.roster().iter().map(|old| upgraded_member(old, group.protocol_name(), image));
     let mut members: Vec<UpgradedMember> = members.collect::<Result<_, _>>().map_err(refused)?;
     // A classic leader may give a partition to two members. Here it has one holder.
@@ -124,7 +126,8 @@ fn upgraded_member(
     };
     let held = assignment.assigned_partitions.iter().map(|it| (&it.topic, &it.partitions));
     let reported = subscription.owned_partitions.iter().map(|it| (&it.topic, &it.partitions));
-    let (assigned, owned) = (partitions_of(held, image), partitions_of(reported, image));
+    let assigned = partitions_of(held, image);
+    let owned = partitions_of(reported, image);
     Ok(UpgradedMember { id: old.id.clone(), member, assigned, owned })
 }
 

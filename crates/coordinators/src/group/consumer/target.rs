@@ -26,11 +26,12 @@ impl ConsumerGroup {
             self.follow_topics(step);
             return false;
         };
-        let (old, assignor) =
-            (self.members.get(id).cloned().unwrap_or_default(), self.assignor(&step.limits.own));
+        let old = self.members.get(id).cloned().unwrap_or_default();
+        let assignor = self.assignor(&step.limits.own);
         self.write(Entry::Member(id.clone(), Some(Arc::clone(&new))), step);
         self.drop_unused_expressions(step);
-        let (renames, rephrases) = (old.topics != new.topics, old.expression != new.expression);
+        let renames = old.topics != new.topics;
+        let rephrases = old.expression != new.expression;
         // A new expression raises the epoch when its topics are known.
         let is_resolved = new.expression.is_empty() || self.own.expressions.contains_key(&new.expression);
         if renames || (rephrases && is_resolved) || assignor != self.assignor(&step.limits.own) {

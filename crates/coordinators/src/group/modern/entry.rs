@@ -64,8 +64,10 @@ impl<K: Kind> Group<K> {
             Entry::TargetEpoch(new) => Entry::TargetEpoch(replace(&mut self.target_epoch, new)),
             Entry::Target(id, new) => Entry::Target(id.clone(), put(&mut self.targets, &id, new)),
             Entry::Current(id, new) => {
-                let (old, none) = (put(&mut self.currents, &id, new.clone()), Current::default());
-                let (before, after) = (old.as_deref().unwrap_or(&none), new.as_deref().unwrap_or(&none));
+                let old = put(&mut self.currents, &id, new.clone());
+                let none = Current::default();
+                let before = old.as_deref().unwrap_or(&none);
+                let after = new.as_deref().unwrap_or(&none);
                 K::note_current(&mut self.own, &id, before, after);
                 self.watch_revocation(&id, now);
                 Entry::Current(id, old)
@@ -83,7 +85,8 @@ impl<K: Kind> Group<K> {
     /// All its entries.
     #[cfg(any(test, feature = "testing"))]
     pub fn entries(&self) -> Vec<Entry<K>> {
-        let (mut copy, now) = (self.clone(), Now { monotonic_ms: 0, wall_ms: 0 });
+        let mut copy = self.clone();
+        let now = Now { monotonic_ms: 0, wall_ms: 0 };
         let entries = self.tombstones().into_iter().map(|tombstone| copy.apply(tombstone, now)).collect();
         assert!(!copy.exists(), "entries without a member: {copy:?}");
         entries

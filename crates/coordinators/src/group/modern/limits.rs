@@ -52,7 +52,8 @@ impl<K: Kind> NodeLimits<K> {
 
     /// The settings of a group.
     pub fn of_group(&self, group: &Str, image: &MetadataImage) -> Limits<K> {
-        let (mut limits, configs) = (self.usual.clone(), Configs::of(K::NAME, group, self.node_id, image));
+        let mut limits = self.usual.clone();
+        let configs = Configs::of(K::NAME, group, self.node_id, image);
         let [sessions, heartbeats, assignments] = self.bounds;
         configs.of_broker("assignment.interval.ms", &mut limits.assignment_interval_ms);
         configs.within("assignment.interval.ms", assignments, &mut limits.assignment_interval_ms);

@@ -87,7 +87,8 @@ impl<K: Kind> Group<K> {
     /// A static member that returns under a new id gets all that its former id had.
     pub(in crate::group) fn take_over_instance(&mut self, from: Identity<'_>, step: &mut Step<'_, K>) {
         let Some(old) = from.instance_id.and_then(|it| self.instances.get(it)).cloned() else { return };
-        let (member, target) = (self.members.get(&old).cloned(), self.target(&old));
+        let member = self.members.get(&old).cloned();
+        let target = self.target(&old);
         let current =
             Current { epoch: JOIN_EPOCH, previous_epoch: JOIN_EPOCH, ..(*self.current(&old)).clone() };
         self.remove_member(&old, step);

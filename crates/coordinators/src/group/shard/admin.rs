@@ -146,7 +146,8 @@ impl Shard {
         partitions: &[TopicIndex],
         turn: &mut WriteContext<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
-        let (classic, modern) = (self.groups.get(id), self.committing(id));
+        let classic = self.groups.get(id);
+        let modern = self.committing(id);
         if classic.is_none() && modern.is_none() {
             return Err(ErrorCode::GroupIdNotFound);
         }

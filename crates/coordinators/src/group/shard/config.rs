@@ -37,7 +37,8 @@ impl ShardConfig {
     pub fn of(config: &Config) -> Self {
         let millis = |duration: Duration| i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
         let short = |duration: Duration| i32::try_from(duration.as_millis()).unwrap_or(i32::MAX);
-        let (node_id, group) = (config.node_id, &config.group);
+        let node_id = config.node_id;
+        let group = &config.group;
         Self {
             limits: Limits {
                 min_session_timeout_ms: short(group.min_session_timeout),

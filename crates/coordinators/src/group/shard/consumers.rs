@@ -33,7 +33,8 @@ impl Hosted for Consumer {
     fn carry_out(shard: &mut Shard, id: &Str, effects: Effects, turn: &mut WriteContext<Shard>) {
         effects.work.into_iter().for_each(|work| turn.command((id.clone(), work)));
         if let Some(snapshot) = effects.successor {
-            let (limits, now) = (shard.config.limits, turn.now);
+            let limits = shard.config.limits;
+            let now = turn.now;
             turn.write(shard, GroupRecord::Group { group: id.clone(), snapshot: Some(snapshot) });
             shard.with_group(id, turn, |group, effects| group.on_loaded(&limits, now, effects));
         }
@@ -85,7 +86,8 @@ impl Shard {
         trial.admit(request, &limits)?;
         if let Some(topic) = classic.and_then(|group| unknown_assigned_topic(group, &turn.image())) {
             // If the topic was deleted, the next assignment does not have it.
-            let (limits, now) = (self.config.limits, turn.now);
+            let limits = self.config.limits;
+            let now = turn.now;
             self.with_group(id, turn, |group, effects| group.rebalance_if_stable(&limits, now, effects));
             let message = format!(
                 "Classic group {id} cannot become a consumer group yet: its assignment has the topic {topic}, \

@@ -63,7 +63,8 @@ impl Shard {
         reply: Reply<Result<Joined, JoinRefused>>,
         turn: &mut WriteContext<Self>,
     ) {
-        let (limits, now) = (self.config.limits, turn.now);
+        let limits = self.config.limits;
+        let now = turn.now;
         let is_mixed = self.consumers.get(id).is_some_and(|group| !group.members().is_empty());
         let refusal = if !limits.allows_session(join.session_timeout_ms) {
             Some(ErrorCode::InvalidSessionTimeout)
@@ -99,7 +100,8 @@ impl Shard {
             let synced = self.with(id, turn, |group: &mut ConsumerGroup, step| group.sync(sync, step));
             return turn.answer(reply, synced.unwrap_or(Err(ErrorCode::UnknownMemberId)));
         }
-        let (token, now) = (self.waiting.token(), turn.now);
+        let token = self.waiting.token();
+        let now = turn.now;
         self.waiting.syncs.insert(token, reply);
         self.with_group(id, turn, |group, effects| group.sync(token, sync, now, effects));
     }
@@ -127,7 +129,8 @@ impl Shard {
 
     /// Handles LeaveGroup. Returns the outcome for each member.
     pub fn leave(&mut self, id: &Str, leaving: &[Leaving], turn: &mut WriteContext<Self>) -> Vec<ErrorCode> {
-        let (limits, now) = (self.config.limits, turn.now);
+        let limits = self.config.limits;
+        let now = turn.now;
         let fates = self.with_group(id, turn, |group, effects| group.leave(leaving, &limits, now, effects));
         let fates = fates
             .or_else(|| self.with(id, turn, |group: &mut ConsumerGroup, step| group.remove(leaving, step)));
@@ -160,7 +163,8 @@ impl Shard {
         if let Some(before) = before {
             self.replace_group(id.clone(), Some(ClassicGroup::from_snapshot(id.clone(), before)));
         }
-        let (limits, mut effects) = (self.config.limits, Effects::default());
+        let limits = self.config.limits;
+        let mut effects = Effects::default();
         let Some(group) = self.groups.get_mut(&id) else { return };
         if goes_back {
             group.on_loaded(&limits, now, &mut effects);

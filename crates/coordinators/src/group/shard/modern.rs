@@ -163,8 +163,10 @@ impl Shard {
         turn: &mut WriteContext<Self>,
         event: impl FnOnce(&mut Group<K>, &mut Step<'_, K>) -> R,
     ) -> Option<R> {
-        let (groups, image) = (K::groups_mut(self), turn.image());
-        let (group, limits) = (groups.by_id.get_mut(id)?, groups.limits.of_group(id, &image));
+        let groups = K::groups_mut(self);
+        let image = turn.image();
+        let group = groups.by_id.get_mut(id)?;
+        let limits = groups.limits.of_group(id, &image);
         let mut step =
             Step { image: &image, limits, now: turn.now, written: Vec::new(), effects: Default::default() };
         let result = event(group, &mut step);

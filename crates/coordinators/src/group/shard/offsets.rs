@@ -28,7 +28,8 @@ impl Shard {
         turn: &mut WriteContext<Self>,
     ) -> Result<Vec<ErrorCode>, ErrorCode> {
         self.check_commit(&commit, turn)?;
-        let (now, mut fates) = (turn.now.wall_ms, Vec::with_capacity(commit.partitions.len()));
+        let now = turn.now.wall_ms;
+        let mut fates = Vec::with_capacity(commit.partitions.len());
         for partition in commit.partitions {
             // Kafka counts UTF-16 characters.
             if partition.metadata.encode_utf16().count() > self.config.offset_metadata_max_bytes {
@@ -132,7 +133,8 @@ impl Shard {
 
     fn check_commit(&mut self, commit: &Commit, turn: &mut WriteContext<Self>) -> Result<(), ErrorCode> {
         let from = Identity { member_id: &commit.member_id, instance_id: commit.instance_id.as_ref() };
-        let (now, is_transactional) = (turn.now, turn.transaction().is_some());
+        let now = turn.now;
+        let is_transactional = turn.transaction().is_some();
         if let Some(group) = self.consumers.get(&commit.group) {
             return check_member(group, commit, is_transactional, |it| Some((it.topic_id, it.partition)));
         } else if let Some(group) = self.streams.get(&commit.group) {

@@ -387,7 +387,8 @@ fn everybody_who_waits_is_answered_when_the_partition_goes() {
 
 #[test]
 fn requests_about_unknown_groups_are_refused() {
-    let (mut world, member) = (world(), Str::from("m"));
+    let mut world = world();
+    let member = Str::from("m");
     assert_eq!(world.heartbeat(&member, 1), Err(ErrorCode::UnknownMemberId));
     assert_eq!(world.leave(&member), [ErrorCode::UnknownMemberId]);
     assert_eq!(world.syncs(&member, 1).answer(), Some(Err(ErrorCode::UnknownMemberId)));

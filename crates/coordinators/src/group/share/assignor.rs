@@ -40,7 +40,8 @@ fn share_out(partitions: &Partitions, previous: &[&Partitions]) -> Vec<Partition
     let members = previous.len().max(1);
     let sharing = members.div_ceil(partitions.len().max(1));
     let mut seats: BTreeMap<TopicPartition, usize> = partitions.iter().map(|it| (*it, sharing)).collect();
-    let (least, mut spare) = (seats.len() * sharing / members, seats.len() * sharing % members);
+    let least = seats.len() * sharing / members;
+    let mut spare = seats.len() * sharing % members;
     let mut parts = vec![Partitions::new(); previous.len()];
     for (part, had) in parts.iter_mut().zip(previous) {
         for partition in *had {

@@ -50,7 +50,8 @@ impl ShareGroup {
         if request.epoch == JOIN_EPOCH {
             tracing::info!(group = %self.id, member = %id, client = %request.client_id, "member joined the group");
         }
-        let (before, asks) = (self.current(&id), request.topics.is_some());
+        let before = self.current(&id);
+        let asks = request.topics.is_some();
         let has_resubscribed = self.subscribe(request, step);
         let is_complete = self.own.complete_for.is(step.image) && self.hashed.is(step.image);
         let has_other_topics = has_resubscribed || self.has_other_topics(step.image);
@@ -107,7 +108,8 @@ impl ShareGroup {
     }
 
     fn reconcile(&mut self, id: &Str, step: &mut Step<'_>) {
-        let (member, target) = (self.members.get(id).cloned().unwrap_or_default(), self.target(id));
+        let member = self.members.get(id).cloned().unwrap_or_default();
+        let target = self.target(id);
         let is_wanted = |(topic, _): &&TopicPartition| {
             step.image.topics.by_id(topic).is_some_and(|it| member.topics.contains(&it.name))
         };

@@ -94,7 +94,8 @@ impl ShareGroup {
         step: &mut Step<'_>,
     ) -> Result<Partitions, ErrorCode> {
         self.check_empty()?;
-        let (mut states, is_meant) = (self.states(), |id: &Uuid| only.is_none_or(|it| it.contains(id)));
+        let mut states = self.states();
+        let is_meant = |id: &Uuid| only.is_none_or(|it| it.contains(id));
         for topics in [&mut states.initialising, &mut states.initialised] {
             states
                 .deleting
@@ -119,7 +120,8 @@ impl ShareGroup {
 
     /// Forgets topics that no longer exist. Share coordinators delete their states by themselves.
     pub fn forget_deleted_topics(&mut self, step: &mut Step<'_>) {
-        let (mut states, exists) = (self.states(), |id: &Uuid| step.image.topics.by_id(id).is_some());
+        let mut states = self.states();
+        let exists = |id: &Uuid| step.image.topics.by_id(id).is_some();
         states.initialising.retain(|id, _| exists(id));
         states.initialised.retain(|id, _| exists(id));
         states.deleting.retain(|id, _| exists(id));
@@ -144,7 +146,8 @@ impl ShareGroup {
 
     /// Announces the partitions of subscribed topics that have no state yet.
     pub(super) fn initialise_new(&mut self, step: &mut Step<'_>) -> Option<Initialisation> {
-        let (states, mut starts) = (self.own.states.clone().unwrap_or_default(), BTreeMap::new());
+        let states = self.own.states.clone().unwrap_or_default();
+        let mut starts = BTreeMap::new();
         for topic in self.own.named_topics.keys().filter_map(|name| step.image.topics.by_name(name)) {
             let known = states.initialised.get(&topic.id).map(|(_, partitions)| partitions);
             // A partition that is added to a topic in use has nothing that the group may skip.

@@ -24,7 +24,8 @@ pub(super) struct Candidate {
 
 /// The target of each candidate. `tasks` has the number of standbys for each task.
 pub(super) fn assign(members: &[Candidate], tasks: &[(TaskId, usize)]) -> Vec<Tasks> {
-    let (mut placement, claims) = (Placement::new(members), claims(members));
+    let mut placement = Placement::new(members);
+    let claims = claims(members);
     // By partition first, so that a member that must give tasks up keeps some of each subtopology.
     let mut tasks: Vec<_> = tasks.iter().collect();
     tasks.sort_by_key(|((subtopology, partition), _)| (*partition, subtopology));
@@ -88,7 +89,8 @@ impl<'a> Placement<'a> {
 
     fn place_active(&mut self, mut tasks: Vec<&'a TaskId>, claims: &BTreeMap<&TaskId, Vec<Claim>>) {
         let members = self.members.len().max(1);
-        let (least, mut spare) = (tasks.len() / members, tasks.len() % members);
+        let least = tasks.len() / members;
+        let mut spare = tasks.len() % members;
         for role in [Role::Active, Role::Warmup] {
             tasks.retain(|id| {
                 let has_room = |place| self.load(place) < least || (self.load(place) == least && spare > 0);

@@ -3,7 +3,8 @@ use proptest::prelude::*;
 use super::*;
 
 fn member(process: usize, previous: Tasks) -> Candidate {
-    let (process, previous) = (process.to_string().into(), Arc::new(previous));
+    let process = process.to_string().into();
+    let previous = Arc::new(previous);
     Candidate { process, rack: Vec::new(), previous, progress: Arc::default() }
 }
 

@@ -157,14 +157,16 @@ impl StreamsGroup {
             self.own.shut_down_by.get_or_insert_with(|| id.clone());
         }
         if request.epoch < JOIN_EPOCH {
-            let (beat, (statuses, missing)) = (self.leave(&id, request.epoch, step), Default::default());
+            let beat = self.leave(&id, request.epoch, step);
+            let (statuses, missing) = Default::default();
             return Answer { beat, limits: None, statuses, endpoints_epoch: 0, endpoints: None, missing };
         }
         if request.epoch == JOIN_EPOCH {
             tracing::info!(group = %self.id, member = %id, client = %request.client_id, "member joined the group");
             self.take_over_instance(request.identity(), step);
         }
-        let (before, needs_tasks) = (self.current(&id), self.needs_tasks(&request));
+        let before = self.current(&id);
+        let needs_tasks = self.needs_tasks(&request);
         self.take_in(&mut request, layout, step);
         self.assign_if_due(layout, step);
         self.reconcile(&id, request.owned.as_ref(), step);
@@ -266,7 +268,8 @@ impl StreamsGroup {
         if self.own.delayed_until.is_some() || !self.is_assignor_due(step) {
             return;
         }
-        let (limits, topology) = (&step.limits.own, self.topology());
+        let limits = &step.limits.own;
+        let topology = self.topology();
         let tasks = layout.tasks.iter().flat_map(|(id, size)| {
             let has_state = topology
                 .and_then(|it| it.subtopology(id))
@@ -285,8 +288,8 @@ impl StreamsGroup {
     }
 
     fn statuses(&self, id: &Str, layout: &Layout, limits: &OwnLimits) -> Vec<Status> {
-        let (member, newest) =
-            (self.members.get(id).cloned().unwrap_or_default(), self.topology().map(|it| it.epoch()));
+        let member = self.members.get(id).cloned().unwrap_or_default();
+        let newest = self.topology().map(|it| it.epoch());
         let lacks: Vec<_> =
             limits.rack_tags().filter(|tag| !member.tags.contains_key(*tag)).map(str::to_owned).collect();
         let all = [

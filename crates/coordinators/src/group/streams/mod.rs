@@ -122,7 +122,8 @@ impl Kind for Streams {
     type Effects = ();
 
     fn terms(member: &Member) -> Terms<'_> {
-        let (instance_id, rebalance_timeout_ms) = (member.instance_id.as_ref(), member.rebalance_timeout_ms);
+        let instance_id = member.instance_id.as_ref();
+        let rebalance_timeout_ms = member.rebalance_timeout_ms;
         Terms { instance_id, rebalance_timeout_ms, session_timeout_ms: None }
     }
 

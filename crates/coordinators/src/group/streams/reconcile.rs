@@ -18,7 +18,8 @@ impl StreamsGroup {
     }
 
     fn advanced(&self, id: &Str, current: &Current, owned: Option<&Tasks>) -> Current {
-        let (target, epoch) = (self.target(id), self.target_epoch());
+        let target = self.target(id);
+        let epoch = self.target_epoch();
         let has =
             |task: &Task| Role::ALL.iter().any(|role| current.assigned.contains_key(&task.in_role(*role)));
         let free: Tasks = target
@@ -31,7 +32,9 @@ impl StreamsGroup {
             let other = Role::ALL.iter().map(|role| task.in_role(*role)).find(|it| target.contains(it));
             other.filter(|it| task.role != Role::Active && (it.role == Role::Active || free.contains(it)))
         };
-        let (mut kept, mut revoking, mut promoted) = (Held::new(), Held::new(), Vec::new());
+        let mut kept = Held::new();
+        let mut revoking = Held::new();
+        let mut promoted = Vec::new();
         for (task, since) in &current.assigned {
             match is_replaced(task) {
                 _ if target.contains(task) => drop(kept.insert(task.clone(), *since)),

@@ -86,7 +86,8 @@ fn check_shape(topology: &Topology) -> Result<(), Fault> {
 }
 
 fn lay_out(topology: &Topology, image: &MetadataImage) -> Result<Layout, Fault> {
-    let (all, mut sizes) = (topology.in_kafkas_order(), Sizes { image, decided: BTreeMap::new() });
+    let all = topology.in_kafkas_order();
+    let mut sizes = Sizes { image, decided: BTreeMap::new() };
     let sources = all.iter().flat_map(|it| &it.source_topics);
     let absent: BTreeSet<_> = sources.filter(|name| sizes.existing(name).is_none()).collect();
     if !absent.is_empty() {
@@ -181,8 +182,8 @@ impl Sizes<'_> {
     fn count_tasks(&mut self, all: &[&Subtopology]) -> Result<BTreeMap<Str, i32>, Fault> {
         let mut tasks = BTreeMap::new();
         for subtopology in all {
-            let (id, size) =
-                (&subtopology.subtopology_id, inputs(subtopology).filter_map(|it| self.of(it)).max());
+            let id = &subtopology.subtopology_id;
+            let size = inputs(subtopology).filter_map(|it| self.of(it)).max();
             let size = size.ok_or_else(|| {
                 Fault::Lasting(format!(
                     "Subtopology {id} has no source topic. Every subtopology must read at least one topic."
@@ -205,7 +206,8 @@ impl Sizes<'_> {
             all.iter().flat_map(|it| it.repartition_source_topics.iter().chain(&it.state_changelog_topics));
         let mut missing = BTreeMap::new();
         for topic in internal {
-            let (name, partitions) = (&topic.name, self.decided.get(&topic.name).copied().unwrap_or(0));
+            let name = &topic.name;
+            let partitions = self.decided.get(&topic.name).copied().unwrap_or(0);
             match self.existing(name) {
                 None => drop(missing.insert(name, TopicInfo { partitions, ..topic.clone() })),
                 Some(found) if found == partitions => {}

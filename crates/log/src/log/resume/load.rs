@@ -40,7 +40,8 @@ impl Log {
         checksum: u32,
         opening: &Opening,
     ) -> Result<bool, LogError> {
-        let (active, prefix) = (self.active()?, &point.prefix);
+        let active = self.active()?;
+        let prefix = &point.prefix;
         // Every broker lowers the recovery point when it truncates. Without this check, batches that were
         // truncated and fetched again would match although they were never flushed.
         let is_flushed = opening.clean || prefix.end() <= opening.recovery_point;

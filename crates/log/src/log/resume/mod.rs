@@ -115,7 +115,8 @@ impl Log {
         if epochs.is_empty() {
             // All records are below the log start offset. A full recovery would still find the last epoch.
             let last = &prefix.last_batch.header;
-            let (epoch, start) = (LeaderEpoch(last.partition_leader_epoch), Offset(last.base_offset));
+            let epoch = LeaderEpoch(last.partition_leader_epoch);
+            let start = Offset(last.base_offset);
             epochs.push(EpochStart { epoch, start });
         }
         let point = ResumePoint { prefix, epochs, producers: self.producers.clone() };

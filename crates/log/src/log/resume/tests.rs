@@ -50,7 +50,8 @@ impl Fixture {
 
     /// Opens the log as after `kill -9`, and returns the bytes read.
     fn restart(&mut self, opening: Opening) -> u64 {
-        let (before, end) = (self.disk.bytes_read(), self.log.end);
+        let before = self.disk.bytes_read();
+        let end = self.log.end;
         self.log = open(&self.disk, opening);
         let read = self.disk.bytes_read() - before;
         assert_eq!(self.log.end, end);
@@ -59,7 +60,8 @@ impl Fixture {
     }
 
     fn assert_resumes(&mut self) {
-        let (read, size) = (self.restart(self.checkpoints()), self.log.size());
+        let read = self.restart(self.checkpoints());
+        let size = self.log.size();
         println!("read {read} of {size} bytes");
         assert!(read <= size / 20, "read {read} of {size} bytes");
     }
@@ -239,8 +241,8 @@ fn damage_that_fails_a_truncation_is_removed_by_the_next_recovery() {
     assert!(fixture.idle());
     fixture.append_kib(5);
     // Below the resume point, but after the index entry from which the truncation searches.
-    let (checkpoints, (_, position)) =
-        (fixture.checkpoints(), fixture.log.view().position_of(Offset(101)).unwrap());
+    let checkpoints = fixture.checkpoints();
+    let (_, position) = fixture.log.view().position_of(Offset(101)).unwrap();
     fixture.overwrite(&first_segment(names::LOG), position, &[0xff; 20]);
     assert!(fixture.log.truncate_to(Offset(104), NOW).is_err());
     assert_eq!(open(&fixture.disk, checkpoints).end, Offset(101));
@@ -256,7 +258,8 @@ fn a_truncation_replays_the_producers_from_the_resume_point() {
     fixture.append_kib(4096);
     assert!(fixture.idle());
     append(&mut fixture, 2, 0);
-    let (end, producers) = (fixture.log.end, fixture.log.active_producers());
+    let end = fixture.log.end;
+    let producers = fixture.log.active_producers();
     append(&mut fixture, 1, 1);
 
     let before = fixture.disk.bytes_read();

@@ -39,7 +39,8 @@ impl LogView {
     /// When files cannot be read. The read itself will report it.
     pub fn check_offsets(&self, offset: Offset, max_bytes: usize) -> Result<(), LogError> {
         for segment in self.segments_from(offset) {
-            let (lookup, first) = (self.lookup_in(segment, offset)?, segment.find(offset)?);
+            let lookup = self.lookup_in(segment, offset)?;
+            let first = segment.find(offset)?;
             lookup.check_offsets(
                 first.map_or(segment.size(), |it| limit(it.position, max_bytes).max(it.end())),
             );
@@ -51,7 +52,8 @@ impl LogView {
     }
 
     fn lookup_in(&self, segment: &Segment, offset: Offset) -> Result<Lookup, LogError> {
-        let (end, places) = (self.end_of(segment), Arc::clone(&self.places));
+        let end = self.end_of(segment);
+        let places = Arc::clone(&self.places);
         Ok(Lookup { offset, segment: segment.view()?, end, places })
     }
 }

@@ -167,7 +167,8 @@ impl LogView {
 
     fn check_within(&self, segment: &Segment, batch: &Place) -> Result<(), LogError> {
         let Place { base_offset, last_offset, position, .. } = *batch;
-        let (first, last) = (segment.base(), self.end_of(segment).plus(-1));
+        let first = segment.base();
+        let last = self.end_of(segment).plus(-1);
         if first <= base_offset && last_offset <= last {
             return Ok(());
         }

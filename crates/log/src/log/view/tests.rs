@@ -58,7 +58,8 @@ fn appends_and_rolls_do_not_change_a_view() {
 #[test]
 fn a_view_is_read_while_a_roll_waits_for_its_sync() {
     let (disk, mut log) = in_memory(100);
-    let (view, log) = (log.view(), &mut log);
+    let view = log.view();
+    let log = &mut log;
 
     std::thread::scope(|threads| {
         disk.while_syncs_wait(|| {
@@ -76,7 +77,8 @@ fn a_view_is_read_while_a_roll_waits_for_its_sync() {
 #[test]
 fn a_read_without_file_access_or_without_room_reads_no_file() {
     let (disk, log) = in_memory(300);
-    let (view, before) = (log.view(), disk.bytes_read());
+    let view = log.view();
+    let before = disk.bytes_read();
 
     assert!(matches!(view.read(Offset(1), CACHED), Err(ReadError::NeedsDisk)));
     let no_room = ReadLimits { max_bytes: 0, min_one: false, ..COLD };
@@ -131,7 +133,8 @@ fn retention_outdates_only_the_deleted_segments_and_readers_create_no_files() {
     let fixture = Fixture::with_small_segments();
     fixture.filled(60).close_clean(NOW).unwrap();
     let mut log = fixture.open(Opening { clean: true, ..Opening::default() });
-    let (view, second) = (log.view(), segments(&log)[1]);
+    let view = log.view();
+    let second = segments(&log)[1];
 
     log.advance_start_offset(second).unwrap();
     assert_eq!(log.drop_below_start(NOW).unwrap(), 1);

@@ -11,13 +11,16 @@ pub(super) const FIRST_PRODUCER: i64 = 100;
 
 impl World {
     pub(super) fn abort(&mut self, is_tight: bool) {
-        let (producer, epoch) = (FIRST_PRODUCER + self.transactions, LeaderEpoch(self.epoch));
+        let producer = FIRST_PRODUCER + self.transactions;
+        let epoch = LeaderEpoch(self.epoch);
         self.transactions += 1;
         let of_producer = |sequence| BatchBuilder::new(0).producer(producer, 0, sequence).transactional(true);
-        let (mut data, mut marker) = (of_producer(0), of_producer(-1).control(true));
+        let mut data = of_producer(0);
+        let mut marker = of_producer(-1).control(true);
         data.push_at(0, NOW.0, self.key().as_deref(), Some(b"aborted"), &[]);
         marker.push_at(0, NOW.0, Some(&[0; 4]), Some(&[0; 6]), &[]);
-        let (data, marker) = (data.build(), marker.build());
+        let data = data.build();
+        let marker = marker.build();
         let append =
             |log: &mut Log, raw: &Bytes, origin| log.append_as_leader(raw.clone(), epoch, origin, NOW);
 
@@ -33,7 +36,8 @@ impl World {
 
     /// The log lists exactly the transactions whose markers it has.
     pub(super) fn check_aborted(&self) {
-        let (start, end) = (self.log().start_offset(), self.log().end_offset());
+        let start = self.log().start_offset();
+        let end = self.log().end_offset();
         let headers = self.history.iter().map(|raw| BatchHeader::parse(raw).unwrap());
         let markers = headers.filter(BatchHeader::is_control).map(|marker| Offset(marker.base_offset));
         let expected: Vec<_> = markers.filter(|marker| *marker > start).collect();

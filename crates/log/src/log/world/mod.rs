@@ -337,7 +337,8 @@ impl World {
         let value = Some(vec![7; 3_000].into());
         builder.push(Record { timestamp: NOW.0 - 1, key: self.key(), value, ..Record::default() });
         self.disk.set_space_left(Some(room));
-        let (epoch, end) = (LeaderEpoch(self.epoch), self.end());
+        let epoch = LeaderEpoch(self.epoch);
+        let end = self.end();
         let refused = self.log_mut().append_as_leader(builder.build(), epoch, Origin::Client, NOW);
         self.disk.set_space_left(None);
         let Err(AppendError::Log(error)) = refused else { panic!("there was room: {refused:?}") };
@@ -384,7 +385,8 @@ impl World {
         self.forget_producers();
         self.flushed = self.flushed.min(self.end());
         let log = self.log();
-        let (recovery_point, start) = (log.recovery_point(), log.start_offset());
+        let recovery_point = log.recovery_point();
+        let start = log.start_offset();
         self.checkpoints.recovery_point = self.checkpoints.recovery_point.min(recovery_point);
         self.checkpoints.start = self.checkpoints.start.min(start);
     }
@@ -404,7 +406,8 @@ impl World {
 
     fn read(&self, at: u16, max: u16, min_one: bool) {
         let log = self.log();
-        let (start, end) = (log.start_offset().0, log.end_offset().0);
+        let start = log.start_offset().0;
+        let end = log.end_offset().0;
         let offset = Offset(start + i64::from(at) % (end - start + 1));
         let up_to = Offset(end - i64::from(max) % 7);
         let slice = log.read(offset, usize::from(max), up_to, min_one).unwrap();

@@ -79,7 +79,8 @@ impl World {
 
     /// If there is a resume point, recovers a copy of the log without it.
     pub(super) fn recover_copy_in_full(&self) -> Option<Log> {
-        let (dir, copy) = (self.path(), FaultyDisk::in_memory());
+        let dir = self.path();
+        let copy = FaultyDisk::in_memory();
         self.disk.len(&dir.join(RESUME_POINT)).unwrap()?;
         copy.create_dir_all(&dir).unwrap();
         for name in self.disk.list(&dir).unwrap().iter().filter(|name| *name != RESUME_POINT) {

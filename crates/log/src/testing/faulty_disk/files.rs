@@ -236,8 +236,8 @@ impl DiskFile for FaultyFile {
     }
 
     fn reserve(&self, len: u64) -> io::Result<()> {
-        let (wanted, mut state) =
-            (usize::try_from(len).map_err(io::Error::other)?, self.disk.at(&self.path)?);
+        let wanted = usize::try_from(len).map_err(io::Error::other)?;
+        let mut state = self.disk.at(&self.path)?;
         if state.space_left.is_some_and(|left| left < wanted) {
             return Err(ErrorKind::StorageFull.into());
         }

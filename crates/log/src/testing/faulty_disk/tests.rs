@@ -22,7 +22,9 @@ fn write(disk: &FaultyDisk, name: &str, bytes: &[u8]) -> Arc<dyn DiskFile> {
 
 #[test]
 fn synced_files_with_synced_names_survive_and_others_may_not() {
-    let (mut lost, mut torn, mut whole) = (0, 0, 0);
+    let mut lost = 0;
+    let mut torn = 0;
+    let mut whole = 0;
     for seed in 0..200 {
         let disk = disk();
         write(&disk, "kept", &[1; 10_000]).sync().unwrap();
@@ -41,7 +43,8 @@ fn synced_files_with_synced_names_survive_and_others_may_not() {
 
 #[test]
 fn replaced_files_are_old_or_new() {
-    let (mut old, mut new) = (0, 0);
+    let mut old = 0;
+    let mut new = 0;
     for seed in 0..100 {
         let disk = disk();
         write(&disk, "f", b"old").sync().unwrap();
@@ -60,7 +63,8 @@ fn replaced_files_are_old_or_new() {
 
 #[test]
 fn a_directory_whose_name_is_lost_takes_its_files_along() {
-    let (mut lost, mut there) = (0, 0);
+    let mut lost = 0;
+    let mut there = 0;
     for seed in 0..100 {
         let disk = disk();
         let inner = dir().join("a/b");
@@ -122,7 +126,8 @@ fn what_was_not_synced_in_a_renamed_directory_is_lost_with_it_alone() {
 fn real_files_are_what_a_power_cut_leaves_in_memory() {
     for seed in 0..50 {
         let root = tempfile::tempdir().unwrap();
-        let (made, renamed) = (root.path().join("a/b"), root.path().join("a/c"));
+        let made = root.path().join("a/b");
+        let renamed = root.path().join("a/c");
         let left = [FaultyDisk::in_memory(), FaultyDisk::new(root.path()).unwrap()].map(|disk| {
             disk.create_dir_all(&made).unwrap();
             disk.settle();

@@ -65,7 +65,8 @@ impl Pattern {
             DELEGATION_TOKEN => "ALL DESCRIBE",
             _ => "ALL CREATE_TOKENS DESCRIBE_TOKENS",
         };
-        let (operation, resource) = (word(OPERATIONS, operation), word(RESOURCES, self.resource_type));
+        let operation = word(OPERATIONS, operation);
+        let resource = word(RESOURCES, self.resource_type);
         code(known, operation).map(drop).map_err(|advice| {
             format!("resource type {resource} does not support operation {operation}: {advice}")
         })
@@ -83,7 +84,8 @@ impl Pattern {
 
 impl fmt::Display for Pattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (resource, pattern) = (word(RESOURCES, self.resource_type), word(PATTERNS, self.pattern_type));
+        let resource = word(RESOURCES, self.resource_type);
+        let pattern = word(PATTERNS, self.pattern_type);
         write!(f, "ResourcePattern(resourceType={resource}, name={}, patternType={pattern})", self.name)
     }
 }
@@ -99,7 +101,8 @@ pub struct Entry {
 
 impl fmt::Display for Entry {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (operation, permission) = (word(OPERATIONS, self.operation), word(PERMISSIONS, self.permission));
+        let operation = word(OPERATIONS, self.operation);
+        let permission = word(PERMISSIONS, self.permission);
         write!(
             f,
             "(principal={}, host={}, operation={operation}, permissionType={permission})",

@@ -48,7 +48,8 @@ impl Deletion {
 
     /// Says which are gone, and why the others are not.
     pub fn tell(&self, out: Output) -> anyhow::Result<()> {
-        let (kind, mut failed) = (self.0.name(), Vec::new());
+        let kind = self.0.name();
+        let mut failed = Vec::new();
         for (group, error) in &self.1 {
             out.json(&json!({"group": &**group, "error": error}));
             failed.extend(

@@ -162,7 +162,8 @@ impl Verbs {
             out.text(row(["GROUP", "STATE"], &widths));
         }
         for group in &groups {
-            let (id, state) = (&*group.group_id, &*group.group_state);
+            let id = &*group.group_id;
+            let state = &*group.group_state;
             let text = if self.state.is_some() { row([id, state], &widths) } else { id.to_owned() };
             out.result(&json!({"group": id, "type": group_type(group), "state": state}), text);
         }

@@ -51,7 +51,8 @@ fn fields(line: &str) -> Option<(Option<String>, TopicPartition, i64)> {
         inner.map_or_else(|| field.trim().to_owned(), |inner| inner.replace("\"\"", "\""))
     };
     let mut fields = line.rsplitn(4, ',').map(unquoted);
-    let (offset, partition) = (fields.next()?.parse().ok()?, fields.next()?.parse().ok()?);
+    let offset = fields.next()?.parse().ok()?;
+    let partition = fields.next()?.parse().ok()?;
     let partition = TopicPartition::new(&fields.next()?.into(), partition);
     Some((fields.next(), partition, offset))
 }

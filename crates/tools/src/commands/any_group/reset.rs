@@ -123,7 +123,8 @@ impl Verbs {
     pub fn show_plans(&self, kind: Kind, plans: &[(&Str, Offsets)], out: Output) {
         let Reset { export, execute, .. } = self.reset;
         let rows = || plans.iter().flat_map(|(group, offsets)| offsets.iter().map(|it| (&***group, it)));
-        let (groups, topics) = (plans.iter().map(|it| &**it.0), rows().map(|(_, (it, _))| &*it.topic));
+        let groups = plans.iter().map(|it| &**it.0);
+        let topics = rows().map(|(_, (it, _))| &*it.topic);
         let widths = match kind {
             Kind::Streams => [30, 30, 10, 15],
             _ => [width(groups, 15), width(topics, 15), 10, 0],

@@ -57,7 +57,8 @@ impl RestoreTopic {
     pub(super) async fn run(self, out: Output) -> anyhow::Result<()> {
         let Self { brokers, topic, new_name, point, cluster_id: source, group_offsets, allow_damaged, wait } =
             self;
-        let (client, name) = (brokers.client()?, new_name.unwrap_or_else(|| topic.clone()));
+        let client = brokers.client()?;
+        let name = new_name.unwrap_or_else(|| topic.clone());
         let request =
             TopicRestore { source, topic, new_name: name.clone(), point: point.choice(), group_offsets };
         let request =
@@ -67,7 +68,8 @@ impl RestoreTopic {
         let restored: TopicRestored = TopicRestore::result_of(
             &response.with_context(|| format!("check whether the topic {name} was created"))?,
         )?;
-        let (point, hold_until) = (time::format(restored.point), time::format(restored.hold_until));
+        let point = time::format(restored.point);
+        let hold_until = time::format(restored.hold_until);
         out.text(format_args!("Restored the topic {name} as of {point} ({}).", size(restored.bytes)));
         restored.details.warnings.iter().for_each(|it| out.warning(format_args!("Warning: {it}.")));
         restored.details.lost.iter().for_each(|it| out.warning(format_args!("Lost records: {it}.")));

@@ -81,7 +81,8 @@ impl StoreOptions {
             let is_referenced = properties.values().any(|it| it.contains(name.as_str()));
             is_referenced || key.is_none_or(|it| is_needed(&it.to_lowercase().replace('_', ".")))
         });
-        let (environment, host_name) = (environment.collect(), "localhost".to_owned());
+        let environment = environment.collect();
+        let host_name = "localhost".to_owned();
         let sources = Sources {
             overrides: properties.into_iter().collect(),
             environment,
@@ -89,7 +90,8 @@ impl StoreOptions {
             ..Sources::default()
         };
         let config = Config::load(&sources)?.config;
-        let (backup, restore) = (config.backup.store.0, config.restore.store.0);
+        let backup = config.backup.store.0;
+        let restore = config.restore.store.0;
         let (prefix, properties) = match self.restore_store || (backup.is_empty() && !restore.is_empty()) {
             true => (RESTORE_STORE_PREFIX, restore),
             false => (BACKUP_STORE_PREFIX, backup),
@@ -120,8 +122,9 @@ pub(super) async fn list(options: &StoreOptions, out: Output) -> anyhow::Result<
 }
 
 async fn describe(repository: &Repository, out: Output) -> Result<(), BackupError> {
-    let (catalog, parent, id) =
-        (repository.newest().await?, repository.parent().await?, repository.cluster_id());
+    let catalog = repository.newest().await?;
+    let parent = repository.parent().await?;
+    let id = repository.cluster_id();
     let oldest = repository.window_start(&catalog).await?.map(time::format);
     let newest = catalog.last_complete.map(|it| time::format(it.time));
     let plans: Vec<_> = repository.plans().await?.into_iter().map(|it| repository.plan_key(it)).collect();
@@ -212,7 +215,8 @@ impl Verify {
         };
         drop(catalog);
 
-        let (began, reported) = (Instant::now(), AtomicU64::new(0));
+        let began = Instant::now();
+        let reported = AtomicU64::new(0);
         let progress = |read, total| {
             let period = began.elapsed().as_secs() / PROGRESS_SECONDS;
             if reported.swap(period, Ordering::Relaxed) < period {
@@ -229,7 +233,9 @@ impl Verify {
 impl VerifiedPoint {
     fn print(self, id: &str, out: Output) {
         let Self { plan, bytes_read: read, warnings } = self;
-        let (point, topics, bytes) = (time::format(plan.point.time), plan.topics.len(), plan.bytes());
+        let point = time::format(plan.point.time);
+        let topics = plan.topics.len();
+        let bytes = plan.bytes();
         warnings.iter().for_each(|it| out.warning(format_args!("Warning: {it}.")));
 
         out.json(

@@ -49,7 +49,8 @@ pub struct Configs {
 impl Tool for Configs {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let kind = self.entities.check(self.alter)?;
-        let (client, name) = (self.nodes.client()?, self.entities.names.first().map(String::as_str));
+        let client = self.nodes.client()?;
+        let name = self.entities.names.first().map(String::as_str);
         match kind.has {
             _ if self.alter => self.alter(&client, kind, name.unwrap_or_default(), out).await,
             Has::Configs(of) => resources::describe(&client, (kind, of), name, self.all, out).await,

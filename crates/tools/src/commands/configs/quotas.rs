@@ -83,7 +83,9 @@ async fn quotas(client: &Client, entities: &Entities) -> Result<BTreeMap<Entity,
 }
 
 fn components(entities: &Entities) -> Vec<ComponentData> {
-    let (exact, default, any) = (0, 1, 2);
+    let exact = 0;
+    let default = 1;
+    let any = 2;
     let component = |(at, kind): (usize, &super::Kind)| {
         let Has::Quotas(entity_type) = kind.has else { return None };
         let (match_type, r#match) = match entities.names.get(at).map(String::as_str) {

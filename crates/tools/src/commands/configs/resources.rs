@@ -97,12 +97,13 @@ fn line(config: &Config) -> String {
     let synonym = |it: &DescribeConfigsSynonym| {
         format!("{}:{}={}", source(it.source), it.name, or(it.value.as_ref(), "null"))
     };
-    let (value, synonyms) =
-        (or(config.value.as_ref(), "null"), joined(config.synonyms.iter().map(synonym), ", "));
+    let value = or(config.value.as_ref(), "null");
+    let synonyms = joined(config.synonyms.iter().map(synonym), ", ");
     format!("  {}={value} sensitive={} synonyms={{{synonyms}}}", config.name, config.is_sensitive)
 }
 
 fn object(config: &Config) -> Value {
-    let (name, value) = (&*config.name, config.value.as_deref());
+    let name = &*config.name;
+    let value = config.value.as_deref();
     json!({"name": name, "value": value, "source": source(config.config_source), "sensitive": config.is_sensitive})
 }

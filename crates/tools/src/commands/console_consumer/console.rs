@@ -119,8 +119,8 @@ impl Console {
     ) -> anyhow::Result<()> {
         let patience = self.timeout_ms.and_then(|it| u64::try_from(it).ok());
         let patience = patience.map_or(Duration::MAX, Duration::from_millis);
-        let (mut stdout, mut line) =
-            (BufWriter::with_capacity(1 << 16, std::io::stdout().lock()), Vec::new());
+        let mut stdout = BufWriter::with_capacity(1 << 16, std::io::stdout().lock());
+        let mut line = Vec::new();
         let mut is_read = true;
         while is_read && self.max_messages.is_none_or(|most| most < 0 || *count < most) {
             let record = match source.next()? {

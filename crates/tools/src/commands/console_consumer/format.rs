@@ -183,7 +183,8 @@ impl Format {
         Consumed { partition, timestamp_type, record, delivery_count }: &Consumed,
         line: &mut Vec<u8>,
     ) -> anyhow::Result<()> {
-        let ([.., between, _], [of_key, of_value, of_headers]) = (&self.marks, self.deserializers);
+        let [.., between, _] = &self.marks;
+        let [of_key, of_value, of_headers] = self.deserializers;
         match column {
             Column::Timestamp => write!(line, "{timestamp_type:?}:{}", record.timestamp)?,
             Column::Partition => write!(line, "Partition:{}", partition.partition)?,

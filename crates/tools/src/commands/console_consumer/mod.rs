@@ -78,9 +78,11 @@ impl Tool for ConsoleConsumer {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let console = &self.console;
         console.warn("consumer.config", out);
-        let (properties, format) = (self.properties()?, console.format(out)?);
-        let (mut signals, mut consumer, mut count) =
-            (Signals::catch()?, Consumer::new(&properties, self.subscription())?, 0);
+        let properties = self.properties()?;
+        let format = console.format(out)?;
+        let mut signals = Signals::catch()?;
+        let mut consumer = Consumer::new(&properties, self.subscription())?;
+        let mut count = 0;
         let printing = console.print(&mut consumer, &format, self.skip_message_on_error, &mut count);
         let printed = signals.unless(printing).await;
         let closed = signals.unless(consumer.close(CLOSING)).await;

@@ -39,7 +39,8 @@ impl Tool for ConsoleShareConsumer {
     async fn run(self, out: Output) -> anyhow::Result<()> {
         let console = &self.console;
         console.warn("consumer-config", out);
-        let (mut properties, format) = (console.properties()?, console.format(out)?);
+        let mut properties = console.properties()?;
+        let format = console.format(out)?;
         properties.set_default("group.id", NAME);
         properties.set_default("client.id", NAME);
         let verdict = match () {
@@ -47,8 +48,9 @@ impl Tool for ConsoleShareConsumer {
             () if self.release => Verdict::Release,
             () => Verdict::Accept,
         };
-        let (mut signals, mut judge, mut count) =
-            (Signals::catch()?, Judge(ShareConsumer::new(&properties, &self.topic)?, verdict), 0);
+        let mut signals = Signals::catch()?;
+        let mut judge = Judge(ShareConsumer::new(&properties, &self.topic)?, verdict);
+        let mut count = 0;
         let printing = console.print(&mut judge, &format, self.reject_message_on_error, &mut count);
         let printed = signals.unless(printing).await;
         let closed = signals.unless(judge.0.close(CLOSING)).await;

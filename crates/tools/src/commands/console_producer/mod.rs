@@ -153,7 +153,8 @@ impl ConsoleProducer {
 
     /// Each record's tag is the number of its line.
     async fn send(&self, producer: &mut Producer<u64>, syntax: &Syntax, out: Output) -> anyhow::Result<()> {
-        let (mut lines, mut number) = (read_lines(out), 0);
+        let mut lines = read_lines(out);
+        let mut number = 0;
         loop {
             let line = match lines.try_recv() {
                 Ok(line) => Some(Some(line)),
@@ -166,7 +167,8 @@ impl ConsoleProducer {
                     let bytes = line?;
                     let text = String::from_utf8_lossy(bytes.strip_suffix(b"\r").unwrap_or(&bytes));
                     let it = syntax.read(&text).with_context(|| format!("line {number}"))?;
-                    let (key, value) = (it.key.map(str::as_bytes), it.value.map(str::as_bytes));
+                    let key = it.key.map(str::as_bytes);
+                    let value = it.value.map(str::as_bytes);
                     producer
                         .send(
                             Record { timestamp: java::now(), key, value, headers: &it.headers },

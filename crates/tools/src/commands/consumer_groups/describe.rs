@@ -56,10 +56,12 @@ fn show_offsets(group: &str, progress: &[Progress<'_>], verbose: bool, out: Outp
     ];
     let mut rows = Vec::new();
     for Progress { partition, member, committed, end } in progress {
-        let (offset, epoch) = (committed.map(|it| it.offset), committed.and_then(|it| it.leader_epoch));
+        let offset = committed.map(|it| it.offset);
+        let epoch = committed.and_then(|it| it.leader_epoch);
         let lag = end.zip(offset).map(|(end, offset)| end - offset);
-        let (id, host, client) =
-            (member.map(|it| &*it.id), member.map(|it| &*it.host), member.map(|it| &*it.client_id));
+        let id = member.map(|it| &*it.id);
+        let host = member.map(|it| &*it.host);
+        let client = member.map(|it| &*it.client_id);
         out.json(&partition.with(json!({
             "group": group, "leaderEpoch": epoch, "currentOffset": offset, "logEndOffset": end, "lag": lag,
             "consumerId": id, "host": host, "clientId": client,
@@ -132,7 +134,8 @@ fn show_state(group: &Group, verbose: bool, out: Output) {
         fixed("TARGET-ASSIGNMENT-EPOCH", 25).only(verbose),
         fixed("#MEMBERS", 0),
     ];
-    let (node, (epoch, target)) = (&group.coordinator, group.epochs.unzip());
+    let node = &group.coordinator;
+    let (epoch, target) = group.epochs.unzip();
     let assignor = Some(&*group.assignor).filter(|name| !name.is_empty());
     let cells = [
         group.id.to_string(),

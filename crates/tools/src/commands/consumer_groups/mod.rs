@@ -60,7 +60,8 @@ impl Tool for ConsumerGroups {
 
 impl ConsumerGroups {
     async fn list(&self, client: &Client, out: Output) -> anyhow::Result<()> {
-        let (types, states) = (chosen_words("--type", self.kind.as_deref(), TYPES)?, &self.verbs.state);
+        let types = chosen_words("--type", self.kind.as_deref(), TYPES)?;
+        let states = &self.verbs.state;
         let mut groups = self.verbs.listed(client, KIND).await?;
         groups.retain(|it| types.is_empty() || types.contains(&&*group_type(it)));
         let widths = [width(groups.iter().map(|it| &*it.group_id), 15) + 10, 20, 20];
@@ -73,14 +74,17 @@ impl ConsumerGroups {
             out.text(line("GROUP", "TYPE", "STATE"));
         }
         for group in &groups {
-            let (id, kind, state) = (&*group.group_id, group_type(group), &*group.group_state);
+            let id = &*group.group_id;
+            let kind = group_type(group);
+            let state = &*group.group_state;
             out.result(&json!({"group": id, "type": kind, "state": state}), line(id, &kind, state));
         }
         Ok(())
     }
 
     async fn reset(&self, client: &Client, groups: &[Str], out: Output) -> anyhow::Result<()> {
-        let (verbs, mut plans) = (&self.verbs, Vec::new());
+        let verbs = &self.verbs;
+        let mut plans = Vec::new();
         for group in groups {
             let state = found(client.group(group).await)?.map(|it| it.state);
             if is_active(group, state.as_deref().unwrap_or("Dead"), out)? {

@@ -32,7 +32,8 @@ fn entries<T, const SIZE: usize>(
     path: &Path,
     read: fn(&mut &[u8]) -> (i32, T),
 ) -> anyhow::Result<Vec<(i64, T)>> {
-    let (bytes, (base, _)) = (fs::read(path)?, numbers(path)?);
+    let bytes = fs::read(path)?;
+    let (base, _) = numbers(path)?;
     let (whole, rest) = bytes.as_chunks::<SIZE>();
     ensure!(
         rest.is_empty(),
@@ -49,7 +50,8 @@ fn positions(path: &Path) -> anyhow::Result<Vec<(i64, u32)>> {
 
 impl Shown {
     pub(super) fn offsets(&self, path: &Path, out: Output) -> anyhow::Result<()> {
-        let (log, entries) = (File::open(path.with_extension("log"))?, positions(path)?);
+        let log = File::open(path.with_extension("log"))?;
+        let entries = positions(path)?;
         if entries.is_empty() {
             out.text(format!("{} is empty.", path.display()));
             return Ok(());
@@ -74,8 +76,8 @@ impl Shown {
     }
 
     pub(super) fn times(&self, path: &Path, out: Output) -> anyhow::Result<()> {
-        let (log, positions) =
-            (File::open(path.with_extension("log"))?, positions(&path.with_extension("index"))?);
+        let log = File::open(path.with_extension("log"))?;
+        let positions = positions(&path.with_extension("index"))?;
         let entries = entries::<_, 12>(path, |entry| {
             let timestamp = entry.get_i64();
             (entry.get_i32(), timestamp)
@@ -145,10 +147,14 @@ pub fn producers(path: &Path, out: Output) -> anyhow::Result<()> {
     rest.try_get_i32()?;
     for entry in rest.as_chunks::<46>().0 {
         let mut it = &entry[..];
-        let (id, epoch, sequence, offset, delta) =
-            (it.get_i64(), it.get_i16(), it.get_i32(), it.get_i64(), it.get_i32());
-        let (time, coordinator, open) =
-            (it.get_i64(), it.get_i32(), Some(it.get_i64()).filter(|first| *first >= 0));
+        let id = it.get_i64();
+        let epoch = it.get_i16();
+        let sequence = it.get_i32();
+        let offset = it.get_i64();
+        let delta = it.get_i32();
+        let time = it.get_i64();
+        let coordinator = it.get_i32();
+        let open = Some(it.get_i64()).filter(|first| *first >= 0);
         let first = sequence.wrapping_sub(delta) & i32::MAX;
         let batch = format!(
             " firstSequence: {first} lastSequence: {sequence} lastOffset: {offset} offsetDelta: {delta} timestamp: {time}"

@@ -75,7 +75,8 @@ impl Shown {
             numbers => format!("Log starting offset: {}", numbers?.0),
         });
         let file = File::open(path)?;
-        let (size, mut position) = (file.metadata()?.len(), 0);
+        let size = file.metadata()?.len();
+        let mut position = 0;
         let mut reader = BufReader::new(file.take(self.max_bytes.unwrap_or(size)));
         while let Some(batch) = next_batch(&mut reader)? {
             show_batch(&batch, position, out)?;

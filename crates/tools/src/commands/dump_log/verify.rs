@@ -22,7 +22,8 @@ pub(super) fn directory(dir: &Path, out: Output) -> anyhow::Result<()> {
         "the replica is damaged: restore {} from another broker (docs/operations/disks.md)",
         dir.display()
     );
-    let (start, end) = (offsets.start.0, offsets.end.0);
+    let start = offsets.start.0;
+    let end = offsets.end.0;
     out.result(
         &json!({"startOffset": start, "endOffset": end, "records": records, "missingOffsets": missing_offsets}),
         format!(
@@ -30,7 +31,8 @@ pub(super) fn directory(dir: &Path, out: Output) -> anyhow::Result<()> {
         ),
     );
     if let Some(gap) = first_gap {
-        let (first, last) = (gap.start, gap.end.plus(-1));
+        let first = gap.start;
+        let last = gap.end.plus(-1);
         out.warning(format!(
             "The first gap is at offsets {first} to {last}. Records were lost unless the topic is or was compacted."
         ));

@@ -105,13 +105,14 @@ pub async fn replication(client: &Client, as_ages: bool, out: Output) -> anyhow:
     ];
     let mut rows = vec![heads.map(str::to_owned)];
     for (it, status) in [(&leader, "Leader")].into_iter().chain(followers).chain(observers) {
-        let (directory, lag) =
-            (it.replica_directory_id.to_string(), leader.log_end_offset - it.log_end_offset);
+        let directory = it.replica_directory_id.to_string();
+        let lag = leader.log_end_offset - it.log_end_offset;
         out.json(&json!({
             "nodeId": it.replica_id, "directoryId": directory, "logEndOffset": it.log_end_offset, "lag": lag, "status": status,
             "lastFetchTimestamp": it.last_fetch_timestamp, "lastCaughtUpTimestamp": it.last_caught_up_timestamp,
         }));
-        let (fetched, caught_up) = (time(it.last_fetch_timestamp), time(it.last_caught_up_timestamp));
+        let fetched = time(it.last_fetch_timestamp);
+        let caught_up = time(it.last_caught_up_timestamp);
         rows.push([
             it.replica_id.to_string(),
             directory,

@@ -92,7 +92,8 @@ impl Tool for MetadataQuorum {
 async fn add(client: &Client, file: Option<&Path>, dry_run: bool, out: Output) -> anyhow::Result<()> {
     let voter = voter(&Properties::of_file(file)?)
         .context("--command-config must be the new controller's server.properties")?;
-    let (id, directory) = (voter.voter_id, voter.voter_directory_id.to_string());
+    let id = voter.voter_id;
+    let directory = voter.voter_directory_id.to_string();
     let endpoints: Vec<_> =
         voter.listeners.iter().map(|it| describe::endpoint(&it.name, &it.host, it.port)).collect();
     if !dry_run {

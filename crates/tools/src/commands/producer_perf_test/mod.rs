@@ -235,8 +235,9 @@ impl ProducerPerfTest {
         mut random: Random,
         out: Output,
     ) -> anyhow::Result<Figures> {
-        let (began, every, mut key) =
-            (Instant::now(), Duration::from_millis(self.reporting_interval), Vec::new());
+        let began = Instant::now();
+        let every = Duration::from_millis(self.reporting_interval);
+        let mut key = Vec::new();
         let mut figures = Figures {
             all: Statistics::new(began),
             steady: None,
@@ -265,7 +266,8 @@ impl ProducerPerfTest {
                     }
                 )?;
             }
-            let (key, value) = (self.record_key_range.map(|_| &key[..]), values.next(number, &mut random));
+            let key = self.record_key_range.map(|_| &key[..]);
+            let value = values.next(number, &mut random);
             producer
                 .send(
                     Record { timestamp: java::now(), key, value, headers: &[] },

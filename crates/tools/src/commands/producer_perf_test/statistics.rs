@@ -29,7 +29,8 @@ impl Statistics {
 
     /// Records, records and MiB a second, and the mean and the longest latency.
     fn figures(&self, now: Instant) -> (u64, [f64; 4]) {
-        let (count, seconds) = (self.latencies.values().sum::<u64>(), (now - self.began).as_secs_f64());
+        let count = self.latencies.values().sum::<u64>();
+        let seconds = (now - self.began).as_secs_f64();
         let total: u64 = self.latencies.iter().map(|(ms, count)| ms * count).sum();
         let longest = self.latencies.keys().last().copied().unwrap_or_default();
         (

@@ -125,7 +125,8 @@ impl Reassign {
             in_racks == 0 || in_racks == brokers.len(),
             "some brokers have no rack: add --disable-rack-aware"
         );
-        let (proposed, current) = (current.spread(&brokers)?.file(), current.file());
+        let proposed = current.spread(&brokers)?.file();
+        let current = current.file();
         out.text(format!("Current partition replica assignment\n{}\n", serde_json::to_string(&current)?));
         out.text(format!(
             "Proposed partition reassignment configuration\n{}",
@@ -168,7 +169,8 @@ impl Reassign {
         }
         let wanted = plan.replicas.iter().map(|(it, replicas)| (it, Some(replicas.clone())));
         moves::reassign(client, wanted, !self.disallow_replication_factor_change).await?;
-        let (count, names) = (plan.replicas.len(), joined(plan.replicas.keys(), ","));
+        let count = plan.replicas.len();
+        let names = joined(plan.replicas.keys(), ",");
         out.text(format!("Successfully started partition reassignment{} for {names}", plural(count)));
         client.patience = Duration::from_millis(self.timeout.into());
         Ok(moves::relocate(client, &plan.directories, out).await?)

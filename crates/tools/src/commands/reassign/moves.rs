@@ -99,7 +99,8 @@ pub async fn verify(client: &Client, plan: &Plan, out: Output) -> Result<bool> {
                 ("completed", format!("Reassignment of partition {it} is completed."))
             }
             () => {
-                let (has, wants) = (joined(&replicas, ","), joined(wanted, ","));
+                let has = joined(&replicas, ",");
+                let wants = joined(wanted, ",");
                 (
                     "elsewhere",
                     format!(
@@ -110,7 +111,8 @@ pub async fn verify(client: &Client, plan: &Plan, out: Output) -> Result<bool> {
         };
         out.result(&it.with(json!({"state": state, "replicas": replicas, "targetReplicas": wanted})), text);
     }
-    let (found, mut lines) = (places(client, plan).await?, Vec::new());
+    let found = places(client, plan).await?;
+    let mut lines = Vec::new();
     for (replica, wanted) in &plan.directories {
         let Places { current, future } = found.get(replica).cloned().unwrap_or_default();
         let json = json!({"broker": replica.0, "logDir": current.as_deref(), "futureLogDir": future.as_deref(), "targetLogDir": &**wanted});

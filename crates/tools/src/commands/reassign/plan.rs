@@ -110,7 +110,8 @@ impl Plan {
     /// The same partitions on these brokers. Each replica goes to the rack that has the fewest of its
     /// partition, and there to the broker with the least to do. Between equals, the one that has it stays.
     pub fn spread(&self, brokers: &[Node]) -> anyhow::Result<Self> {
-        let (mut led, mut held) = (BTreeMap::<i32, usize>::new(), BTreeMap::<i32, usize>::new());
+        let mut led = BTreeMap::<i32, usize>::new();
+        let mut held = BTreeMap::<i32, usize>::new();
         let mut plan = Self::default();
         for (name, current) in &self.replicas {
             ensure!(

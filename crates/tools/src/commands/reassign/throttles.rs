@@ -25,7 +25,8 @@ pub async fn between_brokers(
     moving: &BTreeMap<TopicPartition, Reassignment>,
     rate: i64,
 ) -> Result<()> {
-    let (mut topics, mut brokers) = (BTreeMap::<&Str, [BTreeSet<String>; 2]>::new(), BTreeSet::new());
+    let mut topics = BTreeMap::<&Str, [BTreeSet<String>; 2]>::new();
+    let mut brokers = BTreeSet::new();
     for name in moving.keys().chain(wanted.replicas.keys()) {
         let (all, adding) = match moving.get(name) {
             Some(it) => (it.replicas.clone(), it.adding_replicas.clone()),

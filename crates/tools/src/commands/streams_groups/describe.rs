@@ -155,7 +155,8 @@ async fn offsets(client: &Client, group: &DescribedGroup, verbose: bool, out: Ou
         fixed("LOG-END-OFFSET", 15).only(verbose),
         fixed("OFFSET-LAG", if verbose { 15 } else { 0 }),
     ];
-    let (id, mut shown) = (&group.group_id, topology::active_partitions(group));
+    let id = &group.group_id;
+    let mut shown = topology::active_partitions(group);
     let committed = client.committed(id).await?;
     shown.extend(
         committed.keys().filter(|it| out == Output::Json && topology::is_read(group, &it.topic)).cloned(),
@@ -173,7 +174,8 @@ async fn offsets(client: &Client, group: &DescribedGroup, verbose: bool, out: Ou
         out.json(&it.with(json!({
             "group": &**id, "currentOffset": offset, "leaderEpoch": epoch, "logEndOffset": end, "lag": lag,
         })));
-        let (topic, partition) = (it.topic.to_string(), it.partition.to_string());
+        let topic = it.topic.to_string();
+        let partition = it.partition.to_string();
         rows.push([
             id.to_string(),
             topic,

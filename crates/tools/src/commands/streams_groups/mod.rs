@@ -82,7 +82,8 @@ async fn inputs(client: &Client, id: &Str, current: &Offsets) -> Result<Vec<Topi
 
 /// The internal topics that may be deleted. One whose name Kafka Streams has not made is told of, and stays.
 fn internal_topics(group: &DescribedGroup, out: Output) -> Vec<Str> {
-    let (id, mut topics) = (&group.group_id, topology::internal_topics(group));
+    let id = &group.group_id;
+    let mut topics = topology::internal_topics(group);
     for topic in topics.extract_if(.., |topic| !topology::is_named_as_internal(topic, id)) {
         out.warning(format!(
             "\nError: The internal topic '{topic}' is not inferred as internal and thus will not be deleted with the group '{id}'."
@@ -111,7 +112,8 @@ async fn delete_topics(
 
 impl StreamsGroups {
     fn check(&self) -> anyhow::Result<()> {
-        let (verbs, reset) = (&self.verbs, &self.verbs.reset);
+        let verbs = &self.verbs;
+        let reset = &self.verbs.reset;
         demand!(verbs.describe || !self.topology, "--topology requires --describe");
         demand!(
             verbs.reset_offsets || !(reset.dry_run || reset.execute),
@@ -141,7 +143,8 @@ impl StreamsGroups {
         }
         let deletion = delete::groups(client, KIND, groups).await?;
         doomed.retain(|(id, topics)| !topics.is_empty() && deletion.deleted().any(|it| it == *id));
-        let (names, mut failures) = (joined(doomed.iter().map(|it| it.0), "', '"), Vec::new());
+        let names = joined(doomed.iter().map(|it| it.0), "', '");
+        let mut failures = Vec::new();
         for (id, topics) in doomed {
             let failed = delete_topics(client, id, topics, out).await?;
             failed
@@ -199,7 +202,8 @@ impl StreamsGroups {
     }
 
     async fn move_offsets(&self, client: &Client, group: &Str, out: Output) -> anyhow::Result<Offsets> {
-        let (verbs, current) = (&self.verbs, committed(client, group).await?);
+        let verbs = &self.verbs;
+        let current = committed(client, group).await?;
         let all = if verbs.reset.all_topics { inputs(client, group, &current).await? } else { Vec::new() };
         let mut partitions = verbs.scope(client, all).await?;
         client.partitions(&partitions).await?.into_values().try_for_each(|found| found.map(drop))?;

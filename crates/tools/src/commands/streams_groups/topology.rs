@@ -87,7 +87,8 @@ fn node(node: &Node, among: &[&Node]) -> String {
     let arrow = |arrow: &str, names: Vec<&Str>| {
         format!("\n      {arrow} {}", if names.is_empty() { "none".to_owned() } else { sorted(names) })
     };
-    let (name, to) = (&node.name, arrow("-->", node.successors.iter().collect()));
+    let name = &node.name;
+    let to = arrow("-->", node.successors.iter().collect());
     let from =
         arrow("<--", among.iter().filter(|it| it.successors.contains(name)).map(|it| &it.name).collect());
     match node.node_type {
@@ -130,7 +131,8 @@ mod tests {
             ..Default::default()
         };
         let nodes = vec![node("in", SOURCE, &["end"]), node("end", 3, &[])];
-        let (source, processor) = (node("all", SOURCE, &["keep"]), node("keep", PROCESSOR, &[]));
+        let source = node("all", SOURCE, &["keep"]);
+        let processor = node("keep", PROCESSOR, &[]);
         let description = TopologyDescription {
             subtopologies: vec![TopologyDescriptionSubtopology {
                 subtopology_id: "0".into(),

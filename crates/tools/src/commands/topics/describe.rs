@@ -86,7 +86,9 @@ impl Shown {
         }
         if !self.is_filtered() {
             let pairs = joined(set.iter().map(|(key, value)| format!("{key}={}", or(*value, "null"))), ",");
-            let (name, id, count) = (&topic.name, topic.id, topic.partitions.len());
+            let name = &topic.name;
+            let id = topic.id;
+            let count = topic.partitions.len();
             out.text(format!("Topic: {name}\tTopicId: {id}\tPartitionCount: {count}\tReplicationFactor: {factor}\tConfigs: {pairs}"));
         }
         partitions.iter().for_each(|it| out.text(it.line()));
@@ -104,7 +106,8 @@ impl Shown {
     }
 
     fn shows(&self, partition: &Described<'_>, min_isr: usize) -> bool {
-        let (in_sync, is_led) = (partition.state.isr.len(), partition.state.leader.is_some());
+        let in_sync = partition.state.isr.len();
+        let is_led = partition.state.leader.is_some();
         (!self.is_filtered() && !self.topics_with_overrides)
             || (self.under_replicated_partitions && in_sync < partition.replication_factor())
             || (self.unavailable_partitions && !is_led)

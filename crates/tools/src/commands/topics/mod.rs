@@ -123,7 +123,8 @@ impl Topics {
 
     /// The topics that the id or the pattern names.
     async fn chosen(&self, client: &Client) -> anyhow::Result<Vec<Topic>> {
-        let (id, pattern) = (self.id()?, java::topic_pattern(self.topic.as_deref().unwrap_or(".*"))?);
+        let id = self.id()?;
+        let pattern = java::topic_pattern(self.topic.as_deref().unwrap_or(".*"))?;
         let mut topics = client.all_topics().await?;
         topics.retain(|it| id.map_or_else(|| pattern.is_match(&it.name), |id| it.id == id));
         topics.retain(|it| !(self.exclude_internal && it.is_internal));
@@ -199,7 +200,8 @@ impl Topics {
     }
 
     async fn grow(&self, client: &Client, topics: &[Topic], out: Output) -> anyhow::Result<()> {
-        let (count, assignment) = (self.partitions.unwrap_or_default(), self.assignment()?);
+        let count = self.partitions.unwrap_or_default();
+        let assignment = self.assignment()?;
         let brokers =
             |ids: &Vec<i32>| CreatePartitionsAssignment { broker_ids: ids.clone(), ..Default::default() };
         let entry = |topic: &Topic| CreatePartitionsTopic {

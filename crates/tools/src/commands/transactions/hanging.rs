@@ -38,7 +38,8 @@ pub struct Find {
 impl Find {
     pub async fn run(self, client: &Client, out: Output) -> anyhow::Result<()> {
         let producers = client.producers(&self.partitions(client).await?, self.broker_id).await?;
-        let (now, longest) = (java::now(), i64::from(self.max_transaction_timeout) * MINUTE_MS);
+        let now = java::now();
+        let longest = i64::from(self.max_transaction_timeout) * MINUTE_MS;
         let all = producers
             .iter()
             .flat_map(|(partition, producers)| producers.iter().map(move |it| (partition, it)));

@@ -120,7 +120,8 @@ mod tests {
             });
         let mut delivery =
             Delivery::new(TopicPartition::new(&"t".into(), 0), &bytes.into(), ranges.into()).unwrap();
-        let (mut verdicts, mut given) = (Verdicts::default(), Vec::new());
+        let mut verdicts = Verdicts::default();
+        let mut given = Vec::new();
         while let Some(Consumed { record, delivery_count, .. }) = delivery.next(true, &mut verdicts).unwrap()
         {
             verdicts.add(record.offset..=record.offset, Accept);

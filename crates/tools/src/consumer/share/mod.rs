@@ -147,7 +147,8 @@ impl ShareConsumer {
     /// Sends the verdicts, has the other records released, and leaves the group.
     pub async fn close(mut self, patience: Duration) -> anyhow::Result<Vec<Acknowledged>> {
         let closing = async {
-            let (mut all, mut next) = (Vec::new(), self.current.take());
+            let mut all = Vec::new();
+            let mut next = self.current.take();
             loop {
                 if let Some(mut session) = next {
                     all.extend(session.acknowledge(&self.client, &self.request, true).await.acknowledged);
@@ -223,7 +224,8 @@ impl ShareConsumer {
     }
 
     fn send(&mut self, mut session: Session, wanted: Option<BTreeSet<i32>>) {
-        let (client, request) = (Rc::clone(&self.client), self.request.clone());
+        let client = Rc::clone(&self.client);
+        let request = self.request.clone();
         self.busy.insert(session.node);
         let call = async move {
             let outcome = match wanted {

@@ -172,8 +172,8 @@ impl Session {
             acknowledgement_batches,
             ..Default::default()
         };
-        let (topic_id, mut request) =
-            (self.topic_id, ShareFetchRequest { share_session_epoch: self.epoch, ..like });
+        let topic_id = self.topic_id;
+        let mut request = ShareFetchRequest { share_session_epoch: self.epoch, ..like };
         if !named.is_empty() {
             let partitions = named.into_iter().map(entry).collect();
             request.topics.push(FetchTopic { topic_id, partitions, ..Default::default() });
@@ -186,7 +186,8 @@ impl Session {
     }
 
     fn acknowledge_request(&self, sent: &[Acknowledged]) -> ShareAcknowledgeRequest {
-        let (mut request, mut partitions) = (ShareAcknowledgeRequest::default(), Vec::new());
+        let mut request = ShareAcknowledgeRequest::default();
+        let mut partitions = Vec::new();
         for it in sent {
             request.is_renew_ack |= it.verdicts.0.iter().any(|(_, verdict)| *verdict == Verdict::Renew);
             let batches = it.verdicts.0.iter().map(|(offsets, verdict)| acknowledge::AcknowledgementBatch {
@@ -195,7 +196,8 @@ impl Session {
                 acknowledge_types: vec![*verdict as i8],
                 ..Default::default()
             });
-            let (partition_index, acknowledgement_batches) = (it.partition.partition, batches.collect());
+            let partition_index = it.partition.partition;
+            let acknowledgement_batches = batches.collect();
             partitions.push(AcknowledgePartition {
                 partition_index,
                 acknowledgement_batches,

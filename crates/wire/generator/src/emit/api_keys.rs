@@ -10,8 +10,10 @@ use crate::schema::{Kind, Schema, Versions};
 pub fn source(schemas: &[Schema]) -> Result<String> {
     let mut requests: Vec<&Schema> = schemas.iter().filter(|schema| schema.kind == Kind::Request).collect();
     requests.sort_by_key(|schema| schema.api_key);
-    let (mut variants, mut rows, mut all, mut codes) =
-        (String::new(), String::new(), String::new(), String::new());
+    let mut variants = String::new();
+    let mut rows = String::new();
+    let mut all = String::new();
+    let mut codes = String::new();
     for request in &requests {
         let name = request.name.trim_end_matches("Request");
         let key = request.api_key.context("a request without key")?;

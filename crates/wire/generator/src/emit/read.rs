@@ -9,7 +9,8 @@ pub fn body(scope: &Scope) -> String {
     let mut code = scope.bind_flexible();
     code.push_str("let mut m = Self::default();\n");
     for field in scope.fields {
-        let (present, tagged) = (scope.of(field), scope.tagged(field));
+        let present = scope.of(field);
+        let tagged = scope.tagged(field);
         if present.is_empty() || tagged.covers(present) {
             continue;
         }

@@ -24,7 +24,8 @@ pub fn body(scope: &Scope) -> Result<String> {
 
 /// Writes a field where it is untagged; refuses a value that a version without the field would lose.
 fn plain_field(scope: &Scope, field: &Field) -> Result<String> {
-    let (present, tagged) = (scope.of(field), scope.tagged(field));
+    let present = scope.of(field);
+    let tagged = scope.tagged(field);
     let lost = format!(
         "if {} {{ return Err(EncodeFault::NotInVersion(\"{}\")); }}",
         differs(field, &field_name(&field.name))?,

@@ -36,8 +36,8 @@ impl Situation<'_> {
     ) -> Result<(CertificateAuthority, CertificateAuthority), IssueError> {
         let [nodes, clients, trust, operator] = &common_secrets(&self.cluster.name);
         [nodes, clients].into_iter().try_for_each(|name| self.reject_damaged(name))?;
-        let (of_nodes, of_users) =
-            (self.cluster.security.cluster_ca.as_ref(), self.cluster.security.clients_ca.as_ref());
+        let of_nodes = self.cluster.security.cluster_ca.as_ref();
+        let of_users = self.cluster.security.clients_ca.as_ref();
         let role = Role {
             field: "clusterCa",
             spec: of_nodes,
@@ -81,7 +81,8 @@ impl Situation<'_> {
         fresh: &mut Fresh<'_>,
         renewal: &mut Renewal,
     ) -> Result<CertificateAuthority, IssueError> {
-        let (cluster, secret) = (&self.cluster.name, role.secret);
+        let cluster = &self.cluster.name;
+        let secret = role.secret;
         let spec = role.spec.cloned().unwrap_or_default();
         let stored = self.find(secret).and_then(CertificateAuthority::read);
         let before = stored.clone().map(|it| self.compared_with_nodes(role, it, renewal));
@@ -198,7 +199,8 @@ impl Situation<'_> {
             Some(other) => (&given, other),
             None => return Ok(given),
         };
-        let (of_nodes, of_users) = (nodes.trusted(), users.trusted() + &users.parents);
+        let of_nodes = nodes.trusted();
+        let of_users = users.trusted() + &users.parents;
         if each(&of_nodes).any(|(_, one)| each(&of_users).any(|(_, it)| it.public_key == one.public_key)) {
             let why = "every user could impersonate a node, because spec.security.clusterCa is the same \
                 CA as spec.security.clientsCa or signs it; use separate CAs";

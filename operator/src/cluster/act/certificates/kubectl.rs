@@ -61,7 +61,8 @@ async fn write_responses(
     requests: &[Request<'_>],
     context: &Context,
 ) -> Result<(), WriteError> {
-    let (key, client) = (ClusterKey::of(cluster), context.writer.client());
+    let key = ClusterKey::of(cluster);
+    let client = context.writer.client();
     let name = format!("{}.kubectl", key.name);
     let present = Api::<ConfigMap>::namespaced(client.clone(), &key.namespace).get_opt(&name).await;
     let failed =
@@ -121,13 +122,15 @@ mod tests {
 
     #[tokio::test]
     async fn only_a_current_request_gets_a_certificate_and_it_lasts_an_hour() {
-        let (store, mut cluster, none) =
-            (SecretStore::default(), fixtures::cluster(|_| {}), Observed::default());
+        let store = SecretStore::default();
+        let mut cluster = fixtures::cluster(|_| {});
+        let none = Observed::default();
         let context = store.context(Vec::new());
         apply::foundation(&fixtures::validated(&cluster, &none).unwrap(), &none, None, &context)
             .await
             .unwrap();
-        let (key, now) = (KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap(), clock::now());
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap();
+        let now = clock::now();
         let request = |seconds| format!("{}\n{}", later(now, seconds), key.public_key_pem());
         let all = [
             ("0a", request(-60)),

@@ -42,7 +42,8 @@ use std::collections::{BTreeMap, BTreeSet};
 /// With which the operator asks, if its Secret is right.
 pub fn identity(secret: &Secret) -> Option<Identity> {
     let part = |key| text(secret, key).unwrap_or_default().as_bytes();
-    let (certificate, key) = (part(names::CERTIFICATE_FILE), part(names::KEY_FILE));
+    let certificate = part(names::CERTIFICATE_FILE);
+    let key = part(names::KEY_FILE);
     Identity::read(certificate, key, part(names::AUTHORITIES_FILE)).ok()
 }
 
@@ -78,12 +79,15 @@ pub async fn carry_out(
     before: Option<&SecurityStatus>,
     context: &Context,
 ) -> Result<Certificates, WriteError> {
-    let (client, named) = (context.writer.client(), named(cluster));
+    let client = context.writer.client();
+    let named = named(cluster);
     let is_polled = !named.is_empty();
     let (present, given) =
         futures::try_join!(present(client, cluster), read(client, &cluster.namespace, named))?;
     retention::update(&cluster.key(), retention::owner(cluster, observed), &present, &context.writer).await?;
-    let (present, given, now) = (&*present, &*given, clock::now());
+    let present = &*present;
+    let given = &*given;
+    let now = clock::now();
     let situation = Situation { cluster, addresses, observed, present, given, nodes_follow: false, now };
     let mut renewal = write(&situation, context).await?;
     let revoked =
@@ -150,7 +154,8 @@ async fn write_authority(
     situation: &Situation<'_>,
     context: &Context,
 ) -> Result<(), WriteError> {
-    let (namespace, name) = (&situation.cluster.namespace, secret.name_any());
+    let namespace = &situation.cluster.namespace;
+    let name = secret.name_any();
     if situation.find(&name).is_none() {
         return context.writer.apply_new(namespace, secret).await;
     }

@@ -66,7 +66,8 @@ pub async fn distribute(
     if present.iter().all(|it| text(it, REVOCATION_FILE).is_none()) {
         return Ok(Distributed::default());
     }
-    let (namespace, writer) = (&cluster.namespace, &context.writer);
+    let namespace = &cluster.namespace;
+    let writer = &context.writer;
     let ca_name = names::clients_authority_secret(&cluster.name);
     let ca = present.iter().find(|it| it.name_any() == ca_name);
     let mut list = merged(ca, present, clock::now());

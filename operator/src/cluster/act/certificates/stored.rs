@@ -71,7 +71,8 @@ pub async fn renew(
     for secret in &secrets {
         let Some(data) = renewed(secret, &secrets, &cluster.name, now) else { continue };
         let metadata = json!({"uid": secret.uid(), "resourceVersion": secret.resource_version()});
-        let (name, patch) = (secret.name_any(), json!({"metadata": metadata, "data": data}));
+        let name = secret.name_any();
+        let patch = json!({"metadata": metadata, "data": data});
         context.writer.amend_if_there::<Secret>(&cluster.namespace, &name, &patch).await?;
         tracing::info!(cluster = cluster.name, secret = name, "renewed certificate");
     }

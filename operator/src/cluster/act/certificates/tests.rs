@@ -61,7 +61,8 @@ impl World {
             KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)
         };
         let mut fresh = Fresh { key: &mut key, password: &mut || "secret".to_owned() };
-        let (addresses, observed) = (Addresses::default(), Observed::default());
+        let addresses = Addresses::default();
+        let observed = Observed::default();
         let situation = Situation {
             cluster: &self.cluster,
             addresses: &addresses,
@@ -117,7 +118,8 @@ impl World {
                 (NODE, NODE, Purpose::Both),
             ] {
                 let find = |all: &[Secret], name| all.iter().find(|s| s.name_any() == name).unwrap().clone();
-                let (trusting, shown) = (find(trusting, by), find(shown, of));
+                let trusting = find(trusting, by);
+                let shown = find(shown, of);
                 let part = |secret: &Secret, key| text(secret, key).unwrap().as_bytes().to_vec();
                 let identity = Identity::read(
                     &part(&shown, names::CERTIFICATE_FILE),
@@ -253,7 +255,8 @@ fn a_damaged_ca_is_reported_and_left_unchanged() {
 fn an_authority_is_followed_by_the_next_and_at_no_time_does_anybody_distrust_anybody() {
     let mut world = World::new();
     let first = world.authority().current;
-    let (mut signers, mut trusted) = (vec![first.certificate.clone()], 0);
+    let mut signers = vec![first.certificate.clone()];
+    let mut trusted = 0;
     let days = (first.facts.not_after.as_second() - world.now.as_second()) / DAY;
     // Some days later than the end of the first.
     for _ in 0..=days / 20 {

@@ -66,7 +66,8 @@ async fn apply_aliases(
     addresses: &Addresses,
     context: &Context,
 ) -> Result<Vec<String>, WriteError> {
-    let (client, namespace) = (context.writer.client(), &cluster.namespace);
+    let client = context.writer.client();
+    let namespace = &cluster.namespace;
     let mut missing = BTreeSet::new();
     for name in
         BTreeSet::from_iter(cluster.nodes.iter().filter_map(|it| Some(&cluster.adopted(it)?.subdomain)))
@@ -116,7 +117,8 @@ async fn apply_aliases(
         kept.extend(is_used.then_some(name));
     }
     context.writer.prune(namespace, &cluster.owner.uid, &present, &kept).await?;
-    let (key, name) = (names::ADOPTED_BY, &cluster.name);
+    let key = names::ADOPTED_BY;
+    let name = &cluster.name;
     let warning = |it| {
         format!(
             "spec.adoption: the old broker names need the headless Service {it} with the annotation {key}={name}; restore it"
@@ -154,8 +156,8 @@ async fn update_trust(
     let Some(trusted) = trusted.filter(|_| trusted != text(&old, names::AUTHORITIES_FILE)) else {
         return Ok(());
     };
-    let (mut data, [store, password]) =
-        (BTreeMap::from([(names::AUTHORITIES_FILE, bytes(trusted))]), names::TRUST_STORE_FILES);
+    let mut data = BTreeMap::from([(names::AUTHORITIES_FILE, bytes(trusted))]);
+    let [store, password] = names::TRUST_STORE_FILES;
     if let Some(password) = text(&old, password) {
         let file =
             trust_store(trusted, password).map_err(|error| WriteError::Certificate(error.to_string()))?;

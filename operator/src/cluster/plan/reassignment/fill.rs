@@ -147,7 +147,8 @@ fn free(layout: &Layout) -> impl Iterator<Item = (usize, &Part)> {
 /// Over all topics: for a new broker that leads less than an even share of all. Who leads less of a topic
 /// than another gets no more than that one had.
 fn leader(layout: &Layout, new: &[i32]) -> Option<Path> {
-    let (free, led) = (|| free(layout), |id: i32| layout.led(id));
+    let free = || free(layout);
+    let led = |id: i32| layout.led(id);
     let share = layout.share_of_leaders();
     let mut wanting: Vec<i32> = new.iter().copied().filter(|id| led(*id) < share).collect();
     wanting.sort_by_key(|id| led(*id));

@@ -83,7 +83,8 @@ impl Layout {
         for (topic_number, topic) in image.topics.iter().enumerate() {
             for (index, partition) in &topic.partitions {
                 let replicas = target_replicas(partition);
-                let (topic, is_moving) = (topic.name.clone(), partition.is_reassigning());
+                let topic = topic.name.clone();
+                let is_moving = partition.is_reassigning();
                 layout.count(topic_number, &replicas, true);
                 layout.parts.push(Part { topic, topic_number, index: *index, replicas, is_moving });
             }
@@ -108,7 +109,9 @@ impl Layout {
         let found = self.parts.get_mut(part)?;
         let from = std::mem::replace(&mut found.replicas, to.clone());
         found.is_moving = true;
-        let (topic, topic_number, partition) = (found.topic.clone(), found.topic_number, found.index);
+        let topic = found.topic.clone();
+        let topic_number = found.topic_number;
+        let partition = found.index;
         self.count(topic_number, &from, false);
         self.count(topic_number, &to, true);
         Some(Move { topic, partition, from, to })

@@ -61,7 +61,8 @@ pub struct Plan {
 impl Plan {
     /// Nothing is done, and what was noted stays.
     pub fn waiting(given: &Reassignment, why: impl Into<String>) -> Self {
-        let (record, is_under_way) = (given.record.clone(), !given.record.is_empty());
+        let record = given.record.clone();
+        let is_under_way = !given.record.is_empty();
         let balance = given.balance.as_ref().and(given.balance_status.clone());
         Self { record, waits: Some(why.into()), is_under_way, balance, ..Self::default() }
     }
@@ -239,7 +240,8 @@ fn set(situation: &Situation<'_>, leaving: &BTreeSet<i32>, moves: &[Move], plan:
 
 /// A topic that has more replicas than brokers would stay.
 fn misfit(situation: &Situation<'_>) -> Option<String> {
-    let (able, sizes) = (situation.takers().len(), situation.sizes(&situation.leaving));
+    let able = situation.takers().len();
+    let sizes = situation.sizes(&situation.leaving);
     // Counted as they will be, whatever moves.
     let replicas = |partition: &PartitionImage| {
         let replicas = target_replicas(partition);

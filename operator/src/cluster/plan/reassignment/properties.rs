@@ -11,8 +11,9 @@ const RACKS: [Option<&str>; 3] = [Some("a"), Some("b"), Some("c")];
 /// Topics laid as Kafka lays them: over all brokers in turn, from any of them.
 fn lay(world: &mut World, dice: &mut Dice, brokers: usize) {
     for topic in 0..=dice.below(12) {
-        let (start, shift, factor) =
-            (dice.below(brokers), dice.below(brokers), 1 + dice.below(brokers.min(3)));
+        let start = dice.below(brokers);
+        let shift = dice.below(brokers);
+        let factor = 1 + dice.below(brokers.min(3));
         let partitions: Vec<Vec<i32>> = (0..=dice.below(40))
             .map(|partition| {
                 let first = start + partition;
@@ -39,7 +40,8 @@ fn pass(world: &mut World, dice: &mut Dice) -> Plan {
     }
     // It noted what it was about to do and did some of it.
     world.given.record = plan.record.clone();
-    let (settings, begun) = (dice.below(plan.settings.len() + 1), dice.below(plan.begin.len() + 1));
+    let settings = dice.below(plan.settings.len() + 1);
+    let begun = dice.below(plan.begin.len() + 1);
     plan.settings.iter().take(settings).for_each(|it| world.take_setting(it));
     if settings == plan.settings.len() {
         plan.begin.iter().take(begun).for_each(|it| world.begin(it));
@@ -152,7 +154,8 @@ fn at_rest(world: &World, seed: u64, added: &[i32], spread: Option<&BTreeMap<(St
         return;
     }
     let total = |of: fn((usize, usize)) -> usize| staying.iter().map(|id| of(world.has(*id))).sum::<usize>();
-    let (replicas, leaders) = (total(|it| it.0), total(|it| it.1));
+    let replicas = total(|it| it.0);
+    let leaders = total(|it| it.1);
     // Of each topic a broker may have one more than an even share.
     let rounded = world.image.topics.iter().count();
     for id in added {
@@ -190,7 +193,8 @@ fn three_even_brokers_that_become_five_are_even() {
     for topic in ["a", "b"] {
         let partitions = &world.image.topics.by_name(topic).unwrap().partitions;
         let held = |id| partitions.values().filter(|it| it.replicas.contains(&id)).count();
-        let (most, least) = ((0..5).map(held).max().unwrap(), (0..5).map(held).min().unwrap());
+        let most = (0..5).map(held).max().unwrap();
+        let least = (0..5).map(held).min().unwrap();
         assert!(most - least <= partitions.len() / 5, "{topic}: {least} to {most}");
     }
 }

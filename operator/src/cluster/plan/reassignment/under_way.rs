@@ -49,7 +49,8 @@ impl UnderWay {
 
 fn as_move(topic: &Str, partition: i32, image: &PartitionImage) -> Move {
     let without = |ids: &[i32]| image.replicas.iter().copied().filter(|id| !ids.contains(id)).collect();
-    let (from, to) = (without(&image.adding_replicas), without(&image.removing_replicas));
+    let from = without(&image.adding_replicas);
+    let to = without(&image.removing_replicas);
     Move { topic: topic.clone(), partition, from, to }
 }
 
@@ -64,7 +65,8 @@ fn is_obsolete(
     is_balancing: bool,
 ) -> bool {
     let has = |ids: &[i32], set: &BTreeSet<i32>| ids.iter().any(|id| set.contains(id));
-    let (adding, removing) = (&partition.adding_replicas, &partition.removing_replicas);
+    let adding = &partition.adding_replicas;
+    let removing = &partition.removing_replicas;
     let is_resized = adding.len() != removing.len() && size.is_none_or(|size| size == headed_for(partition));
     let is_wanted = !has(adding, leaving)
         && (has(removing, leaving) || has(adding, filling) || is_resized || is_balancing);

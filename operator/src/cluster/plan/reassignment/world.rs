@@ -154,7 +154,8 @@ impl World {
         let without = |all: &[i32], some: &[i32]| -> Vec<i32> {
             all.iter().copied().filter(|id| !some.contains(id)).collect()
         };
-        let (adding, removing) = (without(&it.to, &before.replicas), without(&before.replicas, &it.to));
+        let adding = without(&it.to, &before.replicas);
+        let removing = without(&before.replicas, &it.to);
         self.change(&it.topic, it.partition, |change| {
             change.replicas = Some([it.to.clone(), removing.clone()].concat());
             change.adding_replicas = Some(adding);

@@ -158,7 +158,8 @@ mod tests {
             let cluster = validated(cluster, &Observed::default()).unwrap();
             workload(&cluster, &Observed::default(), &Addresses::default()).nodes
         };
-        let (old, new) = (nodes(&cluster(|_| {})), nodes(&cluster(change)));
+        let old = nodes(&cluster(|_| {}));
+        let new = nodes(&cluster(change));
         // As the API server has it: with more fields than were given.
         let mut set = old[0].stateful_set.clone();
         set.spec.as_mut().unwrap().template.spec.as_mut().unwrap().restart_policy = Some("Always".to_owned());

@@ -61,7 +61,8 @@ pub fn take_part(
     }
     let mut leaving: Vec<_> = views.iter().filter_map(|v| Some((v, machine(v, observed)?))).collect();
     leaving.sort_by_key(|(v, _)| order(v, answers));
-    let (rest, is_waiting) = (Rest::of(views, &leaving, observed), !leaving.is_empty());
+    let rest = Rest::of(views, &leaving, observed);
+    let is_waiting = !leaving.is_empty();
     for (view, machine) in leaving {
         let may_leave = match risk::unwanted(cluster, answers, view.node) {
             Some(cost) => Err(cost),

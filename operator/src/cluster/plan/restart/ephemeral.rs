@@ -127,9 +127,11 @@ mod tests {
         }
         let cluster = validated(&ephemeral_cluster(3), &observed).unwrap();
         let workload = build::workload(&cluster, &observed, &Addresses::default());
-        let (mut image, topic_id) = (MetadataImage::empty("id".into()), Uuid::from_bytes([1; 16]));
+        let mut image = MetadataImage::empty("id".into());
+        let topic_id = Uuid::from_bytes([1; 16]);
         image.apply(&TopicRecord { name: "t".into(), topic_id, ..Default::default() }.into()).unwrap();
-        let (replicas, isr) = (vec![0, 1, 2], isr.to_vec());
+        let replicas = vec![0, 1, 2];
+        let isr = isr.to_vec();
         image
             .apply(&PartitionRecord { partition_id: 0, topic_id, replicas, isr, ..Default::default() }.into())
             .unwrap();
@@ -142,7 +144,8 @@ mod tests {
 
     #[test]
     fn the_vote_of_a_replaced_pod_does_not_count() {
-        let (successor, predecessor) = ([replica(0, 9, 9000)], [replica(0, 9, 1000)]);
+        let successor = [replica(0, 9, 9000)];
+        let predecessor = [replica(0, 9, 1000)];
         assert!(verdict(false, &successor, &[0, 1, 2]).unwrap_err().contains("controller 0"));
         assert!(verdict(true, &successor, &[0, 2]).unwrap_err().contains("majority"));
         assert_eq!(verdict(false, &predecessor, &[0, 1, 2]), Ok(()));

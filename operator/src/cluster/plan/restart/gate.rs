@@ -35,7 +35,8 @@ impl fmt::Display for Held {
             }
             Self::Closed { until, .. } => {
                 let day = usize::try_from(until / DAY).ok().and_then(|day| Day::ALL.get(day));
-                let (hour, minute) = (until % DAY / 60, until % 60);
+                let hour = until % DAY / 60;
+                let minute = until % 60;
                 let day = day.map(|day| format!("{day:?}")).unwrap_or_default();
                 write!(
                     f,
@@ -76,7 +77,8 @@ fn closed(windows: &[Window], now: Timestamp) -> Option<Held> {
 
 /// First minute in the week, and how many it lasts.
 fn spans(window: &Window) -> Vec<(i64, i64)> {
-    let (from, to) = (minutes(&window.from), minutes(&window.to));
+    let from = minutes(&window.from);
+    let to = minutes(&window.to);
     let length = match (to - from).rem_euclid(DAY) {
         0 => DAY,
         length => length,

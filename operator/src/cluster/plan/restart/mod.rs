@@ -280,7 +280,8 @@ fn restart(view: &View<'_>, written: &BTreeSet<NodeId>) -> Option<Restart> {
     if view.is_lost || (view.change != Change::None && written.contains(&view.node.id)) {
         return None;
     }
-    let (set, pod) = (view.set?, view.pod?);
+    let set = view.set?;
+    let pod = view.pod?;
     let observed = set.status.as_ref().and_then(|s| s.observed_generation);
     let is_known = observed == set.metadata.generation && pod.metadata.deletion_timestamp.is_none();
     is_known.then_some(Restart {

@@ -161,7 +161,8 @@ impl World {
     }
 
     fn made_by_another_release(&mut self) {
-        let (sets, pods) = (&mut self.observed.stateful_sets, &mut self.observed.pods);
+        let sets = &mut self.observed.stateful_sets;
+        let pods = &mut self.observed.pods;
         let sets = sets.iter_mut().map(ResourceExt::annotations_mut);
         for annotations in sets.chain(pods.iter_mut().map(ResourceExt::annotations_mut)) {
             annotations.insert(names::TEMPLATE.into(), "as before".into());
@@ -457,7 +458,8 @@ fn what_is_held_changes_no_node_not_even_one_that_does_not_run() {
     world.crash(2);
     let held = world.plan();
     assert!(held.write.is_empty() && held.restart().is_none() && !held.is_asked);
-    let (id, rollout) = (held.to_come.unwrap().id, held.rollout.unwrap());
+    let id = held.to_come.unwrap().id;
+    let rollout = held.rollout.unwrap();
     assert_eq!(rollout.state, RolloutState::Held);
     assert!(rollout.reason.unwrap().ends_with(&format!("ottla.dev/approve={id}")));
     world.cluster.approved.insert("another".to_owned());

@@ -95,7 +95,8 @@ impl<'a, 'b> RestartBatch<'a, 'b> {
         let mut due = due(self.views, self.is_open, self.answers);
         due.retain(|v| self.may_join(v) && away.iter().all(|other| other.node.id != v.node.id));
         due.sort_by_key(|v| !away.iter().any(|other| v.is_near(other)));
-        let (mut together, mut joining) = (away, Vec::new());
+        let mut together = away;
+        let mut joining = Vec::new();
         for view in due {
             let id = view.node.id.0;
             let is_away = |replica: &i32| together.iter().any(|v| v.node.id.0 == *replica);

@@ -92,7 +92,11 @@ impl<'a> View<'a> {
         let map = observed.config_maps.iter().find(|m| m.name_any() == node.name);
         let change = set.map_or(Change::None, |set| change(set, &rendered.stateful_set));
         let served = kept::noted(rendered, observed).and_then(|it| it.get(names::SERVED));
-        let (rack, is_behind, is_told, held, kept) = (None, false, false, None, None);
+        let rack = None;
+        let is_behind = false;
+        let is_told = false;
+        let held = None;
+        let kept = None;
         let mut view = Self {
             node,
             rendered,

@@ -59,7 +59,9 @@ fn commits_before_a_deletion_go_with_it_and_later_ones_stay() {
     let mut world = world();
     world.commit(0, 1);
     world.settle();
-    let (mut before, mut deleted, mut after) = (world.commit(1, 2), world.delete(), world.commit(2, 3));
+    let mut before = world.commit(1, 2);
+    let mut deleted = world.delete();
+    let mut after = world.commit(2, 3);
     world.settle();
     assert_eq!([fate(&mut before), fate(&mut after)], [Some(ErrorCode::None); 2]);
     assert_eq!(deleted.answer(), Some(Ok(())));
@@ -73,7 +75,8 @@ fn who_joins_while_a_group_is_deleted_stays() {
     let mut world = world();
     let (member, _) = world.member();
     world.leave(&member);
-    let (mut deleted, mut joining) = (world.delete(), world.joins(join("m2", None)));
+    let mut deleted = world.delete();
+    let mut joining = world.joins(join("m2", None));
     world.settle();
     assert_eq!(deleted.answer(), Some(Ok(())));
     let joined = joining.answer().unwrap().unwrap().unwrap();

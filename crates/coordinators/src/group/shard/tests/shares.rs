@@ -109,7 +109,8 @@ fn a_partition_is_not_assigned_while_a_later_initialization_is_in_flight() {
 
 #[test]
 fn a_group_goes_only_after_its_states() {
-    let (mut world, id) = (shard(), Str::from("g"));
+    let mut world = shard();
+    let id = Str::from("g");
     world.has_sharer();
     assert_eq!(
         world.read(|shard, turn| shard.delete_share_offsets(&id, None, turn)),

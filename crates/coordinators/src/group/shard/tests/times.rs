@@ -33,7 +33,8 @@ fn heartbeats_and_sessions_are_as_long_as_configured() {
             let mut world = world(kind, of_broker, of_group);
             let (epoch, _) = beat(&mut world, kind, "a", 0).unwrap();
             world.pass(25_000);
-            let (interval_ms, began) = (beat(&mut world, kind, "a", epoch).unwrap().1, world.clock);
+            let interval_ms = beat(&mut world, kind, "a", epoch).unwrap().1;
+            let began = world.clock;
             while world.machine().progress()[0].members > 0 {
                 world.pass(1_000);
             }
@@ -56,7 +57,8 @@ fn the_assignor_rests_as_long_as_configured() {
         let rest = |of_broker: &[(&str, &str)], own: Option<&str>| {
             let mut world =
                 world(kind, of_broker, &Vec::from_iter(own.map(|ms| ("assignment.interval.ms", ms))));
-            let (began, (first, _)) = (world.clock, beat(&mut world, kind, "a", 0).unwrap());
+            let began = world.clock;
+            let (first, _) = beat(&mut world, kind, "a", 0).unwrap();
             while beat(&mut world, kind, "b", 0).unwrap().0 == first {
                 world.pass(100);
             }

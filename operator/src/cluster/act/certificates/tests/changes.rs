@@ -7,8 +7,8 @@ const AUTHORITY: IsCa = IsCa::Ca(BasicConstraints::Unconstrained);
 
 /// The Secret `mine`, saved on Windows.
 fn mine(is_ca: IsCa, host: &str, last_year: i32) -> Secret {
-    let (mut params, key) =
-        (CertificateParams::new([host.to_owned()]).unwrap(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::new([host.to_owned()]).unwrap();
+    let key = KeyPair::generate().unwrap();
     (params.is_ca, params.not_after) = (is_ca, rcgen::date_time_ymd(last_year, 1, 1));
     let saved = |pem: String| bytes(&format!("\u{feff}{}", pem.trim().replace('\n', "\r\n")));
     let data = json!({"tls.crt": saved(params.self_signed(&key).unwrap().pem()), "tls.key": saved(key.serialize_pem())});
@@ -170,8 +170,8 @@ fn signed_by(parent: &Secret, is_ca: IsCa, host: &str) -> Secret {
         BTreeSet::new(),
         Timestamp::UNIX_EPOCH + jiff::SignedDuration::from_hours(480_000),
     );
-    let (mut params, key) =
-        (CertificateParams::new([host.to_owned()]).unwrap(), KeyPair::generate().unwrap());
+    let mut params = CertificateParams::new([host.to_owned()]).unwrap();
+    let key = KeyPair::generate().unwrap();
     params.is_ca = is_ca;
     params.distinguished_name.push(rcgen::DnType::CommonName, host);
     let certificate = parent.unwrap().current.sign(&params, None, &key).unwrap();
@@ -181,7 +181,8 @@ fn signed_by(parent: &Secret, is_ca: IsCa, host: &str) -> Secret {
 
 #[test]
 fn clients_that_trust_only_the_root_trust_brokers_of_an_intermediate_ca() {
-    let (mut world, root) = (World::new(), mine(AUTHORITY, "root", 2040));
+    let mut world = World::new();
+    let root = mine(AUTHORITY, "root", 2040);
     let trusted: String = crate::certificates::each(text(&root, "tls.crt").unwrap()).map(|it| it.0).collect();
     world.secrets.clear();
     for name in ["first", "renewed"] {
@@ -239,11 +240,13 @@ fn trust_former_false_does_not_apply_to_a_later_automatic_renewal() {
 #[test]
 fn an_older_copy_of_a_ca_secret_is_reported_and_neither_locks_out_nor_readmits_clients() {
     let mut world = World::new();
-    let (first, first_ca) = (world.secret(CLIENTS_CA).clone(), world.text(CLIENTS_CA, "ca.crt"));
+    let first = world.secret(CLIENTS_CA).clone();
+    let first_ca = world.text(CLIENTS_CA, "ca.crt");
     world.after(DAY);
     world.ask(json!({"clientsCa": {"generation": 1}}));
     world.follow();
-    let (second, second_ca) = (world.secret(CLIENTS_CA).clone(), world.text(CLIENTS_CA, "ca.crt"));
+    let second = world.secret(CLIENTS_CA).clone();
+    let second_ca = world.text(CLIENTS_CA, "ca.crt");
     world.ask(json!({"clientsCa": {"generation": 1, "trustFormer": false}}));
     world.follow();
     assert!(world.ask(json!({"clientsCa": {"generation": 1}})).news.is_empty());

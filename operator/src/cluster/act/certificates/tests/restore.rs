@@ -34,7 +34,9 @@ fn owners(store: &SecretStore) -> [usize; 3] {
 
 #[tokio::test]
 async fn ca_secrets_have_an_owner_only_if_every_pvc_has() {
-    let (delete, retain, none) = (with_policy("Delete"), with_policy("Retain"), Observed::default());
+    let delete = with_policy("Delete");
+    let retain = with_policy("Retain");
+    let none = Observed::default();
     let store = created(&delete).await;
     assert_eq!(owners(&store), [1; 3]);
     let writes = pass(&store, &retain, &none).await.unwrap();
@@ -86,7 +88,9 @@ async fn a_ca_secret_with_a_changed_label_is_never_overwritten() {
 
 #[tokio::test]
 async fn a_ca_secret_that_is_restored_during_a_pass_is_not_overwritten() {
-    let (cluster, addresses, observed) = (with_policy("Retain"), Addresses::default(), Observed::default());
+    let cluster = with_policy("Retain");
+    let addresses = Addresses::default();
+    let observed = Observed::default();
     let store = created(&cluster).await;
     let situation = Situation {
         cluster: &cluster,

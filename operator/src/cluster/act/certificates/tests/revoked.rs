@@ -104,10 +104,12 @@ async fn nodes_get_the_list_without_a_valid_spec() {
 
 #[tokio::test]
 async fn a_broker_that_does_not_enforce_the_list_is_named() {
-    let ((store, observed), cluster) = (running().await, with_mtls(2));
+    let (store, observed) = running().await;
+    let cluster = with_mtls(2);
     let report = async |loaded: Option<String>| {
         let present = [CLIENTS_CA, NODE, OTHER_NODE].map(|name| store.get(name));
-        let (key, context) = (cluster.key(), store.context(Vec::new()));
+        let key = cluster.key();
+        let context = store.context(Vec::new());
         let done = revocation::distribute(&key, (&present, &[]), &observed, &context).await.unwrap();
         let answer = AccessReport { revocations: loaded, ..AccessReport::default() };
         let mut warnings = BTreeSet::new();

@@ -121,8 +121,8 @@ fn batch(
     let steps = goals.iter().map(|it| search.run(*it)).find(|it| !it.is_empty()).unwrap_or_default();
     report::charge(status, &before, &steps);
     let as_move = |step: &BalanceStep| {
-        let (old, new) =
-            (before.partitions.get(step.partition)?, search.model.partitions.get(step.partition)?);
+        let old = before.partitions.get(step.partition)?;
+        let new = search.model.partitions.get(step.partition)?;
         Some(Move {
             topic: old.topic.clone(),
             partition: old.index,

@@ -115,7 +115,8 @@ impl LoadModel {
             racks: situation.image.cluster.brokers.iter().map(|(id, it)| (*id, it.rack.clone())).collect(),
         };
         for topic in situation.image.topics.iter() {
-            let (loads, is_fixed) = (load.partitions.get(&*topic.name), settings.excludes(&topic.name));
+            let loads = load.partitions.get(&*topic.name);
+            let is_fixed = settings.excludes(&topic.name);
             for (index, partition) in &topic.partitions {
                 model.partitions.push(PartitionModel {
                     topic: topic.name.clone(),

@@ -141,7 +141,8 @@ fn specific_cause(
     throttle: u64,
 ) -> Option<String> {
     let levels = model.levels(goal);
-    let (fullest, emptiest) = (levels.first()?, levels.last()?);
+    let fullest = levels.first()?;
+    let emptiest = levels.last()?;
     let held = model.brokers.get(&fullest.id)?.partitions.iter().filter_map(|it| model.partitions.get(*it));
     let counted = held.filter(|it| goal == Goal::Disk || it.replicas.first() == Some(&fullest.id));
     let largest = counted.max_by_key(|it| goal.weight(it.load))?;
@@ -152,7 +153,8 @@ fn specific_cause(
     } else if goal == Goal::Traffic {
         None
     } else if model.brokers.get(&emptiest.id)?.space.headroom < largest.load.size {
-        let (id, percent) = (emptiest.id, BrokerSpace::FREE_PERCENT);
+        let id = emptiest.id;
+        let percent = BrokerSpace::FREE_PERCENT;
         Some(format!("broker {id} lacks free space, because {percent}% of each volume stays free; add space"))
     } else {
         (largest.replication_rate() > throttle / 2).then(|| {

@@ -95,7 +95,8 @@ impl BalanceSearch {
 
     /// Applies steps to the model until none helps.
     pub fn run(&mut self, goal: Goal) -> Vec<BalanceStep> {
-        let (mut steps, mut stuck) = (Vec::new(), BTreeSet::new());
+        let mut steps = Vec::new();
+        let mut stuck = BTreeSet::new();
         while steps.len() < MAX_STEPS
             && self.batch.as_ref().is_none_or(|it| it.room.is_left())
             && let Some(step) = self.next(self.final_band(goal), &mut stuck)
@@ -180,7 +181,8 @@ impl BalanceSearch {
 
     /// The traffic that can go from one broker to the other without unbalancing either.
     fn spare_traffic(&self, from: i32, to: i32) -> f64 {
-        let (band, levels) = (self.final_band(Goal::Traffic), self.model.levels(Goal::Traffic));
+        let band = self.final_band(Goal::Traffic);
+        let levels = self.model.levels(Goal::Traffic);
         let source = levels.iter().find(|it| it.id == from).map_or(0.0, |it| -band.deficit(*it));
         let target = levels.iter().find(|it| it.id == to).map_or(0.0, |it| -band.excess(*it));
         source.min(target).max(IDLE_BYTES_PER_SECOND as f64)
@@ -188,7 +190,8 @@ impl BalanceSearch {
 
     fn can_copy(&self, partition: &PartitionModel, from: i32, to: i32) -> bool {
         let Some(space) = self.model.brokers.get(&to).map(|it| it.space) else { return false };
-        let (load, received) = (partition.load, self.received.get(&to).copied().unwrap_or_default());
+        let load = partition.load;
+        let received = self.received.get(&to).copied().unwrap_or_default();
         let keeps_up =
             |id: &i32| self.copied_rate.get(id).unwrap_or(&0) + partition.replication_rate() <= self.max_rate;
         let fits = match &self.batch {

@@ -87,7 +87,8 @@ fn settle(world: &mut World, mut is_killed: impl FnMut() -> bool) -> u64 {
 fn skewed(brokers: i32, topics: usize, random: &mut fastrand::Rng) -> World {
     let mut world = world(brokers, true, json!({"mode": "auto", "maxMovedPerDay": "900Ti"}));
     for number in 0..topics {
-        let (size, rate) = ((128 * MIB) << random.u32(0..7), 1024 << random.u32(0..9));
+        let size = (128 * MIB) << random.u32(0..7);
+        let rate = 1024 << random.u32(0..9);
         let mut partition = || {
             let mut pick = |rack| random.i32(0..brokers / 3).min(random.i32(0..brokers / 2)) * 3 + rack;
             let mut replicas = [pick(0), pick(1), pick(2)];

@@ -20,7 +20,8 @@ impl World {
     fn lose_set(&mut self, node: usize) {
         let name = self.cluster.nodes[node].name.clone();
         self.observed.stateful_sets.retain(|set| set.name_any() != name);
-        let (maps, sets) = (&self.observed.config_maps, &self.observed.stateful_sets);
+        let maps = &self.observed.config_maps;
+        let sets = &self.observed.stateful_sets;
         self.observed.lost_sets = last_served::lost_sets("uid-demo", maps, sets);
     }
 
@@ -121,7 +122,8 @@ fn whatever_is_lost_is_there_again_and_nothing_that_is_held_with_it() {
     for seed in 0..10 {
         let mut dice = Dice::new(seed);
         let mut world = world(if dice.one_in(2) { three } else { apart }, held);
-        let (before, nodes) = (world.templates(), world.cluster.nodes.len());
+        let before = world.templates();
+        let nodes = world.cluster.nodes.len();
         for step in 0..60 {
             let index = dice.below(nodes);
             match dice.below(5) {

@@ -32,7 +32,8 @@ struct Rolling {
 
 impl Rolling {
     fn new(dice: &mut Dice) -> Self {
-        let (nodes, controllers) = (1 + dice.below(5), dice.below(4));
+        let nodes = 1 + dice.below(5);
+        let controllers = dice.below(4);
         let shape = |s: &mut Value| {
             s["nodePools"][0]["replicas"] = json!(nodes);
             if controllers > 0 {
@@ -58,7 +59,8 @@ impl Rolling {
         });
         let brokers: Vec<i32> = world.cluster.brokers().map(|n| n.id.0).collect();
         let replicas = (0..8).map(|_| {
-            let (first, factor) = (dice.below(brokers.len()), 1 + dice.below(brokers.len().min(3)));
+            let first = dice.below(brokers.len());
+            let factor = 1 + dice.below(brokers.len().min(3));
             (0..factor).map(|n| brokers[(first + n) % brokers.len()]).collect()
         });
         let replicas = replicas.collect();
@@ -101,7 +103,8 @@ impl Rolling {
     /// are closed.
     fn evict(&mut self, dice: &mut Dice) {
         let index = dice.below(self.world.cluster.nodes.len());
-        let (is_emptied, observed) = (self.is_emptied(index), &mut self.world.observed);
+        let is_emptied = self.is_emptied(index);
+        let observed = &mut self.world.observed;
         let name = &self.world.cluster.nodes[index].name;
         let is_open = observed.budgets.iter().any(|it| it.name_any() == *name && pdb::is_open(it));
         let pod = &mut observed.pods[index];
@@ -142,7 +145,8 @@ impl Rolling {
     /// A node starts, comes up, or has a fault of its own.
     fn lives(&mut self, dice: &mut Dice, has_faults: bool) {
         let index = dice.below(self.world.cluster.nodes.len());
-        let (id, set) = (self.id(index), self.world.observed.stateful_sets[index].clone());
+        let id = self.id(index);
+        let set = self.world.observed.stateful_sets[index].clone();
         let is_emptied = self.is_emptied(index);
         let now = &mut self.world.observed.pods[index];
         if now.metadata.deletion_timestamp.is_some() || (now.spec.is_none() && !is_emptied) {
@@ -197,7 +201,8 @@ impl Rolling {
 
     /// Nobody else is away or may go at any moment, but for those that may restart together.
     fn judge_restart(&self, restart: &Restart) {
-        let (id, observed) = (restart.node.0, &self.world.observed);
+        let id = restart.node.0;
+        let observed = &self.world.observed;
         let away = observed.pods.iter().filter(|it| !is_ready(it)).count();
         assert!(away < self.world.cluster.rollout.at_a_time(), "{id} stops, {away} are away");
         let nodes = self.world.cluster.nodes.iter().zip(&observed.pods);

@@ -87,7 +87,8 @@ fn scaled_after_an_upgrade(change: impl Fn(&mut Value)) -> World {
 
 /// Creates the new nodes as a pass does, and returns their images.
 fn add_nodes(world: &mut World) -> Vec<String> {
-    let (plan, none) = (world.plan(), Addresses::default());
+    let plan = world.plan();
+    let none = Addresses::default();
     if let Some(it) = &plan.running_image {
         let image = (it.image.as_str(), it.is_requested);
         world.workload.start_new_nodes_with(image, &world.cluster, &world.observed, &none);

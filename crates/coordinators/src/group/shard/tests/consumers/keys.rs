@@ -6,7 +6,8 @@ use super::*;
 fn times(mut world: World) -> (i32, i64) {
     world.beats(joining("a")).unwrap();
     world.pass(25_000);
-    let (interval, began) = (world.beats(beat("a", 2)).unwrap().interval_ms, world.clock);
+    let interval = world.beats(beat("a", 2)).unwrap().interval_ms;
+    let began = world.clock;
     while !world.group().members().is_empty() {
         world.pass(1_000);
     }
@@ -55,8 +56,8 @@ fn the_assignor_rests_as_long_as_configured() {
         }
         world.clock - began
     };
-    let (key, own) =
-        ("group.consumer.assignment.interval.ms", |ms| Some(("g", "consumer.assignment.interval.ms", ms)));
+    let key = "group.consumer.assignment.interval.ms";
+    let own = |ms| Some(("g", "consumer.assignment.interval.ms", ms));
     assert_eq!(
         [rest(&[], None), rest(&[(key, "1500")], None), rest(&[], Some(("", key, "2000")))],
         [0, 1_500, 2_000]

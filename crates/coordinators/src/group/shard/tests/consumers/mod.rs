@@ -31,7 +31,8 @@ pub(crate) fn image(topics: &[(&str, i32)]) -> MetadataImage {
             }))
             .unwrap();
         for partition_id in 0..*size {
-            let (replicas, isr) = (vec![1], vec![1]);
+            let replicas = vec![1];
+            let isr = vec![1];
             let record =
                 PartitionRecord { topic_id, partition_id, replicas, isr, leader: 1, ..Default::default() };
             image.apply(&MetadataRecord::Partition(record)).unwrap();
@@ -42,7 +43,8 @@ pub(crate) fn image(topics: &[(&str, i32)]) -> MetadataImage {
 
 /// The metadata with a config of a group, or with an empty `group` of all brokers.
 pub(crate) fn with_config(mut image: MetadataImage, group: &str, key: &str, value: &str) -> MetadataImage {
-    let (resource_type, value) = (if group.is_empty() { 4 } else { 32 }, Some(value.into()));
+    let resource_type = if group.is_empty() { 4 } else { 32 };
+    let value = Some(value.into());
     let record = ConfigRecord {
         resource_type,
         resource_name: group.into(),
@@ -78,7 +80,8 @@ fn reading(member: &str, epoch: i32, partitions: &[i32]) -> Heartbeat {
 
 /// The first heartbeat of a member that subscribes to `t`, and prefers runs.
 fn joining(member: &str) -> Heartbeat {
-    let (topics, assignor) = (Some(["t".into()].into()), Some("range".into()));
+    let topics = Some(["t".into()].into());
+    let assignor = Some("range".into());
     Heartbeat { rebalance_timeout_ms: Some(20_000), topics, assignor, ..reading(member, 0, &[]) }
 }
 

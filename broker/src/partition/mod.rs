@@ -13,8 +13,6 @@ mod due;
 mod error;
 #[expect(clippy::disallowed_methods, reason = "simulations ask for one thread")]
 mod in_parallel;
-#[cfg(test)]
-mod key_tests;
 mod proposals;
 mod replica;
 mod replica_manager;

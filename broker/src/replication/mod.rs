@@ -18,8 +18,6 @@ mod fetcher;
 mod follow;
 mod followed_partition;
 mod isr;
-#[cfg(test)]
-mod key_tests;
 mod requests;
 #[expect(clippy::disallowed_methods, reason = "drives the steps on tokio")]
 mod run;

@@ -21,8 +21,8 @@ use parking_lot::{Condvar, Mutex};
 use tempfile::TempDir;
 use tokio::sync::Notify;
 
-use super::*;
 use crate::config::Config;
+use crate::partition::*;
 
 const NOW: TimestampMs = TimestampMs(1_000);
 const ID: Uuid = Uuid::from_bytes([7; 16]);

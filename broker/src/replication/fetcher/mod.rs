@@ -379,5 +379,4 @@ impl Fetcher {
 }
 
 #[cfg(test)]
-#[path = "fetcher_tests.rs"]
 mod tests;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use tracing::Level;
 
-use super::*;
+use crate::telemetry::loggers::*;
 
 /// The loggers below `ottla_broker` that releases accept over the wire.
 const RELEASED: &str = "admin api broker cleaner client_metrics controller coordinator group net node \
@@ -20,7 +20,7 @@ fn released_loggers() -> Vec<String> {
 /// The released path of each module that logs, and its log target today.
 fn modules() -> Vec<(&'static str, String)> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
-    let rows = include_str!("released_modules.tsv").lines().filter(|line| !line.starts_with('#'));
+    let rows = include_str!("../../released_modules.tsv").lines().filter(|line| !line.starts_with('#'));
     let module = |row: &'static str| {
         let (released, file) = row.split_once('\t').unwrap();
         assert!(root.join(file).is_file(), "{file} has moved: update released_modules.tsv and RENAMED");

@@ -1,6 +1,7 @@
 //! Partitions over disks that fail: several log directories, durability, leader epochs.
 
 mod blocked_changes;
+mod configuration;
 mod due;
 mod fetch_sessions;
 mod group_commit;

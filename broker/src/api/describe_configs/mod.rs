@@ -332,5 +332,4 @@ fn describe_cluster(view: &View<'_>, asked: &RequestedKeys<'_>) -> Vec<DescribeC
 }
 
 #[cfg(test)]
-#[path = "describe_configs_tests.rs"]
 mod tests;

@@ -156,5 +156,4 @@ async fn send<R: ControllerApi>(
 }
 
 #[cfg(test)]
-#[path = "forward_tests.rs"]
 mod tests;

@@ -387,5 +387,4 @@ fn may_join(cluster: &ClusterImage, id: i32, broker_epoch: i64) -> bool {
 }
 
 #[cfg(test)]
-#[path = "replicas_tests.rs"]
 mod tests;

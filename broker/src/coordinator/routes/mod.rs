@@ -206,5 +206,4 @@ impl<M: StateMachine> std::fmt::Debug for Coordinator<M> {
 }
 
 #[cfg(test)]
-#[path = "routes_tests.rs"]
 mod tests;

@@ -1,6 +1,9 @@
 //! A leader and a follower with everything between them but sockets: the loops, the requests in bytes, the
 //! logs.
 
+mod configuration;
+mod slow_work;
+
 use std::sync::Arc;
 use std::sync::atomic::AtomicI64;
 use std::time::Duration;
@@ -35,9 +38,6 @@ use crate::config::Config;
 use crate::fetch_session::Sessions;
 use crate::partition::{LeaderBounds, LogDirectory, Partition, ReplicaManager, RequiredAcks, TopicPartition};
 use crate::storage::FileSystem;
-
-#[path = "slow_work_tests.rs"]
-mod slow_work;
 
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);
 

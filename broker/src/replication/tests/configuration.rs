@@ -15,9 +15,9 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 use tokio_util::task::TaskTracker;
 
-use super::Replication;
 use crate::config::Config;
 use crate::partition::{LogDirectory, ReplicaManager};
+use crate::replication::Replication;
 use crate::storage::FileSystem;
 
 const TOPIC: Uuid = Uuid::from_bytes([7; 16]);

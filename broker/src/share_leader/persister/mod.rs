@@ -261,5 +261,4 @@ impl<R: StateRequest> BatchedRequest for Row<R> {
 }
 
 #[cfg(test)]
-#[path = "persister_tests.rs"]
 mod tests;

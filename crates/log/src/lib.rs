@@ -37,9 +37,11 @@ pub use config::{CompressionLevels, CompressionType, LogConfig, TieringConfig};
 pub use epochs::EpochStart;
 pub use error::{AppendError, LogError, ReadError, RecordError};
 pub use log::{
-    AbortedTxn, ActiveProducer, Appended, FileAccess, Flush, InterruptedRestore, LocalSegment, Log, LogView,
-    Lookup, Names, Opening, Origin, Purge, ReadLimits, RemotePrefix, RestoredPrefix, SealedPrefix,
-    SegmentExport, SegmentIndexes, Slice, StagedSegments, TimestampOffset, ValidatedBatch,
+    ActiveProducer, Appended, FileAccess, Flush, InterruptedRestore, LocalSegment, Log, LogView, Lookup,
+    Names, Opening, Purge, ReadLimits, RemotePrefix, RestoredPrefix, SealedPrefix, SegmentExport,
+    SegmentIndexes, Slice, StagedSegments, ValidatedBatch,
 };
 pub use producer::Standing;
-pub use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TimestampMs};
+pub use types::{
+    AbortedTxn, LeaderEpoch, Offset, Origin, ProducerEpoch, ProducerId, TimestampMs, TimestampOffset,
+};

@@ -1,4 +1,4 @@
-//! Offsets, epochs, ids and times of a log as types of their own.
+//! Offsets, epochs, ids and times of a log as types of their own, and the values that all layers share.
 
 use std::fmt;
 
@@ -75,4 +75,39 @@ impl ProducerEpoch {
 impl TimestampMs {
     /// No timestamp.
     pub const NONE: Self = Self(-1);
+}
+
+/// Who appends; decides what is checked.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// A produce request: everything is checked.
+    Client,
+    /// A coordinator of this broker, control batches included.
+    Coordinator,
+    /// The metadata quorum's leader: offsets and epochs are already set.
+    Raft,
+}
+
+/// A record found by time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct TimestampOffset {
+    /// Its timestamp.
+    pub timestamp: TimestampMs,
+    /// Its offset.
+    pub offset: Offset,
+    /// Leader epoch of its batch.
+    pub leader_epoch: LeaderEpoch,
+}
+
+/// An aborted transaction that overlaps a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AbortedTxn {
+    /// Producer of the transaction.
+    pub producer_id: i64,
+    /// Its first offset.
+    pub first_offset: Offset,
+    /// Offset of the abort marker.
+    pub last_offset: Offset,
+    /// Last stable offset when the marker was written.
+    pub last_stable_offset: Offset,
 }

@@ -21,8 +21,9 @@
 //! and supersede nothing. A marker goes in two steps (`markers`): the first cleaning that meets no batch of
 //! its transaction gives it a delete horizon, and one after that time removes it. It stays while its
 //! producer's epoch is nowhere else in the log, and while the caller [keeps markers](Cleaning::keep_markers).
+//!
+//! [`Log::cleaning`]: crate::Log::cleaning
 
-mod aborted;
 mod build;
 mod filter;
 mod group;
@@ -30,31 +31,18 @@ mod markers;
 mod offset_map;
 mod raw_record;
 mod round;
-mod select;
-mod source;
 mod token_bucket;
 mod writer;
 
 #[cfg(test)]
-mod emptied_tests;
-#[cfg(test)]
-mod properties;
-#[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod transaction_properties;
 
-pub(crate) use aborted::Aborted;
-pub(crate) use round::Replacement;
-pub(crate) use source::Source;
-
+pub use crate::log::cleaning::{CleanError, Cleanable, Cleaning, LogAccess, filthiest};
 pub use offset_map::{DEFAULT_LOAD_FACTOR, OffsetMap};
-pub use round::{Cleaned, Cleaning};
-pub use select::{Cleanable, filthiest};
+pub use round::Cleaned;
 pub use token_bucket::TokenBucket;
 
-use crate::error::LogError;
-use crate::log::Log;
+use crate::log::cleaning::{Aborted, Replacement, Source};
 
 /// How much memory one cleaning may use.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -74,21 +62,6 @@ impl Default for Buffers {
     }
 }
 
-/// Why a cleaning ended early. Segments that it had replaced stay replaced; the others are as they were.
-#[derive(Debug, thiserror::Error)]
-#[non_exhaustive]
-pub enum CleanError {
-    /// [`Pace::spend`] returned false.
-    #[error("cleaning was interrupted")]
-    Interrupted,
-    /// The log was truncated, deleted, or lost segments to retention meanwhile.
-    #[error("log changed while it was being cleaned")]
-    Changed,
-    /// Files cannot be read or written, or are damaged.
-    #[error(transparent)]
-    Log(#[from] LogError),
-}
-
 /// Learns of every byte read and written. It may wait, to keep a cleaning within
 /// `log.cleaner.io.max.bytes.per.second`.
 pub trait Pace {
@@ -104,10 +77,4 @@ impl Pace for Unhurried {
     fn spend(&mut self, _: usize) -> bool {
         true
     }
-}
-
-/// Lets a cleaning lock its log for the short steps that need it.
-pub trait LogAccess {
-    /// Runs `work` with the log locked for writing; `None` if there is no log any more.
-    fn with_log<R>(&self, work: impl FnOnce(&mut Log) -> R) -> Option<R>;
 }

@@ -4,39 +4,10 @@ use super::filter::Filter;
 use super::group::{can_start_at, group};
 use super::markers::{Met, Part};
 use super::writer::Writer;
-use super::{Aborted, Buffers, CleanError, LogAccess, OffsetMap, Pace, Source};
-use crate::config::LogConfig;
-use crate::disk::Disk;
+use super::{Buffers, CleanError, Cleaning, LogAccess, OffsetMap, Pace, Source};
 use crate::log::Log;
-use crate::producer::Trace;
-use crate::segment::Segment;
 use crate::types::{Offset, TimestampMs};
 use ottla_wire::batch::Batch;
-use std::collections::HashMap;
-use std::path::PathBuf;
-use std::sync::Arc;
-
-/// A log as it was when its cleaning began. See [`Log::cleaning`].
-#[derive(Debug)]
-#[must_use = "run it"]
-pub struct Cleaning {
-    pub(crate) dir: PathBuf,
-    pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) config: LogConfig,
-    /// All segments below `upper`.
-    pub(crate) sources: Vec<Source>,
-    pub(crate) aborted: Aborted,
-    /// What must stay of each producer.
-    pub(crate) producers: HashMap<i64, Trace>,
-    pub(crate) keeps_markers: bool,
-    pub(crate) first_dirty: Offset,
-    /// Where `first_dirty` lies in its segment.
-    pub(crate) dirty_position: u64,
-    /// Base of the first segment that stays as it is.
-    pub(crate) upper: Offset,
-    /// [`Log`]'s count of truncations.
-    pub(crate) truncations: u64,
-}
 
 /// What a cleaning did.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
@@ -59,17 +30,6 @@ pub struct Cleaned {
     pub map_utilisation: f64,
     /// Bytes of the offset map.
     pub map_bytes: usize,
-}
-
-/// A cleaned segment that is to take the place of others.
-#[derive(Debug)]
-pub(crate) struct Replacement {
-    pub segment: Segment,
-    /// Base and size of each segment that it is made from.
-    pub sources: Vec<(Offset, u64)>,
-    pub truncations: u64,
-    /// Markers of its sources are not in it.
-    pub lacks_markers: bool,
 }
 
 /// What lasts through all segments of one cleaning.

@@ -3,9 +3,8 @@
 use super::filter::Filter;
 use super::{CleanError, Cleaned, Cleaning, LogAccess, Pace, Replacement, Source};
 use crate::error::LogError;
-use crate::log::AbortedTxn;
 use crate::segment::{self, BatchInfo, EMPTIED_SIZE, Segment};
-use crate::types::{Offset, TimestampMs};
+use crate::types::{AbortedTxn, Offset, TimestampMs};
 use ottla_wire::batch::{Batch, BatchHeader};
 use std::io::IoSlice;
 

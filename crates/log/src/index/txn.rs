@@ -5,8 +5,7 @@
 
 use crate::disk::{self, Disk, DiskFile, FileSlot, OpenMode};
 use crate::error::LogError;
-use crate::log::AbortedTxn;
-use crate::types::Offset;
+use crate::types::{AbortedTxn, Offset};
 use std::io::IoSlice;
 use std::ops::ControlFlow;
 use std::path::{Path, PathBuf};

@@ -1,12 +1,12 @@
 //! Appending: as the leader, who decides what is written, and as a follower, who writes what the leader
 //! decided.
 
-use super::{Appended, Log, Origin, no_segment};
+use super::{Appended, Log, no_segment};
 use crate::config::LogConfig;
 use crate::error::{AppendError, LogError};
 use crate::producer::{BatchMeta, Checked, Marker, Standing};
 use crate::segment::BatchInfo;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use crate::types::{LeaderEpoch, Offset, Origin, TimestampMs};
 use crate::validate::{self, Terms, Valid};
 use bytes::Bytes;
 use ottla_wire::batch::{Batch, BatchError, BatchHeader, HEADER_LEN, TimestampType, batches};

@@ -3,15 +3,15 @@
 //! Once a segment is uploaded, every replica deletes its copy. So the export checks each batch first, and
 //! completes the indexes from the batches instead of trusting their files.
 
+use super::Log;
 use super::append::marker_of;
-use super::{AbortedTxn, Log};
 use crate::disk::DiskFile;
 use crate::epochs::{self, EpochStart};
 use crate::error::LogError;
 use crate::index::{Entry as _, OffsetEntry, TimeEntry, txn};
 use crate::producer::{ProducerStates, snapshot};
 use crate::segment::{BatchAt, OffsetOrder};
-use crate::types::{Offset, TimestampMs};
+use crate::types::{AbortedTxn, Offset, TimestampMs};
 use bytes::Bytes;
 use ottla_wire::batch::{Batch, BatchHeader, HEADER_LEN};
 use std::collections::BTreeMap;

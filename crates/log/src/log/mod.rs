@@ -4,6 +4,7 @@
 //! lock. Nothing here knows the time; `now` is passed in.
 
 mod append;
+pub(crate) mod cleaning;
 mod export;
 mod flush;
 mod hold;
@@ -26,19 +27,7 @@ mod truncate;
 mod view;
 
 #[cfg(test)]
-mod crash_tests;
-#[cfg(test)]
-mod damage_tests;
-#[cfg(test)]
-mod fault_tests;
-#[cfg(test)]
-mod relocate_tests;
-#[cfg(test)]
-mod restore_tests;
-#[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod tiering_tests;
 #[cfg(test)]
 mod world;
 
@@ -89,17 +78,6 @@ pub struct Opening {
     pub restored: Option<(Offset, Offset)>,
 }
 
-/// Who appends; decides what is checked.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
-    /// A produce request: everything is checked.
-    Client,
-    /// A coordinator of this broker, control batches included.
-    Coordinator,
-    /// The metadata quorum's leader: offsets and epochs are already set.
-    Raft,
-}
-
 /// An append that succeeded, or repeated an earlier one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
@@ -134,30 +112,6 @@ pub struct Slice {
     pub next_offset: Offset,
     /// Describes offsets that the read skipped between two segments, if no known compaction explains them.
     pub missing: Option<String>,
-}
-
-/// A record found by time.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TimestampOffset {
-    /// Its timestamp.
-    pub timestamp: TimestampMs,
-    /// Its offset.
-    pub offset: Offset,
-    /// Leader epoch of its batch.
-    pub leader_epoch: LeaderEpoch,
-}
-
-/// An aborted transaction that overlaps a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AbortedTxn {
-    /// Producer of the transaction.
-    pub producer_id: i64,
-    /// Its first offset.
-    pub first_offset: Offset,
-    /// Offset of the abort marker.
-    pub last_offset: Offset,
-    /// Last stable offset when the marker was written.
-    pub last_stable_offset: Offset,
 }
 
 /// An idempotent producer as the log remembers it.

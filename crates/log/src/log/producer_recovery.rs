@@ -7,9 +7,10 @@
 //! Before it rejects such a batch, the log therefore searches its segments, once for each producer that was
 //! loaded from a snapshot.
 
-use super::{Log, Origin};
+use super::Log;
 use crate::error::{AppendError, LogError};
 use crate::producer::{Checked, Marker, ProducerEntry, Standing};
+use crate::types::Origin;
 use ottla_wire::batch::BatchHeader;
 
 /// How many bytes at the log's end are searched. That is more than a client has in flight, including what

@@ -11,7 +11,7 @@
 //! A truncation between 2 and 3 removes the `.swap` files before it goes on: they hold what it cuts off.
 
 use super::Log;
-use crate::cleaner::{Aborted, CleanError, Cleanable, Cleaning, LogAccess, Replacement, Source};
+use super::cleaning::{Aborted, CleanError, Cleanable, Cleaning, LogAccess, Replacement, Source};
 use crate::disk::Disk;
 use crate::error::LogError;
 use crate::names;

@@ -1,8 +1,8 @@
 //! What a log tells of transactions: which are open, which hold back readers, which were aborted.
 
-use super::{AbortedTxn, FileAccess, Log};
+use super::{FileAccess, Log};
 use crate::error::{AppendError, ReadError};
-use crate::types::{Offset, TimestampMs};
+use crate::types::{AbortedTxn, Offset, TimestampMs};
 
 impl Log {
     /// Whether the producer has an open transaction here under this epoch.

@@ -18,8 +18,7 @@ pub(crate) use snapshots::Snapshots;
 pub(crate) use unreplicated::UnstableOffsets;
 
 use crate::error::AppendError;
-use crate::log::{AbortedTxn, Origin};
-use crate::types::{Offset, TimestampMs};
+use crate::types::{AbortedTxn, Offset, Origin, TimestampMs};
 use bytes::Bytes;
 use ottla_wire::batch::{BatchHeader, RecordIter};
 use std::collections::{BTreeMap, HashMap, HashSet};

@@ -3,7 +3,7 @@
 
 use super::{Checked, Marker, ProducerEntry};
 use crate::error::AppendError;
-use crate::log::Origin;
+use crate::types::Origin;
 use ottla_wire::batch::{BatchHeader, NO_PRODUCER_EPOCH, NO_SEQUENCE};
 
 /// What the leader knows about the transaction of a batch, beyond what is in the log.

@@ -12,8 +12,7 @@ mod tests;
 
 use crate::config::{CompressionType, LogConfig};
 use crate::error::AppendError;
-use crate::log::Origin;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use crate::types::{LeaderEpoch, Offset, Origin, TimestampMs};
 use bytes::Bytes;
 use ottla_wire::batch::{
     Batch, BatchHeader, Compression, HEADER_LEN, LOG_OVERHEAD, MAGIC_OFFSET, TimestampType,

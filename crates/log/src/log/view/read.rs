@@ -2,10 +2,10 @@
 
 use super::{LogView, unless_outdated};
 use crate::error::{LogError, ReadError};
+use crate::log::Slice;
 use crate::log::tail::Place;
-use crate::log::{AbortedTxn, Slice};
 use crate::segment::{EMPTIED_SIZE, Segment};
-use crate::types::Offset;
+use crate::types::{AbortedTxn, Offset};
 use bytes::Bytes;
 use ottla_wire::Records;
 use ottla_wire::batch::HEADER_LEN;

@@ -2,10 +2,9 @@
 
 use super::{LogView, unless_outdated};
 use crate::error::{LogError, ReadError};
-use crate::log::TimestampOffset;
 use crate::segment::{BatchAt, Segment};
 use crate::segment_bytes::find_record;
-use crate::types::{Offset, TimestampMs};
+use crate::types::{Offset, TimestampMs, TimestampOffset};
 use ottla_wire::batch::Batch;
 
 impl LogView {

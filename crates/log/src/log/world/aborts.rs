@@ -1,8 +1,8 @@
 //! Transactions that are aborted. A log that forgets one shows its records as committed.
 
 use super::{NOW, World};
-use crate::log::{Log, Origin};
-use crate::types::{LeaderEpoch, Offset};
+use crate::log::Log;
+use crate::types::{LeaderEpoch, Offset, Origin};
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, BatchHeader};
 

@@ -8,6 +8,7 @@ use crate::disk::BoundedDisk;
 use crate::error::AppendError;
 use crate::producer::ProducerStates;
 use crate::testing::{FaultyDisk, Rng};
+use crate::types::Origin;
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, BatchHeader, Record, batches, patch_base_offset, patch_leader_epoch};
 use std::os::unix::fs::FileExt;

@@ -1,8 +1,9 @@
-use super::world::bytes_of;
-use super::*;
 use crate::config::TieringConfig;
 use crate::error::AppendError;
+use crate::log::world::bytes_of;
+use crate::log::*;
 use crate::testing::{FaultyDisk, Rng};
+use crate::types::Origin;
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, Record, batches};
 

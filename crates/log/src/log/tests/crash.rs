@@ -1,7 +1,7 @@
 //! Seeded power cuts, and random operations against a model. `OTTLA_SEED` replays one.
 
-use super::world::{Op, World};
 use crate::config::LogConfig;
+use crate::log::world::{Op, World};
 use crate::testing::{Rng, Rule, breaking};
 use proptest::prelude::*;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,6 +1,7 @@
-use super::world::bytes_of;
-use super::*;
 use crate::disk::StdDisk;
+use crate::log::world::bytes_of;
+use crate::log::*;
+use crate::types::Origin;
 use ottla_wire::batch::{BatchBuilder, Record};
 
 const NOW: TimestampMs = TimestampMs(1_000);

@@ -1,12 +1,17 @@
 //! Cleaning small logs whose content is known, and a power cut at each step of it.
 
+mod emptied;
+mod proptests;
+mod transaction_proptests;
+
 use super::*;
 use crate::compression;
 use crate::config::{CompressionLevels, LogConfig};
 use crate::disk::{Disk, StdDisk};
-use crate::log::{Opening, Origin};
+use crate::error::LogError;
+use crate::log::{Log, Opening};
 use crate::testing::FaultyDisk;
-use crate::types::{LeaderEpoch, Offset, TimestampMs};
+use crate::types::{LeaderEpoch, Offset, Origin, TimestampMs};
 use bytes::Bytes;
 use ottla_wire::Records;
 use ottla_wire::batch::{Batch, BatchBuilder, Compression, Record, RecordIter, batches};

@@ -1,6 +1,7 @@
-use super::*;
 use crate::disk::OpenMode;
+use crate::log::*;
 use crate::testing::FaultyDisk;
+use crate::types::Origin;
 use crate::{TieringConfig, checkpoint, names, segment_bytes};
 use ottla_wire::batch::{BatchBuilder, Record};
 use std::io::IoSlice;

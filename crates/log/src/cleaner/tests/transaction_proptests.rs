@@ -1,8 +1,8 @@
 //! Random transactions of both versions, cleaned at random times, against a model that knows how each ended.
 
-use super::properties::forget_everything_but_the_logs;
-use super::tests::{LockedLog, bytes_of, config, marker, one};
-use super::{Buffers, Unhurried};
+use super::proptests::forget_everything_but_the_logs;
+use super::{LockedLog, bytes_of, config, marker, one};
+use crate::cleaner::{Buffers, Unhurried};
 use crate::config::LogConfig;
 use crate::log::{Log, Opening};
 use crate::producer::Marker;

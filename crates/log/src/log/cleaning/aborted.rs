@@ -1,7 +1,6 @@
 //! Which batches belong to transactions that were aborted.
 
-use crate::log::AbortedTxn;
-use crate::types::Offset;
+use crate::types::{AbortedTxn, Offset};
 use ottla_wire::batch::BatchHeader;
 use std::collections::HashMap;
 

@@ -1,8 +1,16 @@
+mod crash;
+mod damage;
+mod fault;
+mod relocate;
+mod restore;
+mod tiering;
+
 use super::world::bytes_of;
 use super::*;
 use crate::config::CompressionLevels;
 use crate::disk::StdDisk;
 use crate::error::{AppendError, ReadError};
+use crate::types::Origin;
 use crate::{checkpoint, compression, names};
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, BatchHeader, Compression, Record, TimestampType, batches};

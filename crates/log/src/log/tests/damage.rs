@@ -1,9 +1,9 @@
 //! Damage that no CRC reveals: wrong base offsets, and missing segments.
 
-use super::tests::{Fixture, segments};
-use super::world::bytes_of;
-use super::{Log, Opening};
+use super::{Fixture, segments};
 use crate::disk::StdDisk;
+use crate::log::world::bytes_of;
+use crate::log::{Log, Opening};
 use crate::names;
 use crate::types::Offset;
 use crate::verify::verify;

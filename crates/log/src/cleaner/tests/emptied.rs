@@ -1,6 +1,6 @@
 //! Segments of which a cleaning leaves no record.
 
-use super::tests::{LockedLog, config, one, plain, roll};
+use super::{LockedLog, config, one, plain, roll};
 use crate::disk::StdDisk;
 use crate::log::Opening;
 use crate::testing::FaultyDisk;

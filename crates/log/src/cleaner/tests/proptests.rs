@@ -1,7 +1,7 @@
 //! Random logs, cleaned at random times with maps of random sizes, against a model that knows every record.
 
-use super::tests::{LockedLog, Seen, config, one, record};
-use super::{Buffers, Unhurried};
+use super::{LockedLog, Seen, config, one, record};
+use crate::cleaner::{Buffers, Unhurried};
 use crate::compression;
 use crate::config::{CompressionLevels, LogConfig};
 use crate::disk::{Disk, StdDisk};

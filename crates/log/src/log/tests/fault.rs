@@ -1,8 +1,9 @@
 //! Full disks, failing fsyncs, gaps: what a log does when the disk does not do what it should.
 
-use super::*;
 use crate::error::AppendError;
+use crate::log::*;
 use crate::testing::FaultyDisk;
+use crate::types::Origin;
 use bytes::Bytes;
 use ottla_wire::batch::{BatchBuilder, Record};
 

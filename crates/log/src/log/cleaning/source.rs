@@ -2,9 +2,8 @@
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::LogError;
-use crate::log::AbortedTxn;
 use crate::segment::Segment;
-use crate::types::{Offset, TimestampMs};
+use crate::types::{AbortedTxn, Offset, TimestampMs};
 use bytes::{Bytes, BytesMut};
 use ottla_wire::batch::{Batch, BatchHeader, HEADER_LEN};
 use std::path::PathBuf;
@@ -39,12 +38,12 @@ impl Source {
     }
 
     /// The aborted transaction whose marker is at this offset.
-    pub(super) fn aborted_at(&self, marker: Offset) -> Option<&AbortedTxn> {
+    pub(crate) fn aborted_at(&self, marker: Offset) -> Option<&AbortedTxn> {
         self.aborted.get(self.aborted.binary_search_by_key(&marker, |txn| txn.last_offset).ok()?)
     }
 
     /// Reads its batches from the one at position `from` on, in pieces of about `piece` bytes.
-    pub(super) fn read(&self, disk: &dyn Disk, from: u64, piece: usize) -> Result<BatchReader, LogError> {
+    pub(crate) fn read(&self, disk: &dyn Disk, from: u64, piece: usize) -> Result<BatchReader, LogError> {
         let file = disk.open(&self.path, OpenMode::Read).map_err(|e| LogError::io("open", &self.path, e))?;
         Ok(BatchReader {
             path: self.path.clone(),
@@ -59,7 +58,7 @@ impl Source {
 
 /// Returns one batch after the other, each whole and with a valid checksum.
 #[derive(Debug)]
-pub(super) struct BatchReader {
+pub(crate) struct BatchReader {
     path: PathBuf,
     file: Arc<dyn DiskFile>,
     /// Position in the file of the first byte in `buffered`.
@@ -71,7 +70,7 @@ pub(super) struct BatchReader {
 
 impl BatchReader {
     /// The next batch; `None` at the end.
-    pub(super) fn next(&mut self) -> Result<Option<Batch>, LogError> {
+    pub(crate) fn next(&mut self) -> Result<Option<Batch>, LogError> {
         if self.position >= self.end {
             return Ok(None);
         }
@@ -95,7 +94,7 @@ impl BatchReader {
     }
 
     /// Whether no batch follows.
-    pub(super) fn at_end(&self) -> bool {
+    pub(crate) fn at_end(&self) -> bool {
         self.position >= self.end
     }
 

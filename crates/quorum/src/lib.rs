@@ -42,9 +42,9 @@ pub use quorum::{
     ReplicaStatus,
 };
 pub use raft::Timeouts;
-pub use raft::message::{Correlation, Destination, Failure, ReplicaKey, Token};
+pub use raft::message::{Correlation, Destination, Failure, Token};
 pub use record::{MetadataRecord, RecordError, VersionedRecord};
-pub use voters::{Voter, VoterSet};
+pub use voters::{ReplicaKey, Voter, VoterSet};
 
 /// Directory of the metadata log within the metadata log directory.
 pub const METADATA_DIR: &str = "__cluster_metadata-0";

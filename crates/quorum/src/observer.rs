@@ -12,12 +12,10 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 
 use crate::image::MetadataImage;
 use crate::messages::{QuorumRequest, QuorumResponse, decode_response, encode_request};
-use crate::raft::message::{
-    Fetch, FetchSnapshot, Fetched, Leader, ReplicaKey, Request, Response, ResponseBody,
-};
+use crate::raft::message::{Fetch, FetchSnapshot, Fetched, Leader, Request, Response, ResponseBody};
 use crate::replay::{Replay, ReplayError};
 use crate::snapshot::{SnapshotFault, SnapshotId, SnapshotReader, check_batch};
-use crate::voters::VoterSet;
+use crate::voters::{ReplicaKey, VoterSet};
 
 /// The id with which somebody fetches who is no replica.
 const NO_REPLICA: ReplicaKey = ReplicaKey::new(-1, Uuid::ZERO);

@@ -11,9 +11,9 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 
 use super::{METADATA_TOPIC_ID, QuorumRequest, QuorumResponse};
 use crate::METADATA_TOPIC;
-use crate::raft::message::{BeginEpoch, EndEpoch, Fetch, FetchSnapshot, Leader, ReplicaKey, Request, Vote};
+use crate::raft::message::{BeginEpoch, EndEpoch, Fetch, FetchSnapshot, Leader, Request, Vote};
 use crate::snapshot::SnapshotId;
-use crate::voters::{Voter, VoterEndpoint};
+use crate::voters::{ReplicaKey, Voter, VoterEndpoint};
 
 /// Decodes a request, or returns the response that refuses it.
 pub(crate) fn decode(request: QuorumRequest, cluster_id: &Str) -> Result<Request, Box<QuorumResponse>> {

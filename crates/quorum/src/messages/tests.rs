@@ -6,11 +6,11 @@ use ottla_wire::{ErrorCode, Message, Str, decode_exact, encode_to_bytes};
 
 use super::*;
 use crate::raft::message::{
-    BeginEpoch, EndEpoch, Fetch, FetchReply, FetchSnapshot, Fetched, Leader, ReplicaKey, Reply, ReplyBody,
-    Request, Response, ResponseBody, Vote,
+    BeginEpoch, EndEpoch, Fetch, FetchReply, FetchSnapshot, Fetched, Leader, Reply, ReplyBody, Request,
+    Response, ResponseBody, Vote,
 };
 use crate::snapshot::SnapshotId;
-use crate::voters::{Voter, VoterEndpoint};
+use crate::voters::{ReplicaKey, Voter, VoterEndpoint};
 
 const CLUSTER: &str = "4L6g3nShT-eMCtK--X86sw";
 

@@ -3,8 +3,7 @@
 use super::Quorum;
 use crate::features::KRaftVersion;
 use crate::raft::ReplicaProgress;
-use crate::raft::message::ReplicaKey;
-use crate::voters::Voter;
+use crate::voters::{ReplicaKey, Voter};
 
 /// Who leads, who votes, how far everybody is.
 #[derive(Clone, Debug, PartialEq, Eq)]

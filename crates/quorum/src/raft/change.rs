@@ -4,11 +4,11 @@
 use ottla_wire::ErrorCode;
 
 use super::leader::progress_of;
-use super::message::{ReplicaKey, ReplyBody, Token};
+use super::message::{ReplyBody, Token};
 use super::role::{ChangeKind, Role, VoterChange};
 use super::{Command, LogView, Raft};
 use crate::features::KRaftVersion;
-use crate::voters::{Voter, VoterSet};
+use crate::voters::{ReplicaKey, Voter, VoterSet};
 
 /// A new voter must have caught up with the log before, and have fetched within this time.
 const CAUGHT_UP_WITHIN_MS: i64 = 3_600_000;

@@ -2,11 +2,12 @@
 
 use ottla_wire::ErrorCode;
 
-use super::message::{BeginEpoch, EndEpoch, Fetch, Leader, ReplicaKey, ReplyBody, Request, Token, Vote};
+use super::message::{BeginEpoch, EndEpoch, Fetch, Leader, ReplyBody, Request, Token, Vote};
 use super::peers::RequestKind;
 use super::{Ballot, Command, Destination, LogView, Raft, Role};
 use crate::quorum_state::Election;
 use crate::testing::{Rule, keeps};
+use crate::voters::ReplicaKey;
 
 /// Time between two nodes being asked who leads.
 const DISCOVERY_MS: i64 = 100;

@@ -3,11 +3,11 @@
 use bytes::Bytes;
 use ottla_wire::ErrorCode;
 
-use super::message::{FetchSnapshot, Fetched, ReplicaKey, Request};
+use super::message::{FetchSnapshot, Fetched, Request};
 use super::peers::RequestKind;
 use super::{Command, LogView, Raft, Role};
 use crate::snapshot::SnapshotId;
-use crate::voters::Voter;
+use crate::voters::{ReplicaKey, Voter};
 
 /// How much is fetched at once.
 const MAX_FETCH_BYTES: i32 = 8 << 20;

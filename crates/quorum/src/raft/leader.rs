@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_wire::ErrorCode;
 
-use super::message::{
-    BeginEpoch, Fetch, FetchReply, FetchSnapshot, Leader, ReplicaKey, ReplyBody, Request, Token,
-};
+use super::message::{BeginEpoch, Fetch, FetchReply, FetchSnapshot, Leader, ReplyBody, Request, Token};
 use super::peers::RequestKind;
 use super::role::{Leading, ParkedFetch, ReplicaProgress, Resigned, Role};
 use super::{Command, LogView, Raft};
 use crate::snapshot::SnapshotId;
 use crate::testing::{Rule, keeps};
+use crate::voters::ReplicaKey;
 
 /// An observer that has not fetched for so long is forgotten.
 const OBSERVER_SESSION_MS: i64 = 300_000;

@@ -2,38 +2,10 @@
 //! form of it.
 
 use bytes::Bytes;
-use ottla_wire::{ErrorCode, Str, Uuid};
+use ottla_wire::{ErrorCode, Str};
 
 use crate::snapshot::SnapshotId;
-use crate::voters::{Voter, VoterEndpoint};
-
-/// A replica of the metadata log: a node and the directory that holds it (KIP-853).
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ReplicaKey {
-    /// Node id.
-    pub id: i32,
-    /// Directory id; zero where it is not known.
-    pub directory_id: Uuid,
-}
-
-impl ReplicaKey {
-    /// The key of a node's directory.
-    pub const fn new(id: i32, directory_id: Uuid) -> Self {
-        Self { id, directory_id }
-    }
-
-    /// Whether the voter with this key is the replica. A static voter has no directory, and stands for a
-    /// replica in any.
-    pub fn covers(self, replica: Self) -> bool {
-        self.id == replica.id && (self.directory_id.is_zero() || self.directory_id == replica.directory_id)
-    }
-
-    /// Whether both may be the same replica: a directory that is not known fits any.
-    pub fn fits(self, other: Self) -> bool {
-        let unknown = self.directory_id.is_zero() || other.directory_id.is_zero();
-        self.id == other.id && (unknown || self.directory_id == other.directory_id)
-    }
-}
+use crate::voters::{ReplicaKey, Voter, VoterEndpoint};
 
 /// Identifies a request that waits for its reply; chosen by whoever passes it in.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

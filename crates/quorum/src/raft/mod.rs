@@ -21,12 +21,8 @@ pub mod message;
 mod peers;
 mod role;
 #[cfg(test)]
-mod starved_tests;
-#[cfg(test)]
 mod tests;
 mod upgrade;
-#[cfg(test)]
-mod upgrade_tests;
 
 use bytes::Bytes;
 use ottla_wire::{ErrorCode, Str};
@@ -34,10 +30,9 @@ use ottla_wire::{ErrorCode, Str};
 use crate::features::KRaftVersion;
 use crate::quorum_state::Election;
 use crate::snapshot::SnapshotId;
-use crate::voters::{Voter, VoterEndpoint, VoterSet};
+use crate::voters::{ReplicaKey, Voter, VoterEndpoint, VoterSet};
 use message::{
-    Correlation, Destination, Failure, FetchReply, Leader, ReplicaKey, Reply, ReplyBody, Request, Response,
-    Token,
+    Correlation, Destination, Failure, FetchReply, Leader, Reply, ReplyBody, Request, Response, Token,
 };
 use peers::{Peers, RequestKind};
 use role::Unattached;

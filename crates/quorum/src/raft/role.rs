@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::message::{Fetch, ReplicaKey, Token};
+use super::message::{Fetch, Token};
 use crate::snapshot::SnapshotId;
-use crate::voters::Voter;
+use crate::voters::{ReplicaKey, Voter};
 
 /// What a node is in its epoch. Times are ms of the monotonic clock.
 #[derive(Clone, Debug)]

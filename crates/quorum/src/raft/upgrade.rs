@@ -9,11 +9,10 @@ use std::ops::RangeInclusive;
 use ottla_wire::ErrorCode;
 
 use super::leader::progress_of;
-use super::message::ReplicaKey;
 use super::role::{Leading, Role, VoterChange};
 use super::{LogView, Raft};
 use crate::features::KRaftVersion;
-use crate::voters::{Voter, VoterSet};
+use crate::voters::{ReplicaKey, Voter, VoterSet};
 
 /// Why the voters cannot be written to the log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

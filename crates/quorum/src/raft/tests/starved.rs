@@ -3,9 +3,9 @@
 
 use std::collections::VecDeque;
 
-use super::message::{Fetched, Response, ResponseBody};
-use super::tests::{FakeLog, raft_of, sends};
-use super::*;
+use super::{FakeLog, raft_of, sends};
+use crate::raft::message::{Fetched, Response, ResponseBody};
+use crate::raft::*;
 use crate::stall::uncounted;
 
 /// A thread runs for up to so many ms at once.

@@ -5,10 +5,10 @@ use std::path::Path;
 use ottla_log::testing::{FaultyDisk, Rng};
 use ottla_wire::messages::{VoteRequest, vote_request};
 
-use super::tests::{NOW, config, format, topic};
-use super::*;
+use super::{NOW, config, format, topic};
 use crate::bootstrap::Bootstrap;
 use crate::features::KRaftVersion;
+use crate::quorum::*;
 
 /// Scenarios; `OTTLA_CRASH_SEEDS` asks for more.
 const SEEDS: u64 = 80;

@@ -2,9 +2,9 @@
 
 use ottla_wire::{Str, Uuid};
 
-use super::message::{BeginEpoch, Fetched, ResponseBody};
-use super::tests::{FakeLog, ask, config, dir, elected, fetch, key, only_reply, sends, voter};
-use super::*;
+use super::{FakeLog, ask, config, dir, elected, fetch, key, only_reply, sends, voter};
+use crate::raft::message::{BeginEpoch, Fetched, ResponseBody};
+use crate::raft::*;
 
 const NOW: i64 = 3_000;
 

@@ -13,8 +13,6 @@
 //! *decided* one ([`Quorum::image`]): what it appended, committed or not. Decisions are made on it, nobody
 //! else may see it, and it is dropped when the node leads no more.
 
-#[cfg(test)]
-mod crash_tests;
 mod drive;
 mod lead;
 mod open;

@@ -1,5 +1,7 @@
 //! A quorum of one on a real disk: elections, restarts, crashes, snapshots, refusals.
 
+mod crash;
+
 use std::fs;
 use std::path::Path;
 

@@ -1,5 +1,8 @@
 //! The state machine alone: what it says, grants, counts and refuses.
 
+mod starved;
+mod upgrade;
+
 use ottla_wire::Uuid;
 
 use super::message::{BeginEpoch, EndEpoch, Fetch, Fetched, ResponseBody, Vote};

@@ -18,11 +18,11 @@ pub mod broker;
 pub mod cleaner;
 pub mod cli;
 pub mod client_metrics;
+#[expect(clippy::disallowed_methods, reason = "sends requests from tasks, with timeouts")]
+mod cluster_client;
 mod configuration;
 pub mod coordinator;
 pub mod fetch_session;
-#[expect(clippy::disallowed_methods, reason = "a task sends the queued requests")]
-mod inter_broker_sender;
 #[expect(clippy::disallowed_methods, reason = "connections and their timeouts")]
 pub mod net;
 #[expect(clippy::disallowed_methods, reason = "starts and stops all tasks")]

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use ottla_testkit::layering::{cycle, cycle_within};
+use ottla_testkit::layering::{cycle, cycle_within, imports};
 
 const BROKER: &str = env!("CARGO_MANIFEST_DIR");
 
@@ -18,6 +18,16 @@ fn top_level_modules_have_no_import_cycle() {
 #[test]
 fn the_files_in_api_have_no_import_cycle() {
     assert_eq!(cycle_within(Path::new(BROKER), "api").unwrap(), None);
+}
+
+#[test]
+fn backup_imports_neither_tiering_nor_transactions() {
+    let imported = imports(Path::new(BROKER), "backup").unwrap();
+
+    assert!(imported.contains("cluster_client"), "{imported:?}");
+    for module in ["tiering", "transaction_rpc"] {
+        assert!(!imported.contains(module), "backup imports {module}");
+    }
 }
 
 #[test]

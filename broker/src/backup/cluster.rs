@@ -17,9 +17,8 @@ use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 
 use super::changes;
+use crate::cluster_client::{ClusterLinks, ReadMetadata as _};
 use crate::replication::Connections;
-use crate::tiering::ClusterLinks;
-use crate::transaction_rpc::ReadMetadata as _;
 
 /// How long a broker may take for the uploads of one point.
 pub const UPLOAD_TIMEOUT: Duration = Duration::from_secs(600);

@@ -24,15 +24,15 @@ use super::leader::HostedLogs;
 use super::on_demand::PointRequests;
 use super::setup::BackupSetup;
 use super::status::CoordinatorStatus;
-use crate::partition::ReplicaManager;
-use crate::tiering::{ClusterLinks, TieredStorage};
+use crate::cluster_client::ClusterLinks;
+use crate::partition::{ImportTier, ReplicaManager};
 
 /// Backup and restore on one broker. Every broker has it, because a restore outlasts its configuration.
 pub struct BackupService {
     pub(super) setup: BackupSetup,
     pub(super) cluster: ClusterNodes,
     pub(super) partitions: Arc<ReplicaManager>,
-    pub(super) tiering: Option<Arc<TieredStorage>>,
+    pub(super) tiering: Option<Arc<dyn ImportTier>>,
     /// The metadata that is in effect.
     pub(super) images: watch::Sender<Arc<MetadataImage>>,
     /// The coordinator's part of the status.
@@ -50,7 +50,7 @@ impl BackupService {
     pub fn start(
         setup: BackupSetup,
         links: ClusterLinks,
-        tiering: Option<Arc<TieredStorage>>,
+        tiering: Option<Arc<dyn ImportTier>>,
         (partitions, image): (Arc<ReplicaManager>, Arc<MetadataImage>),
         (tasks, stopping): (TaskTracker, CancellationToken),
     ) -> Arc<Self> {

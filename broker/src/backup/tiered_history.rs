@@ -19,8 +19,7 @@ use super::downloads::{Progress, Replicas, report};
 use super::reads::{RestoreSource, RestoringReplica};
 use super::run::FailureLog;
 use super::service::BackupService;
-use crate::partition::Partition;
-use crate::tiering::{TaskError, TieredPartition, TieredStorage};
+use crate::partition::{ImportChunk, ImportError, ImportTarget, ImportTier, Partition};
 
 const MAX_CHUNK_BYTES: u64 = 256 << 20;
 const MAX_ROUND_BYTES: u64 = 1 << 30;
@@ -32,7 +31,7 @@ const FREE_SPACE_DIVISOR: u64 = 4;
 struct HistoryCopy<'a> {
     replica: &'a RestoringReplica,
     plan: &'a PartitionPlan,
-    tiered: Arc<TieredPartition>,
+    tiered: Arc<dyn ImportTarget>,
     epoch: LeaderEpoch,
     missing: Range<Offset>,
 }
@@ -53,7 +52,7 @@ impl BackupService {
     pub(super) fn has_tiered_history(&self, partition: &Arc<Partition>) -> bool {
         self.tiering
             .as_ref()
-            .and_then(|it| it.replica(partition)?.missing_history())
+            .and_then(|it| it.target(partition)?.missing_history())
             .is_some_and(|it| it.is_empty())
     }
 
@@ -71,7 +70,7 @@ impl BackupService {
             let source = Arc::clone(source);
             let tiering = self.tiering.clone();
             let own = Arc::clone(&progress);
-            let pass = async move { copy_one_chunk_each(&source, tiering.as_deref(), &led, &own).await };
+            let pass = async move { copy_one_chunk_each(&source, tiering, &led, &own).await };
             let results = self.run_blocking(pass.boxed()).await.flatten().unwrap_or_else(|it| vec![Err(it)]);
 
             let has_advanced = results.iter().any(Result::is_ok);
@@ -89,12 +88,13 @@ impl BackupService {
 
 async fn copy_one_chunk_each(
     source: &RestoreSource,
-    tiering: Option<&TieredStorage>,
+    tiering: Option<Arc<dyn ImportTier>>,
     led: &[Arc<RestoringReplica>],
     progress: &Progress,
 ) -> Result<CopyResults, BackupError> {
-    let mut queue: VecDeque<_> = led.iter().filter_map(|it| HistoryCopy::of(it, tiering?)).collect();
-    progress.lock().remaining_bytes = led.iter().map(|it| missing_bytes(it, tiering)).sum();
+    let mut queue: VecDeque<_> =
+        led.iter().filter_map(|it| HistoryCopy::of(it, tiering.as_deref()?)).collect();
+    progress.lock().remaining_bytes = led.iter().map(|it| missing_bytes(it, tiering.as_deref())).sum();
 
     let mut results = CopyResults::new();
     let Some(first) = led.first() else { return Ok(results) };
@@ -109,18 +109,18 @@ async fn copy_one_chunk_each(
 }
 
 /// All restored records count until the remote segments are known.
-fn missing_bytes(replica: &RestoringReplica, tiering: Option<&TieredStorage>) -> u64 {
-    let known = tiering.and_then(|it| it.replica(&replica.partition)?.missing_history());
+fn missing_bytes(replica: &RestoringReplica, tiering: Option<&dyn ImportTier>) -> u64 {
+    let known = tiering.and_then(|it| it.target(&replica.partition)?.missing_history());
     let missing = known.unwrap_or_else(|| replica.partition.offsets_in_backup());
     replica.plan().filter(|_| !missing.is_empty()).map_or(0, |it| it.bytes_in(&missing))
 }
 
 impl<'a> HistoryCopy<'a> {
-    fn of(replica: &'a RestoringReplica, tiering: &TieredStorage) -> Option<Self> {
+    fn of(replica: &'a RestoringReplica, tiering: &dyn ImportTier) -> Option<Self> {
         let epoch = LeaderEpoch(replica.partition.leadership().epoch);
         replica.partition.check_leader(epoch.0).ok()?;
 
-        let tiered = tiering.replica(&replica.partition)?;
+        let tiered = tiering.target(&replica.partition)?;
         let missing = tiered.missing_history().filter(|it| !it.is_empty())?;
         Some(Self { replica, plan: replica.plan()?, tiered, epoch, missing })
     }
@@ -208,26 +208,11 @@ impl StagedChunk<'_> {
         Ok(())
     }
 
-    async fn upload(self) -> Result<(), TaskError> {
+    async fn upload(self) -> Result<(), ImportError> {
         let Self { copy, chunk, prefix } = self;
-        let partition = &copy.replica.partition;
-        let mut segments = prefix.into_staged().map_err(TaskError::Damaged)?;
-        if segments.is_empty() && chunk.offsets.start <= copy.missing.start {
-            // No record is left before this offset, and a remote segment cannot be empty.
-            partition.expire_below(copy.epoch, chunk.offsets.end)?;
-        }
-
-        while let Some((export, indexes)) = segments.export_next().map_err(TaskError::Damaged)? {
-            if !copy.tiered.import(copy.epoch, export, indexes).await? {
-                break;
-            }
-        }
-
-        // This does not block appends, as the cleanup would. A deleted replica's path may have a new owner.
-        if partition.is_restoring() {
-            drop(segments.delete());
-        }
-        Ok(())
+        let is_oldest = chunk.offsets.start <= copy.missing.start;
+        let chunk = ImportChunk { records: prefix, end: chunk.offsets.end, is_oldest };
+        copy.tiered.import(copy.epoch, chunk).await
     }
 }
 

@@ -10,9 +10,9 @@ use tracing::{error, info};
 
 use super::successor_check::SuccessorCheck;
 use crate::broker::Broker;
+use crate::cluster_client::FreshMetadata;
 use crate::partition::{DiskState, Handover, HandoverProgress, LogDirectory, MetadataBarrier, STALL_TICK};
 use crate::replication::Connections;
-use crate::transaction_rpc::FreshMetadata;
 
 /// Reads barriers on request, so that no tick waits for the controller.
 #[derive(Default)]

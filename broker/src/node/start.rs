@@ -37,19 +37,20 @@ use crate::broker::{
 };
 use crate::cleaner::LogCleaner;
 use crate::client_metrics::ClientMetrics;
+use crate::cluster_client::{ClusterLinks, FreshMetadata};
 use crate::config::Config;
 use crate::configuration::current_config;
 use crate::fetch_session::Sessions;
 use crate::net::{
     BindError, ConnectionLimits, ConnectionSlots, Listener, MemoryBudget, Reserved, Resources, SocketOptions,
 };
-use crate::partition::{BackgroundTask, LogDirectory, ReplicaManager};
+use crate::partition::{BackgroundTask, ImportTier, LogDirectory, ReplicaManager};
 use crate::replication::{Connections, Replication, propose};
 use crate::share_leader::Sharing;
 use crate::storage::{Directories, FileSystem};
 use crate::telemetry::loggers::Loggers;
-use crate::tiering::{ClusterLinks, TieringRuntime};
-use crate::transaction_rpc::{FreshMetadata, LeadershipCheck, Markers, Verifier};
+use crate::tiering::TieringRuntime;
+use crate::transaction_rpc::{LeadershipCheck, Markers, Verifier};
 
 /// How long a broker waits for an answer from the active controller.
 pub(super) const CONTROLLER_DEADLINE: Duration = Duration::from_secs(10);
@@ -366,7 +367,7 @@ fn assemble(
     let backup = BackupService::start(
         backup,
         links,
-        tiering.clone(),
+        tiering.clone().map(|storage| -> Arc<dyn ImportTier> { storage }),
         (Arc::clone(&partitions), Arc::clone(&image)),
         (tasks.clone(), stopping.clone()),
     );

@@ -14,7 +14,7 @@ use ottla_wire::Str;
 use ottla_wire::messages::offset_for_leader_epoch_request::{OffsetForLeaderPartition, OffsetForLeaderTopic};
 use ottla_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
 
-use crate::inter_broker_sender::{BatchedRequest, InterBrokerSender};
+use crate::cluster_client::inter_broker_sender::{BatchedRequest, InterBrokerSender};
 use crate::partition::{Partition, ReplicaManager, TopicPartition};
 use crate::replication::Connections;
 

@@ -11,6 +11,7 @@ mod context;
 mod directory;
 mod due;
 mod error;
+mod import;
 #[expect(clippy::disallowed_methods, reason = "simulations ask for one thread")]
 mod in_parallel;
 mod proposals;
@@ -25,6 +26,7 @@ pub use directory::{
     StallDetector, WriteKind, flush_together,
 };
 pub use error::{PartitionError, ProduceError};
+pub use import::{ImportChunk, ImportError, ImportTarget, ImportTier};
 pub use proposals::{Answer, IsrChangeCounts, IsrChanges, IsrProposals, Proposal};
 pub use replica::{
     AppendMode, ChangeFeed, FollowError, FollowerError, FollowerFetch, FollowerPosition, Isolation,

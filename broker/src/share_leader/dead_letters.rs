@@ -20,7 +20,7 @@ use ottla_wire::{ErrorCode, Str, Uuid};
 use tracing::warn;
 
 use super::{Hosted, Sharing, patiently};
-use crate::inter_broker_sender::{BatchedRequest, leader, told};
+use crate::cluster_client::inter_broker_sender::{BatchedRequest, leader, told};
 use crate::partition::{Read, RequiredAcks, topic_config};
 
 /// A topic takes dead letters only with this config.

@@ -7,7 +7,7 @@ use ottla_wire::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ottla_wire::{ErrorCode, Str};
 
 use super::{RETRY_TIMEOUT, Sharing};
-use crate::inter_broker_sender::{BatchedRequest, leader, told};
+use crate::cluster_client::inter_broker_sender::{BatchedRequest, leader, told};
 
 /// The timestamp that asks for the end, and the replica id of a consumer.
 const LATEST: i64 = -1;

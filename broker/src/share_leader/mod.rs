@@ -38,9 +38,9 @@ pub use requests::{StateRequest, decide};
 pub use session_partitions::{ActivePartitions, ShareSessionPartitions};
 pub use sessions::{CLOSING_EPOCH, OPENING_EPOCH, Session, Sessions};
 
+use crate::cluster_client::inter_broker_sender::{Images, InterBrokerSender};
 use crate::config::Config;
 use crate::coordinator::Coordinator;
-use crate::inter_broker_sender::{Images, InterBrokerSender};
 use crate::partition::{Partition, ReplicaManager};
 use crate::replication::Connections;
 

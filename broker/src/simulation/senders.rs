@@ -13,11 +13,12 @@ use ottla_wire::{ApiKey, Request, decode_exact, encode_to_bytes};
 use parking_lot::Mutex;
 use tokio::sync::{oneshot, watch};
 
+use crate::cluster_client::ReadMetadata;
 use crate::config::Config;
 use crate::coordinator::Coordinator;
 use crate::share_leader::Persister;
 use crate::telemetry::Metrics;
-use crate::transaction_rpc::{LeadershipCheck, MarkerFence, Markers, ReadMetadata, Verifier};
+use crate::transaction_rpc::{LeadershipCheck, MarkerFence, Markers, Verifier};
 
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 

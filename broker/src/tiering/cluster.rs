@@ -8,7 +8,6 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use ottla_common::peer::{Connect, Peer as _};
 use ottla_common::{clock, random_uuid};
-use ottla_controller::{ControllerChannel, ControllerHandle};
 use ottla_log::{LeaderEpoch, Offset, TimestampMs};
 use ottla_quorum::MetadataImage;
 use ottla_wire::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
@@ -23,10 +22,10 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::state::{Position, StateView};
 use super::{Environment, StateLog, TaskError, TaskFuture};
-use crate::inter_broker_sender::told;
+use crate::cluster_client::inter_broker_sender::told;
+use crate::cluster_client::{ClusterLinks, ReadMetadata as _};
 use crate::partition::{TopicPartition, Work};
 use crate::replication::Connections;
-use crate::transaction_rpc::{FreshMetadata, ReadMetadata as _};
 
 /// How long a request to an internal topic is retried, and how long its records may take to come back.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -36,18 +35,6 @@ const TIMEOUT_MS: i32 = 10_000;
 /// The most requests in flight, apart from the fetches of the internal topics.
 const IN_FLIGHT: usize = 16;
 const LATEST: i64 = -1;
-
-/// How a broker reaches the other nodes.
-pub struct ClusterLinks {
-    /// Has the newest metadata that this node knows.
-    pub controller: ControllerHandle,
-    /// To the active controller.
-    pub channel: ControllerChannel,
-    /// To the brokers.
-    pub connections: Connections,
-    /// Reads the metadata linearizably.
-    pub fresh: FreshMetadata,
-}
 
 pub(super) struct ClusterEnvironment {
     pub(super) links: ClusterLinks,

@@ -4,19 +4,35 @@
 //! These uploads use neither the copiers nor the quota. New segments would wait for them and fill the disk.
 
 use std::ops::Range;
+use std::sync::Arc;
 
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use ottla_client::admin::StoreState;
 use ottla_log::{LeaderEpoch, Offset, SegmentExport, SegmentIndexes};
 
 use super::{TaskError, TieredPartition, TieredStorage, TieringCounter};
-use crate::partition::RemoteTier as _;
+use crate::partition::{ImportChunk, ImportError, ImportTarget, ImportTier, Partition, RemoteTier as _};
+
+impl From<TaskError> for ImportError {
+    fn from(error: TaskError) -> Self {
+        Self(error.to_string())
+    }
+}
+
+impl ImportTier for TieredStorage {
+    fn accepts_imports(&self) -> Result<bool, ImportError> {
+        Ok(self.is_ready_for_imports()?)
+    }
+
+    fn target(&self, partition: &Arc<Partition>) -> Option<Arc<dyn ImportTarget>> {
+        let replica = self.replica(partition)?;
+        Some(replica)
+    }
+}
 
 impl TieredStorage {
-    /// Whether uploads are allowed. They are not while the first check of the prefix is running.
-    ///
-    /// # Errors
-    /// Another cluster owns the prefix, or the store has failed.
-    pub fn accepts_imports(&self) -> Result<bool, TaskError> {
+    fn is_ready_for_imports(&self) -> Result<bool, TaskError> {
         let report = self.ownership.report(self.monotonic());
         if matches!(report.state, StoreState::Fenced | StoreState::Unreachable) {
             return Err(TaskError::Unavailable(report.message));
@@ -25,19 +41,42 @@ impl TieredStorage {
     }
 }
 
-impl TieredPartition {
-    /// The restored offsets that tiered storage lacks. `None` while that is unknown.
-    pub fn missing_history(&self) -> Option<Range<Offset>> {
+impl ImportTarget for TieredPartition {
+    fn missing_history(&self) -> Option<Range<Offset>> {
         let restored = self.partition.offsets_in_backup();
         let remote = self.remote_log().filter(|it| !self.may_be_deleted(it))?;
         (self.partition.is_tiered() == Some(true)).then(|| restored.start..remote.covered_from(restored.end))
     }
 
-    /// Uploads the segment that ends [`Self::missing_history`]. Returns false if it is no longer needed.
-    ///
-    /// # Errors
-    /// The store, the disk or another node failed.
-    pub async fn import(
+    fn import(&self, epoch: LeaderEpoch, chunk: ImportChunk) -> BoxFuture<'_, Result<(), ImportError>> {
+        async move { self.import_chunk(epoch, chunk).await.map_err(ImportError::from) }.boxed()
+    }
+}
+
+impl TieredPartition {
+    async fn import_chunk(&self, epoch: LeaderEpoch, chunk: ImportChunk) -> Result<(), TaskError> {
+        let partition = &self.partition;
+        let mut segments = chunk.records.into_staged().map_err(TaskError::Damaged)?;
+        if segments.is_empty() && chunk.is_oldest {
+            // No record is left before this offset, and a remote segment cannot be empty.
+            partition.expire_below(epoch, chunk.end)?;
+        }
+
+        while let Some((export, indexes)) = segments.export_next().map_err(TaskError::Damaged)? {
+            if !self.import_segment(epoch, export, indexes).await? {
+                break;
+            }
+        }
+
+        // This does not block appends, as the cleanup would. A deleted replica's path may have a new owner.
+        if partition.is_restoring() {
+            drop(segments.delete());
+        }
+        Ok(())
+    }
+
+    /// Uploads the segment that ends the missing history. Returns false if it is no longer needed.
+    async fn import_segment(
         &self,
         epoch: LeaderEpoch,
         mut export: SegmentExport,
@@ -45,7 +84,10 @@ impl TieredPartition {
     ) -> Result<bool, TaskError> {
         export.generation = self.partition.lineage()?.generation;
         let is_next = self.missing_history().is_some_and(|it| !it.is_empty() && it.end == export.offsets.end);
-        if !is_next || self.partition.check_leader(epoch.0).is_err() || !self.storage.accepts_imports()? {
+        if !is_next
+            || self.partition.check_leader(epoch.0).is_err()
+            || !self.storage.is_ready_for_imports()?
+        {
             return Ok(false);
         }
 

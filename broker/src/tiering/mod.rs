@@ -30,7 +30,6 @@ mod state_topics;
 mod stats;
 mod upload;
 
-pub use cluster::ClusterLinks;
 pub use environment::{Environment, TaskError, TaskFuture};
 pub use partition_task::{NextStep, TieredPartition};
 pub use run::{TieringRuntime, TieringStartError};

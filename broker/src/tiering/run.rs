@@ -16,8 +16,9 @@ use tracing::{debug, error, info, warn};
 
 use super::cleanup_watch::CleanupWatch;
 use super::cluster::{ClusterEnvironment, locate};
-use super::{ClusterLinks, NextStep, StateLog, TaskError, TieredPartition, TieredStorage};
+use super::{NextStep, StateLog, TaskError, TieredPartition, TieredStorage};
 use crate::blocking;
+use crate::cluster_client::ClusterLinks;
 use crate::config::RemoteStorageConfig;
 use crate::net::usable_memory_bytes;
 use crate::partition::ReplicaManager;

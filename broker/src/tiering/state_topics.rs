@@ -12,8 +12,8 @@ use ottla_wire::{ErrorCode, Records};
 use super::cluster::{ClusterEnvironment, checked, locate};
 use super::state::Position;
 use super::{StateLog, TaskError, TieredStorage};
+use crate::cluster_client::inter_broker_sender::told;
 use crate::config::RemoteStorageConfig;
-use crate::inter_broker_sender::told;
 
 /// A new subscription waits for the running fetch, so fetches are short.
 const MAX_WAIT_MS: i32 = 500;

@@ -16,9 +16,9 @@ use ottla_wire::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResp
 use ottla_wire::{ErrorCode, Str};
 use tokio::time::{sleep, timeout};
 
-use super::{FreshMetadata, ReadMetadata};
+use crate::cluster_client::inter_broker_sender::{BatchedRequest, InterBrokerSender};
+use crate::cluster_client::{FreshMetadata, ReadMetadata};
 use crate::coordinator::log::PartitionLog;
-use crate::inter_broker_sender::{BatchedRequest, InterBrokerSender};
 use crate::replication::Connections;
 
 /// How long a response waits for the replicas. It equals the default timeout of a write.

@@ -21,7 +21,9 @@ use tracing::warn;
 
 use super::by_topic;
 use super::marker_fence::{MarkerGenerations, MarkerToken};
-use crate::inter_broker_sender::{BatchedRequest, Handler, Images, InterBrokerSender, leader, told, until};
+use crate::cluster_client::inter_broker_sender::{
+    BatchedRequest, Handler, Images, InterBrokerSender, leader, told, until,
+};
 use crate::replication::Connections;
 
 /// The pause before a marker is sent again begins with this, and doubles.

@@ -9,7 +9,6 @@
 //! A request to the same broker goes directly to its handler. A request is abandoned when the metadata names
 //! another leader, unless it is a marker that could do harm by arriving late.
 
-mod fresh_metadata;
 mod leadership_check;
 mod marker_fence;
 #[cfg(test)]
@@ -19,7 +18,6 @@ mod markers;
 mod tests;
 mod verifier;
 
-pub use fresh_metadata::{FreshMetadata, ReadMetadata};
 pub use leadership_check::LeadershipCheck;
 pub use marker_fence::{MalformedTokens, MarkerFence, MarkerToken};
 pub use markers::{Fenced, Markers};

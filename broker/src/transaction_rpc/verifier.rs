@@ -17,8 +17,10 @@ use ottla_wire::{ErrorCode, Str};
 use tokio::time::Instant;
 
 use super::by_topic;
+use crate::cluster_client::inter_broker_sender::{
+    BatchedRequest, Handler, Images, InterBrokerSender, leader, told, until,
+};
 use crate::config::Producers;
-use crate::inter_broker_sender::{BatchedRequest, Handler, Images, InterBrokerSender, leader, told, until};
 use crate::replication::Connections;
 use crate::telemetry::Metrics;
 

@@ -24,6 +24,14 @@ pub fn cycle_within(crate_root: &Path, module: &str) -> io::Result<Option<Vec<St
     cycle_among_children(&directory.join("mod.rs"), &directory, &format!("crate::{module}::"))
 }
 
+/// Returns the top-level modules that the module in `src/<module>/mod.rs` imports. Test code is ignored.
+///
+/// # Errors
+/// A source file cannot be read.
+pub fn imports(crate_root: &Path, module: &str) -> io::Result<BTreeSet<String>> {
+    used_by(&crate_root.join("src").join(module).join("mod.rs"), "crate::", 1)
+}
+
 /// `prefix` is the absolute path of the module in `parent`.
 fn cycle_among_children(parent: &Path, directory: &Path, prefix: &str) -> io::Result<Option<Vec<String>>> {
     let modules = declared(&std::fs::read_to_string(parent)?, directory);

@@ -27,9 +27,11 @@ use tokio::sync::OnceCell;
 use super::key_locks::{KeyGuard, KeyLocks};
 use super::patiently;
 use super::requests::{Asked, StateRequest, Told, decide};
+use crate::cluster_client::inter_broker_sender::{
+    BatchedRequest, Images, InterBrokerSender, leader, told, until,
+};
 use crate::config::Config;
 use crate::coordinator::{Coordinator, create_internal_topic};
-use crate::inter_broker_sender::{BatchedRequest, Images, InterBrokerSender, leader, told, until};
 use crate::replication::Connections;
 
 /// See the module's documentation.

@@ -64,7 +64,8 @@ const RENAMED: &[(&str, &str)] = &[
     ("ottla_broker::controller::witness", "ottla_controller::failure_detector"),
     ("ottla_broker::coordinator::runtime", "ottla_coordinators::runtime"),
     ("ottla_broker::group", "ottla_coordinators::group"),
-    ("ottla_broker::outbox", "ottla_broker::inter_broker_sender"),
+    ("ottla_broker::inter_broker_sender", "ottla_broker::cluster_client::inter_broker_sender"),
+    ("ottla_broker::outbox", "ottla_broker::cluster_client::inter_broker_sender"),
     ("ottla_broker::partition::partitions", "ottla_broker::partition::replica_manager"),
     (
         "ottla_broker::partition::partitions::moving",

@@ -1,0 +1,49 @@
+//! How a restore passes records to tiered storage. `backup` calls these traits and `tiering` implements them,
+//! so neither imports the other.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use ottla_log::{LeaderEpoch, Offset, RestoredPrefix};
+
+use super::Partition;
+
+/// Why an import failed. The restore reports it and retries, whatever the cause.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub struct ImportError(pub String);
+
+/// A broker's tiered storage, as a restore uses it.
+pub trait ImportTier: Send + Sync {
+    /// Whether uploads are allowed. They are not while the first check of the prefix is running.
+    ///
+    /// # Errors
+    /// Another cluster owns the prefix, or the store has failed.
+    fn accepts_imports(&self) -> Result<bool, ImportError>;
+
+    /// The tiered part of a replica, once it is attached.
+    fn target(&self, partition: &Arc<Partition>) -> Option<Arc<dyn ImportTarget>>;
+}
+
+/// The tiered part of a replica that is being restored.
+pub trait ImportTarget: Send + Sync {
+    /// The restored offsets that tiered storage lacks. `None` while that is unknown.
+    fn missing_history(&self) -> Option<Range<Offset>>;
+
+    /// Uploads the chunk's segments, newest first, for as long as they are needed. Then deletes their files.
+    ///
+    /// # Errors
+    /// The store, the disk or another node failed.
+    fn import(&self, epoch: LeaderEpoch, chunk: ImportChunk) -> BoxFuture<'_, Result<(), ImportError>>;
+}
+
+/// Downloaded records that end where [`ImportTarget::missing_history`] ends.
+pub struct ImportChunk {
+    /// The records, staged on the replica's disk.
+    pub records: RestoredPrefix,
+    /// The offset after the chunk.
+    pub end: Offset,
+    /// Whether the chunk reaches back to the start of the missing history.
+    pub is_oldest: bool,
+}

@@ -10,11 +10,10 @@ use std::collections::{HashMap, VecDeque};
 
 use bytes::{BufMut, BytesMut};
 use ottla_wire::messages::write_txn_markers_request::WritableTxnMarkerTopic;
+use ottla_wire::private_tags::MARKER_TOKENS;
 use ottla_wire::{RawTaggedField, Uuid};
 use parking_lot::Mutex;
 
-/// Far above the tags that Kafka assigns, which count up from 0.
-const TAG: u32 = 20_308;
 /// Limits the memory of a [`MarkerFence`]. Each start of a broker is a new sender.
 const MAX_SENDERS: usize = 1024;
 
@@ -33,7 +32,7 @@ pub struct MarkerToken {
 
 /// The tagged field does not hold one token per partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the marker's tagged field {TAG} does not hold one token per partition")]
+#[error("the marker's tagged field {MARKER_TOKENS} does not hold one token per partition")]
 pub struct MalformedTokens;
 
 impl MarkerToken {
@@ -48,7 +47,7 @@ impl MarkerToken {
             data.put_slice(token.topic_id.as_bytes());
             data.put_i32(token.leader_epoch);
         }
-        RawTaggedField { tag: TAG, data: data.freeze() }
+        RawTaggedField { tag: MARKER_TOKENS, data: data.freeze() }
     }
 
     /// The tokens of the topic's partitions, in their order. Empty if the sender attached none.
@@ -56,7 +55,7 @@ impl MarkerToken {
     /// # Errors
     /// The field has the wrong length.
     pub fn decode(topic: &WritableTxnMarkerTopic) -> Result<Vec<Self>, MalformedTokens> {
-        let Some(field) = topic.unknown_tagged_fields.iter().find(|field| field.tag == TAG) else {
+        let Some(field) = topic.unknown_tagged_fields.iter().find(|field| field.tag == MARKER_TOKENS) else {
             return Ok(Vec::new());
         };
         if field.data.len() != topic.partition_indexes.len() * Self::SIZE {
@@ -155,7 +154,7 @@ mod tests {
     #[test]
     fn a_field_of_any_other_length_is_malformed() {
         for length in (0..100).filter(|length| *length != 72) {
-            let field = RawTaggedField { tag: TAG, data: vec![0; length].into() };
+            let field = RawTaggedField { tag: MARKER_TOKENS, data: vec![0; length].into() };
             assert_eq!(MarkerToken::decode(&topic(2, &[field])), Err(MalformedTokens), "{length}");
         }
     }

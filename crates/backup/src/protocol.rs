@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use ottla_log::{LeaderEpoch, Offset, TimestampMs};
 use ottla_wire::RawTaggedField;
 use ottla_wire::messages::{DescribeClusterRequest, DescribeClusterResponse};
+use ottla_wire::private_tags::{BACKUP_DETAILS, BACKUP_MESSAGE};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
@@ -20,10 +21,6 @@ pub use crate::restore::TopicRestore;
 use crate::restore::{GroupOffset, RestoredTopic};
 use crate::state::{LostRange, PlanId, StateEntry};
 use crate::upload::{TaskOutcome, UploadRequest};
-
-/// Far above the tags that Kafka assigns.
-const TAG: u32 = 20_311;
-const DETAILS_TAG: u32 = 20_312;
 
 /// A request, with the type of its response.
 pub trait BackupCall: Into<BackupRequest> {
@@ -379,13 +376,13 @@ impl SampleScope {
 impl BackupRequest {
     /// The Kafka request that carries it.
     pub fn wrap(&self) -> DescribeClusterRequest {
-        let unknown_tagged_fields = vec![RawTaggedField { tag: TAG, data: encode(self) }];
+        let unknown_tagged_fields = vec![RawTaggedField { tag: BACKUP_MESSAGE, data: encode(self) }];
         DescribeClusterRequest { unknown_tagged_fields, ..Default::default() }
     }
 
     /// Whether a Kafka request carries one.
     pub fn is_in(request: &DescribeClusterRequest) -> bool {
-        field(&request.unknown_tagged_fields, TAG).is_some()
+        field(&request.unknown_tagged_fields, BACKUP_MESSAGE).is_some()
     }
 
     /// The request that a Kafka request carries.
@@ -393,7 +390,7 @@ impl BackupRequest {
     /// # Errors
     /// It cannot be decoded.
     pub fn carried_by(request: &DescribeClusterRequest) -> Result<Self, BackupError> {
-        decode_message(field(&request.unknown_tagged_fields, TAG).unwrap_or_default())
+        decode_message(field(&request.unknown_tagged_fields, BACKUP_MESSAGE).unwrap_or_default())
     }
 }
 
@@ -403,12 +400,12 @@ pub fn failure(error: BackupError) -> DescribeClusterResponse {
 }
 
 fn carry<T: Serialize>(result: &Result<T, BackupError>) -> DescribeClusterResponse {
-    let unknown_tagged_fields = vec![RawTaggedField { tag: TAG, data: encode(result) }];
+    let unknown_tagged_fields = vec![RawTaggedField { tag: BACKUP_MESSAGE, data: encode(result) }];
     DescribeClusterResponse { unknown_tagged_fields, ..Default::default() }
 }
 
 fn carried<T: DeserializeOwned>(response: &DescribeClusterResponse) -> Result<T, BackupError> {
-    decode_message(field(&response.unknown_tagged_fields, TAG).unwrap_or_default())?
+    decode_message(field(&response.unknown_tagged_fields, BACKUP_MESSAGE).unwrap_or_default())?
 }
 
 fn with_details<T: Serialize>(
@@ -417,12 +414,12 @@ fn with_details<T: Serialize>(
 ) -> DescribeClusterResponse {
     response
         .unknown_tagged_fields
-        .extend(details.map(|it| RawTaggedField { tag: DETAILS_TAG, data: encode(it) }));
+        .extend(details.map(|it| RawTaggedField { tag: BACKUP_DETAILS, data: encode(it) }));
     response
 }
 
 fn details_of<T: DeserializeOwned + Default>(response: &DescribeClusterResponse) -> Result<T, BackupError> {
-    field(&response.unknown_tagged_fields, DETAILS_TAG).map_or_else(|| Ok(T::default()), decode_message)
+    field(&response.unknown_tagged_fields, BACKUP_DETAILS).map_or_else(|| Ok(T::default()), decode_message)
 }
 
 fn field(fields: &[RawTaggedField], tag: u32) -> Option<&[u8]> {

@@ -30,6 +30,7 @@ mod generated;
 mod message;
 mod murmur2;
 pub mod primitive;
+pub mod private_tags;
 pub mod records;
 mod region;
 #[doc(hidden)]

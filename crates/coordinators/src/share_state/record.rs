@@ -1,6 +1,7 @@
 //! The records of `__share_group_state`, as Kafka 4.4 writes them.
 
 use bytes::Bytes;
+use ottla_wire::private_tags::SHARE_INITIAL_START;
 use ottla_wire::records::share::{
     ShareSnapshotKey, ShareSnapshotValue, ShareUpdateKey, ShareUpdateValue, share_snapshot_value,
     share_update_value,
@@ -11,9 +12,6 @@ use ottla_wire::{EncodeError, RawTaggedField, Record as _};
 use super::{Key, Stored, state_batches};
 use crate::group::record::owned;
 use crate::record::{KeyValue, RecordError, decode_key, decode_value};
-
-/// Our tagged field in a snapshot that shows progress: [`Stored::initial_start`] (`docs/formats.md`).
-const INITIAL_START_TAG: u32 = 20_309;
 
 /// A record of `__share_group_state`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -57,10 +55,10 @@ pub(super) fn decode(key: Bytes, value: Option<Bytes>) -> Result<Option<StateRec
 }
 
 fn snapshot_value(state: &Stored, at: i64) -> ShareSnapshotValue {
-    let initial_start = state
-        .initial_start
-        .filter(|it| Some(*it) != state.implied_initial_start())
-        .map(|it| RawTaggedField { tag: INITIAL_START_TAG, data: Bytes::copy_from_slice(&it.to_be_bytes()) });
+    let initial_start =
+        state.initial_start.filter(|it| Some(*it) != state.implied_initial_start()).map(|it| {
+            RawTaggedField { tag: SHARE_INITIAL_START, data: Bytes::copy_from_slice(&it.to_be_bytes()) }
+        });
     ShareSnapshotValue {
         snapshot_epoch: state.snapshot_epoch,
         state_epoch: state.state_epoch,
@@ -80,7 +78,7 @@ fn snapshot(key: Key, value: &ShareSnapshotValue) -> StateRecord {
     let done = value.delivery_complete_count;
     let mut state = Stored { state_epoch, leader_epoch, start, done, snapshot_epoch, ..Stored::default() };
     state.merge(&state_batches!(value.state_batches));
-    let tagged = value.unknown_tagged_fields.iter().find(|field| field.tag == INITIAL_START_TAG);
+    let tagged = value.unknown_tagged_fields.iter().find(|field| field.tag == SHARE_INITIAL_START);
     let tagged = tagged.and_then(|field| field.data[..].try_into().ok()).map(i64::from_be_bytes);
     state.initial_start = tagged.or_else(|| state.implied_initial_start());
     StateRecord::Snapshot(key, state, value.write_timestamp)

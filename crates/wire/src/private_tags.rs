@@ -1,0 +1,19 @@
+//! The tagged fields that Ottla adds to Kafka's messages and records. `docs/formats.md` has their contents.
+//!
+//! Kafka ignores unknown tags, and numbers its own from 0, far below these. Nodes of different releases
+//! exchange and store these fields, so never change or reuse a number.
+
+/// In each topic of a WriteTxnMarkers request: the tokens with which a leader rejects a late marker.
+pub const MARKER_TOKENS: u32 = 20_308;
+
+/// In a share snapshot that shows progress: the start offset with which the state was initialized.
+pub const SHARE_INITIAL_START: u32 = 20_309;
+
+/// In BrokerHeartbeat: the broker's stalled log directories, and the controller's confirmation.
+pub const STALLED_DIRECTORIES: u32 = 20_310;
+
+/// In DescribeCluster: a backup request or its response.
+pub const BACKUP_MESSAGE: u32 = 20_311;
+
+/// In a DescribeCluster response: optional details of a backup response.
+pub const BACKUP_DETAILS: u32 = 20_312;

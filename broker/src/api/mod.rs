@@ -1,15 +1,30 @@
 //! The APIs, one file each. A file has `pub async fn handle(&Arc<Broker>, &RequestContext, XRequest) ->
 //! XResponse`, or `decide` if the active controller answers (`controller_apis`, `forward`).
 
+// The path of a request to its handler.
 mod authentication;
-pub mod auto_create;
 mod call;
 pub(crate) mod controller_apis;
 pub mod controllers;
 pub(crate) mod dispatch;
 pub(crate) mod envelope;
 mod forward;
+mod open;
+mod own_requests;
 
+// Code that several handlers share.
+mod altered_resource;
+pub mod auto_create;
+pub mod leader_hint;
+mod logger_levels;
+mod modern_groups;
+pub mod operations;
+mod repeats;
+mod share_sessions;
+mod streams_topics;
+mod transactions;
+
+// The handlers.
 mod add_offsets_to_txn;
 mod add_partitions_to_txn;
 pub mod alter_client_quotas;
@@ -18,7 +33,6 @@ pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 mod alter_share_group_offsets;
 pub mod alter_user_scram_credentials;
-mod altered_resource;
 pub mod api_versions;
 mod backup;
 mod consumer_group_describe;
@@ -54,39 +68,29 @@ pub mod heartbeat;
 pub mod incremental_alter_configs;
 pub mod init_producer_id;
 pub mod join_group;
-pub mod leader_hint;
 pub mod leave_group;
 pub mod list_config_resources;
 pub mod list_groups;
 pub mod list_offsets;
 pub mod list_partition_reassignments;
 mod list_transactions;
-mod logger_levels;
 pub mod metadata;
-mod modern_groups;
 pub mod offset_commit;
 pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
-mod open;
-pub mod operations;
-mod own_requests;
 pub mod produce;
 mod push_telemetry;
 mod raft_voters;
-mod repeats;
 mod share_acknowledge;
 mod share_fetch;
 mod share_group_describe;
 mod share_group_heartbeat;
 mod share_group_state;
-mod share_sessions;
 mod streams_group_describe;
 mod streams_group_heartbeat;
 mod streams_group_topology_description_update;
-mod streams_topics;
 pub mod sync_group;
-mod transactions;
 mod txn_offset_commit;
 pub mod unregister_broker;
 mod unregister_controller;

@@ -302,8 +302,7 @@ fn restore_resource(
     }
 
     // The export does not make it the owner of another name.
-    let claims = ["/spec/cluster", "/spec/topicName", "/spec/prefix", "/spec/userName"];
-    if claims.iter().any(|it| text(existing, it) != text(exported, it)) {
+    if !rivals::have_same_claim(existing, exported) {
         return;
     }
 

@@ -10,6 +10,10 @@ use serde_json::Value;
 
 use crate::object::{TENANT, TOPIC, USER, kind, name, remove, text, title};
 
+/// For each kind, the field with the name that it claims in Kafka.
+const CLAIM_FIELDS: [(&str, &str); 3] =
+    [(TOPIC, "/spec/topicName"), (TENANT, "/spec/prefix"), (USER, "/spec/userName")];
+
 /// Removes the owner annotation from the `exported` resources that have such a rival, and returns warnings.
 pub(super) fn unmark_contested(exported: &mut [Value], present: &[Value]) -> Vec<String> {
     let exported_titles: BTreeSet<_> = exported.iter().map(title).collect();
@@ -29,15 +33,35 @@ pub(super) fn unmark_contested(exported: &mut [Value], present: &[Value]) -> Vec
     warnings
 }
 
+/// Whether two versions of a resource agree in the cluster and in the field with the name in Kafka.
+pub(super) fn have_same_claim(left: &Value, right: &Value) -> bool {
+    let agree = |field: &str| text(left, field) == text(right, field);
+    agree("/spec/cluster") && CLAIM_FIELDS.into_iter().all(|(_, field)| agree(field))
+}
+
 /// The kind, the cluster, and the name in Kafka.
 fn claim(resource: &Value) -> Option<[String; 3]> {
-    let field = match kind(resource) {
-        TOPIC => "/spec/topicName",
-        TENANT => "/spec/prefix",
-        USER => "/spec/userName",
-        _ => return None,
-    };
+    let (_, field) = CLAIM_FIELDS.into_iter().find(|(it, _)| *it == kind(resource))?;
 
     let claimed = Some(text(resource, field)).filter(|it| !it.is_empty()).unwrap_or(name(resource));
     Some([kind(resource), text(resource, "/spec/cluster"), claimed].map(str::to_owned))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn a_claim_depends_on_the_cluster_and_the_name_in_kafka() {
+        for (kind, name_field) in [(TOPIC, "topicName"), (TENANT, "prefix"), (USER, "userName")] {
+            for (field, is_same) in [(name_field, false), ("cluster", false), ("other", true)] {
+                let [left, right] = ["a", "b"].map(|it| json!({"kind": kind, "spec": {field: it}}));
+
+                assert_eq!(have_same_claim(&left, &right), is_same, "{kind} {field}");
+                assert_eq!(claim(&left) == claim(&right), is_same, "{kind} {field}");
+            }
+        }
+    }
 }

@@ -1,11 +1,12 @@
 //! `kubectl ottla restore cluster`.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read as _};
 use std::mem::discriminant;
 use std::panic::resume_unwind;
 use std::path::PathBuf;
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use serde_json::{Value, json};
 
 use super::file::{self, ExportFile};
@@ -95,12 +96,22 @@ fn write(kubectl: &Kubectl, steps: &[RestoreStep], dry_run: &str) -> anyhow::Res
         let items: Vec<&Value> = batch.iter().map(object_of).collect();
         if matches!(batch, [RestoreStep::Create(_), ..]) {
             let list = json!({"apiVersion": "v1", "kind": "List", "items": items});
-            kubectl.run_with_input(&["create", "--filename=-", "--output=name", dry_run], &list)?;
+            kubectl
+                .run_with_input(&["create", "--filename=-", "--output=name", dry_run], &list)
+                .map_err(without_repeated_lines)?;
         } else {
             items.chunks(CONCURRENT_PATCHES).try_for_each(|it| patch_all(kubectl, it, dry_run))?;
         }
     }
     Ok(())
+}
+
+/// kubectl reports a shared cause, such as a missing namespace, once for each object.
+fn without_repeated_lines(error: anyhow::Error) -> anyhow::Error {
+    let message = format!("{error:#}");
+    let mut seen = BTreeSet::new();
+    let lines = Vec::from_iter(message.lines().filter(|it| seen.insert(*it)));
+    anyhow!(lines.join("\n"))
 }
 
 fn patch_all(kubectl: &Kubectl, objects: &[&Value], dry_run: &str) -> anyhow::Result<()> {
@@ -150,4 +161,18 @@ fn print_next_steps(kubectl: &Kubectl, cluster: &str, writes: usize) {
          Certificates that were revoked after the export can be valid again. Check status.restore.revoked, \
          the tenants' status.unmanagedUsers, and resources with the reason AccessWithdrawn."
     );
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_namespace_is_reported_once() {
+        let missing =
+            r#"Error from server (NotFound): error when creating "STDIN": namespaces "a" not found"#;
+        let error = without_repeated_lines(anyhow!("{missing}\n{missing}\nanother cause\n{missing}"));
+
+        assert_eq!(error.to_string(), format!("{missing}\nanother cause"));
+    }
 }

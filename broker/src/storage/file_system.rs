@@ -131,7 +131,7 @@ impl FileSystem {
 
     /// Whether it is over 75% full, which is when a retention hold gives way. Waits for the disk.
     pub fn is_mostly_full(&self) -> bool {
-        self.space().is_ok_and(|it| it.available < it.total / 4)
+        self.space().is_ok_and(Space::is_mostly_full)
     }
 
     /// Bytes kept back.

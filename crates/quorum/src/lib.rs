@@ -50,3 +50,6 @@ pub use voters::{ReplicaKey, Voter, VoterSet};
 pub const METADATA_DIR: &str = "__cluster_metadata-0";
 /// Topic of the metadata log.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
+/// A partition with at least this leader epoch was restored from a backup. A restore sets leader epochs to
+/// the seconds since 2026, and elections alone do not get this far.
+pub const MIN_RESTORED_EPOCH: i32 = 1 << 20;

@@ -13,6 +13,7 @@ use ottla_log::{
     AbortedTxn, EpochStart, FileAccess, LeaderEpoch, Log, LogError, LogView, Offset, SegmentExport,
     TimestampMs, TimestampOffset,
 };
+use ottla_quorum::MIN_RESTORED_EPOCH;
 use ottla_tiering::plan::LeaderView;
 use ottla_tiering::{Lineage, RemoteLog};
 use parking_lot::Mutex;
@@ -281,9 +282,6 @@ impl Partition {
 
     /// Kafka leaves tiered storage out of this search. But a restore puts even the newest records only there.
     async fn find_restored_max_timestamp(&self) -> Result<Option<TimestampOffset>, PartitionError> {
-        /// A restore derives its epoch from the time. Elections alone do not get this far.
-        const MIN_RESTORED_EPOCH: i32 = 1 << 20;
-
         if self.leadership().epoch < MIN_RESTORED_EPOCH || !self.is_remote(self.log_start_offset()) {
             return Ok(None);
         }

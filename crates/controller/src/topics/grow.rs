@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_config::Config;
-use ottla_quorum::MetadataRecord;
 use ottla_quorum::image::{MetadataImage, TopicImage};
+use ottla_quorum::{MIN_RESTORED_EPOCH, MetadataRecord};
 use ottla_wire::messages::create_partitions_request::CreatePartitionsTopic;
 use ottla_wire::messages::create_partitions_response::CreatePartitionsTopicResult;
 use ottla_wire::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
@@ -16,9 +16,6 @@ use super::placement::place;
 use super::replicas::{check_assignment, new_partition};
 use super::{Charge, MAX_PARTITIONS};
 use crate::{Decision, TopicError};
-
-/// A restore sets leader epochs to the seconds since 2026. Elections alone do not get this far.
-const MIN_RESTORED_EPOCH: i32 = 1 << 20;
 
 /// Adds partitions. Topics to which none can be added are refused one by one.
 pub(crate) fn create_partitions(

@@ -47,6 +47,13 @@ pub struct Space {
     pub available: u64,
 }
 
+impl Space {
+    /// Whether over 75% is in use. A retention hold then stops protecting expired records.
+    pub fn is_mostly_full(self) -> bool {
+        self.available < self.total / 4
+    }
+}
+
 /// Directories and names.
 pub trait Disk: Send + Sync + std::fmt::Debug {
     /// Opens a file.

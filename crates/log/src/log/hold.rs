@@ -4,11 +4,9 @@
 //! hold shrinks to the time in which nothing was written. The log is then as large as before the restore.
 
 use super::Log;
+use crate::disk::Space;
 use crate::error::LogError;
 use crate::types::{Offset, TimestampMs};
-
-/// The disk is low once less than its size divided by this is free.
-const LOW_SPACE_DIVISOR: u64 = 4;
 
 impl Log {
     /// The end of the restored records, if any are left and held.
@@ -52,7 +50,7 @@ impl Log {
     }
 
     fn is_disk_low(&self) -> bool {
-        self.disk.space(&self.dir).is_ok_and(|it| it.available < it.total / LOW_SPACE_DIVISOR)
+        self.disk.space(&self.dir).is_ok_and(Space::is_mostly_full)
     }
 
     /// The time in ms from the last restored segment to the first new records.

@@ -26,15 +26,28 @@ pub struct ExportFile {
 /// The objects in a file.
 pub fn decode(file_name: &str, bytes: Vec<u8>) -> Result<Vec<Value>, RestoreError> {
     // The general decoder has a size limit, which an export with thousands of users exceeds.
-    if let Ok(mut list) = serde_json::from_slice::<Value>(&bytes)
-        && let Some(Value::Array(items)) = remove(&mut list, "", "items")
-    {
+    if let Some(items) = json_objects(&bytes) {
         return Ok(items);
     }
 
     let input = Input { name: file_name.to_owned(), bytes, from_directory: false };
     ottla_convert::read_objects(&input)
         .map_err(|error| RestoreError::InvalidFile(format!("{error}. {DECRYPT}")))
+}
+
+/// Reads a List, or a stream of objects as from `jq '.items[]'`, which is not valid YAML.
+fn json_objects(bytes: &[u8]) -> Option<Vec<Value>> {
+    let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+
+    let mut objects = Vec::new();
+    for value in serde_json::Deserializer::from_slice(bytes).into_iter::<Value>() {
+        let mut object = value.ok().filter(Value::is_object)?;
+        match remove(&mut object, "", "items") {
+            Some(Value::Array(items)) => objects.extend(items),
+            _ => objects.push(object),
+        }
+    }
+    Some(objects)
 }
 
 impl ExportFile {

@@ -305,3 +305,14 @@ fn other_files_are_refused_with_the_cause() {
         assert!(message.contains(cause), "{message}");
     }
 }
+
+#[test]
+fn a_stream_of_json_objects_is_read_unless_one_is_cut_off() {
+    let pretty = Vec::from_iter(export().iter().map(|it| format!("{it:#}"))).join("\n");
+    let compact = Vec::from_iter(export().iter().map(Value::to_string)).join("\r\n");
+
+    for stream in [pretty, format!("\u{feff}{compact}")] {
+        assert!(file::decode("export", stream.as_bytes()[..stream.len() - 1].to_vec()).is_err());
+        assert_eq!(file::decode("export", stream.into_bytes()).unwrap(), export());
+    }
+}

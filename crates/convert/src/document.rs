@@ -26,6 +26,8 @@ pub struct Document {
     pub consumed: RefCell<BTreeSet<String>>,
     /// Paths of the mappings and lists that the conversion has looked into.
     pub opened: RefCell<BTreeSet<String>>,
+    /// Paths of the top-level keys that only hold YAML anchors.
+    pub anchor_holders: BTreeSet<String>,
 }
 
 impl Document {
@@ -37,6 +39,7 @@ impl Document {
             notes: RefCell::new(notes),
             consumed: RefCell::default(),
             opened: RefCell::default(),
+            anchor_holders: BTreeSet::new(),
         }
     }
 
@@ -99,6 +102,8 @@ impl Document {
             field.entries().iter().for_each(|(_, it)| self.report_leftovers(it, message));
         } else if is_opened && field.value.is_array() {
             field.items().iter().for_each(|it| self.report_leftovers(it, message));
+        } else if self.anchor_holders.contains(&field.path) {
+            field.report(Outcome::Dropped, "only holds YAML anchors, which are read where they are used");
         } else if is_values && is_off(field.value) || !is_guarded() {
             field.report(Outcome::Dropped, message.unwrap_or("unknown, unused or without an equivalent"));
         } else {

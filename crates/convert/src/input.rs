@@ -6,12 +6,12 @@ use std::fmt;
 use serde::de::{self, DeserializeSeed, Visitor};
 use serde_json::{Map, Value};
 
-use crate::ConvertError;
 use crate::document::{Document, Note};
 use crate::field::child_path;
 use crate::output::text_at;
 use crate::report::Outcome;
 use crate::sensitive::{contains_sensitive, is_sensitive};
+use crate::{ConvertError, anchors};
 
 /// The largest input file.
 pub const MAX_INPUT_BYTES: usize = 32 << 20;
@@ -41,7 +41,19 @@ pub(crate) fn parse(input: &Input) -> Result<Vec<Document>, ConvertError> {
         let value = value.map_err(|error| unreadable(format!("invalid YAML: {error}{hint}")))?;
         flatten(input, value, std::mem::take(&mut state.notes), &mut documents);
     }
+
+    mark_anchor_holders(&text, &mut documents);
     Ok(documents)
+}
+
+/// Only in chart values: Helm ignores unknown keys, but Kubernetes does not.
+fn mark_anchor_holders(text: &str, documents: &mut [Document]) {
+    let holders = anchors::holder_keys(text);
+    for document in documents.iter_mut().filter(|it| it.kind().is_empty()) {
+        let keys = document.value.as_object().into_iter().flat_map(Map::keys);
+        document.anchor_holders =
+            keys.filter(|it| holders.contains(it.as_str())).map(|it| child_path("", it)).collect();
+    }
 }
 
 fn decode(bytes: &[u8]) -> Result<String, &'static str> {

@@ -5,6 +5,7 @@
 //!
 //! The public modules have the rules that an adoption shares with a conversion.
 
+mod anchors;
 #[cfg(test)]
 mod api_tests;
 mod bitnami;

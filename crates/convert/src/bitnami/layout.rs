@@ -170,6 +170,7 @@ pub fn merge(documents: Vec<Document>) -> Result<Option<Document>, ConvertError>
     Ok(documents.into_iter().reduce(|mut merged, next| {
         merged.root().changed(&format!("{} overrides the values before it", next.file));
         merged.notes.get_mut().extend(next.notes.take());
+        merged.anchor_holders.extend(next.anchor_holders);
         output::merge(&mut merged.value, next.value);
         merged
     }))

@@ -198,3 +198,13 @@ fn jvm_options_need_approval_only_if_they_protect_kafka() {
     assert!(has(&converted(&values(jmx)), Outcome::Dropped, "extraEnvVars[0]"));
     waived(&values("-Da=b -Djava.security.auth.login.config=/jaas"), "extraEnvVars[0]");
 }
+
+#[test]
+fn a_key_that_only_holds_anchors_is_dropped() {
+    let values = "defaults: &topic {retention.ms: 86400000}\n\
+                  provisioning: {enabled: true, topics: [{name: orders, config: *topic}]}";
+    let it = converted(values);
+
+    assert!(has(&it, Outcome::Dropped, "defaults") && it.yaml().contains("86400000"));
+    waived(&values.replace("*topic", "{}"), "defaults");
+}

@@ -1,5 +1,7 @@
 //! Converts the chart's SASL users and provisioned topics.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value, json};
 
 use super::layout::Chart;
@@ -150,7 +152,21 @@ pub fn topics(source: &Field<'_>, cluster: &Cluster) -> Vec<Value> {
             _ => field.dropped("the operator creates the topics, without a Job"),
         }
     }
-    source.at("topics").items().iter().filter_map(|it| topic(it, source, cluster)).collect()
+
+    let topics = source.at("topics").items();
+    report_duplicates(&topics);
+    topics.iter().filter_map(|it| topic(it, source, cluster)).collect()
+}
+
+fn report_duplicates(topics: &[Field<'_>]) {
+    let mut paths = BTreeMap::new();
+    for topic in topics {
+        let field = topic.at("name");
+        let Some(name) = field.text() else { continue };
+        if let Some(earlier) = paths.insert(name.clone(), &topic.path) {
+            field.invalid(&format!("topic {name} is already defined at {earlier}: remove one of them"));
+        }
+    }
 }
 
 fn topic(source: &Field<'_>, defaults: &Field<'_>, cluster: &Cluster) -> Option<Value> {

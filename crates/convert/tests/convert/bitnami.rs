@@ -208,3 +208,12 @@ fn a_key_that_only_holds_anchors_is_dropped() {
     assert!(has(&it, Outcome::Dropped, "defaults") && it.yaml().contains("86400000"));
     waived(&values.replace("*topic", "{}"), "defaults");
 }
+
+#[test]
+fn a_duplicate_topic_is_reported_with_both_paths() {
+    let values = "provisioning: {enabled: true, topics: [{name: a}, {name: b}, {name: a}]}";
+    let it = attempt(&[file(values)]).unwrap();
+
+    assert!(it.resources.is_empty() && has(&it, Outcome::Invalid, "provisioning.topics[2].name"));
+    assert!(it.report().contains("topic a is already defined at provisioning.topics[0]"));
+}

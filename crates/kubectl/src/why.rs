@@ -1,6 +1,7 @@
 //! `kubectl ottla why`. The operator reports each problem, and [`ottla_api::reasons`] has its fix.
 
 use ottla_api::conditions::{self, ConditionType};
+use ottla_api::export::STARTED_EMPTY;
 use ottla_api::reasons::{NextStep, Reason};
 use regex::Regex;
 
@@ -12,6 +13,8 @@ use super::screen::say;
 const CLUSTER: &str = "KafkaCluster";
 /// The most topics or users that one finding lists by name.
 const NAMED: usize = 5;
+/// Starts the exit message of a broker that rejects `spec.restore`.
+const RESTORE_FAILURE: &str = "cannot restore the backup: ";
 
 /// One difference between a resource and its spec.
 #[derive(Debug, PartialEq, Eq)]
@@ -43,11 +46,25 @@ impl Finding {
 
 pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     let members = ClusterMembers::read(kubectl, cluster)?;
-    let mut found = all_findings(kubectl, cluster, &members);
-    let warnings = warnings(cluster, &members);
-    if found.is_empty() {
-        let caveat = if warnings.is_empty() { "" } else { ", apart from the warnings below" };
-        say(format!("No problems found in KafkaCluster {}{caveat}.", cluster.metadata.name));
+    let found = all_findings(kubectl, cluster, &members);
+    report(kubectl, cluster, &members, found).into_iter().for_each(say);
+    Ok(())
+}
+
+/// The lines to print. An empty start comes first, because it explains what else is missing.
+fn report(
+    kubectl: &Kubectl,
+    cluster: &Cluster,
+    members: &ClusterMembers,
+    mut found: Vec<Finding>,
+) -> Vec<String> {
+    let (causes, others): (Vec<_>, Vec<_>) =
+        warnings(cluster, members).into_iter().partition(|it| it.starts_with(STARTED_EMPTY));
+
+    let mut lines = Vec::from_iter(causes.iter().map(|warning| format!("Warning: {warning}")));
+    if found.is_empty() && causes.is_empty() {
+        let caveat = if others.is_empty() { "" } else { ", apart from the warnings below" };
+        lines.push(format!("No problems found in KafkaCluster {}{caveat}.", cluster.metadata.name));
     }
 
     // A topic with a misspelled `spec.cluster` would otherwise be reported for no cluster.
@@ -55,13 +72,13 @@ pub fn show(kubectl: &Kubectl, cluster: &Cluster) -> anyhow::Result<()> {
     for finding in found {
         let kubectl = kubectl.within(finding.namespace.as_ref().unwrap_or(&cluster.metadata.namespace));
         let options = Vec::from_iter(kubectl.options()).join(" ");
-        say(finding.headline());
-        finding.advice.iter().for_each(|advice| say(format!("  what to do: {advice}")));
-        finding.command.iter().for_each(|command| say(format!("  kubectl {command} {options}")));
+        lines.push(finding.headline());
+        lines.extend(finding.advice.map(|advice| format!("  what to do: {advice}")));
+        lines.extend(finding.command.map(|command| format!("  kubectl {command} {options}")));
     }
 
-    warnings.iter().for_each(|warning| say(format!("Warning: {warning}")));
-    Ok(())
+    lines.extend(others.iter().map(|warning| format!("Warning: {warning}")));
+    lines
 }
 
 /// [`findings`], followed by the tasks that wait for the cluster's owner.
@@ -121,6 +138,12 @@ pub fn findings(cluster: &Cluster, waiting: &[Member]) -> Vec<Finding> {
             }
         }
     }
+    if let Some(cause) = of_failed_restore(cluster, &found) {
+        found.retain(|it| it.reason != cause.reason);
+        // `NotSeen` stays first, because the spec may be corrected already.
+        found.insert(usize::from(!cluster.is_observed()), cause);
+    }
+
     found.extend(of_plan(cluster));
     found.extend(of_nodes(cluster, &found));
     let closing = cluster.status.security.as_ref().map(|it| it.waiting.join("; ")).unwrap_or_default();
@@ -145,6 +168,20 @@ fn of_problem(cluster: &Cluster, reason: &str, message: &str) -> Finding {
         NextStep::AbortHanging => format!("ottla abort-hanging --kafka={}", cluster.metadata.name),
     });
     Finding::new(CLUSTER, reason, message, command)
+}
+
+/// The conditions have this cause only at the end of a consequence, such as `QuorumLost` or `PodFailing`.
+fn of_failed_restore(cluster: &Cluster, found: &[Finding]) -> Option<Finding> {
+    let (_, rest) = found.iter().find_map(|it| it.message.rsplit_once(RESTORE_FAILURE))?;
+    let cause = rest.lines().next()?;
+
+    Some(Finding {
+        reason: "RestorePending".to_owned(),
+        message: format!("{RESTORE_FAILURE}{cause}"),
+        advice: Some("Correct `spec.restore` as the message says. The brokers exit until then.".to_owned()),
+        command: Some(format!("edit {}", cluster.reference())),
+        namespace: None,
+    })
 }
 
 /// Approval starts a plan that awaits approval or a window. It does not end a pause or unblock a single node.

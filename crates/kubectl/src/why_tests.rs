@@ -146,3 +146,31 @@ fn warnings_cover_tiering_restored_access_and_unmanaged_users() {
     let last_words = Vec::from_iter(all.iter().filter_map(|it| it.rsplit(' ').next()));
     assert_eq!(last_words, ["full", "ada", "shop.old"]);
 }
+
+#[test]
+fn a_wrong_restore_time_comes_before_its_consequences() {
+    let cause = "cannot restore the backup: 2001-01-01T00:00:00Z is outside the backup of cluster a";
+    let conditions = [
+        condition("Ready", "False", "QuorumLost", &format!("pod demo-a-0-0: CrashLoopBackOff: {cause}")),
+        condition("Restored", "False", "RestorePending", "the brokers have not restored the backup yet"),
+    ];
+    let all = found(&json!({"observedGeneration": 2, "conditions": conditions}));
+
+    assert_eq!(Vec::from_iter(all.iter().map(|it| it.reason.as_str())), ["RestorePending", "QuorumLost"]);
+    assert_eq!(all[0].message, cause);
+    assert_eq!(all[0].command.as_deref(), Some("edit kafkaclusters.ottla.dev/demo"));
+    assert_eq!(found(&json!({"observedGeneration": 1, "conditions": conditions}))[0].reason, "NotSeen");
+}
+
+#[test]
+fn an_empty_start_comes_first_and_other_warnings_last() {
+    let demo = cluster(&json!({}), &json!({"warnings": ["other", STARTED_EMPTY]}));
+    let lines = |found| report(&Kubectl::default(), &demo, &ClusterMembers::default(), found);
+    let first = format!("Warning: {STARTED_EMPTY}");
+
+    assert_eq!(
+        lines(vec![Finding::new(CLUSTER, "A", "b", None)]),
+        [first.as_str(), "A: b", "Warning: other"]
+    );
+    assert_eq!(lines(Vec::new()), [first.as_str(), "Warning: other"]);
+}

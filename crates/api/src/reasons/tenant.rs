@@ -7,8 +7,8 @@ pub(super) const REASONS: &[Reason] = &[
     Reason::new("ClusterNotReady", "Create the cluster, or check its conditions."),
     Reason::new(
         "PrefixOverlaps",
-        "Create the tenant again with another prefix, or designate the owner. See [Resolve a \
-         conflict](topics.md#resolve-a-conflict).",
+        "In a rename, follow the message. Otherwise, create the tenant again with another prefix, or \
+         designate the owner. See [Resolve a conflict](topics.md#resolve-a-conflict).",
     ),
     Reason::new(
         "AccessWithdrawn",

@@ -1,0 +1,188 @@
+//! Applies the rules of [`crate::ownership`] to the prefixes of tenants. Pure.
+
+use super::withdrawals::RestoredWithdrawals;
+use crate::ownership::{self, Claimant, NoOwner, OwnedKind, OwnerRecords, Successor};
+use kube::ResourceExt;
+use ottla_api::{KafkaTenant, names::OWNER};
+use ottla_quorum::MetadataImage;
+use std::cmp::Reverse;
+
+/// Whether a tenant owns its prefix.
+pub enum PrefixVerdict {
+    Owner,
+    /// Another tenant owns it. Has the condition's message.
+    Rejected(String),
+    /// This tenant may be the owner, so its users keep their access. Has the condition's message.
+    Undecided(String),
+}
+
+/// Sorts the tenants, and returns their verdicts in that order. The owners' prefixes never overlap.
+pub fn assign(
+    tenants: &mut [KafkaTenant],
+    records: &mut OwnerRecords,
+    image: &MetadataImage,
+) -> Vec<PrefixVerdict> {
+    // Overlap is not transitive. The strongest claims come first, so that their losers contest no others.
+    tenants.sort_by_cached_key(|tenant| {
+        let it = claimant(tenant, records);
+        let is_recorded = records.owner(&tenant.spec.prefix) == Some(it.resource);
+        (Reverse((is_recorded, it.is_in_effect, it.is_designated)), it.created, tenant.name_any())
+    });
+    let tenants = &*tenants;
+
+    let mut owners = Vec::new();
+    let mut verdicts = Vec::new();
+    for tenant in tenants {
+        verdicts.push(match choose(tenant, tenants, &owners, records, image) {
+            Ok(owner) if name(owner) == name(tenant) => {
+                owners.push(tenant);
+                PrefixVerdict::Owner
+            }
+            Ok(owner) if owner.spec.prefix == tenant.spec.prefix => {
+                PrefixVerdict::Rejected(same_prefix_message(tenant, owner, tenants, image))
+            }
+            Ok(owner) => PrefixVerdict::Rejected(overlap_message(tenant, owner)),
+            Err(problem) => without_owner(tenant, &problem),
+        });
+    }
+
+    update_records(records, tenants, &owners, image);
+    verdicts
+}
+
+/// The owner of a tenant's prefix, given the `owners` that are decided already.
+fn choose<'a>(
+    tenant: &KafkaTenant,
+    tenants: &'a [KafkaTenant],
+    owners: &[&'a KafkaTenant],
+    records: &OwnerRecords,
+    image: &MetadataImage,
+) -> Result<&'a KafkaTenant, NoOwner> {
+    let prefix = tenant.spec.prefix.as_str();
+    if let Some(owner) = owner_of(prefix, owners) {
+        return Ok(owner);
+    }
+
+    let overlapping = tenants.iter().filter(|it| overlap(&it.spec.prefix, prefix));
+    let mut rivals: Vec<_> = overlapping.filter(|it| owner_of(&it.spec.prefix, owners).is_none()).collect();
+    let claimants: Vec<_> = rivals.iter().copied().map(|it| claimant(it, records)).collect();
+
+    // Removing a grant revokes its users, so a prefix stays reserved even if nothing is left under it.
+    let recorded = recorded_owner(prefix, records);
+    let exists =
+        recorded.is_some() || (rivals.len() > 1 && rivals.iter().any(|it| is_used(&it.spec.prefix, image)));
+    let index = ownership::choose(&claimants, recorded, exists)?;
+    Ok(rivals.swap_remove(index))
+}
+
+fn update_records(
+    records: &mut OwnerRecords,
+    tenants: &[KafkaTenant],
+    owners: &[&KafkaTenant],
+    image: &MetadataImage,
+) {
+    let claims = |prefix: &str| tenants.iter().filter(|it| overlap(&it.spec.prefix, prefix)).count();
+    let withdrawals = RestoredWithdrawals::read(image);
+    for owner in owners {
+        let prefix = owner.spec.prefix.as_str();
+        let is_contested =
+            claims(prefix) > 1 || records.names().any(|it| it != prefix && overlap(it, prefix));
+        records.confirm(prefix, name(owner), is_contested);
+
+        // While a namespace is withheld, reconcilers see different specs and would undo each other's work.
+        let copies = tenants.iter().filter(|it| name(it) != name(owner) && it.spec == owner.spec);
+        let copies = copies.filter(|_| !withdrawals.may_withhold(prefix));
+        records.confirm_successor(prefix, &Vec::from_iter(copies.map(successor)));
+    }
+
+    records.forget_unused(|it| owner_of(it, owners).is_none() && (claims(it) > 0 || is_used(it, image)));
+}
+
+fn owner_of<'a>(prefix: &str, owners: &[&'a KafkaTenant]) -> Option<&'a KafkaTenant> {
+    owners.iter().copied().find(|it| overlap(&it.spec.prefix, prefix))
+}
+
+fn recorded_owner<'a>(prefix: &str, records: &'a OwnerRecords) -> Option<&'a str> {
+    records.owner(prefix).or_else(|| records.owner(records.names().find(|it| overlap(it, prefix))?))
+}
+
+fn name(tenant: &KafkaTenant) -> &str {
+    tenant.metadata.name.as_deref().unwrap_or_default()
+}
+
+fn successor(tenant: &KafkaTenant) -> Successor {
+    let uid = tenant.metadata.uid.as_deref().unwrap_or_default();
+    Successor::new(name(tenant), uid, tenant.metadata.generation)
+}
+
+fn claimant<'a>(tenant: &'a KafkaTenant, records: &OwnerRecords) -> Claimant<'a> {
+    Claimant {
+        resource: name(tenant),
+        created: tenant.creation_timestamp().map_or(i64::MIN, |it| it.0.as_second()),
+        is_in_effect: tenant.status.as_ref().is_some_and(|it| it.usage.is_some()),
+        is_designated: ownership::is_designated(tenant.annotations(), name(tenant)),
+        is_successor: records.has_successor(&tenant.spec.prefix, &successor(tenant)),
+    }
+}
+
+/// Whether Kafka has a topic or a user with the prefix.
+fn is_used(prefix: &str, image: &MetadataImage) -> bool {
+    let mut with_acls = image.security.acls.values().filter_map(|it| it.principal.strip_prefix("User:"));
+    image.topics.with_prefix(prefix).next().is_some()
+        || image.security.scram.keys().any(|(_, user)| user.starts_with(prefix))
+        || with_acls.any(|user| user.strip_prefix("CN=").unwrap_or(user).starts_with(prefix))
+}
+
+/// Kafka rejects topics that differ only in `.` and `_`, so one tenant could block another's names.
+fn overlap(left: &str, right: &str) -> bool {
+    let unify = |byte| if byte == b'_' { b'.' } else { byte };
+    left.bytes().zip(right.bytes()).all(|(left, right)| unify(left) == unify(right))
+}
+
+/// This may be a rename. Deleting the owner revokes its users, unless this tenant is sure to take over.
+fn same_prefix_message(
+    tenant: &KafkaTenant,
+    owner: &KafkaTenant,
+    tenants: &[KafkaTenant],
+    image: &MetadataImage,
+) -> String {
+    let prefix = tenant.spec.prefix.as_str();
+    let old = name(owner);
+    let claims = tenants.iter().filter(|it| overlap(&it.spec.prefix, prefix)).count();
+
+    let next_step = if claims > 2 {
+        format!("keep {old} for now, and first delete the other tenants that overlap it")
+    } else if tenant.spec != owner.spec {
+        format!("keep {old} for now, and first give this one the same spec")
+    } else if RestoredWithdrawals::read(image).may_withhold(prefix) {
+        format!("annotate this one with {OWNER}={}, and then delete {old}", name(tenant))
+    } else {
+        format!("delete {old}, and this one takes over")
+    };
+    format!(
+        "spec.prefix: KafkaTenant {old} owns the prefix {prefix}, so this one has no effect. If this is a \
+         rename, {next_step}. Otherwise, create this one again with another prefix"
+    )
+}
+
+fn overlap_message(tenant: &KafkaTenant, owner: &KafkaTenant) -> String {
+    let older = if owner.creation_timestamp() <= tenant.creation_timestamp() { "the older " } else { "" };
+    format!(
+        "spec.prefix: {} overlaps the prefix {} of {older}KafkaTenant {}, so this one has no effect; create it \
+         again with another prefix",
+        tenant.spec.prefix,
+        owner.spec.prefix,
+        name(owner)
+    )
+}
+
+fn without_owner(tenant: &KafkaTenant, problem: &NoOwner) -> PrefixVerdict {
+    let message = problem.message(OwnedKind::Prefix, &tenant.spec.prefix, name(tenant));
+    match problem {
+        NoOwner::Reserved(_) => PrefixVerdict::Rejected(message),
+        NoOwner::Undecided(_) => PrefixVerdict::Undecided(message),
+    }
+}
+
+#[cfg(test)]
+mod tests;

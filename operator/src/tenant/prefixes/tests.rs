@@ -1,0 +1,111 @@
+//! Which tenant keeps a prefix when the resources are re-created.
+
+use super::*;
+use crate::{
+    cluster::plan::reassignment::world::World,
+    fixtures::{secured_cluster, tenant},
+    tenant::{grants::Grants, status::partition_limits},
+};
+use ottla_api::tenant::{KafkaTenantStatus, TenantUsage};
+use serde_json::json;
+
+fn image() -> MetadataImage {
+    let mut world = World::new(&[(0, None)]);
+    world.topic("red.eu.orders", &[&[0]]);
+    world.image
+}
+
+fn claiming(name: &str, age: i64, prefix: &str) -> KafkaTenant {
+    tenant(name, age, &json!({"prefix": prefix}))
+}
+
+fn in_effect(tenant: &KafkaTenant) -> KafkaTenant {
+    let status = KafkaTenantStatus { usage: Some(TenantUsage::default()), ..KafkaTenantStatus::default() };
+    KafkaTenant { status: Some(status), ..tenant.clone() }
+}
+
+/// Saves the records, and returns the tenants that are in effect.
+fn reconcile(tenants: &[&KafkaTenant], image: &mut MetadataImage) -> Vec<String> {
+    let grants = Grants::new(&secured_cluster(), tenants.iter().copied().cloned().collect(), image);
+    grants.owners.apply_to(image);
+    grants.tenants().map(ResourceExt::name_any).collect()
+}
+
+#[test]
+fn a_rejected_tenant_gets_the_prefix_only_with_the_annotation() {
+    for prefix in ["red.", "red_", "red.eu."] {
+        let image = &mut image();
+        let red = claiming("red", 1, "red.");
+        let mut ads = claiming("ads", 2, prefix);
+        assert_eq!(reconcile(&[&in_effect(&red), &ads], image), ["red"]);
+
+        assert!(reconcile(&[], image).is_empty());
+        assert!(reconcile(&[&ads], image).is_empty());
+        assert_eq!(reconcile(&[&in_effect(&ads), &red], image), ["red"]);
+
+        ads.annotations_mut().insert(OWNER.into(), "red".into());
+        assert!(reconcile(&[&ads], image).is_empty(), "the annotation was copied");
+        ads.annotations_mut().insert(OWNER.into(), "ads".into());
+        assert_eq!(reconcile(&[&ads, &red], image), ["red"]);
+        assert_eq!(reconcile(&[&ads], image), ["ads"]);
+        assert_eq!(reconcile(&[&claiming("ads", 0, prefix), &red], image), ["ads"]);
+    }
+}
+
+#[test]
+fn without_a_record_a_used_prefix_has_no_owner_and_keeps_its_limit() {
+    let tenants = vec![claiming("ads", 2, "red."), claiming("red", 1, "red.")];
+    let grants = Grants::new(&secured_cluster(), tenants, &image());
+
+    assert_eq!(grants.tenants().count(), 0);
+    assert!(grants.is_undecided("red.app") && !grants.is_undecided("blue.app"));
+    assert!(grants.owners.is_empty());
+    assert!(grants.rejection("red", "red.app", "f").message.contains("several KafkaTenants"));
+    assert_eq!(partition_limits(&grants, "blue.:1,red.:7").as_deref(), Some("red.:7"));
+}
+
+#[test]
+fn a_rejected_tenant_blocks_no_third_tenant() {
+    let us = in_effect(&claiming("us", 1, "red.us."));
+    let tenants = [&claiming("all", 3, "red."), &claiming("eu", 2, "red.eu."), &us];
+    assert_eq!(reconcile(&tenants, &mut image()), ["eu", "us"]);
+}
+
+#[test]
+fn a_renamed_tenant_keeps_the_grant_and_leaves_no_record() {
+    let image = &mut image();
+    let old = in_effect(&claiming("red", 1, "red."));
+    let new = tenant("team-red", 0, &json!({"prefix": "red.", "namespaces": ["red"]}));
+    assert_eq!(reconcile(&[&old, &new], image), ["red"]);
+
+    assert_eq!(reconcile(&[&new], image), ["team-red"]);
+    assert!(image.configs.iter().all(|(it, _)| !it.name.starts_with("__ottla_")));
+}
+
+#[test]
+fn a_copy_does_not_undo_a_later_change_to_the_owner() {
+    let image = &mut image();
+    let spec = json!({"prefix": "red.", "namespaces": ["red", "jobs"]});
+    let copy = tenant("copy", 0, &spec);
+    reconcile(&[&in_effect(&tenant("red", 1, &spec)), &copy], image);
+    reconcile(&[&claiming("red", 1, "red."), &copy], image);
+
+    assert!(reconcile(&[&copy], image).is_empty());
+}
+
+#[test]
+fn deleting_the_owner_is_advised_only_if_the_renamed_tenant_takes_over() {
+    let copy = |name: &str| tenant(name, 0, &json!({"prefix": "red.", "namespaces": ["red"]}));
+    for (mut tenants, advice) in [
+        (vec![copy("new")], "delete red, and this one takes over"),
+        (vec![claiming("new", 0, "red.")], "keep red for now, and first give this one the same spec"),
+        (vec![copy("new"), copy("other")], "keep red for now, and first delete the other tenants"),
+        (vec![claiming("new", 0, "red.eu.")], "create it again with another prefix"),
+    ] {
+        tenants.push(in_effect(&claiming("red", 1, "red.")));
+        let grants = Grants::new(&secured_cluster(), tenants, &image());
+
+        let (_, message) = &grants.overlapping[0];
+        assert!(message.contains("KafkaTenant red") && message.contains(advice), "{message}");
+    }
+}

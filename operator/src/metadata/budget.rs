@@ -3,7 +3,7 @@
 
 use ottla_quorum::{MetadataImage, Observer};
 
-/// Measured in `topic::memory_tests`.
+/// Measured in `topic::tests`.
 const TOPIC_BYTES: usize = 1_100;
 const PARTITION_BYTES: usize = 500;
 

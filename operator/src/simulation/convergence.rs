@@ -9,7 +9,7 @@ use super::{
     play::{Player, RESYNC_SECONDS, Wanted, ensure},
     world::World,
 };
-use crate::{certificates, user::scram::Mechanism};
+use crate::{certificates, user::credentials::scram::Mechanism};
 use ottla_api::names;
 
 /// How long convergence may take, in seconds.

@@ -7,7 +7,7 @@
 use super::{
     plan::Present,
     resource::{Overrides, Topic},
-    status_update::InKafka,
+    status::update::InKafka,
 };
 use crate::kafka::configs;
 use ottla_api::ids::Uuid;

@@ -3,7 +3,7 @@
 
 use super::{
     plan::{CONFLICT, TOPIC_EXISTS},
-    status_digest::StatusDigest,
+    status::digest::StatusDigest,
 };
 use crate::{kafka::configs::MAX_VALUE_BYTES, triggers::ClusterKey};
 use k8s_openapi::{

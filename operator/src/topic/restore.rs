@@ -95,9 +95,14 @@ fn events(restored: &TopicRestored) -> Vec<(EventType, &'static str, String)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::plan::{Step, plan};
     use super::*;
-    use crate::{fixtures, topic::status_digest::StatusDigest};
+    use crate::{
+        fixtures,
+        topic::{
+            plan::{Step, plan},
+            status::digest::StatusDigest,
+        },
+    };
     use ottla_api::KafkaTopicStatus;
     use ottla_backup::{protocol::RestoreDetails, state::LostRange};
     use serde_json::json;

@@ -1,9 +1,9 @@
 //! All `KafkaTopic`s as the watches have shown them, by cluster.
 
 use super::{
-    final_policies::ObservedDeletions,
+    deletion::final_policies::ObservedDeletions,
     resource::{Sighted, Topic},
-    status_digest::StatusDigest,
+    status::digest::StatusDigest,
 };
 use crate::{fault_injection::Bug, triggers::ClusterKey};
 use kube::{core::error_boundary::InvalidObject, runtime::watcher::Event};

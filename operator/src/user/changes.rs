@@ -1,6 +1,6 @@
 //! Carries out what passes have to change in Kafka, many users in one request.
 
-use super::{plan::principal, scram::Mechanism, work::Work};
+use super::{credentials::scram::Mechanism, plan::principal, work::Work};
 use crate::kafka::{AclEntry, Admin, KafkaError, access::Outcomes};
 use ottla_api::user::AuthenticationType;
 use std::time::Duration;

@@ -5,10 +5,9 @@
 //! unchanged when the resources are restored.
 
 use super::{
+    credentials::secret::is_ours,
     reconcile::{Input, Pass, PassError},
-    revocation,
-    secret::is_ours,
-    tombstone,
+    revocation, tombstone,
     work::{FINALIZER, Known, UserAction, Work, has_credentials},
 };
 use crate::{cluster::observe::permitted, context::Context};

@@ -2,13 +2,15 @@
 //! brokers let the user in.
 
 use super::{
-    certificate::{self, Certified},
+    credentials::{
+        certificate::{self, Certified},
+        password::{self, Secrets},
+        scram::Mechanism,
+        secret::{self, Proof},
+    },
     finalizer, outdated,
-    password::{self, Secrets},
     reconcile::Pass,
     revocation,
-    scram::Mechanism,
-    secret::{self, Proof},
     work::{SecretCheck, Work},
 };
 use crate::{

@@ -5,9 +5,9 @@
 
 use super::{
     acl::{self, Entries},
+    credentials::scram::Mechanism,
     plan::{Present, Wanted},
     reconcile::Pass,
-    scram::Mechanism,
     work::Work,
 };
 use crate::tenant::withdrawals::ACCESS_WITHDRAWN;

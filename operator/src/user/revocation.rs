@@ -4,10 +4,13 @@
 //! stay as they are until then: they are the only record that certificates were issued.
 
 use super::{
-    certificate, finalizer,
+    credentials::{
+        certificate,
+        secret::{is_ours, text},
+    },
+    finalizer,
     owners::CONFLICT,
     reconcile::{Input, Pass, PassError},
-    secret::{is_ours, text},
     work::{Known, Work},
 };
 use crate::{

@@ -99,7 +99,7 @@ fn outcome(work: &Work<'_>, pass: &Pass<'_>) -> Outcome {
     let without_door = || {
         let type_ = work.user.spec.authentication.as_ref()?.type_;
         if pass.client_listeners.of(type_).is_none()
-            && super::client_listeners::has_listener(pass.input.cluster.as_ref()?, type_)
+            && super::credentials::client_listeners::has_listener(pass.input.cluster.as_ref()?, type_)
         {
             let message = format!(
                 "the listener of KafkaCluster {cluster} for this user's authentication type has no address \

@@ -2,11 +2,10 @@
 
 use super::{
     acl::{self, Entries},
-    client_listeners::ClientListeners,
+    credentials::{client_listeners::ClientListeners, scram::Mechanism},
     outdated,
     plan::{Changes, Plan, Present, Wanted, add_credentials, either, plan},
     reconcile::PassError,
-    scram::Mechanism,
 };
 use crate::kafka::{KafkaError, Salted};
 use bytes::Bytes;

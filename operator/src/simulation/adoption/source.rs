@@ -11,7 +11,7 @@ use crate::{
         manifests::{NAMESPACE, key},
         world::World,
     },
-    user::scram::Mechanism,
+    user::credentials::scram::Mechanism,
 };
 use aws_lc_rs::{digest, hmac};
 use ottla_adoption::SourceKind;

@@ -18,7 +18,7 @@ use crate::{
         tenants::secret_text,
         world::World,
     },
-    user::scram::Mechanism,
+    user::credentials::scram::Mechanism,
 };
 use ottla_api::user::EXPORTED_AT;
 use ottla_wire::records::metadata::RemoveUserScramCredentialRecord;

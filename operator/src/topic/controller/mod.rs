@@ -1,0 +1,331 @@
+//! The loop that makes passes over the clusters' topics: what calls for them, and what becomes of them.
+//!
+//! Topics give way to clusters: while the process is short of memory they are neither watched nor kept.
+
+use super::{
+    deletion::final_policies::FinalPolicies,
+    reconcile::{Input, Memory},
+    resource::Sighted,
+    status,
+    store::{News, Topics},
+    watch::Watches,
+    work::{Ended, REPORT_DEADLINE, work},
+};
+use crate::{
+    context::{Context, report},
+    lease::Leadership,
+    ownership,
+    telemetry::Usage,
+    tenant::{grants::Grants, withdrawals},
+    triggers::ClusterKey,
+};
+use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream, stream::FuturesUnordered};
+use kube::{
+    Resource, ResourceExt,
+    core::error_boundary::InvalidObject,
+    runtime::{
+        events::EventType,
+        reflector::{ObjectRef, Store},
+        watcher::Event,
+    },
+};
+use ottla_api::{Guarded, KafkaTopic};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+use tokio::sync::Semaphore;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Passes at the same time.
+const PASSES: usize = 8;
+/// What no news has told of is found within this time.
+const RESYNC: Duration = Duration::from_secs(60);
+/// Changes within this time are one pass.
+const DEBOUNCE: Duration = Duration::from_millis(100);
+/// The same for news of the clusters' metadata.
+const METADATA_DEBOUNCE: Duration = Duration::from_secs(1);
+/// Topics that cannot be read are told so many at a time. Others are not looked at until then.
+const REPORTS: usize = 4;
+/// Between two looks at the memory, and as many events of the watches.
+const LOOK: Duration = Duration::from_secs(1);
+const LOOK_EVENTS: usize = 100;
+/// Topics that were given up are watched again after this time.
+const GIVEN_UP_FOR: Duration = Duration::from_secs(300);
+
+/// Makes passes until `stop`, and lets those that are under way end. Sets `is_warm` once everything is known.
+pub async fn run(
+    context: Arc<Context>,
+    clusters: Vec<Store<Guarded>>,
+    watches: Watches,
+    leadership: Leadership,
+    is_warm: Arc<AtomicBool>,
+    stop: CancellationToken,
+) {
+    let triggers = context.triggers.clone();
+    let waiting = clusters.clone();
+    let mut read = Box::pin(async move {
+        for store in &waiting {
+            // Fails when the watch has ended, which is a stop.
+            let _ = store.wait_until_ready().await;
+        }
+    });
+    let mut metadata = Box::pin(context.metadata.changes(None));
+    let mut taking_over = Box::pin(take_over(leadership));
+    let mut resync = tokio::time::interval(RESYNC);
+    let mut look = tokio::time::interval(LOOK);
+    let mut all = Controller::new(context, clusters, watches, is_warm);
+    all.begin();
+    while !stop.is_cancelled() {
+        all.start_passes();
+        // Rare events come first, so that a flood of watch events cannot starve them.
+        tokio::select! {
+            biased;
+            () = stop.cancelled() => {}
+            () = &mut read, if !all.clusters_are_read => all.clusters_are_read = true,
+            Some(()) = taking_over.next() => all.call_all(),
+            _ = resync.tick() => all.resync(),
+            _ = look.tick() => all.look_at_memory(Usage::now()),
+            Some(ended) = all.running.next() => all.end_pass(ended),
+            Some(()) = all.reports.next() => {}
+            Some(key) = metadata.next() => triggers.call(key, METADATA_DEBOUNCE),
+            (scope, event) = all.watches.next(), if all.reports.len() < REPORTS => {
+                all.hear(&scope, event);
+            }
+            () = triggers.due(), if all.is_ready() => {}
+        }
+    }
+    while all.running.next().await.is_some() {}
+}
+
+/// An item each time that the Lease becomes ours.
+fn take_over(leadership: Leadership) -> impl Stream<Item = ()> {
+    stream::unfold(leadership, async |mut leadership| {
+        leadership.lost().await;
+        leadership.acquired().await;
+        Some(((), leadership))
+    })
+}
+
+/// What the loop knows.
+struct Controller {
+    context: Arc<Context>,
+    clusters: Vec<Store<Guarded>>,
+    clusters_are_read: bool,
+    topics: Topics,
+    watches: Watches,
+    /// Scopes whose list of topics has not been read to its end. One may be read again before another has
+    /// been read at all.
+    unread: BTreeSet<Option<String>>,
+    /// Since when topics are given up for want of memory.
+    given_up: Option<Instant>,
+    events: usize,
+    memories: HashMap<ClusterKey, Memory>,
+    writes: Arc<Semaphore>,
+    running: FuturesUnordered<BoxFuture<'static, Ended>>,
+    reports: FuturesUnordered<BoxFuture<'static, ()>>,
+    is_warm: Arc<AtomicBool>,
+}
+
+impl Controller {
+    fn new(
+        context: Arc<Context>,
+        clusters: Vec<Store<Guarded>>,
+        watches: Watches,
+        is_warm: Arc<AtomicBool>,
+    ) -> Self {
+        Self {
+            context,
+            clusters,
+            clusters_are_read: false,
+            topics: Topics::default(),
+            watches,
+            unread: BTreeSet::new(),
+            given_up: None,
+            events: 0,
+            memories: HashMap::new(),
+            writes: Arc::new(Semaphore::new(status::AT_ONCE)),
+            running: FuturesUnordered::new(),
+            reports: FuturesUnordered::new(),
+            is_warm,
+        }
+    }
+
+    /// Begins to watch topics.
+    fn begin(&mut self) {
+        self.given_up = None;
+        self.context.metrics.topics.given_up(false);
+        self.unread = self.watches.scopes();
+        self.watches.begin();
+    }
+
+    /// Whether all is known: what is missing from a half-read list is not gone.
+    fn is_ready(&self) -> bool {
+        self.clusters_are_read && self.unread.is_empty() && self.given_up.is_none()
+    }
+
+    fn start_passes(&mut self) {
+        // Whoever cannot look after topics now looks after clusters, and is ready for that.
+        if self.clusters_are_read && (self.unread.is_empty() || self.given_up.is_some()) {
+            self.is_warm.store(true, Ordering::Release);
+        }
+        if !self.is_ready() {
+            return;
+        }
+        while let Some(key) = self.context.triggers.start(PASSES) {
+            let memory = self.memories.remove(&key).unwrap_or_default();
+            let input = self.input(&key);
+            self.running.push(work(input, memory, Arc::clone(&self.context)).boxed());
+        }
+    }
+
+    fn input(&mut self, key: &ClusterKey) -> Input {
+        let is_leading = self.context.writer.is_leading().is_ok();
+        let deleted = if is_leading { self.topics.deletions.take(key) } else { FinalPolicies::new() };
+        let reference = ObjectRef::new(&key.name).within(&key.namespace);
+        let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
+        let cluster = cluster.and_then(|it| self.context.substitutes.resolve(&it));
+
+        let image = self.context.metadata.image(key);
+        let image =
+            image.filter(|image| cluster.as_ref().is_some_and(|it| !ownership::is_restoring(it, image)));
+        let grants = cluster.as_ref().zip(image.as_deref()).and_then(|(cluster, image)| {
+            let mut tenants = self.context.tenants.of(key)?;
+            withdrawals::withhold(&mut tenants, image);
+            Some(Grants::new(cluster, tenants, image))
+        });
+
+        Input {
+            key: key.clone(),
+            image,
+            grants,
+            cluster,
+            topics: self.topics.of(key),
+            deleted,
+            has_unreadable: self.topics.has_unreadable(&key.namespace),
+            writes: Arc::clone(&self.writes),
+            now: self.context.triggers.now(),
+        }
+    }
+
+    fn end_pass(&mut self, ended: Ended) {
+        let Ended { key, memory, seen, done, again } = ended;
+        self.context.triggers.finish(&key);
+        for (topic, uid, status_digest) in done.told {
+            self.topics.set_status_digest(&key, &topic, &uid, status_digest);
+        }
+        let count = self.topics.count(&key);
+        self.context.metrics.topics.counted(&key, count, done.pending + count.saturating_sub(seen));
+        if let Some(delay) = again {
+            self.context.triggers.call(key.clone(), delay);
+        }
+        if let Some(memory) = memory.filter(|it| self.given_up.is_none() && *it != Memory::default()) {
+            self.memories.insert(key, memory);
+        }
+    }
+
+    fn hear(&mut self, scope: &Option<String>, event: Event<Sighted>) {
+        if matches!(event, Event::InitDone) {
+            self.unread.remove(scope);
+        }
+        match self.topics.take(scope.as_deref(), event) {
+            News::Nothing => {}
+            News::Topics(key) => self.context.triggers.call(key, DEBOUNCE),
+            News::Complete(keys) => {
+                keys.into_iter().for_each(|key| self.context.triggers.call(key, Duration::ZERO));
+            }
+            News::Unreadable(invalid) => {
+                self.reports.push(report_invalid(*invalid, Arc::clone(&self.context)).boxed());
+            }
+        }
+        self.events += 1;
+        if self.events.is_multiple_of(LOOK_EVENTS) {
+            self.look_at_memory(Usage::now());
+        }
+    }
+
+    fn resync(&mut self) {
+        if self.context.writer.is_leading().is_err() {
+            self.topics.deletions.expire();
+        }
+        self.call_all();
+    }
+
+    fn call_all(&self) {
+        let all = self.clusters.iter().flat_map(Store::state);
+        let clusters =
+            all.filter_map(|it| Some(ClusterKey { namespace: it.namespace()?, name: it.name_any() }));
+        let keys: BTreeSet<_> = self.topics.keys().cloned().chain(clusters).collect();
+        keys.into_iter().for_each(|key| self.context.triggers.call(key, Duration::ZERO));
+    }
+
+    /// Gives topics up where clusters may soon lack the memory, and takes them up again later.
+    fn look_at_memory(&mut self, usage: Usage) {
+        match self.given_up {
+            None if usage.is_short() && !self.topics.is_empty() => self.give_up(usage),
+            Some(since) if since.elapsed() >= GIVEN_UP_FOR => self.begin(),
+            _ => {}
+        }
+    }
+
+    fn give_up(&mut self, usage: Usage) {
+        let keys: Vec<_> = self.topics.keys().cloned().collect();
+        let topics = self.topics.len();
+        let mib = |bytes: u64| bytes >> 20;
+        let note = format!(
+            "suspended topic reconciliation: the operator has {} MiB of memory left for {topics} or more \
+             KafkaTopics. It still manages clusters. Raise the Helm value resources.limits.memory \
+             (currently {} MiB)",
+            mib(usage.limit.unwrap_or_default().saturating_sub(usage.used)),
+            mib(usage.limit.unwrap_or_default()),
+        );
+        tracing::error!("{note}");
+        self.watches.end();
+        (self.topics, self.memories) = (Topics::default(), HashMap::new());
+        self.given_up = Some(Instant::now());
+        self.context.metrics.topics.given_up(true);
+        let references = keys.iter().map(|key| ObjectRef::new(&key.name).within(&key.namespace));
+        let clusters: Vec<_> =
+            references.filter_map(|it| self.clusters.iter().find_map(|store| store.get(&it))).collect();
+        let context = Arc::clone(&self.context);
+        let told = async move {
+            for cluster in clusters {
+                let object = cluster.object_ref(&());
+                report::event(&context, &object, EventType::Warning, "TopicsNotLookedAfter", note.clone())
+                    .await;
+            }
+        };
+        self.reports.push(told.boxed());
+    }
+}
+
+/// Tells a topic that it cannot be read.
+async fn report_invalid(invalid: InvalidObject, context: Arc<Context>) {
+    if context.writer.is_leading().is_err() {
+        return;
+    }
+    let name = invalid.metadata.name.as_deref();
+    match tokio::time::timeout(REPORT_DEADLINE, report::invalid::<KafkaTopic>(&invalid, &context)).await {
+        Ok(Ok(())) => {}
+        Ok(Err(error)) => {
+            tracing::warn!(
+                topic = name, %error,
+                "failed to update the status of an invalid KafkaTopic, so its status may not show the error \
+                 in its spec"
+            );
+        }
+        Err(_) => tracing::warn!(
+            topic = name,
+            "timed out updating the status of an invalid KafkaTopic, so its status may not show the error \
+             in its spec"
+        ),
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,134 @@
+//! What the API server itself must confirm before a topic is deleted, because watches can lag.
+
+use super::{
+    plan::{self, Surroundings},
+    record::Record,
+};
+use crate::{
+    cluster::observe::permitted,
+    topic::{reconcile::Pass, resource::Sighted, tenancy},
+};
+use k8s_openapi::{
+    api::core::v1::Namespace, apiextensions_apiserver::pkg::apis::apiextensions::v1::CustomResourceDefinition,
+};
+use kube::{Api, ResourceExt, api::ListParams, core::PartialObjectMeta};
+use ottla_api::{KafkaCluster, KafkaTenant};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Topics that the API server lists at once.
+const PAGE: u32 = 500;
+
+/// The state of the CRD, the namespaces and the cluster.
+pub async fn surroundings(
+    pass: &Pass<'_>,
+    tenant_namespace: Option<&str>,
+) -> Result<Surroundings, kube::Error> {
+    let Pass { input, cluster, context, .. } = *pass;
+    let client = context.writer.client();
+    let definitions: Api<PartialObjectMeta<CustomResourceDefinition>> = Api::all(client.clone());
+    let namespaces: Api<PartialObjectMeta<Namespace>> = Api::all(client.clone());
+    let clusters: Api<PartialObjectMeta<KafkaCluster>> =
+        Api::namespaced(client.clone(), &input.key.namespace);
+    // The outer `None` means forbidden, as in an installation without a ClusterRole.
+    let definition = permitted(definitions.get_opt("kafkatopics.ottla.dev").await)?.map(active_uid);
+    let namespace = permitted(namespaces.get_opt(&input.key.namespace).await)?.map(active_uid);
+    let tenant = match tenant_namespace {
+        Some(name) => {
+            // The watch still has resources of a namespace that was deleted and created again.
+            let is_outdated = |found: &PartialObjectMeta<Namespace>| {
+                let created = found.creation_timestamp().map_or(i64::MIN, |it| it.0.as_second());
+                input.topics.iter().any(|it| it.tenant_namespace() == Some(name) && it.created < created)
+            };
+            permitted(namespaces.get_opt(name).await)?.map(|it| active_uid(it.filter(|it| !is_outdated(it))))
+        }
+        None => None,
+    };
+    // The watch of clusters may lag behind the watch of topics.
+    let current = active_uid(clusters.get_opt(&input.key.name).await?);
+    let limit = cluster.spec.topic_deletion.as_ref().and_then(|it| it.max_unconfirmed);
+    Ok(Surroundings {
+        leaving: current != cluster.uid() || namespace == Some(None) || definition == Some(None),
+        is_forbidden: definition.is_none()
+            || namespace.is_none()
+            || tenant_namespace.is_some() != tenant.is_some(),
+        cluster: cluster.uid(),
+        definition: definition.flatten(),
+        is_namespace_gone: tenant == Some(None),
+        namespace: tenant.flatten(),
+        confirmed: cluster.annotations().get(plan::CONFIRM).cloned(),
+        max_unconfirmed: limit.map(|max| usize::try_from(max).unwrap_or_default()),
+        ..Surroundings::default()
+    })
+}
+
+/// The UID of an object that exists and is not terminating.
+fn active_uid<K>(object: Option<PartialObjectMeta<K>>) -> Option<String> {
+    object.filter(|it| it.metadata.deletion_timestamp.is_none())?.metadata.uid
+}
+
+/// Whether no resource is about the `topics` that are to be deleted, and the watch has missed no deletion.
+/// A lagging watch can make a mass deletion look like a small one, or miss that a grant was removed first.
+pub async fn are_gone(
+    pass: &Pass<'_>,
+    tenant_namespace: Option<&str>,
+    record: &Record,
+    topics: &BTreeSet<&str>,
+) -> Result<bool, kube::Error> {
+    let cluster = &pass.input.key;
+    let client = pass.context.writer.client();
+    let tenants = pass.input.grants.iter().flat_map(|it| it.tenants());
+    let tenants = tenants.filter(|it| topics.iter().any(|name| name.starts_with(&it.spec.prefix)));
+    let tenants: BTreeMap<_, _> = tenants.map(|it| (it.name_any(), it)).collect();
+    for (name, namespace) in tenants.keys().filter_map(|name| Some((name, tenant_namespace?))) {
+        let api = Api::<KafkaTenant>::namespaced(client.clone(), &cluster.namespace);
+        if !api.get_opt(name).await?.is_some_and(|it| it.includes(namespace)) {
+            return Ok(false);
+        }
+    }
+    let claimed = record.topics.keys().map(String::as_str).filter(|name| pass.claims.contains_key(name));
+    let mut unseen: BTreeSet<_> = claimed.filter(|name| !record.held.contains(*name)).collect();
+    let granted = tenants.values().flat_map(|it| &it.spec.namespaces);
+    for namespace in granted.chain([&cluster.namespace]).collect::<BTreeSet<_>>() {
+        let Some(names) = claimed_in(pass, namespace, tenant_namespace).await? else { return Ok(false) };
+        if names.iter().any(|it| topics.contains(it.as_str())) {
+            return Ok(false);
+        }
+        for name in &names {
+            unseen.remove(name.as_str());
+        }
+    }
+    Ok(unseen.is_empty())
+}
+
+/// The topics that resources in a namespace claim. `None` if one does not parse, or if the resources in
+/// `source`, whose topics are to be deleted, cannot be read.
+async fn claimed_in(
+    pass: &Pass<'_>,
+    namespace: &str,
+    source: Option<&str>,
+) -> Result<Option<Vec<String>>, kube::Error> {
+    let cluster = &pass.input.key;
+    let grants = pass.input.grants.as_ref();
+    let api: Api<Sighted> = Api::namespaced(pass.context.writer.client().clone(), namespace);
+    let mut page = ListParams::default().fields(&format!("spec.cluster={}", cluster.name)).limit(PAGE);
+    let mut names = Vec::new();
+    loop {
+        let list = match api.list(&page).await {
+            // A tenant can name a namespace that the operator does not watch.
+            Err(kube::Error::Api(it)) if it.code == 403 && namespace != cluster.namespace => {
+                return Ok(Some(names).filter(|_| source != Some(namespace)));
+            }
+            list => list?,
+        };
+        for item in list.items {
+            let Ok((key, topic)) = item.into_topic() else { return Ok(None) };
+            if key == *cluster && (grants.is_none() || tenancy::is_granted(&topic, grants)) {
+                names.push(topic.topic_name().to_owned());
+            }
+        }
+        match list.metadata.continue_.filter(|token| !token.is_empty()) {
+            Some(token) => page = page.continue_token(&token),
+            None => return Ok(Some(names)),
+        }
+    }
+}

@@ -1,0 +1,95 @@
+//! Events on the `KafkaCluster` about topics whose resources were deleted.
+
+use super::plan::{self, Surroundings};
+use crate::{
+    context::{Context, report},
+    kafka::KafkaError,
+};
+use kube::{Resource, ResourceExt, runtime::events::EventType};
+use ottla_api::KafkaCluster;
+use std::collections::BTreeSet;
+
+/// Topics that an event names.
+const NAMED: usize = 5;
+
+pub async fn report_retained(cluster: &KafkaCluster, topics: &BTreeSet<String>, context: &Context) {
+    let named = topics.iter().take(NAMED).map(String::as_str).collect::<Vec<_>>().join(", ");
+    let more = if topics.len() > NAMED { " and others" } else { "" };
+    let note = format!(
+        "kept {} topic(s) without a KafkaTopic, because the KafkaCluster or the CRD was re-created, or a tenant's namespace was deleted: {named}{more}. Apply their KafkaTopics to manage them again",
+        topics.len()
+    );
+    tracing::info!(cluster = cluster.name_any(), "{note}");
+    report::event(context, &cluster.object_ref(&()), EventType::Normal, "TopicsRetained", note).await;
+}
+
+pub async fn tell_held(
+    cluster: &KafkaCluster,
+    topics: &BTreeSet<String>,
+    value: &str,
+    surroundings: &Surroundings,
+    context: &Context,
+) {
+    let count = topics.len();
+    let named = abbreviate(topics);
+    let why = match surroundings.max_unconfirmed {
+        Some(max) if count > max => format!("spec.topicDeletion.maxUnconfirmed is {max}"),
+        _ if surroundings.is_forbidden => {
+            "the operator has no permission to check whether the namespace or the CRD is being deleted"
+                .to_owned()
+        }
+        _ if !topics.is_disjoint(&surroundings.unobserved) => {
+            "this operator instance did not see the deletion, and deletionPolicy may have been changed to Retain before it"
+                .to_owned()
+        }
+        _ => "many KafkaTopics were deleted at once".to_owned(),
+    };
+    let note = format!(
+        "the KafkaTopics of {count} topic(s) are gone ({named}), and the topics are kept because {why}. Apply the KafkaTopics again to manage them. To delete the topics and their records permanently: kubectl annotate kafkaclusters.ottla.dev {} -n {} --overwrite {}={value}",
+        cluster.name_any(),
+        cluster.namespace().unwrap_or_default(),
+        plan::CONFIRM
+    );
+    tracing::warn!(cluster = cluster.name_any(), "{note}");
+    report::event(context, &cluster.object_ref(&()), EventType::Warning, "TopicDeletionHeld", note).await;
+}
+
+/// As many names as leave room for the command in an event.
+fn abbreviate(topics: &BTreeSet<String>) -> String {
+    const MAX_LENGTH: usize = 300;
+    let mut length = 0;
+    let fits = |name: &&str| {
+        length += name.len() + 2;
+        length <= MAX_LENGTH
+    };
+    let named: Vec<_> = topics.iter().map(String::as_str).take_while(fits).collect();
+    match topics.len() - named.len() {
+        0 => named.join(", "),
+        more => format!("{} and {more} more", named.join(", ")),
+    }
+}
+
+pub async fn tell_deleted(cluster: &KafkaCluster, topics: &[&str], context: &Context) {
+    let note = match topics {
+        [topic] => format!("deleted topic {topic}, because its KafkaTopic was deleted"),
+        _ => {
+            let named = topics.iter().take(NAMED).copied().collect::<Vec<_>>().join(", ");
+            let more = if topics.len() > NAMED { " and others" } else { "" };
+            format!("deleted {} topics, because their KafkaTopics were deleted: {named}{more}", topics.len())
+        }
+    };
+    tracing::info!(cluster = cluster.name_any(), "{note}");
+    report::event(context, &cluster.object_ref(&()), EventType::Normal, "TopicDeleted", note).await;
+}
+
+pub async fn tell_kept(cluster: &KafkaCluster, topic: &str, error: &KafkaError, context: &Context) {
+    let note = format!(
+        "failed to delete topic {topic} after its KafkaTopic was deleted: {error}; the topic and its \
+         records still exist"
+    );
+    tracing::warn!(
+        cluster = cluster.name_any(), topic, %error,
+        "failed to delete a topic after its KafkaTopic was deleted; the topic and its records still exist"
+    );
+    report::event(context, &cluster.object_ref(&()), EventType::Warning, "TopicNotDeleted", note).await;
+}

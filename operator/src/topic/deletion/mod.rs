@@ -1,0 +1,292 @@
+//! Maintains the records of a cluster's topics, and deletes from Kafka those that [`plan`] selects.
+//!
+//! Each namespace with resources has its own record, so the safeguards apply to each tenant separately.
+
+mod checks;
+mod events;
+pub mod final_policies;
+pub mod plan;
+pub mod record;
+mod record_maps;
+
+use self::{
+    events::{report_retained, tell_deleted, tell_held, tell_kept},
+    final_policies::FinalPolicies,
+    plan::{Confirmed, Decision, GoneSince, SETTLE, Surroundings},
+    record::Record,
+    record_maps::RecordMaps,
+};
+use super::{
+    adoption,
+    due::Situation,
+    reconcile::{Memory, Pass, PassError},
+    resource::Topic,
+};
+use crate::{fault_injection::Bug, kafka::KafkaError};
+use ottla_api::{DeletionPolicy, ids::Uuid};
+use ottla_quorum::MetadataImage;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+/// Topics that are deleted in one pass, and in one request.
+const AT_ONCE: usize = 1_000;
+const IN_REQUEST: usize = 200;
+/// What the cluster did not delete it is not asked to before this time.
+const REFUSED_FOR: Duration = Duration::from_secs(60);
+
+/// What one reconciliation leaves to the next about the resources of one namespace.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct DeletionMemory {
+    /// The last policy of the topics whose resource's deletion was observed.
+    pub final_policies: FinalPolicies,
+    /// Topics whose resources are gone.
+    gone: GoneSince,
+    /// The remainder of a confirmed deletion.
+    confirmed: Confirmed,
+    /// Topics that the cluster did not delete, and when it was asked to.
+    undeleted: BTreeMap<String, Duration>,
+    /// As it was last written.
+    record: Option<Record>,
+}
+
+/// Brings the records up to date and deletes the topics whose resources were deleted. Returns when to
+/// reconcile again, if that is not settled yet.
+///
+/// # Errors
+/// When the API server or the cluster does not answer.
+pub async fn keep_records(
+    pass: &Pass<'_>,
+    image: &MetadataImage,
+    memory: &mut Memory,
+) -> Result<Option<Duration>, PassError> {
+    let Pass { input, claims, .. } = *pass;
+    let situation =
+        Situation { claims, image, grants: input.grants.as_ref(), tried: &memory.tried, now: input.now };
+    let granted = input.grants.iter().flat_map(|it| it.tenants()).flat_map(|it| &it.spec.namespaces);
+    let mut owners: BTreeMap<_, Vec<_>> = granted.map(|it| (Some(it.as_str()), Vec::new())).collect();
+    owners.insert(None, Vec::new());
+    claims.values().for_each(|it| owners.entry(it.owner.tenant_namespace()).or_default().push(it.owner));
+    owners.keys().for_each(|it| _ = memory.deletions.entry(it.map(str::to_owned)).or_default());
+    let mut again = None;
+    for (namespace, memory) in
+        memory.deletions.iter_mut().filter(|it| it.0.is_none() || input.grants.is_some())
+    {
+        let tenant_namespace = namespace.as_deref();
+        let maps = RecordMaps { cluster: pass.cluster, tenant_namespace, context: pass.context };
+        let owners = owners.get(&tenant_namespace).map_or(&[][..], Vec::as_slice);
+        let source = Source { pass, situation, maps, owners };
+        again = source.keep_record(memory).await?.into_iter().chain(again).min();
+    }
+    let is_done = |it: &DeletionMemory| it.record.as_ref().is_some_and(|it| it.topics.is_empty());
+    memory.deletions.retain(|namespace, it| owners.contains_key(&namespace.as_deref()) || !is_done(it));
+    Ok(again)
+}
+
+/// The resources of one namespace.
+struct Source<'a> {
+    pass: &'a Pass<'a>,
+    situation: Situation<'a, 'a>,
+    maps: RecordMaps<'a>,
+    /// Those that own their topic.
+    owners: &'a [&'a Topic],
+}
+
+/// What changes in the record because of the resources that there are.
+#[derive(Debug, Default, PartialEq, Eq)]
+struct Changes {
+    /// Topics that are there and go with their resources.
+    add: Vec<(String, Uuid)>,
+    /// Those that are to stay.
+    remove: Vec<String>,
+    /// Whether topics in the record have no resource in effect.
+    is_missing: bool,
+}
+
+impl Source<'_> {
+    /// The resource that decides about the deletion of a recorded topic. One that has not taken effect does
+    /// not: the topic counts as deleted unobserved, so it is held until a resource is applied.
+    fn manager(&self, name: &str, record: &Record) -> Option<&Topic> {
+        let Situation { claims, image, .. } = self.situation;
+        let claim = claims.get(name)?;
+        let id = record.topics.get(name)?;
+        if image.topics.by_id(id).is_none() || Bug::AnyClaimLiftsHold.is_injected() {
+            return Some(claim.owner);
+        }
+
+        let was_in_effect = !record.held.contains(name) && adoption::is_managed(claim.owner, *id);
+        let is_in_effect = was_in_effect || self.situation.is_applied(name, claim.owner);
+        (is_in_effect && claim.has_manager(image)).then_some(claim.owner)
+    }
+
+    fn changes(&self, record: &Record, deleted: &FinalPolicies) -> Changes {
+        let image = self.situation.image;
+        let namespace = self.maps.tenant_namespace;
+        let mut changes = Changes::default();
+        for name in record.topics.keys() {
+            let owner = self.manager(name, record);
+            let policy = owner.map(|it| it.deletion_policy).or_else(|| deleted.get(name).copied());
+            let is_granted =
+                |namespace| self.pass.input.grants.iter().any(|it| it.find(namespace, name).is_some());
+            let has_moved = owner.is_some_and(|it| it.tenant_namespace() != namespace);
+            if policy == Some(DeletionPolicy::Retain) || has_moved || !namespace.is_none_or(is_granted) {
+                changes.remove.push(name.clone());
+            }
+            changes.is_missing |= owner.is_none();
+        }
+        for owner in self.owners.iter().filter(|it| it.deletion_policy == DeletionPolicy::Delete) {
+            let name = owner.topic_name();
+            let new = image.topics.by_name(name).filter(|it| record.topics.get(name) != Some(&it.id));
+            // Deleting a resource that never took effect must not delete the topic that it failed to adopt.
+            if let Some(topic) = new.filter(|_| self.situation.is_applied(name, owner)) {
+                changes.add.push((name.to_owned(), topic.id));
+            }
+        }
+        changes
+    }
+
+    async fn keep_record(&self, memory: &mut DeletionMemory) -> Result<Option<Duration>, PassError> {
+        let Pass { input, cluster, claims, context, .. } = *self.pass;
+        memory.confirmed.topics.retain(|name| !claims.contains_key(name.as_str()));
+        let may_have_new_namespace = memory.record.is_none() && self.maps.tenant_namespace.is_some();
+        let before = match memory.record.take() {
+            Some(record) => record,
+            None => self.maps.read().await?,
+        };
+        // A resource that came back starts over if it is deleted again.
+        memory
+            .gone
+            .retain(|name, _| before.topics.contains_key(name) && self.manager(name, &before).is_none());
+        memory.final_policies.retain(|name, _| before.topics.contains_key(name));
+        let changes = self.changes(&before, &memory.final_policies);
+        // A restored record gets the current UIDs right away, so that later deletions count.
+        let is_restored =
+            !before.topics.is_empty() && (before.cluster != cluster.metadata.uid || may_have_new_namespace);
+        if changes == Changes::default() && before.held.is_empty() && !is_restored {
+            memory.record = Some(before);
+            return Ok(None);
+        }
+        let mut record = before.clone();
+        changes.remove.iter().for_each(|name| _ = record.topics.remove(name));
+        let surroundings = self.surroundings(&record, memory).await?;
+        let live =
+            record.topics.keys().filter(|name| self.manager(name, &record).is_some()).cloned().collect();
+        let mut decision = plan::decide(&record, &live, &surroundings, &mut memory.gone, input.now);
+        decision.spare(|name| claims.contains_key(name));
+        memory.confirmed =
+            Confirmed { value: surroundings.confirmed.clone(), topics: decision.confirmed.clone() };
+        match surroundings.is_terminating() {
+            true => record.clone_from(&before),
+            false => update(&mut record, changes.add, &surroundings, &decision),
+        }
+        self.maps.save(&before, &record).await?;
+        if !decision.forget.is_empty() {
+            report_retained(cluster, &decision.forget, context).await;
+        }
+        if let Some(value) = &decision.confirmation {
+            tell_held(cluster, &decision.hold, value, &surroundings, context).await;
+        }
+        let again = self.delete(&mut record, &decision, memory).await?;
+        memory.record = Some(record);
+        Ok(again.or_else(|| decision.look_again.then_some(SETTLE)))
+    }
+
+    async fn surroundings(
+        &self,
+        record: &Record,
+        memory: &DeletionMemory,
+    ) -> Result<Surroundings, PassError> {
+        let mut found = checks::surroundings(self.pass, self.maps.tenant_namespace).await?;
+        if memory.confirmed.value == found.confirmed {
+            found.already_confirmed.clone_from(&memory.confirmed.topics);
+        }
+        let missing = record.topics.keys().filter(|name| self.manager(name, record).is_none());
+        let missing = missing.filter(|_| !Bug::RestoreDeletesTopic.is_injected());
+        found.unobserved =
+            missing.filter(|name| !memory.final_policies.contains_key(*name)).cloned().collect();
+        Ok(found)
+    }
+
+    /// Deletes what is decided, and what of it is gone in the record, too.
+    async fn delete(
+        &self,
+        record: &mut Record,
+        decision: &Decision,
+        memory: &mut DeletionMemory,
+    ) -> Result<Option<Duration>, PassError> {
+        let pass = self.pass;
+        let input = self.pass.input;
+        memory.undeleted.retain(|name, at| {
+            decision.delete.contains_key(name) && input.now.saturating_sub(*at) < REFUSED_FOR
+        });
+        let due = decision.delete.iter().filter(|(name, _)| !memory.undeleted.contains_key(*name));
+        let due: Vec<_> = due.take(AT_ONCE).collect();
+        if due.is_empty() {
+            return Ok((!decision.delete.is_empty()).then_some(REFUSED_FOR));
+        }
+        let names: BTreeSet<_> = due.iter().map(|(name, _)| name.as_str()).collect();
+        // One that cannot be read may be about any topic, and one whose grant is unknown may take over.
+        let is_awaited = || input.topics.iter().any(|it| names.contains(it.topic_name()));
+        if input.has_unreadable || (input.grants.is_none() && is_awaited()) {
+            return Ok(None);
+        }
+        if !checks::are_gone(pass, self.maps.tenant_namespace, record, &names).await? {
+            return Ok(Some(SETTLE));
+        }
+        let before = record.clone();
+        let mut result = Ok(());
+        for batch in due.chunks(IN_REQUEST) {
+            result = delete_batch(pass, batch, record, memory).await;
+            if result.is_err() {
+                break;
+            }
+        }
+        self.maps.save(&before, record).await?;
+        result?;
+        Ok((decision.delete.len() > due.len()).then_some(Duration::ZERO))
+    }
+}
+
+/// Applies a decision to the record, and adds new topics.
+fn update(record: &mut Record, new: Vec<(String, Uuid)>, surroundings: &Surroundings, decision: &Decision) {
+    record.cluster.clone_from(&surroundings.cluster);
+    record.definition = surroundings.definition.clone().or(record.definition.take());
+    record.namespace = surroundings.namespace.clone().or(record.namespace.take());
+    record.topics.retain(|name, _| !decision.forget.contains(name));
+    record.topics.extend(new);
+    record.held = decision.hold.iter().filter(|name| record.topics.contains_key(*name)).cloned().collect();
+}
+
+/// Sends one request, and records and reports what became of each topic.
+async fn delete_batch(
+    pass: &Pass<'_>,
+    batch: &[(&String, &Uuid)],
+    record: &mut Record,
+    memory: &mut DeletionMemory,
+) -> Result<(), KafkaError> {
+    let ids: Vec<_> = batch.iter().map(|(_, id)| **id).collect();
+    let mut results = pass.admin.delete_topics(&ids).await?;
+    let mut deleted = Vec::new();
+    let mut failed = Ok(());
+    for (name, id) in batch {
+        match results.remove(id) {
+            Some(Ok(())) => {
+                record.topics.remove(*name);
+                record.held.remove(*name);
+                memory.gone.remove(*name);
+                deleted.push(name.as_str());
+            }
+            Some(Err(error)) if error.is_final() => {
+                memory.undeleted.insert((*name).clone(), pass.input.now);
+                tell_kept(pass.cluster, name, &error, pass.context).await;
+            }
+            Some(Err(error)) => failed = Err(error),
+            None => {}
+        }
+    }
+    if !deleted.is_empty() {
+        tell_deleted(pass.cluster, &deleted, pass.context).await;
+    }
+    failed
+}

@@ -1,0 +1,277 @@
+//! What to do about the topics of one cluster: a function of the resources and of what the cluster has.
+
+use super::{adoption, resource::Topic, restore};
+use crate::{
+    cluster::plan::reassignment::{headed_for, settings::THROTTLED},
+    context::ReplicationFactors,
+    kafka::{ConfigChange, configs},
+    metadata::{REMOTE_STORAGE, is_tiered},
+};
+use ottla_api::{
+    conditions::{Outcome, State},
+    ids::Uuid,
+    topic::TopicRestoreSpec,
+};
+use ottla_quorum::{
+    MetadataImage,
+    image::{ConfigResource, PartitionImage},
+};
+use ottla_wire::Str;
+use std::{
+    collections::{BTreeMap, btree_map::Entry},
+    sync::Arc,
+};
+
+/// Condition reason of a resource that does not own its topic.
+pub const CONFLICT: &str = "Conflict";
+/// Condition reason of a resource that cannot restore its topic, because the name is taken.
+pub const TOPIC_EXISTS: &str = "TopicExists";
+/// Condition reason until the metadata shows a new topic.
+pub const CREATING: &str = "Creating";
+
+/// Resources by the topic that they are about.
+pub type Claims<'a> = BTreeMap<&'a str, Claimants<'a>>;
+
+/// The resources about one topic: at most one owns it, and the others are in conflict.
+#[derive(Clone, Debug)]
+pub struct Claimants<'a> {
+    /// The owner. If there is none, this is any of the resources, and `refusal` is a [`CONFLICT`].
+    pub owner: &'a Topic,
+    /// The others.
+    pub others: Vec<&'a Topic>,
+    /// Why `owner` may not change the topic.
+    pub refusal: Option<Box<Refusal>>,
+}
+
+impl<'a> Claimants<'a> {
+    /// All of the resources.
+    pub fn all(&self) -> impl Iterator<Item = &'a Topic> {
+        std::iter::once(self.owner).chain(self.others.iter().copied())
+    }
+
+    /// Whether `owner` manages the topic. Otherwise no field of its spec may have any effect.
+    pub fn has_manager(&self, image: &MetadataImage) -> bool {
+        let is_taken = self.owner.restore.is_some()
+            && Present::of(self.owner.topic_name(), image)
+                .is_some_and(|it| restore::is_name_taken(self.owner, &it));
+        self.unresolved().is_none() && !is_taken
+    }
+
+    /// The condition of one of the other resources.
+    pub fn conflict(&self, other: &Topic) -> Outcome {
+        if let Some(refusal) = self.unresolved() {
+            return Outcome::degraded(CONFLICT, &refusal.message, false);
+        }
+
+        let owner = self.owner;
+        let manager = match (owner.tenant_namespace(), other.tenant_namespace()) {
+            (None, Some(_)) => format!("KafkaTopic {} in the cluster's namespace", owner.name),
+            _ if owner.created <= other.created => format!("the older KafkaTopic {}", owner.name),
+            _ => format!("KafkaTopic {}", owner.name),
+        };
+        let message = format!(
+            "spec.topicName: topic {} is already managed by {manager}, so this one has no effect",
+            owner.topic_name()
+        );
+        Outcome::degraded(CONFLICT, message, false)
+    }
+
+    fn unresolved(&self) -> Option<&Refusal> {
+        self.refusal.as_deref().filter(|it| it.reason == CONFLICT)
+    }
+}
+
+/// Groups resources by topic. The first one stands in as the owner until `owners::assign` has decided.
+pub fn claimants<'a>(topics: impl Iterator<Item = &'a Topic>) -> Claims<'a> {
+    let mut claims = Claims::new();
+    for topic in topics {
+        match claims.entry(topic.topic_name()) {
+            Entry::Vacant(free) => {
+                free.insert(Claimants { owner: topic, others: Vec::new(), refusal: None });
+            }
+            Entry::Occupied(taken) => taken.into_mut().others.push(topic),
+        }
+    }
+    claims
+}
+
+/// One change to a topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// It is not there.
+    Create {
+        /// The broker's default if absent.
+        partitions: Option<i32>,
+        /// The broker's default if absent.
+        replicas: Option<i16>,
+        /// Set from the start.
+        config: BTreeMap<String, String>,
+    },
+    /// It is not there, and comes from the backup.
+    Restore(Box<TopicRestoreSpec>),
+    /// It has fewer.
+    AddPartitions(i32),
+    /// It is configured differently.
+    AlterConfig(Vec<ConfigChange>),
+}
+
+/// What to do about one topic, and what cannot be done.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// Changes, each independent of the others.
+    pub steps: Vec<Step>,
+    /// What no change can bring about. The steps are taken all the same.
+    pub refused: Option<Refusal>,
+}
+
+/// What cannot be done, and the field that asks for it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Refusal {
+    /// The condition's reason.
+    pub reason: &'static str,
+    /// Its message.
+    pub message: String,
+}
+
+/// A topic as the cluster has it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Present {
+    /// The topic ID.
+    pub id: Uuid,
+    /// Number of partitions.
+    pub partitions: i32,
+    /// What is set on the topic itself.
+    pub config: Arc<BTreeMap<Str, Str>>,
+    /// Whether it was restored recently: it is being downloaded, or its retention is still suspended.
+    pub is_restored: bool,
+}
+
+impl Present {
+    /// The topic of this name, if there is one.
+    pub fn of(name: &str, image: &MetadataImage) -> Option<Self> {
+        let topic = image.topics.by_name(name)?;
+        let config = image.configs.get(&ConfigResource::topic(topic.name.clone())).cloned();
+        let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
+        let is_restored = ottla_backup::state::held_below_epoch(image, name).is_some();
+        Some(Self { id: topic.id, partitions, config: config.unwrap_or_default(), is_restored })
+    }
+}
+
+/// Compares `topic` with what is there.
+pub fn plan(topic: &Topic, present: Option<&Present>) -> Plan {
+    let config = match &topic.config {
+        Ok(config) => config,
+        Err(error) => {
+            return refuse("InvalidConfig", format!("spec.config[{}]: {}", error.key, error.reason));
+        }
+    };
+    let config = &adoption::desired_config(config, &adoption::adopted_config(topic, present));
+    let Some(present) = present else {
+        let config = config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect();
+        let step = Step::Create { partitions: topic.partitions, replicas: topic.replicas, config };
+        return Plan { steps: vec![topic.restore.clone().map_or(step, Step::Restore)], refused: None };
+    };
+    if restore::is_name_taken(topic, present) {
+        let message = "spec.restore: a topic with this name already exists, so nothing was restored. It was \
+                       never deleted (a deletion can await confirmation), or it was created again. Restore \
+                       under another name, or remove spec.restore to adopt that topic";
+        return refuse(TOPIC_EXISTS, message.to_owned());
+    }
+    let mut plan = Plan::default();
+    match topic.partitions {
+        Some(count) if count > present.partitions => plan.steps.push(Step::AddPartitions(count)),
+        Some(count) if count < present.partitions => {
+            let has = present.partitions;
+            let message = format!(
+                "spec.partitions: {count} is less than the topic's current {has}, and Kafka cannot \
+                 remove partitions; set it to at least {has}"
+            );
+            plan.refused = Some(Refusal { reason: "PartitionsCannotGoDown", message });
+        }
+        _ => {}
+    }
+    if is_tiered(&present.config) && config.iter().all(|(key, _)| &**key != REMOTE_STORAGE) {
+        return Plan { refused: Some(tiering_omitted()), ..plan };
+    }
+    // Throttles are set and taken away with reassignments, by whoever makes these.
+    let is_ours = |key: &str| !THROTTLED.contains(&key);
+    let changes = configs::changes(config, &*present.config, is_ours);
+    if !changes.is_empty() {
+        plan.steps.push(Step::AlterConfig(changes));
+    }
+    plan
+}
+
+/// No config changes then: a reverted manifest would also reset the retention of the remote records.
+fn tiering_omitted() -> Refusal {
+    let message = format!(
+        "spec.config[{REMOTE_STORAGE}]: is missing although the topic is tiered, so spec.config is not \
+         applied. Set it to true to keep the remote records. To delete them, set it to false and set \
+         remote.log.delete.on.disable to true"
+    );
+    Refusal { reason: "InvalidConfig", message }
+}
+
+/// How many replicas the topics are to have, where resources say so. The cluster's own pass sees to it
+/// (`cluster::plan::reassignment`).
+pub fn replication_factors(claims: &Claims<'_>, image: &MetadataImage) -> ReplicationFactors {
+    let size = |(name, claim): (&&str, &Claimants<'_>)| {
+        Some(((*name).into(), usize::try_from(claim.owner.replicas?).ok()?))
+    };
+    claims
+        .iter()
+        .filter(|(_, claim)| claim.refusal.is_none() && claim.has_manager(image))
+        .filter_map(size)
+        .collect()
+}
+
+/// What is to be said of a topic with another number of replicas than asked for.
+pub fn lacking(topic: &Topic, image: &MetadataImage) -> Option<Outcome> {
+    let asked = topic.replicas.and_then(|it| usize::try_from(it).ok())?;
+    let partitions = &image.topics.by_name(topic.topic_name())?.partitions;
+    let is_lacking = |it: &PartitionImage| {
+        headed_for(it) != asked || it.adding_replicas.len() != it.removing_replicas.len()
+    };
+    let lacking = partitions.values().filter(|it| is_lacking(it)).count();
+    let brokers = image.cluster.brokers.len();
+    match lacking {
+        0 => None,
+        _ if asked > brokers => {
+            let message = format!(
+                "spec.replicas: replication factor {asked} exceeds the number of brokers ({brokers}); \
+                 lower it, or add brokers"
+            );
+            Some(Outcome::degraded("InvalidReplicationFactor", message, true))
+        }
+        _ => {
+            let all = partitions.len();
+            let message =
+                format!("spec.replicas: {lacking} of {all} partitions do not have {asked} replicas yet");
+            Some(Outcome { reason: "ReplicasChanging", message, state: State::ReadyProgressing })
+        }
+    }
+}
+
+fn refuse(reason: &'static str, message: String) -> Plan {
+    Plan { steps: Vec::new(), refused: Some(Refusal { reason, message }) }
+}
+
+/// The field that a broker's refusal of a step is about.
+pub fn field(step: &Step, code: ottla_wire::ErrorCode, message: &str) -> String {
+    use ottla_wire::ErrorCode as E;
+    let config = |keys: Vec<&String>| {
+        let named = keys.into_iter().find(|key| message.contains(key.as_str()));
+        named.map_or_else(|| "spec.config".to_owned(), |key| format!("spec.config[{key}]"))
+    };
+    match (step, code) {
+        (_, E::InvalidPartitions) | (Step::AddPartitions(_), _) => "spec.partitions".to_owned(),
+        (_, E::InvalidReplicationFactor) => "spec.replicas".to_owned(),
+        (_, E::InvalidTopicException) => "spec.topicName".to_owned(),
+        (Step::Create { config: keys, .. }, E::InvalidConfig) => config(keys.keys().collect()),
+        (Step::AlterConfig(changes), _) => config(changes.iter().map(|(key, _)| key).collect()),
+        (Step::Create { .. } | Step::Restore(_), _) => "spec".to_owned(),
+    }
+}
+
+#[cfg(test)]
+mod tests;

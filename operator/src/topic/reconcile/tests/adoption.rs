@@ -1,0 +1,176 @@
+//! Adopting an existing topic, through whole reconciliations.
+
+use super::*;
+
+const NAME: &str = "ledger";
+
+/// A compacted topic that was created without a resource.
+struct Existing {
+    scene: Arc<Scene>,
+    address: String,
+}
+
+impl Existing {
+    async fn new() -> Self {
+        let (scene, address) = Scene::new(0).await;
+        lock(&scene.world).topic(NAME, &[&[0]]);
+        let it = Self { scene, address };
+        it.set("cleanup.policy", Some("compact"));
+        it.set("retention.ms", Some("-1"));
+        it
+    }
+
+    fn set(&self, key: &str, value: Option<&str>) {
+        lock(&self.scene.world).set(ConfigResource::topic(NAME.into()), key, value);
+    }
+
+    /// Applies the resource with the status that the API server has. The operator restarts before it
+    /// reconciles.
+    async fn apply(&self, config: Value) {
+        self.store(config);
+        self.scene.pass(&self.address, &mut Memory::default(), 0).await;
+    }
+
+    fn store(&self, config: Value) {
+        let mut object = resource(NAME);
+        object["spec"]["config"] = config;
+        object["status"] = self.status();
+        lock(&self.scene.topics).take(None, Event::Apply(serde_json::from_value(object).unwrap()));
+    }
+
+    fn status(&self) -> Value {
+        lock(&self.scene.statuses).get(NAME).cloned().unwrap_or_default()
+    }
+
+    fn config(&self) -> Value {
+        let present = plan::Present::of(NAME, &lock(&self.scene.world).image).unwrap();
+        present.config.iter().map(|(key, value)| (key.to_string(), value.to_string())).collect()
+    }
+}
+
+fn original() -> Value {
+    json!({"cleanup.policy": "compact", "retention.ms": "-1"})
+}
+
+#[tokio::test]
+async fn overrides_that_protect_data_are_kept_and_listed() {
+    let topic = Existing::new().await;
+    topic.set("compression.type", Some("zstd"));
+    topic.set("min.insync.replicas", Some("2"));
+    for _ in 0..2 {
+        topic.apply(json!({"min.insync.replicas": 1})).await;
+        let expected = json!({"cleanup.policy": "compact", "retention.ms": "-1", "min.insync.replicas": "1"});
+        assert_eq!(topic.config(), expected);
+        assert_eq!(topic.status()["adoptedConfig"], original());
+    }
+    assert_eq!(lock(&topic.scene.told).len(), 1, "the status is stable");
+    let events = topic.scene.events("TopicConfigChanged", 1).await;
+    let changes = "min.insync.replicas from 2 to 1; compression.type from zstd to the cluster default";
+    assert!(events[0].ends_with(changes), "{events:?}");
+}
+
+#[tokio::test]
+async fn manual_changes_after_adoption_are_reverted_with_an_event_each_time() {
+    let topic = Existing::new().await;
+    topic.apply(json!({})).await;
+    for count in 1..=2 {
+        topic.set("cleanup.policy", None);
+        topic.set("retention.ms", Some("5"));
+        topic.set("retention.bytes", Some("5"));
+        topic.apply(json!({})).await;
+        assert_eq!(topic.config(), original());
+        assert_eq!(topic.scene.events("TopicConfigChanged", count).await.len(), count);
+    }
+}
+
+#[tokio::test]
+async fn a_property_follows_the_spec_once_the_spec_has_set_it() {
+    let topic = Existing::new().await;
+    topic.apply(json!({})).await;
+    topic.apply(json!({"retention.ms": 7})).await;
+    assert_eq!(topic.status()["adoptedConfig"], json!({"cleanup.policy": "compact"}));
+    topic.apply(json!({})).await;
+    assert_eq!(topic.config(), json!({"cleanup.policy": "compact"}));
+}
+
+#[tokio::test]
+async fn removing_a_rejected_value_does_not_reset_the_override() {
+    for rejected in [json!(INVALID), json!(["compact"])] {
+        let topic = Existing::new().await;
+        topic.apply(json!({"cleanup.policy": rejected})).await;
+        assert_eq!(topic.status()["conditions"][0]["reason"], "InvalidConfig");
+        topic.apply(json!({})).await;
+        assert_eq!(topic.config(), original());
+    }
+}
+
+#[tokio::test]
+async fn adoption_repeats_if_the_status_was_not_written_or_is_lost() {
+    let topic = Existing::new().await;
+    lock(&topic.scene.responses).insert("/status", (403, Value::Null));
+    topic.apply(json!({})).await;
+    lock(&topic.scene.responses).clear();
+    for _ in 0..2 {
+        lock(&topic.scene.statuses).clear();
+        topic.apply(json!({})).await;
+        assert_eq!((topic.config(), topic.status()["adoptedConfig"].clone()), (original(), original()));
+    }
+}
+
+#[tokio::test]
+async fn adoption_sees_an_override_that_the_cached_metadata_lacks() {
+    let topic = Existing::new().await;
+    let stale = Arc::new(lock(&topic.scene.world).image.clone());
+    topic.set("retention.bytes", Some("-1"));
+    topic.store(json!({}));
+    let scene = &topic.scene;
+    let input = topic.scene.input(0);
+    let claims = plan::claimants(input.topics.iter().map(AsRef::as_ref));
+    let cluster = input.cluster.as_ref().unwrap();
+    let context = &scene.context;
+    let admin = context.kafka.admin(&scene.key, &topic.address);
+    let pass = Pass { input: &input, cluster, claims: &claims, admin, context };
+    pass.reconcile(stale, &mut Memory::default(), &mut Done::default()).await.unwrap();
+    assert_eq!(topic.status()["adoptedConfig"]["retention.bytes"], "-1");
+}
+
+#[tokio::test]
+async fn adopted_overrides_survive_a_missing_cluster() {
+    let topic = Existing::new().await;
+    topic.apply(json!({})).await;
+    let input = Input { cluster: None, ..topic.scene.input(0) };
+    pass(&input, &mut Memory::default(), &mut Done::default(), &topic.scene.context).await.unwrap();
+    assert_eq!(topic.status()["conditions"][0]["reason"], "ClusterNotFound");
+    topic.apply(json!({})).await;
+    assert_eq!(topic.config(), original());
+}
+
+#[tokio::test]
+async fn a_topic_managed_by_an_earlier_release_is_not_adopted_again() {
+    let topic = Existing::new().await;
+    let id = lock(&topic.scene.world).image.topics.by_name(NAME).unwrap().id;
+    let status = json!({"topicName": NAME, "topicId": id.to_string(), "partitions": 1});
+    lock(&topic.scene.statuses).insert(NAME.into(), status);
+    topic.apply(json!({})).await;
+    assert_eq!((topic.config(), topic.status()["adoptedConfig"].clone()), (json!({}), Value::Null));
+}
+
+#[tokio::test]
+async fn a_late_status_of_a_deleted_resource_does_not_skip_the_adoption_by_its_successor() {
+    for is_watched in [false, true] {
+        let topic = Existing::new().await;
+        topic.apply(original()).await;
+        let late = topic.status();
+        let topics = &topic.scene.topics;
+        assert!(late["topicId"].is_string() && late["adoptedConfig"].is_null());
+        let mut successor = resource(NAME);
+        successor["metadata"]["uid"] = json!("successor");
+        successor["status"] = if is_watched { late.clone() } else { Value::Null };
+        lock(topics).take(None, Event::Apply(serde_json::from_value(successor).unwrap()));
+        let status_digest =
+            crate::topic::status::digest::StatusDigest::of(&serde_json::from_value(late).unwrap());
+        lock(topics).set_status_digest(&topic.scene.key, NAME, "uid-ledger", status_digest);
+        topic.scene.pass(&topic.address, &mut Memory::default(), 0).await;
+        assert_eq!((topic.config(), topic.status()["adoptedConfig"].clone()), (original(), original()));
+    }
+}

@@ -1,0 +1,320 @@
+//! When a missing resource deletes its topic, through whole reconciliations.
+
+use super::*;
+use crate::topic::deletion::plan::CONFIRM;
+use kube::ResourceExt;
+use ottla_api::topic::TopicDeletion;
+
+const CRD: &str = "/kafkatopics.ottla.dev";
+const NAMESPACE: &str = "/namespaces/shop";
+const CLUSTER: &str = "/kafkaclusters/demo";
+
+/// A cluster with the topics `t0`, `t1` and so on, each with a resource.
+struct Managed {
+    scene: Arc<Scene>,
+    address: String,
+    memory: Memory,
+    now: u64,
+}
+
+impl Managed {
+    async fn new(count: usize) -> Self {
+        let mut it = Self::unreconciled(count).await;
+        it.settle().await;
+        it
+    }
+
+    async fn unreconciled(count: usize) -> Self {
+        let (scene, address) = Scene::new(0).await;
+        let it = Self { scene, address, memory: Memory::default(), now: 0 };
+        it.apply(0..count);
+        it
+    }
+
+    fn apply(&self, range: std::ops::Range<usize>) {
+        for object in range.map(|index| resource(&format!("t{index}"))) {
+            lock(&self.scene.topics).take(None, Event::Apply(serde_json::from_value(object).unwrap()));
+        }
+    }
+
+    /// Creates the resource of `t0` again, with a field that is rejected.
+    fn apply_rejected(&self, field: &str, value: Value) {
+        let mut object = resource("t0");
+        object["spec"][field] = value;
+        lock(&self.scene.topics).take(None, Event::Apply(serde_json::from_value(object).unwrap()));
+    }
+
+    fn delete(&self, range: std::ops::Range<usize>) {
+        range.for_each(|index| self.scene.delete(&[&format!("t{index}")]));
+    }
+
+    /// Deletes a resource without a delete event, as while the operator is down.
+    fn delete_unobserved(&self, index: usize) {
+        self.delete(index..index + 1);
+        lock(&self.scene.topics).deletions.remove(&self.scene.key, &format!("t{index}"));
+    }
+
+    fn delete_with_retain(&self, index: usize) {
+        let mut object = resource(&format!("t{index}"));
+        object["spec"]["deletionPolicy"] = json!("Retain");
+        lock(&self.scene.topics).take(None, Event::Delete(serde_json::from_value(object).unwrap()));
+    }
+
+    async fn reconcile(&mut self) {
+        self.now += 10;
+        self.scene.pass(&self.address, &mut self.memory, self.now).await;
+    }
+
+    /// Returns how many topics Kafka has afterwards.
+    async fn settle(&mut self) -> usize {
+        for _ in 0..3 {
+            self.reconcile().await;
+        }
+        lock(&self.scene.world).image.topics.len()
+    }
+
+    /// The cluster gets a new UID, and the record stays as it was.
+    fn restore(&mut self) {
+        lock(&self.scene.cluster).metadata.uid = Some("restored".into());
+        self.memory = Memory::default();
+    }
+
+    /// The record as earlier releases wrote it.
+    fn upgrade(&mut self) {
+        for map in lock(&self.scene.maps).values_mut() {
+            map["data"].as_object_mut().unwrap().remove("cluster");
+        }
+        self.memory = Memory::default();
+    }
+
+    fn limit(&self, max: i32) {
+        lock(&self.scene.cluster).spec.topic_deletion = Some(TopicDeletion { max_unconfirmed: Some(max) });
+    }
+
+    /// Runs the command of the `count`th event.
+    async fn confirm(&self, count: usize) {
+        let note = self.scene.events("TopicDeletionHeld", count).await.pop().unwrap();
+        let value = note.rsplit('=').next().unwrap().to_owned();
+        lock(&self.scene.cluster).annotations_mut().insert(CONFIRM.into(), value);
+    }
+}
+
+#[tokio::test]
+async fn a_rejected_resource_deletes_its_topic_only_if_it_has_taken_effect_before() {
+    let rejected =
+        [("partitions", json!(1)), ("replicas", json!(9)), ("config", json!({"cleanup.policy": INVALID}))];
+    for ((field, value), was_ready) in rejected.iter().flat_map(|it| [(it, false), (it, true)]) {
+        let mut cluster = Managed::unreconciled(0).await;
+        lock(&cluster.scene.world).topic("t0", &[&[0], &[0]]);
+        let mut valid = resource("t0");
+        valid["spec"]["partitions"] = json!(2);
+        let mut invalid = valid.clone();
+        invalid["spec"][*field] = value.clone();
+        for mut object in was_ready.then_some(valid).into_iter().chain([invalid]) {
+            object["status"] = lock(&cluster.scene.statuses).get("t0").cloned().unwrap_or_default();
+            lock(&cluster.scene.topics).take(None, Event::Apply(serde_json::from_value(object).unwrap()));
+            assert_eq!(cluster.settle().await, 1);
+        }
+        cluster.delete(0..1);
+        assert_eq!(cluster.settle().await, usize::from(!was_ready), "{field}");
+    }
+}
+
+#[tokio::test]
+async fn a_partial_restore_deletes_nothing() {
+    for is_old_record in [false, true] {
+        let mut cluster = Managed::new(3).await;
+        if is_old_record {
+            cluster.upgrade();
+        }
+        cluster.restore();
+        cluster.delete(2..3);
+        assert_eq!(cluster.settle().await, 3);
+        assert!(cluster.scene.events("TopicsRetained", 1).await[0].contains(": t2."));
+        cluster.memory = Memory::default();
+        assert_eq!(cluster.settle().await, 3, "after an operator restart");
+    }
+}
+
+#[tokio::test]
+async fn an_old_record_restored_without_its_owner_deletes_nothing() {
+    let mut cluster = Managed::new(3).await;
+    cluster.upgrade();
+    lock(&cluster.scene.maps).get_mut("demo-topics").unwrap()["metadata"]["ownerReferences"] = json!([]);
+    cluster.restore();
+    cluster.delete(2..3);
+    assert_eq!(cluster.settle().await, 3);
+}
+
+#[tokio::test]
+async fn a_deletion_after_a_complete_restore_counts() {
+    let mut cluster = Managed::new(3).await;
+    cluster.restore();
+    cluster.settle().await;
+    cluster.delete(2..3);
+    assert_eq!(cluster.settle().await, 2);
+}
+
+#[tokio::test]
+async fn a_deletion_counts_with_the_record_of_an_earlier_release() {
+    let mut cluster = Managed::new(3).await;
+    cluster.upgrade();
+    cluster.delete(2..3);
+    assert_eq!(cluster.settle().await, 2);
+}
+
+#[tokio::test]
+async fn nothing_is_deleted_while_the_namespace_cluster_or_crd_is_terminating() {
+    let terminating = |uid| (200, json!({"uid": uid, "deletionTimestamp": "2026-01-01T00:00:00Z"}));
+    let cases = [
+        (NAMESPACE, terminating("u")),
+        (CRD, terminating("u")),
+        (CLUSTER, terminating("uid-demo")),
+        (CLUSTER, (404, Value::Null)),
+        (CLUSTER, (200, json!({"uid": "re-created"}))),
+    ];
+    for (path, response) in cases {
+        let mut cluster = Managed::new(3).await;
+        lock(&cluster.scene.responses).insert(path, response.clone());
+        cluster.delete(2..3);
+        assert_eq!(cluster.settle().await, 3, "{path}: {response:?}");
+    }
+}
+
+#[tokio::test]
+async fn without_a_cluster_role_every_deletion_needs_confirmation() {
+    let mut cluster = Managed::unreconciled(3).await;
+    lock(&cluster.scene.responses).extend([CRD, NAMESPACE].map(|path| (path, (403, Value::Null))));
+    cluster.settle().await;
+    cluster.delete(2..3);
+    assert_eq!(cluster.settle().await, 3);
+    cluster.confirm(1).await;
+    assert_eq!(cluster.settle().await, 2);
+}
+
+#[tokio::test]
+async fn a_deletion_over_the_limit_is_held_including_its_last_topics() {
+    let mut cluster = Managed::new(6).await;
+    cluster.limit(2);
+    cluster.delete(0..3);
+    assert_eq!(cluster.settle().await, 6);
+    cluster.delete(3..4);
+    cluster.memory = Memory::default();
+    assert_eq!(cluster.settle().await, 6);
+    cluster.confirm(2).await;
+    assert_eq!(cluster.settle().await, 2);
+}
+
+#[tokio::test]
+async fn one_confirmation_covers_a_deletion_that_takes_several_reconciliations() {
+    let mut cluster = Managed::new(1_020).await;
+    cluster.limit(10);
+    cluster.delete(1..1_020);
+    assert_eq!(cluster.settle().await, 1_020);
+    cluster.confirm(1).await;
+    assert_eq!(cluster.settle().await, 1);
+}
+
+#[tokio::test]
+async fn resources_that_come_back_start_over() {
+    let mut cluster = Managed::new(3).await;
+    cluster.delete(0..3);
+    cluster.settle().await;
+    cluster.apply(0..3);
+    cluster.settle().await;
+    assert_eq!(lock(&cluster.scene.maps)["demo-topics"]["data"]["held"], Value::Null);
+
+    cluster.delete(0..1);
+    cluster.reconcile().await;
+    cluster.apply(0..1);
+    cluster.reconcile().await;
+    cluster.delete(0..1);
+    cluster.reconcile().await;
+    assert_eq!(lock(&cluster.scene.world).image.topics.len(), 3, "the grace period applies again");
+    assert_eq!(cluster.settle().await, 2);
+}
+
+#[tokio::test]
+async fn a_lagging_watch_does_not_hide_a_mass_deletion() {
+    let mut cluster = Managed::new(3).await;
+    cluster.delete(0..1);
+    lock(&cluster.scene.unwatched_deletions).extend(["t1", "t2"]);
+    assert_eq!(cluster.settle().await, 3);
+    cluster.delete(1..3);
+    assert_eq!(cluster.settle().await, 3);
+    assert!(cluster.scene.events("TopicDeletionHeld", 1).await[0].contains("(t0, t1, t2)"));
+}
+
+#[tokio::test]
+async fn the_policy_in_the_delete_event_decides() {
+    let mut cluster = Managed::new(3).await;
+    cluster.delete_with_retain(0);
+    cluster.delete(1..2);
+    assert_eq!(cluster.settle().await, 2);
+    let record = lock(&cluster.scene.maps)["demo-topics"]["data"].to_string();
+    assert!(!record.contains("t0") && !record.contains("held"), "{record}");
+    assert!(lock(&cluster.scene.world).image.topics.by_name("t0").is_some());
+}
+
+#[tokio::test]
+async fn an_unobserved_deletion_needs_confirmation() {
+    let mut cluster = Managed::new(3).await;
+    cluster.delete_unobserved(0);
+    assert_eq!(cluster.settle().await, 3);
+    assert!(cluster.scene.events("TopicDeletionHeld", 1).await[0].contains("did not see the deletion"));
+    cluster.delete(1..2);
+    assert_eq!(cluster.settle().await, 2, "an observed one does not");
+    cluster.confirm(1).await;
+    assert_eq!(cluster.settle().await, 1);
+}
+
+#[tokio::test]
+async fn an_earlier_deletion_does_not_count_for_a_re_created_resource() {
+    let mut cluster = Managed::new(3).await;
+    cluster.delete(0..1);
+    cluster.reconcile().await;
+    cluster.apply(0..1);
+    cluster.reconcile().await;
+    cluster.delete_unobserved(0);
+    assert_eq!(cluster.settle().await, 3);
+}
+
+#[tokio::test]
+async fn retained_and_unobserved_deletions_do_not_hide_a_mass_deletion() {
+    let mut cluster = Managed::new(3).await;
+    cluster.delete_with_retain(0);
+    cluster.delete_unobserved(1);
+    cluster.delete(2..3);
+    assert_eq!(cluster.settle().await, 3);
+}
+
+#[tokio::test]
+async fn a_resource_that_never_takes_effect_does_not_lift_a_hold() {
+    let rejected =
+        [("restore", json!({})), ("replicas", json!(9)), ("config", json!({"cleanup.policy": INVALID}))];
+    for (field, value) in rejected {
+        let mut cluster = Managed::new(3).await;
+        cluster.delete(0..3);
+        cluster.settle().await;
+
+        cluster.apply_rejected(field, value);
+        cluster.settle().await;
+        cluster.delete(0..1);
+        assert_eq!(cluster.settle().await, 3, "{field}");
+
+        cluster.confirm(1).await;
+        assert_eq!(cluster.settle().await, 0, "{field}");
+    }
+}
+
+#[tokio::test]
+async fn a_failed_restore_neither_hides_a_mass_deletion_nor_blocks_its_confirmation() {
+    let mut cluster = Managed::new(3).await;
+    cluster.delete(0..3);
+    cluster.apply_rejected("restore", json!({}));
+    assert_eq!(cluster.settle().await, 3);
+    assert!(lock(&cluster.scene.statuses)["t0"].to_string().contains("never deleted"));
+
+    cluster.confirm(1).await;
+    assert_eq!(cluster.settle().await, 1);
+}

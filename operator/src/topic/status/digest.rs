@@ -1,0 +1,180 @@
+//! A compact digest of a `KafkaTopic` status. It is enough to detect whether a new status differs, and to
+//! keep the transition times of the conditions.
+
+use super::update::InKafka;
+use crate::topic::resource::Overrides;
+use jiff::Timestamp;
+use k8s_openapi::apimachinery::pkg::apis::meta::v1::{Condition, Time};
+use ottla_api::{
+    KafkaTopicStatus,
+    conditions::{self, ConditionType},
+    ids::Uuid,
+};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+/// The conditions that a topic has.
+const TYPES: [ConditionType; 3] = [ConditionType::Ready, ConditionType::Progressing, ConditionType::Degraded];
+
+/// Digest of a `KafkaTopic` status, used to skip redundant writes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct StatusDigest {
+    /// Hash of everything except the timestamps. `None` if there is no status.
+    digest: Option<u64>,
+    /// Hash of the reason of the `Ready` condition.
+    reason: u64,
+    generation: Option<i64>,
+    /// The generation of the last spec that was applied.
+    carried_out: Option<i64>,
+    /// For each condition type, whether it is true, and its last transition time in Unix seconds.
+    conditions: [Option<(bool, i64)>; 3],
+    /// The ID and partition count of the topic in Kafka.
+    topic: Option<(Uuid, i32)>,
+    adopted_config: Overrides,
+}
+
+impl StatusDigest {
+    /// Computes the digest of `status`, ignoring conditions that other controllers own.
+    pub fn of(status: &KafkaTopicStatus) -> Self {
+        let conditions = TYPES.map(|type_| conditions::of(type_, &status.conditions));
+        let mut digest = DefaultHasher::new();
+        let KafkaTopicStatus {
+            observed_generation, topic_name, topic_id, partitions, adopted_config, ..
+        } = status;
+        (observed_generation, topic_name, topic_id, partitions, adopted_config).hash(&mut digest);
+        for condition in conditions {
+            condition
+                .map(|it| (&it.status, &it.reason, &it.message, it.observed_generation))
+                .hash(&mut digest);
+        }
+        let [ready, ..] = conditions;
+        Self {
+            digest: Some(digest.finish()),
+            reason: hash(ready.map_or("", |it| &it.reason)),
+            generation: *observed_generation,
+            carried_out: conditions::carried_out(&status.conditions),
+            conditions: conditions
+                .map(|it| it.map(|it| (it.status == "True", it.last_transition_time.0.as_second()))),
+            topic: topic_id.as_ref().and_then(|id| Some((id.parse().ok()?, (*partitions)?))),
+            adopted_config: adopted_config
+                .iter()
+                .map(|(k, v)| (k.as_str().into(), v.as_str().into()))
+                .collect(),
+        }
+    }
+
+    /// Whether both say the same, whenever it was.
+    pub fn is_same(&self, other: &Self) -> bool {
+        self.digest == other.digest
+    }
+
+    /// Whether it says that a topic is as its spec was at `generation`.
+    pub fn is_ready_at(&self, generation: Option<i64>) -> bool {
+        let [ready, ..] = self.conditions;
+        self.generation == generation && ready.is_some_and(|(holds, _)| holds)
+    }
+
+    /// Whether it was written for this generation.
+    pub fn is_of(&self, generation: Option<i64>) -> bool {
+        self.generation == generation
+    }
+
+    /// Whether `reason` is that of `Ready`.
+    pub fn has_reason(&self, reason: &str) -> bool {
+        self.digest.is_some() && self.reason == hash(reason)
+    }
+
+    /// What it has of the topic in Kafka.
+    pub fn found(&self) -> InKafka {
+        self.topic.map_or(InKafka::Unknown, |(id, partitions)| InKafka::There(id, partitions))
+    }
+
+    /// `status.adoptedConfig`.
+    pub fn adopted_config(&self) -> &Overrides {
+        &self.adopted_config
+    }
+
+    /// The conditions, as far as those that follow depend on them.
+    pub fn conditions(&self) -> Vec<Condition> {
+        let condition = |(type_, state): (ConditionType, Option<(bool, i64)>)| {
+            let (holds, since) = state?;
+            Some(Condition {
+                type_: type_.as_str().to_owned(),
+                status: if holds { "True" } else { "False" }.to_owned(),
+                last_transition_time: Time(Timestamp::from_second(since).ok()?),
+                reason: String::new(),
+                message: String::new(),
+                observed_generation: self.carried_out,
+            })
+        };
+        TYPES.into_iter().zip(self.conditions).filter_map(condition).collect()
+    }
+}
+
+fn hash(text: &str) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    text.hash(&mut hasher);
+    hasher.finish()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ottla_api::conditions::Outcome;
+
+    fn status(outcome: &Outcome, before: &StatusDigest, second: i64) -> KafkaTopicStatus {
+        let now = Timestamp::from_second(second).unwrap();
+        KafkaTopicStatus {
+            observed_generation: Some(1),
+            conditions: outcome.conditions(&before.conditions(), Some(1), now),
+            ..KafkaTopicStatus::default()
+        }
+    }
+
+    #[test]
+    fn the_same_said_later_is_the_same_and_has_its_old_time() {
+        let ready = Outcome::ready("x");
+        let first = status(&ready, &StatusDigest::default(), 10);
+        let digest = StatusDigest::of(&first);
+        let second = status(&ready, &digest, 99);
+        assert_eq!(second, first);
+        assert!(
+            digest.is_same(&StatusDigest::of(&status(&ready, &StatusDigest::default(), 99))),
+            "times do not count"
+        );
+        assert!(digest.is_ready_at(Some(1)) && !digest.is_ready_at(Some(2)));
+        assert!(digest.has_reason("Ready") && !digest.has_reason("Conflict"));
+    }
+
+    #[test]
+    fn a_spec_that_cannot_be_carried_out_leaves_ready_with_the_one_before() {
+        let digest = StatusDigest::of(&status(&Outcome::ready("x"), &StatusDigest::default(), 10));
+        let refused = Outcome::degraded("PartitionsCannotGoDown", "x", true);
+        let conditions = refused.conditions(&digest.conditions(), Some(2), Timestamp::UNIX_EPOCH);
+        assert_eq!(conditions::carried_out(&conditions), Some(1));
+    }
+
+    #[test]
+    fn anything_else_is_not_the_same() {
+        let digest = StatusDigest::of(&status(&Outcome::ready("x"), &StatusDigest::default(), 10));
+        let others = [
+            status(&Outcome::ready("y"), &digest, 10),
+            status(&Outcome::degraded("Ready", "x", false), &digest, 10),
+            KafkaTopicStatus { partitions: Some(3), ..status(&Outcome::ready("x"), &digest, 10) },
+            KafkaTopicStatus::default(),
+        ];
+        for other in others {
+            assert!(!digest.is_same(&StatusDigest::of(&other)), "{other:?}");
+        }
+        assert!(!StatusDigest::default().is_same(&StatusDigest::of(&KafkaTopicStatus::default())));
+        assert!(!StatusDigest::default().has_reason(""), "nothing was said");
+    }
+
+    #[test]
+    fn a_condition_of_somebody_else_is_none_of_ours() {
+        let mut status = status(&Outcome::ready("x"), &StatusDigest::default(), 10);
+        let digest = StatusDigest::of(&status);
+        let theirs = Condition { type_: "Audited".to_owned(), ..status.conditions[0].clone() };
+        status.conditions.insert(0, theirs);
+        assert!(digest.is_same(&StatusDigest::of(&status)));
+    }
+}

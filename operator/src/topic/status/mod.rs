@@ -1,0 +1,122 @@
+//! Writes the statuses of `KafkaTopic`s, several at a time, and only if they have changed.
+
+pub mod digest;
+pub mod update;
+
+use self::{digest::StatusDigest, update::StatusUpdate};
+use super::{due::REFUSED_FOR, reconcile::Input};
+use crate::{
+    context::{Context, report},
+    write::WriteError,
+};
+use futures::{StreamExt, stream::FuturesUnordered};
+use kube::runtime::events::EventType;
+use ottla_api::{KafkaTopic, conditions::State};
+use std::{collections::BTreeMap, time::Duration};
+use tokio::sync::Semaphore;
+
+/// Statuses of topics on their way to the API server at a time, over all clusters. What is about clusters
+/// goes beside them.
+pub const AT_ONCE: usize = 8;
+/// Topics that one pass has events about. Of many at once each has its own condition, and no event.
+const EVENTS: usize = 10;
+
+/// Resources whose status was not taken, and when.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Silent(BTreeMap<Box<str>, Duration>);
+
+impl Silent {
+    /// Whether there is no use in writing this one's now.
+    pub fn is(&self, name: &str, now: Duration) -> bool {
+        self.0.get(name).is_some_and(|at| now.saturating_sub(*at) < REFUSED_FOR)
+    }
+
+    /// Whether any is to be tried again later.
+    pub fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    fn forget_old(&mut self, now: Duration) {
+        self.0.retain(|_, at| now.saturating_sub(*at) < REFUSED_FOR);
+    }
+}
+
+/// Name and UID of a resource whose status was written, and that status.
+pub type Told = (Box<str>, Box<str>, StatusDigest);
+
+/// Writes the statuses. One that is not taken is noted, and keeps no other from being written.
+///
+/// # Errors
+/// When this instance may not write any more.
+pub async fn tell(
+    input: &Input,
+    updates: Vec<StatusUpdate<'_>>,
+    silent: &mut Silent,
+    told: &mut Vec<Told>,
+    context: &Context,
+) -> Result<(), WriteError> {
+    silent.forget_old(input.now);
+    let mut events = Vec::new();
+    let mut failed = None;
+    let mut updates = updates.into_iter();
+    let mut writes = FuturesUnordered::new();
+    loop {
+        let begun = AT_ONCE.saturating_sub(writes.len());
+        writes.extend(
+            updates.by_ref().take(begun).map(|it| write(&input.key.namespace, it, &input.writes, context)),
+        );
+        let Some((update, result)) = writes.next().await else { break };
+        match result {
+            Ok(()) => {
+                told.push((
+                    update.topic.name.clone(),
+                    update.topic.uid.clone(),
+                    StatusDigest::of(&update.status),
+                ));
+                if events.len() < EVENTS && !update.topic.status_digest.has_reason(update.outcome.reason) {
+                    events.push(update);
+                }
+            }
+            Err(WriteError::NotLeader) => return Err(WriteError::NotLeader),
+            Err(error) => {
+                silent.0.insert(update.topic.name.clone(), input.now);
+                failed.get_or_insert(error);
+            }
+        }
+    }
+    if let Some(error) = failed {
+        let cluster = &input.key.name;
+        let topics = silent.0.len();
+        tracing::warn!(
+            cluster, topics, %error,
+            "failed to update KafkaTopic status; will retry"
+        );
+    }
+    for update in events {
+        publish(&input.key.namespace, &update, context).await;
+    }
+    Ok(())
+}
+
+async fn write<'a>(
+    namespace: &str,
+    update: StatusUpdate<'a>,
+    writes: &Semaphore,
+    context: &Context,
+) -> (StatusUpdate<'a>, Result<(), WriteError>) {
+    // It is never closed.
+    let _turn = writes.acquire().await;
+    let (namespace, name) = update.topic.location(namespace);
+    let result = context.writer.status::<KafkaTopic>(namespace, name, &update.status).await;
+    (update, result)
+}
+
+async fn publish(namespace: &str, update: &StatusUpdate<'_>, context: &Context) {
+    let type_ = match update.outcome.state {
+        State::Degraded | State::ReadyDegraded => EventType::Warning,
+        _ => EventType::Normal,
+    };
+    let object = update.topic.reference(namespace);
+    let note = update.outcome.message.clone();
+    report::event(context, &object, type_, update.outcome.reason, note).await;
+}

@@ -1,0 +1,219 @@
+//! Admits the `KafkaTopic`s of other namespaces. Pure.
+//!
+//! A resource without a grant for its topic name is rejected, and claims no topic. One that breaks another
+//! rule of its tenant keeps its claim, so that its topic is neither changed nor deleted.
+
+use super::{
+    owners,
+    plan::{self, Claims, Refusal},
+    resource::Topic,
+};
+use crate::{
+    context::tenants::Readers,
+    tenant::grants::{self, Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
+};
+use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster, KafkaTenant,
+    conditions::Outcome,
+    tenant::{TenantUsage, TopicConfigPolicy},
+};
+use ottla_quorum::MetadataImage;
+use std::{collections::BTreeMap, sync::Arc};
+
+/// Condition reason of a topic whose `spec.readers` names no tenant.
+pub const UNKNOWN_READER: &str = "UnknownReader";
+
+/// The topics of all tenants share requests, and the controller rejects one that is too large as a whole.
+const MAX_CONFIG_BYTES: usize = 16 << 10;
+
+/// Whether the resource may manage its topic. No resource of another namespace may while `grants` is unknown.
+pub fn is_granted(topic: &Topic, grants: Option<&Grants>) -> bool {
+    topic.tenant_namespace().is_none() || grants.is_some_and(|it| tenant_of(topic, it).is_some())
+}
+
+fn tenant_of<'a>(topic: &Topic, grants: &'a Grants) -> Option<&'a KafkaTenant> {
+    grants.find(topic.tenant_namespace()?, topic.topic_name())
+}
+
+/// Groups the granted resources by topic. Owners and limits are checked only with an `image`, without which
+/// no topic is changed either.
+pub fn claims<'a>(
+    topics: &'a [Arc<Topic>],
+    grants: Option<&Grants>,
+    image: Option<&MetadataImage>,
+    default_partitions: i64,
+) -> Claims<'a> {
+    let mut claims = plan::claimants(topics.iter().map(AsRef::as_ref).filter(|it| is_granted(it, grants)));
+    if let Some(image) = image {
+        owners::assign(&mut claims, image);
+    }
+
+    let Some(grants) = grants else { return claims };
+    let resolved = claims.values_mut().filter(|claim| claim.refusal.is_none());
+    let mut owned: Vec<_> =
+        resolved.filter_map(|claim| Some((tenant_of(claim.owner, grants)?, claim))).collect();
+    owned.sort_by_key(|(_, claim)| claim.owner.created);
+    let mut usages = BTreeMap::new();
+    for (tenant, claim) in owned {
+        let topic = claim.owner;
+        let prefix = &tenant.spec.prefix;
+        let suspended = grants.suspension.clone().map(|message| Refusal { reason: NOT_ENFORCED, message });
+        let forbidden = || {
+            let message = forbidden_restore(topic, tenant).or_else(|| forbidden_config(topic, tenant))?;
+            Some(Refusal { reason: NOT_PERMITTED, message })
+        };
+        let exceeding = || {
+            let image = image?;
+            let usage = usages.entry(prefix).or_insert_with(|| grants::topic_usage(image, prefix));
+            let mut reserved = *usage;
+            let result = reserve(growth(topic, image, default_partitions), &mut reserved, tenant);
+            if claim.has_manager(image) && !is_impossible(topic, image) {
+                *usage = reserved;
+            }
+            let message = result.err()?;
+            Some(Refusal { reason: LIMIT_EXCEEDED, message })
+        };
+        claim.refusal = suspended.or_else(forbidden).or_else(exceeding).map(Box::new);
+    }
+    claims
+}
+
+/// `num.partitions`. If it is set elsewhere than in `spec.config`, the Kafka controller still keeps the
+/// limit.
+pub fn default_partitions(cluster: &KafkaCluster) -> i64 {
+    let config = cluster.spec.config.rendered().unwrap_or_default();
+    config.get("num.partitions").and_then(|it| it.trim().parse().ok()).unwrap_or(1)
+}
+
+/// Collects `spec.readers`. A conflict without an owner and a failed restore neither grant nor revoke access.
+pub fn readers(
+    topics: &[Arc<Topic>],
+    claims: &Claims<'_>,
+    grants: &Grants,
+    image: &MetadataImage,
+) -> Readers {
+    let mut readers = Readers::default();
+    for topic in topics.iter().filter(|it| !it.readers.is_empty()) {
+        let name = topic.topic_name();
+        let may_be_owner = is_granted(topic, Some(grants))
+            || topic.tenant_namespace().is_some_and(|it| grants.is_undecided_for(it, name));
+
+        let list = match claims.get(name).filter(|it| it.has_manager(image)) {
+            Some(claim) if claim.owner.name == topic.name => &mut readers.granted,
+            None if may_be_owner => &mut readers.frozen,
+            _ => continue,
+        };
+        list.entry(name.to_owned()).or_default().extend(topic.readers.iter().cloned());
+    }
+    readers
+}
+
+/// The condition of a topic with a reader that is not a tenant in effect.
+pub fn unknown_reader(topic: &Topic, grants: &Grants) -> Option<Outcome> {
+    let reader = topic
+        .readers
+        .iter()
+        .find(|name| grants.tenants().all(|it| it.metadata.name.as_ref() != Some(*name)))?;
+    let message = format!(
+        "spec.readers: no KafkaTenant {reader} is in effect on this cluster, so that entry grants nothing; \
+         correct or remove it"
+    );
+    Some(Outcome::degraded(UNKNOWN_READER, message, true))
+}
+
+/// Whether the spec is certain to be rejected, so that it must take no room from the tenant's other topics.
+fn is_impossible(topic: &Topic, image: &MetadataImage) -> bool {
+    let is_new = topic.restore.is_none() && image.topics.by_name(topic.topic_name()).is_none();
+    let replicas = topic.replicas.and_then(|it| usize::try_from(it).ok()).unwrap_or_default();
+    topic.config.is_err() || (is_new && replicas > image.cluster.brokers.len())
+}
+
+fn forbidden_restore(topic: &Topic, tenant: &KafkaTenant) -> Option<String> {
+    let restore = topic.restore.as_ref()?;
+    let prefix = &tenant.spec.prefix;
+    let (field, problem) = match &restore.topic {
+        Some(source) if !source.starts_with(prefix) => {
+            ("topic", format!("{source} does not start with {prefix}"))
+        }
+        _ if restore.cluster_id.is_some() => {
+            ("clusterId", "the tenant has no grant for another cluster".into())
+        }
+        _ if restore.group_offsets => ("groupOffsets", "it also resets the groups of other tenants".into()),
+        _ => return None,
+    };
+    Some(format!(
+        "spec.restore.{field}: {problem}; remove it, or ask the cluster's owner to restore the topic"
+    ))
+}
+
+fn forbidden_config(topic: &Topic, tenant: &KafkaTenant) -> Option<String> {
+    let config = topic.config.as_ref().ok()?;
+    let name = tenant.name_any();
+    if config.iter().map(|(key, value)| key.len() + value.len()).sum::<usize>() > MAX_CONFIG_BYTES {
+        return Some(format!("spec.config: a tenant's topic may have {MAX_CONFIG_BYTES} bytes; shorten it"));
+    }
+    let default = TopicConfigPolicy::default();
+    let policy = tenant.spec.topic_config.as_ref().unwrap_or(&default);
+    config.iter().find_map(|(key, value)| {
+        let problem = forbidden_property(key, value, policy)?;
+        Some(format!("spec.config[{key}]: KafkaTenant {name} {problem}"))
+    })
+}
+
+fn forbidden_property(key: &str, value: &str, policy: &TopicConfigPolicy) -> Option<String> {
+    if let Some(max) = policy.max.get(key) {
+        let is_within = value.trim().parse().is_ok_and(|it| (0..=*max).contains(&it) || inherits(key, it));
+        return (!is_within).then(|| format!("allows at most {max}, not {value}; lower it"));
+    }
+    let Some(allowed) = &policy.allowed else {
+        // Empty partitions would fill the disks, or an internal property would override a limited one.
+        let is_unsafe = key.starts_with("internal.")
+            || (key == "preallocate" && value.trim().eq_ignore_ascii_case("true"));
+        return is_unsafe.then(|| "does not list it in spec.topicConfig.allowed; remove it".to_owned());
+    };
+    allowed.iter().all(|it| it != key).then(|| {
+        let all = Vec::from_iter(allowed.iter().chain(policy.max.keys()).map(String::as_str)).join(", ");
+        format!("allows only these properties: [{all}]")
+    })
+}
+
+/// `local.retention.*` is then the same as `retention.*`. Other negative values mean unlimited.
+fn inherits(key: &str, value: i64) -> bool {
+    value == -2 && key.starts_with("local.retention.")
+}
+
+/// What applying the resource would add to its tenant's usage.
+fn growth(topic: &Topic, image: &MetadataImage, default_partitions: i64) -> TenantUsage {
+    let wanted = topic.partitions.map(i64::from);
+    let (topics, partitions) = match image.topics.by_name(topic.topic_name()) {
+        None => (1, wanted.unwrap_or(default_partitions)),
+        Some(it) => (0, wanted.unwrap_or(0) - i64::try_from(it.partitions.len()).unwrap_or_default()),
+    };
+    TenantUsage { topics, partitions: partitions.max(0), users: 0 }
+}
+
+/// Adds `more` to `usage` if it fits.
+fn reserve(more: TenantUsage, usage: &mut TenantUsage, tenant: &KafkaTenant) -> Result<(), String> {
+    let limits = tenant.limits();
+    let all = [
+        ("topics", more.topics, usage.topics, limits.topics),
+        ("partitions", more.partitions, usage.partitions, limits.partitions),
+    ];
+    for (what, more, used, limit) in all {
+        // The usage is left out, or every new topic would rewrite the status of all that wait.
+        if let Some(limit) = limit.filter(|limit| more > 0 && used.saturating_add(more) > *limit) {
+            return Err(format!(
+                "KafkaTenant {} is limited to {limit} {what}, and has no room for {more} more; delete unused \
+                 topics, or ask the cluster's owner to raise spec.limits.{what}",
+                tenant.name_any()
+            ));
+        }
+    }
+    usage.topics += more.topics;
+    usage.partitions = usage.partitions.saturating_add(more.partitions);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests;

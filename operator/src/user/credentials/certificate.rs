@@ -1,0 +1,147 @@
+//! The certificate of a user: signed by the cluster's authority for clients, and made anew in good time.
+
+use super::secret::text;
+use crate::certificates::{CertificateAuthority, DAY, Due, Facts, IssueError, Signed, Wanted, key_store};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+use ottla_api::user::Authentication;
+use ottla_client::admin::Purpose;
+use rcgen::KeyPair;
+use std::collections::BTreeSet;
+
+/// Keys of the Secret, as Strimzi has them.
+pub const CERTIFICATE: &str = "user.crt";
+/// The private key, PKCS#8.
+pub const KEY: &str = "user.key";
+/// Both, for Java.
+pub const STORE: &str = "user.p12";
+/// Of that file.
+pub const STORE_PASSWORD: &str = "user.password";
+
+/// How long one lasts, in days, and how long before its end there is a new one.
+const VALIDITY: i32 = 365;
+const RENEWAL: i32 = 30;
+
+/// A certificate with all that belongs to it.
+pub struct Certified {
+    /// The certificate and its key.
+    pub signed: Signed,
+    /// The same as PKCS12.
+    pub store: Vec<u8>,
+    /// Of that file.
+    pub store_password: String,
+    /// Who signs, PEM.
+    pub authorities: String,
+}
+
+/// What the certificate of the user `name` is to be.
+pub fn wanted(name: &str, authentication: &Authentication) -> Wanted {
+    let days = |days: i32| i64::from(days) * DAY;
+    Wanted {
+        subject: name.to_owned(),
+        names: BTreeSet::new(),
+        purpose: Purpose::Client,
+        life: days(authentication.validity_days.unwrap_or(VALIDITY)),
+        organization: None,
+        renewal: Some(days(authentication.renewal_days.unwrap_or(RENEWAL))),
+    }
+}
+
+impl Certified {
+    /// What the user's Secret has; or why there is to be another one.
+    ///
+    /// # Errors
+    /// Why.
+    pub fn read(
+        secret: Option<&Secret>,
+        wanted: &Wanted,
+        authority: &CertificateAuthority,
+        now: Timestamp,
+    ) -> Result<Self, Due> {
+        let part = |key| secret.and_then(|it| text(it, key)).map(str::to_owned);
+        let signed = part(CERTIFICATE).zip(part(KEY));
+        let there = signed.as_ref().map(|(certificate, key)| (certificate.as_str(), key.as_str()));
+        if let Some(due) = wanted.due(there, authority, now) {
+            return Err(due);
+        }
+        let store = secret.and_then(|it| it.data.as_ref()?.get(STORE)).map(|it| it.0.clone());
+        let ((certificate, key), store, store_password) =
+            signed.zip(store).zip(part(STORE_PASSWORD)).map(|((a, b), c)| (a, b, c)).ok_or(Due::Missing)?;
+        let signed = Signed { certificate, key };
+        Ok(Self { signed, store, store_password, authorities: authority.trusted() })
+    }
+
+    /// A new one.
+    ///
+    /// # Errors
+    /// It cannot be made.
+    pub fn issue(
+        wanted: &Wanted,
+        authority: &CertificateAuthority,
+        now: Timestamp,
+        store_password: String,
+    ) -> Result<Self, IssueError> {
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?;
+        let signed = wanted.issue(authority, now, &key)?;
+        let store = key_store(&signed, &wanted.subject, &store_password)?;
+        Ok(Self { signed, store, store_password, authorities: authority.trusted() })
+    }
+
+    /// When it ends.
+    pub fn not_after(&self) -> Option<Timestamp> {
+        Some(Facts::read(&self.signed.certificate)?.not_after)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        certificates::authority::{DesiredCa, take},
+        fixtures::user,
+        user::credentials::{
+            client_listeners::ClientListeners,
+            secret::{self, Proof},
+        },
+    };
+    use serde_json::json;
+
+    const NOW: i64 = 1_790_000_000;
+
+    fn at(days: i64) -> Timestamp {
+        Timestamp::from_second(NOW + days * DAY).unwrap()
+    }
+
+    fn authority() -> CertificateAuthority {
+        let mut key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+        take(None, &DesiredCa::default(), ("Clients", "demo"), at(0), &mut key).unwrap()
+    }
+
+    #[test]
+    fn one_lasts_until_its_renewal_and_is_made_anew_when_its_authority_is_lost() {
+        let ada = user(
+            "ada",
+            0,
+            &json!({"authentication": {"type": "tls", "validityDays": 90, "renewalDays": 20}}),
+        );
+        let wanted = wanted("ada", ada.spec.authentication.as_ref().unwrap());
+        let authority = authority();
+        let first = Certified::issue(&wanted, &authority, at(0), "p".to_owned()).unwrap();
+        assert_eq!(first.not_after(), Some(at(90)));
+        let mut there = secret::secret(
+            &ada,
+            secret::data("ada", &Proof::Certificate(&first), &ClientListeners::default()),
+        );
+
+        let read = |secret: &Secret, day, by: &CertificateAuthority| {
+            Certified::read(Some(secret), &wanted, by, at(day))
+        };
+        let again = read(&there, 69, &authority).ok().unwrap();
+        assert!(again.signed == first.signed && again.store == first.store);
+        assert_eq!(read(&there, 70, &authority).err(), Some(Due::Old));
+        assert!(matches!(read(&there, 1, &self::authority()).err(), Some(Due::Invalid(_))));
+        assert_eq!(Certified::read(None, &wanted, &authority, at(1)).err(), Some(Due::Missing));
+        there.data.as_mut().unwrap().remove(STORE);
+        assert_eq!(read(&there, 1, &authority).err(), Some(Due::Missing));
+    }
+}

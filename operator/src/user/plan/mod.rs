@@ -1,0 +1,233 @@
+//! What to do about one user in Kafka: a function of the resource, of what it has made and of what the
+//! cluster has.
+//!
+//! Kafka does not say whose an entry is. What a resource has made is in its status; only that is taken away.
+//! What is there already and just as asked for counts as made.
+
+use super::{
+    acl::{self, Entries},
+    credentials::scram::Mechanism,
+};
+use crate::kafka::{AclEntry, QuotaChange};
+use ottla_api::{
+    KafkaUser,
+    user::{AuthenticationType, Made, Quotas},
+};
+use ottla_quorum::{MetadataImage, image::QuotaEntity};
+use ottla_wire::{Str, records::metadata::UserScramCredentialRecord};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Kafka's name of the quota.
+pub const PRODUCER_BYTE_RATE: &str = "producer_byte_rate";
+/// Kafka's name of the quota.
+pub const CONSUMER_BYTE_RATE: &str = "consumer_byte_rate";
+const REQUEST_PERCENTAGE: &str = "request_percentage";
+const CONTROLLER_MUTATION_RATE: &str = "controller_mutation_rate";
+
+/// What a cluster has of its users.
+pub struct Present<'a> {
+    image: &'a MetadataImage,
+    acls: BTreeMap<&'a str, Entries>,
+}
+
+/// What a resource asks for.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Wanted {
+    /// Entries.
+    pub acls: Entries,
+    /// The SCRAM credentials of the password.
+    pub passwords: Vec<AuthenticationType>,
+    /// Quotas under Kafka's keys.
+    pub quotas: BTreeMap<&'static str, f64>,
+}
+
+/// Changes to one user.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Changes {
+    /// Entries to add.
+    pub create: Entries,
+    /// Entries to take away.
+    pub delete: Entries,
+    /// Quotas that differ.
+    pub quotas: Vec<QuotaChange>,
+    /// Passwords to take away.
+    pub remove_passwords: Vec<AuthenticationType>,
+}
+
+impl Changes {
+    /// There is none.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// Whether the others have all of them.
+    pub fn are_among(&self, others: &Self) -> bool {
+        self.create.is_subset(&others.create)
+            && self.delete.is_subset(&others.delete)
+            && self.quotas.iter().all(|it| others.quotas.contains(it))
+            && self.remove_passwords.iter().all(|it| others.remove_passwords.contains(it))
+    }
+}
+
+/// What to do about one user.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Plan {
+    /// What leads to what is wanted.
+    pub changes: Changes,
+    /// What the resource has made then.
+    pub made: Made,
+    /// Entries that somebody else has made.
+    pub others: Entries,
+}
+
+/// `User:ada`, as entries have it.
+pub fn principal(username: &str) -> String {
+    format!("User:{username}")
+}
+
+/// A user name without the `CN=` of a certificate's subject.
+pub fn plain_name(username: &str) -> &str {
+    username.strip_prefix("CN=").unwrap_or(username)
+}
+
+impl<'a> Present<'a> {
+    /// What `image` has.
+    pub fn new(image: &'a MetadataImage) -> Self {
+        Self { image, acls: acl::by_principal(&image.security.acls) }
+    }
+
+    /// What is kept of a user's password.
+    pub fn password(&self, username: &str, type_: AuthenticationType) -> Option<&UserScramCredentialRecord> {
+        self.image.security.scram.get(&(Mechanism::of(type_)?.code(), username.into()))
+    }
+
+    /// Everything that a user has, no matter who created it.
+    pub fn held(&self, username: &str) -> Wanted {
+        let passwords = [AuthenticationType::ScramSha512, AuthenticationType::ScramSha256];
+        let quotas = [PRODUCER_BYTE_RATE, CONSUMER_BYTE_RATE, REQUEST_PERCENTAGE, CONTROLLER_MUTATION_RATE];
+        Wanted {
+            acls: self.acls.get(principal(username).as_str()).cloned().unwrap_or_default(),
+            passwords: passwords.into_iter().filter(|it| self.password(username, *it).is_some()).collect(),
+            quotas: quotas.into_iter().filter_map(|key| Some((key, self.quota(username, key)?))).collect(),
+        }
+    }
+
+    /// Whether a user has this very ACL.
+    pub fn has_acl(&self, username: &str, entry: &AclEntry) -> bool {
+        self.acls.get(principal(username).as_str()).is_some_and(|it| it.contains(entry))
+    }
+
+    /// Whether a user has a password or an allow ACL.
+    pub fn has_access(&self, username: &str) -> bool {
+        let held = self.held(username);
+        !held.passwords.is_empty() || allows_any(&held.acls)
+    }
+
+    /// All users that have a password, an allow ACL or a delegation token.
+    pub fn usernames(&self) -> BTreeSet<&str> {
+        let security = &self.image.security;
+        let allowed = self.acls.iter().filter(|(_, acls)| allows_any(acls)).map(|(principal, _)| *principal);
+        let principals = allowed.chain(security.tokens.values().map(|it| &*it.owner));
+        let with_password = security.scram.values().map(|it| &*it.name);
+        principals.filter_map(|it| it.strip_prefix("User:")).chain(with_password).collect()
+    }
+
+    /// The time that the cluster was restored to, in Unix milliseconds.
+    pub fn restored_point_ms(&self) -> Option<i64> {
+        ottla_backup::state::restored_point(self.image).map(|it| it.0)
+    }
+
+    fn quota(&self, username: &str, key: &str) -> Option<f64> {
+        let entity: QuotaEntity = vec![(Str::from_static("user"), Some(username.into()))];
+        self.image.security.quotas.get(&entity)?.get(key).copied()
+    }
+}
+
+fn allows_any(acls: &Entries) -> bool {
+    acls.iter().any(|it| it.permission != acl::DENY)
+}
+
+impl Wanted {
+    /// What the resource says.
+    pub fn of(user: &KafkaUser) -> Self {
+        let type_ = user.spec.authentication.as_ref().map(|it| it.type_);
+        Self {
+            acls: user.spec.authorization.as_ref().map(|it| acl::wanted(&it.acls)).unwrap_or_default(),
+            passwords: type_.filter(|it| Mechanism::of(*it).is_some()).into_iter().collect(),
+            quotas: quotas(&user.spec.quotas),
+        }
+    }
+
+    /// As a status records it.
+    pub fn made(&self) -> Made {
+        Made {
+            acls: self.acls.iter().map(acl::text).collect(),
+            passwords: self.passwords.clone(),
+            quotas: self.quotas.keys().map(|key| (*key).to_owned()).collect(),
+        }
+    }
+}
+
+#[expect(clippy::cast_precision_loss, reason = "Kafka has quotas as such numbers")]
+fn quotas(quotas: &Quotas) -> BTreeMap<&'static str, f64> {
+    let all = [
+        (PRODUCER_BYTE_RATE, quotas.producer_byte_rate.map(|it| it as f64)),
+        (CONSUMER_BYTE_RATE, quotas.consumer_byte_rate.map(|it| it as f64)),
+        (REQUEST_PERCENTAGE, quotas.request_percentage),
+        (CONTROLLER_MUTATION_RATE, quotas.controller_mutation_rate),
+    ];
+    all.into_iter().filter_map(|(key, value)| Some((key, value?))).collect()
+}
+
+/// Compares what is `wanted` of a user with what is there. `made` is what the resource has made until now.
+pub fn plan(username: &str, wanted: &Wanted, made: &Made, present: &Present<'_>) -> Plan {
+    let none = Entries::new();
+    let there = present.acls.get(principal(username).as_str()).unwrap_or(&none);
+    let own: Entries = made.acls.iter().filter_map(|text| acl::parse(text)).collect();
+    let differs = |(key, value): &(&&'static str, &f64)| present.quota(username, key) != Some(**value);
+    let set = wanted.quotas.iter().filter(differs).map(|(key, value)| ((*key).to_owned(), Some(*value)));
+    let is_left =
+        |key: &&String| !wanted.quotas.contains_key(key.as_str()) && present.quota(username, key).is_some();
+    let unset = made.quotas.iter().filter(is_left).map(|key| (key.clone(), None));
+    let is_unwanted = |it: &&AuthenticationType| {
+        !wanted.passwords.contains(it) && present.password(username, **it).is_some()
+    };
+    Plan {
+        changes: Changes {
+            create: wanted.acls.difference(there).cloned().collect(),
+            delete: there
+                .iter()
+                .filter(|it| own.contains(it) && !wanted.acls.contains(it))
+                .cloned()
+                .collect(),
+            quotas: set.chain(unset).collect(),
+            remove_passwords: made.passwords.iter().filter(is_unwanted).copied().collect(),
+        },
+        made: wanted.made(),
+        others: there.iter().filter(|it| !own.contains(it) && !wanted.acls.contains(it)).cloned().collect(),
+    }
+}
+
+/// Adds the `credentials` that listeners need, if the user has a password at all.
+pub fn add_credentials(passwords: &mut Vec<AuthenticationType>, credentials: &[AuthenticationType]) {
+    if !passwords.is_empty() {
+        *passwords = union(passwords, credentials);
+    }
+}
+
+fn union<T: Clone + Ord>(left: &[T], right: &[T]) -> Vec<T> {
+    let both: BTreeSet<_> = left.iter().chain(right).cloned().collect();
+    both.into_iter().collect()
+}
+
+/// Both together: what may have been made once changes are under way.
+pub fn either(before: &Made, after: &Made) -> Made {
+    Made {
+        acls: union(&before.acls, &after.acls),
+        passwords: union(&before.passwords, &after.passwords),
+        quotas: union(&before.quotas, &after.quotas),
+    }
+}
+
+#[cfg(test)]
+mod tests;

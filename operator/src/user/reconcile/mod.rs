@@ -1,0 +1,495 @@
+//! One reconciliation of a cluster's users: compare, change, wait for all brokers, write the Secrets, and
+//! update statuses. An up-to-date user costs only a comparison with the cluster's metadata, and its Secrets
+//! are read again only when they have changed.
+
+use super::{
+    changes,
+    confirm::confirm,
+    credentials::client_listeners::{self, ClientListeners},
+    finalizer, look, outdated,
+    owners::{self, UserClaims},
+    plan::{Present, Wanted},
+    removed::Removed,
+    revocation,
+    status::{self, tell_all},
+    tenants::TenantUsers,
+    tombstone,
+    work::{Known, REFUSED_FOR, UserAction, Work},
+};
+use crate::{
+    certificates::{self, CertificateAuthority},
+    context::Context,
+    kafka::{Admin, KafkaError},
+    ownership::{self, OwnedKind, OwnerRecords},
+    telemetry::Expiries,
+    triggers::ClusterKey,
+    write::{TOLD_AFTER, WriteError},
+};
+use k8s_openapi::api::core::v1::Secret;
+use kube::ResourceExt;
+use ottla_api::{
+    KafkaCluster, KafkaUser,
+    conditions::{self, Outcome},
+    names,
+    user::AuthenticationType,
+};
+use ottla_client::admin::RevocationList;
+use ottla_quorum::MetadataImage;
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::Arc,
+    time::Duration,
+};
+
+/// Users of one pass with something to be looked at or changed.
+const AT_ONCE: usize = 250;
+/// A ready cluster that does not answer for so long counts as unreachable. Elections and starts are over
+/// sooner.
+const UNREACHABLE_AFTER: Duration = Duration::from_secs(30);
+
+/// Between two passes while brokers take new settings of security. No watch tells when they have them.
+const CHANGING: Duration = Duration::from_secs(2);
+
+/// Why a pass ended early.
+#[derive(Debug, thiserror::Error)]
+pub enum PassError {
+    /// Kafka did not answer.
+    #[error(transparent)]
+    Kafka(#[from] KafkaError),
+    /// Kafka did not answer to a request about several users.
+    #[error("{0}")]
+    Unanswered(String),
+    /// No controller has told what there is.
+    #[error("the operator has not loaded the cluster's metadata")]
+    Unknown,
+    /// The API server did not answer.
+    #[error("failed to read from the Kubernetes API: {}", crate::api_error::describe(.0))]
+    Read(#[from] kube::Error),
+    /// The API server did not take something.
+    #[error(transparent)]
+    Write(#[from] WriteError),
+    /// The Secret that holds the revocation list is missing.
+    #[error("cannot revoke certificates until the Secret of the clients CA exists")]
+    NoClientsCa,
+    /// The revocation list was not written for several users.
+    #[error("failed to update the revocation list: {0}")]
+    RevocationList(String),
+    /// The record of the tenants' users was not written for several users.
+    #[error("failed to record the users of tenants: {0}")]
+    TenantRecord(String),
+    /// Too slow.
+    #[error("reconciliation timed out")]
+    Deadline,
+}
+
+/// What a pass works on.
+pub struct Input {
+    /// The cluster's name.
+    pub key: ClusterKey,
+    /// The cluster, if there is one that can be read.
+    pub cluster: Option<KafkaCluster>,
+    /// All resources that name it.
+    pub users: Vec<Arc<KafkaUser>>,
+    /// Time since any fixed point.
+    pub now: Duration,
+}
+
+impl Input {
+    /// The cluster, unless it is gone or terminating.
+    pub fn live_cluster(&self) -> Option<&KafkaCluster> {
+        self.cluster.as_ref().filter(|it| it.metadata.deletion_timestamp.is_none())
+    }
+
+    /// The same cluster with other resources.
+    pub fn with_users(&self, users: Vec<Arc<KafkaUser>>) -> Self {
+        Self { key: self.key.clone(), cluster: self.cluster.clone(), users, now: self.now }
+    }
+}
+
+/// What one pass over a cluster leaves to the next.
+#[derive(Default)]
+pub struct Memory {
+    users: KnownUsers,
+    /// The users of other namespaces.
+    tenants: TenantUsers,
+    /// Resources that were deleted without their finalizer, and have no tombstone yet.
+    pub removed: Removed,
+    /// Deleted users that are yet to be revoked; `None` until they are read.
+    tombstones: Option<Vec<Arc<KafkaUser>>>,
+    /// The `KafkaCluster` under which the tombstones were read.
+    cluster_uid: Option<String>,
+    /// The Secret with the CA bundle for clients, as it was last read.
+    trust: Option<Secret>,
+    /// The Secret of the clients CA, as it was last read.
+    clients_ca: Option<Secret>,
+}
+
+impl Memory {
+    /// Whether nothing is known.
+    pub fn is_empty(&self) -> bool {
+        self.users.0.is_empty()
+            && self.tombstones.is_none()
+            && self.removed.is_empty()
+            && self.tenants.is_empty()
+    }
+
+    /// When each user's certificate expires, for the metric.
+    pub fn expiries(&self) -> Expiries {
+        let expiry = |(name, known): (&String, &Known)| {
+            let at: jiff::Timestamp = known.status.certificate_not_after.as_ref()?.parse().ok()?;
+            Some((("user", name.clone()), at.as_second()))
+        };
+        self.users.0.iter().filter_map(expiry).collect()
+    }
+
+    async fn tombstones(
+        &mut self,
+        cluster: &ClusterKey,
+        context: &Context,
+    ) -> Result<&mut Vec<Arc<KafkaUser>>, kube::Error> {
+        if self.tombstones.is_none() {
+            self.tombstones = Some(tombstone::read(cluster, context).await?);
+        }
+        Ok(self.tombstones.get_or_insert_default())
+    }
+
+    async fn revoke(&mut self, input: &Input, context: &Context) -> Result<Option<Duration>, PassError> {
+        let mut ca = self.clients_ca.take();
+        let recorded = revocation::record(input, self.users.of(&input.users), &mut ca, context).await;
+        self.clients_ca = ca;
+        recorded
+    }
+
+    async fn record_removed(&mut self, input: &Input, context: &Context) -> Result<(), PassError> {
+        if self.removed.is_empty() {
+            return Ok(());
+        }
+        (self.tombstones, self.clients_ca) = (None, None);
+        self.removed.record(input, context).await
+    }
+}
+
+/// What is known of each resource, by its qualified name.
+#[derive(Default)]
+struct KnownUsers(HashMap<String, Known>);
+
+impl KnownUsers {
+    fn keep_only(&mut self, users: &[Arc<KafkaUser>]) {
+        let there: BTreeSet<_> = users.iter().map(|it| it.qualified_name()).collect();
+        self.0.retain(|name, _| there.contains(name));
+    }
+
+    /// All that is known, brought up to date for `users`.
+    fn of(&mut self, users: &[Arc<KafkaUser>]) -> HashMap<String, &mut Known> {
+        for user in users {
+            let known = self.0.entry(user.qualified_name()).or_insert_with(|| Known::of(user));
+            if known.uid != user.metadata.uid {
+                *known = Known::of(user);
+            }
+            known.observe_finalizer(user);
+            known.recover_status(user);
+        }
+        self.0.iter_mut().map(|(name, known)| (name.clone(), known)).collect()
+    }
+}
+
+/// Makes a pass; when another one is due, whatever happens.
+///
+/// # Errors
+/// When something did not answer; what was done until then is done.
+pub async fn pass(
+    input: &Input,
+    memory: &mut Memory,
+    context: &Context,
+) -> Result<Option<Duration>, PassError> {
+    memory.users.0.values_mut().for_each(|it| it.is_reported = false);
+    // A failure in these steps blocks only its own users.
+    let recorded = memory.record_removed(input, context).await;
+    let users = input.users.iter().filter(|it| !memory.removed.contains(&it.qualified_name()));
+    let input = &input.with_users(users.cloned().collect());
+    memory.users.keep_only(&input.users);
+    let known = memory.users.of(&input.users);
+    let (users, admitted) = memory.tenants.admit(input, known, &mut memory.clients_ca, context).await;
+    let input = &input.with_users(users);
+    let restored = finalizer::restore_finalizers(&input.users, memory.users.of(&input.users), context).await;
+    let revoked = memory.revoke(input, context).await;
+    let again = reconcile_users(input, memory, context).await?;
+    recorded.and(admitted).and(restored)?;
+    let remaining = (!memory.removed.is_empty()).then_some(CHANGING);
+    Ok(again.into_iter().chain(revoked?).chain(remaining).min())
+}
+
+async fn reconcile_users(
+    input: &Input,
+    memory: &mut Memory,
+    context: &Context,
+) -> Result<Option<Duration>, PassError> {
+    let Some(cluster) = input.live_cluster() else {
+        memory.tombstones = None;
+        let mut known = memory.users.of(&input.users);
+        finalizer::without_cluster(input, &mut known, context).await?;
+        return tell_all(input, &input.key.not_found_for_member(), |_| true, known, context)
+            .await
+            .map(|()| None);
+    };
+    // A restore brings tombstones back, and no pass may have seen the cluster absent.
+    if std::mem::replace(&mut memory.cluster_uid, cluster.uid()) != cluster.uid() {
+        memory.tombstones = None;
+    }
+    let image = context.metadata.image(&input.key);
+    let has_owners = image.as_ref().is_some_and(|it| !OwnerRecords::read(OwnedKind::User, it).is_empty());
+    let has_no_users = input.users.is_empty() && !memory.tenants.has_work() && !has_owners;
+    if has_no_users && memory.tombstones(&input.key, context).await?.is_empty() {
+        return Ok(None);
+    }
+    let is_in_use = image.as_ref().is_some_and(|image| !image.topics.is_empty());
+    let is_paused = cluster.is_hibernated();
+    let is_restoring = image.as_ref().is_some_and(|image| ownership::is_restoring(cluster, image));
+    if is_paused || is_restoring || !(is_ready(cluster) || is_in_use) {
+        let what = if is_paused { "is hibernated" } else { "is not ready yet" };
+        let outcome = input.key.not_ready(what);
+        status::tell_deleted(input, &outcome, memory.users.of(&input.users), context).await?;
+        return tell_all(input, &outcome, is_new, memory.users.of(&input.users), context)
+            .await
+            .map(|()| None);
+    }
+    let admin = context.kafka.any_broker(&input.key);
+    let client_listeners = client_listeners::read(cluster, &mut memory.trust, context).await?;
+    let signer = signer(input, &mut memory.clients_ca, context).await?;
+    let revoked = certificates::revocation::read(memory.clients_ca.as_ref());
+    let image = image.ok_or(PassError::Unknown)?;
+    let pass = Pass { input, admin, client_listeners, signer, revoked, image, context };
+    let changing = pass.client_listeners.is_changing.then_some(CHANGING);
+    Ok(pass.reconcile(memory).await?.into_iter().chain(changing).min())
+}
+
+async fn signer(
+    input: &Input,
+    secret: &mut Option<Secret>,
+    context: &Context,
+) -> Result<Option<CertificateAuthority>, kube::Error> {
+    let type_ = |it: &KafkaUser| it.spec.authentication.as_ref().map(|it| it.type_);
+    if !input.users.iter().any(|it| type_(it) == Some(AuthenticationType::Tls)) {
+        return Ok(None);
+    }
+    let name = names::clients_authority_secret(&input.key.name);
+    context.secret_versions.refresh(secret, context.writer.client(), &input.key.namespace, &name).await?;
+    Ok(certificates::of_clients(secret.as_ref(), &input.key.name))
+}
+
+fn is_ready(cluster: &KafkaCluster) -> bool {
+    cluster.status.as_ref().is_some_and(|status| conditions::is_ready(&status.conditions))
+}
+
+/// A user that was ready stays so in its status: a restarting broker is the cluster's news, not each user's.
+fn is_new(known: &Known) -> bool {
+    !conditions::is_ready(&known.status.conditions)
+}
+
+/// A pass over a cluster that is there.
+pub struct Pass<'a> {
+    /// What it works on.
+    pub input: &'a Input,
+    /// Whom to ask for changes.
+    pub admin: Admin,
+    /// The listeners that users connect to.
+    pub client_listeners: ClientListeners,
+    /// Who signs the certificates of users; none where nobody needs it.
+    pub signer: Option<CertificateAuthority>,
+    /// The revocation list, as current as `signer`.
+    pub revoked: RevocationList,
+    /// What the cluster has.
+    pub image: Arc<MetadataImage>,
+    /// For everything else.
+    pub context: &'a Context,
+}
+
+impl Pass<'_> {
+    /// Does all that is due, as far as one pass goes.
+    ///
+    /// # Errors
+    /// As [`pass`].
+    pub async fn reconcile(&self, memory: &mut Memory) -> Result<Option<Duration>, PassError> {
+        let present = Present::new(&self.image);
+        let tombstones = memory.tombstones(&self.input.key, self.context).await?;
+        let count = tombstones.len();
+        tombstone::revoke(self, tombstones, &present).await?;
+        if tombstones.len() < count {
+            // Users that were applied again are compared with the metadata after the revocation.
+            return Ok(Some(Duration::ZERO));
+        }
+        let mut unrevoked: BTreeSet<_> = tombstones.iter().map(|it| it.username()).collect();
+        let revoked = memory.tenants.revoke(self, &present).await;
+        if matches!(revoked, Ok(true)) {
+            return Ok(Some(Duration::ZERO));
+        }
+        unrevoked.extend(memory.tenants.unrevoked().cloned());
+        let mut known = memory.users.of(&self.input.users);
+        let is_leaving = |it: &&Arc<KafkaUser>| it.metadata.deletion_timestamp.is_some();
+        let (leaving, staying): (Vec<_>, Vec<_>) = self.input.users.iter().partition(is_leaving);
+        if !leaving.is_empty() && finalizer::go_with_others(&self.input.key.namespace, self.context).await? {
+            finalizer::let_go(&self.input.users, &mut known, self.context).await?;
+            return Ok(None);
+        }
+        let claims = self.record_owners(staying, &mut memory.tenants, &present).await?;
+        self.spare_owners(&leaving, &claims.owners, &mut known);
+        let (mut works, has_more) = self.works(&leaving, &claims.owners, &mut known, &present);
+        let waits = |it: &Work<'_>| unrevoked.contains(&it.username) || revocation::is_due(it.user, it.known);
+        works.retain(|it| it.action != UserAction::Settle || !waits(it));
+
+        look::carry_out(self, &mut works).await;
+        revocation::record_replaced(self, &mut works).await;
+        memory.tenants.enroll(self, &mut works).await;
+        status::announce(self, &mut works).await;
+        changes::carry_out(&self.admin, &mut works, self.input.now).await;
+        confirm(self, &works).await;
+        look::hand_out(self, &mut works).await;
+        finalizer::finish(self, &mut works).await;
+        outdated::finish(self, &mut works).await;
+        status::tell(self, &mut works).await;
+        status::tell_conflicts(self, &claims.rejected, known).await?;
+
+        let again = again(&works, has_more, self.input.now);
+        works.into_iter().find_map(|it| it.failure).or(revoked.err()).map_or(Ok(again), Err)
+    }
+
+    /// Decides which resource owns each user, and records contested names before anything is changed.
+    async fn record_owners<'a>(
+        &self,
+        users: Vec<&'a Arc<KafkaUser>>,
+        tenants: &mut TenantUsers,
+        present: &Present<'_>,
+    ) -> Result<UserClaims<'a>, KafkaError> {
+        if let Some(prefixes) = tenants.prefix_owners.take() {
+            prefixes.save(&self.admin).await?;
+        }
+
+        let mut records =
+            tenants.user_owners.take().unwrap_or_else(|| OwnerRecords::read(OwnedKind::User, &self.image));
+        let claims = owners::claims(users, &mut records, present);
+        let mut claimed = std::mem::take(&mut tenants.claimed);
+        claimed.extend(claims.rejected.iter().map(|(user, _)| user.username()));
+        records.forget_unused(|name| claimed.contains(name) || owners::exists(name, present));
+
+        records.save(&self.admin).await?;
+        Ok(claims)
+    }
+
+    /// A deleted duplicate removes nothing that the recorded owner needs. Its status can be from an empty
+    /// cluster that ran before a restore.
+    fn spare_owners(
+        &self,
+        leaving: &[&Arc<KafkaUser>],
+        owners: &[&Arc<KafkaUser>],
+        known: &mut HashMap<String, &mut Known>,
+    ) {
+        let records = OwnerRecords::read(OwnedKind::User, &self.image);
+        for user in leaving {
+            let Some(recorded) = records.owner(&user.username()) else { continue };
+            let Some(owner) = owners.iter().find(|it| it.qualified_name() == recorded) else { continue };
+            let Some(known) = known.get_mut(&user.qualified_name()) else { continue };
+
+            let needed = Wanted::of(owner).made();
+            let made = &mut known.status.made;
+            made.acls.retain(|it| !needed.acls.contains(it));
+            made.quotas.retain(|it| !needed.quotas.contains(it));
+            if !needed.passwords.is_empty() {
+                made.passwords.clear();
+            }
+        }
+    }
+
+    /// All users, but of those with something to do no more than one pass takes, and whether there are more.
+    fn works<'a>(
+        &self,
+        leaving: &[&'a Arc<KafkaUser>],
+        owners: &[&'a Arc<KafkaUser>],
+        known: &mut HashMap<String, &'a mut Known>,
+        present: &Present<'_>,
+    ) -> (Vec<Work<'a>>, bool) {
+        let now = self.input.now;
+        let all = leaving.iter().chain(owners).copied();
+        let mut works: Vec<_> = all
+            .filter_map(|user| {
+                Some(Work::new(
+                    user,
+                    known.remove(&user.qualified_name())?,
+                    present,
+                    &self.client_listeners,
+                    now,
+                ))
+            })
+            .collect();
+        look::skip_unchanged(self, &mut works);
+        let forgotten: BTreeSet<_> =
+            works.iter().filter(|it| it.action != UserAction::Settle).map(|it| it.username.clone()).collect();
+        let mut due = 0;
+        let mut left = false;
+        works.retain(|it| {
+            // Who takes over from another resource comes after it.
+            let waits = it.action == UserAction::Settle && forgotten.contains(&it.username);
+            let is_due = it.action != UserAction::Settle || it.changes_kafka() || it.is_due_for_a_look(now);
+            due += usize::from(is_due);
+            let is_taken = !waits && (!is_due || due <= AT_ONCE);
+            left |= !is_taken;
+            is_taken
+        });
+        (works, left)
+    }
+}
+
+/// When another pass is due: at once where this one has left something over.
+fn again(works: &[Work<'_>], has_more: bool, now: Duration) -> Option<Duration> {
+    if has_more || works.iter().any(|it| it.action == UserAction::Rename) {
+        return Some(Duration::ZERO);
+    }
+    let is_refused = works.iter().any(|it| it.problem.is_some() || it.flaw.is_some());
+    // What was looked at just now has its time before it, though its password is new to the metadata.
+    let looks = works.iter().filter_map(|it| it.next_look(now)).filter(|it| !it.is_zero());
+    looks.chain(is_refused.then_some(REFUSED_FOR)).min()
+}
+
+/// Tells the users that wait what keeps passes from their end, for the time `failing_for` now.
+///
+/// # Errors
+/// The API server did not take it.
+pub async fn report_failure(
+    input: &Input,
+    error: &PassError,
+    failing_for: Duration,
+    memory: &mut Memory,
+    context: &Context,
+) -> Result<(), PassError> {
+    let name = &input.key.name;
+    let outcome = match error {
+        PassError::Write(error) => {
+            error.told(failing_for).map(|why| Outcome::degraded("ApplyRefused", why, false))
+        }
+        PassError::Kafka(_) | PassError::Unanswered(_) | PassError::Unknown => {
+            let message = format!(
+                "failed to reach KafkaCluster {name} to reconcile its users: {error}. The operator \
+                 retries; if this persists, check the cluster's conditions and that the operator can \
+                 reach ports 9090 and 9091"
+            );
+            let unreachable = Outcome::degraded("ClusterUnreachable", message, false);
+            match input.cluster.as_ref().is_some_and(is_ready) {
+                true => (failing_for >= UNREACHABLE_AFTER).then_some(unreachable),
+                false => (failing_for >= TOLD_AFTER).then(|| input.key.not_ready("is not ready yet")),
+            }
+        }
+        PassError::Read(_)
+        | PassError::NoClientsCa
+        | PassError::RevocationList(_)
+        | PassError::TenantRecord(_)
+        | PassError::Deadline => None,
+    };
+    // Overwriting a user's own outcome would flip its status in every reconciliation, and trigger the next.
+    let is_waiting = |known: &Known| is_new(known) && !known.is_reported;
+    match outcome {
+        Some(outcome) => tell_all(input, &outcome, is_waiting, memory.users.of(&input.users), context).await,
+        None => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests;

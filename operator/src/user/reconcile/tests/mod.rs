@@ -1,0 +1,651 @@
+//! Complete reconciliations against a mock API server and a mock broker that apply their requests.
+
+use super::*;
+use crate::{
+    certificates::authority::{DesiredCa, take},
+    clock,
+    fixtures::{cluster, context, user},
+    user::credentials::{
+        client_listeners::ClientListener,
+        scram::Mechanism,
+        secret::{self, text},
+    },
+};
+use bytes::Bytes;
+use http::{Request, Response};
+use jiff::Timestamp;
+use k8s_openapi::api::core::v1::Secret;
+use kube::{Client, client::Body};
+use ottla_client::testing::{framed, serving};
+use ottla_quorum::{MetadataRecord, image::SecurityImage};
+use ottla_wire::{
+    ApiKey, Decoder, ErrorCode, Message, Str, Uuid,
+    messages::{
+        AlterClientQuotasRequest, AlterClientQuotasResponse, AlterUserScramCredentialsRequest,
+        AlterUserScramCredentialsResponse, CreateAclsRequest, CreateAclsResponse, DeleteAclsRequest,
+        DeleteAclsResponse, DescribeAclsResponse, DescribeQuorumResponse,
+        DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse,
+        alter_client_quotas_response::EntryData,
+        alter_user_scram_credentials_response::AlterUserScramCredentialsResult,
+        create_acls_response::AclCreationResult,
+        delete_acls_response::DeleteAclsFilterResult,
+        describe_acls_response::DescribeAclsResource,
+        describe_quorum_response::{PartitionData, TopicData},
+        describe_user_scram_credentials_response::{CredentialInfo, DescribeUserScramCredentialsResult},
+    },
+    records::metadata::{
+        AccessControlEntryRecord, ClientQuotaRecord, RegisterBrokerRecord, RemoveAccessControlEntryRecord,
+        RemoveUserScramCredentialRecord, UserScramCredentialRecord, client_quota_record,
+        register_broker_record::BrokerEndpoint,
+    },
+};
+use rcgen::KeyPair;
+use serde_json::{Value, json};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Mutex, MutexGuard,
+        atomic::{AtomicU64, Ordering},
+    },
+};
+
+mod looks;
+mod revocations;
+mod tombstones;
+
+/// What there is, and what was asked for.
+struct Scene {
+    context: Context,
+    signer: CertificateAuthority,
+    /// Objects by plural and name.
+    objects: Mutex<BTreeMap<(String, String), Value>>,
+    image: Mutex<MetadataImage>,
+    versions: AtomicU64,
+    /// Changes in Kafka, and writes to the API server, in their order.
+    log: Mutex<Vec<String>>,
+    events: Mutex<Vec<Value>>,
+    has_authorizer: Mutex<bool>,
+    /// What listeners of type `sasl` need.
+    credentials: Mutex<Vec<AuthenticationType>>,
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap()
+}
+
+impl Scene {
+    /// A cluster without users, and the address of its broker.
+    async fn new() -> (Arc<Self>, String) {
+        let (service, mut handle) = tower_test::mock::pair::<Request<Body>, Response<Body>>();
+        let mut key = || KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256);
+        let signer = take(None, &DesiredCa::default(), ("Clients", "demo"), clock::now(), &mut key);
+        let scene = Arc::new(Self {
+            signer: signer.unwrap(),
+            context: context(Client::new(service, "shop")),
+            objects: Mutex::default(),
+            image: Mutex::default(),
+            versions: AtomicU64::new(1),
+            log: Mutex::default(),
+            events: Mutex::default(),
+            has_authorizer: Mutex::new(true),
+            credentials: Mutex::default(),
+        });
+        let server = Arc::clone(&scene);
+        tokio::spawn(async move {
+            while let Some((request, respond)) = handle.next_request().await {
+                let (parts, body) = request.into_parts();
+                let body = serde_json::from_slice(&body.collect_bytes().await.unwrap()).unwrap_or_default();
+                assert!(!parts.uri.to_string().contains("resourceVersion=0"), "a stale read");
+                let (code, answer) = server.kubernetes(parts.method.as_str(), parts.uri.path(), &body);
+                let body = Body::from(serde_json::to_vec(&answer).unwrap());
+                respond.send_response(Response::builder().status(code).body(body).unwrap());
+            }
+        });
+        let broker = Arc::clone(&scene);
+        let answer = move |key, version, id, body| Some(broker.kafka(key, version, id, body));
+        let (address, _) = serving(1, Arc::new(answer)).await;
+        let (host, port) = address.split_once(':').unwrap();
+        let endpoint = BrokerEndpoint {
+            name: "REPLICATION".into(),
+            host: host.into(),
+            port: port.parse().unwrap(),
+            ..Default::default()
+        };
+        let broker = RegisterBrokerRecord { end_points: vec![endpoint], fenced: false, ..Default::default() };
+        scene.commit(broker);
+        (scene, address)
+    }
+
+    fn commit(&self, record: impl Into<MetadataRecord>) {
+        let mut image = lock(&self.image);
+        image.apply(&record.into()).unwrap();
+        image.provenance.offset += 1;
+    }
+
+    fn note(&self, what: impl Into<String>) {
+        lock(&self.log).push(what.into());
+    }
+
+    /// What was done since this was last asked for.
+    fn done(&self) -> Vec<String> {
+        std::mem::take(&mut *lock(&self.log))
+    }
+
+    fn kubernetes(&self, method: &str, path: &str, body: &Value) -> (u16, Value) {
+        let mut parts: Vec<_> = path.split('/').collect();
+        let is_status = parts.last() == Some(&"status");
+        parts.truncate(parts.len() - usize::from(is_status));
+        let [.., plural, name] = parts[..] else { unreachable!() };
+        let key = (plural.to_owned(), name.to_owned());
+        let mut objects = lock(&self.objects);
+        let missing = json!({"kind": "Status", "apiVersion": "v1", "status": "Failure", "message": "no", "reason": "NotFound", "code": 404});
+        if method == "GET" && plural == "shop" {
+            let items: Vec<_> = objects.iter().filter(|(key, _)| key.0 == name).map(|(_, it)| it).collect();
+            return (200, json!({"metadata": {}, "items": items}));
+        }
+        if method == "GET" {
+            return objects.get(&key).map_or((404, missing), |it| (200, it.clone()));
+        }
+        if name == "events" {
+            lock(&self.events).push(body.clone());
+            return (201, body.clone());
+        }
+        self.note(format!("{method} {plural} {name}{}", if is_status { " status" } else { "" }));
+        if method == "DELETE" {
+            return objects.remove(&key).map_or((404, missing), |it| (200, it));
+        }
+        let version = self.versions.fetch_add(1, Ordering::Relaxed);
+        let object =
+            objects.entry(key).or_insert_with(|| json!({"metadata": {"uid": format!("uid-{name}")}}));
+        match body {
+            _ if is_status => object["status"] = body["status"].clone(),
+            _ if plural == "secrets" && body["kind"].is_null() => {
+                assert_eq!(body["metadata"]["resourceVersion"], object["metadata"]["resourceVersion"]);
+                object["data"].as_object_mut().unwrap().extend(body["data"].as_object().unwrap().clone());
+            }
+            _ if plural != "kafkausers" => {
+                let uid = object["metadata"]["uid"].clone();
+                *object = body.clone();
+                object["metadata"]["uid"] = uid;
+            }
+            _ => object["metadata"]["finalizers"] = body["metadata"]["finalizers"].clone(),
+        }
+        object["metadata"]["resourceVersion"] = version.to_string().into();
+        (200, object.clone())
+    }
+
+    fn kafka(&self, key: ApiKey, version: i16, id: i32, mut body: Decoder) -> Bytes {
+        let answer = match key {
+            ApiKey::CreateAcls => {
+                let request = CreateAclsRequest::decode(&mut body, version).unwrap();
+                self.note(format!("create {} acls", request.creations.len()));
+                framed(&self.create_acls(request), key, version, id)
+            }
+            ApiKey::DeleteAcls => {
+                let request = DeleteAclsRequest::decode(&mut body, version).unwrap();
+                self.note(format!("delete {} acls", request.filters.len()));
+                framed(&self.delete_acls(&request), key, version, id)
+            }
+            ApiKey::AlterUserScramCredentials => {
+                let request = AlterUserScramCredentialsRequest::decode(&mut body, version).unwrap();
+                let set = request.upsertions.len();
+                let removed = request.deletions.len();
+                self.note(if set > 0 {
+                    format!("set {set} passwords")
+                } else {
+                    format!("remove {removed} passwords")
+                });
+                framed(&self.alter_passwords(request), key, version, id)
+            }
+            ApiKey::AlterClientQuotas => {
+                let request = AlterClientQuotasRequest::decode(&mut body, version).unwrap();
+                self.note(format!("alter {} quotas", request.entries.len()));
+                framed(&self.alter_quotas(&request), key, version, id)
+            }
+            ApiKey::DescribeAcls => {
+                let resources = vec![DescribeAclsResource::default()];
+                framed(&DescribeAclsResponse { resources, ..Default::default() }, key, version, id)
+            }
+            ApiKey::DescribeUserScramCredentials => {
+                let request = DescribeUserScramCredentialsRequest::decode(&mut body, version).unwrap();
+                let result = |user: Str| {
+                    let credential_infos = vec![CredentialInfo { mechanism: 2, ..Default::default() }];
+                    DescribeUserScramCredentialsResult { user, credential_infos, ..Default::default() }
+                };
+                let results = request.users.into_iter().flatten().map(|it| result(it.name)).collect();
+                framed(
+                    &DescribeUserScramCredentialsResponse { results, ..Default::default() },
+                    key,
+                    version,
+                    id,
+                )
+            }
+            _ => {
+                let high_watermark = lock(&self.image).offset() + 1;
+                let partition = PartitionData { high_watermark, ..Default::default() };
+                let topic = TopicData { partitions: vec![partition], ..Default::default() };
+                framed(
+                    &DescribeQuorumResponse { topics: vec![topic], ..Default::default() },
+                    key,
+                    version,
+                    id,
+                )
+            }
+        };
+        self.context.metadata.know(&key_of_demo(), lock(&self.image).clone());
+        answer
+    }
+
+    fn create_acls(&self, request: CreateAclsRequest) -> CreateAclsResponse {
+        let has_authorizer = *lock(&self.has_authorizer);
+        let results = request.creations.into_iter().map(|it| {
+            if !has_authorizer {
+                let error_code = ErrorCode::SecurityDisabled.code();
+                return AclCreationResult { error_code, ..Default::default() };
+            }
+            let mut id = [0; 16];
+            id[..8].copy_from_slice(&lock(&self.image).offset().to_be_bytes());
+            self.commit(AccessControlEntryRecord {
+                id: Uuid::from_bytes(id),
+                resource_type: it.resource_type,
+                resource_name: it.resource_name,
+                pattern_type: it.resource_pattern_type,
+                principal: it.principal,
+                host: it.host,
+                operation: it.operation,
+                permission_type: it.permission_type,
+                ..Default::default()
+            });
+            AclCreationResult::default()
+        });
+        CreateAclsResponse { results: results.collect(), ..Default::default() }
+    }
+
+    fn delete_acls(&self, request: &DeleteAclsRequest) -> DeleteAclsResponse {
+        for filter in &request.filters {
+            let acls = Arc::clone(&lock(&self.image).security.acls);
+            let is_it = |it: &&AccessControlEntryRecord| {
+                Some(&it.principal) == filter.principal_filter.as_ref()
+                    && Some(&it.resource_name) == filter.resource_name_filter.as_ref()
+                    && it.operation == filter.operation
+            };
+            for record in acls.values().filter(is_it) {
+                self.commit(RemoveAccessControlEntryRecord { id: record.id, ..Default::default() });
+            }
+        }
+        let filter_results = request.filters.iter().map(|_| DeleteAclsFilterResult::default()).collect();
+        DeleteAclsResponse { filter_results, ..Default::default() }
+    }
+
+    fn alter_passwords(
+        &self,
+        request: AlterUserScramCredentialsRequest,
+    ) -> AlterUserScramCredentialsResponse {
+        let mut results = Vec::new();
+        let mut done = |user: &Str| {
+            results.push(AlterUserScramCredentialsResult { user: user.clone(), ..Default::default() });
+        };
+        for it in request.deletions {
+            done(&it.name);
+            self.commit(RemoveUserScramCredentialRecord {
+                name: it.name,
+                mechanism: it.mechanism,
+                ..Default::default()
+            });
+        }
+        for it in request.upsertions {
+            done(&it.name);
+            self.commit(UserScramCredentialRecord {
+                name: it.name,
+                mechanism: it.mechanism,
+                stored_key: stored_key(it.mechanism, &it.salted_password),
+                salt: it.salt,
+                iterations: it.iterations,
+                ..Default::default()
+            });
+        }
+        AlterUserScramCredentialsResponse { results, ..Default::default() }
+    }
+
+    fn alter_quotas(&self, request: &AlterClientQuotasRequest) -> AlterClientQuotasResponse {
+        for entry in &request.entries {
+            let entity = client_quota_record::EntityData {
+                entity_type: entry.entity[0].entity_type.clone(),
+                entity_name: entry.entity[0].entity_name.clone(),
+                ..Default::default()
+            };
+            for op in &entry.ops {
+                self.commit(ClientQuotaRecord {
+                    entity: vec![entity.clone()],
+                    key: op.key.clone(),
+                    value: op.value,
+                    remove: op.remove,
+                    ..Default::default()
+                });
+            }
+        }
+        let entries = request.entries.iter().map(|_| EntryData::default()).collect();
+        AlterClientQuotasResponse { entries, ..Default::default() }
+    }
+
+    fn apply(&self, name: &str, spec: &Value) {
+        let mut objects = lock(&self.objects);
+        let key = ("kafkausers".to_owned(), name.to_owned());
+        let before = objects.get(&key).cloned().unwrap_or_default();
+        let mut object = serde_json::to_value(user(name, 0, spec)).unwrap();
+        if before.is_object() {
+            object["metadata"] = before["metadata"].clone();
+            object["metadata"]["generation"] =
+                (before["metadata"]["generation"].as_i64().unwrap() + 1).into();
+            object["status"] = before["status"].clone();
+        }
+        objects.insert(key, object);
+    }
+
+    fn delete(&self, name: &str) {
+        let mut objects = lock(&self.objects);
+        let object = objects.get_mut(&("kafkausers".to_owned(), name.to_owned())).unwrap();
+        object["metadata"]["deletionTimestamp"] = Timestamp::UNIX_EPOCH.to_string().into();
+    }
+
+    fn user(&self, name: &str) -> KafkaUser {
+        let objects = lock(&self.objects);
+        serde_json::from_value(objects[&("kafkausers".to_owned(), name.to_owned())].clone()).unwrap()
+    }
+
+    fn secret(&self, name: &str) -> Option<Secret> {
+        let objects = lock(&self.objects);
+        let found = objects.get(&("secrets".to_owned(), name.to_owned()))?;
+        Some(serde_json::from_value(found.clone()).unwrap())
+    }
+
+    fn security(&self) -> Arc<SecurityImage> {
+        Arc::clone(&lock(&self.image).security)
+    }
+
+    /// Whether the cluster lets `name` in with the password of its Secret.
+    fn lets_in(&self, name: &str) -> bool {
+        let secret = self.secret(name).unwrap();
+        let stored = self.security().scram[&(2, name.into())].clone();
+        Mechanism::Sha512.is_of(&stored, text(&secret, secret::PASSWORD).unwrap())
+    }
+
+    fn reason(&self, name: &str) -> String {
+        let conditions = self.user(name).status.unwrap().conditions;
+        conditions.iter().find(|it| it.type_ == "Ready").unwrap().reason.clone()
+    }
+
+    async fn pass(&self, address: &str, memory: &mut Memory, at: u64) -> Option<Duration> {
+        let names: Vec<_> =
+            lock(&self.objects).keys().filter(|it| it.0 == "kafkausers").map(|it| it.1.clone()).collect();
+        let users = names.iter().map(|name| Arc::new(self.user(name))).collect();
+        let input =
+            Input { key: key_of_demo(), cluster: Some(cluster(|_| {})), users, now: Duration::from_secs(at) };
+        let client_listener = ClientListener {
+            bootstrap: "demo:9094".to_owned(),
+            is_encrypted: false,
+            asks_for: Some(AuthenticationType::ScramSha512),
+            mechanisms: Vec::new(),
+            is_inside: true,
+        };
+        let remaining = memory.revoke(&input, &self.context).await.unwrap_or(Some(REFUSED_FOR));
+        let pass = Pass {
+            input: &input,
+            admin: self.context.kafka.admin(&key_of_demo(), address),
+            signer: Some(self.signer.clone()),
+            revoked: certificates::revocation::read(self.secret("demo-clients-ca").as_ref()),
+            client_listeners: ClientListeners {
+                listeners: vec![client_listener],
+                credentials: lock(&self.credentials).clone(),
+                ..ClientListeners::default()
+            },
+            image: Arc::new(lock(&self.image).clone()),
+            context: &self.context,
+        };
+        pass.reconcile(memory).await.unwrap().into_iter().chain(remaining).min()
+    }
+}
+
+fn key_of_demo() -> ClusterKey {
+    ClusterKey { namespace: "shop".to_owned(), name: "demo".to_owned() }
+}
+
+/// As the controller does with a salted password.
+fn stored_key(mechanism: i8, salted: &[u8]) -> Bytes {
+    use aws_lc_rs::{digest, hmac};
+    let hash = if mechanism == 1 { hmac::HMAC_SHA256 } else { hmac::HMAC_SHA512 };
+    let client = hmac::sign(&hmac::Key::new(hash, salted), b"Client Key");
+    Bytes::copy_from_slice(digest::digest(hash.digest_algorithm(), client.as_ref()).as_ref())
+}
+
+fn reader(operations: &Value) -> Value {
+    json!({
+        "authentication": {"type": "scram-sha-512"},
+        "authorization": {"type": "simple", "acls": [{"resource": {"type": "topic", "name": "orders"}, "operations": operations}]},
+        "quotas": {"producerByteRate": 1024},
+    })
+}
+
+#[tokio::test]
+async fn a_user_is_let_in_before_its_secret_is_there_and_then_nobody_is_asked_for_anything() {
+    let (scene, address) = Scene::new().await;
+    let mut memory = Memory::default();
+    scene.apply("ada", &reader(&json!(["Read", "Describe"])));
+    scene.pass(&address, &mut memory, 0).await;
+    let expected = [
+        "PATCH kafkausers ada",
+        "PATCH kafkausers ada status",
+        "create 2 acls",
+        "alter 1 quotas",
+        "set 1 passwords",
+        "PATCH secrets ada",
+        "PATCH kafkausers ada status",
+    ];
+    assert_eq!(scene.done()[..7], expected);
+    assert!(scene.lets_in("ada"));
+    let status = scene.user("ada").status.unwrap();
+    assert_eq!((status.username.as_deref(), status.secret.as_deref()), (Some("ada"), Some("ada")));
+    assert_eq!(
+        (status.made.acls.len(), status.made.quotas.len(), scene.reason("ada")),
+        (2, 1, "Ready".to_owned())
+    );
+
+    for at in [1, 2, 100, 200] {
+        scene.pass(&address, &mut memory, at).await;
+    }
+    scene.pass(&address, &mut Memory::default(), 300).await;
+    assert_eq!(scene.done(), Vec::<String>::new(), "not by an operator that was restarted either");
+}
+
+#[tokio::test]
+async fn changes_reach_the_cluster_and_entries_of_others_stay() {
+    let (scene, address) = Scene::new().await;
+    let mut memory = Memory::default();
+    scene.apply("ada", &reader(&json!(["Read", "Describe"])));
+    scene.pass(&address, &mut memory, 0).await;
+    let by_hand = AccessControlEntryRecord {
+        id: Uuid::from_bytes([9; 16]),
+        resource_type: 2,
+        resource_name: "by hand".into(),
+        pattern_type: 3,
+        principal: "User:ada".into(),
+        host: "*".into(),
+        operation: 4,
+        permission_type: 3,
+        ..Default::default()
+    };
+    scene.commit(by_hand);
+    scene.apply("ada", &reader(&json!(["Read"])));
+    scene.done();
+    scene.pass(&address, &mut memory, 1).await;
+    assert!(scene.done().contains(&"delete 1 acls".to_owned()));
+    let status = scene.user("ada").status.unwrap();
+    assert_eq!(status.made.acls, ["allow Read topic literal * orders"]);
+    assert_eq!(status.other_acls, ["allow Write topic literal * by hand"]);
+
+    scene.delete("ada");
+    scene.pass(&address, &mut memory, 2).await;
+    let security = scene.security();
+    assert_eq!(security.acls.values().map(|it| &*it.resource_name).collect::<Vec<_>>(), ["by hand"]);
+    assert!(security.scram.is_empty() && security.quotas.is_empty() && scene.secret("ada").is_none());
+    assert!(scene.user("ada").finalizers().is_empty());
+}
+
+#[tokio::test]
+async fn the_secret_is_where_the_password_comes_from() {
+    let (scene, address) = Scene::new().await;
+    let mut memory = Memory::default();
+    scene.apply("ada", &reader(&json!(["Read"])));
+    scene.pass(&address, &mut memory, 0).await;
+    let first = scene.secret("ada").unwrap();
+
+    // Somebody writes another one into it, and somebody else one into the cluster.
+    let mut chosen = first.clone();
+    chosen.data.as_mut().unwrap().insert("password".to_owned(), k8s_openapi::ByteString(b"chosen".to_vec()));
+    chosen.metadata.resource_version = Some("1000".to_owned());
+    lock(&scene.objects).insert(("secrets".to_owned(), "ada".to_owned()), json!(chosen));
+    scene.pass(&address, &mut memory, 100).await;
+    assert!(scene.lets_in("ada"));
+    let now = scene.secret("ada").unwrap();
+    assert_eq!(text(&now, "password"), Some("chosen"));
+    assert!(text(&now, "client.properties").unwrap().contains("chosen"));
+    scene.commit(UserScramCredentialRecord {
+        name: "ada".into(),
+        mechanism: 2,
+        iterations: 4096,
+        ..Default::default()
+    });
+    scene.pass(&address, &mut memory, 101).await;
+    assert!(scene.lets_in("ada"), "at once");
+
+    // Without its Secret nobody knows it.
+    lock(&scene.objects).remove(&("secrets".to_owned(), "ada".to_owned()));
+    scene.pass(&address, &mut memory, 200).await;
+    assert!(scene.lets_in("ada"));
+    assert_ne!(text(&scene.secret("ada").unwrap(), "password"), Some("chosen"));
+}
+
+#[tokio::test]
+async fn no_password_is_made_up_where_somebody_else_has_set_one() {
+    let (scene, address) = Scene::new().await;
+    let mut memory = Memory::default();
+    let by_hand = UserScramCredentialRecord {
+        name: "ada".into(),
+        mechanism: 2,
+        iterations: 4096,
+        ..Default::default()
+    };
+    scene.commit(by_hand.clone());
+    scene.apply("ada", &reader(&json!(["Read"])));
+    for at in [0, 10, 100] {
+        scene.pass(&address, &mut memory, at).await;
+        assert_eq!(scene.reason("ada"), "PasswordExists");
+        assert_eq!(scene.security().scram[&(2, "ada".into())], by_hand);
+        assert!(scene.secret("ada").is_none());
+    }
+    scene.commit(RemoveUserScramCredentialRecord { name: "ada".into(), mechanism: 2, ..Default::default() });
+    scene.pass(&address, &mut memory, 101).await;
+    assert!(scene.lets_in("ada"));
+}
+
+#[tokio::test]
+async fn a_cluster_without_an_authorizer_lets_users_in_and_gets_their_entries_once_it_has_one() {
+    let (scene, address) = Scene::new().await;
+    let mut memory = Memory::default();
+    *lock(&scene.has_authorizer) = false;
+    scene.apply("ada", &reader(&json!(["Read"])));
+    assert_eq!(scene.pass(&address, &mut memory, 0).await, Some(REFUSED_FOR));
+    assert!(scene.lets_in("ada"));
+    assert_eq!(scene.reason("ada"), "AuthorizationDisabled");
+    scene.done();
+    scene.pass(&address, &mut memory, 1).await;
+    assert_eq!(scene.done(), Vec::<String>::new(), "it was asked a moment ago");
+    *lock(&scene.has_authorizer) = true;
+    scene.pass(&address, &mut memory, 9).await;
+    assert_eq!((scene.reason("ada"), scene.security().acls.len()), ("Ready".to_owned(), 1));
+}
+
+#[tokio::test]
+async fn another_way_to_prove_it_is_another_name_and_the_one_before_is_forgotten() {
+    let (scene, address) = Scene::new().await;
+    let mut memory = Memory::default();
+    scene.apply("ada", &reader(&json!(["Read"])));
+    scene.pass(&address, &mut memory, 0).await;
+    let mut external = reader(&json!(["Read"]));
+    external["authentication"]["type"] = "tls-external".into();
+    scene.apply("ada", &external);
+    assert_eq!(scene.pass(&address, &mut memory, 1).await, Some(Duration::ZERO));
+    scene.pass(&address, &mut memory, 2).await;
+    let security = scene.security();
+    assert_eq!(security.acls.values().map(|it| &*it.principal).collect::<Vec<_>>(), ["User:CN=ada"]);
+    assert!(security.scram.is_empty() && scene.secret("ada").is_none());
+    assert_eq!(scene.user("ada").status.unwrap().username.as_deref(), Some("CN=ada"));
+}
+
+#[tokio::test]
+async fn a_certificate_comes_with_its_key_and_its_end() {
+    let (scene, address) = Scene::new().await;
+    let mut memory = Memory::default();
+    scene.apply("ada", &json!({"authentication": {"type": "tls"}}));
+    scene.pass(&address, &mut memory, 0).await;
+    let keys: Vec<_> = scene.secret("ada").unwrap().data.unwrap().into_keys().collect();
+    assert_eq!(keys, ["ca.crt", "user.crt", "user.key", "user.p12", "user.password"]);
+    let status = scene.user("ada").status.unwrap();
+    assert_eq!((status.username.as_deref(), scene.reason("ada")), (Some("CN=ada"), "NoListener".to_owned()));
+    let end: Timestamp = status.certificate_not_after.unwrap().parse().unwrap();
+    assert!((end.as_second() - clock::now().as_second() - 365 * 86_400).abs() < 600);
+    scene.done();
+    for at in [1, 100, 200] {
+        scene.pass(&address, &mut memory, at).await;
+    }
+    assert_eq!(scene.done(), Vec::<String>::new(), "it lasts");
+}
+
+#[tokio::test]
+async fn a_thousand_users_are_a_few_requests() {
+    let (scene, address) = Scene::new().await;
+    let mut memory = Memory::default();
+    (0..1_000).for_each(|place| scene.apply(&format!("user-{place:04}"), &reader(&json!(["Read", "Write"]))));
+    let mut passes = 1;
+    while scene.pass(&address, &mut memory, 0).await == Some(Duration::ZERO) {
+        passes += 1;
+    }
+    let (kubernetes, kafka): (Vec<_>, Vec<_>) =
+        scene.done().into_iter().partition(|it| it.starts_with("PATCH"));
+    assert_eq!((passes, kafka.len()), (4, 12), "{kafka:?}");
+    assert_eq!(kubernetes.len(), 4_000, "finalizer, what is to come, Secret, what came");
+    assert!((0..1_000).all(|place| scene.lets_in(&format!("user-{place:04}"))));
+}
+
+#[tokio::test]
+async fn a_user_has_a_second_credential_while_a_sasl_listener_needs_it() {
+    let (scene, address) = Scene::new().await;
+    let mut memory = Memory::default();
+    let has_both = |name: &str| {
+        let secret = scene.secret(name).unwrap();
+        let stored = &scene.security().scram[&(1, name.into())];
+        scene.lets_in(name) && Mechanism::Sha256.is_of(stored, text(&secret, secret::PASSWORD).unwrap())
+    };
+    scene.apply("ada", &reader(&json!(["Read"])));
+    scene.pass(&address, &mut memory, 0).await;
+    let before = scene.secret("ada").unwrap().data;
+
+    lock(&scene.credentials).push(AuthenticationType::ScramSha256);
+    scene.apply("bob", &reader(&json!(["Read"])));
+    scene.done();
+    scene.pass(&address, &mut memory, 1).await;
+    let requests: Vec<_> = scene.done().into_iter().filter(|it| it.ends_with("passwords")).collect();
+    assert_eq!(requests, ["set 2 passwords", "set 1 passwords"]);
+    assert!(has_both("ada") && has_both("bob"));
+    assert_eq!(scene.secret("ada").unwrap().data, before);
+    scene.pass(&address, &mut Memory::default(), 2).await;
+    assert_eq!(scene.done(), Vec::<String>::new());
+
+    scene.commit(RemoveUserScramCredentialRecord { name: "ada".into(), mechanism: 1, ..Default::default() });
+    scene.pass(&address, &mut memory, 3).await;
+    assert!(has_both("ada"));
+
+    lock(&scene.credentials).clear();
+    scene.pass(&address, &mut memory, 4).await;
+    assert!(scene.lets_in("ada") && scene.security().scram.len() == 2);
+}

@@ -1,0 +1,296 @@
+//! Admits the `KafkaUser`s of other namespaces. Pure.
+//!
+//! A user whose name has no grant is rejected, and loses any access that it had. A user that has access and
+//! then breaks another rule keeps the permitted part of that access, and its changes are not applied.
+
+use super::{record::TenantUserRecord, revocation_budget::RevocationBudget};
+use crate::{
+    context::tenants::{Readers, TenantsByTopic, UserCounts},
+    kafka::AclEntry,
+    ownership::{NoOwner, OwnerRecords},
+    tenant::grants::{Grants, LIMIT_EXCEEDED, NOT_ENFORCED, NOT_PERMITTED},
+    user::{
+        acl, owners,
+        plan::{self, Present, Wanted},
+        revocation,
+        work::Restriction,
+    },
+};
+use kube::ResourceExt;
+use ottla_api::{KafkaTenant, KafkaUser, conditions::Outcome};
+use ottla_client::admin::RevocationList;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The decision about one resource.
+#[derive(Clone, Debug, PartialEq)]
+pub enum UserVerdict {
+    /// It is applied as it is.
+    Admitted,
+    /// It keeps its credentials, with these ACLs and quotas instead of those in its spec.
+    Restricted(Restriction),
+    /// It has no access.
+    Rejected(Outcome),
+    /// The readers of topics are not known yet, so nothing changes.
+    Pending,
+    /// Several tenants claim its prefix and none is known to own it, so nothing changes.
+    Undecided(Outcome),
+}
+
+/// The input of the decisions about one cluster's users.
+pub struct UserAdmission<'a> {
+    /// The cluster's tenants.
+    pub grants: &'a Grants,
+    /// The user names of the resources in the cluster's own namespace, without `CN=`.
+    pub reserved: BTreeSet<String>,
+    /// The users that have access.
+    pub record: &'a TenantUserRecord,
+    /// The UID of the `KafkaCluster`.
+    pub cluster_uid: &'a str,
+    /// What Kafka has.
+    pub present: &'a Present<'a>,
+    /// `spec.readers` of the cluster's topics.
+    pub readers: Option<&'a Readers>,
+    /// The revocation list. It is current if a user is waiting for its first certificate.
+    pub revoked: &'a RevocationList,
+}
+
+/// What the users of one tenant have been given.
+#[derive(Default)]
+struct Allocation {
+    users: i64,
+    quotas: BTreeMap<&'static str, f64>,
+}
+
+/// A condition's reason and message.
+type Problem = (&'static str, String);
+
+impl UserAdmission<'_> {
+    /// The verdicts by qualified name, and the number of users of each tenant. Users that have access come
+    /// first, and then the oldest.
+    pub fn judge(
+        &self,
+        users: &[&KafkaUser],
+        records: &mut OwnerRecords,
+    ) -> (BTreeMap<String, UserVerdict>, UserCounts) {
+        let mut verdicts = BTreeMap::new();
+        let mut granted = Vec::new();
+        for user in users {
+            match self.tenant_of(user) {
+                Ok(tenant) => granted.push((*user, tenant)),
+                Err(outcome) if self.grants.is_undecided(&user.common_name()) => {
+                    verdicts.insert(user.qualified_name(), UserVerdict::Undecided(outcome));
+                }
+                Err(outcome) => drop(verdicts.insert(user.qualified_name(), UserVerdict::Rejected(outcome))),
+            }
+        }
+
+        verdicts.extend(self.conflicts(&granted, records));
+        granted.retain(|(user, _)| !verdicts.contains_key(&user.qualified_name()));
+        granted.sort_by_cached_key(|(it, _)| {
+            (!self.has_access(it), it.creation_timestamp(), it.qualified_name())
+        });
+
+        let mut allocations = BTreeMap::<_, Allocation>::new();
+        for (user, tenant) in granted.iter().filter(|(user, _)| self.has_access(user)) {
+            let allocation = allocations.entry(tenant.name_any()).or_default();
+            allocation.add(1, &self.present.held(&user.username()).quotas, &BTreeMap::new());
+        }
+
+        let mut budget = RevocationBudget::new(self.revoked, self.record);
+        for (user, tenant) in granted {
+            let needs_entry = revocation::is_tls(user);
+            let verdict = if needs_entry && !budget.has_room(&user.username(), &tenant.spec.prefix) {
+                UserVerdict::Rejected(no_room_to_revoke(tenant))
+            } else {
+                self.verdict(user, tenant, allocations.entry(tenant.name_any()).or_default())
+            };
+            if needs_entry && !matches!(verdict, UserVerdict::Rejected(_)) {
+                budget.reserve(user.username());
+            }
+            verdicts.insert(user.qualified_name(), verdict);
+        }
+        (verdicts, allocations.into_iter().map(|(tenant, it)| (tenant, it.users)).collect())
+    }
+
+    /// Whether the record has this very resource.
+    pub fn has_access(&self, user: &KafkaUser) -> bool {
+        self.record.has(user, self.cluster_uid)
+    }
+
+    /// The allow ACLs that the user has in Kafka and may not have.
+    pub fn forbidden_acls(&self, user: &KafkaUser) -> Vec<AclEntry> {
+        let (Ok(tenant), Some(_)) = (self.tenant_of(user), self.readers) else { return Vec::new() };
+        let held = self.present.held(&user.username()).acls.into_iter();
+        held.filter(|it| it.permission != acl::DENY && self.forbidden(it, user, tenant).is_some()).collect()
+    }
+
+    /// The verdicts about the resources that do not own their user.
+    fn conflicts(
+        &self,
+        granted: &[(&KafkaUser, &KafkaTenant)],
+        records: &mut OwnerRecords,
+    ) -> Vec<(String, UserVerdict)> {
+        let mut by_name = BTreeMap::<_, Vec<&KafkaUser>>::new();
+        for &(user, _) in granted {
+            by_name.entry(user.username()).or_default().push(user);
+        }
+
+        let mut rejected = Vec::new();
+        for (name, resources) in by_name {
+            let owner = self.owner(&name, &resources, records);
+            if let Ok(owner) = &owner {
+                records.confirm(&name, owner, resources.len() > 1);
+            }
+            for user in resources {
+                let conflict = owners::conflict(user, &owner);
+                rejected.extend(conflict.map(|it| (user.qualified_name(), UserVerdict::Rejected(it))));
+            }
+        }
+        rejected
+    }
+
+    fn owner(&self, name: &str, resources: &[&KafkaUser], records: &OwnerRecords) -> Result<String, NoOwner> {
+        // A namespace that has lost its grant reserves no names.
+        let recorded = records.owner(name).filter(|owner| {
+            let namespace = owner.split_once('/').map(|(namespace, _)| namespace);
+            namespace.is_none_or(|it| self.grants.find(it, plan::plain_name(name)).is_some())
+        });
+        let chosen = owners::choose(name, resources, recorded, |it| self.has_access(it), self.present);
+
+        // Rejecting the resource that has access would revoke the user.
+        let current = resources.iter().find(|it| self.has_access(it));
+        chosen.or_else(|no_owner| current.map(|it| it.qualified_name()).ok_or(no_owner))
+    }
+
+    fn tenant_of(&self, user: &KafkaUser) -> Result<&KafkaTenant, Outcome> {
+        let namespace = user.namespace().unwrap_or_default();
+        let name = user.common_name();
+        let tenant = self.grants.find(&namespace, &name);
+        let tenant = tenant.ok_or_else(|| self.grants.rejection(&namespace, &name, "spec.userName"))?;
+        // Both forms count, because a listener may map a certificate's subject to the plain name.
+        let owner = if self.grants.super_users.iter().any(|it| plan::plain_name(it) == name) {
+            "a super user of the cluster"
+        } else if self.reserved.contains(&name) {
+            "a KafkaUser in the cluster's namespace"
+        } else {
+            return Ok(tenant);
+        };
+        let message = format!("spec.userName: {name} is {owner}; create the KafkaUser with another name");
+        Err(Outcome::degraded(NOT_PERMITTED, message, false))
+    }
+
+    fn verdict(&self, user: &KafkaUser, tenant: &KafkaTenant, allocation: &mut Allocation) -> UserVerdict {
+        let wanted = Wanted::of(user);
+        let has_access = self.has_access(user);
+        let mut held = if has_access { self.present.held(&user.username()) } else { Wanted::default() };
+        let mut acls = wanted.acls.iter().chain(&held.acls);
+        if self.readers.is_none() && acls.any(|it| is_read(it) && !it.name.starts_with(&tenant.spec.prefix)) {
+            return UserVerdict::Pending;
+        }
+        let forbidden = |entry: &AclEntry| Some((NOT_PERMITTED, self.forbidden(entry, user, tenant)?));
+        let problem = (self.grants.suspension.clone().map(|why| (NOT_ENFORCED, why)))
+            .or_else(|| wanted.acls.iter().find_map(forbidden))
+            .or_else(|| allocation.excess(!has_access, &wanted, &held, tenant));
+        let Some((reason, message)) = problem else {
+            allocation.add(i64::from(!has_access), &wanted.quotas, &held.quotas);
+            return UserVerdict::Admitted;
+        };
+        if !has_access {
+            return UserVerdict::Rejected(Outcome::degraded(reason, message, false));
+        }
+        let message = format!("{message}. Until then, changes to the user's ACLs and quotas are not applied");
+        let outcome = Outcome::degraded(reason, message, true);
+        held.acls.retain(|it| it.permission == acl::DENY || forbidden(it).is_none());
+        UserVerdict::Restricted(Restriction { outcome, acls: held.acls, quotas: held.quotas })
+    }
+
+    /// Whether `spec.readers` of the topic lets the user have this ACL for reading.
+    fn is_shared(&self, entry: &AclEntry, user: &KafkaUser, tenant: &str) -> bool {
+        let Some(readers) = self.readers else { return false };
+        let is_in = |list: &TenantsByTopic| list.get(&entry.name).is_some_and(|it| it.contains(tenant));
+        is_in(&readers.granted) || (is_in(&readers.frozen) && self.present.has_acl(&user.username(), entry))
+    }
+
+    /// Why a user of this tenant may not have the ACL.
+    fn forbidden(&self, entry: &AclEntry, user: &KafkaUser, tenant: &KafkaTenant) -> Option<String> {
+        let prefix = &tenant.spec.prefix;
+        let name = tenant.name_any();
+        let problem = match entry.resource_type {
+            acl::CLUSTER if entry.operation == acl::IDEMPOTENT_WRITE => return None,
+            acl::CLUSTER => "a tenant may have only IdempotentWrite on the cluster".to_owned(),
+            _ if is_read(entry) && self.is_shared(entry, user, &name) => return None,
+            _ if is_read(entry) && entry.name != "*" && !entry.name.starts_with(prefix) => {
+                format!("the topic's owner must add {name} to spec.readers of its KafkaTopic")
+            }
+            _ if !entry.name.starts_with(prefix) => {
+                format!("KafkaTenant {name} allows only names that start with {prefix}")
+            }
+            // A group's config names the topic for its dead-letter queue, and no ACL guards that write.
+            acl::GROUP if matches!(entry.operation, acl::ALL | acl::ALTER_CONFIGS) => {
+                "a tenant may not change group configs; list the operations instead, such as Read".to_owned()
+            }
+            acl::TOPIC | acl::GROUP | acl::TRANSACTIONAL_ID => return None,
+            _ => "a tenant may not use this resource type".to_owned(),
+        };
+        Some(format!("spec.authorization.acls: \"{}\" is not permitted: {problem}", acl::text(entry)))
+    }
+}
+
+fn no_room_to_revoke(tenant: &KafkaTenant) -> Outcome {
+    let message = format!(
+        "spec.authentication: KafkaTenant {} has used its share of the certificate revocation list; reuse \
+         the name of a deleted user, use a password, or ask the cluster's owner to rotate the clients CA",
+        tenant.name_any()
+    );
+    Outcome::degraded(LIMIT_EXCEEDED, message, false)
+}
+
+/// Whether `spec.readers` can permit this ACL.
+pub fn is_read(entry: &AclEntry) -> bool {
+    (entry.resource_type, entry.pattern_type) == (acl::TOPIC, acl::LITERAL)
+        && matches!(entry.operation, acl::READ | acl::DESCRIBE)
+}
+
+impl Allocation {
+    /// Adds users, and replaces the quotas `before` with `after`.
+    fn add(&mut self, users: i64, after: &BTreeMap<&'static str, f64>, before: &BTreeMap<&'static str, f64>) {
+        self.users += users;
+        let changes =
+            after.iter().map(|(key, it)| (key, *it)).chain(before.iter().map(|(key, it)| (key, -it)));
+        changes.for_each(|(key, change)| *self.quotas.entry(key).or_default() += change);
+    }
+
+    /// The limit that a user would exceed by going from `held` to `wanted`. Only an increase can exceed one.
+    #[expect(clippy::cast_precision_loss, reason = "Kafka stores quotas as doubles")]
+    fn excess(&self, is_new: bool, wanted: &Wanted, held: &Wanted, tenant: &KafkaTenant) -> Option<Problem> {
+        let name = tenant.name_any();
+        let sums = tenant.spec.quotas.unwrap_or_default();
+        let too_many = tenant.limits().users.filter(|limit| is_new && self.users >= *limit).map(|limit| {
+            format!(
+                "KafkaTenant {name} is limited to {limit} users; delete an unused one, or ask the cluster's \
+                 owner to raise spec.limits.users"
+            )
+        });
+        let quotas = [
+            ("producerByteRate", plan::PRODUCER_BYTE_RATE, sums.producer_byte_rate),
+            ("consumerByteRate", plan::CONSUMER_BYTE_RATE, sums.consumer_byte_rate),
+        ];
+        let too_fast = quotas.into_iter().find_map(|(field, key, limit)| {
+            let limit = limit?;
+            let of = |it: &BTreeMap<&str, f64>| it.get(key).copied().unwrap_or(0.0);
+            let increase = of(&wanted.quotas) - of(&held.quotas);
+            let fix = match wanted.quotas.contains_key(key) {
+                false => "so each user must set it",
+                true if increase > 0.0 && of(&self.quotas) + increase > limit as f64 => "so lower it",
+                true => return None,
+            };
+            Some(format!(
+                "spec.quotas.{field}: KafkaTenant {name} limits the sum over its users to {limit}, {fix}"
+            ))
+        });
+        too_many.or(too_fast).map(|message| (LIMIT_EXCEEDED, message))
+    }
+}
+
+#[cfg(test)]
+mod tests;

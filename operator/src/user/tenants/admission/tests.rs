@@ -1,0 +1,297 @@
+//! What the users of a tenant may have.
+
+use super::*;
+use crate::{
+    fixtures::{Dice, secured_cluster, tenant, tenant_resource},
+    ownership::OwnedKind,
+    user::tenants::record::RecordedUser,
+};
+use ottla_client::admin::Revocation;
+use ottla_quorum::MetadataImage;
+use ottla_wire::{
+    Uuid,
+    records::metadata::{AccessControlEntryRecord, ClientQuotaRecord, client_quota_record::EntityData},
+};
+use serde_json::{Value, json};
+
+fn user(namespace: &str, name: &str, age: i64, spec: &Value) -> KafkaUser {
+    serde_json::from_value(tenant_resource("KafkaUser", namespace, name, age, spec)).unwrap()
+}
+
+fn rule(type_: &str, pattern: &str, name: &str, operation: &str) -> Value {
+    json!({"resource": {"type": type_, "patternType": pattern, "name": name}, "operations": [operation]})
+}
+
+fn with_acls(namespace: &str, name: &str, rules: &[Value]) -> KafkaUser {
+    user(namespace, name, 0, &json!({"authorization": {"type": "simple", "acls": rules}}))
+}
+
+fn shared_with_red() -> TenantsByTopic {
+    [("blue.x".to_owned(), ["red".to_owned()].into())].into()
+}
+
+/// A cluster in which admitted and restricted users get what their verdicts say.
+#[derive(Default)]
+struct Scene {
+    tenants: Vec<KafkaTenant>,
+    readers: Option<Readers>,
+    record: TenantUserRecord,
+    image: MetadataImage,
+    revoked: RevocationList,
+}
+
+impl Scene {
+    fn new(spec: &Value) -> Self {
+        let tenants = vec![tenant("red", 1, spec), tenant("blue", 0, &json!({}))];
+        Self { tenants, readers: Some(Readers::default()), ..Self::default() }
+    }
+
+    fn apply(&mut self, users: &[KafkaUser]) -> Vec<UserVerdict> {
+        let admission = UserAdmission {
+            grants: &Grants::new(&secured_cluster(), self.tenants.clone(), &MetadataImage::default()),
+            reserved: ["red.monitor".to_owned()].into(),
+            record: &self.record,
+            cluster_uid: "restored",
+            present: &Present::new(&self.image),
+            readers: self.readers.as_ref(),
+            revoked: &self.revoked,
+        };
+        let mut owners = OwnerRecords::read(OwnedKind::User, &self.image);
+        let mut verdicts = admission.judge(&Vec::from_iter(users), &mut owners).0;
+        let verdicts: Vec<_> =
+            users.iter().map(|it| verdicts.remove(&it.qualified_name()).unwrap()).collect();
+        (self.record, self.image) = Default::default();
+        for (user, verdict) in users.iter().zip(&verdicts) {
+            match verdict {
+                UserVerdict::Admitted => self.give(user, Wanted::of(user)),
+                UserVerdict::Restricted(Restriction { acls, quotas, .. }) => {
+                    self.give(
+                        user,
+                        Wanted { acls: acls.clone(), quotas: quotas.clone(), ..Wanted::default() },
+                    );
+                }
+                UserVerdict::Rejected(_) | UserVerdict::Undecided(_) | UserVerdict::Pending => {}
+            }
+        }
+        verdicts
+    }
+
+    fn give(&mut self, user: &KafkaUser, wanted: Wanted) {
+        self.record.0.insert(
+            user.username(),
+            RecordedUser { resource: user.qualified_name(), ..RecordedUser::default() },
+        );
+        for acl in wanted.acls {
+            let id = u128::try_from(self.image.security.acls.values().count() + 1).unwrap();
+            let record = AccessControlEntryRecord {
+                id: Uuid::from_bytes(id.to_be_bytes()),
+                resource_type: acl.resource_type,
+                resource_name: acl.name.into(),
+                pattern_type: acl.pattern_type,
+                principal: plan::principal(&user.username()).into(),
+                host: acl.host.into(),
+                operation: acl.operation,
+                permission_type: acl.permission,
+                ..Default::default()
+            };
+            self.image.apply(&record.into()).unwrap();
+        }
+        for (key, value) in wanted.quotas {
+            let name = Some(user.username().into());
+            let entity =
+                vec![EntityData { entity_type: "user".into(), entity_name: name, ..Default::default() }];
+            self.image
+                .apply(&ClientQuotaRecord { entity, key: key.into(), value, ..Default::default() }.into())
+                .unwrap();
+        }
+    }
+
+    /// Each verdict as its reason, with `+` if the user keeps access.
+    fn reasons(&mut self, users: &[KafkaUser]) -> Vec<String> {
+        let reason = |verdict| match verdict {
+            UserVerdict::Admitted => "+".to_owned(),
+            UserVerdict::Restricted(it) => format!("+{}", it.outcome.reason),
+            UserVerdict::Rejected(it) | UserVerdict::Undecided(it) => it.reason.to_owned(),
+            UserVerdict::Pending => "pending".to_owned(),
+        };
+        self.apply(users).into_iter().map(reason).collect()
+    }
+
+    fn acls(&self, name: &str) -> Vec<String> {
+        Present::new(&self.image).held(name).made().acls
+    }
+}
+
+#[test]
+fn a_rejection_names_its_cause() {
+    let tls = json!({"authentication": {"type": "tls"}});
+    for (user, cause) in [
+        (user("green", "red.app", 0, &tls), "grants namespace green"),
+        (user("red", "blue.app", 0, &tls), "does not start with red."),
+        (user("red", "red.root", 0, &tls), "super user"),
+        (user("red", "red.monitor", 0, &tls), "KafkaUser in the cluster's namespace"),
+        (
+            with_acls("red", "red.app", &[rule("topic", "literal", "*", "Read")]),
+            "only names that start with red.",
+        ),
+        (
+            with_acls("red", "red.app", &[rule("topic", "literal", "blue.x", "Read")]),
+            "add red to spec.readers",
+        ),
+        (with_acls("red", "red.app", &[rule("group", "prefix", "red.", "All")]), "group configs"),
+        (
+            with_acls("red", "red.app", &[rule("cluster", "literal", "kafka-cluster", "Create")]),
+            "IdempotentWrite",
+        ),
+    ] {
+        let verdict = Scene::new(&json!({})).apply(&[user]).remove(0);
+        assert!(matches!(&verdict, UserVerdict::Rejected(it) if it.message.contains(cause)), "{verdict:?}");
+    }
+}
+
+#[test]
+fn a_forbidden_edit_changes_nothing_and_a_withdrawn_reader_loses_only_that_acl() {
+    let mut scene = Scene::new(&json!({}));
+    scene.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
+    let rules = [rule("topic", "prefix", "red.", "Write"), rule("topic", "literal", "blue.x", "Read")];
+    assert_eq!(scene.reasons(&[with_acls("red", "red.app", &rules)]), ["+"]);
+    let before = scene.acls("red.app");
+    let wildcard = [with_acls("red", "red.app", &[rule("topic", "literal", "*", "All")])];
+    assert_eq!(scene.reasons(&wildcard), ["+NotPermitted"]);
+    assert_eq!(scene.acls("red.app"), before);
+    scene.readers = Some(Readers::default());
+    assert_eq!(scene.reasons(&[with_acls("red", "red.app", &rules)]), ["+NotPermitted"]);
+    assert_eq!(scene.acls("red.app"), ["allow Write topic prefix * red."]);
+    scene.readers = None;
+    assert_eq!(scene.reasons(&[with_acls("red", "red.app", &rules)]), ["pending"]);
+}
+
+#[test]
+fn a_frozen_reader_keeps_its_acls_and_gets_no_more() {
+    let users =
+        ["red.old", "red.new"].map(|it| with_acls("red", it, &[rule("topic", "literal", "blue.x", "Read")]));
+    let mut scene = Scene::new(&json!({}));
+    scene.readers = Some(Readers { granted: shared_with_red(), ..Readers::default() });
+    assert_eq!(scene.reasons(&users[..1]), ["+"]);
+
+    scene.readers = Some(Readers { frozen: shared_with_red(), ..Readers::default() });
+    assert_eq!(scene.reasons(&users), ["+", NOT_PERMITTED]);
+}
+
+#[test]
+fn limits_block_only_new_users_and_higher_quotas() {
+    let limits = |users, sum| json!({"limits": {"users": users}, "quotas": {"producerByteRate": sum}});
+    let rated = |name, age, rate| user("red", name, age, &json!({"quotas": {"producerByteRate": rate}}));
+    let mut scene = Scene::new(&limits(2, 100));
+    let users = [rated("red.a", 3, 60), rated("red.b", 2, 50), rated("red.c", 1, 40), rated("red.d", 0, 1)];
+    assert_eq!(scene.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
+    scene.tenants[0] = tenant("red", 1, &limits(1, 10));
+    assert_eq!(scene.reasons(&users), ["+", LIMIT_EXCEEDED, "+", LIMIT_EXCEEDED]);
+    assert_eq!(scene.reasons(&[rated("red.a", 3, 61), rated("red.c", 1, 30)]), ["+LimitExceeded", "+"]);
+    assert_eq!(scene.reasons(&[user("red", "red.a", 3, &json!({}))]), ["+LimitExceeded"], "it needs a quota");
+}
+
+#[test]
+fn a_user_name_stays_with_the_resource_that_has_it() {
+    let mut scene = Scene::new(&json!({}));
+    let named = |name, age| user("red", name, age, &json!({"userName": "red.app"}));
+    assert_eq!(scene.reasons(&[named("young", 0)]), ["+"]);
+    assert_eq!(scene.reasons(&[named("old", 9), named("young", 0)]), ["Conflict", "+"]);
+}
+
+#[test]
+fn a_tenant_that_keeps_replacing_its_certificate_users_cannot_fill_the_revocation_list() {
+    let mut scene = Scene::new(&json!({}));
+    let certified = |team: &str, index: usize| {
+        user(team, &format!("{team}.{index:056}"), 0, &json!({"authentication": {"type": "tls"}}))
+    };
+    for round in 0..6 {
+        let users: Vec<_> = (0..1_000).map(|index| certified("red", round * 1_000 + index)).collect();
+        scene.apply(&users);
+        let deleted = std::mem::take(&mut scene.record.0).into_keys();
+        scene.revoked.subjects.extend(deleted.map(|it| (it, Revocation::default())));
+    }
+    assert!((2_000..2_200).contains(&scene.revoked.subjects.len()));
+
+    let with_password = user("red", "red.app", 0, &json!({"authentication": {"type": "scram-sha-512"}}));
+    let users = [certified("red", 9_999), certified("red", 0), with_password, certified("blue", 0)];
+    assert_eq!(scene.reasons(&users), [LIMIT_EXCEEDED, "+", "+", "+"]);
+}
+
+const PREFIXES: [&str; 6] = ["a.", "a_", "a.b.", "a-", "b.", "kafka-"];
+const NAMES: [&str; 12] =
+    ["*", "a", "a.", "a.x", "a_x", "a.b.", "a.b.x", "a-x", "b.", "b.x", "k", "kafka-cluster"];
+const TYPES: [&str; 4] = ["topic", "group", "transactionalId", "cluster"];
+const OPERATIONS: [&str; 11] = [
+    "All",
+    "Read",
+    "Write",
+    "Create",
+    "Delete",
+    "Alter",
+    "Describe",
+    "ClusterAction",
+    "DescribeConfigs",
+    "AlterConfigs",
+    "IdempotentWrite",
+];
+
+fn random_user(dice: &mut Dice, tenant: &KafkaTenant) -> KafkaUser {
+    let random_rule = |dice: &mut Dice| {
+        let type_ = TYPES[dice.below(8).saturating_sub(4)];
+        let pattern = ["literal", "prefix"][dice.below(2)];
+        let operation = if dice.one_in(2) { "Read" } else { OPERATIONS[dice.below(11)] };
+        rule(
+            type_,
+            pattern,
+            if type_ == "cluster" { "kafka-cluster" } else { NAMES[dice.below(12)] },
+            operation,
+        )
+    };
+    let rules: Vec<_> = (0..=dice.below(2)).map(|_| random_rule(dice)).collect();
+    let mut user = with_acls(&tenant.name_any(), "app", &rules);
+    user.spec.user_name = Some(format!("{}app", tenant.spec.prefix));
+    user
+}
+
+/// Matches as Kafka's authorizer does, and shares no logic with the admission.
+fn reaches(acl: &AccessControlEntryRecord, name: &str) -> bool {
+    match acl.pattern_type {
+        4 => name.starts_with(&*acl.resource_name),
+        _ => [name, "*"].contains(&&*acl.resource_name),
+    }
+}
+
+#[test]
+fn no_history_of_edits_gives_a_user_access_outside_its_prefix_without_a_grant() {
+    let mut own = 0;
+    let mut shared = 0;
+    for seed in 0..3_000 {
+        let dice = &mut Dice::new(seed);
+        let grant = |(name, age)| tenant(name, age, &json!({"prefix": PREFIXES[dice.below(6)]}));
+        let mut scene = Scene { tenants: [("red", 1), ("blue", 0)].map(grant).into(), ..Scene::default() };
+        for _ in 0..6 {
+            let granted = NAMES[1..].iter().filter(|_| dice.one_in(2));
+            let readers: TenantsByTopic =
+                granted.map(|it| ((*it).to_owned(), ["red".to_owned()].into())).collect();
+            scene.readers = Some(Readers { granted: readers.clone(), ..Readers::default() });
+            let users: Vec<_> = scene.tenants.iter().map(|it| random_user(dice, it)).collect();
+            scene.apply(&users);
+            for acl in scene.image.security.acls.values() {
+                let resource = &scene.record.0[acl.principal.trim_start_matches("User:")].resource;
+                let owner = resource.split('/').next().unwrap();
+                for name in NAMES.iter().chain(&["other"]).filter(|it| reaches(acl, it)) {
+                    let first = scene.tenants.iter().find(|it| name.starts_with(&it.spec.prefix));
+                    let is_read = acl.resource_type == 2 && [3, 8].contains(&acl.operation);
+                    match acl.resource_type {
+                        4 => assert_eq!(acl.operation, 12, "seed {seed}"),
+                        _ if first.is_some_and(|it| it.name_any() == owner) => own += 1,
+                        _ if is_read && owner == "red" && readers.contains_key(*name) => shared += 1,
+                        _ => panic!("seed {seed}: {acl:?} reaches {name}"),
+                    }
+                }
+            }
+        }
+    }
+    assert!(own > 500 && shared > 500, "too little was admitted: {own} and {shared}");
+}

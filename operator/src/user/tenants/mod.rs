@@ -1,0 +1,491 @@
+//! Reconciles the `KafkaUser`s of other namespaces, as far as they differ from the cluster's own.
+//!
+//! Only those that `admission` lets in take the ordinary steps. A rejected or deleted one never
+//! decides what is removed from Kafka: every recorded user without an admitted resource is revoked.
+
+mod admission;
+mod grant_record;
+mod plan;
+mod record;
+mod recovery;
+mod revocation_budget;
+mod view;
+
+use self::{
+    admission::{UserAdmission, UserVerdict},
+    grant_record::GrantRecord,
+    plan::{ForbiddenAcls, RevocationPlan, TenantSurvey},
+    record::{RecordLocation, RecordedUser, TenantRecord, TenantUserRecord},
+    view::TenantView,
+};
+use super::{
+    acl, finalizer,
+    plan::{Present, principal},
+    reconcile::{Input, Pass, PassError},
+    revocation, status, tokens, tombstone,
+    work::{Known, UserAction, Work, has_credentials},
+};
+use crate::{
+    context::{Context, report},
+    fault_injection::Bug,
+    ownership::{self, OwnedKind, OwnerRecords},
+    tenant::{grants, withdrawals},
+    triggers::ClusterKey,
+};
+use k8s_openapi::api::core::v1::Secret;
+use kube::{ResourceExt, runtime::events::EventType};
+use ottla_api::{KafkaUser, conditions::Outcome};
+use ottla_client::admin::RevocationList;
+use ottla_quorum::image::ConfigResource;
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    sync::{Arc, atomic::AtomicUsize},
+};
+
+/// Users that one reconciliation revokes.
+const BATCH: usize = 250;
+/// Users that get an event in one reconciliation.
+const EVENTS: usize = 10;
+
+/// What one reconciliation of a cluster leaves to the next.
+#[derive(Default)]
+pub struct TenantUsers {
+    /// As it was last read or written.
+    record: Option<TenantRecord>,
+    /// The `KafkaCluster` under which the record was read.
+    cluster_uid: Option<String>,
+    /// `None` while the tenants or the cluster's metadata are unknown.
+    plan: Option<RevocationPlan>,
+    /// The notes in Kafka about grants that are in effect again.
+    obsolete_notes: Vec<ConfigResource>,
+    /// The owners of prefixes, to be saved before a user gets access.
+    pub prefix_owners: Option<OwnerRecords>,
+    /// The owners of users, with the decisions about the tenants' resources.
+    pub user_owners: Option<OwnerRecords>,
+    /// The user names of the tenants' resources, including rejected ones.
+    pub claimed: BTreeSet<String>,
+}
+
+/// The verdicts by qualified name, or what all users wait for.
+type Verdicts = Result<BTreeMap<String, UserVerdict>, Outcome>;
+
+impl TenantUsers {
+    /// Whether nothing is known.
+    pub fn is_empty(&self) -> bool {
+        self.record.is_none()
+    }
+
+    /// Whether [`Self::revoke`] has anything to do even if no user was admitted.
+    pub fn has_work(&self) -> bool {
+        let has_withdrawals = self.record.as_ref().is_some_and(|it| !it.grants.withdrawn.is_empty());
+        let has_forbidden = self.plan.as_ref().is_some_and(|it| !it.forbidden.is_empty());
+        has_withdrawals
+            || has_forbidden
+            || self.unrevoked().next().is_some()
+            || !self.obsolete_notes.is_empty()
+    }
+
+    /// The user names that no resource may use until they are revoked.
+    pub fn unrevoked(&self) -> impl Iterator<Item = &String> {
+        self.plan.iter().flat_map(|it| it.stale.union(&it.token_owners))
+    }
+
+    /// Returns the users that take the ordinary steps, and finishes the others. A failure affects no user of
+    /// the cluster's own namespace.
+    pub async fn admit(
+        &mut self,
+        input: &Input,
+        mut known: HashMap<String, &mut Known>,
+        clients_ca: &mut Option<Secret>,
+        context: &Context,
+    ) -> (Vec<Arc<KafkaUser>>, Result<(), PassError>) {
+        let (tenants, mut admitted): (Vec<_>, Vec<_>) =
+            input.users.iter().cloned().partition(|it| it.is_of_tenant());
+        // A restore brings another record, and no reconciliation may have seen the cluster absent.
+        let cluster_uid = input.live_cluster().and_then(ResourceExt::uid);
+        let record = self.record.take().filter(|_| cluster_uid.is_some() && cluster_uid == self.cluster_uid);
+        let claimed = tenants.iter().map(|it| it.username()).collect();
+        *self = Self { record, cluster_uid, claimed, ..Self::default() };
+
+        let verdicts = match self.judge(input, clients_ca, context).await {
+            Ok(verdicts) => verdicts,
+            Err(error) => return (admitted, Err(error)),
+        };
+
+        let events = AtomicUsize::new(0);
+        let mut result = Ok(());
+        for user in tenants {
+            let name = user.qualified_name();
+            let Some(known) = known.remove(&name) else { continue };
+            known.has_recorded_certificate =
+                self.record.as_ref().is_some_and(|it| it.users.has_certificate(&revocation::subject(&user)));
+            let done = match verdicts.as_ref().map(|it| it.get(&name)) {
+                _ if user.metadata.deletion_timestamp.is_some() => {
+                    self.release(&user, known, input, verdicts.as_ref().err(), context).await
+                }
+                Ok(Some(UserVerdict::Admitted)) => {
+                    known.restriction = None;
+                    admitted.push(user);
+                    continue;
+                }
+                Ok(Some(UserVerdict::Restricted(restriction))) => {
+                    known.restriction = Some(restriction.clone());
+                    admitted.push(user);
+                    continue;
+                }
+                Ok(Some(UserVerdict::Rejected(why))) => {
+                    status::reject(&user, known, why, &events, context).await
+                }
+                Ok(Some(UserVerdict::Undecided(why))) | Err(why) => {
+                    status::report_waiting(&user, known, why, &events, context).await
+                }
+                Ok(_) => Ok(()),
+            };
+            result = result.and(done);
+        }
+        (admitted, result)
+    }
+
+    async fn judge(
+        &mut self,
+        input: &Input,
+        clients_ca: &mut Option<Secret>,
+        context: &Context,
+    ) -> Result<Verdicts, PassError> {
+        let key = &input.key;
+        let Some(cluster) = input.live_cluster() else { return Ok(Err(key.not_found_for_member())) };
+        let Some(tenants) = context.tenants.of(key) else { return Ok(Err(grants::unknown(key))) };
+        if self.record(key, context).await?.is_empty() && tenants.is_empty() && self.claimed.is_empty() {
+            context.tenants.set_user_counts(key, BTreeMap::new());
+            context.tenants.set_unmanaged_users(key, BTreeMap::new());
+            return Ok(Ok(BTreeMap::new()));
+        }
+        let Some(image) = context.metadata.image(key).filter(|it| !ownership::is_restoring(cluster, it))
+        else {
+            return Ok(Err(key.not_ready("is not ready yet")));
+        };
+
+        let view = TenantView::new(input, cluster, tenants, &image);
+        match self.follow_grants(&view, context).await {
+            Ok(None) => {}
+            Ok(Some(waiting)) => return Ok(Err(waiting)),
+            // A full record must not block the revocations that shorten it.
+            Err(PassError::Write(error)) if error.refusal().is_some() => {
+                tracing::warn!(cluster = key.name, %error, "failed to record tenant grants; will retry");
+            }
+            Err(error) => return Err(error),
+        }
+
+        let record = self.record(key, context).await?;
+        let revoked = view.revocation_list(&record.users, clients_ca, context).await?;
+        Ok(Ok(self.decide(view, &revoked, context)))
+    }
+
+    /// Brings the record up to date with the grants. Returns what all users wait for, if it is too early.
+    async fn follow_grants(
+        &mut self,
+        view: &TenantView<'_>,
+        context: &Context,
+    ) -> Result<Option<Outcome>, PassError> {
+        // `restore cluster` can change the record while the KafkaCluster waits for its CAs.
+        self.record.take_if(|it| !it.is_empty() && it.grants.cluster != view.cluster_uid);
+
+        let key = view.key;
+        let record = self.record(key, context).await?;
+        let grants = view.next_grants(&record.grants);
+        if grants == record.grants || (grants.is_empty() && record.is_empty()) {
+            return Ok(None);
+        }
+
+        let is_new_cluster =
+            grants.cluster != record.grants.cluster || grants.cluster_id != record.grants.cluster_id;
+        if is_new_cluster || !grants.withdrawn.is_empty() {
+            if finalizer::go_with_others(&key.namespace, context).await? {
+                return Ok(Some(key.not_ready("is being deleted")));
+            }
+            // Users without a resource cannot be brought back, so a stale watch must not end their grant.
+            if !view.is_current(context).await? {
+                return Ok(Some(grants::unknown(key)));
+            }
+        }
+
+        let unchecked: Vec<_> = match is_new_cluster {
+            true => grants.granted.union(&grants.withdrawn).cloned().collect(),
+            false => grants.granted.difference(&record.grants.granted).cloned().collect(),
+        };
+        let mut users = record.users.clone();
+        if !Bug::RestoredUserForgotten.is_injected() {
+            view.recovery(&record.grants).run(&mut users, &unchecked, key, context).await?;
+        }
+        self.update(key, |record| *record = TenantRecord { users, grants }, context).await?;
+        Ok(None)
+    }
+
+    /// Returns the verdicts, and keeps what the later steps need.
+    fn decide(
+        &mut self,
+        view: TenantView<'_>,
+        revoked: &RevocationList,
+        context: &Context,
+    ) -> BTreeMap<String, UserVerdict> {
+        let Some(record) = &self.record else { return BTreeMap::new() };
+        let readers = context.tenants.readers(view.key);
+        let admission = UserAdmission {
+            grants: &view.grants,
+            cluster_uid: &view.cluster_uid,
+            reserved: view.protected.clone(),
+            record: &record.users,
+            present: &view.present,
+            readers: readers.as_deref(),
+            revoked,
+        };
+        let staying: Vec<_> =
+            view.users.iter().copied().filter(|it| it.metadata.deletion_timestamp.is_none()).collect();
+        let mut owners = OwnerRecords::read(OwnedKind::User, view.image);
+        let (verdicts, counts) = admission.judge(&staying, &mut owners);
+
+        let survey = TenantSurvey {
+            admission: &admission,
+            verdicts: &verdicts,
+            users: &view.users,
+            protected: &view.protected,
+        };
+        let plan = survey.plan(&record.grants, |it| context.tenants.is_watched(it));
+        context.tenants.set_user_counts(view.key, counts);
+        context.tenants.set_unmanaged_users(view.key, survey.unmanaged(&plan));
+
+        // The record can also have grants that are not in effect, such as those of an undecided prefix.
+        let in_effect = GrantRecord::default().follow(&view.grants).granted;
+        self.obsolete_notes = withdrawals::obsolete_notes(&in_effect, view.image);
+        self.plan = Some(plan);
+        self.user_owners = Some(owners);
+        self.prefix_owners = Some(view.grants.owners);
+        verdicts
+    }
+
+    /// Lets a deleted resource go once its user is revoked, or at once if that would block another deletion.
+    async fn release(
+        &mut self,
+        user: &KafkaUser,
+        known: &mut Known,
+        input: &Input,
+        waiting: Option<&Outcome>,
+        context: &Context,
+    ) -> Result<(), PassError> {
+        if !known.is_held {
+            return Ok(());
+        }
+        let name = user.qualified_name();
+        if input.live_cluster().is_none() && !finalizer::go_with_others(&input.key.namespace, context).await?
+        {
+            let mark = |record: &mut TenantRecord| {
+                record.users.0.values_mut().filter(|it| it.resource == name).for_each(|it| it.deleted = true);
+            };
+            self.update(&input.key, mark, context).await?;
+        }
+        if finalizer::go_with_others(&user.namespace().unwrap_or_default(), context).await? {
+            return finalizer::release(user, known, context).await;
+        }
+
+        let is_unrecorded =
+            self.record.as_ref().is_some_and(|it| it.users.0.values().all(|it| it.resource != name));
+        if is_unrecorded || input.live_cluster().is_none() {
+            if self.may_keep_access(&name, known) && !Bug::RestoredUserForgotten.is_injected() {
+                recovery::note_deleted(user, &known.status, &input.key, context).await?;
+            }
+            finalizer::delete_secret(user, context).await?;
+            return finalizer::release(user, known, context).await;
+        }
+
+        let Some(waiting) = waiting else { return Ok(()) };
+        let alone = input.with_users(vec![Arc::new(user.clone())]);
+        status::tell_deleted(&alone, waiting, [(name, known)].into(), context).await
+    }
+
+    /// Whether a deleted resource's user may have access although the record cannot revoke it.
+    fn may_keep_access(&self, resource: &str, known: &Known) -> bool {
+        has_credentials(&known.status) && self.plan.as_ref().is_none_or(|it| it.unrecorded.contains(resource))
+    }
+
+    /// Records the users that are about to get access or a certificate. If that fails, they get nothing.
+    pub async fn enroll(&mut self, pass: &Pass<'_>, works: &mut [Work<'_>]) {
+        let cluster = pass.input.cluster.as_ref().and_then(ResourceExt::uid).unwrap_or_default();
+        let mut changed = BTreeMap::new();
+        let mut lost = Vec::new();
+        for work in works.iter().filter(|it| it.user.is_of_tenant() && it.action == UserAction::Settle) {
+            let old = self.record.as_ref().and_then(|it| it.users.0.get(&work.username));
+            if old.is_none_or(|it| it.cluster != cluster) {
+                lost.extend(revocation::lost_entry(pass, work));
+            }
+            let new = RecordedUser {
+                resource: work.user.qualified_name(),
+                uid: work.user.uid().unwrap_or_default(),
+                cluster: cluster.clone(),
+                deleted: false,
+                deleted_at: None,
+                expires: old.and_then(|it| it.expires).max(work.not_after.map(|it| it.as_second())),
+            };
+            changed.extend((old != Some(&new)).then(|| (work.username.clone(), new)));
+        }
+        if changed.is_empty() {
+            return;
+        }
+
+        let add = |record: &mut TenantRecord| {
+            for (name, new) in &changed {
+                let expires = record.users.0.get(name).and_then(|it| it.expires).max(new.expires);
+                record.users.0.insert(name.clone(), RecordedUser { expires, ..new.clone() });
+            }
+        };
+        let mut recorded = revocation::restore_entries(pass, lost).await;
+        if recorded.is_ok() {
+            recorded = self.update(&pass.input.key, add, pass.context).await;
+        }
+        if let Err(error) = recorded {
+            for work in works.iter_mut().filter(|it| changed.contains_key(&it.username)) {
+                work.failed(PassError::TenantRecord(error.to_string()));
+            }
+        }
+    }
+
+    /// Takes away the access that has ended. Returns whether the users must be judged again.
+    ///
+    /// # Errors
+    /// Kafka or the API server does not respond.
+    pub async fn revoke(&mut self, pass: &Pass<'_>, present: &Present<'_>) -> Result<bool, PassError> {
+        let key = &pass.input.key;
+        let context = pass.context;
+        let Some((plan, record)) = self.plan.as_ref().zip(self.record.as_ref()) else { return Ok(false) };
+        // A team can keep its user from being reconciled, so this does not wait for that.
+        delete_forbidden(pass, &plan.forbidden).await?;
+        withdrawals::delete_notes(&self.obsolete_notes, &pass.admin).await?;
+
+        // Grants and resources also disappear with the cluster's namespace or the CRD.
+        if (plan.stale.is_empty() && record.grants.withdrawn.is_empty())
+            || finalizer::go_with_others(&key.namespace, context).await?
+            || finalizer::is_crd_deleted(finalizer::CRD, context).await?
+            || finalizer::is_crd_deleted("kafkatenants.ottla.dev", context).await?
+        {
+            return Ok(false);
+        }
+
+        withdrawals::note(&record.grants.withdrawn, &pass.image, &pass.admin).await?;
+        if !plan.stale.is_empty() {
+            let batch = plan.stale.iter().take(BATCH).cloned().collect();
+            return self.revoke_users(batch, pass, present).await;
+        }
+        if !tokens::expire(pass, &plan.token_owners).await?.is_empty() {
+            return Ok(false);
+        }
+
+        let finish = |record: &mut TenantRecord| {
+            record.grants.withdrawn.clear();
+            record.grants.ended.clear();
+        };
+        self.update(key, finish, context).await.map(|()| true)
+    }
+
+    /// Removes ACLs, passwords, quotas, certificates and tokens. Returns whether any user was finished.
+    async fn revoke_users(
+        &mut self,
+        batch: Vec<String>,
+        pass: &Pass<'_>,
+        present: &Present<'_>,
+    ) -> Result<bool, PassError> {
+        let key = &pass.input.key;
+        let record = &self.record(key, pass.context).await?.users;
+        // Nothing would show these subjects once their ACLs are gone, and their expiry is unknown.
+        let subjects: Vec<_> = batch
+            .iter()
+            .filter(|name| !record.0.contains_key(*name) && could_be_issued(name))
+            .map(|name| (name.clone(), i64::MAX))
+            .collect();
+        revocation::revoke_subjects(pass, subjects).await?;
+
+        let users: Vec<_> = batch.iter().map(|name| stand_in(key, name, record, present)).collect();
+        let (revoked, failure) = tombstone::remove_from_kafka(pass, &users, present).await;
+        let mut names: BTreeSet<_> = revoked.into_iter().map(KafkaUser::username).collect();
+        let certificates: Vec<_> =
+            names.iter().filter_map(|name| Some((name.clone(), record.0.get(name)?.expires?))).collect();
+        revocation::revoke_subjects(pass, certificates).await?;
+
+        let unfinished = tokens::expire(pass, &names).await?;
+        names.retain(|name| !unfinished.contains(name));
+        self.update(key, |record| record.users.0.retain(|name, _| !names.contains(name)), pass.context)
+            .await?;
+        for name in &names {
+            tracing::info!(user = name, cluster = key.name, "revoked the access of a tenant's user");
+        }
+        failure.map_or(Ok(!names.is_empty()), Err)
+    }
+
+    async fn record(&mut self, key: &ClusterKey, context: &Context) -> Result<&TenantRecord, kube::Error> {
+        if self.record.is_none() {
+            self.record = Some(TenantRecord::read(&RecordLocation::of_cluster(key), context).await?);
+        }
+        Ok(self.record.get_or_insert_default())
+    }
+
+    async fn update(
+        &mut self,
+        key: &ClusterKey,
+        change: impl FnOnce(&mut TenantRecord),
+        context: &Context,
+    ) -> Result<(), PassError> {
+        let mut record = self.record(key, context).await?.clone();
+        change(&mut record);
+        // A write can succeed without a response, so the record is read again after a failure.
+        if self.record.take().as_ref() != Some(&record) {
+            record.save(&RecordLocation::of_cluster(key), context).await?;
+        }
+        self.record = Some(record);
+        Ok(())
+    }
+}
+
+/// Whether a `KafkaUser`'s certificate can have this subject.
+fn could_be_issued(username: &str) -> bool {
+    let is_valid = |it: char| it.is_ascii_alphanumeric() || "._@-".contains(it);
+    username.strip_prefix("CN=").is_some_and(|name| name.chars().all(is_valid))
+}
+
+/// A deleted resource that has created everything that the user is to lose.
+fn stand_in(
+    key: &ClusterKey,
+    name: &str,
+    record: &TenantUserRecord,
+    present: &Present<'_>,
+) -> Arc<KafkaUser> {
+    let mut held = present.held(name);
+    // A user that was set up by hand may still authenticate in another way, so its restrictions stay.
+    if !record.0.contains_key(name) {
+        held.acls.retain(|it| it.permission != acl::DENY);
+        held.quotas.clear();
+    }
+    Arc::new(tombstone::deleted_user(&key.name, name, held.made()))
+}
+
+async fn delete_forbidden(pass: &Pass<'_>, forbidden: &[ForbiddenAcls]) -> Result<(), PassError> {
+    let principals: Vec<_> = forbidden.iter().map(|it| principal(&it.username)).collect();
+    let mut acls = Vec::new();
+    for (user, principal) in forbidden.iter().zip(&principals) {
+        acls.extend(user.entries.iter().map(|entry| (principal.as_str(), entry)));
+    }
+    for batch in acls.chunks(BATCH) {
+        pass.admin.delete_acls(batch).await?.into_iter().try_for_each(|it| it)?;
+    }
+
+    for (index, user) in forbidden.iter().enumerate() {
+        let note = format!(
+            "deleted ACLs that the KafkaTenant of user {} does not allow. To share a topic, list the \
+             tenant in spec.readers of its KafkaTopic, and add the ACL to this KafkaUser. Deleted: {}",
+            user.username,
+            Vec::from_iter(user.entries.iter().map(acl::text)).join("; ")
+        );
+        tracing::info!(cluster = pass.input.key.name, "{note}");
+        if index < EVENTS {
+            report::event(pass.context, &user.resource, EventType::Warning, "AclRemoved", note).await;
+        }
+    }
+    Ok(())
+}

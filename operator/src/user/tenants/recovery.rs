@@ -1,0 +1,186 @@
+//! Completes a record of tenants' users that is older than the cluster's data, as after a restore.
+//!
+//! The teams' namespaces have what the record lacks: the statuses of their `KafkaUser`s, and a note of those
+//! that were deleted while they could not be revoked. A team can edit that note, so it only ever revokes
+//! users under the team's own prefix. It is never deleted, because a restore may be repeated.
+
+use super::{
+    grant_record::GrantRecord,
+    record::{RecordLocation, RecordedUser, TenantRecord, TenantUserRecord},
+};
+use crate::{
+    clock,
+    cluster::observe::permitted,
+    context::Context,
+    tenant::withdrawals::NamespaceGrant,
+    triggers::ClusterKey,
+    user::{
+        plan::{Present, plain_name},
+        reconcile::PassError,
+        work::has_credentials,
+    },
+};
+use futures::{StreamExt, stream};
+use jiff::Timestamp;
+use kube::ResourceExt;
+use ottla_api::{KafkaUser, KafkaUserStatus};
+use std::collections::BTreeSet;
+
+/// Concurrent requests.
+const AT_ONCE: usize = 8;
+
+/// The input of a recovery.
+pub struct UserRecovery<'a> {
+    /// The grants under which this data was last reconciled, if they are known.
+    pub predecessor: Option<&'a GrantRecord>,
+    /// The UID of the `KafkaCluster`.
+    pub cluster_uid: &'a str,
+    /// The tenants' resources, including terminating ones.
+    pub users: &'a [&'a KafkaUser],
+    /// Names, without `CN=`, that never belong to a tenant.
+    pub protected: &'a BTreeSet<String>,
+    /// What Kafka has.
+    pub present: &'a Present<'a>,
+}
+
+impl UserRecovery<'_> {
+    /// Adds to `record` what the namespaces of `grants` know.
+    ///
+    /// # Errors
+    /// The API server does not respond.
+    pub async fn run(
+        &self,
+        record: &mut TenantUserRecord,
+        grants: &[NamespaceGrant],
+        cluster: &ClusterKey,
+        context: &Context,
+    ) -> Result<(), kube::Error> {
+        let reads: Vec<_> = grants.iter().map(|it| read_deleted(cluster, &it.namespace, context)).collect();
+        let mut notes = stream::iter(reads).buffered(AT_ONCE);
+        for grant in grants {
+            let deleted = notes.next().await.transpose()?.unwrap_or_default();
+            self.recover(record, grant, deleted);
+        }
+        Ok(())
+    }
+
+    fn recover(&self, record: &mut TenantUserRecord, grant: &NamespaceGrant, mut deleted: TenantUserRecord) {
+        // The predecessor has taken over the earlier deletions, and the names may be in use again.
+        if let Some(predecessor) = self.predecessor.filter(|it| it.granted.contains(grant)) {
+            deleted.0.retain(|_, user| user.deleted_at.is_none_or(|at| at >= predecessor.notes_read_at));
+        }
+
+        for user in self.users.iter().filter(|it| it.metadata.namespace.as_ref() == Some(&grant.namespace)) {
+            let Some(status) = user.status.as_ref().filter(|it| has_credentials(it)) else { continue };
+            let Some(name) = &status.username else { continue };
+            let found = recorded(user, status);
+
+            // A successor that has been reconciled has replaced the deleted user's access.
+            if deleted.0.get(name).is_some_and(|it| it.uid != found.uid) {
+                deleted.0.remove(name);
+            }
+            self.merge(record, grant, name, found);
+        }
+
+        for (name, user) in deleted.0 {
+            let found = RecordedUser { deleted: true, expires: user.expires, ..RecordedUser::default() };
+            self.merge(record, grant, &name, found);
+        }
+    }
+
+    fn merge(&self, record: &mut TenantUserRecord, grant: &NamespaceGrant, name: &str, found: RecordedUser) {
+        let old = record.0.get(name);
+        let is_granted =
+            plain_name(name).starts_with(&grant.prefix) && !self.protected.contains(plain_name(name));
+        let is_news = match old {
+            Some(old) => old.cluster != self.cluster_uid && !old.deleted,
+            None => self.present.has_access(name),
+        };
+
+        if is_granted && is_news {
+            let expires =
+                old.and_then(|it| it.expires).max(found.expires.filter(|_| name.starts_with("CN=")));
+            record.0.insert(name.to_owned(), RecordedUser { expires, ..found });
+        }
+    }
+}
+
+/// Notes in a resource's own namespace that it was deleted before its user was revoked.
+///
+/// # Errors
+/// The API server does not respond, or rejects the note.
+pub async fn note_deleted(
+    user: &KafkaUser,
+    status: &KafkaUserStatus,
+    cluster: &ClusterKey,
+    context: &Context,
+) -> Result<(), PassError> {
+    let location = RecordLocation::of_team(cluster, &user.namespace().unwrap_or_default());
+    let mut note = TenantRecord::read(&location, context).await?;
+
+    let name = status.username.clone().unwrap_or_else(|| user.username());
+    let deleted_at = Some(clock::now().as_second());
+    note.users.0.insert(name, RecordedUser { deleted: true, deleted_at, ..recorded(user, status) });
+    Ok(note.save(&location, context).await?)
+}
+
+async fn read_deleted(
+    cluster: &ClusterKey,
+    namespace: &str,
+    context: &Context,
+) -> Result<TenantUserRecord, kube::Error> {
+    if !context.tenants.is_watched(namespace) {
+        return Ok(TenantUserRecord::default());
+    }
+    let note = permitted(TenantRecord::read(&RecordLocation::of_team(cluster, namespace), context).await)?;
+    Ok(note.unwrap_or_default().users)
+}
+
+/// The entry of a resource that an earlier `KafkaCluster` has reconciled.
+fn recorded(user: &KafkaUser, status: &KafkaUserStatus) -> RecordedUser {
+    let not_after = status.certificate_not_after.as_ref().and_then(|it| it.parse::<Timestamp>().ok());
+    RecordedUser {
+        resource: user.qualified_name(),
+        uid: user.uid().unwrap_or_default(),
+        expires: not_after.map(Timestamp::as_second),
+        ..RecordedUser::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fixtures::tenant_resource;
+    use ottla_quorum::MetadataImage;
+    use ottla_wire::records::metadata::UserScramCredentialRecord;
+    use serde_json::json;
+
+    #[test]
+    fn a_teams_note_revokes_only_its_own_users_that_have_no_successor() {
+        let names = ["red.unknown", "red.gone", "red.again", "red.root", "blue.app"];
+        let mut image = MetadataImage::default();
+        for name in &names[1..] {
+            let password =
+                UserScramCredentialRecord { name: (*name).into(), mechanism: 2, ..Default::default() };
+            image.apply(&password.into()).unwrap();
+        }
+        let mut successor = tenant_resource("KafkaUser", "red", "red.again", 0, &json!({}));
+        successor["status"] = json!({"username": "red.again", "secret": "red.again"});
+        let successor: KafkaUser = serde_json::from_value(successor).unwrap();
+
+        let recovery = UserRecovery {
+            predecessor: None,
+            cluster_uid: "restored",
+            users: &[&successor],
+            protected: &["red.root".to_owned()].into(),
+            present: &Present::new(&image),
+        };
+        let grant = NamespaceGrant { prefix: "red.".to_owned(), namespace: "red".to_owned() };
+        let note = TenantUserRecord(names.map(|it| (it.to_owned(), RecordedUser::default())).into());
+        let mut record = TenantUserRecord::default();
+        recovery.recover(&mut record, &grant, note);
+
+        let found: Vec<_> = record.0.iter().map(|(name, it)| (name.as_str(), it.deleted)).collect();
+        assert_eq!(found, [("red.again", false), ("red.gone", true)]);
+    }
+}

@@ -1,0 +1,47 @@
+//! Shares the revocation list between tenants. Pure.
+//!
+//! A name's entry is reserved before its first certificate is issued. Tenants leave a quarter of the list to
+//! the cluster's own users, and each takes at most as much of the rest as it leaves free.
+
+use super::record::TenantUserRecord;
+use crate::certificates::revocation::{MAX_BYTES, entry_size};
+use ottla_client::admin::RevocationList;
+use std::collections::BTreeSet;
+
+const SHARED_BYTES: usize = MAX_BYTES / 4 * 3;
+
+/// The subjects that are in the list, or will be when their users are deleted.
+pub struct RevocationBudget {
+    subjects: BTreeSet<String>,
+    bytes: usize,
+}
+
+impl RevocationBudget {
+    /// Counts the list's entries and the tenants' certificates.
+    pub fn new(list: &RevocationList, record: &TenantUserRecord) -> Self {
+        let issued = record.0.iter().filter(|(_, user)| user.expires.is_some()).map(|(name, _)| name);
+        let subjects: BTreeSet<_> = list.subjects.keys().chain(issued).cloned().collect();
+        let bytes = subjects.iter().map(|it| entry_size(it)).sum();
+        Self { subjects, bytes }
+    }
+
+    /// Whether the tenant with this prefix may have a certificate for `subject`.
+    pub fn has_room(&self, subject: &str, prefix: &str) -> bool {
+        if self.subjects.contains(subject) {
+            return true;
+        }
+
+        let start = format!("CN={prefix}");
+        let own = self.subjects.range(start.clone()..).take_while(|it| it.starts_with(&start));
+        let used: usize = own.map(|it| entry_size(it)).sum();
+        used + entry_size(subject) <= SHARED_BYTES.saturating_sub(self.bytes)
+    }
+
+    /// Reserves an entry.
+    pub fn reserve(&mut self, subject: String) {
+        let size = entry_size(&subject);
+        if self.subjects.insert(subject) {
+            self.bytes += size;
+        }
+    }
+}

@@ -1,0 +1,143 @@
+//! What one reconciliation of users knows about a cluster's tenants.
+
+use super::{grant_record::GrantRecord, record::TenantUserRecord, recovery::UserRecovery};
+use crate::{
+    certificates, clock,
+    context::Context,
+    tenant::{grants::Grants, withdrawals},
+    triggers::ClusterKey,
+    user::{
+        plan::{Present, plain_name},
+        reconcile::Input,
+        revocation,
+    },
+};
+use k8s_openapi::api::core::v1::Secret;
+use kube::{Api, ResourceExt, api::ListParams};
+use ottla_api::{KafkaCluster, KafkaTenant, KafkaUser, names};
+use ottla_client::admin::RevocationList;
+use ottla_quorum::MetadataImage;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+/// A cluster whose tenants and metadata are known.
+pub struct TenantView<'a> {
+    pub key: &'a ClusterKey,
+    cluster: &'a KafkaCluster,
+    pub cluster_uid: String,
+    pub image: &'a MetadataImage,
+    pub present: Present<'a>,
+    pub grants: Grants,
+    /// The `KafkaTenant`s that the watch shows.
+    versions: TenantVersions,
+    /// The tenants' resources, including terminating ones.
+    pub users: Vec<&'a KafkaUser>,
+    /// The super users and the users of the cluster's own namespace, without `CN=`.
+    pub protected: BTreeSet<String>,
+}
+
+/// The generation of each `KafkaTenant`, by UID.
+type TenantVersions = BTreeMap<Option<String>, Option<i64>>;
+
+impl<'a> TenantView<'a> {
+    pub fn new(
+        input: &'a Input,
+        cluster: &'a KafkaCluster,
+        mut tenants: Vec<KafkaTenant>,
+        image: &'a MetadataImage,
+    ) -> Self {
+        let versions = versions(&tenants);
+        withdrawals::withhold(&mut tenants, image);
+        let grants = Grants::new(cluster, tenants, image);
+
+        let (users, own): (Vec<&KafkaUser>, Vec<_>) =
+            input.users.iter().map(Arc::as_ref).partition(|it| it.is_of_tenant());
+        let super_users = grants.super_users.iter().map(|it| plain_name(it).to_owned());
+        let protected = own.into_iter().map(KafkaUser::common_name).chain(super_users).collect();
+
+        let cluster_uid = cluster.uid().unwrap_or_default();
+        let present = Present::new(image);
+        Self { key: &input.key, cluster, cluster_uid, image, present, grants, versions, users, protected }
+    }
+
+    /// Whether the watch of `KafkaTenant`s is up to date.
+    pub async fn is_current(&self, context: &Context) -> Result<bool, kube::Error> {
+        Ok(list_versions(self.key, context).await? == self.versions)
+    }
+
+    /// What `recorded` becomes with the current grants.
+    pub fn next_grants(&self, recorded: &GrantRecord) -> GrantRecord {
+        // An empty cluster that ran before the restore leaves grants that never applied to this data.
+        let cluster_id = self.image.cluster_id.to_string();
+        let is_foreign = recorded.cluster_id != cluster_id
+            && self.source_id().is_some_and(|it| *it != recorded.cluster_id);
+
+        let next = match is_foreign {
+            true => GrantRecord::default().follow(&self.grants),
+            false => recorded.follow(&self.grants),
+        };
+
+        // A record without a cluster ID is being upgraded, which must revoke nothing.
+        let has_moved = !recorded.cluster_id.is_empty() && recorded.cluster_id != cluster_id;
+        let is_restored = self.present.restored_point_ms().is_some() && (has_moved || recorded.is_restored);
+
+        let is_same_cluster = recorded.cluster == self.cluster_uid && recorded.cluster_id == cluster_id;
+        let notes_read_at = if is_same_cluster { recorded.notes_read_at } else { clock::now().as_second() };
+        GrantRecord { cluster: self.cluster_uid.clone(), cluster_id, is_restored, notes_read_at, ..next }
+    }
+
+    /// The ID of the cluster that this one is restored from.
+    fn source_id(&self) -> Option<&String> {
+        self.cluster.spec.restore.as_ref()?.cluster_id.as_ref()
+    }
+
+    pub fn recovery<'b>(&'b self, recorded: &'b GrantRecord) -> UserRecovery<'b> {
+        let has_same_data = recorded.cluster_id.as_str() == &*self.image.cluster_id;
+        let is_in_backup = self.source_id() == Some(&recorded.cluster_id)
+            && self.present.restored_point_ms().is_some_and(|it| it / 1000 > recorded.notes_read_at);
+
+        UserRecovery {
+            predecessor: (has_same_data || is_in_backup).then_some(recorded),
+            cluster_uid: &self.cluster_uid,
+            users: &self.users,
+            protected: &self.protected,
+            present: &self.present,
+        }
+    }
+
+    /// The revocation list, or an empty one if no user is waiting for its first certificate.
+    pub async fn revocation_list(
+        &self,
+        record: &TenantUserRecord,
+        clients_ca: &mut Option<Secret>,
+        context: &Context,
+    ) -> Result<RevocationList, kube::Error> {
+        if self.users.iter().all(|it| !revocation::is_tls(it) || record.has_certificate(&it.username())) {
+            return Ok(RevocationList::default());
+        }
+
+        let name = names::clients_authority_secret(&self.key.name);
+        context
+            .secret_versions
+            .refresh(clients_ca, context.writer.client(), &self.key.namespace, &name)
+            .await?;
+        Ok(certificates::revocation::read(clients_ca.as_ref()))
+    }
+}
+
+fn versions(tenants: &[KafkaTenant]) -> TenantVersions {
+    tenants.iter().map(|it| (it.uid(), it.metadata.generation)).collect()
+}
+
+/// Asks the API server instead of the watch.
+async fn list_versions(key: &ClusterKey, context: &Context) -> Result<TenantVersions, kube::Error> {
+    let api = Api::<KafkaTenant>::namespaced(context.writer.client().clone(), &key.namespace);
+    let mut tenants = match api.list(&ListParams::default()).await {
+        Err(kube::Error::Api(status)) if status.code == 404 => Vec::new(),
+        listed => listed?.items,
+    };
+    tenants.retain(|it| it.spec.cluster == key.name);
+    Ok(versions(&tenants))
+}

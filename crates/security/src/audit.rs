@@ -5,7 +5,7 @@ use std::fmt;
 
 use tracing::{Level, enabled, event};
 
-use super::authorizer::{Client, Purpose, Rule};
+use super::decision::{Client, Purpose, Rule};
 use super::hosts::java_text;
 use super::{Operation, Resource};
 

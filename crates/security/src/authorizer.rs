@@ -2,41 +2,17 @@
 //! decide for all other principals.
 
 use std::collections::HashSet;
-use std::fmt;
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use arc_swap::{ArcSwap, Guard};
 use ottla_client::pkix::subject::respelled;
 use ottla_common::clock;
 use ottla_quorum::image::{AclRecords, SecurityImage};
-use ottla_wire::ApiKey;
 
-use super::acls::{ALLOW, Acls, Entry};
+use super::acls::{ALLOW, Acls};
 use super::audit;
+use super::decision::{Client, Purpose, Rule};
 use super::{Operation, Principal, Resource, ResourceType, Trial};
-
-/// Who asks, and by which request.
-#[derive(Debug, Clone, Copy)]
-pub struct Client<'a> {
-    /// Who it is.
-    pub principal: &'a Principal,
-    /// Where it is.
-    pub address: IpAddr,
-    /// What it has sent.
-    pub api: ApiKey,
-}
-
-/// What a question is for. That decides how loudly the audit log tells of the answer.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Purpose {
-    /// The client wants to do it now.
-    Access,
-    /// The client wants to do something that a narrower right allows, too. That one is asked for next.
-    Shortcut,
-    /// The client is only told what it may do, or shown what it may see.
-    Listing,
-}
 
 /// Authorizes requests by super users and ACLs.
 #[derive(Debug)]
@@ -55,40 +31,6 @@ pub struct Authorizer {
 struct Indexed {
     records: Arc<AclRecords>,
     acls: Acls,
-}
-
-/// Why an action is allowed or denied.
-pub(super) enum Rule<'a> {
-    SuperUser,
-    NotLoaded,
-    Acl(&'a Entry),
-    /// No entry is about the resource.
-    NoAcl {
-        allows: bool,
-    },
-}
-
-impl Rule<'_> {
-    pub(super) fn allows(&self) -> bool {
-        match self {
-            Self::SuperUser => true,
-            Self::NotLoaded => false,
-            Self::Acl(entry) => entry.allows(),
-            Self::NoAcl { allows } => *allows,
-        }
-    }
-}
-
-/// As Kafka's audit log names it.
-impl fmt::Display for Rule<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::SuperUser => f.write_str("SuperUser"),
-            Self::NotLoaded => f.write_str("AclsNotLoaded"),
-            Self::Acl(entry) => write!(f, "MatchingAcl(acl={entry})"),
-            Self::NoAcl { allows } => f.write_str(if *allows { "DefaultAllow" } else { "DefaultDeny" }),
-        }
-    }
 }
 
 fn warn_if_misspelled(principal: &str, place: &str) {

@@ -10,6 +10,7 @@ mod audit;
 mod authentication;
 mod authorizer;
 mod connecting;
+mod decision;
 mod filter;
 mod hosts;
 mod links;
@@ -26,8 +27,9 @@ mod trial;
 
 pub use access::{Access, AccessError};
 pub use authentication::{Authentication, Choice, Next};
-pub use authorizer::{Authorizer, Client, Purpose};
+pub use authorizer::Authorizer;
 pub use connecting::connect_to_node;
+pub use decision::{Client, Purpose};
 pub use filter::AclFilter;
 pub use hosts::Hosts;
 pub use links::NodeLinks;

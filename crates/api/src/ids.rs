@@ -3,6 +3,9 @@
 pub use ottla_wire::Uuid;
 use std::{fmt, str::FromStr};
 
+/// The pattern of a Kafka cluster ID.
+pub const CLUSTER_ID: &str = "^[A-Za-z0-9_-]+$";
+
 /// Kafka's `node.id`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(pub i32);

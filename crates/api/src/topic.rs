@@ -1,6 +1,6 @@
 //! `KafkaTopic`: the desired and observed state of a topic.
 
-use super::{ConfigMapping, DeletionPolicy, cluster::CLUSTER_ID, tenant::NAMESPACE};
+use super::{ConfigMapping, DeletionPolicy, ids::CLUSTER_ID, tenant::NAMESPACE};
 use k8s_openapi::apimachinery::pkg::apis::meta::v1::Condition;
 use kube::{CustomResource, KubeSchema, ResourceExt};
 use serde::{Deserialize, Serialize};

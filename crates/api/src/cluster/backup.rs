@@ -1,11 +1,8 @@
 //! `spec.backup`, `spec.restore` and their status.
 
-use crate::{duration, object_store::OBJECT_NAME};
+use crate::{duration, ids::CLUSTER_ID, object_store::OBJECT_NAME};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-
-/// A Kafka cluster ID.
-pub const CLUSTER_ID: &str = "^[A-Za-z0-9_-]+$";
 
 /// Continuous backup settings.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]

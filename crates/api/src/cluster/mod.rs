@@ -14,7 +14,7 @@ mod tiered_storage;
 pub use adoption::{AdoptedNode, AdoptedNodeState, AdoptedVolume, Adoption, AdoptionPhase};
 pub use authentication::{Authentication, AuthenticationType, OAuth, SaslMechanism};
 pub use backup::{
-    BackupSpec, CLUSTER_ID, ClusterBackupStatus, DrillSpec, RestoreSpec, RestoreStatus, RetentionHoldStatus,
+    BackupSpec, ClusterBackupStatus, DrillSpec, RestoreSpec, RestoreStatus, RetentionHoldStatus,
 };
 pub use gateway::{ListenerHosts, ParentRef};
 pub use listener::{AddressType, Advertised, ExternalTrafficPolicy, Listener, ListenerType, Protocol};

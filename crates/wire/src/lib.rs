@@ -35,6 +35,7 @@ pub mod records;
 mod region;
 #[doc(hidden)]
 pub mod registry;
+mod schema;
 mod types;
 
 pub use api_key::UnknownApiKey;

@@ -42,11 +42,11 @@ fn folder_of(family: &str) -> PathBuf {
     if family == "client" { "messages".into() } else { PathBuf::from("records").join(family) }
 }
 
-/// The path of a schema's struct inside the wire crate.
+/// The path of a schema's struct from a top-level file in `generated`.
 fn rust_path(schema: &Schema) -> String {
     match schema.family.as_str() {
         "client" => format!("crate::messages::{}", schema.name),
-        family => format!("crate::records::{family}::{}", schema.name),
+        family => format!("super::records::{family}::{}", schema.name),
     }
 }
 

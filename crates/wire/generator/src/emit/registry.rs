@@ -8,7 +8,7 @@ use super::rust_path;
 pub fn source(schemas: &[Schema]) -> String {
     let rows: String = schemas.iter().map(|schema| format!("{},\n", row(schema))).collect();
     format!(
-        "use crate::registry::{{Kind, Schema}};\n\n/// Every message, record and header.\n\
+        "use crate::schema::{{Kind, Schema}};\n\n/// Every message, record and header.\n\
          pub static SCHEMAS: &[Schema] = &[\n{rows}];\n"
     )
 }

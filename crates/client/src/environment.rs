@@ -54,7 +54,7 @@ pub mod simulated {
     use super::Stream;
     #[cfg(feature = "admin")]
     use {
-        crate::admin::Identity,
+        crate::identity::Identity,
         rustls::pki_types::{CertificateDer, ServerName},
     };
 

@@ -4,11 +4,14 @@
 
 #[cfg(feature = "admin")]
 pub mod admin;
+mod credentials;
 #[cfg(feature = "stores")]
 mod der;
 mod encryption;
 pub mod environment;
 mod hash;
+#[cfg(feature = "admin")]
+mod identity;
 mod login;
 mod pipeline;
 #[cfg(feature = "stores")]
@@ -32,10 +35,10 @@ use ottla_wire::messages::ApiVersionsRequest;
 use ottla_wire::{ApiKey, DecodeError, EncodeError, ErrorCode, Request, Str, encode_request};
 use tokio::time::{Instant, timeout};
 
+pub use credentials::{Login, Mechanism};
 pub use encryption::{Encryption, describe_io_error};
 use environment::Stream;
 pub use hash::ScramHash;
-pub use login::{Login, Mechanism};
 pub use pipeline::Sent;
 pub use rustls::ClientConfig;
 

@@ -7,8 +7,8 @@ use aws_lc_rs::rand;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 
+use super::credentials::{Login, Mechanism};
 use super::hash::ScramHash;
-use super::login::{Login, Mechanism};
 
 /// Bytes of a nonce.
 const NONCE: usize = 24;

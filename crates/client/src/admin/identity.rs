@@ -18,6 +18,7 @@ use rustls::{
 use webpki::{EndEntityCert, KeyUsage, anchor_from_trusted_cert};
 
 use crate::environment::WallClock;
+use crate::identity::Identity;
 
 /// The name that the operator's certificate is for.
 pub const OPERATOR: &str = "ottla-operator";
@@ -61,21 +62,6 @@ pub enum Purpose {
     Client,
     /// Both: a node's, since nodes also ask each other.
     Both,
-}
-
-/// A certificate with its key, and the authorities whose certificates are accepted.
-#[derive(Clone, Debug)]
-pub struct Identity {
-    certified: Arc<CertifiedKey>,
-    roots: Arc<RootCertStore>,
-    authorities: Vec<CertificateDer<'static>>,
-}
-
-/// Two are the same if they show and accept the same certificates.
-impl PartialEq for Identity {
-    fn eq(&self, other: &Self) -> bool {
-        self.certified.cert == other.certified.cert && self.authorities == other.authorities
-    }
 }
 
 impl Identity {

@@ -17,12 +17,13 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::identity::Identity;
 pub use access::{AccessReport, Denial, Lack, OpenClient, Seen, fingerprint};
 pub use activity::{
     Activity, CommittedOffsets, FileSystemSpace, LateTransaction, LoadReport, Offsets, Progress, ReplicaLoad,
 };
 pub use call::{AdminClient, AdminError};
-pub use identity::{Identity, IdentityError, OPERATOR, Purpose};
+pub use identity::{IdentityError, OPERATOR, Purpose};
 pub use revocation::{InvalidLine, REVOCATION_FILE, Revocation, RevocationList};
 pub use rustls::pki_types::UnixTime;
 pub use tiering::{StoreState, TieringReport};

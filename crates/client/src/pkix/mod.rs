@@ -11,7 +11,7 @@ pub mod subject;
 mod truststore;
 mod verifier;
 
-pub use own_keys::OwnKeys;
+pub use own_keys::{KeyEntry, OwnKeys};
 pub use rules::PeerRole;
 pub use truststore::Truststore;
 pub use verifier::{ClientVerifier, ServerVerifier};

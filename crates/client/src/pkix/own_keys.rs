@@ -5,13 +5,23 @@ use std::sync::Arc;
 use rustls::SignatureScheme;
 use rustls::client::ResolvesClientCert;
 use rustls::crypto::CryptoProvider;
-use rustls::pki_types::UnixTime;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::sign::CertifiedKey;
 
 use super::rules::{self, PeerRole};
 use super::{PkixError, normalized};
 use crate::der;
-use crate::stores::KeyEntry;
+
+/// A key of a keystore.
+#[derive(Debug)]
+pub struct KeyEntry {
+    /// Its name in the store; empty in PEM.
+    pub alias: String,
+    /// The private key.
+    pub key: PrivateKeyDer<'static>,
+    /// The key's certificate, followed by its issuers.
+    pub chain: Vec<CertificateDer<'static>>,
+}
 
 /// The usable keys of a keystore. Those whose certificates allow the role come first, and among them those
 /// that are valid. Otherwise they keep the store's order.

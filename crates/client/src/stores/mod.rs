@@ -5,20 +5,10 @@ mod jks;
 mod pem;
 
 use p12_keystore::{KeyStore, KeyStoreEntry, Pkcs12ImportPolicy};
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, PrivatePkcs8KeyDer};
+use rustls::pki_types::PrivatePkcs8KeyDer;
 
+pub use crate::pkix::KeyEntry;
 use crate::pkix::Truststore;
-
-/// A key of a keystore.
-#[derive(Debug)]
-pub struct KeyEntry {
-    /// Its name in the store; empty in PEM.
-    pub alias: String,
-    /// The private key.
-    pub key: PrivateKeyDer<'static>,
-    /// The key's certificate, followed by its issuers.
-    pub chain: Vec<CertificateDer<'static>>,
-}
 
 /// Why a store cannot be read. A message follows the store's name.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]

@@ -5,6 +5,7 @@
 //! implement.
 
 mod error;
+mod findings;
 mod health;
 mod json;
 pub mod kinds;
@@ -14,6 +15,7 @@ pub mod platform;
 pub mod preflight;
 mod procedure;
 mod resources;
+mod strimzi_users;
 mod withdrawal;
 
 pub use error::AdoptionError;

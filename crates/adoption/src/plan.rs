@@ -15,7 +15,7 @@ use crate::error::{AdoptionError, Result, refuse};
 use crate::json::{self, Fields};
 use crate::kinds::SECRETS;
 use crate::platform::{NodeCredentials, Platform};
-use crate::withdrawal::StrimziUsers;
+use crate::strimzi_users::StrimziUsers;
 
 /// Helm takes over an existing object only if these annotations name its release.
 pub(crate) const HELM_RELEASE: &str = "meta.helm.sh/release-name";

@@ -6,38 +6,15 @@ use std::net::IpAddr;
 
 use ottla_api::KafkaUser;
 use ottla_api::user::{AclRule, AuthenticationType, Operation, PatternType, Permission, ResourceType};
-use serde::{Deserialize, Serialize};
-use serde_json::Value;
 
-use crate::json::Fields;
 use crate::members::Members;
 use crate::platform::AclBinding;
+use crate::strimzi_users::StrimziUsers;
 
 /// Kafka's codes.
 const ALLOW: i8 = 3;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
-
-/// The names of the KafkaUsers that Strimzi has reconciled. The plan's Secret has no room for their ACLs.
-#[derive(Clone, Default, Serialize, Deserialize)]
-pub(crate) struct StrimziUsers {
-    with_acls: BTreeSet<String>,
-    /// Their ACLs may be managed by other means.
-    without_acls: BTreeSet<String>,
-}
-
-impl StrimziUsers {
-    pub fn add(&mut self, resources: &[Value]) {
-        // The spec of a paused user says nothing about its access.
-        let is_reconciled =
-            |it: &&Value| !it.items("/status/conditions").is_empty() && !it.is("ReconciliationPaused");
-        for user in resources.iter().filter(is_reconciled) {
-            let has_acls = user.at("/spec/authorization").is_object();
-            let names = if has_acls { &mut self.with_acls } else { &mut self.without_acls };
-            names.insert(user.name().to_owned());
-        }
-    }
-}
 
 /// The access in Kafka that no KafkaUser declares.
 #[derive(Debug, Default, PartialEq)]
@@ -135,7 +112,7 @@ fn operation_code(operation: Operation) -> i8 {
 
 #[cfg(test)]
 mod tests {
-    use serde_json::json;
+    use serde_json::{Value, json};
 
     use super::*;
 

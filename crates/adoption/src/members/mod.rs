@@ -11,11 +11,11 @@ use ottla_convert::live::Translation;
 use serde_json::{Value, json};
 
 use crate::error::Result;
+use crate::findings::Findings;
 use crate::json::Fields;
 use crate::kinds::{TOPICS, USERS};
 use crate::plan::{AdoptionPlan, SourceKind};
 use crate::platform::{NodeEndpoint, Platform};
-use crate::preflight::Findings;
 pub(crate) use topics::MANAGED;
 pub(crate) use users::{USER_OF, is_user_secret_of_strimzi};
 

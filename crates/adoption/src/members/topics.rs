@@ -8,11 +8,11 @@ use serde_json::{Value, json};
 
 use super::{name_taken, of_strimzi, report};
 use crate::error::Result;
+use crate::findings::Findings;
 use crate::json::{Fields, merged};
 use crate::kinds::{STRIMZI_TOPICS, TOPICS};
 use crate::plan::AdoptionPlan;
 use crate::platform::{KafkaProperties, NodeEndpoint, Platform};
-use crate::preflight::Findings;
 use crate::resources;
 
 pub(crate) const MANAGED: &str = "strimzi.io/managed";

@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 
 use super::{Members, name_taken, of_strimzi, report};
 use crate::error::Result;
+use crate::findings::Findings;
 use crate::json::{Fields, merged};
 use crate::kinds::{SECRETS, STRIMZI_KAFKAS, STRIMZI_USERS, USERS};
 use crate::plan::AdoptionPlan;
 use crate::platform::Platform;
-use crate::preflight::Findings;
 use crate::resources;
 
 /// Label of a user's Secret: the KafkaCluster.

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use serde_json::{Value, json};
 
 use super::node::SourceNode;
-use super::survey::{Findings, Survey};
+use super::survey::Survey;
 use super::{helm, sasl};
 use crate::error::{Result, refuse};
+use crate::findings::Findings;
 use crate::json::{self, Fields};
 use crate::kinds::{PDBS, SECRETS, STATEFUL_SETS};
 use crate::plan::{AdoptionPlan, ReversibleChange, SourceCluster, SourceKind, never_prune, operator_labels};

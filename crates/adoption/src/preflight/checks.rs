@@ -7,8 +7,9 @@ use ottla_quorum::MetadataVersion;
 use serde_json::{Value, json};
 
 use super::node::USE_MIRRORMAKER;
-use super::survey::{Findings, Survey};
+use super::survey::Survey;
 use crate::error::{Result, refuse};
+use crate::findings::Findings;
 use crate::health;
 use crate::json::Fields;
 use crate::kinds::{

@@ -7,7 +7,7 @@ use ottla_convert::property::{PREALLOCATION, PropertyClass, classify, normalized
 use ottla_convert::super_users;
 
 use super::node::SourceNode;
-use super::survey::Findings;
+use crate::findings::Findings;
 use crate::plan::{ALLOW_EVERYONE, SUPER_USERS};
 use crate::platform::KafkaProperties;
 

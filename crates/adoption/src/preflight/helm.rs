@@ -8,8 +8,9 @@ use base64::prelude::BASE64_STANDARD;
 use serde_json::Value;
 
 use super::node::USE_MIRRORMAKER;
-use super::survey::{Findings, Survey};
+use super::survey::Survey;
 use crate::error::Result;
+use crate::findings::Findings;
 use crate::json::Fields;
 use crate::kinds::SECRETS;
 use crate::plan::{AdoptionPlan, HELM_NAMESPACE};

@@ -13,7 +13,8 @@ use serde_json::Value;
 
 use super::node::{SourceNode, USE_MIRRORMAKER};
 use super::services;
-use super::survey::{Findings, Survey};
+use super::survey::Survey;
+use crate::findings::Findings;
 use crate::json::Fields;
 
 const RESERVED_PORTS: [i32; 4] =

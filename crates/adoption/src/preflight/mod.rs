@@ -24,6 +24,7 @@ use ottla_api::{KafkaCluster, KafkaClusterSpec};
 use serde_json::Value;
 
 use crate::error::{Result, refuse};
+pub use crate::findings::Findings;
 use crate::json::Fields;
 use crate::kinds::{CLUSTERS, CONFIG_MAPS, NETWORK_POLICIES, PDBS, PVCS, SERVICES};
 use crate::members::Members;
@@ -31,7 +32,6 @@ use crate::plan::{AdoptionPlan, PlannedNode, SourceCluster, SourceKind};
 use crate::platform::Platform;
 pub(crate) use config::is_cluster_wide;
 pub(crate) use strimzi::cipher_problem;
-pub use survey::Findings;
 use survey::Survey;
 
 /// The clusters in the namespace that could be adopted.

@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use super::node::SourceNode;
-use super::survey::{Findings, Survey, matches};
+use super::survey::{Survey, matches};
+use crate::findings::Findings;
 use crate::json::{Fields, merged};
 use crate::kinds::{NETWORK_POLICIES, PODS};
 use crate::plan::{CLUSTER_LABEL, operator_labels, pod_selector};

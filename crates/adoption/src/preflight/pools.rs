@@ -9,7 +9,8 @@ use serde::Deserialize as _;
 use serde_json::{Value, json};
 
 use super::node::{SourceNode, SourceVolume};
-use super::survey::{Findings, Survey, matches};
+use super::survey::{Survey, matches};
+use crate::findings::Findings;
 use crate::json::{Fields, merged, without_nulls};
 use crate::kinds::PVCS;
 use crate::plan::{CLUSTER_LABEL, ReversibleChange, never_prune, operator_labels};

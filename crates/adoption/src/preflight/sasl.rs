@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use ottla_config::jaas;
 
 use super::node::{SourceNode, USE_MIRRORMAKER};
-use super::survey::{Findings, Survey};
+use super::survey::Survey;
 use crate::error::{Result, refuse};
+use crate::findings::Findings;
 use crate::json::Fields;
 use crate::platform::{KafkaProperties, NodeCredentials, NodeEndpoint, Platform};
 

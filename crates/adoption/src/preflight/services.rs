@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use super::node::SourceNode;
-use super::survey::{Findings, Survey, selects};
+use super::survey::{Survey, selects};
+use crate::findings::Findings;
 use crate::json::{Fields, merged};
 use crate::kinds::SERVICES;
 use crate::plan::{

@@ -9,8 +9,9 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::pem::parse_x509_pem;
 
 use super::node::{SourceNode, USE_MIRRORMAKER};
-use super::survey::{Findings, Survey};
+use super::survey::Survey;
 use crate::error::{Result, refuse};
+use crate::findings::Findings;
 use crate::json::{self, Fields};
 use crate::kinds::{
     DEPLOYMENTS, SECRETS, STRIMZI_KAFKAS, STRIMZI_POD_SETS, STRIMZI_POOLS, STRIMZI_TOPICS, STRIMZI_USERS,

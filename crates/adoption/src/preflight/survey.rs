@@ -1,7 +1,7 @@
-//! What preflight has read, and what it reports.
+//! What preflight has read.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde_json::Value;
 
@@ -11,17 +11,6 @@ use crate::json::Fields;
 use crate::kinds::{NETWORK_POLICIES, SERVICES};
 use crate::plan::{InterNodeListener, SourceCluster, SourceKind};
 use crate::platform::{NodeCredentials, Platform};
-
-/// The result of the checks.
-#[derive(Debug, Default)]
-pub struct Findings {
-    /// What prevents the adoption, each with what to change.
-    pub refusals: BTreeSet<String>,
-    /// Why clients would notice the restart of a node.
-    pub downtime: BTreeSet<String>,
-    /// What is dropped or changes.
-    pub notes: BTreeSet<String>,
-}
 
 pub(super) struct Survey {
     /// Of the KafkaCluster.

@@ -9,12 +9,12 @@ use serde_json::json;
 
 use super::{Obstacle, Procedure};
 use crate::error::{Result, refuse};
+use crate::findings::Findings;
 use crate::json::{self, Fields};
 use crate::kinds::{SECRETS, STRIMZI_TOPICS, STRIMZI_USERS, USERS};
 use crate::members::{MANAGED, Members, USER_OF, is_user_secret_of_strimzi, of_strimzi};
 use crate::plan::{ALLOW_EVERYONE, MANAGED_BY, SourceKind};
 use crate::platform::{Dependents, NodeEndpoint};
-use crate::preflight::Findings;
 use crate::resources;
 use crate::withdrawal::Withdrawal;
 

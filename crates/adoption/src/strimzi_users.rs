@@ -1,0 +1,29 @@
+//! The users that Strimzi managed, as the adoption plan records them.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::json::Fields;
+
+/// The names of the KafkaUsers that Strimzi has reconciled. The plan's Secret has no room for their ACLs.
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct StrimziUsers {
+    pub with_acls: BTreeSet<String>,
+    /// Their ACLs may be managed by other means.
+    pub without_acls: BTreeSet<String>,
+}
+
+impl StrimziUsers {
+    pub fn add(&mut self, resources: &[Value]) {
+        // The spec of a paused user says nothing about its access.
+        let is_reconciled =
+            |it: &&Value| !it.items("/status/conditions").is_empty() && !it.is("ReconciliationPaused");
+        for user in resources.iter().filter(is_reconciled) {
+            let has_acls = user.at("/spec/authorization").is_object();
+            let names = if has_acls { &mut self.with_acls } else { &mut self.without_acls };
+            names.insert(user.name().to_owned());
+        }
+    }
+}

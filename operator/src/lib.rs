@@ -4,6 +4,7 @@
 //! `KafkaUser`s. All read what is there, decide, and write. What decides is a function of what was read.
 
 mod api_error;
+mod batch;
 mod blocking;
 pub mod broker_stats;
 pub mod certificates;

@@ -2,6 +2,7 @@
 
 use super::{grants::PREFIX_OVERLAPS, reconcile::reconcile, withdrawals::ACCESS_WITHDRAWN};
 use crate::{
+    batch::{BatchController, BatchLoop},
     cluster::observe::api,
     context::{
         Context, RECONCILE_DEADLINE, report,
@@ -9,7 +10,10 @@ use crate::{
     },
     triggers::ClusterKey,
 };
-use futures::{StreamExt, future, stream};
+use futures::{
+    FutureExt, StreamExt,
+    future::{self, BoxFuture},
+};
 use kube::{
     ResourceExt,
     core::DeserializeGuard,
@@ -24,9 +28,6 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Reconciliations at the same time.
-const AT_ONCE: usize = 4;
-const RESYNC: Duration = Duration::from_secs(60);
 const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Usage changes with every new topic, and is in no hurry.
 const METADATA_DEBOUNCE: Duration = Duration::from_secs(3);
@@ -44,6 +45,7 @@ pub async fn run(
     stop.run_until_cancelled(future::join(watches, controller.schedule())).await;
 }
 
+#[derive(Clone)]
 struct TenantController {
     context: Arc<Context>,
     clusters: Vec<Store<Guarded>>,
@@ -109,34 +111,24 @@ impl TenantController {
         tenants.tenant_triggers.call(key, DEBOUNCE);
     }
 
-    fn all_keys(&self) -> BTreeSet<ClusterKey> {
-        let clusters = self.clusters.iter().flat_map(Store::state).map(|it| ClusterKey::of(&*it));
-        clusters.chain(self.context.tenants.clusters()).collect()
-    }
-
     async fn schedule(&self) {
         // A cluster that is missing from a partial list is not gone.
         future::join_all(self.clusters.iter().map(Store::wait_until_ready)).await;
-        let triggers = &self.context.tenants.tenant_triggers;
-        let mut metadata = Box::pin(self.context.metadata.changes(None));
-        let mut resync = tokio::time::interval(RESYNC);
-        let mut running = stream::FuturesUnordered::new();
-        loop {
-            running.extend(std::iter::from_fn(|| triggers.start(AT_ONCE)).map(|key| self.work(key)));
-            tokio::select! {
-                biased;
-                _ = resync.tick() => self.all_keys().into_iter().for_each(|key| triggers.call(key, Duration::ZERO)),
-                Some(key) = running.next() => triggers.finish(&key),
-                Some(key) = metadata.next() => triggers.call(key, METADATA_DEBOUNCE),
-                () = triggers.due(), if running.len() < AT_ONCE => {}
-            }
-        }
+
+        let batches = BatchLoop {
+            triggers: self.context.tenants.tenant_triggers.clone(),
+            metadata: self.context.metadata.changes(None).boxed(),
+            leadership: None,
+            // Never canceled: `run` drops the loop without waiting for its reconciliations.
+            stop: CancellationToken::new(),
+        };
+        batches.run(self.clone(), future::ready(())).await;
     }
 
-    async fn work(&self, key: ClusterKey) -> ClusterKey {
+    async fn work(self, key: ClusterKey) {
         let context = &*self.context;
         if context.writer.is_leading().is_err() {
-            return key;
+            return;
         }
         let reference = ObjectRef::new(&key.name).within(&key.namespace);
         let cluster = self.clusters.iter().find_map(|store| store.get(&reference));
@@ -160,10 +152,33 @@ impl TenantController {
                     cluster = key.name, namespace = key.namespace, error, retry_in = ?delay,
                     "failed to reconcile KafkaTenants; will retry"
                 );
-                context.tenants.tenant_triggers.call(key.clone(), delay);
+                context.tenants.tenant_triggers.call(key, delay);
             }
         }
-        key
+    }
+}
+
+impl BatchController for TenantController {
+    // The watches run beside the loop, because topics and users depend on them too.
+    type Event = ();
+    type Outcome = ();
+
+    const CONCURRENCY: usize = 4;
+    const METADATA_DEBOUNCE: Duration = METADATA_DEBOUNCE;
+    const WAKES_AT_LIMIT: bool = false;
+
+    fn all_keys(&self) -> BTreeSet<ClusterKey> {
+        let clusters = self.clusters.iter().flat_map(Store::state).map(|it| ClusterKey::of(&*it));
+        clusters.chain(self.context.tenants.clusters()).collect()
+    }
+
+    fn is_ready(&self) -> bool {
+        // `schedule` has waited for the clusters.
+        true
+    }
+
+    fn start(&mut self, key: ClusterKey) -> BoxFuture<'static, ()> {
+        self.clone().work(key).boxed()
     }
 }
 

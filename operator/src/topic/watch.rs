@@ -45,12 +45,9 @@ impl Watches {
         self.events = SelectAll::new();
     }
 
-    /// What is shown next; never anything while nothing is watched.
-    pub async fn next(&mut self) -> Shown {
-        match self.events.next().await {
-            Some(shown) => shown,
-            None => std::future::pending().await,
-        }
+    /// The events of all scopes. Empty while nothing is watched.
+    pub fn events(&mut self) -> &mut SelectAll<BoxStream<'static, Shown>> {
+        &mut self.events
     }
 }
 

@@ -1,19 +1,20 @@
-//! The loop that makes passes over the clusters' users: what calls for them, and what becomes of them.
+//! Watches `KafkaUser`s, and connects their reconciliation to the batch loop.
 
 use super::{
     reconcile::{self, Input, Memory, PassError},
     removed::Removed,
 };
 use crate::{
+    batch::{self, BatchController, BatchLoop, Sources},
     context::{Context, RECONCILE_DEADLINE, report},
     lease::Leadership,
     triggers::{ClusterKey, Triggers},
     write::TOLD_AFTER,
 };
 use futures::{
-    FutureExt, Stream, StreamExt,
+    FutureExt, StreamExt,
     future::{self, BoxFuture},
-    stream::{self, BoxStream, FuturesUnordered, SelectAll},
+    stream::{BoxStream, SelectAll},
 };
 use kube::{
     Api, ResourceExt,
@@ -33,14 +34,8 @@ use std::{
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Passes at the same time.
-const PASSES: usize = 4;
-/// What no news has told of is found within this time: entries and Secrets that somebody has changed.
-const RESYNC: Duration = Duration::from_secs(60);
 /// Changes within this time are one pass.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// The same for news of the clusters' metadata, few of which are about users.
-const METADATA_DEBOUNCE: Duration = Duration::from_secs(2);
 /// For telling why a pass has failed.
 const REPORT_DEADLINE: Duration = Duration::from_secs(5);
 
@@ -57,7 +52,7 @@ pub async fn run(
 ) {
     let triggers = context.tenants.user_triggers.clone();
     let mut users = Vec::new();
-    let mut events: SelectAll<_> = scopes
+    let events: SelectAll<_> = scopes
         .into_iter()
         .map(|scope| {
             let (store, events) = watch(&context, scope);
@@ -65,54 +60,27 @@ pub async fn run(
             events
         })
         .collect();
+
     let waiting = (users.clone(), clusters.clone());
-    let mut read = Box::pin(async move {
+    let synced = async move {
         // Fails when the watch has ended, which is a stop.
         let _ = future::join_all(waiting.0.iter().map(Store::wait_until_ready)).await;
         let _ = future::join_all(waiting.1.iter().map(Store::wait_until_ready)).await;
-    });
-    let mut metadata = Box::pin(context.metadata.changes(None));
-    let mut taking_over = Box::pin(take_over(leadership));
-    let mut resync = tokio::time::interval(RESYNC);
-    let mut all = Controller {
+    };
+
+    let metadata = context.metadata.changes(None).boxed();
+    let controller = Controller {
         context,
         triggers: triggers.clone(),
         clusters,
         users,
+        events,
         is_ready: false,
         memories: HashMap::new(),
         removed: HashMap::new(),
-        running: FuturesUnordered::new(),
     };
-    while !stop.is_cancelled() {
-        all.start_passes();
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => {}
-            () = &mut read, if !all.is_ready => all.is_ready = true,
-            Some(()) = taking_over.next() => {
-                // The previous leader may have written tombstones.
-                all.memories.clear();
-                all.removed.clear();
-                all.call_all();
-            }
-            _ = resync.tick() => all.call_all(),
-            Some(ended) = all.running.next() => all.end_pass(ended),
-            Some(key) = metadata.next() => triggers.call(key, METADATA_DEBOUNCE),
-            Some(event) = events.next() => all.hear(event).await,
-            () = triggers.due(), if all.is_ready => {}
-        }
-    }
-    while all.running.next().await.is_some() {}
-}
 
-/// An item each time that the Lease becomes ours.
-fn take_over(leadership: Leadership) -> impl Stream<Item = ()> {
-    stream::unfold(leadership, async |mut leadership| {
-        leadership.lost().await;
-        leadership.acquired().await;
-        Some(((), leadership))
-    })
+    BatchLoop { triggers, metadata, leadership: Some(leadership), stop }.run(controller, synced).await;
 }
 
 fn watch(context: &Context, scope: Option<String>) -> (Store<Sighted>, BoxStream<'static, Event<Sighted>>) {
@@ -150,26 +118,15 @@ struct Controller {
     triggers: Triggers,
     clusters: Vec<Store<Guarded>>,
     users: Vec<Store<Sighted>>,
+    events: SelectAll<BoxStream<'static, Event<Sighted>>>,
     /// Whether all is known: what is missing from a half-read list is not gone.
     is_ready: bool,
     memories: HashMap<ClusterKey, Memory>,
     /// Resources that were deleted without their finalizer since the cluster's last pass began.
     removed: HashMap<ClusterKey, Removed>,
-    running: FuturesUnordered<BoxFuture<'static, Ended>>,
 }
 
 impl Controller {
-    fn start_passes(&mut self) {
-        while self.is_ready
-            && let Some(key) = self.triggers.start(PASSES)
-        {
-            let mut memory = self.memories.remove(&key).unwrap_or_default();
-            memory.removed.extend(self.removed.remove(&key).unwrap_or_default());
-            let input = self.input(&key);
-            self.running.push(work(input, memory, Arc::clone(&self.context)).boxed());
-        }
-    }
-
     /// Filters and maps the users that can be read.
     fn readable<T>(&self, select: impl Fn(&KafkaUser) -> Option<T>) -> impl Iterator<Item = T> {
         self.users.iter().flat_map(Store::state).filter_map(move |it| select(it.0.as_ref().ok()?))
@@ -188,10 +145,37 @@ impl Controller {
             now: self.triggers.now(),
         }
     }
+}
 
-    fn end_pass(&mut self, ended: Ended) {
+impl BatchController for Controller {
+    type Event = Event<Sighted>;
+    type Outcome = Ended;
+
+    const CONCURRENCY: usize = 4;
+    // Few metadata changes concern users.
+    const METADATA_DEBOUNCE: Duration = Duration::from_secs(2);
+
+    fn all_keys(&self) -> BTreeSet<ClusterKey> {
+        // A cluster without users may have tombstones.
+        let clusters = self.clusters.iter().flat_map(Store::state);
+        let clusters = clusters.map(|it| ClusterKey::of(&*it));
+        let known = self.memories.keys().cloned();
+        self.readable(|user| Some(key(user))).chain(clusters).chain(known).collect()
+    }
+
+    fn is_ready(&self) -> bool {
+        self.is_ready
+    }
+
+    fn start(&mut self, key: ClusterKey) -> BoxFuture<'static, Ended> {
+        let mut memory = self.memories.remove(&key).unwrap_or_default();
+        memory.removed.extend(self.removed.remove(&key).unwrap_or_default());
+
+        work(self.input(&key), memory, Arc::clone(&self.context)).boxed()
+    }
+
+    fn finish(&mut self, ended: Ended) {
         let Ended { key, memory, again } = ended;
-        self.triggers.finish(&key);
         let expiries = memory.as_ref().map(Memory::expiries).unwrap_or_default();
         self.context.metrics.certificates.set_users(&key.namespace, &key.name, expiries);
         if let Some(delay) = again {
@@ -202,7 +186,11 @@ impl Controller {
         }
     }
 
-    async fn hear(&mut self, event: Event<Sighted>) {
+    fn sources(&mut self) -> Sources<'_, Self::Event> {
+        Sources { reports: None, events: Some(&mut self.events) }
+    }
+
+    async fn on_event(&mut self, event: Event<Sighted>) {
         match event {
             Event::Apply(DeserializeGuard(Ok(user))) => self.triggers.call(key(&user), DEBOUNCE),
             Event::Delete(DeserializeGuard(Ok(user))) => {
@@ -213,18 +201,19 @@ impl Controller {
             | Event::InitApply(DeserializeGuard(Err(invalid))) => {
                 report_invalid(&invalid, &self.context).await;
             }
-            Event::InitDone => self.call_all(),
+            Event::InitDone => batch::enqueue_all(&*self, &self.triggers),
             Event::Init | Event::InitApply(_) | Event::Delete(_) => {}
         }
     }
 
-    fn call_all(&self) {
-        // A cluster without users may have tombstones.
-        let clusters = self.clusters.iter().flat_map(Store::state);
-        let clusters = clusters.map(|it| ClusterKey::of(&*it));
-        let known = self.memories.keys().cloned();
-        let keys: BTreeSet<_> = self.readable(|user| Some(key(user))).chain(clusters).chain(known).collect();
-        keys.into_iter().for_each(|key| self.triggers.call(key, Duration::ZERO));
+    fn on_synced(&mut self) {
+        self.is_ready = true;
+    }
+
+    fn on_takeover(&mut self) {
+        // The previous leader may have written tombstones.
+        self.memories.clear();
+        self.removed.clear();
     }
 }
 

@@ -1,4 +1,4 @@
-//! The loop that makes passes over the clusters' topics: what calls for them, and what becomes of them.
+//! Watches `KafkaTopic`s, and connects their reconciliation to the batch loop.
 //!
 //! Topics give way to clusters: while the process is short of memory they are neither watched nor kept.
 
@@ -12,6 +12,7 @@ use super::{
     work::{Ended, REPORT_DEADLINE, work},
 };
 use crate::{
+    batch::{BatchController, BatchLoop, Sources},
     context::{Context, report},
     lease::Leadership,
     ownership,
@@ -19,7 +20,7 @@ use crate::{
     tenant::{grants::Grants, withdrawals},
     triggers::ClusterKey,
 };
-use futures::{FutureExt, Stream, StreamExt, future::BoxFuture, stream, stream::FuturesUnordered};
+use futures::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use kube::{
     Resource, ResourceExt,
     core::error_boundary::InvalidObject,
@@ -42,14 +43,8 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-/// Passes at the same time.
-const PASSES: usize = 8;
-/// What no news has told of is found within this time.
-const RESYNC: Duration = Duration::from_secs(60);
 /// Changes within this time are one pass.
 const DEBOUNCE: Duration = Duration::from_millis(100);
-/// The same for news of the clusters' metadata.
-const METADATA_DEBOUNCE: Duration = Duration::from_secs(1);
 /// Topics that cannot be read are told so many at a time. Others are not looked at until then.
 const REPORTS: usize = 4;
 /// Between two looks at the memory, and as many events of the watches.
@@ -69,47 +64,18 @@ pub async fn run(
 ) {
     let triggers = context.triggers.clone();
     let waiting = clusters.clone();
-    let mut read = Box::pin(async move {
+    let synced = async move {
         for store in &waiting {
             // Fails when the watch has ended, which is a stop.
             let _ = store.wait_until_ready().await;
         }
-    });
-    let mut metadata = Box::pin(context.metadata.changes(None));
-    let mut taking_over = Box::pin(take_over(leadership));
-    let mut resync = tokio::time::interval(RESYNC);
-    let mut look = tokio::time::interval(LOOK);
-    let mut all = Controller::new(context, clusters, watches, is_warm);
-    all.begin();
-    while !stop.is_cancelled() {
-        all.start_passes();
-        // Rare events come first, so that a flood of watch events cannot starve them.
-        tokio::select! {
-            biased;
-            () = stop.cancelled() => {}
-            () = &mut read, if !all.clusters_are_read => all.clusters_are_read = true,
-            Some(()) = taking_over.next() => all.call_all(),
-            _ = resync.tick() => all.resync(),
-            _ = look.tick() => all.look_at_memory(Usage::now()),
-            Some(ended) = all.running.next() => all.end_pass(ended),
-            Some(()) = all.reports.next() => {}
-            Some(key) = metadata.next() => triggers.call(key, METADATA_DEBOUNCE),
-            (scope, event) = all.watches.next(), if all.reports.len() < REPORTS => {
-                all.hear(&scope, event);
-            }
-            () = triggers.due(), if all.is_ready() => {}
-        }
-    }
-    while all.running.next().await.is_some() {}
-}
+    };
 
-/// An item each time that the Lease becomes ours.
-fn take_over(leadership: Leadership) -> impl Stream<Item = ()> {
-    stream::unfold(leadership, async |mut leadership| {
-        leadership.lost().await;
-        leadership.acquired().await;
-        Some(((), leadership))
-    })
+    let metadata = context.metadata.changes(None).boxed();
+    let mut controller = Controller::new(context, clusters, watches, is_warm);
+    controller.begin();
+
+    BatchLoop { triggers, metadata, leadership: Some(leadership), stop }.run(controller, synced).await;
 }
 
 /// What the loop knows.
@@ -127,7 +93,6 @@ struct Controller {
     events: usize,
     memories: HashMap<ClusterKey, Memory>,
     writes: Arc<Semaphore>,
-    running: FuturesUnordered<BoxFuture<'static, Ended>>,
     reports: FuturesUnordered<BoxFuture<'static, ()>>,
     is_warm: Arc<AtomicBool>,
 }
@@ -150,7 +115,7 @@ impl Controller {
             events: 0,
             memories: HashMap::new(),
             writes: Arc::new(Semaphore::new(status::AT_ONCE)),
-            running: FuturesUnordered::new(),
+
             reports: FuturesUnordered::new(),
             is_warm,
         }
@@ -164,23 +129,10 @@ impl Controller {
         self.watches.begin();
     }
 
-    /// Whether all is known: what is missing from a half-read list is not gone.
-    fn is_ready(&self) -> bool {
-        self.clusters_are_read && self.unread.is_empty() && self.given_up.is_none()
-    }
-
-    fn start_passes(&mut self) {
-        // Whoever cannot look after topics now looks after clusters, and is ready for that.
+    fn update_warm(&self) {
+        // An operator that has suspended topics still manages clusters, so it counts as ready.
         if self.clusters_are_read && (self.unread.is_empty() || self.given_up.is_some()) {
             self.is_warm.store(true, Ordering::Release);
-        }
-        if !self.is_ready() {
-            return;
-        }
-        while let Some(key) = self.context.triggers.start(PASSES) {
-            let memory = self.memories.remove(&key).unwrap_or_default();
-            let input = self.input(&key);
-            self.running.push(work(input, memory, Arc::clone(&self.context)).boxed());
         }
     }
 
@@ -213,22 +165,6 @@ impl Controller {
         }
     }
 
-    fn end_pass(&mut self, ended: Ended) {
-        let Ended { key, memory, seen, done, again } = ended;
-        self.context.triggers.finish(&key);
-        for (topic, uid, status_digest) in done.told {
-            self.topics.set_status_digest(&key, &topic, &uid, status_digest);
-        }
-        let count = self.topics.count(&key);
-        self.context.metrics.topics.counted(&key, count, done.pending + count.saturating_sub(seen));
-        if let Some(delay) = again {
-            self.context.triggers.call(key.clone(), delay);
-        }
-        if let Some(memory) = memory.filter(|it| self.given_up.is_none() && *it != Memory::default()) {
-            self.memories.insert(key, memory);
-        }
-    }
-
     fn hear(&mut self, scope: &Option<String>, event: Event<Sighted>) {
         if matches!(event, Event::InitDone) {
             self.unread.remove(scope);
@@ -247,21 +183,6 @@ impl Controller {
         if self.events.is_multiple_of(LOOK_EVENTS) {
             self.look_at_memory(Usage::now());
         }
-    }
-
-    fn resync(&mut self) {
-        if self.context.writer.is_leading().is_err() {
-            self.topics.deletions.expire();
-        }
-        self.call_all();
-    }
-
-    fn call_all(&self) {
-        let all = self.clusters.iter().flat_map(Store::state);
-        let clusters =
-            all.filter_map(|it| Some(ClusterKey { namespace: it.namespace()?, name: it.name_any() }));
-        let keys: BTreeSet<_> = self.topics.keys().cloned().chain(clusters).collect();
-        keys.into_iter().for_each(|key| self.context.triggers.call(key, Duration::ZERO));
     }
 
     /// Gives topics up where clusters may soon lack the memory, and takes them up again later.
@@ -301,6 +222,73 @@ impl Controller {
             }
         };
         self.reports.push(told.boxed());
+    }
+}
+
+impl BatchController for Controller {
+    type Event = (Option<String>, Event<Sighted>);
+    type Outcome = Ended;
+
+    const CONCURRENCY: usize = 8;
+    const METADATA_DEBOUNCE: Duration = Duration::from_secs(1);
+    const TICK: Option<Duration> = Some(LOOK);
+
+    fn all_keys(&self) -> BTreeSet<ClusterKey> {
+        let all = self.clusters.iter().flat_map(Store::state);
+        let clusters =
+            all.filter_map(|it| Some(ClusterKey { namespace: it.namespace()?, name: it.name_any() }));
+        self.topics.keys().cloned().chain(clusters).collect()
+    }
+
+    fn is_ready(&self) -> bool {
+        self.clusters_are_read && self.unread.is_empty() && self.given_up.is_none()
+    }
+
+    fn start(&mut self, key: ClusterKey) -> BoxFuture<'static, Ended> {
+        let memory = self.memories.remove(&key).unwrap_or_default();
+        let input = self.input(&key);
+        work(input, memory, Arc::clone(&self.context)).boxed()
+    }
+
+    fn finish(&mut self, ended: Ended) {
+        let Ended { key, memory, seen, done, again } = ended;
+        for (topic, uid, status_digest) in done.told {
+            self.topics.set_status_digest(&key, &topic, &uid, status_digest);
+        }
+        let count = self.topics.count(&key);
+        self.context.metrics.topics.counted(&key, count, done.pending + count.saturating_sub(seen));
+        if let Some(delay) = again {
+            self.context.triggers.call(key.clone(), delay);
+        }
+        if let Some(memory) = memory.filter(|it| self.given_up.is_none() && *it != Memory::default()) {
+            self.memories.insert(key, memory);
+        }
+    }
+
+    fn sources(&mut self) -> Sources<'_, Self::Event> {
+        let events = (self.reports.len() < REPORTS).then_some(self.watches.events());
+        Sources { reports: Some(&mut self.reports), events }
+    }
+
+    async fn on_event(&mut self, (scope, event): Self::Event) {
+        self.hear(&scope, event);
+        self.update_warm();
+    }
+
+    fn on_synced(&mut self) {
+        self.clusters_are_read = true;
+        self.update_warm();
+    }
+
+    fn on_resync(&mut self) {
+        if self.context.writer.is_leading().is_err() {
+            self.topics.deletions.expire();
+        }
+    }
+
+    fn on_tick(&mut self) {
+        self.look_at_memory(Usage::now());
+        self.update_warm();
     }
 }
 

@@ -22,8 +22,7 @@ async fn where_memory_is_short_topics_are_given_up_and_clusters_are_not() {
     assert_eq!(all.topics.len(), 1);
     all.look_at_memory(Usage { used: 90, limit: Some(100) });
     assert!(all.topics.is_empty() && !all.is_ready());
-    all.clusters_are_read = true;
-    all.start_passes();
+    all.on_synced();
     assert!(all.is_warm.load(Ordering::Acquire), "whoever waits for it waits for clusters");
 
     all.given_up = Instant::now().checked_sub(GIVEN_UP_FOR);

@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use ottla_api::names::{ADMIN_PORT, CONTROLLER_PORT, HTTP_PORT, REPLICATION_PORT, bootstrap};
 use serde_json::{Value, json};
 
-use crate::config::{self, Properties};
 use crate::field::Field;
 use crate::names;
 use crate::output::{put, resource};
+use crate::validation::check_together;
+use crate::value::Properties;
 
 pub const MAX_REPLICAS: i64 = 1000;
 pub const ZOOKEEPER: &str = "ZooKeeper is replaced by KRaft controllers. A ZooKeeper cluster cannot be \
@@ -198,7 +199,7 @@ impl Cluster {
         self.listeners.iter_mut().for_each(|it| it.keep_internal(source));
         self.separate_ephemeral_storage(source);
         self.keep_replication_defaults(config);
-        config::check_together(config, &self.config);
+        check_together(config, &self.config);
         let mut spec = self.spec.clone();
         put(&mut spec, "nodePools", self.pools.iter().map(Pool::to_value).collect::<Value>());
         put(&mut spec, "listeners", self.listeners.iter().map(Listener::to_value).collect::<Value>());

@@ -4,17 +4,16 @@ use std::collections::BTreeMap;
 
 use ottla_config::keys::{self, Key};
 use ottla_config::value::Type;
-use ottla_config::{Config, Sources};
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use crate::cluster::Cluster;
-use crate::field::{Field, boolean, scalar};
+use crate::field::Field;
 use crate::property::{ALLOW_EVERYONE, PREALLOCATION, PropertyClass, classify, classify_known};
 use crate::report::Outcome;
 use crate::sensitive::{is_sensitive, protects};
 use crate::tls;
+use crate::value::{Properties, boolean, scalar};
 
-pub type Properties = Map<String, Value>;
 /// The properties in effect on the nodes of one pool, by key.
 pub type EffectiveProperties<'a> = BTreeMap<String, Property<'a>>;
 
@@ -235,17 +234,4 @@ fn unknown(property: &Property<'_>, scope: keys::Scope) -> Option<Value> {
         (None, Some(nearest)) => format!("unknown property. Did you mean {nearest}?"),
         (None, None) => "unknown property. Correct or remove it".to_owned(),
     })
-}
-
-/// Reports the properties with which a broker would not start.
-pub fn check_together(source: &Field<'_>, config: &Properties) {
-    let global = config.iter().filter(|(key, _)| keys::broker(key).is_some());
-    let lines = global.filter_map(|(key, value)| {
-        Some(format!("{key}={}\n", scalar(value)?.replace('\\', r"\\").replace(['\n', '\r'], " ")))
-    });
-    let sources =
-        Sources { text: Some(lines.collect()), host_name: "localhost".to_owned(), ..Sources::default() };
-    for error in Config::load(&sources).err().into_iter().flat_map(|it| it.0) {
-        source.invalid(&error.to_string());
-    }
 }

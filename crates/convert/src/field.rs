@@ -6,6 +6,7 @@ use serde_json::{Map, Value};
 
 use crate::document::Document;
 use crate::report::Outcome;
+use crate::value::{boolean, is_blank, scalar};
 
 /// A field, which is null if the document lacks it.
 #[derive(Clone)]
@@ -14,6 +15,12 @@ pub struct Field<'a> {
     pub path: String,
     /// Direct access does not consume the field.
     pub value: &'a Value,
+}
+
+impl Document {
+    pub fn root(&self) -> Field<'_> {
+        Field { document: self, path: String::new(), value: &self.value }
+    }
 }
 
 impl<'a> Field<'a> {
@@ -202,32 +209,5 @@ pub fn child_path(parent: &str, key: &str) -> String {
         key.to_owned()
     } else {
         format!("{parent}.{key}")
-    }
-}
-
-pub fn is_blank(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::String(text) => text.is_empty(),
-        Value::Array(list) => list.is_empty(),
-        Value::Object(map) => map.is_empty(),
-        Value::Bool(_) | Value::Number(_) => false,
-    }
-}
-
-pub fn scalar(value: &Value) -> Option<String> {
-    match value {
-        Value::String(text) => Some(text.clone()),
-        Value::Bool(_) | Value::Number(_) => Some(value.to_string()),
-        _ => None,
-    }
-}
-
-/// A boolean of YAML 1.1, which kubectl and Helm use.
-pub fn boolean(text: &str) -> Option<bool> {
-    match text.to_ascii_lowercase().as_str() {
-        "true" | "yes" | "y" | "on" => Some(true),
-        "false" | "no" | "n" | "off" => Some(false),
-        _ => None,
     }
 }

@@ -14,6 +14,7 @@ mod config;
 mod document;
 mod field;
 mod input;
+mod leftovers;
 pub mod live;
 mod names;
 mod output;
@@ -24,6 +25,8 @@ mod sensitive;
 mod strimzi;
 pub mod super_users;
 pub mod tls;
+mod validation;
+mod value;
 
 use std::collections::BTreeSet;
 

@@ -4,7 +4,7 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::field::{boolean, is_blank};
+use crate::value::{boolean, is_blank};
 
 const FIRST_KEYS: [&str; 7] = ["apiVersion", "kind", "name", "node", "id", "cluster", "type"];
 

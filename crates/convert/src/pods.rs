@@ -4,9 +4,10 @@ use ottla_api::names::{BROKER_CONTAINER, CLUSTER, POOL};
 use serde_json::{Map, Value, json};
 
 use crate::Outcome;
-use crate::field::{Field, scalar};
+use crate::field::Field;
 use crate::output::{put, text_at};
 use crate::sensitive::is_sensitive;
+use crate::value::scalar;
 
 pub const JVM: &str = "Ottla does not run on a JVM";
 pub const PROBES: &str = "Ottla has its own probes, which spec.pods can tune";

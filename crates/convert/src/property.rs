@@ -3,8 +3,8 @@
 use ottla_api::properties::is_operator_owned;
 use ottla_config::keys::{self, Key, Status, Visibility};
 
-use crate::field::boolean;
 use crate::sensitive::is_plaintext;
+use crate::value::boolean;
 
 /// The only authorizer that Ottla implements.
 pub const STANDARD_AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";

@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 
-use crate::field::is_blank;
+use crate::value::is_blank;
 
 const WORDS: [&str; 8] = ["acl", "acls", "ca", "mtls", "ssl", "tls", "super", "protocol"];
 const STEMS: [&str; 19] = [

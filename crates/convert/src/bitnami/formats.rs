@@ -1,9 +1,10 @@
 //! Reads broker properties in each format that the chart and its image accept.
 
 use crate::config::{self, Property};
-use crate::field::{Field, scalar};
+use crate::field::Field;
 use crate::output::text_at;
 use crate::property::{ALLOW_EVERYONE, SUPER_USERS};
+use crate::value::scalar;
 use crate::{Input, input, pods};
 
 const TEMPLATE: &str = "contains a template: replace it with its result";

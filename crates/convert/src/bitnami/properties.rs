@@ -5,10 +5,12 @@ use std::ops::Range;
 use super::layout::{Chart, FIRST_WITH_ROLES};
 use super::{authorization, formats};
 use crate::cluster::Cluster;
-use crate::config::{self, EffectiveProperties, Properties, Property};
+use crate::config::{self, EffectiveProperties, Property};
 use crate::field::Field;
 use crate::output::put;
 use crate::property::{ALLOW_EVERYONE, AUTHORIZER, SUPER_USERS};
+use crate::validation::check_together;
+use crate::value::Properties;
 
 /// The values that add properties, by rising precedence, with the chart versions that read them.
 const ADDITIONS: [(&str, Range<u32>); 4] = [
@@ -81,7 +83,7 @@ pub fn convert<'a>(chart: &Chart<'a>, sources: &[Field<'a>], cluster: &mut Clust
     cluster.config = of_brokers().next().cloned().unwrap_or_default();
     cluster.config.retain(|key, value| of_brokers().all(|it| it.get(key) == Some(&*value)));
     for ((pool, mut own), properties) in cluster.pools.iter_mut().zip(configs).zip(&pools) {
-        config::check_together(&chart.values, &own);
+        check_together(&chart.values, &own);
         own.retain(|key, value| cluster.config.get(key) != Some(&*value));
         for (key, property) in properties {
             let is_dynamic = ottla_config::keys::broker(key).is_some_and(ottla_config::is_dynamic);

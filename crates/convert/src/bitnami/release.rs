@@ -6,8 +6,9 @@ use serde_json::json;
 
 use super::layout::{MAX_NESTING, location};
 use crate::document::Document;
-use crate::field::{Field, scalar};
+use crate::field::Field;
 use crate::output::text_at;
+use crate::value::scalar;
 use crate::{Input, input};
 
 const ELSEWHERE: &str = "can set security and retention settings outside the inline values: copy them into \

@@ -8,8 +8,9 @@ use serde_json::{Value, json};
 use super::header;
 use crate::cluster::{Cluster, MAX_REPLICAS, Pool, ZOOKEEPER};
 use crate::document::Document;
-use crate::field::{Field, scalar};
+use crate::field::Field;
 use crate::output::{put, text_at};
+use crate::value::scalar;
 use crate::{names, pods};
 
 pub fn convert(root: &Field<'_>, mut pools: Vec<&Document>, cluster: &mut Cluster) {

@@ -1,0 +1,81 @@
+//! Reports the parts of a document that the conversion has not consumed.
+
+use crate::document::Document;
+use crate::field::Field;
+use crate::report::{Finding, Outcome};
+use crate::sensitive::{contains_sensitive, is_off, is_sensitive};
+use crate::value::is_blank;
+
+const SENSITIVE_LEFTOVER: &str = "this security or retention setting is unknown or has no equivalent. Check \
+    its spelling and position, or configure it in the output as docs/operations/convert.md describes";
+
+/// An outcome, the path of its field, and a message.
+pub type Note = (Outcome, String, String);
+
+/// One resource or values file.
+pub struct Document {
+    pub file: String,
+    pub from_directory: bool,
+    pub value: Value,
+    pub notes: RefCell<BTreeSet<Note>>,
+    /// Paths that are accounted for, with everything below them.
+    pub consumed: RefCell<BTreeSet<String>>,
+    /// Paths of the mappings and lists that the conversion has looked into.
+    pub opened: RefCell<BTreeSet<String>>,
+    /// Paths of the top-level keys that only hold YAML anchors.
+    pub anchor_holders: BTreeSet<String>,
+}
+
+impl Document {
+    /// Reports the whole document as not converted.
+    pub fn skip(&self, reason: &str) {
+        self.notes.take();
+        self.root().report(Outcome::Dropped, reason);
+    }
+
+    /// All findings, including one for each field that was not consumed.
+    pub fn finish(self) -> Vec<Finding> {
+        self.finish_with(None)
+    }
+
+    /// Like [`Self::finish`], with another message for the fields that were not consumed.
+    pub fn finish_with(self, message: Option<&str>) -> Vec<Finding> {
+        self.report_leftovers(&self.root(), message);
+        let object = match self.kind() {
+            "" => "values".to_owned(),
+            kind => format!("{kind}/{}", self.name()),
+        };
+        let finding = |(outcome, path, message)| Finding {
+            file: self.file.clone(),
+            object: object.clone(),
+            outcome,
+            path,
+            message,
+        };
+        self.notes.take().into_iter().map(finding).collect()
+    }
+
+    fn report_leftovers(&self, field: &Field<'_>, message: Option<&str>) {
+        // In chart values an empty value means "unset". In a resource, `{}` can enable a feature.
+        let is_values = self.kind().is_empty();
+        if self.consumed.borrow().contains(&field.path)
+            || field.value.is_null()
+            || is_values && is_blank(field.value)
+        {
+            return;
+        }
+        let is_opened = self.opened.borrow().contains(&field.path);
+        let is_guarded = || is_sensitive(&field.path) || contains_sensitive(field.value);
+        if is_opened && field.value.is_object() {
+            field.entries().iter().for_each(|(_, it)| self.report_leftovers(it, message));
+        } else if is_opened && field.value.is_array() {
+            field.items().iter().for_each(|it| self.report_leftovers(it, message));
+        } else if self.anchor_holders.contains(&field.path) {
+            field.report(Outcome::Dropped, "only holds YAML anchors, which are read where they are used");
+        } else if is_values && is_off(field.value) || !is_guarded() {
+            field.report(Outcome::Dropped, message.unwrap_or("unknown, unused or without an equivalent"));
+        } else {
+            field.report(Outcome::Unsupported, message.unwrap_or(SENSITIVE_LEFTOVER));
+        }
+    }
+}

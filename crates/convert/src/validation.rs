@@ -1,0 +1,19 @@
+//! Checks converted broker properties as a whole.
+
+use ottla_config::{Config, Sources, keys};
+
+use crate::field::Field;
+use crate::value::{Properties, scalar};
+
+/// Reports the properties with which a broker would not start.
+pub fn check_together(source: &Field<'_>, config: &Properties) {
+    let global = config.iter().filter(|(key, _)| keys::broker(key).is_some());
+    let lines = global.filter_map(|(key, value)| {
+        Some(format!("{key}={}\n", scalar(value)?.replace('\\', r"\\").replace(['\n', '\r'], " ")))
+    });
+    let sources =
+        Sources { text: Some(lines.collect()), host_name: "localhost".to_owned(), ..Sources::default() };
+    for error in Config::load(&sources).err().into_iter().flat_map(|it| it.0) {
+        source.invalid(&error.to_string());
+    }
+}
